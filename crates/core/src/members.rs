@@ -40,7 +40,8 @@ pub const fn process_of(run: u64) -> u64 {
     run / RUNS
 }
 
-/// For each node name, its newest run and when that was added.
+/// For each node name, its newest run and the time at which that is a day old. The time at which it was added may lie
+/// before this node's start, which [`Nanos`] can't express.
 #[derive(Clone, Debug, Default)]
 pub struct List(BTreeMap<Arc<str>, (Run, Nanos)>);
 
@@ -49,14 +50,14 @@ impl List {
     #[must_use]
     pub fn with(&self, name: &Arc<str>, run: Run, now: Nanos) -> Self {
         let mut list = self.clone();
-        list.add(name, run, now);
+        list.add(name, run, now.plus(REMEMBERED));
         list
     }
 
-    fn add(&mut self, name: &Arc<str>, run: Run, since: Nanos) {
-        let known = self.0.entry(Arc::clone(name)).or_insert((run, since));
+    fn add(&mut self, name: &Arc<str>, run: Run, expiry: Nanos) {
+        let known = self.0.entry(Arc::clone(name)).or_insert((run, expiry));
         if run > known.0 {
-            *known = (run, since);
+            *known = (run, expiry);
         }
     }
 
@@ -64,12 +65,10 @@ impl List {
     #[must_use]
     pub fn merged(&self, other: &Self, now: Nanos) -> Self {
         let mut list = self.clone();
-        for (name, (run, since)) in &other.0 {
-            if list.0.contains_key(name) || !is_old(*run, *since, now, SETTLED) {
-                list.add(name, *run, *since);
-            }
+        for (name, (run, expiry)) in &other.0 {
+            list.add(name, *run, *expiry);
         }
-        list.0.retain(|_, (run, since)| !is_old(*run, *since, now, REMEMBERED));
+        list.0.retain(|_, (run, expiry)| !is_old(*run, *expiry, now, REMEMBERED));
         list
     }
 
@@ -77,9 +76,9 @@ impl List {
     #[must_use]
     pub fn is_same(&self, other: &Self, now: Nanos) -> bool {
         let held = |a: &Self, b: &Self| {
-            a.0.iter().all(|(name, (run, since))| match b.0.get(name) {
+            a.0.iter().all(|(name, (run, expiry))| match b.0.get(name) {
                 Some((known, _)) => known == run,
-                None => is_old(*run, *since, now, SETTLED),
+                None => is_old(*run, *expiry, now, SETTLED),
             })
         };
         held(self, other) && held(other, self)
@@ -129,17 +128,21 @@ impl List {
 
     /// All entries: the name, the run, and how long ago it was added.
     pub fn entries(&self, now: Nanos) -> impl Iterator<Item = (&Arc<str>, Run, Nanos)> {
-        self.0.iter().map(move |(name, (run, since))| (name, *run, now.since(*since)))
+        self.0.iter().map(move |(name, (run, expiry))| (name, *run, age(*expiry, now)))
     }
 
     /// Builds a list from the [`Self::entries`] of another node.
     pub fn of(entries: impl Iterator<Item = (Arc<str>, Run, Nanos)>, now: Nanos) -> Self {
-        Self(entries.map(|(name, run, ago)| (name, (run, now.since(ago)))).collect())
+        Self(entries.map(|(name, run, ago)| (name, (run, now.plus(REMEMBERED.since(ago))))).collect())
     }
 }
 
-fn is_old(run: Run, since: Nanos, now: Nanos, age: Nanos) -> bool {
-    run.ended && now.since(since) >= age
+fn is_old(run: Run, expiry: Nanos, now: Nanos, least: Nanos) -> bool {
+    run.ended && age(expiry, now) >= least
+}
+
+const fn age(expiry: Nanos, now: Nanos) -> Nanos {
+    now.plus(REMEMBERED).since(expiry)
 }
 
 #[cfg(test)]
@@ -184,6 +187,19 @@ mod tests {
         let without = list(&[(0, 1, false)]);
         let day = REMEMBERED;
         assert!(!gone.is_same(&without, Nanos::ZERO) && gone.is_same(&without, SETTLED));
-        assert!(gone.merged(&without, day).run("b").is_none() && without.merged(&gone, SETTLED).run("b").is_none());
+        assert!(gone.merged(&without, day).run("b").is_none() && without.merged(&gone, day).run("b").is_none());
+    }
+
+    #[test]
+    fn an_ended_run_expires_although_no_node_lives_for_a_day() {
+        let hour = Nanos::from_secs(3600);
+        let mut list = list(&[(0, 1, true)]);
+        for _ in 0..24 {
+            assert!(list.run("a").is_some());
+            // a node that has just started receives the list of one that has run for an hour
+            let sent = list.entries(hour).map(|(name, run, ago)| (Arc::clone(name), run, ago));
+            list = List::default().merged(&List::of(sent, Nanos::ZERO), Nanos::ZERO);
+        }
+        assert!(list.run("a").is_none());
     }
 }
