@@ -202,8 +202,10 @@ fn delay(entry: &Entry, level: i64) -> Nanos {
     if entry.rule.algorithm() != Algorithm::LeakyBucket {
         return Nanos::ZERO;
     }
-    let capacity = entry.capacity();
-    entry.rule.fill().time_for(capacity, capacity - level)
+    let (rule, capacity) = (&entry.rule, entry.capacity());
+    // an overdrawn slice may have lent all of its share, and would never drain
+    let longest = rule.spec().max_delay.map_or(rule.window(), |most| most.min(rule.window()));
+    rule.fill().time_for(capacity, capacity - level).min(longest)
 }
 
 fn take(entry: &mut Entry, levels: &mut Levels, need: i64, source: Source, now: Now) {

@@ -164,3 +164,12 @@ fn a_leaky_bucket_is_one_queue_for_all_nodes() {
         assert!(most.is_some_and(|most| most <= 104), "{most:?} proceed in a second, decided at nodes {ways:?}");
     }
 }
+
+#[test]
+fn a_node_that_has_lent_its_whole_share_delays_no_longer_than_the_queue() {
+    let mut cluster = Cluster::formed(2, limits(limit(Algorithm::LeakyBucket, "100/s", Accuracy::default())));
+    assert!(request(&mut cluster, 1, 100, "normal").allowed);
+    cluster.crash(1);
+    let overdrawn = request(&mut cluster, 0, 1, "normal");
+    assert!(overdrawn.allowed && overdrawn.delay <= Nanos::SECOND, "{overdrawn:?}");
+}
