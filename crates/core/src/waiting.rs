@@ -70,12 +70,6 @@ impl Request {
         self.checks.iter().map(Owned::as_check).collect()
     }
 
-    /// Whether a decision on one of the two holds for the other.
-    pub fn asks_the_same(&self, other: &Self) -> bool {
-        let mut checks = self.checks.iter().zip(&other.checks);
-        self.keys == other.keys && checks.all(|(a, b)| a.cost == b.cost && a.priority == b.priority)
-    }
-
     /// Records another refusal.
     pub fn refuse(&mut self, refused: Vec<Decision>, now: Nanos) {
         (self.refused, self.tried) = (refused, now);

@@ -78,28 +78,20 @@ impl Node {
         }
     }
 
-    /// Retries requests in order. After a refusal, others that ask for the same are refused without another attempt.
+    /// Retries requests in order.
     fn retry(&self, tickets: Vec<u64>, now: Now, outbox: &mut impl Outbox) {
-        let mut refused: Vec<Request> = Vec::new();
         for ticket in tickets {
             let Some(mut request) = self.waiting.lock().remove(ticket) else { continue };
             if request.is_settled(now.at) {
                 outbox.answer(ticket, request.refused);
                 continue;
             }
-            let decisions = match refused.iter().find(|other| other.asks_the_same(&request)) {
-                Some(other) => Some(other.refused.clone()),
-                None => self.try_once(&request, now),
-            };
             // if its limit has been removed, the last decision stands
-            if let Some(decisions) = decisions {
+            if let Some(decisions) = self.try_once(&request, now) {
                 request.refuse(decisions, now.at);
             }
             match request.next(now.at) {
-                Some(next) => {
-                    refused.push(request.clone());
-                    self.waiting.lock().add(ticket, request, next);
-                }
+                Some(next) => self.waiting.lock().add(ticket, request, next),
                 None => outbox.answer(ticket, request.refused),
             }
         }

@@ -105,7 +105,6 @@ fn a_refused_priority_does_not_refuse_another_one() {
     assert_eq!(answered, [(normal, true)]);
 }
 
-/// After a refusal, requests of the same cost are refused without another attempt, but smaller ones may pass.
 #[test]
 fn a_small_request_passes_a_large_one_that_lacks_tokens() {
     let mut cluster = cluster(1, "10/s", 10);
@@ -193,4 +192,14 @@ fn nodes_that_compete_for_few_tokens_get_all_of_them() {
             assert_eq!(granted, tokens, "offset {offset}");
         }
     }
+}
+
+#[test]
+fn each_request_that_waited_is_counted_once_by_its_last_decision() {
+    let mut cluster = cluster(3, "1/h", 30);
+    assert!(cluster.request(1, "k", 30, SECOND).allowed);
+    assert_eq!((0..10).filter_map(|_| queue(&mut cluster, 0, 1, SECOND)).count(), 10);
+    cluster.run(2 * SECOND);
+    let tally = cluster.node(0).counts().into_iter().find(|(name, _)| name == "api").expect("configured").1;
+    assert_eq!((tally.allowed, tally.denied), (0, [10, 0, 0, 0]), "all are over the limit");
 }
