@@ -12,7 +12,7 @@ use crate::counter::{Count, Slot};
 use crate::decision::Reason;
 use crate::demand::Demand;
 pub use crate::key::KeyId;
-use crate::limit::{Accuracy, Rule};
+use crate::limit::Rule;
 use crate::policy::Search;
 use crate::share::{Share, WHOLE, part_of};
 use crate::time::{Nanos, Now};
@@ -140,16 +140,10 @@ impl Entry {
     /// The state of a key without an entry.
     pub fn new(key: KeyId, rule: Arc<Rule>, due_share: Share, untouched: &Untouched, now: Now) -> Self {
         let whole = rule.whole();
-        let (share, level) = match rule.spec().accuracy {
-            // no slices: every node counts the whole limit
-            Accuracy::Gossip => (WHOLE, whole),
-            _ => (untouched.share, untouched.level(&rule, now)),
-        };
-        let capacity = part_of(whole, share);
-        let mut own = Meter::full(&rule, capacity, now);
-        if level < capacity {
-            own.set(&rule, capacity, now, level);
-        }
+        // without slices, every node counts the whole limit
+        let (share, own) =
+            if rule.is_sliced() { (untouched.share, untouched.depleted(&rule, now)) } else { (WHOLE, None) };
+        let own = own.unwrap_or_else(|| Meter::full(&rule, part_of(whole, share), now));
         let growth = due_share.saturating_sub(share);
         let shared = (growth > 0).then(|| Box::new(Shared { growth, ..Shared::default() }));
         Self {
@@ -348,7 +342,7 @@ impl Entry {
         let is_quiet = |s: &Shared| s.growth == 0 && s.gift == 0 && s.search.is_idle() && is_answered(s);
         let is_quiet = self.shared.as_ref().is_none_or(|shared| is_quiet(shared));
         self.share == due_share
-            && self.unreported == 0
+            && (self.unreported == 0 || !self.has_news)
             && is_quiet
             && levels.own + SLACK >= full
             && levels.total + SLACK >= self.rule.whole()

@@ -134,6 +134,11 @@ impl Links {
         self.list.has(&link.replica.node, link.run)
     }
 
+    /// The links to members.
+    pub fn members_mut(&mut self) -> impl Iterator<Item = &mut Link> {
+        self.all.iter_mut().filter(|link| self.list.has(&link.replica.node, link.run))
+    }
+
     /// Members that can exchange tokens with this node now, as indices of links.
     pub fn partners(&self, now: Nanos) -> Vec<usize> {
         let fits =

@@ -262,7 +262,7 @@ fn validate(item: &Item) -> Result<(), DecodeError> {
         }
         Item::Said { untouched, .. } => within(
             "a share",
-            untouched.len() <= crate::untouched::KINDS && untouched.iter().all(|share| *share <= WHOLE),
+            untouched.len() <= crate::untouched::KINDS_MAX && untouched.iter().all(|share| *share <= WHOLE),
         ),
         Item::Key { about, .. } => match about {
             KeyItem::Ask { demand, share, need } => {

@@ -165,7 +165,10 @@ impl Node {
         let known = shard.place(id);
         if let Some(rule) = rule_of_full(&shard, known, limit, key, now)? {
             let about = KeyItem::Reset(now.wall / 1_000_000);
-            links.iter_mut().flat_map(|links| &mut links.all).for_each(|link| link.queue_for_key(id, &rule, about));
+            links
+                .iter_mut()
+                .flat_map(|links| links.members_mut())
+                .for_each(|link| link.queue_for_key(id, &rule, about));
             return Ok(Refunded { refunded: 0, capacity: rule.capacity(), remaining: rule.capacity() });
         }
         let place = shard.locate(known, id, limit, key, now)?;
@@ -181,7 +184,7 @@ impl Node {
             let shared = entry.shared.get_or_insert_default();
             shared.reset = shared.reset.max(shared.since).saturating_add(1).max(now.wall / 1_000_000);
             let about = KeyItem::Reset(shared.reset);
-            links.all.iter_mut().for_each(|link| link.queue_for_key(id, &entry.rule, about));
+            links.members_mut().for_each(|link| link.queue_for_key(id, &entry.rule, about));
         }
         Ok(Refunded { refunded, capacity, remaining: capacity })
     }

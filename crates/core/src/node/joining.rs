@@ -121,10 +121,10 @@ impl Node {
         links.meet_members(now.at);
         (links.is_confirmed, links.had_share) = (false, links.has_share);
         let due_share = links.due_share();
-        let mut spare = links.untouched.shrink(due_share, now.at);
+        let mut spare = links.untouched.shrink(due_share, now);
         // tokens received for a growth that the new list takes back are passed on
         let given = links.gifts;
-        let over = links.untouched.keep(&mut links.gifts, due_share, now.at);
+        let over = links.untouched.keep(&mut links.gifts, due_share, now);
         spare.iter_mut().zip(over).for_each(|(spare, over)| *spare = spare.saturating_add(over));
         // tokens that no longer fit go to new members, or else to all others
         let joined = |links: &Links, link: &Link| links.is_member(link) && !before.has(&link.replica.node, link.run);
@@ -242,7 +242,7 @@ impl Node {
         if is_new {
             links.untouched = Untouched::full(due_share);
         } else {
-            links.untouched.grow(due_share, &gifts, now.at);
+            links.untouched.grow(due_share, &gifts, now);
         }
         let mut over = Vec::new();
         for shard in &self.shards {

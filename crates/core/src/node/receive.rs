@@ -13,6 +13,7 @@ use crate::members::{List, Run};
 use crate::share::{Share, WHOLE, part_of};
 use crate::table::Shard;
 use crate::time::{Nanos, Now};
+use crate::untouched::add_gifts;
 use crate::view::ReplicaId;
 use crate::wire::{self, Counted, DecodeError, Header, Item, KeyItem};
 
@@ -81,7 +82,7 @@ impl Node {
                 let link = &mut links.all[place];
                 (link.said, link.has_share) = (true, has_share);
                 if header.to == links.run && !links.is_confirmed {
-                    links.gifts.iter_mut().zip(untouched).for_each(|(sum, gift)| *sum = sum.saturating_add(gift));
+                    add_gifts(&mut links.gifts, &untouched);
                 }
             }
             Item::Key { key, rule, about } => {
@@ -182,9 +183,13 @@ impl Node {
                 }
             }
             KeyItem::Reset(at) => {
+                let is_untouched = shard.place(key).is_none();
                 let entry = shard.entry_for(key, rule, now);
                 if reset(entry, at, now) {
                     changed.push(key);
+                } else if is_untouched {
+                    // the entry is newer than the reset, but lacks what was lost in a crash
+                    entry.fill(now);
                 }
             }
             KeyItem::Refund { amount, .. } if !links.is_confirmed => {

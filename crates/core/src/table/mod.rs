@@ -24,6 +24,8 @@ pub use tallies::{Tallies, Tally};
 
 /// How many random keys an eviction compares.
 const CANDIDATES: usize = 8;
+/// A node without peers keeps a full key for this long after its last request, so that operators can see it.
+const VISIBLE_FOR: Nanos = Nanos::from_secs(60);
 
 /// A part of the table. The fields that every check writes come first, so that they share a cache line with the lock.
 #[derive(Debug)]
@@ -274,7 +276,9 @@ impl Shard {
     pub fn sweep(&mut self, now: Now) {
         let mut place = 0;
         while place < self.entries.len() {
-            if self.entries[place].is_idle(self.due_share, &self.untouched, now) {
+            let entry = &self.entries[place];
+            let is_recent = entry.unreported > 0 && entry.demand.quiet_for(now.at) < VISIBLE_FOR;
+            if !is_recent && entry.is_idle(self.due_share, &self.untouched, now) {
                 self.entries.remove(place);
             } else {
                 place += 1;

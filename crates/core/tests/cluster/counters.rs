@@ -210,3 +210,17 @@ fn a_late_report_of_an_earlier_window_takes_nothing_from_the_current_one() {
         assert_eq!([0, 1].map(|i| cluster.remaining(i, KEY)), [70; 2], "{algorithm:?}, seed {seed}");
     }
 }
+
+#[test]
+fn a_single_node_drops_full_keys_and_counts_no_loss() {
+    let mut cluster = Cluster::new(1, limits(limit(Algorithm::TokenBucket, "100/s", Accuracy::Strict)));
+    cluster.max_keys = 10;
+    cluster.start(0);
+    for key in 0..20 {
+        assert!(cluster.check(0, &key.to_string(), 1).allowed);
+        cluster.run(SECOND);
+    }
+    assert_eq!((cluster.node(0).len(), cluster.node(0).evictions()), (10, 0));
+    cluster.run(61 * SECOND);
+    assert_eq!(cluster.node(0).len(), 0);
+}

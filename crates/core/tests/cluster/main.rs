@@ -5,6 +5,7 @@ mod batches;
 mod central;
 mod charges;
 mod counters;
+mod crashes;
 mod mistakes;
 mod network;
 mod options;
