@@ -244,7 +244,7 @@ impl Driver {
     /// The top `n` keys among those that callers of this node have used.
     #[must_use]
     pub fn top(&self, by: TopBy, n: usize) -> Vec<TopKey> {
-        self.0.node.top(by, n, self.now().at)
+        self.0.node.top_at(by, n, Some(self.now().at))
     }
 
     /// The peers as this node sees them.

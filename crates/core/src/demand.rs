@@ -53,6 +53,11 @@ impl Demand {
         (f64::from(present) + f64::from(before) * (1.0 - passed)) / SPAN
     }
 
+    /// Tokens requested per second at the time of the last request.
+    pub fn last_rate(&self) -> f64 {
+        self.recent(Nanos(u64::from(self.last) << MOMENT_BITS))
+    }
+
     /// The approximate time since the last request. Starts again from zero after six days.
     pub fn quiet_for(&self, now: Nanos) -> Nanos {
         let now = (now.0 >> MOMENT_BITS) as u32;

@@ -289,9 +289,15 @@ impl Node {
         sums
     }
 
-    /// The `n` busiest keys at this node.
+    /// The `n` busiest keys at this node, each with the demand at its last request.
     #[must_use]
-    pub fn top(&self, by: TopBy, n: usize, now: Nanos) -> Vec<TopKey> {
+    pub fn top(&self, by: TopBy, n: usize) -> Vec<TopKey> {
+        self.top_at(by, n, None)
+    }
+
+    /// The same, but with the demand at `now` if that is given.
+    #[must_use]
+    pub fn top_at(&self, by: TopBy, n: usize, now: Option<Nanos>) -> Vec<TopKey> {
         let mut top = Vec::new();
         for shard in &self.shards {
             shard.0.lock().top(by, n, now, &mut top);

@@ -329,11 +329,12 @@ impl Shard {
     }
 
     /// Adds its busiest keys to `top`.
-    pub fn top(&self, by: TopBy, n: usize, now: Nanos, top: &mut Vec<TopKey>) {
+    pub fn top(&self, by: TopBy, n: usize, now: Option<Nanos>, top: &mut Vec<TopKey>) {
+        let demand = |entry: &Entry| now.map_or_else(|| entry.demand.last_rate(), |now| entry.demand.rate(now));
         let count = |entry: &Entry| match by {
             TopBy::Granted => entry.granted,
             TopBy::Denied => u64::from(entry.denied),
-            TopBy::Demand => (entry.demand.rate(now) * 1000.0) as u64,
+            TopBy::Demand => (demand(entry) * 1000.0) as u64,
         };
         let mut busy: Vec<&Entry> = self.entries.iter().filter(|e| count(e) > 0 && e.text.is_some()).collect();
         if busy.len() > n && n > 0 {
@@ -345,7 +346,7 @@ impl Shard {
             key: entry.text.as_deref().unwrap_or_default().to_owned(),
             granted: entry.granted,
             denied: u64::from(entry.denied),
-            demand: entry.demand.rate(now),
+            demand: demand(entry),
         }));
     }
 

@@ -77,7 +77,7 @@ fn invalid_requests_change_nothing() {
 #[test]
 fn peeks_refunds_and_resets_add_no_key_to_the_table() {
     let node = full_node();
-    let names = || node.top(spillgate_core::view::TopBy::Granted, MAX_KEYS * 2, Nanos::ZERO).len();
+    let names = || node.top(spillgate_core::view::TopBy::Granted, MAX_KEYS * 2).len();
     for i in 0..3 * MAX_KEYS {
         let key = format!("new{i}");
         let peek = node.check(&check(&key, 0, "normal"), now(2), Attempt::First).expect("a rule");
