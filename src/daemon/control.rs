@@ -23,7 +23,7 @@ use crate::gateways::Gateways;
 use crate::history::History;
 use crate::metrics::{Metrics, Sample};
 use crate::redis::{Central, Mode};
-use crate::snapshot::Store;
+use crate::snapshot::SnapshotFile;
 use spillgate_core::view::{PeerState, ReplicaId};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -40,7 +40,7 @@ pub(super) struct DaemonControl {
     driver: Driver,
     metrics: Arc<Metrics>,
     cluster: Option<Cluster>,
-    snapshots: Option<Arc<Store>>,
+    snapshots: Option<Arc<SnapshotFile>>,
     cluster_name: Option<String>,
     central: Option<Central>,
     /// When Redis decides, as the configuration names it.
@@ -58,7 +58,7 @@ pub(super) struct Parts {
     pub(super) metrics: Arc<Metrics>,
     pub(super) cluster: Option<Cluster>,
     pub(super) central: Option<Central>,
-    pub(super) snapshots: Option<Arc<Store>>,
+    pub(super) snapshots: Option<Arc<SnapshotFile>>,
     pub(super) limits: Arc<LiveLimits>,
     pub(super) traffic: Arc<Traffic>,
 }
@@ -211,7 +211,7 @@ impl Control for DaemonControl {
         let Unused { error, restart_needed } = self.config.unused();
         Health {
             keys_evicted: self.driver.node().evictions(),
-            snapshots_fail: self.snapshots.as_ref().is_some_and(|store| store.is_failing()),
+            snapshots_fail: self.snapshots.as_ref().is_some_and(|file| file.is_failing()),
             configuration_error: error,
             restart_needed,
             ..health::of(self.cluster.as_ref())

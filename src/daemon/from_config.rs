@@ -28,7 +28,7 @@ use crate::config::{
 use crate::driver::Driver;
 use crate::exit::CouldNotStart;
 use crate::redis::{self, Central, When};
-use crate::snapshot::{self, Identity, Store};
+use crate::snapshot::{self, Identity, SnapshotFile};
 
 /// The number of shards of the table for each core, and the most in all. With this many, two threads seldom need the
 /// same shard, and what a check reads of a shard stays in the core's cache. 256 shards on two cores made a check about
@@ -109,7 +109,7 @@ pub(super) fn open_snapshots(
     let identity = Identity::new(&config.node.id, cluster, incarnation, hash_key);
     let directory = config.node.data_dir.as_deref().unwrap_or(Path::new("."));
     Snapshots {
-        store: Arc::new(Store::new(directory, identity, config.node.max_keys)),
+        file: Arc::new(SnapshotFile::new(directory, identity, config.node.max_keys)),
         driver: driver.clone(),
         every: config.node.snapshot_interval.into(),
         _claim: claim,

@@ -38,7 +38,7 @@ impl Join {
             let now = self.cluster.is_refused();
             if std::mem::replace(&mut refused, now) != now {
                 self.control.set_refused(now);
-                self.driver.set_held(now);
+                self.driver.set_suspended(now);
             }
         }
     }

@@ -129,7 +129,7 @@ impl Daemon {
             metrics: metrics.clone(),
             cluster: cluster.clone(),
             central: central.clone(),
-            snapshots: snapshots.as_ref().map(|s| s.store.clone()),
+            snapshots: snapshots.as_ref().map(|s| s.file.clone()),
             limits,
             traffic,
         };
@@ -197,7 +197,7 @@ impl Daemon {
         let ended = wait(self.cluster.as_ref(), stop_signal).await;
         systemd::tell_stopping();
         self.control.begin_draining();
-        self.driver.release_held();
+        self.driver.answer_waiting();
         if let Some(cluster) = &self.cluster {
             // before the shares are given away, so that the snapshot has what is used
             if let Some(snapshots) = &self.snapshots {

@@ -8,11 +8,11 @@ use tokio::sync::watch;
 
 use crate::driver::Driver;
 use crate::shutdown::wait_for_shutdown;
-use crate::snapshot::Store;
+use crate::snapshot::SnapshotFile;
 
 /// The node's snapshots on disk. No other process can use their directory meanwhile.
 pub(super) struct Snapshots {
-    pub(super) store: Arc<Store>,
+    pub(super) file: Arc<SnapshotFile>,
     pub(super) driver: Driver,
     pub(super) every: Duration,
     /// Reserves the directory while it is open.
@@ -22,7 +22,7 @@ pub(super) struct Snapshots {
 impl Snapshots {
     /// Restores the last snapshot.
     pub(super) fn restore(&self) {
-        self.store.restore(|part| {
+        self.file.restore(|part| {
             let restored = self.driver.restore(part).map_err(|e| format!("a part of it: {e}"))?;
             Ok((restored.keys, restored.dropped))
         });
@@ -46,7 +46,7 @@ impl Snapshots {
         let snapshots = self.clone();
         let writing = tokio::task::spawn_blocking(move || {
             let mut parts = snapshots.driver.node().saved_parts();
-            snapshots.store.write(std::iter::from_fn(|| parts.next(snapshots.driver.now())));
+            snapshots.file.write(std::iter::from_fn(|| parts.next(snapshots.driver.now())));
         });
         if let Err(error) = writing.await {
             tracing::error!(%error, "writing a snapshot failed");

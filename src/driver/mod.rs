@@ -275,8 +275,8 @@ impl Driver {
     }
 
     /// Sets whether the node must grant nothing for now.
-    pub fn set_held(&self, held: bool) {
-        self.0.node.set_suspended(held, self.now());
+    pub fn set_suspended(&self, suspended: bool) {
+        self.0.node.set_suspended(suspended, self.now());
     }
 
     /// Handles a message from a peer.
@@ -320,7 +320,7 @@ impl Driver {
     }
 
     /// Sends all held answers as they are, and holds none from now on.
-    pub fn release_held(&self) {
+    pub fn answer_waiting(&self) {
         self.0.closing.store(true, Relaxed);
         self.0.node.answer_all(&mut &*self.0);
     }

@@ -155,7 +155,7 @@ impl Central {
     /// Lets a node grant that has waited for Redis to answer or to fail.
     fn release(&self) {
         if self.0.holds_back.swap(false, Relaxed) {
-            self.0.driver.set_held(false);
+            self.0.driver.set_suspended(false);
         }
     }
 
@@ -182,7 +182,7 @@ impl Central {
         let alone = !peers.iter().any(|p| p.state == PeerState::Alive);
         let said = |node: &str| {
             let (word, _) = presences.get(node).filter(|(_, before)| *before < PRESENCE_BELIEVED)?;
-            Some(if word == BY_REDIS { Decider::Store } else { Decider::Nodes })
+            Some(if word == BY_REDIS { Decider::Redis } else { Decider::Nodes })
         };
         let shares = peers.iter().any(|p| goes_on_without_store(p.state, said(&p.replica.node)));
         // Redis knows all that is used only if nobody grants without it
@@ -191,7 +191,7 @@ impl Central {
         let cut_off = self.is_cut_off();
         let switched = shared.switch.lock().look(now, cut_off);
         match switched {
-            Some(Decider::Store) => {
+            Some(Decider::Redis) => {
                 shared.episode.fetch_add(1, Relaxed);
                 shared.decides.store(true, Relaxed);
                 shared.switches[0].fetch_add(1, Relaxed);

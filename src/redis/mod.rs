@@ -173,11 +173,11 @@ impl Central {
     /// Creates the state for the node of `driver`. Only [`Central::run`] connects to Redis.
     #[must_use]
     pub fn new(driver: Driver, cluster: String, address: String, target: Target, when: When) -> Self {
-        let decider = if matches!(when, When::Always { .. }) { Decider::Store } else { Decider::Nodes };
+        let decider = if matches!(when, When::Always { .. }) { Decider::Redis } else { Decider::Nodes };
         // other nodes that start at the same time would grant the same tokens
         let holds_back = matches!(when, When::Always { alone: true, .. });
         if holds_back {
-            driver.set_held(true);
+            driver.set_suspended(true);
         }
         Self(Arc::new(Shared {
             driver,
@@ -189,10 +189,10 @@ impl Central {
             link: Mutex::new(None),
             health: Health::default(),
             switch: Mutex::new(Switch::new(decider)),
-            decides: AtomicBool::new(decider == Decider::Store),
+            decides: AtomicBool::new(decider == Decider::Redis),
             shares: AtomicBool::new(false),
             alone: AtomicBool::new(false),
-            awaited: AtomicBool::new(decider == Decider::Store),
+            awaited: AtomicBool::new(decider == Decider::Redis),
             holds_back: AtomicBool::new(holds_back),
             episode: AtomicU32::new(1),
             switches: [AtomicU64::new(0), AtomicU64::new(0)],

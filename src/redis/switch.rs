@@ -21,7 +21,7 @@ pub enum Decider {
     /// The nodes.
     Nodes,
     /// The central store.
-    Store,
+    Redis,
 }
 
 /// Who decides, and whether that is about to change.
@@ -41,7 +41,7 @@ impl Switch {
 
     /// Notes whether the node is cut off at `now`. Returns the new decider if it changes.
     pub fn look(&mut self, now: Nanos, cut_off: bool) -> Option<Decider> {
-        let (wanted, patience) = if cut_off { (Decider::Store, CUT_OFF_AFTER) } else { (Decider::Nodes, BACK_AFTER) };
+        let (wanted, patience) = if cut_off { (Decider::Redis, CUT_OFF_AFTER) } else { (Decider::Nodes, BACK_AFTER) };
         if wanted == self.decider {
             self.other_since = None;
             return None;
@@ -70,7 +70,7 @@ pub const fn is_cut_off(alive: usize, expected: bool, min_peers: u64) -> bool {
 #[must_use]
 pub fn goes_on_without_store(state: PeerState, said: Option<Decider>) -> bool {
     match state {
-        PeerState::Alive => said != Some(Decider::Store),
+        PeerState::Alive => said != Some(Decider::Redis),
         _ => state == PeerState::Silent && said == Some(Decider::Nodes),
     }
 }
@@ -88,7 +88,7 @@ mod tests {
         assert_eq!(switch.look(ms(1199), false), None);
         assert_eq!(switch.look(ms(1200), true), None, "heard of in between");
         assert_eq!(switch.look(ms(2399), true), None);
-        assert_eq!(switch.look(ms(2400), true), Some(Decider::Store));
+        assert_eq!(switch.look(ms(2400), true), Some(Decider::Redis));
         assert_eq!(switch.look(ms(9000), true), None, "told once");
         assert_eq!(switch.look(ms(10_000), false), None);
         assert_eq!(switch.look(ms(10_999), true), None);
@@ -111,10 +111,10 @@ mod tests {
         for (state, said, goes_on) in [
             (P::Alive, None, true),
             (P::Alive, Some(D::Nodes), true),
-            (P::Alive, Some(D::Store), false),
+            (P::Alive, Some(D::Redis), false),
             (P::Silent, None, false),
             (P::Silent, Some(D::Nodes), true),
-            (P::Silent, Some(D::Store), false),
+            (P::Silent, Some(D::Redis), false),
         ] {
             assert_eq!(goes_on_without_store(state, said), goes_on, "{state:?} {said:?}");
         }

@@ -31,7 +31,7 @@ const BYTES_MIN: u64 = 1 << 20;
 
 /// The place where a node keeps its snapshot.
 #[derive(Debug)]
-pub struct Store {
+pub struct SnapshotFile {
     directory: PathBuf,
     identity: Identity,
     bytes_max: u64,
@@ -58,8 +58,8 @@ pub struct Written {
     pub bytes: u64,
 }
 
-impl Store {
-    /// Creates the store for the node `identity`, which keeps at most `max_keys` keys.
+impl SnapshotFile {
+    /// The snapshot file of the node `identity`, which keeps at most `max_keys` keys.
     #[must_use]
     pub fn new(directory: &Path, identity: Identity, max_keys: usize) -> Self {
         let bytes_max = BYTES_MIN + KEY_BYTES_MAX * max_keys as u64;

@@ -6,8 +6,8 @@ fn identity() -> Identity {
     Identity::new("a", Some("prod"), 5, &[1; 16])
 }
 
-fn store(directory: &Path) -> Store {
-    Store::new(directory, identity(), 1000)
+fn snapshots(directory: &Path) -> SnapshotFile {
+    SnapshotFile::new(directory, identity(), 1000)
 }
 
 fn slices() -> Vec<Vec<u8>> {
@@ -15,9 +15,9 @@ fn slices() -> Vec<Vec<u8>> {
 }
 
 /// Returns the slices that a restart restores.
-fn found(store: &Store) -> Vec<Vec<u8>> {
+fn found(snapshots: &SnapshotFile) -> Vec<Vec<u8>> {
     let mut found = Vec::new();
-    store.restore(|slice| {
+    snapshots.restore(|slice| {
         found.push(slice.to_vec());
         Ok((1, 0))
     });
@@ -34,23 +34,23 @@ fn names(directory: &Path) -> Vec<String> {
 #[test]
 fn what_was_written_is_found_and_nobody_else_may_read_it() {
     let directory = tempfile::tempdir().unwrap();
-    let store = store(directory.path());
+    let snapshots = snapshots(directory.path());
     for _ in 0..2 {
-        store.write(slices().into_iter());
-        assert_eq!(found(&store), slices());
+        snapshots.write(slices().into_iter());
+        assert_eq!(found(&snapshots), slices());
         assert_eq!(names(directory.path()), [FILE]);
     }
     let metadata = fs::metadata(directory.path().join(FILE)).unwrap();
     assert_eq!(metadata.permissions().mode() & 0o777, 0o600);
-    assert_eq!(store.written(), Written { written: 2, failed: 0, bytes: metadata.len() });
+    assert_eq!(snapshots.written(), Written { written: 2, failed: 0, bytes: metadata.len() });
 }
 
 /// Damages the snapshot at many places.
 #[test]
 fn a_torn_snapshot_is_set_aside_and_no_slice_of_it_is_taken() {
     let directory = tempfile::tempdir().unwrap();
-    let store = store(directory.path());
-    store.write(slices().into_iter());
+    let snapshots = snapshots(directory.path());
+    snapshots.write(slices().into_iter());
     let path = directory.path().join(FILE);
     let whole = fs::read(&path).unwrap();
     let mut spoilt: Vec<Vec<u8>> = (0..whole.len()).step_by(97).map(|cut| whole[..cut].to_vec()).collect();
@@ -63,14 +63,14 @@ fn a_torn_snapshot_is_set_aside_and_no_slice_of_it_is_taken() {
     }
     for (i, bytes) in spoilt.into_iter().enumerate() {
         fs::write(&path, &bytes).unwrap();
-        assert_eq!(found(&store), Vec::<Vec<u8>>::new(), "case {i}");
+        assert_eq!(found(&snapshots), Vec::<Vec<u8>>::new(), "case {i}");
         let names = names(directory.path());
         assert!(names.len() == 1 && names[0] != FILE, "case {i}: {names:?}");
         fs::remove_file(directory.path().join(&names[0])).unwrap();
     }
     // the next snapshot can still be written
-    store.write(slices().into_iter());
-    assert_eq!(found(&store), slices());
+    snapshots.write(slices().into_iter());
+    assert_eq!(found(&snapshots), slices());
 }
 
 #[test]
@@ -83,36 +83,36 @@ fn a_snapshot_of_another_node_cluster_secret_or_version_is_set_aside_with_its_re
         (Identity::new("a", Some("prod"), 5, &[2; 16]), "foreign"),
     ];
     for (identity, name) in cases {
-        Store::new(directory.path(), identity, 1000).write(slices().into_iter());
-        assert!(found(&store(directory.path())).is_empty());
+        SnapshotFile::new(directory.path(), identity, 1000).write(slices().into_iter());
+        assert!(found(&snapshots(directory.path())).is_empty());
         assert_eq!(names(directory.path()), [format!("{FILE}.{name}")]);
     }
     let path = directory.path().join(FILE);
     fs::write(&path, "spillgate snapshot 2\nwhatever that may mean").unwrap();
-    assert!(found(&store(directory.path())).is_empty());
+    assert!(found(&snapshots(directory.path())).is_empty());
     assert_eq!(names(directory.path()), [format!("{FILE}.foreign"), format!("{FILE}.newer")]);
 }
 
 #[test]
 fn a_snapshot_of_which_nothing_counts_any_more_is_stale() {
     let directory = tempfile::tempdir().unwrap();
-    let store = store(directory.path());
-    store.write(slices().into_iter());
-    store.restore(|_| Ok((0, 3)));
+    let snapshots = snapshots(directory.path());
+    snapshots.write(slices().into_iter());
+    snapshots.restore(|_| Ok((0, 3)));
     assert_eq!(names(directory.path()), [format!("{FILE}.stale")]);
     // an empty snapshot of an idle node is valid
-    store.write(std::iter::empty());
-    assert!(found(&store).is_empty());
+    snapshots.write(std::iter::empty());
+    assert!(found(&snapshots).is_empty());
     assert_eq!(names(directory.path()), [FILE.to_owned(), format!("{FILE}.stale")]);
 }
 
 #[test]
 fn a_directory_that_was_removed_is_made_anew() {
     let directory = tempfile::tempdir().unwrap();
-    let store = store(directory.path());
+    let snapshots = snapshots(directory.path());
     fs::remove_dir(directory.path()).unwrap();
-    store.write(slices().into_iter());
-    assert_eq!(found(&store).len(), slices().len());
+    snapshots.write(slices().into_iter());
+    assert_eq!(found(&snapshots).len(), slices().len());
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn what_is_no_file_is_set_aside_and_not_waited_for() {
     let path = directory.path().join(FILE);
     assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
     assert_eq!(peek(directory.path(), "a", Some("prod")), None);
-    assert!(found(&store(directory.path())).is_empty());
+    assert!(found(&snapshots(directory.path())).is_empty());
     assert_eq!(names(directory.path()), [format!("{FILE}.unreadable")]);
 }
 
@@ -130,40 +130,40 @@ fn what_is_no_file_is_set_aside_and_not_waited_for() {
 #[test]
 fn a_full_disk_costs_the_snapshot_and_leaves_the_last_one() {
     let directory = tempfile::tempdir().unwrap();
-    let store = store(directory.path());
-    store.write(slices().into_iter());
+    let snapshots = snapshots(directory.path());
+    snapshots.write(slices().into_iter());
     std::os::unix::fs::symlink("/dev/full", directory.path().join(format!("{FILE}.tmp"))).unwrap();
-    store.write(slices().into_iter().chain(slices()));
-    assert_eq!(found(&store), slices());
-    let Written { written, failed, .. } = store.written();
+    snapshots.write(slices().into_iter().chain(slices()));
+    assert_eq!(found(&snapshots), slices());
+    let Written { written, failed, .. } = snapshots.written();
     assert_eq!((written, failed), (1, 1));
     // the failed write has removed the link
     assert_eq!(names(directory.path()), [FILE]);
-    store.write(slices().into_iter());
-    assert_eq!(store.written().written, 2);
+    snapshots.write(slices().into_iter());
+    assert_eq!(snapshots.written().written, 2);
 }
 
 #[test]
 fn a_snapshot_grows_no_larger_than_its_bound() {
     let directory = tempfile::tempdir().unwrap();
-    let store = store(directory.path());
+    let snapshots = snapshots(directory.path());
     let slice = vec![1; 100_000];
-    store.write(std::iter::repeat_n(slice.clone(), 1000));
+    snapshots.write(std::iter::repeat_n(slice.clone(), 1000));
     let bytes = fs::metadata(directory.path().join(FILE)).unwrap().len();
     assert!(bytes <= BYTES_MIN + 1000 * KEY_BYTES_MAX && bytes > 1_000_000, "{bytes}");
     // the part that was written is valid
-    assert_eq!(found(&store).len() as u64, bytes / 100_004);
+    assert_eq!(found(&snapshots).len() as u64, bytes / 100_004);
 }
 
 #[test]
 fn the_last_run_is_told_of_before_the_node_is_made() {
     let directory = tempfile::tempdir().unwrap();
     assert_eq!(peek(directory.path(), "a", None), None);
-    Store::new(directory.path(), Identity::new("a", None, 7, &[0x0f; 16]), 1000).write(std::iter::empty());
+    SnapshotFile::new(directory.path(), Identity::new("a", None, 7, &[0x0f; 16]), 1000).write(std::iter::empty());
     assert_eq!(peek(directory.path(), "a", None), Some((7, Some([0x0f; 16]))));
     assert_eq!(peek(directory.path(), "b", None), None);
     // the key of a cluster stays secret
-    store(directory.path()).write(std::iter::empty());
+    snapshots(directory.path()).write(std::iter::empty());
     assert_eq!(peek(directory.path(), "a", Some("prod")), Some((5, None)));
 }
 

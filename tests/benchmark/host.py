@@ -1,4 +1,4 @@
-"""Starts and ends processes on this machine, and measures what they use. Must not depend on what is measured."""
+"""Starts and ends processes on this machine, and measures what they use."""
 
 import json
 import os

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
 use spillgate::cluster::ClusterSecret;
-use spillgate::snapshot::{Identity, Store};
+use spillgate::snapshot::{Identity, SnapshotFile};
 use spillgate_core::decision::LimitRef;
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::Limits;
@@ -219,7 +219,7 @@ fn write_format_1(directory: &TempDir, name: &str, cluster: Option<&str>, hash_k
     };
     let identity = Identity::new(name, cluster, 1, &hash_key);
     let limits = [("api", 0, bucket), ("leaky", 1, bucket), ("window", 2, window), ("sliding", 3, window)];
-    Store::new(&data_dir(directory, name), identity, 1000).write(limits.into_iter().map(part));
+    SnapshotFile::new(&data_dir(directory, name), identity, 1000).write(limits.into_iter().map(part));
 }
 
 async fn seven_hundred_are_left(daemon: &Daemon) {

@@ -55,9 +55,9 @@ fn node(name: &str, algorithm: Algorithm, accuracy: Accuracy, (burst, rate): Quo
 
 /// Messages to deliver.
 #[derive(Default)]
-struct Post(Vec<Vec<u8>>);
+struct Output(Vec<Vec<u8>>);
 
-impl Outbox for Post {
+impl Outbox for Output {
     fn send(&mut self, _: &ReplicaId, bytes: Vec<u8>) {
         self.0.push(bytes);
     }
@@ -67,19 +67,19 @@ impl Outbox for Post {
 
 /// Runs a tick of `from`, and delivers its messages to `to`.
 fn tell(from: &Node, to: &Node, now: Now) {
-    let mut post = Post::default();
-    from.tick(now, &mut post);
-    deliver(post, from, to, now);
+    let mut output = Output::default();
+    from.tick(now, &mut output);
+    deliver(output, from, to, now);
 }
 
 /// Delivers messages of `from` to `to`, and the responses of both.
-fn deliver<'a>(mut post: Post, mut from: &'a Node, mut to: &'a Node, now: Now) {
-    while !post.0.is_empty() {
-        let mut answers = Post::default();
-        for message in post.0 {
+fn deliver<'a>(mut output: Output, mut from: &'a Node, mut to: &'a Node, now: Now) {
+    while !output.0.is_empty() {
+        let mut answers = Output::default();
+        for message in output.0 {
             to.receive(from.replica(), &message, now, &mut answers).expect("a good message");
         }
-        (post, from, to) = (answers, to, from);
+        (output, from, to) = (answers, to, from);
     }
 }
 
@@ -94,7 +94,7 @@ fn settle(node: &Node, peer: Option<&Node>, clock: &Clock) {
                 tell(node, peer, now);
                 tell(peer, node, now);
             }
-            None => node.tick(now, &mut Post::default()),
+            None => node.tick(now, &mut Output::default()),
         }
     }
     clock.set(now);
@@ -133,10 +133,10 @@ fn pair(algorithm: Algorithm, accuracy: Accuracy, quotas: Quotas, clock: &Clock)
     let [a, b] = ["a", "b"].map(|name| node(name, algorithm, accuracy, quotas, true));
     let mut now = clock.now();
     for (node, peer) in [(&a, &b), (&b, &a)] {
-        let mut post = Post::default();
-        node.peer_up(peer.replica(), now, &mut post);
-        node.set_meeting(false, now, &mut post);
-        deliver(post, node, peer, now);
+        let mut output = Output::default();
+        node.peer_up(peer.replica(), now, &mut output);
+        node.set_meeting(false, now, &mut output);
+        deliver(output, node, peer, now);
     }
     while !(a.standing().has_share && b.standing().has_share) {
         now = Now::at(now.at.plus(TICK));
@@ -286,10 +286,10 @@ fn receive_report(keys: &[String]) {
     for _ in 0..1_000 {
         now = Now::at(now.at.plus(ALL_TOLD));
         warm(&b, &keys[..TOLD], now);
-        let (mut post, mut answers) = (Post::default(), Post::default());
-        b.tick(now, &mut post);
+        let (mut output, mut answers) = (Output::default(), Output::default());
+        b.tick(now, &mut output);
         let start = used();
-        for bytes in post.0 {
+        for bytes in output.0 {
             a.receive(b.replica(), &bytes, now, &mut answers).expect("a good message");
         }
         nanos.push((used() - start) as f64);
@@ -308,11 +308,11 @@ fn tick(keys: &[String]) {
         now = Now::at(now.at.plus(ALL_TOLD));
         warm(&a, &keys[..DIRTY], now);
         for nanos in [&mut dirty, &mut quiet] {
-            let mut post = Post::default();
+            let mut output = Output::default();
             let start = used();
-            a.tick(now, &mut post);
+            a.tick(now, &mut output);
             nanos.push((used() - start) as f64);
-            deliver(post, &a, &b, now);
+            deliver(output, &a, &b, now);
             now = Now::at(now.at.plus(TICK));
         }
         tell(&b, &a, now);

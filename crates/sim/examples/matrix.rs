@@ -5,11 +5,11 @@
 #[path = "../tests/matrix/mod.rs"]
 mod matrix;
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread::available_parallelism;
 
 use matrix::Cell;
+use parking_lot::Mutex;
 use spillgate_sim::measure::Measures;
 use spillgate_sim::run::{RunResult, run};
 
@@ -30,7 +30,7 @@ fn main() -> std::io::Result<()> {
                 wrong.fetch_add(complaints.len(), Relaxed);
                 let told: String = complaints.iter().map(|complaint| format!("\n  {complaint}")).collect();
                 println!("{line}{told}");
-                lines.lock().expect("nobody panicked").push((at, line));
+                lines.lock().push((at, line));
             }
         }
     };
@@ -39,7 +39,7 @@ fn main() -> std::io::Result<()> {
             scope.spawn(work);
         }
     });
-    let mut lines = lines.into_inner().expect("nobody panicked");
+    let mut lines = lines.into_inner();
     // the sort is stable, and the two lines of a cell are already in order
     lines.sort_by_key(|(at, _)| *at);
     let short = lines.iter().filter(|(_, line)| line.ends_with("no")).count();

@@ -1,8 +1,8 @@
 //! Runs a simulation from the first event to the last, or many simulations in parallel.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use spillgate_core::time::Nanos;
 
@@ -131,7 +131,7 @@ pub fn run_jobs(jobs: &[Job<'_>], threads: usize, done: &(dyn Fn(usize) + Sync))
             jobs.get(place).map(|job| (place, job))
         } {
             let result = run(job.scenario, job.strategy, job.seed);
-            results.lock().unwrap_or_else(PoisonError::into_inner)[place] = Some(result);
+            results.lock()[place] = Some(result);
             done(place);
         }
     };
@@ -141,7 +141,7 @@ pub fn run_jobs(jobs: &[Job<'_>], threads: usize, done: &(dyn Fn(usize) + Sync))
         }
         work();
     });
-    let results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let results = results.into_inner();
     results.into_iter().flatten().collect()
 }
 

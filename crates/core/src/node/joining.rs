@@ -79,9 +79,9 @@ impl Node {
     }
 
     /// Sets whether the node must not grant anything for now, because its peers reject it.
-    pub fn set_suspended(&self, held: bool, now: Now) {
+    pub fn set_suspended(&self, suspended: bool, now: Now) {
         let mut links = self.links.lock();
-        links.is_suspended = held;
+        links.is_suspended = suspended;
         self.publish(&links, now.at);
     }
 

@@ -11,13 +11,13 @@ const KEY: &str = "k";
 
 fn refund(cluster: &mut Cluster, i: usize, tokens: u64) -> u64 {
     let refunded = cluster.call(i, |node, now, _| node.refund(LimitRef::Named("api"), KEY, tokens, now));
-    cluster.call(i, |node, now, post| node.flush(now, post));
+    cluster.call(i, |node, now, output| node.flush(now, output));
     refunded.expect("a limit").refunded
 }
 
 fn reset(cluster: &mut Cluster, i: usize) {
     cluster.call(i, |node, now, _| node.reset(LimitRef::Named("api"), KEY, now)).expect("a limit");
-    cluster.call(i, |node, now, post| node.flush(now, post));
+    cluster.call(i, |node, now, output| node.flush(now, output));
 }
 
 /// The grants and refunds of node `of`, as far as node `i` knows them.

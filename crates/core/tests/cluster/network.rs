@@ -48,12 +48,12 @@ type Due = (u64, usize, Option<(usize, usize)>);
 
 /// The messages and responses of a call.
 #[derive(Debug, Default)]
-pub struct Post {
+pub struct Output {
     pub messages: Vec<(ReplicaId, Vec<u8>)>,
     pub answers: Vec<(u64, Vec<Decision>)>,
 }
 
-impl Outbox for Post {
+impl Outbox for Output {
     fn send(&mut self, to: &ReplicaId, bytes: Vec<u8>) {
         self.messages.push((to.clone(), bytes));
     }
@@ -208,9 +208,9 @@ impl Cluster {
             let id = self.node(peer).replica().clone();
             let earlier = self.node(at).peers(Nanos(self.now));
             for old in earlier.iter().map(|view| &view.replica).filter(|old| old.node == id.node && **old != id) {
-                self.call(at, |node, now, post| node.peer_ended(old, now, post));
+                self.call(at, |node, now, output| node.peer_ended(old, now, output));
             }
-            self.call(at, |node, now, post| node.peer_up(&id, now, post));
+            self.call(at, |node, now, output| node.peer_up(&id, now, output));
         }
     }
 
@@ -220,7 +220,7 @@ impl Cluster {
         let known = self.node(i).peers(Nanos(self.now));
         let is_known = |j: &usize| known.iter().any(|view| view.replica == *self.node(*j).replica());
         let meeting = !self.up().iter().all(|j| *j == i || is_known(j));
-        self.call(i, |node, now, post| node.set_meeting(meeting, now, post));
+        self.call(i, |node, now, output| node.set_meeting(meeting, now, output));
     }
 
     pub fn crash(&mut self, i: usize) {
@@ -231,7 +231,7 @@ impl Cluster {
     /// Lets a node leave. Its process ends once all reachable nodes have confirmed its messages, or after 100 ms.
     pub fn leave(&mut self, i: usize) {
         self.machines[i].leaving = true;
-        self.call(i, |node, now, post| node.leave(now, post));
+        self.call(i, |node, now, output| node.leave(now, output));
         let reached: Vec<usize> =
             self.up().into_iter().filter(|j| *j != i && !self.is_cut(i, *j) && !self.is_cut(*j, i)).collect();
         for _ in 0..20 {
@@ -244,7 +244,7 @@ impl Cluster {
         let gone = self.node(i).replica().clone();
         self.crash(i);
         for j in reached {
-            self.call(j, |node, now, post| node.peer_ended(&gone, now, post));
+            self.call(j, |node, now, output| node.peer_ended(&gone, now, output));
         }
     }
 
@@ -292,17 +292,17 @@ impl Cluster {
     }
 
     /// Calls the node, then sends its messages and records its responses.
-    pub fn call<T>(&mut self, i: usize, call: impl FnOnce(&Node, Now, &mut Post) -> T) -> T {
+    pub fn call<T>(&mut self, i: usize, call: impl FnOnce(&Node, Now, &mut Output) -> T) -> T {
         let now = self.present(i);
-        let mut post = Post::default();
+        let mut output = Output::default();
         let node = self.node(i);
-        let result = call(node, now, &mut post);
+        let result = call(node, now, &mut output);
         while node.needs_peers() {
-            node.ask_peers(now, &mut post);
+            node.ask_peers(now, &mut output);
         }
         let from = node.replica().clone();
-        self.answers.extend(post.answers.into_iter().map(|(ticket, decisions)| (self.now, i, ticket, decisions)));
-        for (to, bytes) in post.messages {
+        self.answers.extend(output.answers.into_iter().map(|(ticket, decisions)| (self.now, i, ticket, decisions)));
+        for (to, bytes) in output.messages {
             self.sent = (self.sent.0 + 1, self.sent.1 + bytes.len() as u64);
             let place = to.node.trim_start_matches('n').parse::<usize>().expect("a machine");
             let arrives = self.now + self.delay.0 + self.random.below(self.delay.1 + 1);
@@ -339,7 +339,7 @@ impl Cluster {
                 let message = self.wires.get_mut(&pair).and_then(|wire| wire.under_way.pop_front());
                 let Some((_, from, to, bytes)) = message else { continue };
                 if self.machines[i].node.as_ref().is_some_and(|node| *node.replica() == to) {
-                    self.call(i, |node, now, post| node.receive(&from, &bytes, now, post)).expect("a message");
+                    self.call(i, |node, now, output| node.receive(&from, &bytes, now, output)).expect("a message");
                 }
             } else if self.machines[i].ticks <= at {
                 self.machines[i].ticks = at + TICK;

@@ -211,10 +211,10 @@ fn a_joining_node_that_loses_its_only_peer_looks_for_others_before_it_takes_the_
     cluster.start(0);
     cluster.hold(0, 1);
     cluster.start(1);
-    cluster.call(1, |node, now, post| node.set_meeting(false, now, post));
+    cluster.call(1, |node, now, output| node.set_meeting(false, now, output));
     let gone = cluster.node(0).replica().clone();
     cluster.crash(0);
-    cluster.call(1, |node, now, post| node.peer_ended(&gone, now, post));
+    cluster.call(1, |node, now, output| node.peer_ended(&gone, now, output));
     assert!(!cluster.node(1).standing().has_share);
     cluster.run(300 * MS);
     assert!(cluster.node(1).standing().has_share, "without another peer, the node takes the whole limit");

@@ -75,7 +75,7 @@ fn a_snapshot_misses_no_key_while_others_are_dropped() {
     while let Some(part) = parts.next(now) {
         kept.push(part);
         now.at.0 += SECOND / 50;
-        cluster.node(0).tick(now, &mut crate::network::Post::default());
+        cluster.node(0).tick(now, &mut crate::network::Output::default());
     }
     let fresh = self::cluster(1, Algorithm::TokenBucket, "1000/s", Accuracy::Strict);
     let before = spillgate_core::time::Now { wall: cluster.present(0).wall, ..fresh.present(0) };

@@ -75,9 +75,9 @@ fn refunded_tokens_go_to_waiting_requests_at_once() {
     let tickets: Vec<u64> = [2, 1].map(|cost| queue(&mut cluster, 0, cost, 10 * SECOND).expect("it waits")).to_vec();
     cluster.run(SECOND);
     let limit = LimitRef::Named("api");
-    cluster.call(0, |node, now, post| {
+    cluster.call(0, |node, now, output| {
         node.refund(limit, "k", 3, now).expect("a limit");
-        node.retry_key(limit, "k", now, post);
+        node.retry_key(limit, "k", now, output);
     });
     let answered: Vec<_> = cluster.answers.iter().map(|(at, _, ticket, d)| (*at, *ticket, d[0].allowed)).collect();
     assert_eq!(answered, [(cluster.now, tickets[0], true), (cluster.now, tickets[1], true)]);
@@ -97,9 +97,9 @@ fn a_refused_priority_does_not_refuse_another_one() {
     };
     let [_, normal] = ["batch", "normal"].map(|priority| queue(&mut cluster, priority));
     let limit = LimitRef::Named("api");
-    cluster.call(0, |node, now, post| {
+    cluster.call(0, |node, now, output| {
         node.refund(limit, "k", 2, now).expect("a limit");
-        node.retry_key(limit, "k", now, post);
+        node.retry_key(limit, "k", now, output);
     });
     let answered: Vec<_> = cluster.answers.iter().map(|(_, _, ticket, d)| (*ticket, d[0].allowed)).collect();
     assert_eq!(answered, [(normal, true)]);
@@ -120,7 +120,7 @@ fn a_node_that_stops_answers_all_waiting_requests() {
     let mut cluster = cluster(1, "1/h", 1);
     assert!(cluster.check(0, "k", 1).allowed);
     let tickets: Vec<u64> = (0..3).map(|_| queue(&mut cluster, 0, 1, 10 * SECOND).expect("it waits")).collect();
-    cluster.call(0, |node, _, post| node.answer_all(post));
+    cluster.call(0, |node, _, output| node.answer_all(output));
     let answered: Vec<_> = cluster.answers.iter().map(|(_, _, ticket, d)| (*ticket, d[0].allowed)).collect();
     assert_eq!(answered, tickets.iter().map(|ticket| (*ticket, false)).collect::<Vec<_>>());
     assert_eq!(cluster.node(0).next_due(), None);

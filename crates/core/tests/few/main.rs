@@ -157,12 +157,12 @@ fn nodes_that_join_in_quick_succession_cost_no_token() {
             for new in 3..6 {
                 cluster.nodes.push(Some(node(new, &limits)));
                 for peer in 0..new {
-                    cluster.call(new, |node, now, post| node.peer_up(&replica(peer), now, post));
-                    cluster.call(peer, |node, now, post| node.peer_up(&replica(new), now, post));
+                    cluster.call(new, |node, now, output| node.peer_up(&replica(peer), now, output));
+                    cluster.call(peer, |node, now, output| node.peer_up(&replica(new), now, output));
                 }
             }
             for new in 3..6 {
-                cluster.call(new, |node, now, post| node.set_meeting(false, now, post));
+                cluster.call(new, |node, now, output| node.set_meeting(false, now, output));
             }
             assert_eq!(spent + cluster.drain(&[0, 1, 2, 3, 4, 5], 300), 200, "{algorithm:?}");
         }
@@ -198,7 +198,7 @@ fn tokens_of_a_leaving_node_count_even_if_they_arrive_late() {
     for algorithm in Algorithm::ALL {
         let mut cluster = Cluster::new(3, &limits(algorithm, 300));
         cluster.late = Some((0, 1));
-        cluster.call(0, |node, now, post| node.leave(now, post));
+        cluster.call(0, |node, now, output| node.leave(now, output));
         cluster.pass(Nanos::from_millis(150));
         cluster.late = None;
         cluster.pass(Nanos::SECOND);
@@ -294,9 +294,9 @@ fn nodes_that_start_together_have_the_whole_limit_even_if_one_is_late() {
         let limits = limits(algorithm, 300);
         let mut cluster = Cluster::begin(3, &limits);
         for (one, other) in [(0, 1), (1, 0)] {
-            cluster.call(one, |node, now, post| node.peer_up(&replica(other), now, post));
+            cluster.call(one, |node, now, output| node.peer_up(&replica(other), now, output));
         }
-        cluster.call(1, |node, now, post| node.set_meeting(false, now, post));
+        cluster.call(1, |node, now, output| node.set_meeting(false, now, output));
         cluster.pass(Nanos::from_millis(100));
         cluster.meet();
         assert_eq!(cluster.drain(&[0, 1, 2], 400), 300, "{algorithm:?}");

@@ -16,13 +16,13 @@ pub const FORGET: Nanos = Nanos::from_secs(60);
 const WAIT: Nanos = Nanos::from_millis(100);
 
 #[derive(Default)]
-pub struct Post {
+pub struct Output {
     messages: VecDeque<(usize, ReplicaId, Vec<u8>)>,
     answer: Option<Decision>,
     from: usize,
 }
 
-impl Outbox for Post {
+impl Outbox for Output {
     fn send(&mut self, to: &ReplicaId, bytes: Vec<u8>) {
         self.messages.push_back((self.from, to.clone(), bytes));
     }
@@ -35,7 +35,7 @@ impl Outbox for Post {
 pub struct Cluster {
     pub nodes: Vec<Option<Node>>,
     pub now: Nanos,
-    pub post: Post,
+    pub output: Output,
     tickets: u64,
     /// Messages from the first node to the second are held back.
     pub late: Option<(usize, usize)>,
@@ -75,15 +75,15 @@ impl Cluster {
     /// Nodes that have not met yet.
     pub fn begin(nodes: usize, limits: &Limits) -> Self {
         let nodes = (0..nodes).map(|i| Some(node(i, limits))).collect();
-        Self { nodes, now: Nanos::SECOND, post: Post::default(), tickets: 0, late: None, patience: WAIT, dice: 0 }
+        Self { nodes, now: Nanos::SECOND, output: Output::default(), tickets: 0, late: None, patience: WAIT, dice: 0 }
     }
 
     pub fn meet(&mut self) {
         for i in 0..self.nodes.len() {
             for peer in (0..self.nodes.len()).filter(|peer| *peer != i) {
-                self.call(i, |node, now, post| node.peer_up(&replica(peer), now, post));
+                self.call(i, |node, now, output| node.peer_up(&replica(peer), now, output));
             }
-            self.call(i, |node, now, post| node.set_meeting(false, now, post));
+            self.call(i, |node, now, output| node.set_meeting(false, now, output));
         }
         self.pass(Nanos::SECOND);
     }
@@ -99,9 +99,9 @@ impl Cluster {
     }
 
     /// Calls a node, then delivers messages until none is left.
-    pub fn call<T>(&mut self, i: usize, call: impl FnOnce(&Node, Now, &mut Post) -> T) -> T {
-        self.post.from = i;
-        let answer = call(self.nodes[i].as_ref().unwrap(), self.present(), &mut self.post);
+    pub fn call<T>(&mut self, i: usize, call: impl FnOnce(&Node, Now, &mut Output) -> T) -> T {
+        self.output.from = i;
+        let answer = call(self.nodes[i].as_ref().unwrap(), self.present(), &mut self.output);
         let mut messages = 0;
         while self.deliver() {
             messages += 1;
@@ -113,30 +113,31 @@ impl Cluster {
     /// Delivers a message. Returns false if there is none.
     pub fn deliver(&mut self) -> bool {
         for i in 0..self.nodes.len() {
-            self.post.from = i;
+            self.output.from = i;
             while let Some(node) = self.nodes[i].as_ref().filter(|node| node.needs_peers()) {
-                node.ask_peers(self.present(), &mut self.post);
+                node.ask_peers(self.present(), &mut self.output);
             }
             if let Some(node) = &self.nodes[i] {
-                node.retry_due(self.present(), &mut self.post);
+                node.retry_due(self.present(), &mut self.output);
             }
         }
         // messages from one node to another arrive in order
         let mut first: Vec<usize> = Vec::new();
-        for (place, (from, to, _)) in self.post.messages.iter().enumerate() {
+        for (place, (from, to, _)) in self.output.messages.iter().enumerate() {
             let is_late = self.late.is_some_and(|(a, b)| (a, replica(b)) == (*from, to.clone()));
-            let is_behind = first.iter().any(|i| self.post.messages[*i].0 == *from && self.post.messages[*i].1 == *to);
+            let is_behind =
+                first.iter().any(|i| self.output.messages[*i].0 == *from && self.output.messages[*i].1 == *to);
             if !is_late && !is_behind {
                 first.push(place);
             }
         }
         let Some(place) = first.get(self.chance(first.len())) else { return false };
-        let (from, to, bytes) = self.post.messages.remove(*place).unwrap();
+        let (from, to, bytes) = self.output.messages.remove(*place).unwrap();
         self.now = self.now.plus(MESSAGE);
         let node = (0..self.nodes.len()).find(|i| replica(*i) == to);
         if let Some((i, Some(node))) = node.map(|i| (i, &self.nodes[i])) {
-            self.post.from = i;
-            node.receive(&replica(from), &bytes, self.present(), &mut self.post).unwrap();
+            self.output.from = i;
+            node.receive(&replica(from), &bytes, self.present(), &mut self.output).unwrap();
         }
         true
     }
@@ -155,23 +156,23 @@ impl Cluster {
         while self.now < until {
             self.now = self.now.plus(TICK.min(until.since(self.now)));
             for i in (0..self.nodes.len()).filter(|i| self.nodes[*i].is_some()).collect::<Vec<_>>() {
-                self.call(i, |node, now, post| node.tick(now, post));
+                self.call(i, |node, now, output| node.tick(now, output));
             }
         }
     }
 
     pub fn take(&mut self, i: usize, cost: u64) -> Decision {
         let check = Check { limit: LimitRef::Named("api"), key: "k", cost, priority: "normal" };
-        (self.tickets, self.post.answer) = (self.tickets + 1, None);
+        (self.tickets, self.output.answer) = (self.tickets + 1, None);
         let (ticket, patience) = (self.tickets, self.patience);
         let (decision, waits) = self.call(i, |node, now, _| {
             let decision = node.check(&check, now, Attempt::First).unwrap();
             (decision, decision.reason.is_some() && node.wait(ticket, &[check], &[decision], patience, now))
         });
-        while waits && self.post.answer.is_none() {
+        while waits && self.output.answer.is_none() {
             self.pass(TICK);
         }
-        self.post.answer.unwrap_or(decision)
+        self.output.answer.unwrap_or(decision)
     }
 
     /// Takes single tokens from each node until it refuses, one node after the other, and at most `most` in total.
@@ -191,10 +192,10 @@ impl Cluster {
         let new = self.nodes.len();
         self.nodes.push(Some(node(new, limits)));
         for peer in (0..new).filter(|peer| self.nodes[*peer].is_some()).collect::<Vec<_>>() {
-            self.call(new, |node, now, post| node.peer_up(&replica(peer), now, post));
-            self.call(peer, |node, now, post| node.peer_up(&replica(new), now, post));
+            self.call(new, |node, now, output| node.peer_up(&replica(peer), now, output));
+            self.call(peer, |node, now, output| node.peer_up(&replica(new), now, output));
         }
-        self.call(new, |node, now, post| node.set_meeting(false, now, post));
+        self.call(new, |node, now, output| node.set_meeting(false, now, output));
         self.pass(Nanos::from_millis(100));
     }
 
@@ -205,27 +206,27 @@ impl Cluster {
         let mut meetings: Vec<(usize, usize)> = up.iter().flat_map(|peer| [(new, *peer), (*peer, new)]).collect();
         while !meetings.is_empty() {
             let (one, other) = meetings.swap_remove(self.chance(meetings.len()));
-            self.poke(one, |node, now, post| node.peer_up(&replica(other), now, post));
+            self.poke(one, |node, now, output| node.peer_up(&replica(other), now, output));
         }
-        self.poke(new, |node, now, post| node.set_meeting(false, now, post));
+        self.poke(new, |node, now, output| node.set_meeting(false, now, output));
     }
 
     /// Stops a node once the others have confirmed its messages. They notice its end one after the other.
     pub fn leave_among(&mut self, up: &[usize], gone: usize) {
-        self.poke(gone, |node, now, post| node.leave(now, post));
+        self.poke(gone, |node, now, output| node.leave(now, output));
         while self.nodes[gone].as_ref().unwrap().up_to_date().len() + 1 < up.len() {
             self.pass(TICK);
         }
         self.nodes[gone] = None;
         for peer in up.iter().filter(|peer| **peer != gone) {
-            self.poke(*peer, |node, now, post| node.peer_ended(&replica(gone), now, post));
+            self.poke(*peer, |node, now, output| node.peer_ended(&replica(gone), now, output));
         }
     }
 
     /// Calls a node, then delivers a random number of messages.
-    pub fn poke(&mut self, i: usize, call: impl FnOnce(&Node, Now, &mut Post)) {
-        self.post.from = i;
-        call(self.nodes[i].as_ref().unwrap(), self.present(), &mut self.post);
+    pub fn poke(&mut self, i: usize, call: impl FnOnce(&Node, Now, &mut Output)) {
+        self.output.from = i;
+        call(self.nodes[i].as_ref().unwrap(), self.present(), &mut self.output);
         for _ in 0..self.chance(12) {
             self.deliver();
         }
@@ -239,10 +240,10 @@ impl Cluster {
     }
 
     pub fn leave(&mut self, i: usize) {
-        self.call(i, |node, now, post| node.leave(now, post));
+        self.call(i, |node, now, output| node.leave(now, output));
         self.nodes[i] = None;
         for peer in (0..self.nodes.len()).filter(|peer| self.nodes[*peer].is_some()).collect::<Vec<_>>() {
-            self.call(peer, |node, now, post| node.peer_ended(&replica(i), now, post));
+            self.call(peer, |node, now, output| node.peer_ended(&replica(i), now, output));
         }
         self.pass(Nanos::from_millis(100));
     }

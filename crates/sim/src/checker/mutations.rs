@@ -12,14 +12,14 @@ use spillgate_core::share::{Share, part_of};
 use spillgate_core::time::Nanos;
 use spillgate_core::untouched::kind;
 use spillgate_core::view::ReplicaId;
-use spillgate_core::wire::{self, Counted, Header, Item as Said, KeyItem};
+use spillgate_core::wire::{self, Counted, Header, Item, KeyItem};
 
 use super::{Violation, all};
 use crate::observe::{Fault, Request};
 use crate::run::{Options, run_with};
 use crate::scenario::{Endpoint, Scenario};
 use crate::strategy::Strategy;
-use crate::strategy::spillgate::{Spillgate, Word};
+use crate::strategy::spillgate::{PeerMessage, Spillgate};
 use crate::world::World;
 
 /// Nothing is broken, for comparison.
@@ -61,53 +61,53 @@ impl<const HOW: u8> Broken<HOW> {
     }
 
     /// Pretends that the third node confirms the list of the joining node.
-    fn invent(&mut self, world: &mut World<'_, Word>) {
+    fn invent(&mut self, world: &mut World<'_, PeerMessage>) {
         let (list, to) = self.node(JOINER).members();
-        let mut words = Vec::new();
-        wire::append(&Said::List(told(&list)), &mut words);
-        wire::append(&Said::Said { has_share: true, untouched: Vec::new() }, &mut words);
+        let mut items = Vec::new();
+        wire::append(&Item::List(told(&list)), &mut items);
+        wire::append(&Item::Said { has_share: true, untouched: Vec::new() }, &mut items);
         self.invented += 1;
         let header = Header { run: first_run(1), to, number: self.invented, ..Header::default() };
-        self.sound.deliver(world, SILENT, JOINER, &(1, wire::encode(&header, &words).into()));
+        self.sound.deliver(world, SILENT, JOINER, &(1, wire::encode(&header, &items).into()));
     }
 
     /// What the node holds of the scenario's key.
-    fn slice(&self, world: &World<'_, Word>, at: Endpoint) -> Slice {
+    fn slice(&self, world: &World<'_, PeerMessage>, at: Endpoint) -> Slice {
         let (limit, key) = (world.scenario().limits[0].name(), world.scenario().keys.text(0));
         self.node(at).slice(LimitRef::Named(limit), key, world.clock(at)).expect("the limit is there")
     }
 
-    /// Changes the words of a message to `to` so that the node acts without the rule.
-    fn tamper(&mut self, world: &World<'_, Word>, to: Endpoint, words: Vec<Said>) -> Vec<Said> {
+    /// Changes the items of a message to `to` so that the node acts without the rule.
+    fn tamper(&mut self, world: &World<'_, PeerMessage>, to: Endpoint, items: Vec<Item>) -> Vec<Item> {
         let (list, run) = self.node(to).members();
-        let says_own = || [Said::List(told(&list)), Said::Said { has_share: true, untouched: Vec::new() }];
-        let gives = words.iter().any(|word| matches!(word, Said::Key { about: KeyItem::Piece { .. }, .. }));
+        let says_own = || [Item::List(told(&list)), Item::Said { has_share: true, untouched: Vec::new() }];
+        let gives = items.iter().any(|item| matches!(item, Item::Key { about: KeyItem::Piece { .. }, .. }));
         let limits = self.node(to).limits();
         let rule = limits.find(world.scenario().limits[0].name()).expect("the limit is there").rule();
         let about = |about| {
             let key = self.node(to).key_id(LimitRef::Named(rule.limit()), world.scenario().keys.text(0)).to_bytes();
-            [Said::Rule(RULE, describe(rule)), Said::Key { key, rule: RULE, about }]
+            [Item::Rule(RULE, describe(rule)), Item::Key { key, rule: RULE, about }]
         };
         match HOW {
-            ANY_LIST if gives => says_own().into_iter().take(1).chain(words).collect(),
+            ANY_LIST if gives => says_own().into_iter().take(1).chain(items).collect(),
             SHRINKS_LATE => {
                 let share = self.kept.get(&to).copied().unwrap_or(0);
                 let amount = part_of(rule.whole(), share);
                 let kept = about(KeyItem::Piece { share, amount, stamp: 0, reset: 0, left: Some(0) });
-                words.into_iter().chain(kept.into_iter().filter(|_| share > 0)).collect()
+                items.into_iter().chain(kept.into_iter().filter(|_| share > 0)).collect()
             }
             TWICE => {
-                let pieces = words.iter().filter(|word| matches!(word, Said::Key { about: KeyItem::Piece { .. }, .. }));
-                let pieces: Vec<Said> = pieces.cloned().collect();
-                words.into_iter().chain(pieces).collect()
+                let pieces = items.iter().filter(|item| matches!(item, Item::Key { about: KeyItem::Piece { .. }, .. }));
+                let pieces: Vec<Item> = pieces.cloned().collect();
+                items.into_iter().chain(pieces).collect()
             }
             LATE_GIFTS => {
                 let has_grown = self.slice(world, to).share >= list.due_share(world.scenario().nodes.name(to), run);
-                let refund = about(KeyItem::Refund { amount: given(rule, &words), is_new: true, hops: 0 });
-                words.into_iter().chain(refund.into_iter().filter(|_| has_grown)).collect()
+                let refund = about(KeyItem::Refund { amount: given(rule, &items), is_new: true, hops: 0 });
+                items.into_iter().chain(refund.into_iter().filter(|_| has_grown)).collect()
             }
-            ADDS => words.into_iter().map(one_more).collect(),
-            _ => words,
+            ADDS => items.into_iter().map(one_more).collect(),
+            _ => items,
         }
     }
 }
@@ -118,22 +118,22 @@ fn told(list: &List) -> Vec<(String, u64, bool, u64)> {
 }
 
 /// The tokens that arrive together with a list.
-fn given(rule: &Rule, words: &[Said]) -> i64 {
-    let given = words.iter().map(|word| match word {
-        Said::Said { untouched, .. } => part_of(rule.whole(), untouched.get(kind(rule)).copied().unwrap_or(0)),
-        Said::Key { about: KeyItem::Gift(tokens), .. } => *tokens,
+fn given(rule: &Rule, items: &[Item]) -> i64 {
+    let given = items.iter().map(|item| match item {
+        Item::Said { untouched, .. } => part_of(rule.whole(), untouched.get(kind(rule)).copied().unwrap_or(0)),
+        Item::Key { about: KeyItem::Gift(tokens), .. } => *tokens,
         _ => 0,
     });
     given.sum::<i64>().max(0)
 }
 
-fn one_more(word: Said) -> Said {
-    match word {
-        Said::Key { key, rule, about: KeyItem::Count(counted) } => {
+fn one_more(item: Item) -> Item {
+    match item {
+        Item::Key { key, rule, about: KeyItem::Count(counted) } => {
             let counted = Counted { granted: counted.granted + 1, ..counted };
-            Said::Key { key, rule, about: KeyItem::Count(counted) }
+            Item::Key { key, rule, about: KeyItem::Count(counted) }
         }
-        word => word,
+        item => item,
     }
 }
 
@@ -149,20 +149,26 @@ impl Outbox for Nobody {
 }
 
 impl<const HOW: u8> Strategy for Broken<HOW> {
-    type Message = Word;
+    type Message = PeerMessage;
 
     fn new(name: &'static str, scenario: &Scenario) -> Self {
         Self { sound: Spillgate::new(name, scenario), kept: BTreeMap::new(), invented: 0 }
     }
 
-    fn arrival(&mut self, world: &mut World<'_, Word>, request: &Request) {
+    fn arrival(&mut self, world: &mut World<'_, PeerMessage>, request: &Request) {
         self.sound.arrival(world, request);
     }
 
-    fn deliver(&mut self, world: &mut World<'_, Word>, from: Endpoint, to: Endpoint, (run, bytes): &Word) {
-        let (header, words) = wire::decode(bytes).expect("the core's own messages are well-formed");
-        let words: Vec<Said> = words.map(|word| word.expect("and so are its words")).collect();
-        if words.is_empty() {
+    fn deliver(
+        &mut self,
+        world: &mut World<'_, PeerMessage>,
+        from: Endpoint,
+        to: Endpoint,
+        (run, bytes): &PeerMessage,
+    ) {
+        let (header, items) = wire::decode(bytes).expect("the core's own messages are well-formed");
+        let items: Vec<Item> = items.map(|item| item.expect("and so are its items")).collect();
+        if items.is_empty() {
             return self.sound.deliver(world, from, to, &(*run, bytes.clone()));
         }
         if (HOW, from, to) == (GROWS_EARLY, 0, JOINER) {
@@ -170,7 +176,7 @@ impl<const HOW: u8> Strategy for Broken<HOW> {
         }
         let (before, members) = (self.slice(world, to).share, self.node(to).members().0);
         let mut encoded = Vec::new();
-        self.tamper(world, to, words).iter().for_each(|word| wire::append(word, &mut encoded));
+        self.tamper(world, to, items).iter().for_each(|item| wire::append(item, &mut encoded));
         self.sound.deliver(world, from, to, &(*run, wire::encode(&header, &encoded).into()));
         let after = self.slice(world, to).share;
         if after > before {
@@ -180,18 +186,18 @@ impl<const HOW: u8> Strategy for Broken<HOW> {
         }
     }
 
-    fn timer(&mut self, world: &mut World<'_, Word>, node: Endpoint, token: u64) {
+    fn timer(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint, token: u64) {
         self.sound.timer(world, node, token);
     }
 
-    fn fault(&mut self, world: &mut World<'_, Word>, fault: Fault) {
+    fn fault(&mut self, world: &mut World<'_, PeerMessage>, fault: Fault) {
         self.sound.fault(world, fault);
         if let (Fault::Up(node), UNMET) = (fault, HOW) {
             self.node(node).set_meeting(false, world.clock(node), &mut Nobody);
         }
     }
 
-    fn sample(&mut self, world: &mut World<'_, Word>) {
+    fn sample(&mut self, world: &mut World<'_, PeerMessage>) {
         self.sound.sample(world);
     }
 }

@@ -24,7 +24,7 @@ const ENTRY_BYTES: usize = 24;
 
 /// A message between nodes.
 #[derive(Clone, Debug)]
-pub(crate) enum Word {
+pub(crate) enum PeerMessage {
     /// How many tokens of each key the sender has granted.
     Hits(Arc<[(Key, u64)]>),
     /// How many tokens of each key are used in all.
@@ -60,14 +60,14 @@ pub(crate) struct OwnerAsync {
 }
 
 impl Strategy for OwnerAsync {
-    type Message = Word;
+    type Message = PeerMessage;
 
     fn new(_name: &'static str, scenario: &Scenario) -> Self {
         let n = scenario.nodes.all.len();
         Self { peers: Peers::new(n), nodes: (0..n).map(|_| Process::default()).collect() }
     }
 
-    fn arrival(&mut self, world: &mut World<'_, Word>, request: &Request) {
+    fn arrival(&mut self, world: &mut World<'_, PeerMessage>, request: &Request) {
         let (node, key) = (request.node, key_of(request));
         let process = &mut self.nodes[node];
         let verdict = process.meters.decide(world.rule(request), world.clock(node), request);
@@ -85,18 +85,18 @@ impl Strategy for OwnerAsync {
         }
     }
 
-    fn deliver(&mut self, world: &mut World<'_, Word>, _from: Endpoint, to: Endpoint, word: &Word) {
+    fn deliver(&mut self, world: &mut World<'_, PeerMessage>, _from: Endpoint, to: Endpoint, word: &PeerMessage) {
         let (scenario, now) = (world.scenario(), world.clock(to));
         let process = &mut self.nodes[to];
         match word {
-            Word::Hits(hits) => {
+            PeerMessage::Hits(hits) => {
                 for (key, tokens) in hits.iter() {
                     let rule = scenario.rule(key.0, key.1);
                     process.meters.of(*key, rule, now).charge(rule, now, *tokens);
                     process.change(world, to, *key);
                 }
             }
-            Word::Used(used) => {
+            PeerMessage::Used(used) => {
                 for (key, tokens) in used.iter() {
                     let rule = scenario.rule(key.0, key.1);
                     let mut meter = Bucket::full(rule, now);
@@ -107,11 +107,11 @@ impl Strategy for OwnerAsync {
         }
     }
 
-    fn timer(&mut self, world: &mut World<'_, Word>, node: Endpoint, token: u64) {
+    fn timer(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint, token: u64) {
         if token == REPORT { self.report(world, node) } else { self.broadcast(world, node) }
     }
 
-    fn fault(&mut self, world: &mut World<'_, Word>, fault: Fault) {
+    fn fault(&mut self, world: &mut World<'_, PeerMessage>, fault: Fault) {
         self.peers.note(fault);
         match fault {
             Fault::Up(node) => self.nodes[node] = Process::default(),
@@ -127,7 +127,7 @@ impl Strategy for OwnerAsync {
 
 impl Process {
     /// Schedules the broadcast of an owned key that has changed.
-    fn change(&mut self, world: &mut World<'_, Word>, node: Endpoint, key: Key) {
+    fn change(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint, key: Key) {
         if self.changed.is_empty() {
             world.timer(node, SYNC_WAIT, BROADCAST);
         }
@@ -136,7 +136,7 @@ impl Process {
 }
 
 impl OwnerAsync {
-    fn report(&mut self, world: &mut World<'_, Word>, node: Endpoint) {
+    fn report(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let mut by_owner: BTreeMap<Endpoint, Vec<(Key, u64)>> = BTreeMap::new();
         for (key, tokens) in std::mem::take(&mut self.nodes[node].hits) {
             by_owner.entry(owner_of(&self.peers, node, key)).or_default().push((key, tokens));
@@ -148,12 +148,12 @@ impl OwnerAsync {
                     self.nodes[node].change(world, node, key);
                 }
             } else {
-                world.send(node, owner, Message::stream(bytes(world, &hits), Word::Hits(hits.into())));
+                world.send(node, owner, Message::stream(bytes(world, &hits), PeerMessage::Hits(hits.into())));
             }
         }
     }
 
-    fn broadcast(&mut self, world: &mut World<'_, Word>, node: Endpoint) {
+    fn broadcast(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let (scenario, now) = (world.scenario(), world.clock(node));
         let process = &mut self.nodes[node];
         let mut used = Vec::new();
@@ -166,13 +166,13 @@ impl OwnerAsync {
             return;
         }
         let bytes = bytes(world, &used);
-        let word = Word::Used(used.into());
+        let word = PeerMessage::Used(used.into());
         for peer in self.peers.of(node) {
             world.send(node, peer, Message::stream(bytes, word.clone()));
         }
     }
 }
 
-fn bytes(world: &World<'_, Word>, entries: &[(Key, u64)]) -> usize {
+fn bytes(world: &World<'_, PeerMessage>, entries: &[(Key, u64)]) -> usize {
     entries.iter().map(|(key, _)| ENTRY_BYTES + world.scenario().keys.text(key.1).len()).sum()
 }

@@ -1,4 +1,4 @@
-//! Tracks which running nodes share the limits with each other. It must not know the reasons why some do not.
+//! Tracks which running nodes share the limits with each other.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -35,7 +35,7 @@ const KEYS_PER_SHARD: usize = 256;
 const SHARDS_MAX: usize = 256;
 
 /// A message of the core, with the number of the process that sent it.
-pub(crate) type Word = (u64, Arc<[u8]>);
+pub(crate) type PeerMessage = (u64, Arc<[u8]>);
 
 /// One node's process.
 #[derive(Debug)]
@@ -86,7 +86,7 @@ impl Outbox for Out {
 }
 
 impl Strategy for Spillgate {
-    type Message = Word;
+    type Message = PeerMessage;
 
     fn new(name: &'static str, scenario: &Scenario) -> Self {
         let limits = limits_with(&scenario.limits, |limit| match name {
@@ -113,7 +113,7 @@ impl Strategy for Spillgate {
         }
     }
 
-    fn arrival(&mut self, world: &mut World<'_, Word>, request: &Request) {
+    fn arrival(&mut self, world: &mut World<'_, PeerMessage>, request: &Request) {
         let scenario = world.scenario();
         let check = Check {
             limit: LimitRef::Named(scenario.limits[request.limit].name()),
@@ -136,7 +136,13 @@ impl Strategy for Spillgate {
         }
     }
 
-    fn deliver(&mut self, world: &mut World<'_, Word>, from: Endpoint, to: Endpoint, (run, bytes): &Word) {
+    fn deliver(
+        &mut self,
+        world: &mut World<'_, PeerMessage>,
+        from: Endpoint,
+        to: Endpoint,
+        (run, bytes): &PeerMessage,
+    ) {
         let peer = self.id(from, *run);
         self.call(world, to, |node, now, out| {
             // a message that the node can't accept is dropped, as in the daemon
@@ -144,7 +150,7 @@ impl Strategy for Spillgate {
         });
     }
 
-    fn timer(&mut self, world: &mut World<'_, Word>, node: Endpoint, token: u64) {
+    fn timer(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint, token: u64) {
         match token {
             TICK => {
                 self.call(world, node, Node::tick);
@@ -165,7 +171,7 @@ impl Strategy for Spillgate {
         }
     }
 
-    fn fault(&mut self, world: &mut World<'_, Word>, fault: Fault) {
+    fn fault(&mut self, world: &mut World<'_, PeerMessage>, fault: Fault) {
         match fault {
             Fault::Up(node) => self.start(world, node),
             Fault::Crashed(node) | Fault::Gone(node) => {
@@ -199,7 +205,7 @@ impl Strategy for Spillgate {
         }
     }
 
-    fn sample(&mut self, world: &mut World<'_, Word>) {
+    fn sample(&mut self, world: &mut World<'_, PeerMessage>) {
         self.tell_sides(world);
         (0..self.processes.len()).for_each(|node| self.tell_slices(world, node));
         let at = world.stage().scenario_time();
@@ -240,7 +246,7 @@ impl Spillgate {
     }
 
     /// Starts a process, which knows nothing yet.
-    fn start(&mut self, world: &mut World<'_, Word>, node: Endpoint) {
+    fn start(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let clustered = world.nodes() > 1;
         let config = NodeConfig {
             replica: self.id(node, world.incarnation(node)),
@@ -272,7 +278,7 @@ impl Spillgate {
 
     /// Lets a joining node accept requests once it can grant any, and ends a leaving node's process once its peers have
     /// what it gave away. Both stop waiting when `patience` is over.
-    fn look(&mut self, world: &mut World<'_, Word>, node: Endpoint) {
+    fn look(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let Some(process) = &self.processes[node] else { return };
         let is_over = world.clock(node).at >= process.patience;
         if process.leaving {
@@ -296,7 +302,7 @@ impl Spillgate {
     /// Calls the node, then sends its messages and answers.
     fn call(
         &mut self,
-        world: &mut World<'_, Word>,
+        world: &mut World<'_, PeerMessage>,
         at: Endpoint,
         call: impl FnOnce(&Node, spillgate_core::time::Now, &mut Out),
     ) {
@@ -309,7 +315,7 @@ impl Spillgate {
     }
 
     /// Reports the members that the node counts, if they have changed.
-    fn tell_side(&mut self, world: &mut World<'_, Word>, node: Endpoint) {
+    fn tell_side(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let Some(process) = &self.processes[node] else { return };
         let ((list, run), has_share) = (process.node.members(), process.node.standing().has_share);
         if !self.sides.is(node, &list, run, has_share) {
@@ -319,14 +325,14 @@ impl Spillgate {
         }
     }
 
-    fn tell_sides(&self, world: &mut World<'_, Word>) {
+    fn tell_sides(&self, world: &mut World<'_, PeerMessage>) {
         let (at, all) = (world.stage().scenario_time(), &self.sides);
         let (with_share, apart, sides, too_early) = (all.with_share(), all.apart(), all.count(), all.too_early());
         world.observe(&Observation::Sides { at, with_share, apart, sides, too_early });
     }
 
     /// Reports what the node holds of the watched keys.
-    fn tell_slices(&self, world: &mut World<'_, Word>, node: Endpoint) {
+    fn tell_slices(&self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let (Some(process), true) = (&self.processes[node], self.sliced) else { return };
         let (at, now, scenario) = (world.stage().scenario_time(), world.clock(node), world.scenario());
         for (limit, key) in self.watched.iter().copied() {
@@ -337,7 +343,7 @@ impl Spillgate {
         }
     }
 
-    fn carry(&mut self, world: &mut World<'_, Word>, from: Endpoint, mut out: Out) {
+    fn carry(&mut self, world: &mut World<'_, PeerMessage>, from: Endpoint, mut out: Out) {
         let now = world.clock(from);
         let Some(process) = &mut self.processes[from] else { return };
         while process.node.needs_peers() {
