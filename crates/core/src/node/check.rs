@@ -97,7 +97,8 @@ impl Node {
         // a cost above the capacity is a caller's mistake and no sign of load
         let denied = u32::from(!decision.allowed && source != Err(Reason::TooLarge));
         entry.denied = entry.denied.saturating_sub(recounted).saturating_add(denied);
-        if denied > 0 {
+        // a request that waits for peers may still be granted, so it does not replace an earlier denial yet
+        if denied > 0 && (decision.confirm_wait == Nanos::ZERO || entry.reason.is_none()) {
             entry.note_denied(decision.reason, now.at);
         } else if entry.denied == 0 {
             // the only denial has been undone

@@ -1,7 +1,7 @@
 //! Lets requests wait for tokens, retries them when tokens arrive, and responds when their time is up.
 
 use super::{Attempt, Node, Outbox};
-use crate::decision::{Check, Decision, LimitRef};
+use crate::decision::{Check, Decision, LimitRef, Reason};
 use crate::entry::KeyId;
 use crate::time::{Nanos, Now};
 use crate::waiting::{Request, next};
@@ -92,7 +92,22 @@ impl Node {
             }
             match request.next(now.at) {
                 Some(next) => self.waiting.lock().add(ticket, request, next),
-                None => outbox.answer(ticket, request.refused),
+                None => {
+                    self.note_unconfirmed(&request, now.at);
+                    outbox.answer(ticket, request.refused);
+                }
+            }
+        }
+    }
+
+    /// Records a denial for each key whose tokens have not come from peers in time.
+    fn note_unconfirmed(&self, request: &Request, now: Nanos) {
+        for (key, decision) in request.keys.iter().zip(&request.refused) {
+            if !decision.allowed
+                && decision.reason == Some(Reason::Unconfirmed)
+                && let Some(entry) = self.shard(*key).lock().find(*key)
+            {
+                entry.note_denied(decision.reason, now);
             }
         }
     }

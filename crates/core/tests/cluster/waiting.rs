@@ -203,3 +203,20 @@ fn each_request_that_waited_is_counted_once_by_its_last_decision() {
     let tally = cluster.node(0).counts().into_iter().find(|(name, _)| name == "api").expect("configured").1;
     assert_eq!((tally.allowed, tally.denied), (0, [10, 0, 0, 0]), "all are over the limit");
 }
+
+#[test]
+fn only_a_final_refusal_is_a_keys_last_denial() {
+    let mut cluster = cluster(3, "1/h", 30);
+    let last = |cluster: &Cluster| cluster.explain(0, "k").expect("used").denied;
+    assert!(cluster.request(0, "k", 20, 0).allowed && !cluster.request(0, "k", 20, 0).allowed);
+    // the rest moves to another node, so that the next request waits for it
+    assert!(!cluster.request(1, "k", 20, 0).allowed);
+    cluster.run(10 * MS);
+    let ticket = queue(&mut cluster, 0, 10, 0).expect("it waits");
+    assert!(cluster.answer(ticket)[0].allowed);
+    assert_eq!(last(&cluster), Some(Reason::OverLimit));
+    cluster.run(SECOND);
+    cluster.crash(1);
+    assert!(!cluster.request(0, "k", 1, 0).allowed);
+    assert_eq!(last(&cluster), Some(Reason::Unconfirmed));
+}
