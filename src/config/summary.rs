@@ -35,7 +35,7 @@ impl fmt::Display for Config {
             writeln!(f, "limit    {name}: {}", LimitLine(limit))?;
         }
         for (domain, rules) in self.gateways.domains.iter() {
-            writeln!(f, "envoy    domain {domain}: {rules} rules")?;
+            writeln!(f, "envoy    domain {domain}: {rules} {}", if rules == 1 { "rule" } else { "rules" })?;
         }
         for (name, rule) in &self.gateways.rules {
             let named = rule.limits.iter().map(|c| match self.limits.find(&c.limit) {

@@ -210,7 +210,7 @@ def gossip(rows, rounds, seconds):
             rows.note(f"{nodes} nodes, {keys} keys: {sent / 1000:.0f} kB and {frames:.0f} frames a node and second, both ways")
         name = f"{nodes} processes that only send each other a datagram every 10 ms: part of a core each, %"
         rows.add(name, datagrams("bare", nodes, seconds * turns) * 100)
-        name = f"the same over the cluster's links, which tell nothing, {nodes} processes"
+        name = f"the same over the cluster's QUIC links, {nodes} processes"
         rows.add(name, datagrams(run([PROGRAMS / "spillgate", "secret"]).strip(), nodes, seconds * turns) * 100)
     for nodes in (10, 50, 100):
         for keys in (100, 1_000):
@@ -235,7 +235,7 @@ def gossip(rows, rounds, seconds):
             asking.join()
             asker.close()
             ratios.append(busy[2] / quiet[2])
-        rows.add("p99.9 of checks while 10,000 keys are gossiped among 3 nodes, of without", median(ratios), most=2.0)
+        rows.add("p99.9 of checks while 10,000 keys are gossiped among 3 nodes, of that without gossip", median(ratios), most=2.0)
 
 
 def settled(measure):

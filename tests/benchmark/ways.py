@@ -130,7 +130,7 @@ def http(rows, rounds, seconds):
         rows.note(f"HTTP {name}: {median(numbers):.2f} us of the server's core a request")
     better = min(("crab", "guard"), key=lambda name: median(seen[name]))
     rows.add("HTTP over TCP, server CPU a check, of a bare server's on the same stack", ratio(seen, "ours", "bare"), most=1.25)
-    rows.add(f"the same, of the better of throttlecrab's and rateguard's ({better})", ratio(seen, "ours", better), most=0.8)
+    rows.add("the same, of the better of throttlecrab's and rateguard's", ratio(seen, "ours", better), most=0.8)
     rows.add("HTTP over the Unix socket, CPU a check, of our own TCP", ratio(seen, "unix", "tcp by load"), most=0.75)
     rows.add("the same, of the bare server's over a Unix socket", ratio(seen, "unix", "unix bare"))
     rows.add("HTTP in batches of 100, million checks a second of one core", 100 / median(seen["batch"]), least=1.0)

@@ -286,7 +286,7 @@ fn rules_of_envoy_stand_in_files_of_their_own() {
     std::fs::write(at("rules/edge.yaml"), rule(7)).unwrap();
     let config = load().unwrap();
     assert_eq!(config.limits.find("edge:a").unwrap().rule().capacity(), 7);
-    assert!(config.to_string().contains("envoy    domain edge: 1 rules\n"), "{config}");
+    assert!(config.to_string().contains("envoy    domain edge: 1 rule\n"), "{config}");
     // a limit of the same name in the configuration itself wins
     let own = "[envoy]\nrules = ['rules/edge.yaml']\n[[limit]]\nname = 'edge:a'\nrate = '9/s'";
     std::fs::write(at("spillgate.toml"), own).unwrap();
