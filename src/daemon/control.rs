@@ -211,6 +211,7 @@ impl Control for DaemonControl {
         let Unused { error, restart_needed } = self.config.unused();
         Health {
             keys_evicted: self.driver.node().evictions(),
+            depleted_limits: self.driver.node().depleted_limits(self.driver.now()),
             snapshots_fail: self.snapshots.as_ref().is_some_and(|file| file.is_failing()),
             configuration_error: error,
             restart_needed,

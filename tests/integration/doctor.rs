@@ -45,6 +45,16 @@ async fn nothing_is_found_at_nodes_that_are_well() {
 }
 
 #[tokio::test]
+async fn tokens_that_were_lost_in_a_crash_are_found() {
+    let mut daemons = start_cluster(2, LIMIT).await;
+    let mut crashed = daemons.pop().unwrap();
+    until("it has its share", async || crashed.ready().await).await;
+    crashed.kill().await;
+    let restarted = crashed.restart().await;
+    finds(&restarted, "tokens: a crash or a long partition has cost tokens of every key of these limits: api").await;
+}
+
+#[tokio::test]
 async fn limits_that_differ_and_files_that_are_not_in_force_are_found() {
     let daemons = start_cluster(2, LIMIT).await;
     let file = daemons[1].directory.path().join("b.toml");

@@ -345,6 +345,8 @@ impl Entry {
             && (self.unreported == 0 || !self.has_news)
             && is_quiet
             && levels.own + SLACK >= full
+            // after a crash and a reset, it holds more than a key without an entry
+            && levels.own <= full + ROUNDING
             && levels.total + SLACK >= self.rule.whole()
     }
 }

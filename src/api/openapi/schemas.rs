@@ -188,6 +188,7 @@ fn of_its_health() -> Value {
             "packets_dropped": maybe("integer"),
             "open_files_max": maybe("integer"),
             "keys_evicted": { "type": "integer" },
+            "depleted_limits": { "type": "array", "items": { "type": "string" } },
             "snapshots_fail": { "type": "boolean" },
             "configuration_error": maybe("string"),
             "restart_needed": { "type": "boolean" },

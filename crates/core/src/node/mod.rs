@@ -31,7 +31,7 @@ use crate::gossip::Pace;
 use crate::limit::{Accuracy, Limits, Rule};
 use crate::links::Links;
 use crate::policy;
-use crate::share::WHOLE;
+use crate::share::{WHOLE, part_of};
 use crate::table::Shard;
 use crate::time::{Nanos, Now};
 use crate::untouched::Untouched;
@@ -230,6 +230,18 @@ impl Node {
     #[must_use]
     pub fn evictions(&self) -> u64 {
         self.shards.iter().map(|s| s.0.lock().evictions).sum()
+    }
+
+    /// The configured limits under which even unused keys lack tokens at this node, because they were lost in a crash.
+    #[must_use]
+    pub fn depleted_limits(&self, now: Now) -> Vec<String> {
+        let untouched = self.links.lock().untouched.clone();
+        let is_depleted = |rule: &Rule| {
+            // less than a thousandth may be rounding
+            let capacity = part_of(rule.whole(), untouched.share);
+            rule.is_sliced() && !rule.rate().is_fixed() && untouched.level(rule, now) < capacity - capacity / 1000
+        };
+        self.limits().iter().filter(|(_, limit)| is_depleted(limit.rule())).map(|(name, _)| name.to_owned()).collect()
     }
 
     /// The most that all nodes may grant beyond a limit, in tokens. Infinite for `gossip`.

@@ -56,7 +56,7 @@ fn lost_tokens_of_unused_keys_come_back_as_used_ones_do() {
 fn a_reset_brings_lost_tokens_back() {
     let mut cluster = restarted(Algorithm::FixedWindow, "90/d");
     cluster.call(0, |node, now, _| node.reset(LimitRef::Named("api"), "k", now)).expect("a limit");
-    cluster.run(50 * MS);
+    cluster.run(3 * SECOND);
     assert!(is_granted(&mut cluster, "k", 90));
 }
 

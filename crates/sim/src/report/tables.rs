@@ -189,17 +189,17 @@ fn rivals_of(outcomes: &[Outcome<'_>]) -> String {
     };
     let mut out = String::new();
     for ours in super::rivals::SPILLGATE_STRATEGIES {
-        for (less, said) in [(true, "goes over by less"), (false, "goes over by as little")] {
+        for (less, said) in [(true, "overshoots less"), (false, "overshoots as little")] {
             let rows = list(less, ours);
             let _ = match rows.is_empty() {
                 true => writeln!(
                     out,
-                    "Of {} scenarios there is none where another {said} and admits more than `{ours}`.\n",
+                    "Of {} scenarios there is none where another design {said} and admits more than `{ours}`.\n",
                     outcomes.len()
                 ),
                 false => writeln!(
                     out,
-                    "Where another {said} and admits more than `{ours}` (of {} scenarios):\n\n| scenario | {ours} | who |\n| --- | --- | --- |\n{rows}",
+                    "Where another design {said} and admits more than `{ours}` (of {} scenarios):\n\n| scenario | {ours} | other designs |\n| --- | --- | --- |\n{rows}",
                     outcomes.len()
                 ),
             };
@@ -216,9 +216,17 @@ fn rival(rival: &Rival<'_>) -> String {
 
 /// A table that shows the published figures of each set-up above its runs here.
 fn published(outcomes: &[Outcome<'_>]) -> String {
-    let heads =
-        ["set-up", "of", "steady, R", "peak second, R", "seconds over", "overshoot, %", "utilisation, %", "fairness"];
-    let mut out = format!("| {} | said |\n|{} --- |\n", heads.join(" | "), " --- |".repeat(heads.len()));
+    let heads = [
+        "set-up",
+        "design",
+        "steady, R",
+        "peak second, R",
+        "seconds over",
+        "overshoot, %",
+        "utilisation, %",
+        "fairness",
+    ];
+    let mut out = format!("| {} | published remark |\n|{} --- |\n", heads.join(" | "), " --- |".repeat(heads.len()));
     for Outcome { scenario, results } in outcomes {
         let Some(published) = &scenario.published else { continue };
         let figures = published.figures.iter().map(figure_cells);
