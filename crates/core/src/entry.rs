@@ -6,6 +6,7 @@ mod shares;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, LazyLock};
 
+pub use self::shares::still_missing;
 use crate::account::Account;
 use crate::algorithm::{Meter, TOKEN};
 use crate::counter::{Count, Slot};

@@ -33,9 +33,7 @@ pub struct Links {
     pub untouched: Untouched,
     /// Tokens of those keys that other nodes have sent for the growth of its share.
     pub gifts: [Share; KINDS],
-    /// When its share grew last.
-    pub grown: Nanos,
-    /// When the members first changed since then.
+    /// When the members last began to change.
     pub changed: Nanos,
     /// How many members there were when the share last grew.
     pub sharers: usize,
@@ -81,7 +79,6 @@ impl Links {
             had_share: !clustered,
             untouched: if clustered { Untouched::none() } else { Untouched::full(WHOLE) },
             gifts: [0; KINDS],
-            grown: Nanos::ZERO,
             changed: Nanos::ZERO,
             sharers: 1,
             is_withheld: false,

@@ -1,8 +1,18 @@
 //! How a node's share of a key follows the list of members.
 
 use super::{Entry, LazySearch};
+use crate::limit::Rule;
 use crate::share::{Share, WHOLE, part_of};
 use crate::time::{Nanos, Now};
+
+/// How much of `amount` still counts, if these tokens have been without a share since the members `changed`. Their
+/// share may have been refilled at other nodes since then, so they expire as fast as the whole limit refills.
+pub fn still_missing(rule: &Rule, amount: i64, changed: Nanos, now: Now) -> i64 {
+    if !rule.algorithm().windowed() {
+        return (amount - rule.fill().refilled(rule.whole(), now.at.since(changed))).max(0);
+    }
+    if rule.is_same_part(changed, now) { amount } else { 0 }
+}
 
 impl Entry {
     /// Applies a new list of members. If this node's share is larger than `due_share`, it shrinks at once. If it is
@@ -32,9 +42,8 @@ impl Entry {
         let gift = gift.saturating_add(std::mem::take(&mut shared.gift));
         let whole = self.rule.whole();
         let share = self.share.saturating_add(growth).min(WHOLE);
-        // the window has ended since and the old part of the slice is full again, so the gift is only for the new part
-        let is_late = self.rule.algorithm().windowed() && !self.rule.is_same_part(changed, now);
-        let gift = if is_late { gift.min(part_of(whole, growth)) } else { gift };
+        let beyond = gift.saturating_sub(part_of(whole, growth)).max(0);
+        let gift = gift - beyond + still_missing(&self.rule, beyond, changed, now);
         let saved = if restored { shared.reported.take() } else { None };
         self.is_reported &= !restored;
         let own = self.own.level(&self.rule, self.capacity(), now);

@@ -228,7 +228,7 @@ impl Node {
         if !links.has_share && !is_new {
             self.joined.store(now.at.0, Relaxed);
         }
-        (links.is_confirmed, links.has_share, links.grown) = (true, true, now.at);
+        (links.is_confirmed, links.has_share) = (true, true);
         links.sharers = links.list.members().count();
         self.grow(links, is_new, now);
         true

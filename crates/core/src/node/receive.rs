@@ -6,7 +6,7 @@ use super::tick::count_of;
 use super::{Node, Outbox};
 use crate::algorithm::TOKEN;
 use crate::counter::{Count, Slot};
-use crate::entry::KeyId;
+use crate::entry::{KeyId, still_missing};
 use crate::limit::Rule;
 use crate::links::Links;
 use crate::members::{List, Run};
@@ -198,8 +198,7 @@ impl Node {
                 shared.gift = shared.gift.saturating_add(amount);
             }
             KeyItem::Refund { amount, is_new, hops } => {
-                let since = if is_new { now.at } else { links.grown };
-                let amount = still_missing(rule, part_of(rule.whole(), links.due_share()), amount, since, now);
+                let amount = if is_new { amount } else { still_missing(rule, amount, links.changed, now) };
                 let given = shard.refund(key, rule, amount, is_new, now);
                 drop(shard);
                 self.pass_refund(links, key, rule, (amount - given, is_new), hops, now);
@@ -212,16 +211,6 @@ impl Node {
             }
         }
     }
-}
-
-/// How much of `amount` still counts if it arrives after the node's share has grown to `capacity`, at `since`. The
-/// refill since then has already replaced the rest.
-fn still_missing(rule: &Rule, capacity: i64, amount: i64, since: Nanos, now: Now) -> i64 {
-    let passed = now.at.since(since);
-    if !rule.algorithm().windowed() {
-        return (amount - rule.fill().refilled(capacity, passed)).max(0);
-    }
-    if rule.is_same_part(since, now) { amount } else { 0 }
 }
 
 /// Adds a received piece to this node's slice.

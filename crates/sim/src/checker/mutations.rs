@@ -79,7 +79,7 @@ impl<const HOW: u8> Broken<HOW> {
 
     /// Changes the items of a message to `to` so that the node acts without the rule.
     fn tamper(&mut self, world: &World<'_, PeerMessage>, to: Endpoint, items: Vec<Item>) -> Vec<Item> {
-        let (list, run) = self.node(to).members();
+        let (list, _) = self.node(to).members();
         let says_own = || [Item::List(told(&list)), Item::Said { has_share: true, untouched: Vec::new() }];
         let gives = items.iter().any(|item| matches!(item, Item::Key { about: KeyItem::Piece { .. }, .. }));
         let limits = self.node(to).limits();
@@ -102,7 +102,8 @@ impl<const HOW: u8> Broken<HOW> {
                 items.into_iter().chain(pieces).collect()
             }
             LATE_GIFTS => {
-                let has_grown = self.slice(world, to).share >= list.due_share(world.scenario().nodes.name(to), run);
+                // a node that leaves counts until the others have its share
+                let has_grown = usize::from(self.node(to).standing().members) < world.nodes();
                 let refund = about(KeyItem::Refund { amount: given(rule, &items), is_new: true, hops: 0 });
                 items.into_iter().chain(refund.into_iter().filter(|_| has_grown)).collect()
             }
@@ -290,10 +291,12 @@ const LEAVE: &str = "
 duration = '4s'
 [nodes]
 count = 3
-[[network.link]]
+[[event]]
+at = '990ms'
+kind = 'network'
 from = 'n1'
 to = 'n2'
-both = false
+for = '2s'
 latency = '700ms'
 [[limit]]
 rate = '100/s'
