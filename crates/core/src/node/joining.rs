@@ -282,6 +282,8 @@ impl Node {
         let (name, ended) = (Arc::clone(&links.me.node), Run { number: links.run, ended: true });
         let known = other.run(&name).map_or(0, |run| run.number);
         links.run = links.run.max(known) + 1;
+        // the driver stops looking for other nodes once this one has its first share
+        links.meeting &= !links.has_share;
         (links.has_share, links.untouched, links.gifts) = (false, Untouched::none(), [0; KINDS]);
         for shard in &self.shards {
             let mut shard = shard.0.lock();
