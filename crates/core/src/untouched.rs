@@ -13,7 +13,7 @@ use crate::time::{Nanos, Now};
 
 /// Kinds of limits: 64 for buckets, then those of the usual fixed windows, then windows of 2^20 to 2^55 nanoseconds.
 pub const KINDS: usize = 120;
-/// How many kinds a peer sends that has none for the usual fixed windows.
+/// The number of kinds that peers of earlier versions send. They have none for the usual fixed windows.
 pub const KINDS_MAX: usize = 128;
 /// The first kind of windows.
 const WINDOWS: usize = 64;
