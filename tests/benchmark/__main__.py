@@ -47,7 +47,7 @@ def core(rows, _rounds, _seconds):
             continue
         goal = None
         if seen["name"].startswith("one of two nodes") and "denied" not in seen["name"]:
-            goal = 1.3 if "1 thread" in seen["name"] else 1.0
+            goal = 1.0
         rows.add(f"check in the core, of governor's: {seen['name']}", seen["ratio"], most=goal)
 
 

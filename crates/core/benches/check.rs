@@ -182,7 +182,10 @@ fn zipf() -> Walk {
     }
     let total = sums[KEYS - 1];
     let mut state = 2;
-    let place = |_| sums.partition_point(|s| *s < dice(&mut state) * total) as u32;
+    let place = |_| {
+        let drawn = dice(&mut state) * total;
+        sums.partition_point(|sum| *sum < drawn) as u32
+    };
     // scatter the ranks over the keys, or else the popular ones would be neighbours in memory
     let scatter = |rank: u32| (u64::from(rank) * 514_229 % KEYS as u64) as u32;
     Walk { name: "Zipf", places: (0..1 << 20).map(place).map(scatter).collect() }
@@ -278,6 +281,19 @@ fn warm<'a>(node: &Node, keys: impl IntoIterator<Item = &'a String>, now: Now) {
     }
 }
 
+/// Times `strict` and `bounded` in the same rounds.
+fn accuracies(keys: &[String], governor: &DefaultKeyedRateLimiter<String>) {
+    let accuracies = [("token bucket, strict", Accuracy::Strict), ("token bucket, bounded", Accuracy::default())];
+    let pairs = accuracies.map(|(name, accuracy)| {
+        let clock = Clock::new();
+        let (node, peer) = pair(Algorithm::TokenBucket, accuracy, MANY, &clock);
+        warm_up(&node, Some(&peer), keys, &clock);
+        (name, node, peer, clock)
+    });
+    let subjects = pairs.each_ref().map(|(name, node, peer, clock)| (*name, node, Some(peer), clock));
+    beside_governor(&uniform(), 1, keys, governor, &subjects);
+}
+
 /// Times how a node processes its peer's report of grants of 80 keys.
 fn receive_report(keys: &[String]) {
     let clock = Clock::new();
@@ -359,17 +375,17 @@ fn main() {
     for key in &keys {
         let _ = governor.check_key(key);
     }
-    for (algorithm, accuracy, quotas, name) in [
+    for (algorithm, quotas, name) in [
         // a leaky bucket with a low rate would delay the next request
-        (Algorithm::LeakyBucket, Accuracy::default(), (0, "1M/s"), "leaky bucket"),
-        (Algorithm::FixedWindow, Accuracy::default(), (0, "1M/d"), "fixed window"),
-        (Algorithm::SlidingWindow, Accuracy::default(), (0, "1M/d"), "sliding window"),
-        (Algorithm::TokenBucket, Accuracy::Strict, MANY, "token bucket, strict"),
+        (Algorithm::LeakyBucket, (0, "1M/s"), "leaky bucket"),
+        (Algorithm::FixedWindow, (0, "1M/d"), "fixed window"),
+        (Algorithm::SlidingWindow, (0, "1M/d"), "sliding window"),
     ] {
-        let (node, peer) = pair(algorithm, accuracy, quotas, &clock);
+        let (node, peer) = pair(algorithm, Accuracy::default(), quotas, &clock);
         warm_up(&node, Some(&peer), &keys, &clock);
         beside_governor(&walk, 1, &keys, &governor, &[(name, &node, Some(&peer), &clock)]);
     }
+    accuracies(&keys, &governor);
     receive_report(&keys);
     tick(&keys);
 }
