@@ -67,7 +67,7 @@ pub struct Shared {
     pub has_surplus: bool,
     /// By how much the share grows once all members have confirmed the current list.
     pub growth: Share,
-    /// Tokens received for that growth, beyond those for a key without an entry.
+    /// Tokens without a share, beyond those of a key without an entry. They fill that growth or are handed over.
     pub gift: i64,
     /// When the key was reset last: milliseconds since the epoch, 0 for never.
     pub reset: u64,
@@ -188,7 +188,7 @@ impl Entry {
         part_of(self.rule.whole(), self.share)
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn levels(&self, now: Now) -> Levels {
         let capacity = self.capacity();
         let own = self.own.level(&self.rule, capacity, now);
@@ -223,7 +223,7 @@ impl Entry {
     }
 
     /// Takes `amount` from this node's slice, which holds `own` now.
-    #[inline]
+    #[inline(always)]
     pub fn spend(&mut self, now: Now, own: i64, amount: i64) {
         let capacity = self.capacity();
         self.own.spend(&self.rule, capacity, now, own, amount);
@@ -249,6 +249,7 @@ impl Entry {
     }
 
     /// Lowers the estimate of the whole limit by the tokens that a node has granted.
+    #[inline(always)]
     pub fn spend_total(&mut self, now: Now, amount: i64) {
         let whole = self.rule.whole();
         let level = self.total.level(&self.rule, whole, now);

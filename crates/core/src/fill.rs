@@ -43,7 +43,7 @@ impl Fill {
     }
 
     /// The tokens that a slice of `capacity` gains in `passed`, rounded down.
-    #[inline]
+    #[inline(always)]
     pub fn refilled(&self, capacity: i64, passed: Nanos) -> i64 {
         if passed.0 < self.time {
             return self.part(capacity, passed.0);
@@ -54,7 +54,7 @@ impl Fill {
     }
 
     /// The same if `passed` is shorter than [`Self::time`].
-    #[inline]
+    #[inline(always)]
     fn part(&self, capacity: i64, passed: u64) -> i64 {
         let Ok(capacity) = u64::try_from(capacity) else { return 0 };
         let shift = self.shift.unsigned_abs();
@@ -65,11 +65,13 @@ impl Fill {
     }
 
     /// The shortest time in which a slice of `capacity` gains `amount`, or [`Nanos::MAX`] if it never does.
+    #[inline(always)]
     pub fn time_for(&self, capacity: i64, amount: i64) -> Nanos {
         let Ok(amount) = u64::try_from(amount) else { return Nanos::ZERO };
         let Some(capacity) = u64::try_from(capacity).ok().filter(|c| *c > 0) else { return Nanos::MAX };
-        let whole = Nanos(self.time).times(amount / capacity);
-        let scaled = (u128::from(amount % capacity) * u128::from(self.mantissa)).div_ceil(u128::from(capacity));
+        let (times, amount) = if amount < capacity { (0, amount) } else { (amount / capacity, amount % capacity) };
+        let whole = Nanos(self.time).times(times);
+        let scaled = (u128::from(amount) * u128::from(self.mantissa) + u128::from(capacity - 1)) / u128::from(capacity);
         let rest = if self.shift >= 0 { scaled.div_ceil(1 << self.shift) } else { scaled << self.shift.unsigned_abs() };
         whole.plus(Nanos(u64::try_from(rest).unwrap_or(u64::MAX)))
     }

@@ -15,7 +15,7 @@ impl Bucket {
         Self { level, at }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn level(self, fill: &Fill, capacity: i64, now: Nanos) -> i64 {
         if self.level >= capacity {
             return capacity;
@@ -34,6 +34,7 @@ impl Bucket {
         }
     }
 
+    #[inline(always)]
     pub(super) fn wait_for(self, fill: &Fill, capacity: i64, now: Nanos, amount: i64) -> Nanos {
         let missing = amount.saturating_sub(self.level);
         if missing <= 0 { Nanos::ZERO } else { self.at.plus(fill.time_for(capacity, missing)).since(now) }

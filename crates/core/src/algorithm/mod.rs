@@ -46,7 +46,7 @@ impl Meter {
 
     /// The tokens in a slice of `capacity` now. Negative if the slice is in debt.
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn level(&self, rule: &Rule, capacity: i64, now: Now) -> i64 {
         let level = match self {
             Self::Bucket(m) => m.level(rule.fill(), capacity, now.at),
@@ -67,7 +67,7 @@ impl Meter {
     }
 
     /// Takes `amount`, even if the slice holds less. `level` must be what [`Self::level`] returns for `now`.
-    #[inline]
+    #[inline(always)]
     pub fn spend(&mut self, rule: &Rule, capacity: i64, now: Now, level: i64, amount: i64) {
         match self {
             Self::Bucket(m) => m.spend(rule.fill(), capacity, now.at, level, amount),
@@ -105,6 +105,7 @@ impl Meter {
     /// The time until the slice holds `amount` if no tokens are taken, or [`Nanos::MAX`] if that exceeds its capacity.
     /// It is exact to the nanosecond. For a window it is wall time.
     #[must_use]
+    #[inline(always)]
     pub fn wait_for(&self, rule: &Rule, capacity: i64, now: Now, amount: i64) -> Nanos {
         match self {
             _ if amount > capacity => Nanos::MAX,

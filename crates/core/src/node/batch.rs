@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 
-use super::check::{reserved, reset_after, validate};
+use super::check::{reserved, validate};
+use super::response::reset_after;
 use super::{Attempt, Node};
 use crate::algorithm::TOKEN;
 use crate::counter::Slot;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::check::{count, decided, reserved, validate};
+use super::check::{count, reserved, validate};
+use super::response::decided;
 use super::{Attempt, Node};
 use crate::account::{StoreQuery, StoreReply};
 use crate::algorithm::TOKEN;

@@ -1,6 +1,7 @@
 //! Charges for costs that are known only after the request. The level may become negative.
 
-use super::check::{count, decided, fixed, validate};
+use super::check::{count, validate};
+use super::response::{decided, fixed};
 use super::{Attempt, Node};
 use crate::algorithm::TOKEN;
 use crate::decision::{CheckError, Decision, LimitRef};

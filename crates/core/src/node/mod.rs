@@ -11,6 +11,7 @@ mod charge;
 mod check;
 mod joining;
 mod receive;
+mod response;
 mod search;
 mod snapshots;
 mod standing;
@@ -141,6 +142,7 @@ impl Node {
 
     /// The hash under which a key's state is kept.
     #[must_use]
+    #[inline(always)]
     pub fn key_id(&self, limit: LimitRef<'_>, key: &str) -> KeyId {
         let (name, key) = (limit.name().as_bytes(), key.as_bytes());
         // a tag and the name's length come first, so that no two pairs of limit and key have the same bytes

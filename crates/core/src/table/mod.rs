@@ -34,6 +34,8 @@ pub struct Shard {
     /// Cumulative counts of all keys, granted and refunded, including dropped keys. The counters of a new entry begin
     /// here.
     totals: (u64, u64),
+    /// Keys with grants to report to peers.
+    news: Vec<KeyId>,
     /// Counts by limit.
     pub tallies: Tallies,
     entries: Entries,
@@ -44,8 +46,6 @@ pub struct Shard {
     pub due_share: Share,
     /// Whether the node has peers.
     clustered: bool,
-    /// Keys with grants to report to peers.
-    news: Vec<KeyId>,
     /// Keys to report with the next tick, because of large grants or refunds.
     urgent: Vec<KeyId>,
     /// Keys of which this node has borrowed a share.
@@ -110,7 +110,7 @@ impl Shard {
     }
 
     /// Whether the key's rule is blocked or unlimited. An existing entry then belongs to an earlier rule.
-    #[inline]
+    #[inline(always)]
     pub fn is_fixed(&self, known: Option<usize>, limit: LimitRef<'_>, key: &str) -> bool {
         match limit {
             LimitRef::Inline(rule) => rule.rate().is_fixed(),
@@ -125,7 +125,7 @@ impl Shard {
     ///
     /// # Errors
     /// [`CheckError::UnknownLimit`].
-    #[inline]
+    #[inline(always)]
     pub fn locate(
         &mut self,
         known: Option<usize>,
@@ -207,7 +207,7 @@ impl Shard {
     }
 
     /// Counts a grant of `cost` tokens under the entry at `place`, and notes the key to be reported to peers.
-    #[inline]
+    #[inline(always)]
     pub fn note_grant(&mut self, place: usize, cost: u64) {
         self.totals.0 = self.totals.0.saturating_add(cost);
         let entry = &mut self.entries[place];
