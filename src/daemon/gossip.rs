@@ -97,19 +97,14 @@ async fn tell_forgotten(driver: &Driver) {
 /// Returns the peers that have confirmed it.
 pub(super) async fn settle(driver: &Driver, most: Duration) -> Vec<ReplicaId> {
     let until = Instant::now() + most;
-    loop {
-        let knowing = driver.node().up_to_date();
-        let is_told = |peer: &ReplicaId| knowing.contains(peer);
-        let reachable = driver.peers().into_iter().filter(|peer| peer.state == PeerState::Alive);
-        if reachable.map(|peer| peer.replica).all(|peer| is_told(&peer)) {
-            return knowing;
-        }
+    while !driver.node().has_left(driver.now().at) {
         if Instant::now() >= until {
             tracing::warn!("some peers have not confirmed what this node gave them");
-            return knowing;
+            break;
         }
         sleep(Duration::from_millis(5)).await;
     }
+    driver.node().up_to_date()
 }
 
 /// Passes what the cluster receives to the driver.

@@ -50,7 +50,7 @@ pub use from_config::credentials;
 /// The most messages about limits changed by callers that wait to be handled.
 const NEWS_MAX: usize = 16;
 /// How long a leaving node waits for its peers to confirm its last messages.
-const SETTLE_MAX: Duration = Duration::from_secs(1);
+const SETTLE_MAX: Duration = Duration::from_secs(3);
 
 /// Reads the configuration again.
 pub type LoadConfig = Arc<dyn Fn() -> Result<Config, ConfigError> + Send + Sync>;

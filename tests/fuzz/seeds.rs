@@ -76,6 +76,7 @@ fn messages() -> Vec<Vec<u8>> {
     // the ends of the ranges, because mutations seldom set eight bytes at once
     let last = Item::List(vec![run("a", u64::MAX >> 2, true), run("c", u64::MAX, false), run("b", b, false)]);
     let mut messages = vec![wire::encode(&Header { number: 0, ..header }, &[]), encode(&all), encode(&[last, said])];
+    messages.push(encode(&[list, Item::Room(vec![1 << 20; 120])]));
     messages.extend(keys.map(|word| encode(&[first.as_slice(), &[word]].concat())));
     messages
 }

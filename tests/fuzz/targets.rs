@@ -134,7 +134,7 @@ pub fn message(bytes: &[u8]) -> String {
     let speaks_of_quiet = words.iter().flatten().any(|word| match word {
         Item::Key { key: of, .. } => *of == key,
         Item::List(_) | Item::Said { .. } => true,
-        Item::Rule(..) => false,
+        Item::Rule(..) | Item::Room(_) => false,
     });
     let heard = node.receive(&replica("b"), bytes, present(2), &mut Nowhere);
     still_well(&node, speaks_of_quiet);

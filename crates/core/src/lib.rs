@@ -12,8 +12,8 @@
 //! tokens in it. The node that asked adds the piece to its share and decides the waiting request again.
 //!
 //! **Members** (`members`) determine the share of each node. When they change, every node shrinks its share at once,
-//! and grows it only when all members have confirmed the same list (`node/joining.rs`). So the shares never add up to
-//! more than the whole. `docs/accuracy.md` has the proof.
+//! and grows it only when all members have confirmed the same list (`node/joining.rs`). In between, the tokens move
+//! (`node/handover.rs`). So the shares never add up to more than the whole. `docs/accuracy.md` has the proof.
 #![forbid(unsafe_code)]
 
 pub mod account;

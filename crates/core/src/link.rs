@@ -18,6 +18,8 @@ use crate::wire::{self, Describe, Header, Item, KeyItem, MESSAGE_BYTES, RULES_MA
 
 /// A message without confirmation for this long, and for four round trips, is sent again.
 const RESEND_AFTER: Nanos = Nanos::SECOND;
+/// While members change, a node waits this long for tokens that a peer may still send.
+pub const PATIENCE: Nanos = Nanos::SECOND;
 
 /// The link to one peer.
 #[derive(Debug)]
@@ -32,10 +34,14 @@ pub struct Link {
     pub list: Arc<List>,
     /// Whether that is the same as this node's.
     pub agrees: bool,
+    /// Its [`Item::Room`] for that list.
+    pub room: Option<Vec<u32>>,
     /// Whether the peer has sent [`Item::Said`] for that list.
     pub said: bool,
     /// Whether it had a share before that list.
     pub has_share: bool,
+    /// Whether its run has ended and this node has grown into its share. Tokens that it sends after that are void.
+    pub is_replaced: bool,
     /// Whether the membership protocol considers it dead.
     pub dead: bool,
     /// The number of shards whose counters the peer still needs, because it is new or has missed some.
@@ -82,8 +88,10 @@ impl Link {
             replica,
             list: Arc::default(),
             agrees: false,
+            room: None,
             said: false,
             has_share: false,
+            is_replaced: false,
             dead: false,
             behind: usize::MAX,
             heard: now,
@@ -107,6 +115,13 @@ impl Link {
     pub fn queue(&mut self, item: &Item) {
         wire::append(item, &mut self.items);
         if self.items.len() >= MESSAGE_BYTES {
+            self.close_message();
+        }
+    }
+
+    /// Lets the next item begin a new message.
+    pub fn close_message(&mut self) {
+        if !self.items.is_empty() {
             self.full.push_back(std::mem::take(&mut self.items));
         }
     }

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use crate::counter::Slot;
 use crate::gossip::Pace;
-use crate::link::Link;
+use crate::link::{Link, PATIENCE};
 use crate::members::{List, Run, first_run, process_of};
 use crate::share::{Share, WHOLE};
 use crate::time::Nanos;
 use crate::untouched::{KINDS, Untouched};
 use crate::view::{PeerView, ReplicaId};
+use crate::wire::MEMBERS_MAX;
 
 /// The links and the membership of a node.
 #[derive(Debug)]
@@ -31,7 +32,7 @@ pub struct Links {
     pub had_share: bool,
     /// What it holds of keys without an entry.
     pub untouched: Untouched,
-    /// Tokens of those keys that other nodes have sent for the growth of its share.
+    /// Tokens of those keys that have no share. They fill the growth of its share or are handed over.
     pub gifts: [Share; KINDS],
     /// When the members last began to change.
     pub changed: Nanos,
@@ -39,8 +40,12 @@ pub struct Links {
     pub sharers: usize,
     /// Whether the node still expects to meet other nodes.
     pub meeting: bool,
-    /// Whether [`Item::Said`](crate::wire::Item::Said) has been held back for the current list, see `joining.rs`.
-    pub is_withheld: bool,
+    /// Since when the node has held back its confirmation of the list, see `handover.rs`. `None` once it is sent.
+    pub withheld: Option<Nanos>,
+    /// Whether it has told its peers its room under the current list.
+    pub has_sent_room: bool,
+    /// The list under which tokens were last handed over.
+    pub served: Arc<List>,
     /// When this node last became the only member of its list. Without a share, it first has to look for other nodes.
     pub deserted: Option<Nanos>,
     /// Whether the node must not grant anything for now.
@@ -81,7 +86,9 @@ impl Links {
             gifts: [0; KINDS],
             changed: Nanos::ZERO,
             sharers: 1,
-            is_withheld: false,
+            withheld: None,
+            has_sent_room: false,
+            served: Arc::default(),
             meeting: clustered,
             deserted: None,
             is_suspended: false,
@@ -138,9 +145,19 @@ impl Links {
 
     /// Members that can exchange tokens with this node now, as indices of links.
     pub fn partners(&self, now: Nanos) -> Vec<usize> {
-        let fits =
-            |link: &Link| link.agrees && link.said && self.is_member(link) && link.is_live(now, self.pace.stale_after);
+        let fits = |link: &Link| link.agrees && self.is_member(link) && link.is_live(now, self.pace.stale_after);
         (0..self.all.len()).filter(|place| fits(&self.all[*place])).collect()
+    }
+
+    /// Whether tokens may still move to or from the peer. A short silence does not rule that out.
+    pub fn expects(&self, link: &Link, now: Nanos) -> bool {
+        link.is_live(now, self.pace.stale_after) || !link.dead && now.since(link.heard) < PATIENCE
+    }
+
+    /// How many nodes may pass on tokens that no slice has room for. These are two rounds, because a node may have room
+    /// only after the tokens have passed it.
+    pub fn hops(&self) -> u16 {
+        2 * self.list.members().count().min(MEMBERS_MAX) as u16
     }
 
     /// When the member that has been silent the longest sent its last message.
@@ -152,7 +169,8 @@ impl Links {
     /// The next member in the order of names, as in a ring.
     pub fn next(&self, now: Nanos) -> Option<usize> {
         let name = |place: &usize| &self.all[*place].replica.node;
-        self.partners(now).into_iter().min_by_key(|place| (name(place) <= &self.me.node, name(place)))
+        let is_there = |place: &usize| self.is_member(&self.all[*place]) && self.expects(&self.all[*place], now);
+        (0..self.all.len()).filter(is_there).min_by_key(|place| (name(place) <= &self.me.node, name(place)))
     }
 
     /// The number of members without a link or without a recent message.

@@ -78,6 +78,11 @@ fn usual(kind: usize) -> Option<u64> {
     USUAL.get(kind.checked_sub(WINDOWS)?).map(|minutes| Nanos::from_secs(60 * minutes).0)
 }
 
+/// How many tokens of a key with this rule `gifts` stand for.
+pub(crate) fn tokens_of(gifts: &[Share; KINDS], rule: &Rule) -> i64 {
+    part_of(rule.whole(), gifts[kind(rule)])
+}
+
 /// Adds what a peer has `sent` for each kind to `gifts`.
 pub(crate) fn add_gifts(gifts: &mut [Share; KINDS], sent: &[Share]) {
     for (kind, sum) in gifts.iter_mut().enumerate() {
@@ -142,10 +147,17 @@ impl Untouched {
         })
     }
 
+    /// How much more would fit into a share of `due_share`, for each kind.
+    #[must_use]
+    pub fn room(&self, due_share: Share, now: Now) -> [Share; KINDS] {
+        std::array::from_fn(|kind| due_share.saturating_sub(self.held(kind, now)))
+    }
+
     /// Reduces `gifts` to what fits into a share of `due_share`, and returns the rest.
     pub fn keep(&self, gifts: &mut [Share; KINDS], due_share: Share, now: Now) -> [Share; KINDS] {
+        let room = self.room(due_share, now);
         std::array::from_fn(|kind| {
-            let kept = gifts[kind].min(due_share.saturating_sub(self.held(kind, now)));
+            let kept = gifts[kind].min(room[kind]);
             std::mem::replace(&mut gifts[kind], kept) - kept
         })
     }

@@ -95,6 +95,9 @@ pub enum Item {
         /// The content.
         about: KeyItem,
     },
+    /// How much the sender can still take of each key without an entry under the last list, for each kind of limit, in
+    /// the unit of shares.
+    Room(Vec<u32>),
 }
 
 /// An item about one key. Amounts are in millionths of a token.
@@ -260,7 +263,7 @@ fn validate(item: &Item) -> Result<(), DecodeError> {
             at_most("members", runs.iter().filter(|(_, _, ended, _)| !ended).count(), MEMBERS_MAX)?;
             within("a run", runs.iter().all(|(_, number, ..)| *number <= RUN_MAX))
         }
-        Item::Said { untouched, .. } => within(
+        Item::Said { untouched, .. } | Item::Room(untouched) => within(
             "a share",
             untouched.len() <= crate::untouched::KINDS_MAX && untouched.iter().all(|share| *share <= WHOLE),
         ),

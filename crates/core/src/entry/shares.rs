@@ -16,21 +16,33 @@ pub fn still_missing(rule: &Rule, amount: i64, changed: Nanos, now: Now) -> i64 
 
 impl Entry {
     /// Applies a new list of members. If this node's share is larger than `due_share`, it shrinks at once. If it is
-    /// smaller, it grows later, see [`Self::grow`]. Returns the tokens that no longer fit. `gifts` has the tokens that
-    /// a key without an entry has received for that growth so far, and how many of them the node keeps.
-    pub fn shrink(&mut self, due_share: Share, gifts: (i64, i64), now: Now) -> i64 {
-        let whole = self.rule.whole();
+    /// smaller, it grows later, see [`Self::grow`]. Tokens that no longer fit are set aside. `usual` is their number
+    /// for a key without an entry.
+    pub fn shrink(&mut self, due_share: Share, usual: i64, now: Now) {
         let share = self.share.min(due_share);
         let level = self.levels(now).own;
         // a node that leaves also passes on its debt
-        let spare = if due_share == 0 { level } else { (level - part_of(whole, share)).max(0) };
+        let spare = if due_share == 0 { level } else { (level - part_of(self.rule.whole(), share)).max(0) };
         self.set_share(share, -spare, now);
+        self.shared.get_or_insert_default().growth = due_share - share;
+        self.set_aside(spare - usual);
+    }
+
+    /// Keeps tokens that have no share, until they are handed over or this node's share grows.
+    pub fn set_aside(&mut self, amount: i64) {
         let shared = self.shared.get_or_insert_default();
-        shared.growth = due_share - share;
-        let gift = gifts.0.saturating_add(shared.gift);
-        let kept = gift.min((part_of(whole, due_share) - level + spare).max(0));
-        shared.gift = kept - gifts.1;
-        spare + gift - kept
+        shared.gift = shared.gift.saturating_add(amount);
+    }
+
+    /// Takes the tokens that were set aside and don't fit `due_share`. `usual` has what is set aside of a key without
+    /// an entry, before and after this step.
+    pub fn take_spare(&mut self, due_share: Share, usual: (i64, i64), now: Now) -> i64 {
+        let room = part_of(self.rule.whole(), due_share) - self.levels(now).own;
+        let shared = self.shared.get_or_insert_default();
+        let held = shared.gift.saturating_add(usual.0);
+        let kept = if due_share == 0 { 0 } else { held.min(room.max(0)) };
+        shared.gift = kept.saturating_sub(usual.1);
+        held - kept
     }
 
     /// Grows the share after all members have confirmed the list. `gift` has the tokens that a key without an entry has

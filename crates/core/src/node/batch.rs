@@ -129,9 +129,8 @@ impl Node {
         let given = shard.refund(id, &rule, amount, true, now);
         drop(shard);
         let (here, missing) = ((given + TOKEN / 2) / TOKEN, capacity - before);
-        // up to two rounds, because a node may have room only after the tokens have passed it
-        let hops = links.as_ref().map_or(0, |links| u16::try_from(2 * links.all.len()).unwrap_or(u16::MAX));
         if let Some(links) = &mut links {
+            let hops = links.hops();
             self.pass_refund(links, id, &rule, (amount - given, true), hops, now);
         }
         let refunded = cost.cast_signed().min(missing.max(here)).max(0);

@@ -1,9 +1,9 @@
 //! Changes of the members and of the shares. Joining, leaving, crashing and healing all work the same way.
 //!
-//! A node that learns of a change **shrinks its share at once**, and sends its new list to all members, with the tokens
-//! that no longer fit. It **grows its share when all members have confirmed the same list**: until then, another node
-//! may hold more than the list gives it. So the shares never add up to more than the whole. `docs/accuracy.md` has the
-//! proof.
+//! A node that learns of a change **shrinks its share at once**, and sends its new list to all members. Then it hands
+//! over the tokens that no longer fit (`handover.rs`), which confirms the list. It **grows its share when all members
+//! have confirmed the same list**: until then, another node may hold more than the list gives it. So the shares never
+//! add up to more than the whole. `docs/accuracy.md` has the proof.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,23 +13,10 @@ use crate::entry::{Entry, SLACK};
 use crate::link::Link;
 use crate::links::Links;
 use crate::members::{List, Run, first_run};
-use crate::share::{Share, part_of};
 use crate::time::{Nanos, Now};
-use crate::untouched::{KINDS, Untouched, kind};
+use crate::untouched::{KINDS, Untouched, add_gifts, tokens_of};
 use crate::view::ReplicaId;
 use crate::wire::{Item, KeyItem};
-
-/// Who receives the tokens that no longer fit this node's share.
-struct Handover {
-    /// The receivers, as indices of links.
-    to: Vec<usize>,
-    /// Whether they have just joined. Then they also receive the usage of each key.
-    is_new: bool,
-    /// What each of them receives of a key without an entry.
-    each: [Share; KINDS],
-    /// What this node had received of such keys for the growth of its share.
-    given: [Share; KINDS],
-}
 
 /// A new peer may take this long to send its first message.
 const FIRST_MESSAGE: Nanos = Nanos::from_secs(1);
@@ -97,6 +84,13 @@ impl Node {
         self.finish_call(links, now, outbox);
     }
 
+    /// Whether the process may end after [`Self::leave`], because all peers that can be reached have its tokens.
+    #[must_use]
+    pub fn has_left(&self, now: Nanos) -> bool {
+        let links = self.links.lock();
+        links.withheld.is_none() && !links.all.iter().any(|link| link.awaits(link.last()) && links.expects(link, now))
+    }
+
     /// The peers that have confirmed all messages of this node.
     #[must_use]
     pub fn up_to_date(&self) -> Vec<ReplicaId> {
@@ -119,51 +113,23 @@ impl Node {
             links.changed = now.at;
         }
         links.meet_members(now.at);
-        (links.is_confirmed, links.had_share) = (false, links.has_share);
-        let due_share = links.due_share();
-        let mut spare = links.untouched.shrink(due_share, now);
-        // tokens received for a growth that the new list takes back are passed on
-        let given = links.gifts;
-        let over = links.untouched.keep(&mut links.gifts, due_share, now);
-        spare.iter_mut().zip(over).for_each(|(spare, over)| *spare = spare.saturating_add(over));
-        // tokens that no longer fit go to new members, or else to all others
-        let joined = |links: &Links, link: &Link| links.is_member(link) && !before.has(&link.replica.node, link.run);
-        let any_joined = links.all.iter().any(|link| joined(links, link));
-        let gets = |link: &Link| links.is_member(link) && (!any_joined || joined(links, link));
-        let to: Vec<usize> = (0..links.all.len()).filter(|place| gets(&links.all[*place])).collect();
-        let each = spare.map(|share| share.checked_div(to.len() as Share).unwrap_or(0));
-        let list = Arc::clone(&links.list);
+        (links.is_confirmed, links.had_share) = (false, links.has_share || links.leaving && links.had_share);
+        links.withheld.get_or_insert(now.at);
+        links.has_sent_room = false;
         for link in &mut links.all {
-            link.agrees = link.list.is_same(&list, now.at);
-            queue_list(&list, link, now.at);
+            link.agrees = link.list.is_same(&links.list, now.at);
+            queue_list(&links.list, link, now.at);
         }
-        let handover = Handover { to, is_new: any_joined, each, given };
-        self.shrink(links, due_share, &handover, now);
-        links.is_withheld = is_beginning(links);
-        if links.is_withheld {
-            return;
-        }
-        for (place, link) in links.all.iter_mut().enumerate() {
-            let untouched = if handover.to.contains(&place) { each.to_vec() } else { vec![0; KINDS] };
-            link.queue(&Item::Said { has_share: links.had_share, untouched });
-        }
+        self.shrink(links, &before, now);
     }
 
-    /// Lets the others take their first shares, once this node may take its own.
-    fn say_withheld(links: &mut Links) {
-        if links.is_withheld && !is_beginning(links) {
-            links.is_withheld = false;
-            links
-                .all
-                .iter_mut()
-                .for_each(|link| link.queue(&Item::Said { has_share: false, untouched: vec![0; KINDS] }));
-        }
-    }
-
-    /// Shrinks every entry to `due_share`. Tokens that no longer fit go to other nodes. A [`KeyItem::Gift`] has only
-    /// the difference from what they receive of a key without an entry.
-    fn shrink(&self, links: &mut Links, due_share: Share, handover: &Handover, now: Now) {
-        let Handover { to, is_new, each, given } = handover;
+    /// Shrinks every slice to the share that the list gives this node, and sets the tokens that no longer fit aside.
+    /// Members that the list `before` lacks receive the usage of each key.
+    fn shrink(&self, links: &mut Links, before: &List, now: Now) {
+        let (due_share, earlier) = (links.due_share(), links.gifts);
+        add_gifts(&mut links.gifts, &links.untouched.shrink(due_share, now));
+        let is_new = |link: &Link| links.is_member(link) && !before.has(&link.replica.node, link.run);
+        let joined: Vec<usize> = (0..links.all.len()).filter(|place| is_new(&links.all[*place])).collect();
         for shard in &self.shards {
             let mut shard = shard.0.lock();
             (shard.untouched, shard.due_share) = (links.untouched.clone(), due_share);
@@ -172,30 +138,15 @@ impl Node {
                     shared.counts.retain(|(slot, ..)| links.all.iter().any(|link| link.slot == *slot));
                 }
                 if !links.had_share {
-                    if let Some(saved) = self.saved(entry, now) {
-                        links
-                            .all
-                            .iter_mut()
-                            .for_each(|link| link.queue_for_key(entry.key, &entry.rule, KeyItem::Saved(saved)));
+                    if let Some(saved) = self.saved(entry, now).map(KeyItem::Saved) {
+                        links.all.iter_mut().for_each(|link| link.queue_for_key(entry.key, &entry.rule, saved));
                     }
-                } else if let Some(count) = super::tick::whole_count_of(entry, now).filter(|_| *is_new) {
-                    to.iter().for_each(|place| {
-                        links.all[*place].queue_for_key(entry.key, &entry.rule, KeyItem::Count(count))
-                    });
+                } else if let Some(count) = super::tick::whole_count_of(entry, now).map(KeyItem::Count) {
+                    joined.iter().for_each(|place| links.all[*place].queue_for_key(entry.key, &entry.rule, count));
                 }
-                if !entry.rule.is_sliced() {
-                    continue;
-                }
-                let (kind, whole) = (kind(&entry.rule), entry.rule.whole());
-                let gifts = (part_of(whole, given[kind]), part_of(whole, links.gifts[kind]));
-                let spare = entry.shrink(due_share, gifts, now);
-                let Ok(n) = i64::try_from(to.len()) else { continue };
-                let usual = part_of(whole, each[kind]);
-                let gift = spare.checked_div(n).unwrap_or(0) - usual;
-                if gift != 0 {
-                    for place in to {
-                        links.all[*place].queue_for_key(entry.key, &entry.rule, KeyItem::Gift(gift));
-                    }
+                if entry.rule.is_sliced() {
+                    let usual = tokens_of(&links.gifts, &entry.rule) - tokens_of(&earlier, &entry.rule);
+                    entry.shrink(due_share, usual, now);
                 }
             }
         }
@@ -203,8 +154,8 @@ impl Node {
 
     /// Grows this node's share if all members have confirmed the same list. Returns whether it did.
     pub(super) fn complete(&self, links: &mut Links, now: Now) -> bool {
-        Self::say_withheld(links);
-        if links.is_confirmed || links.leaving || !links.list.has(&links.me.node, links.run) {
+        self.hand_over(links, now);
+        if links.is_confirmed || links.withheld.is_some() || !links.list.has(&links.me.node, links.run) {
             return false;
         }
         let own = &links.me.node;
@@ -215,7 +166,7 @@ impl Node {
         // A node that leaves sends its tokens with its last message. Others may report its end earlier. Once the share
         // has grown, these tokens would be void, so wait for them.
         let is_leaving = |link: &Link| links.list.has_ended(&link.replica.node, link.run);
-        let telling = |link: &Link| !(link.agrees && link.said) && link.is_live(now.at, links.pace.stale_after);
+        let telling = |link: &Link| !(link.agrees && link.said) && links.expects(link, now.at);
         let telling = links.all.iter().any(|link| is_leaving(link) && telling(link));
         // a node that became the only member may still find others, so the driver gets time to look
         let is_deserted = links.deserted.is_some_and(|at| now.at.since(at) < links.pace.stale_after);
@@ -230,6 +181,9 @@ impl Node {
         }
         (links.is_confirmed, links.has_share) = (true, true);
         links.sharers = links.list.members().count();
+        for link in &mut links.all {
+            link.is_replaced = links.list.has_ended(&link.replica.node, link.run);
+        }
         self.grow(links, is_new, now);
         true
     }
@@ -249,14 +203,13 @@ impl Node {
             let mut shard = shard.0.lock();
             shard.untouched = links.untouched.clone();
             for entry in shard.entries().iter_mut().filter(|entry| entry.rule.is_sliced()) {
-                let gift = part_of(entry.rule.whole(), gifts[kind(&entry.rule)]);
-                let rest = entry.grow(gift, is_new, links.changed, now);
+                let rest = entry.grow(tokens_of(&gifts, &entry.rule), is_new, links.changed, now);
                 if rest > SLACK {
                     over.push((entry.key, Arc::clone(&entry.rule), rest));
                 }
             }
         }
-        let hops = u16::try_from(links.all.len()).unwrap_or(u16::MAX);
+        let hops = links.hops();
         for (key, rule, rest) in over {
             // other nodes had less of the key, and have room for it
             self.pass_refund(links, key, &rule, (rest, false), hops, now);
@@ -296,6 +249,8 @@ impl Node {
         }
         // replaces the old list instead of merging, because this side's view of the others is void, too
         links.list = Arc::new(other.with(&name, ended, now.at));
+        // the silence of peers counts from here, or this node would forget those that it has not heard again yet
+        links.all.iter_mut().for_each(|link| link.heard = now.at);
         let list = links.list.with(&name, Run { number: links.run, ended: false }, now.at);
         self.adopt(links, &list, now);
     }
@@ -329,13 +284,6 @@ impl Node {
         self.standing.store(standing.pack(), Relaxed);
         self.heard_all.store(links.heard_all().0, Relaxed);
     }
-}
-
-/// Whether this node still waits for other nodes to form a new cluster with. Until it has met them, its peers must not
-/// take their first shares either: the nodes not yet met may have shares already. Then this node would join them, and
-/// its part of the new cluster would be lost.
-fn is_beginning(links: &Links) -> bool {
-    links.meeting && !links.has_share && !links.leaving && !links.all.iter().any(|link| link.has_share)
 }
 
 /// Queues the current list. The items that belong to it follow.

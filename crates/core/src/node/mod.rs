@@ -9,6 +9,7 @@ mod batch;
 mod central;
 mod charge;
 mod check;
+mod handover;
 mod joining;
 mod receive;
 mod response;

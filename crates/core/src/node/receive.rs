@@ -6,7 +6,7 @@ use super::tick::count_of;
 use super::{Node, Outbox};
 use crate::algorithm::TOKEN;
 use crate::counter::{Count, Slot};
-use crate::entry::{KeyId, still_missing};
+use crate::entry::{Entry, KeyId, still_missing};
 use crate::limit::Rule;
 use crate::links::Links;
 use crate::members::{List, Run};
@@ -78,18 +78,19 @@ impl Node {
                 links.all[place].learn_rule(number, &rule, &catalog);
             }
             Item::List(runs) => self.handle_list(links, place, runs, now),
+            Item::Room(room) => links.all[place].room = Some(room),
             Item::Said { has_share, untouched } => {
                 let link = &mut links.all[place];
                 (link.said, link.has_share) = (true, has_share);
-                if header.to == links.run && !links.is_confirmed {
+                if header.to == links.run && !link.is_replaced && !links.is_confirmed {
                     add_gifts(&mut links.gifts, &untouched);
                 }
             }
             Item::Key { key, rule, about } => {
                 let key = KeyId::from_bytes(key);
                 let Some(rule) = links.all[place].rule(rule) else { return };
-                // items for an earlier run of this node are void, and so are shares under another list
-                let is_due = header.to == links.run && (links.all[place].agrees || matches!(about, KeyItem::Gift(_)));
+                // tokens for an earlier run of this node are void
+                let is_due = header.to == links.run && !links.all[place].is_replaced;
                 self.handle_for_key(links, place, is_due, key, &rule, about, now, changed);
             }
         }
@@ -102,12 +103,19 @@ impl Node {
         };
         let theirs = List::of(runs.into_iter().map(entry), now.at);
         let link = &links.all[place];
-        let (name, run) = (Arc::clone(&link.replica.node), link.run);
+        let name = Arc::clone(&link.replica.node);
+        // a peer that has rejoined may still deliver lists of its earlier run
+        let run = theirs.run(&name).map_or(link.run, |run| run.number);
         let (me, own) = (Arc::clone(&links.me.node), links.run);
         let peer_ended = links.list.has_ended(&name, run);
         let self_ended = theirs.has_ended(&me, own);
         let is_leaving = theirs.has_ended(&name, run);
-        if peer_ended && if self_ended { links.list.keeps_its_shares(&theirs) } else { !is_leaving } {
+        let is_split = peer_ended && self_ended && !(is_leaving && links.leaving);
+        if is_split && theirs.members().any(|(name, run)| links.list.has(name, run)) {
+            // one side had not forgotten all of the other yet, so a later list decides which is the larger one
+            return;
+        }
+        if peer_ended && if is_split { links.list.keeps_its_shares(&theirs) } else { !is_leaving } {
             // the peer learns that its run has ended, and rejoins
             let list = Arc::clone(&links.list);
             super::joining::queue_list(&list, &mut links.all[place], now.at);
@@ -117,7 +125,10 @@ impl Node {
         let link = &mut links.all[place];
         link.agrees = theirs.is_same(&links.list, now.at);
         // receiving the same list again changes nothing
-        link.said &= theirs.is_same(&link.list, now.at);
+        if !theirs.is_same(&link.list, now.at) {
+            (link.said, link.room) = (false, None);
+        }
+        link.is_replaced &= is_leaving;
         link.list = Arc::clone(&theirs);
         // if this changes the list, `adopt` checks again which peers agree
         if self_ended && !links.leaving {
@@ -139,8 +150,11 @@ impl Node {
         changed: &mut Vec<KeyId>,
     ) {
         let mut shard = self.shard(key).lock();
+        let link = &links.all[place];
+        let takes_shares = is_due && link.agrees && links.is_member(link) && !links.leaving;
+        let takes_gifts = is_due && !links.is_confirmed;
         match about {
-            KeyItem::Ask { .. } if !is_due || !links.has_share => {}
+            KeyItem::Ask { .. } if !takes_shares || !links.has_share => {}
             KeyItem::Ask { demand, share, need } => {
                 let ask = crate::policy::Ask { demand: demand.into(), share, need };
                 // the response reflects grants that have not been reported yet: report them first, or the peer would
@@ -155,11 +169,13 @@ impl Node {
                 links.all[place].queue_for_key(key, rule, give);
             }
             KeyItem::Piece { share, amount, stamp, reset, left } => {
-                if is_due {
+                if takes_shares {
                     take_piece(&mut shard, key, rule, share, amount, stamp, reset, now);
+                } else if takes_gifts {
+                    salvage(shard.entry_for(key, rule, now), amount, stamp, now);
                 }
                 if let Some(left) = left {
-                    let is_useful = is_due && crate::policy::is_useful(rule, share, amount);
+                    let is_useful = takes_shares && crate::policy::is_useful(rule, share, amount);
                     self.answered(&mut shard, links, key, is_useful, left, now);
                 }
                 changed.push(key);
@@ -168,12 +184,8 @@ impl Node {
                 self.answered(&mut shard, links, key, false, left, now);
                 changed.push(key);
             }
-            KeyItem::Gift(amount) => {
-                if is_due && !links.is_confirmed {
-                    let shared = shard.entry_for(key, rule, now).shared.get_or_insert_default();
-                    shared.gift = shared.gift.saturating_add(amount);
-                }
-            }
+            KeyItem::Gift(amount) if takes_gifts => shard.entry_for(key, rule, now).set_aside(amount),
+            KeyItem::Gift(_) => {}
             KeyItem::Count(counted) => {
                 let slot = links.all[place].slot;
                 count(&mut shard, key, rule, slot, &counted, now);
@@ -192,11 +204,7 @@ impl Node {
                     entry.fill(now);
                 }
             }
-            KeyItem::Refund { amount, .. } if !links.is_confirmed => {
-                // tokens that don't fit are passed on once the share has grown
-                let shared = shard.entry_for(key, rule, now).shared.get_or_insert_default();
-                shared.gift = shared.gift.saturating_add(amount);
-            }
+            KeyItem::Refund { amount, .. } if !links.is_confirmed => shard.entry_for(key, rule, now).set_aside(amount),
             KeyItem::Refund { amount, is_new, hops } => {
                 let amount = if is_new { amount } else { still_missing(rule, amount, links.changed, now) };
                 let given = shard.refund(key, rule, amount, is_new, now);
@@ -236,6 +244,14 @@ fn take_piece(
     let rule = Arc::clone(&entry.rule);
     entry.own.keep_for(&rule, now, stamp, amount);
     shard.note_surplus(key);
+}
+
+/// Keeps the tokens of a piece that was cut under an earlier list. Its share is void, because the new list divides the
+/// whole limit again.
+fn salvage(entry: &mut Entry, amount: i64, stamp: u64, now: Now) {
+    if entry.rule.is_sliced() && stamp == entry.own.stamp(&entry.rule, now) {
+        entry.set_aside(amount);
+    }
 }
 
 /// Processes a peer's counters for a key.
@@ -289,7 +305,7 @@ fn count(shard: &mut Shard, key: KeyId, rule: &Arc<Rule>, slot: Slot, told: &Cou
 }
 
 /// Applies a reset. Returns false if this node already knew of it.
-fn reset(entry: &mut crate::entry::Entry, at: u64, now: Now) -> bool {
+fn reset(entry: &mut Entry, at: u64, now: Now) -> bool {
     let shared = entry.shared.get_or_insert_default();
     let is_new = at > shared.reset.max(shared.since);
     if is_new {

@@ -6,6 +6,7 @@ mod central;
 mod charges;
 mod counters;
 mod crashes;
+mod handover;
 mod mistakes;
 mod network;
 mod options;

@@ -13,6 +13,7 @@ pub const MS: u64 = 1_000_000;
 pub const SECOND: u64 = 1000 * MS;
 /// Nodes forget a silent node after this time.
 pub const FORGET: u64 = 5 * SECOND;
+const LEAVE_MAX: u64 = 3 * SECOND;
 const TICK: u64 = 10 * MS;
 /// The wall clock at virtual time 0: long after the Unix epoch, and in the middle of a second.
 pub const EPOCH: u64 = 1_700_000_000_500_000_000;
@@ -72,7 +73,8 @@ pub struct Machine {
     ticks: u64,
     /// The machine is paused until then.
     paused: u64,
-    leaving: bool,
+    /// The latest time at which the process of a leaving node ends.
+    ends_by: Option<u64>,
 }
 
 /// The messages from one machine to another.
@@ -228,23 +230,28 @@ impl Cluster {
         self.wires.iter_mut().filter(|((_, to), _)| *to == i).for_each(|(_, wire)| wire.under_way.clear());
     }
 
-    /// Lets a node leave. Its process ends once all reachable nodes have confirmed its messages, or after 100 ms.
+    /// Lets a node leave, and waits until its process has ended.
     pub fn leave(&mut self, i: usize) {
-        self.machines[i].leaving = true;
-        self.call(i, |node, now, output| node.leave(now, output));
-        let reached: Vec<usize> =
-            self.up().into_iter().filter(|j| *j != i && !self.is_cut(i, *j) && !self.is_cut(*j, i)).collect();
-        for _ in 0..20 {
-            let knowing = self.node(i).up_to_date();
-            if reached.iter().all(|j| self.machines[*j].node.as_ref().is_none_or(|n| knowing.contains(n.replica()))) {
-                break;
-            }
-            self.run(5 * MS);
+        self.begin_leaving(i);
+        while self.machines[i].node.is_some() {
+            self.run(MS);
         }
-        let gone = self.node(i).replica().clone();
+    }
+
+    /// Lets a node leave. Its process ends once the peers have its tokens, or after a timeout.
+    pub fn begin_leaving(&mut self, i: usize) {
+        self.machines[i].ends_by = Some(self.now + LEAVE_MAX);
+        self.call(i, |node, now, output| node.leave(now, output));
+    }
+
+    /// Ends the process of a leaving node. As in the daemon, only peers that have confirmed all its messages are told.
+    fn end(&mut self, i: usize) {
+        let (gone, knowing) = (self.node(i).replica().clone(), self.node(i).up_to_date());
         self.crash(i);
-        for j in reached {
-            self.call(j, |node, now, output| node.peer_ended(&gone, now, output));
+        for j in self.up() {
+            if knowing.contains(self.node(j).replica()) {
+                self.call(j, |node, now, output| node.peer_ended(&gone, now, output));
+            }
         }
     }
 
@@ -344,8 +351,10 @@ impl Cluster {
             } else if self.machines[i].ticks <= at {
                 self.machines[i].ticks = at + TICK;
                 self.call(i, Node::tick);
-                if !self.node(i).standing().has_share && !self.machines[i].leaving {
-                    self.update_meeting(i);
+                match self.machines[i].ends_by {
+                    Some(latest) if at >= latest || self.node(i).has_left(Nanos(at)) => self.end(i),
+                    None if !self.node(i).standing().has_share => self.update_meeting(i),
+                    _ => {}
                 }
             } else {
                 self.call(i, Node::retry_due);

@@ -214,7 +214,7 @@ impl Cluster {
     /// Stops a node once the others have confirmed its messages. They notice its end one after the other.
     pub fn leave_among(&mut self, up: &[usize], gone: usize) {
         self.poke(gone, |node, now, output| node.leave(now, output));
-        while self.nodes[gone].as_ref().unwrap().up_to_date().len() + 1 < up.len() {
+        while !self.nodes[gone].as_ref().unwrap().has_left(self.present().at) {
             self.pass(TICK);
         }
         self.nodes[gone] = None;

@@ -8,7 +8,7 @@ use spillgate_core::decision::{Decision, LimitRef};
 use spillgate_core::limit::Rule;
 use spillgate_core::members::{List, first_run};
 use spillgate_core::node::{Node, Outbox, Slice};
-use spillgate_core::share::{Share, part_of};
+use spillgate_core::share::{Share, WHOLE, part_of};
 use spillgate_core::time::Nanos;
 use spillgate_core::untouched::kind;
 use spillgate_core::view::ReplicaId;
@@ -91,7 +91,9 @@ impl<const HOW: u8> Broken<HOW> {
         match HOW {
             ANY_LIST if gives => says_own().into_iter().take(1).chain(items).collect(),
             SHRINKS_LATE => {
-                let share = self.kept.get(&to).copied().unwrap_or(0);
+                // a piece counts only once its sender has the same list
+                let confirms = items.iter().any(|item| matches!(item, Item::Said { .. }));
+                let share = self.kept.get(&to).copied().filter(|_| confirms).unwrap_or(0);
                 let amount = part_of(rule.whole(), share);
                 let kept = about(KeyItem::Piece { share, amount, stamp: 0, reset: 0, left: Some(0) });
                 items.into_iter().chain(kept.into_iter().filter(|_| share > 0)).collect()
@@ -180,7 +182,7 @@ impl<const HOW: u8> Strategy for Broken<HOW> {
         self.tamper(world, to, items).iter().for_each(|item| wire::append(item, &mut encoded));
         self.sound.deliver(world, from, to, &(*run, wire::encode(&header, &encoded).into()));
         let after = self.slice(world, to).share;
-        if after > before {
+        if self.kept.get(&to).is_some_and(|kept| after >= before + kept) {
             self.kept.remove(&to);
         } else if after < before && self.node(to).members().0.members().count() > members.members().count() {
             self.kept.insert(to, before - after);
@@ -192,6 +194,10 @@ impl<const HOW: u8> Strategy for Broken<HOW> {
     }
 
     fn fault(&mut self, world: &mut World<'_, PeerMessage>, fault: Fault) {
+        if let (Fault::PeerUp { node, peer: JOINER, .. }, SHRINKS_LATE) = (fault, HOW) {
+            let share = self.slice(world, node).share;
+            self.kept.entry(node).or_insert(share.saturating_sub(WHOLE / 4));
+        }
         self.sound.fault(world, fault);
         if let (Fault::Up(node), UNMET) = (fault, HOW) {
             self.node(node).set_meeting(false, world.clock(node), &mut Nobody);
@@ -285,25 +291,25 @@ fn a_first_share_before_all_were_met_is_caught() {
     caught::<UNMET>(JOIN, "strict", "ledger");
 }
 
-/// One node leaves with a third of the tokens. Another one first hears about that from the third node. The gift arrives
-/// when all slices have filled up and been emptied again.
+/// One node leaves with a third of the tokens, and is paused before it can hand them over. The gift arrives when all
+/// slices have filled up and been emptied again.
 const LEAVE: &str = "
 duration = '4s'
 [nodes]
 count = 3
+[network]
+latency = '10ms'
 [[event]]
-at = '990ms'
-kind = 'network'
-from = 'n1'
-to = 'n2'
-for = '2s'
-latency = '700ms'
+at = '1005ms'
+kind = 'pause'
+node = 'n1'
+for = '1500ms'
 [[limit]]
 rate = '100/s'
 [[workload]]
 rate = '1/s'
 shape = 'flash'
-surge_at = '1600ms'
+surge_at = '2400ms'
 surge_for = '1s'
 surge_factor = 2000
 [[event]]

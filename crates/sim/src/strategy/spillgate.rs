@@ -29,7 +29,7 @@ const LOOK_EVERY: Nanos = Nanos::from_millis(5);
 /// A node without seeds waits at most this long for others to find it.
 const ALONE_MAX: Nanos = Nanos::SECOND;
 /// A leaving node waits at most this long until its peers have what it gave away.
-const LAST_WORD_MAX: Nanos = Nanos::SECOND;
+const LAST_WORD_MAX: Nanos = Nanos::from_secs(3);
 /// How many keys a shard should have. As in the daemon, nodes sweep their tables one shard at a time.
 const KEYS_PER_SHARD: usize = 256;
 const SHARDS_MAX: usize = 256;
@@ -282,8 +282,7 @@ impl Spillgate {
         let Some(process) = &self.processes[node] else { return };
         let is_over = world.clock(node).at >= process.patience;
         if process.leaving {
-            let up = (0..world.nodes()).filter(|peer| *peer != node && world.runs(*peer)).count();
-            if is_over || process.node.up_to_date().len() >= up {
+            if is_over || process.node.has_left(world.clock(node).at) {
                 return world.end_leaving(node);
             }
             return world.timer(node, LOOK_EVERY, LOOK);
