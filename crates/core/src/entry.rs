@@ -202,6 +202,16 @@ impl Entry {
         Levels { own, total: total.min(most), is_lost: total - most >= TOKEN }
     }
 
+    /// The tokens that this slice must hold to grant `need`: it must leave its part of the reserve, and the queue of
+    /// a leaky bucket must stay within `max_delay`.
+    #[inline]
+    pub fn needed(&self, need: i64, reserved: u64) -> i64 {
+        let held = if reserved == 0 { 0 } else { part_of(reserved.cast_signed() * TOKEN, self.share) };
+        let Some(most) = self.rule.spec().max_delay else { return need + held };
+        let capacity = self.capacity();
+        (need + held).max(capacity - self.rule.fill().refilled(capacity, most.min(self.rule.window())))
+    }
+
     /// The meter that best describes the whole limit.
     #[inline]
     pub fn known(&self) -> &Meter {

@@ -78,7 +78,7 @@ impl Node {
             Err(reason) => {
                 entry.follow_clock(now);
                 if reason == Reason::Unconfirmed && (standing.has_share || standing.early) {
-                    self.request_search(entry, needed(entry, need, reserved), now.at);
+                    self.request_search(entry, entry.needed(need, reserved), now.at);
                 }
             }
             Ok(_) => {}
@@ -165,7 +165,7 @@ fn decide(
         return Err(if standing.silent > 0 { Reason::Partition } else { Reason::Unconfirmed });
     }
     let need = cost.cast_signed() * TOKEN;
-    let amount = needed(entry, need, reserved);
+    let amount = entry.needed(need, reserved);
     // other nodes may have spent tokens that this slice holds
     let own = if entry.is_reported { levels.own.min(part_of(levels.total, entry.share)) } else { levels.own };
     if own + SLACK >= amount {
@@ -192,15 +192,6 @@ fn decide(
         (true, _) => Err(Reason::Partition),
         (false, _) => Err(Reason::Unconfirmed),
     }
-}
-
-/// The tokens that this slice must hold to grant `need`: it must leave its part of the reserve, and the queue of a
-/// leaky bucket must stay within `max_delay`.
-pub(super) fn needed(entry: &Entry, need: i64, reserved: u64) -> i64 {
-    let held = if reserved == 0 { 0 } else { part_of(reserved.cast_signed() * TOKEN, entry.share) };
-    let Some(most) = entry.rule.spec().max_delay else { return need + held };
-    let capacity = entry.capacity();
-    (need + held).max(capacity - entry.rule.fill().refilled(capacity, most.min(entry.rule.window())))
 }
 
 /// How long a request that is granted now has to be delayed. Zero except for a leaky bucket.

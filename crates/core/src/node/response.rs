@@ -1,7 +1,6 @@
 //! What a decision tells the caller: the remaining tokens, when to retry, and when the limit is full again.
 
 use super::Standing;
-use super::check::needed;
 use crate::algorithm::TOKEN;
 use crate::decision::{Decision, Reason};
 use crate::entry::{Entry, Levels};
@@ -94,7 +93,7 @@ fn retry_after(entry: &Entry, cost: u64, reserved: u64, reason: Reason, now: Now
 #[inline(never)]
 fn wait_for(entry: &Entry, cost: u64, reserved: u64, now: Now, standing: Standing) -> Nanos {
     let need = cost.cast_signed() * TOKEN;
-    let own = entry.own.wait_for(&entry.rule, entry.capacity(), now, needed(entry, need, reserved));
+    let own = entry.own.wait_for(&entry.rule, entry.capacity(), now, entry.needed(need, reserved));
     let Some(shared) = &entry.shared else { return own };
     let all = (cost + reserved).cast_signed() * TOKEN;
     let together = entry.known().wait_for(&entry.rule, entry.rule.whole(), now, all);
