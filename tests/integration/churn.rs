@@ -142,9 +142,11 @@ async fn a_node_whose_clock_was_put_back_before_its_restart_is_taken_up() {
     let c = daemons.pop().unwrap().restart().await;
     daemons.push(c);
     meet(&daemons).await;
+    spend(&daemons[2], "k", 10).await;
+    at_rest(&daemons, "k").await;
     let rest = exhaust(&daemons, "k").await;
     // except for the tokens that it held
-    assert!((46 - LEFT_OVER..=70 + OVER).contains(&rest), "{rest}");
+    assert!((36 - LEFT_OVER..=60 + OVER).contains(&rest), "{rest}");
 }
 
 #[tokio::test]

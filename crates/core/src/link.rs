@@ -11,7 +11,7 @@ use crate::catalog::{Catalog, describe};
 use crate::counter::Slot;
 use crate::entry::KeyId;
 use crate::limit::Rule;
-use crate::members::{List, first_run};
+use crate::members::List;
 use crate::time::{Nanos, Now};
 use crate::view::{PeerState, PeerView, ReplicaId};
 use crate::wire::{self, Describe, Header, Item, KeyItem, MESSAGE_BYTES, RULES_MAX};
@@ -28,8 +28,12 @@ pub struct Link {
     pub slot: Slot,
     /// The peer's process.
     pub replica: ReplicaId,
+    /// Whether that process has made contact. Until then, this node only knows of it from a list of members.
+    pub is_met: bool,
     /// The peer's current run. It is later than the first run of its process if the peer has rejoined.
     pub run: u64,
+    /// Whether this node's current list of members has been queued for the peer.
+    pub has_list: bool,
     /// The peer's list of members.
     pub list: Arc<List>,
     /// Whether that is the same as this node's.
@@ -81,11 +85,13 @@ struct Rules {
 
 impl Link {
     /// The link to a new peer.
-    pub fn new(slot: Slot, replica: ReplicaId, now: Nanos) -> Self {
+    pub fn new(slot: Slot, replica: ReplicaId, run: u64, now: Nanos) -> Self {
         Self {
             slot,
-            run: first_run(replica.incarnation),
+            run,
             replica,
+            is_met: false,
+            has_list: false,
             list: Arc::default(),
             agrees: false,
             room: None,
@@ -117,6 +123,14 @@ impl Link {
         if self.items.len() >= MESSAGE_BYTES {
             self.close_message();
         }
+    }
+
+    /// Queues this node's current list. The items that belong to it follow.
+    pub fn queue_list(&mut self, list: &List, now: Nanos) {
+        let entries =
+            list.entries(now).map(|(name, run, ago)| (name.to_string(), run.number, run.ended, ago.as_secs_ceil()));
+        self.queue(&Item::List(entries.collect()));
+        self.has_list = true;
     }
 
     /// Lets the next item begin a new message.
@@ -269,6 +283,11 @@ impl Link {
         self.spoke && now.since(self.heard) < patience
     }
 
+    /// Whether the peer may be gone for good, because it is silent and not a member.
+    pub fn is_gone(&self, list: &List, now: Nanos, stale_after: Nanos) -> bool {
+        !self.is_live(now, stale_after) && !list.has(&self.replica.node, self.run)
+    }
+
     /// How this node sees the peer.
     pub fn view(&self, now: Nanos, stale_after: Nanos) -> PeerView {
         PeerView {
@@ -293,7 +312,7 @@ mod tests {
     use super::*;
 
     fn link(name: &str) -> Link {
-        Link::new(Slot(1), ReplicaId { node: name.into(), incarnation: 1 }, Nanos::ZERO)
+        Link::new(Slot(1), ReplicaId { node: name.into(), incarnation: 1 }, 1, Nanos::ZERO)
     }
 
     fn queue(link: &mut Link, n: u64, ms: u64) -> Option<Vec<u8>> {

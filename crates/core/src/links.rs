@@ -11,7 +11,7 @@ use crate::share::{Share, WHOLE};
 use crate::time::Nanos;
 use crate::untouched::{KINDS, Untouched};
 use crate::view::{PeerView, ReplicaId};
-use crate::wire::MEMBERS_MAX;
+use crate::wire::{Item, MEMBERS_MAX};
 
 /// The links and the membership of a node.
 #[derive(Debug)]
@@ -109,22 +109,54 @@ impl Links {
         self.all.iter().position(|link| link.replica == *replica)
     }
 
-    /// The same, but makes the link if there is none, and removes links to earlier processes of that node.
+    /// The same for a process that has made contact. Makes the link if there is none, and removes links to earlier
+    /// processes of that node.
     pub fn meet(&mut self, replica: &ReplicaId, now: Nanos) -> usize {
-        if let Some(place) = self.place(replica) {
-            return place;
-        }
-        self.all.retain(|link| link.replica.node != replica.node || link.replica.incarnation > replica.incarnation);
-        self.slots += 1;
-        self.all.push(Link::new(Slot(self.slots), replica.clone(), now));
-        self.all.len() - 1
+        let place = self.place(replica).unwrap_or_else(|| {
+            self.all.retain(|link| link.replica.node != replica.node || link.replica.incarnation > replica.incarnation);
+            self.add(replica.clone(), first_run(replica.incarnation), now)
+        });
+        self.all[place].is_met = true;
+        place
     }
 
     /// Makes links to members that only other nodes have met. Their messages wait for a connection.
     pub fn meet_members(&mut self, now: Nanos) {
         let (list, me) = (Arc::clone(&self.list), Arc::clone(&self.me.node));
         for (name, run) in list.members().filter(|(name, _)| **name != me) {
-            self.meet(&ReplicaId { node: Arc::clone(name), incarnation: process_of(run) }, now);
+            let replica = ReplicaId { node: Arc::clone(name), incarnation: process_of(run) };
+            // a later run may belong to any process of the node
+            let is_first = run == first_run(replica.incarnation);
+            if !self.all.iter().any(|link| link.replica == replica || !is_first && link.replica.node == *name) {
+                self.all.retain(|link| link.is_met || link.replica.node != *name);
+                self.add(replica, run, now);
+            }
+        }
+    }
+
+    fn add(&mut self, replica: ReplicaId, run: u64, now: Nanos) -> usize {
+        self.slots += 1;
+        self.all.push(Link::new(Slot(self.slots), replica, run, now));
+        self.all.len() - 1
+    }
+
+    /// The process at `place` has begun another run. Removes a link that took another process for the owner of that
+    /// run, and returns the new index of the process's own link.
+    pub fn begin_run(&mut self, place: usize, run: u64) -> usize {
+        self.all[place].begin_run(run);
+        let (node, slot) = (Arc::clone(&self.all[place].replica.node), self.all[place].slot);
+        self.all.retain(|link| link.is_met || link.replica.node != node || link.run > run);
+        // the links are in the order of their slots
+        self.all.partition_point(|link| link.slot < slot)
+    }
+
+    /// Sends the current list to each peer that lacks it and is not silent, and confirms it if that is due.
+    pub fn send_missed_lists(&mut self, now: Nanos) {
+        for link in self.all.iter_mut().filter(|link| !link.has_list && link.is_live(now, self.pace.stale_after)) {
+            link.queue_list(&self.list, now);
+            if self.withheld.is_none() {
+                link.queue(&Item::Said { has_share: self.had_share, untouched: Vec::new() });
+            }
         }
     }
 
@@ -207,7 +239,10 @@ impl Links {
 
     /// The peers as this node sees them, without those that have ended.
     pub fn views(&self, now: Nanos) -> Vec<PeerView> {
-        let is_there = |link: &&Link| !self.list.has_ended(&link.replica.node, link.run);
+        // the list drops an ended run after a day, but the link stays, because the process may still come back
+        let is_there = |link: &&Link| {
+            !self.list.has_ended(&link.replica.node, link.run) && !link.is_gone(&self.list, now, self.pace.stale_after)
+        };
         self.all.iter().filter(is_there).map(|link| link.view(now, self.pace.stale_after)).collect()
     }
 }

@@ -25,7 +25,7 @@ pub struct Run {
     pub ended: bool,
 }
 
-/// How many runs a process can have. It begins a new one when it learns that the other members have ended its last one.
+/// The first run of a process is this multiple of its incarnation. No later run is a multiple of it.
 const RUNS: u64 = 1 << 8;
 
 /// The first run of a process.
@@ -34,7 +34,14 @@ pub const fn first_run(incarnation: u64) -> u64 {
     incarnation.saturating_mul(RUNS)
 }
 
-/// The incarnation of the process that a run belongs to.
+/// The run that a process begins when it learns that its node's run `last` has ended.
+#[must_use]
+pub const fn run_after(last: u64) -> u64 {
+    last.saturating_add(if last % RUNS == RUNS - 1 { 2 } else { 1 })
+}
+
+/// The incarnation of the process that a run belongs to. For a run other than the first, this is only a guess: the run
+/// may follow that of another process, whose clock was ahead.
 #[must_use]
 pub const fn process_of(run: u64) -> u64 {
     run / RUNS

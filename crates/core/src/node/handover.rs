@@ -46,7 +46,7 @@ impl Node {
                 }
             }
         }
-        for (link, untouched) in links.all.iter_mut().zip(untouched) {
+        for (link, untouched) in links.all.iter_mut().zip(untouched).filter(|(link, _)| link.has_list) {
             link.queue(&Item::Said { has_share: links.had_share, untouched: untouched.to_vec() });
         }
         (links.withheld, links.served) = (None, Arc::clone(&links.list));

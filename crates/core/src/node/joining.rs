@@ -12,11 +12,11 @@ use super::{Node, Outbox, Standing};
 use crate::entry::{Entry, SLACK};
 use crate::link::Link;
 use crate::links::Links;
-use crate::members::{List, Run, first_run};
+use crate::members::{List, Run, first_run, run_after};
 use crate::time::{Nanos, Now};
 use crate::untouched::{KINDS, Untouched, add_gifts, tokens_of};
 use crate::view::ReplicaId;
-use crate::wire::{Item, KeyItem};
+use crate::wire::KeyItem;
 
 /// A new peer may take this long to send its first message.
 const FIRST_MESSAGE: Nanos = Nanos::from_secs(1);
@@ -118,7 +118,11 @@ impl Node {
         links.has_sent_room = false;
         for link in &mut links.all {
             link.agrees = link.list.is_same(&links.list, now.at);
-            queue_list(&links.list, link, now.at);
+            // lists for a forgotten peer would pile up, so it only receives the last one, when it is heard again
+            link.has_list = false;
+            if !link.is_gone(&links.list, now.at, links.pace.stale_after) {
+                link.queue_list(&links.list, now.at);
+            }
         }
         self.shrink(links, &before, now);
     }
@@ -139,7 +143,7 @@ impl Node {
                 }
                 if !links.had_share {
                     if let Some(saved) = self.saved(entry, now).map(KeyItem::Saved) {
-                        links.all.iter_mut().for_each(|link| link.queue_for_key(entry.key, &entry.rule, saved));
+                        links.members_mut().for_each(|link| link.queue_for_key(entry.key, &entry.rule, saved));
                     }
                 } else if let Some(count) = super::tick::whole_count_of(entry, now).map(KeyItem::Count) {
                     joined.iter().for_each(|place| links.all[*place].queue_for_key(entry.key, &entry.rule, count));
@@ -154,6 +158,7 @@ impl Node {
 
     /// Grows this node's share if all members have confirmed the same list. Returns whether it did.
     pub(super) fn complete(&self, links: &mut Links, now: Now) -> bool {
+        links.send_missed_lists(now.at);
         self.hand_over(links, now);
         if links.is_confirmed || links.withheld.is_some() || !links.list.has(&links.me.node, links.run) {
             return false;
@@ -234,7 +239,7 @@ impl Node {
     pub(super) fn begin_anew(&self, links: &mut Links, other: &List, now: Now) {
         let (name, ended) = (Arc::clone(&links.me.node), Run { number: links.run, ended: true });
         let known = other.run(&name).map_or(0, |run| run.number);
-        links.run = links.run.max(known) + 1;
+        links.run = run_after(links.run.max(known));
         // the driver stops looking for other nodes once this one has its first share
         links.meeting &= !links.has_share;
         (links.has_share, links.untouched, links.gifts) = (false, Untouched::none(), [0; KINDS]);
@@ -284,12 +289,4 @@ impl Node {
         self.standing.store(standing.pack(), Relaxed);
         self.heard_all.store(links.heard_all().0, Relaxed);
     }
-}
-
-/// Queues the current list. The items that belong to it follow.
-pub(super) fn queue_list(list: &List, link: &mut Link, now: Nanos) {
-    let entries =
-        list.entries(now).map(|(name, run, ago)| (name.to_string(), run.number, run.ended, ago.as_secs_ceil()));
-    let entries = entries.collect();
-    link.queue(&Item::List(entries));
 }

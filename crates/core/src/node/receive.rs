@@ -37,10 +37,8 @@ impl Node {
         let (mut changed, mut has_list) = (Vec::new(), false);
         let mut result = Ok(());
         if is_next {
-            if links.all[place].run != header.run {
-                links.all[place].begin_run(header.run);
-            }
-            let mut place = Some(place);
+            let is_new_run = links.all[place].run != header.run;
+            let mut place = Some(if is_new_run { links.begin_run(place, header.run) } else { place });
             for item in items {
                 match (item, place) {
                     (Ok(item), Some(at)) => {
@@ -117,8 +115,7 @@ impl Node {
         }
         if peer_ended && if is_split { links.list.keeps_its_shares(&theirs) } else { !is_leaving } {
             // the peer learns that its run has ended, and rejoins
-            let list = Arc::clone(&links.list);
-            super::joining::queue_list(&list, &mut links.all[place], now.at);
+            links.all[place].has_list = false;
             return;
         }
         let theirs = Arc::new(theirs);

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Node, Outbox};
 use crate::entry::{Entry, KeyId, SLACK};
-use crate::link::Link;
 use crate::links::Links;
 use crate::policy;
 use crate::table::Shard;
@@ -45,9 +44,8 @@ impl Node {
         self.return_shares(&mut links, now);
         self.sweep(&mut links, now);
         let (run, list, stale_after) = (links.run, Arc::clone(&links.list), links.pace.stale_after);
-        // a forgotten peer may be gone for good, so its messages wait until it is heard again
-        let is_gone = |link: &Link| !link.is_live(now.at, stale_after) && list.has_ended(&link.replica.node, link.run);
-        for link in links.all.iter_mut().filter(|link| !is_gone(link)) {
+        // messages for a forgotten peer wait until it is heard again
+        for link in links.all.iter_mut().filter(|link| !link.is_gone(&list, now.at, stale_after)) {
             for bytes in link.resend(run, now, false) {
                 outbox.send(&link.replica, bytes);
             }

@@ -11,6 +11,7 @@ mod mistakes;
 mod network;
 mod options;
 mod quota;
+mod rejoining;
 mod reload;
 mod shares;
 mod snapshots;

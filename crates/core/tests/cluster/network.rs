@@ -98,8 +98,9 @@ pub struct Cluster {
     pub sent: (u64, u64),
     pub limits: Limits,
     pub max_keys: usize,
+    /// The incarnation of the last process. The daemon takes it from the wall clock.
+    pub incarnations: u64,
     wires: BTreeMap<(usize, usize), Wire>,
-    incarnations: u64,
     tickets: u64,
 }
 
