@@ -58,6 +58,11 @@ impl Demand {
         self.recent(Nanos(u64::from(self.last) << MOMENT_BITS))
     }
 
+    /// The same if the key has gone quiet within the last second, which covers a slow request from a peer. Otherwise 0.
+    pub fn ended(&self, now: Nanos) -> f64 {
+        if self.rate(now) == 0.0 && self.quiet_for(now) < Nanos::SECOND { self.last_rate() } else { 0.0 }
+    }
+
     /// The approximate time since the last request. Starts again from zero after six days.
     pub fn quiet_for(&self, now: Nanos) -> Nanos {
         let now = (now.0 >> MOMENT_BITS) as u32;
@@ -82,5 +87,7 @@ mod tests {
         let rate = demand.rate(Nanos::from_millis(1000));
         assert!((rate - 2000.0).abs() < 40.0, "{rate}");
         assert_eq!(demand.rate(Nanos::from_millis(1300)), 0.0);
+        let ended = [1000, 1900, 2100].map(|ms| demand.ended(Nanos::from_millis(ms)) > 1900.0);
+        assert_eq!(ended, [false, true, false]);
     }
 }

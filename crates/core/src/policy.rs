@@ -229,8 +229,8 @@ pub struct Ask {
 pub struct Giver {
     /// Its demand, in tokens per second. If it has just gone quiet, the demand before that.
     pub demand: f64,
-    /// Whether it has gone quiet.
-    pub is_quiet: bool,
+    /// Its demand before it went quiet, if that was within the last second. Otherwise 0.
+    pub ended: f64,
     /// Its share.
     pub share: Share,
     /// The tokens in its slice.
@@ -260,8 +260,8 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, i64) {
     let (share, theirs, level) = (f64::from(own.share), f64::from(ask.share), own.level.max(0));
     let demand = ask.demand.max(2.0 * ask.need as f64 / TOKEN as f64);
     // demand has moved to the peer if it begins there and has ended here
-    let has_moved = own.is_quiet && ask.demand < own.demand / 4.0;
-    let (demand, own_demand) = if has_moved { (own.demand, 0.0) } else { (demand, own.demand) };
+    let has_moved = ask.demand < own.ended / 4.0;
+    let (demand, own_demand) = if has_moved { (own.ended, 0.0) } else { (demand, own.demand) };
     // a small slice keeps its last token if a request is expected here before the next token arrives
     let capacity = part_of(rule.whole(), own.share);
     let next = rule.fill().time_for(capacity, TOKEN).min(own.trip.times(8));
@@ -312,7 +312,7 @@ mod tests {
     fn giver(demand: f64, share: Share, tokens: i64) -> Giver {
         Giver {
             demand,
-            is_quiet: false,
+            ended: 0.0,
             share,
             level: tokens * TOKEN,
             trip: Nanos::from_millis(1),

@@ -134,8 +134,8 @@ pub(super) fn give(
     let next = entry.own.wait_for(&entry.rule, entry.capacity(), now, TOKEN);
     let gives_last =
         next > policy::FAR_TOKEN.max(trip.times(8)) && policy::rank(key, me) < policy::rank(key, &link.replica.node);
-    let (demand, is_quiet) = (entry.demand.recent(now.at), entry.demand.rate(now.at) == 0.0);
-    let own = Giver { demand, is_quiet, share: entry.share, level, trip, is_short, gives_last };
+    let (demand, ended) = (entry.demand.recent(now.at), entry.demand.ended(now.at));
+    let own = Giver { demand, ended, share: entry.share, level, trip, is_short, gives_last };
     let (share, amount) = policy::to_give(&entry.rule, &own, &ask);
     if share == 0 {
         return KeyItem::Nothing { left: level };
