@@ -127,7 +127,7 @@ pub enum KeyItem {
     },
     /// The sender has nothing to give.
     Nothing {
-        /// The tokens that it holds nevertheless.
+        /// The tokens that it holds nevertheless. `i64::MAX` if it can't tell, because the members are changing.
         left: i64,
     },
     /// Tokens for the growth of the receiver's share under the last list, minus those for a key without an entry.

@@ -151,7 +151,10 @@ impl Node {
         let takes_shares = is_due && link.agrees && links.is_member(link) && !links.leaving;
         let takes_gifts = is_due && !links.is_confirmed;
         match about {
-            KeyItem::Ask { .. } if !takes_shares || !links.has_share => {}
+            KeyItem::Ask { .. } if !takes_shares || !links.has_share => {
+                // without a response, the peer's search would stall until it times out
+                links.all[place].queue_for_key(key, rule, KeyItem::Nothing { left: i64::MAX });
+            }
             KeyItem::Ask { demand, share, need } => {
                 let ask = crate::policy::Ask { demand: demand.into(), share, need };
                 // the response reflects grants that have not been reported yet: report them first, or the peer would

@@ -140,3 +140,21 @@ fn the_larger_side_keeps_its_tokens_when_a_long_partition_heals() {
         assert_eq!(Trial { cluster, granted: 0 }.lost(), [400, 400], "seed {seed}");
     }
 }
+
+#[test]
+fn a_request_that_waits_for_peers_is_granted_although_members_change() {
+    for seed in 0..u64::from(crate::cases(120).cases) {
+        let mut trial = Trial::new(seed);
+        if seed % 5 < 2 {
+            trial.cluster.start(5);
+        } else {
+            trial.cluster.begin_leaving(4);
+        }
+        let cluster = &mut trial.cluster;
+        let delay = cluster.delay.0 + cluster.delay.1;
+        let (time, node) = (cluster.random.below(2 * delay), cluster.random.below(4) as usize);
+        cluster.run(time);
+        let decision = cluster.request(node, "k", 400, 20 * MS + 20 * delay);
+        assert!(decision.allowed, "seed {seed}: {decision:?}");
+    }
+}
