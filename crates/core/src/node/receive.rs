@@ -164,9 +164,9 @@ impl Node {
                 {
                     links.all[place].queue_for_key(key, rule, count);
                 }
-                let (me, link) = (&links.me.node, &links.all[place]);
-                let give = super::search::give(&mut shard, link, me, key, rule, ask, now);
-                links.all[place].queue_for_key(key, rule, give);
+                let entry = shard.entry_for(key, rule, now);
+                let give = super::search::give(entry, &links.all[place], &links.me.node, ask, now);
+                links.all[place].queue_for_key(key, &entry.rule, give);
             }
             KeyItem::Piece { share, amount, stamp, reset, left } => {
                 if takes_shares {
@@ -239,10 +239,11 @@ fn take_piece(
     }
     reset(entry, reset_at, now);
     let share = share.min(WHOLE - entry.share);
-    let amount = amount.min(part_of(entry.rule.whole(), share));
+    // while a limit is being changed, the sender may have another capacity, and used tokens must stay used
+    let used = (part_of(rule.whole(), share) - amount).max(0);
+    let amount = part_of(entry.rule.whole(), share) - used;
     entry.set_share(entry.share + share, amount, now);
-    let rule = Arc::clone(&entry.rule);
-    entry.own.keep_for(&rule, now, stamp, amount);
+    entry.own.keep_for(&entry.rule, now, stamp, amount.max(0));
     shard.note_surplus(key);
 }
 

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::{Node, Outbox};
 use crate::algorithm::TOKEN;
 use crate::entry::{Entry, KeyId, SLACK};
-use crate::limit::Rule;
 use crate::link::Link;
 use crate::links::Links;
 use crate::policy::{self, Ask, Giver};
@@ -113,17 +112,8 @@ fn ask_some(entry: &mut Entry, links: &mut Links, partners: &[usize], now: Now) 
 }
 
 /// The response to a peer that asks for tokens.
-pub(super) fn give(
-    shard: &mut Shard,
-    link: &Link,
-    me: &str,
-    key: KeyId,
-    rule: &Arc<Rule>,
-    ask: Ask,
-    now: Now,
-) -> KeyItem {
-    let entry = shard.entry_for(key, rule, now);
-    let level = entry.levels(now).own;
+pub(super) fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, now: Now) -> KeyItem {
+    let (key, level) = (entry.key, entry.levels(now).own);
     if !entry.rule.is_sliced() {
         return KeyItem::Nothing { left: 0 };
     }

@@ -112,3 +112,19 @@ fn used_tokens_stay_used_when_a_caller_sends_another_rule() {
     cluster.run(2 * SECOND);
     assert_eq!((0..100).filter(|n| ask(&mut cluster, &after, n % 3).allowed).count(), 20);
 }
+
+/// Nodes in debt keep asking each other, so pieces are in transit when the limit changes again.
+#[test]
+fn used_tokens_stay_used_when_a_limit_is_lowered_and_raised_again() {
+    for seed in 0..40 {
+        let spec = |rate| limit(Algorithm::ALL[seed as usize % 4], rate, Accuracy::Strict);
+        let mut cluster = used(spec("100/d"));
+        (cluster.random.0, cluster.delay) = (seed, (MS, 10 * MS));
+        for rate in ["25/d", "100/d"] {
+            set_limits(&mut cluster, &limits(spec(rate)));
+            cluster.run(seed * 53 * MS);
+        }
+        cluster.run(SECOND);
+        assert_eq!(["one", "all"].map(|key| left(&mut cluster, 1, key)), [60; 2], "seed {seed}");
+    }
+}
