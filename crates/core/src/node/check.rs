@@ -165,6 +165,10 @@ fn decide(
         return Err(if standing.silent > 0 { Reason::Partition } else { Reason::Unconfirmed });
     }
     let need = cost.cast_signed() * TOKEN;
+    // the slice only holds back its own part of the reserve, and other priorities may have taken the rest elsewhere
+    if reserved > 0 && levels.total + SLACK < need + reserved.cast_signed() * TOKEN {
+        return Err(Reason::OverLimit);
+    }
     let amount = entry.needed(need, reserved);
     // other nodes may have spent tokens that this slice holds
     let own = if entry.is_reported { levels.own.min(part_of(levels.total, entry.share)) } else { levels.own };

@@ -38,6 +38,23 @@ fn a_low_priority_leaves_the_reserved_tokens() {
 }
 
 #[test]
+fn a_low_priority_leaves_the_reserved_tokens_whichever_node_has_granted_the_others() {
+    for algorithm in Algorithm::ALL {
+        for (used, left) in [(30, 50), (80, 0), (90, 0)] {
+            let reserve = vec![Reserve { priority: "low".into(), fraction: 0.2 }];
+            let spec = RuleSpec { reserve, ..limit(algorithm, "100/d", Accuracy::Strict) };
+            let mut cluster = Cluster::formed(3, limits(spec));
+            assert!(request(&mut cluster, 0, used, "normal").allowed);
+            cluster.run(SECOND);
+            assert_eq!(granted(&mut cluster, 1, "low"), left, "{algorithm:?}, {used} used");
+            cluster.run(SECOND);
+            assert_eq!(granted(&mut cluster, 2, "low"), 0, "{algorithm:?}, {used} used");
+            assert!(request(&mut cluster, 2, 1, "low").retry_after > Nanos::from_secs(60), "{algorithm:?}");
+        }
+    }
+}
+
+#[test]
 fn a_dry_run_counts_and_reports_what_it_would_have_refused() {
     let mut cluster = Cluster::formed(3, limits(RuleSpec { enforce: false, ..daily() }));
     let decisions: Vec<_> = (0..120).map(|_| request(&mut cluster, 0, 1, "normal")).collect();
