@@ -103,7 +103,7 @@ fn settle(node: &Node, peer: Option<&Node>, clock: &Clock) {
 /// The clock of all nodes. It is so slow that all checks of a round fall between two ticks.
 struct Clock {
     clock: quanta::Clock,
-    start: quanta::Instant,
+    start: u64,
     /// How far it is ahead, in nanoseconds. Wraps around if it is behind.
     ahead: AtomicU64,
 }
@@ -111,11 +111,11 @@ struct Clock {
 impl Clock {
     fn new() -> Self {
         let clock = quanta::Clock::new();
-        Self { start: clock.now(), clock, ahead: AtomicU64::new(0) }
+        Self { start: clock.raw(), clock, ahead: AtomicU64::new(0) }
     }
 
     fn passed(&self) -> u64 {
-        Nanos::from(self.clock.now().saturating_duration_since(self.start)).0 / SLOWER
+        self.clock.delta_as_nanos(self.start, self.clock.raw()) / SLOWER
     }
 
     fn now(&self) -> Now {
@@ -251,9 +251,14 @@ fn beside_governor(
     let mut nanos = vec![Vec::new(); subjects.len() + 1];
     for first in (0..ROUNDS).map(|round| round * CHECKS) {
         subjects.iter().for_each(|(_, node, peer, clock)| settle(node, *peer, clock));
-        nanos[0].push(timed(threads, &|i| governor.check_key(key(first + i)).is_ok()));
+        // Each subject gets its own copy, in order, as a server has the key of a request at hand. Otherwise the first
+        // subject would fetch the keys from memory, and the others would find them in the cache.
+        let copy = || (first..first + CHECKS).map(|i| key(i).clone()).collect::<Vec<String>>();
+        let asked = copy();
+        nanos[0].push(timed(threads, &|i| governor.check_key(&asked[i]).is_ok()));
         for (nanos, (name, node, _, clock)) in nanos[1..].iter_mut().zip(subjects) {
-            nanos.push(timed(threads, &|i| check(node, key(first + i), clock.now())));
+            let asked = copy();
+            nanos.push(timed(threads, &|i| check(node, &asked[i], clock.now())));
             let granted = check(node, key(0), clock.now());
             assert_eq!(granted, governor.check_key(key(0)).is_ok(), "{name} and governor decide differently");
         }
