@@ -10,7 +10,7 @@ use spillgate_core::time::{Nanos, Now};
 /// it was last read.
 pub(super) struct Clock {
     monotonic: quanta::Clock,
-    start: quanta::Instant,
+    start: u64,
     /// The wall time at the start in nanoseconds since the epoch, calculated from the last reading of the wall clock.
     wall_at_start: AtomicU64,
     /// How long the machine had been suspended before the start, and since then, in nanoseconds.
@@ -22,7 +22,7 @@ impl Clock {
     pub(super) fn new() -> Self {
         let monotonic = quanta::Clock::new();
         let clock = Self {
-            start: monotonic.now(),
+            start: monotonic.raw(),
             monotonic,
             wall_at_start: AtomicU64::new(0),
             suspended_before: suspended(),
@@ -33,7 +33,7 @@ impl Clock {
     }
 
     fn at(&self) -> Nanos {
-        let passed = Nanos::from(self.monotonic.now().saturating_duration_since(self.start));
+        let passed = Nanos(self.monotonic.delta_as_nanos(self.start, self.monotonic.raw()));
         passed.plus(Nanos(self.suspended.load(Relaxed)))
     }
 

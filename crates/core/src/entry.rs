@@ -1,16 +1,19 @@
 //! A node's state for one key: its slice of the limit, and what it knows of the rest.
 
 mod central;
+mod denial;
 mod shares;
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, LazyLock};
 
+use arcstr::ArcStr;
+
+pub use self::denial::Denial;
 pub use self::shares::still_missing;
 use crate::account::Account;
 use crate::algorithm::{Meter, TOKEN};
 use crate::counter::{Count, Slot};
-use crate::decision::Reason;
 use crate::demand::Demand;
 pub use crate::key::KeyId;
 use crate::limit::Rule;
@@ -19,13 +22,14 @@ use crate::share::{Share, WHOLE, part_of};
 use crate::time::{Nanos, Now};
 use crate::untouched::Untouched;
 
-/// A key's state.
+/// A key's state. It fills exactly two cache lines. With a third one, a check takes a tenth longer in a large table.
 #[derive(Clone, Debug)]
+#[repr(align(64))]
 pub struct Entry {
     pub key: KeyId,
     pub rule: Arc<Rule>,
     /// The key's text. `None` until a request at this node names the key.
-    pub text: Option<Box<str>>,
+    pub text: Option<ArcStr>,
     /// This node's share of the limit.
     pub share: Share,
     /// The tokens in this node's slice, from which it grants.
@@ -37,10 +41,8 @@ pub struct Entry {
     pub granted: u64,
     /// Requests denied here.
     pub denied: u32,
-    /// Why the last of them was denied.
-    pub reason: Option<Reason>,
-    /// And when, in seconds since the node's start.
-    pub denied_at: u32,
+    /// The last of them.
+    pub last_denial: Option<Denial>,
     /// Tokens granted since the last report to peers.
     pub unreported: u32,
     pub demand: Demand,
@@ -53,6 +55,8 @@ pub struct Entry {
     pub is_reported: bool,
     pub shared: Option<Box<Shared>>,
 }
+
+const _: () = assert!(size_of::<Entry>() <= 128);
 
 /// State of a key that only nodes with peers or with a central store need.
 #[derive(Clone, Debug, Default)]
@@ -156,8 +160,7 @@ impl Entry {
             own,
             granted: 0,
             denied: 0,
-            reason: None,
-            denied_at: 0,
+            last_denial: None,
             unreported: 0,
             demand: Demand::default(),
             tally: 0,
@@ -222,10 +225,6 @@ impl Entry {
         if self.is_reported { reported().unwrap_or(&self.total) } else { &self.total }
     }
 
-    pub fn note_denied(&mut self, reason: Option<Reason>, now: Nanos) {
-        (self.reason, self.denied_at) = (reason, u32::try_from(now.0 / Nanos::SECOND.0).unwrap_or(u32::MAX));
-    }
-
     /// See [`Meter::follow_clock`].
     pub fn follow_clock(&mut self, now: Now) {
         self.own.follow_clock(&self.rule, now);
@@ -236,10 +235,10 @@ impl Entry {
     #[inline(always)]
     pub fn spend(&mut self, now: Now, own: i64, amount: i64) {
         let capacity = self.capacity();
-        self.own.spend(&self.rule, capacity, now, own, amount);
         if self.shared.is_some() {
             self.spend_total(now, amount);
         }
+        self.own.spend(&self.rule, capacity, now, own, amount);
         if self.is_reported {
             self.set_reported(now, self.levels(now).total.saturating_sub(amount));
         }

@@ -35,11 +35,11 @@ pub const FAR_TOKEN: Nanos = Nanos::from_millis(20);
 const FAR: Nanos = Nanos::from_millis(4);
 /// How many that is.
 const MANY: usize = 10;
-/// A node asks for more tokens before its slice is empty: when less than the fraction [`LOW`] of the slice is left, and
-/// the tokens last for less than this many seconds or two round trips, whichever is longer.
+/// A slice is low if it holds less than this fraction of its capacity: one half.
+pub const LOW: i64 = 2;
+/// A node asks for more tokens before its slice is empty: when the slice is low, and the tokens last for less than this
+/// many seconds or two round trips, whichever is longer.
 const SOON: f64 = 0.05;
-/// One half, see [`SOON`].
-const LOW: i64 = 2;
 
 /// A search for tokens of one key. It asks one peer, then twice as many each time, until there are enough tokens or all
 /// peers were asked.

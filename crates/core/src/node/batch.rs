@@ -11,7 +11,7 @@ use super::{Attempt, Node};
 use crate::algorithm::TOKEN;
 use crate::counter::Slot;
 use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, Refunded};
-use crate::entry::{Entry, KeyId, SLACK, SavedMeters};
+use crate::entry::{Denial, Entry, KeyId, SLACK, SavedMeters};
 use crate::limit::Rule;
 use crate::links::Links;
 use crate::share::{WHOLE, part_of};
@@ -234,8 +234,8 @@ impl Node {
             demand,
             bound: self.bound(&entry.rule),
             window: entry.own.window(&entry.rule, now),
-            denied: entry.reason,
-            denied_age: now.at.since(Nanos::from_secs(entry.denied_at.into())),
+            denied: entry.last_denial.map(Denial::reason),
+            denied_age: now.at.since(entry.last_denial.map_or(Nanos::ZERO, Denial::at)),
             replicas,
         }))
     }

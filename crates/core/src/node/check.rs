@@ -55,9 +55,26 @@ impl Node {
         now: Now,
         attempt: Attempt,
     ) -> Result<Decision, CheckError> {
-        let standing = self.standing_at(now);
-        let known = shard.place(id);
-        if (known.is_none() || shard.is_fixed(known, check.limit, check.key))
+        if attempt == Attempt::First
+            && let Some(decision) = grant_from_plenty(shard, id, check, now, self.standing_at(now))
+        {
+            return Ok(decision);
+        }
+        self.check_fully(shard, id, check, now, attempt)
+    }
+
+    /// Decides any request.
+    #[inline(never)]
+    fn check_fully(
+        &self,
+        shard: &mut Shard,
+        id: KeyId,
+        check: &Check<'_>,
+        now: Now,
+        attempt: Attempt,
+    ) -> Result<Decision, CheckError> {
+        let (standing, known) = (self.standing_at(now), shard.place(id));
+        if known.is_none_or(|place| shard.is_fixed(place, check.limit, check.key))
             && let Some(decision) = check_absent(shard, id, check, now, standing)?
         {
             return Ok(decision);
@@ -102,11 +119,11 @@ impl Node {
         let denied = u32::from(!decision.allowed && source != Err(Reason::TooLarge));
         entry.denied = entry.denied.saturating_sub(recounted).saturating_add(denied);
         // a request that waits for peers may still be granted, so it does not replace an earlier denial yet
-        if denied > 0 && (decision.confirm_wait == Nanos::ZERO || entry.reason.is_none()) {
+        if denied > 0 && (decision.confirm_wait == Nanos::ZERO || entry.last_denial.is_none()) {
             entry.note_denied(decision.reason, now.at);
         } else if entry.denied == 0 {
             // the only denial has been undone
-            entry.reason = None;
+            entry.last_denial = None;
         }
         let (tally, debt) = (entry.tally, -levels.own);
         if source.is_ok() && check.cost > 0 {
@@ -140,6 +157,35 @@ impl Node {
             self.pressed.store(true, Relaxed);
         }
     }
+}
+
+/// The usual case of [`Node::check_fully`], with the same result in less time: the slice has plenty of tokens, and no
+/// option of the limit or state of the cluster restricts them. Changes nothing and returns `None` in all other cases.
+#[inline(always)]
+fn grant_from_plenty(
+    shard: &mut Shard,
+    id: KeyId,
+    check: &Check<'_>,
+    now: Now,
+    standing: Standing,
+) -> Option<Decision> {
+    let place = shard.place(id).filter(|place| shard.is_current(*place, check.limit))?;
+    let entry = shard.at(place);
+    let (spec, need) = (entry.rule.spec(), check.cost.cast_signed() * TOKEN);
+    let has_options = !spec.reserve.is_empty() || spec.algorithm == Algorithm::LeakyBucket;
+    if need == 0 || has_options || entry.is_reported || !standing.has_share || standing.silent > 0 {
+        return None;
+    }
+    let mut levels = entry.levels(now);
+    if levels.own - need < entry.capacity() / policy::LOW {
+        return None;
+    }
+    take(entry, &mut levels, need, Source::Own, now);
+    entry.demand.add(now.at, check.cost);
+    let (decision, tally) = (decided(entry, levels, check.cost, 0, None, now, standing), entry.tally);
+    shard.note_grant(place, check.cost);
+    shard.tallies.allow(tally, check.cost);
+    Some(decision)
 }
 
 /// Decides whether to grant a request, and from which tokens.

@@ -134,9 +134,10 @@ impl Node {
         add_gifts(&mut links.gifts, &links.untouched.shrink(due_share, now));
         let is_new = |link: &Link| links.is_member(link) && !before.has(&link.replica.node, link.run);
         let joined: Vec<usize> = (0..links.all.len()).filter(|place| is_new(&links.all[*place])).collect();
+        let untouched = Arc::new(links.untouched.clone());
         for shard in &self.shards {
             let mut shard = shard.0.lock();
-            (shard.untouched, shard.due_share) = (links.untouched.clone(), due_share);
+            (shard.untouched, shard.due_share) = (Arc::clone(&untouched), due_share);
             for entry in shard.entries() {
                 if let Some(shared) = &mut entry.shared {
                     shared.counts.retain(|(slot, ..)| links.all.iter().any(|link| link.slot == *slot));
@@ -203,10 +204,10 @@ impl Node {
         } else {
             links.untouched.grow(due_share, &gifts, now);
         }
-        let mut over = Vec::new();
+        let (untouched, mut over) = (Arc::new(links.untouched.clone()), Vec::new());
         for shard in &self.shards {
             let mut shard = shard.0.lock();
-            shard.untouched = links.untouched.clone();
+            shard.untouched = Arc::clone(&untouched);
             for entry in shard.entries().iter_mut().filter(|entry| entry.rule.is_sliced()) {
                 let rest = entry.grow(tokens_of(&gifts, &entry.rule), is_new, links.changed, now);
                 if rest > SLACK {
@@ -245,7 +246,7 @@ impl Node {
         (links.has_share, links.untouched, links.gifts) = (false, Untouched::none(), [0; KINDS]);
         for shard in &self.shards {
             let mut shard = shard.0.lock();
-            (shard.untouched, shard.due_share) = (links.untouched.clone(), 0);
+            (shard.untouched, shard.due_share) = (Arc::new(Untouched::none()), 0);
             shard
                 .entries()
                 .iter_mut()

@@ -108,6 +108,8 @@ pub struct Node {
 const SHARD_KEYS_MIN: usize = 256;
 /// Most pairs of limit name and key are at most this long, in bytes.
 const SHORT: usize = 128;
+/// The bytes that are hashed ahead of such a pair.
+const HEAD: usize = 3;
 
 impl Node {
     /// A node with these limits and an empty table.
@@ -117,7 +119,7 @@ impl Node {
         let shards = (config.max_keys / SHARD_KEYS_MIN).clamp(1, config.shards_max.max(1));
         // rounded down, so that the sum stays within `max_keys`
         let keys = config.max_keys / shards;
-        let untouched = if config.clustered { Untouched::none() } else { Untouched::full(WHOLE) };
+        let untouched = Arc::new(if config.clustered { Untouched::none() } else { Untouched::full(WHOLE) });
         let shard = |_| Padded(Mutex::new(Shard::new(Arc::clone(&catalog), keys, untouched.clone(), config.clustered)));
         Self {
             shards: (0..shards).map(shard).collect(),
@@ -148,22 +150,19 @@ impl Node {
         let (name, key) = (limit.name().as_bytes(), key.as_bytes());
         // a tag and the name's length come first, so that no two pairs of limit and key have the same bytes
         let tag = u8::from(matches!(limit, LimitRef::Inline(_)));
-        let [low, high] = u16::try_from(name.len()).unwrap_or(u16::MAX).to_le_bytes();
-        let head = [tag, low, high];
-        let mut room = [0; SHORT];
-        let hash = match room.get_mut(..head.len() + name.len() + key.len()) {
+        let head = u32::from(tag) | u32::from(u16::try_from(name.len()).unwrap_or(u16::MAX)) << 8;
+        let (mut room, named) = ([0; SHORT], HEAD + name.len());
+        room[..4].copy_from_slice(&head.to_le_bytes());
+        let hash = match room.get_mut(..named + key.len()) {
             // hashing one slice takes half as long as hashing three
             Some(text) => {
-                let (start, rest) = text.split_at_mut(head.len());
-                start.copy_from_slice(&head);
-                let (start, rest) = rest.split_at_mut(name.len());
-                start.copy_from_slice(name);
-                rest.copy_from_slice(key);
+                text[HEAD..named].copy_from_slice(name);
+                text[named..].copy_from_slice(key);
                 self.hasher.hash(text)
             }
             None => {
                 let mut hasher = self.hasher;
-                [&head, name, key].into_iter().for_each(|part| hasher.write(part));
+                [&room[..HEAD], name, key].into_iter().for_each(|part| hasher.write(part));
                 hasher.finish128()
             }
         };

@@ -38,14 +38,14 @@ pub struct Shard {
     news: Vec<KeyId>,
     /// Counts by limit.
     pub tallies: Tallies,
-    entries: Entries,
-    entries_max: usize,
-    /// What the node holds of keys without an entry.
-    pub untouched: Untouched,
-    /// The share that the list of members gives this node.
-    pub due_share: Share,
     /// Whether the node has peers.
     clustered: bool,
+    entries: Entries,
+    entries_max: usize,
+    /// What the node holds of keys without an entry. It is large, so all shards share one copy.
+    pub untouched: Arc<Untouched>,
+    /// The share that the list of members gives this node.
+    pub due_share: Share,
     /// Keys to report with the next tick, because of large grants or refunds.
     urgent: Vec<KeyId>,
     /// Keys of which this node has borrowed a share.
@@ -60,7 +60,7 @@ pub struct Shard {
 
 impl Shard {
     /// Empty, for at most `entries_max` keys.
-    pub fn new(catalog: Arc<Catalog>, entries_max: usize, untouched: Untouched, clustered: bool) -> Self {
+    pub fn new(catalog: Arc<Catalog>, entries_max: usize, untouched: Arc<Untouched>, clustered: bool) -> Self {
         Self {
             // from 1, since a count of 0 stands for "unknown"
             totals: (1, 1),
@@ -109,15 +109,21 @@ impl Shard {
         &mut self.entries[place]
     }
 
-    /// Whether the key's rule is blocked or unlimited. An existing entry then belongs to an earlier rule.
+    /// Whether the entry at `place` is known to have the rule of `limit`. That rule is neither blocked nor unlimited.
     #[inline(always)]
-    pub fn is_fixed(&self, known: Option<usize>, limit: LimitRef<'_>, key: &str) -> bool {
-        match limit {
-            LimitRef::Inline(rule) => rule.rate().is_fixed(),
-            // an entry with a text has the current rule, which is not fixed
-            LimitRef::Named(_) if known.is_some_and(|place| self.entries[place].text.is_some()) => false,
-            LimitRef::Named(_) => self.catalog.rule(limit, key).is_ok_and(|rule| rule.rate().is_fixed()),
-        }
+    pub fn is_current(&self, place: usize, limit: LimitRef<'_>) -> bool {
+        let entry = &self.entries[place];
+        entry.text.is_some()
+            && match limit {
+                // a rule that many requests bring is recognized by its address
+                LimitRef::Inline(rule) => Arc::ptr_eq(&entry.rule, rule),
+                LimitRef::Named(_) => true,
+            }
+    }
+
+    /// Whether the key's rule is blocked or unlimited. The entry at `place` then belongs to an earlier rule.
+    pub fn is_fixed(&self, place: usize, limit: LimitRef<'_>, key: &str) -> bool {
+        !self.is_current(place, limit) && self.catalog.rule(limit, key).is_ok_and(|rule| rule.rate().is_fixed())
     }
 
     /// Returns the index of the entry for a request at this node, and makes the entry if there is none. It gets the
@@ -140,13 +146,7 @@ impl Shard {
             self.entries[place].text = Some(key.into());
             return Ok(place);
         };
-        let entry = &self.entries[place];
-        let is_current = match limit {
-            // a rule that many requests bring is recognized by its address
-            LimitRef::Inline(rule) => Arc::ptr_eq(&entry.rule, rule),
-            LimitRef::Named(_) => true,
-        };
-        if !is_current || entry.text.is_none() {
+        if !self.is_current(place, limit) {
             let rule = Arc::clone(self.catalog.rule(limit, key)?);
             let (tally, share) = (self.catalog.tally(&rule), self.untouched.share);
             let entry = &mut self.entries[place];

@@ -39,7 +39,7 @@ impl Tallies {
     }
 
     /// Counts an allowed request for `cost` tokens under the limit `of`.
-    #[inline]
+    #[inline(always)]
     pub fn allow(&mut self, of: u16, cost: u64) {
         if of != self.of {
             self.sum_up();

@@ -2,6 +2,7 @@
 
 use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
 use spillgate_core::limit::{Accuracy, Algorithm, OnPartition, Reserve, RuleSpec};
+use spillgate_core::node::Attempt;
 use spillgate_core::time::Nanos;
 
 use crate::network::{Cluster, FORGET, MS, SECOND, limit, limits};
@@ -189,4 +190,27 @@ fn a_node_that_has_lent_its_whole_share_delays_no_longer_than_the_queue() {
     cluster.crash(1);
     let overdrawn = request(&mut cluster, 0, 1, "normal");
     assert!(overdrawn.allowed && overdrawn.delay <= Nanos::SECOND, "{overdrawn:?}");
+}
+
+/// A first attempt takes a shorter path through the core while the slice has plenty of tokens. A retry never does.
+#[test]
+fn first_attempts_and_retries_get_the_same_decisions() {
+    let reserve = vec![Reserve { priority: "normal".into(), fraction: 0.7 }];
+    for (algorithm, nodes) in Algorithm::ALL.into_iter().flat_map(|algorithm| [(algorithm, 1), (algorithm, 3)]) {
+        let plain = limit(algorithm, "300/s", Accuracy::Strict);
+        for spec in [RuleSpec { reserve: reserve.clone(), ..plain.clone() }, plain] {
+            let decisions = |attempt| {
+                let mut cluster = Cluster::formed(nodes, limits(spec.clone()));
+                let mut decide = |_| {
+                    cluster.now += cluster.random.below(20) * cluster.random.below(10 * MS);
+                    let cost = cluster.random.below(30);
+                    let check = Check { limit: LimitRef::Named("api"), key: "k", cost, priority: "normal" };
+                    cluster.node(0).check(&check, cluster.present(0), attempt).expect("a decision")
+                };
+                let decisions: Vec<Decision> = (0..80).map(&mut decide).collect();
+                (decisions, cluster.node(0).counts())
+            };
+            assert_eq!(decisions(Attempt::First), decisions(Attempt::Again(None)), "{spec:?}, {nodes} nodes");
+        }
+    }
 }

@@ -21,8 +21,9 @@ const HOT: usize = 1_000;
 /// The longest key in this test, in bytes.
 const TEXT_BYTES: usize = 16;
 /// The most memory that a key takes, in bytes: its entry, twice because the vector is copied as it grows; its slot in
-/// the index, which may have just doubled; its places in the lists of keys to report; and its text.
-const KEY_BYTES: usize = 2 * 144 + 2 * 4 + 4 * 16 + TEXT_BYTES;
+/// the index, which may have just doubled; its places in the lists of keys to report; and its text with
+/// a header.
+const KEY_BYTES: usize = 2 * 128 + 2 * 4 + 4 * 16 + 16 + TEXT_BYTES;
 /// The additional memory of a key in a cluster: the state that is shared with peers, and queued messages.
 const PEER_BYTES: usize = 120 + 4 * 32 + 3 * 64;
 /// The most memory that a node takes without its keys.
