@@ -127,7 +127,8 @@ impl Cell {
         };
         // or one token a node, where that is more
         let most = f64::from(*nodes).max(0.05 * f64::from(*burst));
-        claim("strict", "overshoot", "max", 0.0);
+        // rounding: each slice may lack 20 millionths of a token and still grant
+        claim("strict", "overshoot", "max", f64::from(*nodes) * 20e-6);
         claim("bounded", "overshoot", "max", most);
         for strategy in ["strict", "bounded"] {
             let row = recorded.iter().find(|row| row.cell == self.to_string() && row.strategy == strategy);
