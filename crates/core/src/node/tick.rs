@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Node, Outbox};
-use crate::algorithm::TOKEN;
 use crate::entry::{Entry, KeyId, SLACK};
 use crate::links::Links;
 use crate::policy;
@@ -202,12 +201,9 @@ pub(super) fn count_of(entry: &Entry, now: Now) -> Counted {
     Counted { granted, refunded, fresh, missing: entry.rule.whole() - entry.levels(now).total, stamp }
 }
 
-/// The same for a peer that joins, as of the last report: the next one reaches that peer, too. `None` if nothing is
-/// missing.
+/// The same for a peer that joins. `None` if nothing is missing.
 pub(super) fn whole_count_of(entry: &Entry, now: Now) -> Option<Counted> {
     let counted = count_of(entry, now);
     let is_news = counted.missing > SLACK || entry.has_counted();
-    let granted = counted.granted.saturating_sub(entry.unreported.into());
-    let missing = counted.missing - i64::from(entry.unreported) * TOKEN;
-    is_news.then_some(Counted { granted, fresh: None, missing, ..counted })
+    is_news.then_some(Counted { fresh: None, ..counted })
 }

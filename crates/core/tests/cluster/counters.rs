@@ -224,18 +224,3 @@ fn a_single_node_drops_full_keys_and_counts_no_loss() {
     cluster.run(61 * SECOND);
     assert_eq!(cluster.node(0).len(), 0);
 }
-
-#[test]
-fn a_node_that_joins_counts_the_grants_that_its_peers_have_not_reported_yet() {
-    for algorithm in Algorithm::ALL {
-        let mut cluster = Cluster::new(4, limits(limit(algorithm, "1000/30d", Accuracy::Strict)));
-        cluster.start_all(&vec![Vec::new(); 3]);
-        for (cost, pause) in [(200, 1200 * MS), (10, MS)] {
-            assert!((0..3).all(|i| cluster.check(i, KEY, cost).allowed));
-            cluster.run(pause);
-        }
-        cluster.start(3);
-        cluster.run(2 * SECOND);
-        assert_eq!([0, 1, 2, 3].map(|i| cluster.remaining(i, KEY)), [370; 4], "{algorithm:?}");
-    }
-}
