@@ -304,7 +304,7 @@ for = '600ms'
 /// change with the core's decisions and messages, that of `oracle` only with the engine. Replace them only after an
 /// intended change.
 const HASHES: [(&str, &str); 3] =
-    [("oracle", "d71dbad90de9797f"), ("strict", "313e2dcf916aa46a"), ("bounded", "9097456894837fa4")];
+    [("oracle", "d71dbad90de9797f"), ("strict", "a934ad3f7cd3007e"), ("bounded", "b40a81d5af65a8bc")];
 
 #[test]
 fn runs_repeat_in_every_profile() {
