@@ -10,6 +10,7 @@ use spillgate_core::time::{Nanos, Now};
 /// it was last read.
 pub(super) struct Clock {
     monotonic: quanta::Clock,
+    /// The raw reading of `monotonic` at the start.
     start: u64,
     /// The wall time at the start in nanoseconds since the epoch, calculated from the last reading of the wall clock.
     wall_at_start: AtomicU64,

@@ -58,7 +58,8 @@ impl Demand {
         self.recent(Nanos(u64::from(self.last) << MOMENT_BITS))
     }
 
-    /// The same if the key has gone quiet within the last second, which covers a slow request from a peer. Otherwise 0.
+    /// [`Self::last_rate`] if the key has gone quiet within the last second, otherwise 0. On a slow link, a peer's
+    /// request for tokens can take that long.
     pub fn ended(&self, now: Nanos) -> f64 {
         if self.rate(now) == 0.0 && self.quiet_for(now) < Nanos::SECOND { self.last_rate() } else { 0.0 }
     }

@@ -22,7 +22,7 @@ use crate::share::{Share, WHOLE, part_of};
 use crate::time::{Nanos, Now};
 use crate::untouched::Untouched;
 
-/// A key's state. It fills exactly two cache lines. With a third one, a check takes a tenth longer in a large table.
+/// A key's state. It fills exactly two cache lines, because cache misses take most of a check's time in a large table.
 #[derive(Clone, Debug)]
 #[repr(align(64))]
 pub struct Entry {
@@ -41,7 +41,7 @@ pub struct Entry {
     pub granted: u64,
     /// Requests denied here.
     pub denied: u32,
-    /// The last of them.
+    /// Why and when the last of them was denied.
     pub last_denial: Option<Denial>,
     /// Tokens granted since the last report to peers.
     pub unreported: u32,
