@@ -72,8 +72,7 @@ struct MemberJson {
     frames_lost: u64,
     /// Limits for which the peer has a different rule than this node.
     differing_limits: Vec<String>,
-    /// Whether the peer started with another cluster secret or `ca` file. Neither node then counts what the other
-    /// grants.
+    /// Always false, because all members share their counts. Clients may rely on the member.
     counts_apart: bool,
 }
 
@@ -94,7 +93,7 @@ impl MemberJson {
             frames_received: peer.frames_received,
             frames_lost: peer.frames_lost,
             differing_limits: peer.differing_limits,
-            counts_apart: peer.counts_apart,
+            counts_apart: false,
         }
     }
 }
@@ -154,7 +153,6 @@ mod tests {
             frames_received: 2,
             frames_lost: 3,
             differing_limits: vec!["api".into()],
-            counts_apart: false,
         };
         let decider = DeciderView { mode: "local", store: None };
         let json =

@@ -17,7 +17,7 @@ pub struct Health {
     pub open_files_max: Option<u64>,
     /// Keys that were removed because the table was full, although some of their tokens were used.
     pub keys_evicted: u64,
-    /// Limits under which every key lacks tokens at this node, because they were lost in a crash.
+    /// Always empty, because a crash costs no tokens. Clients may rely on the member.
     pub depleted_limits: Vec<String>,
     /// Whether the last snapshot could not be written.
     pub snapshots_fail: bool,

@@ -121,9 +121,6 @@ pub struct MemberView {
     pub frames_lost: u64,
     /// Limits for which the peer has a different rule than this node.
     pub differing_limits: Vec<String>,
-    /// Whether the peer started with another cluster secret or `ca` file. Neither node then counts what the other
-    /// grants.
-    pub counts_apart: bool,
 }
 
 impl MemberView {
@@ -144,7 +141,6 @@ impl MemberView {
             frames_received: 0,
             frames_lost: 0,
             differing_limits: Vec::new(),
-            counts_apart: false,
         }
     }
 }

@@ -87,10 +87,6 @@ fn members_text(members: &Value) -> String {
 
 /// Why this node and `member` don't enforce a limit together, if there is a reason.
 fn differing_text(member: &Value) -> Option<String> {
-    if member["counts_apart"] == true {
-        let node = format_value(&member["node"]);
-        return Some(format!("{node} started with another cluster secret: neither node counts what the other grants"));
-    }
     let limits = member["differing_limits"].as_array().filter(|limits| !limits.is_empty())?;
     let limits: Vec<String> = limits.iter().map(format_value).collect();
     Some(format!("{} has other rules for {}", format_value(&member["node"]), limits.join(", ")))
@@ -144,7 +140,7 @@ mod tests {
                     {"node": "b", "self": false, "state": "silent", "address": "10.0.0.2:8471", "round_trip_ms": 1.52,
                         "news_age_ms": 250.0, "clock_offset_ms": -2.0, "frames_lost": 1, "frames_sent": 90,
                         "differing_limits": ["api", "login"]},
-                    {"node": "c", "self": false, "state": "alive", "differing_limits": [], "counts_apart": true},
+                    {"node": "c", "self": false, "state": "alive", "differing_limits": []},
                 ]},
             "limits": [{"name": "api", "algorithm": "token-bucket", "rate": "100/s", "capacity": 200,
                 "accuracy": "bounded", "max_overshoot": 0.05, "enforce": false, "overrides": [{}], "source": "api", "changed_by": "\u{1b}alice"}],
@@ -152,10 +148,7 @@ mod tests {
         });
         let shown = status_text(&status);
         assert!(shown.starts_with("node a, cluster prod, ready, up 5.0 s, version 0.1.0\n"), "{shown}");
-        assert!(
-            shown.contains("\nb has other rules for api, login\nc started with another cluster secret: "),
-            "{shown}"
-        );
+        assert!(shown.contains("\nb has other rules for api, login\n") && !shown.contains("c has other"), "{shown}");
         for line in [
             vec!["a (this)", "alive", "-", "-", "-", "-", "-"],
             vec!["b", "silent", "10.0.0.2:8471", "1.5 ms", "250 ms", "-2.0 ms", "1 of 90"],

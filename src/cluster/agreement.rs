@@ -1,6 +1,6 @@
 //! Detects rules that differ between nodes. Each node publishes digests of its rules through membership.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write as _;
 
 use parking_lot::Mutex;
@@ -31,9 +31,6 @@ pub struct Rules {
 /// What a node publishes about its rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Digests {
-    /// The digest of the key with which the node hashes the keys of its limits. If it differs between two nodes,
-    /// neither can use the other's counts.
-    hash_key: u64,
     names: u64,
     all: u64,
     each: Vec<u64>,
@@ -41,29 +38,24 @@ struct Digests {
 
 impl Rules {
     /// Creates the digests of `rules`. Each rule consists of a unique name and a text that is equal for equal rules.
-    /// `hash_key` is the key with which this node hashes the keys of its limits.
-    pub fn new(hash_key: &[u8], rules: impl IntoIterator<Item = (String, String)>) -> Self {
+    pub fn new(rules: impl IntoIterator<Item = (String, String)>) -> Self {
         let digested = |(name, text): (String, String)| ((digest([&name]) & !TEXT) | (digest([&text]) & TEXT), name);
         let mut rules: Vec<(u64, String)> = rules.into_iter().map(digested).collect();
         rules.sort_unstable();
         let (each, names): (Vec<u64>, Vec<String>) = rules.into_iter().unzip();
         let all = digest(each.iter().map(|rule| rule.to_be_bytes()));
-        let digests = Digests { hash_key: digest([hash_key]), names: digest(&names), all, each };
+        let digests = Digests { names: digest(&names), all, each };
         Self { digests, names }
     }
 
-    /// Returns the names of the rules that both nodes have but don't enforce together, because the rules or the hash
-    /// keys differ.
+    /// Returns the names of the rules that both nodes have with different settings.
     fn differing(&self, other: &Digests) -> Vec<String> {
         let own = &self.digests;
-        if (own.hash_key, own.all) == (other.hash_key, other.all) {
+        if own.all == other.all {
             return Vec::new();
         }
         let others: HashMap<u64, u64> = other.each.iter().map(|rule| (rule & !TEXT, *rule)).collect();
-        let differs = |rule: &u64| {
-            let other_rule = others.get(&(rule & !TEXT));
-            other_rule.is_some_and(|other_rule| other_rule != rule || own.hash_key != other.hash_key)
-        };
+        let differs = |rule: &u64| others.get(&(rule & !TEXT)).is_some_and(|other_rule| other_rule != rule);
         let rules = own.each.iter().zip(&self.names).filter(|(rule, _)| differs(rule));
         let differing: Vec<String> = rules.map(|(_, name)| name.clone()).collect();
         match differing.is_empty() && own.names == other.names && own.all != other.all {
@@ -75,8 +67,8 @@ impl Rules {
 
 impl Digests {
     fn encode(&self) -> String {
-        let Self { hash_key, names, all, each } = self;
-        let mut text = format!("{hash_key:x} {names:x} {all:x}");
+        let Self { names, all, each } = self;
+        let mut text = format!("{names:x} {all:x}");
         each.iter().take(EACH_MAX).for_each(|rule| write!(text, " {rule:x}").expect("writing to a String cannot fail"));
         text
     }
@@ -84,8 +76,8 @@ impl Digests {
     /// Returns `None` if `text` isn't the output of [`encode`](Self::encode).
     fn decode(text: &str) -> Option<Self> {
         let mut numbers = text.split(' ').map(|number| u64::from_str_radix(number, 16).ok());
-        let (hash_key, names, all) = (numbers.next()??, numbers.next()??, numbers.next()??);
-        Some(Self { hash_key, names, all, each: numbers.collect::<Option<_>>()? })
+        let (names, all) = (numbers.next()??, numbers.next()??);
+        Some(Self { names, all, each: numbers.collect::<Option<_>>()? })
     }
 }
 
@@ -143,15 +135,7 @@ impl Agreement {
         state.compare();
     }
 
-    /// Returns the peers that hash keys with another secret. They and this node don't count each other's grants.
-    pub(super) fn peers_with_other_secret(&self) -> BTreeSet<ReplicaId> {
-        let state = self.state.lock();
-        let others = state.peers.iter().filter(|(_, digests)| digests.hash_key != state.own.digests.hash_key);
-        others.map(|(peer, _)| peer.clone()).collect()
-    }
-
-    /// Returns, for each peer, the names of the rules that both nodes have but don't enforce together. Either the rules
-    /// differ, or the peer has [another secret](Self::peers_with_other_secret).
+    /// Returns, for each peer, the names of the rules that both nodes have with different settings.
     pub(super) fn differing(&self) -> BTreeMap<ReplicaId, Vec<String>> {
         self.state.lock().differing.clone()
     }
@@ -168,12 +152,7 @@ impl State {
             }
             let more = if names.len() > LOGGED_MAX { ", ..." } else { "" };
             let limits = names[..names.len().min(LOGGED_MAX)].join(", ") + more;
-            if self.peers[peer].hash_key == self.own.digests.hash_key {
-                tracing::warn!(%peer, limits, "this node and a peer have different rules for these limits");
-            } else {
-                tracing::error!(%peer, limits, "a peer started with another secret or another `ca` file: neither counts what \
-                    the other grants; restart the node that has the old one");
-            }
+            tracing::warn!(%peer, limits, "this node and a peer have different rules for these limits");
         }
         for peer in self.differing.keys().filter(|peer| !differing.contains_key(peer) && self.peers.contains_key(peer))
         {
@@ -187,8 +166,8 @@ impl State {
 mod tests {
     use super::*;
 
-    fn rules(hash_key: &str, rules: &[(&str, &str)]) -> Rules {
-        Rules::new(hash_key.as_bytes(), rules.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())))
+    fn rules(rules: &[(&str, &str)]) -> Rules {
+        Rules::new(rules.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())))
     }
 
     fn told(rules: &Rules) -> Digests {
@@ -197,27 +176,21 @@ mod tests {
 
     #[test]
     fn rules_that_both_have_are_compared_by_name() {
-        let own = rules("k", &[("api", "1/s"), ("login", "5/m"), ("mine", "1/h")]);
+        let own = rules(&[("api", "1/s"), ("login", "5/m"), ("mine", "1/h")]);
         assert!(own.differing(&told(&own)).is_empty());
-        let other = rules("k", &[("theirs", "1/h"), ("login", "5/m"), ("api", "2/s")]);
+        let other = rules(&[("theirs", "1/h"), ("login", "5/m"), ("api", "2/s")]);
         assert_eq!(own.differing(&told(&other)), ["api"]);
         assert_eq!(other.differing(&told(&own)), ["api"]);
         // a rule that only some nodes have is not a mistake
-        assert!(own.differing(&told(&rules("k", &[("login", "5/m")]))).is_empty());
-        assert!(own.differing(&told(&rules("k", &[]))).is_empty());
-    }
-
-    #[test]
-    fn another_hash_of_keys_makes_all_differ() {
-        let own = rules("k", &[("api", "1/s"), ("mine", "1/h")]);
-        assert_eq!(own.differing(&told(&rules("l", &[("api", "1/s")]))), ["api"]);
+        assert!(own.differing(&told(&rules(&[("login", "5/m")]))).is_empty());
+        assert!(own.differing(&told(&rules(&[]))).is_empty());
     }
 
     #[test]
     fn of_very_many_it_is_noticed_that_one_differs() {
         let many = |changed: usize| {
             let rule = |i: usize| (format!("limit-{i}"), if i == changed { "2/s" } else { "1/s" }.to_owned());
-            Rules::new(b"k", (0..20 * EACH_MAX).map(rule))
+            Rules::new((0..20 * EACH_MAX).map(rule))
         };
         let own = many(usize::MAX);
         assert!(own.digests.encode().len() < 20_000);
@@ -230,10 +203,10 @@ mod tests {
 
     #[test]
     fn any_text_is_understood_or_ignored() {
-        for text in ["", " ", "1 2", "1 2 x", "1 2 3 ", "1 2 3 11111111111111111", "1 2 3 -4"] {
+        for text in ["", " ", "1", "1 2 x", "1 2 3 ", "1 2 3 11111111111111111", "1 2 3 -4"] {
             assert_eq!(Digests::decode(text), None, "{text:?}");
         }
-        assert_eq!(Digests::decode("1 2 a"), Some(Digests { hash_key: 1, names: 2, all: 10, each: vec![] }));
+        assert_eq!(Digests::decode("2 a"), Some(Digests { names: 2, all: 10, each: vec![] }));
     }
 
     #[test]
@@ -241,19 +214,13 @@ mod tests {
         let agreement = Agreement::default();
         let peer = ReplicaId { node: "b".into(), incarnation: 1 };
         let hear = |text: &str| agreement.set_published([(peer.clone(), text)].into_iter());
-        agreement.set(rules("k", &[("api", "1/s")]));
-        hear(&rules("k", &[("api", "2/s")]).digests.encode());
+        agreement.set(rules(&[("api", "1/s")]));
+        hear(&rules(&[("api", "2/s")]).digests.encode());
         assert_eq!(agreement.differing(), BTreeMap::from([(peer.clone(), vec!["api".to_owned()])]));
-        agreement.set(rules("k", &[("api", "2/s")]));
+        agreement.set(rules(&[("api", "2/s")]));
         assert!(agreement.differing().is_empty());
-        hear(&rules("k", &[("api", "3/s")]).digests.encode());
+        hear(&rules(&[("api", "3/s")]).digests.encode());
         assert_eq!(agreement.differing().len(), 1);
-        assert!(agreement.peers_with_other_secret().is_empty());
-        hear(&rules("l", &[("api", "2/s")]).digests.encode());
-        assert_eq!(
-            (agreement.peers_with_other_secret(), agreement.differing().len()),
-            (BTreeSet::from([peer.clone()]), 1)
-        );
         agreement.set_published(std::iter::empty());
         assert!(agreement.differing().is_empty(), "it is gone");
     }

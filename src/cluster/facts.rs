@@ -1,6 +1,6 @@
 //! Reports the state of the cluster that an operator may have to act on.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -19,15 +19,7 @@ pub fn check_credentials(credentials: &Credentials, name: &str, node: &str) -> R
 }
 
 impl Cluster {
-    /// Returns the peers that started with another secret or another `ca` file. They and this node don't count each
-    /// other's grants.
-    #[must_use]
-    pub fn peers_with_other_secret(&self) -> BTreeSet<ReplicaId> {
-        self.shared.agreement.peers_with_other_secret()
-    }
-
-    /// Returns, for each live peer, the names of the rules that both nodes have but don't enforce together. Either the
-    /// rules differ, or the peer has [another secret](Self::peers_with_other_secret).
+    /// Returns, for each live peer, the names of the rules that both nodes have with different settings.
     #[must_use]
     pub fn differing_rules(&self) -> BTreeMap<ReplicaId, Vec<String>> {
         self.shared.agreement.differing()

@@ -331,11 +331,10 @@ impl Mesh {
         });
     }
 
-    /// Tells the peers that `to` selects that this node leaves. Waits until they have received it, but at most a
-    /// second.
-    pub(super) async fn say_goodbye(&self, to: impl Fn(&ReplicaId) -> bool) {
+    /// Tells all peers that this node leaves. Waits until they have received it, but at most a second.
+    pub(super) async fn say_goodbye(&self) {
         let mut goodbyes = tokio::task::JoinSet::new();
-        for link in self.registry.links().into_iter().filter(|link| to(&link.peer)) {
+        for link in self.registry.links() {
             goodbyes.spawn(async move { timeout(Duration::from_secs(1), link::send(&link, Tag::Goodbye, &[])).await });
         }
         goodbyes.join_all().await;

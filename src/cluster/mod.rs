@@ -350,13 +350,12 @@ impl Cluster {
         }
     }
 
-    /// Leaves the cluster and closes the port. Peers for which `know_all` returns true are told, and count this node as
-    /// gone at once. To the other peers this node has crashed, because it may have granted tokens that they don't know
-    /// of. Takes at most four seconds.
-    pub async fn leave(&self, know_all: impl Fn(&ReplicaId) -> bool) {
+    /// Leaves the cluster and closes the port. All peers are told, and count this node as gone at once. They pass its
+    /// counts on among themselves. Takes at most four seconds.
+    pub async fn leave(&self) {
         let mesh = &self.shared.mesh;
         mesh.endpoint.set_server_config(None);
-        mesh.say_goodbye(know_all).await;
+        mesh.say_goodbye().await;
         let mut tasks = std::mem::take(&mut *self.shared.tasks.lock());
         tasks.shutdown().await;
         mesh.close(code::LEFT, b"left");

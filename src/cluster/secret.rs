@@ -90,6 +90,11 @@ impl ClusterSecret {
         self.signing.derive(label, "")
     }
 
+    /// Like [`Self::derive`], for each accepted secret. The key of the first secret comes first.
+    pub fn derive_accepted(&self, label: &str) -> impl Iterator<Item = [u8; 32]> {
+        self.accepted().map(move |key| key.derive(label, ""))
+    }
+
     pub(super) fn signing(&self) -> &SecretKey {
         &self.signing
     }

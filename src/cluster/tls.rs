@@ -26,7 +26,7 @@ use crate::private_file::warn_if_public;
 
 /// The version of the protocol between nodes. A node with another version is refused in the handshake.
 const ALPN: &[u8] = ALPN_SHOWN.as_bytes();
-pub(super) const ALPN_SHOWN: &str = "spillgate/2";
+pub(super) const ALPN_SHOWN: &str = "spillgate/3";
 
 /// The TLS configuration for handshakes, and what is needed to check a peer's name.
 pub(super) struct Tls {

@@ -203,7 +203,7 @@ impl Control for DaemonControl {
             incarnation: replica.incarnation,
             address: self.cluster.as_ref().map(|c| c.advertised_addr().to_string()),
             version: VERSION,
-            uptime: self.driver.now().at,
+            uptime: self.driver.now().at.since_start(),
         }
     }
 
@@ -211,7 +211,6 @@ impl Control for DaemonControl {
         let Unused { error, restart_needed } = self.config.unused();
         Health {
             keys_evicted: self.driver.node().evictions(),
-            depleted_limits: self.driver.node().depleted_limits(self.driver.now()),
             snapshots_fail: self.snapshots.as_ref().is_some_and(|file| file.is_failing()),
             configuration_error: error,
             restart_needed,
@@ -242,9 +241,6 @@ impl Control for DaemonControl {
     fn members(&self) -> Vec<MemberView> {
         let members = self.cluster.as_ref().map(Cluster::members).unwrap_or_default();
         let mut differing = self.cluster.as_ref().map(Cluster::differing_rules).unwrap_or_default();
-        let other_secret = self.cluster.as_ref().map(Cluster::peers_with_other_secret).unwrap_or_default();
-        // a peer that counts separately differs in every limit, and `counts_apart` says that instead
-        differing.retain(|peer, _| !other_secret.contains(peer));
         let address = |peer: &ReplicaId| members.iter().find(|m| m.replica == *peer).map(|m| m.address);
         let mut views: Vec<MemberView> = self
             .driver
@@ -252,7 +248,6 @@ impl Control for DaemonControl {
             .into_iter()
             .map(|p| MemberView {
                 differing_limits: differing.remove(&p.replica).unwrap_or_default(),
-                counts_apart: other_secret.contains(&p.replica),
                 round_trip: p.round_trip,
                 news_age: p.news_age,
                 clock_offset: p.clock_offset,

@@ -28,7 +28,7 @@ use crate::config::{
 use crate::driver::Driver;
 use crate::exit::CouldNotStart;
 use crate::redis::{self, Central, When};
-use crate::snapshot::{self, Identity, SnapshotFile};
+use crate::snapshot::{self, Identity, Keyring, SnapshotFile};
 
 /// The number of shards of the table for each core, and the most in all. With this many, two threads seldom need the
 /// same shard, and what a check reads of a shard stays in the core's cache. 256 shards on two cores made a check about
@@ -83,17 +83,16 @@ pub(super) fn live_limits(
     config: &Config,
     driver: &Driver,
     cluster: Option<Cluster>,
-    hash_key: [u8; 16],
     traffic: &Arc<Traffic>,
 ) -> Arc<LiveLimits> {
     let name = config.cluster.as_ref().map(|c| c.name.as_str());
     let file = config.node.data_dir.as_deref().map(|directory| changed_limits::File::new(directory, name));
     let configured = config.limits.clone();
-    Arc::new(LiveLimits::new(driver.clone(), cluster, hash_key, configured, file, traffic.clone()))
+    Arc::new(LiveLimits::new(driver.clone(), cluster, configured, file, traffic.clone()))
 }
 
-/// The incarnation and the hash key in the last snapshot, see [`snapshot::peek`].
-pub(super) fn last_run(config: &Config) -> Option<(u64, Option<[u8; 16]>)> {
+/// The head of the last snapshot, see [`snapshot::peek`].
+pub(super) fn last_run(config: &Config) -> Option<Identity> {
     let directory = config.node.data_dir.as_deref()?;
     snapshot::peek(directory, &config.node.id, config.cluster.as_ref().map(|c| c.name.as_str()))
 }
@@ -102,6 +101,7 @@ pub(super) fn open_snapshots(
     config: &Config,
     incarnation: u64,
     hash_key: &[u8; 16],
+    keyring: Keyring,
     driver: &Driver,
     claim: File,
 ) -> Snapshots {
@@ -111,34 +111,42 @@ pub(super) fn open_snapshots(
     Snapshots {
         file: Arc::new(SnapshotFile::new(directory, identity, config.node.max_keys)),
         driver: driver.clone(),
+        keyring,
         every: config.node.snapshot_interval.into(),
         _claim: claim,
     }
 }
 
-/// The credentials that prove that this node belongs to the cluster, and the key for hashing keys. That key is the same
-/// on all nodes of the cluster.
+/// The credentials that prove that this node belongs to the cluster, and the keys that follow from them.
 ///
 /// # Errors
 /// A file can't be read, or has no secret in it. The error names the file.
-pub fn credentials(files: &CredentialFiles) -> anyhow::Result<(Credentials, [u8; 16])> {
-    let (credentials, seed) = match files {
+pub fn credentials(files: &CredentialFiles) -> anyhow::Result<(Credentials, Keyring)> {
+    let hash_key = |seed: &[u8]| seed[..16].try_into().expect("both seeds are 32 bytes long");
+    match files {
         CredentialFiles::Secret(path) => {
             let secret = ClusterSecret::from_file(path)?;
-            let seed = secret.derive("key-hash");
-            (Credentials::Secret(secret), seed.to_vec())
+            let derived = secret.derive_accepted("key-hash").map(|seed| hash_key(&seed)).collect();
+            let keyring = Keyring { seals: secret.derive_accepted("snapshot-seal").collect(), derived };
+            Ok((Credentials::Secret(secret), keyring))
         }
         CredentialFiles::Tls { ca, cert, key } => {
             let authority = std::fs::read(ca).with_context(|| format!("cannot read {}", ca.display()))?;
-            let seed = digest::digest(&digest::SHA256, &authority).as_ref().to_vec();
-            (Credentials::Files { ca: ca.clone(), cert: cert.clone(), key: key.clone() }, seed)
+            let derived = vec![hash_key(digest::digest(&digest::SHA256, &authority).as_ref())];
+            let credentials = Credentials::Files { ca: ca.clone(), cert: cert.clone(), key: key.clone() };
+            Ok((credentials, Keyring { seals: Vec::new(), derived }))
         }
-    };
-    let key = seed[..16].try_into().expect("both seeds are 32 bytes long");
-    Ok((credentials, key))
+    }
 }
 
-pub(super) fn random_key() -> anyhow::Result<[u8; 16]> {
+/// The key of the hash that a node starts with: that of its last snapshot, or else that of its credentials. A single
+/// node without a snapshot makes one up.
+pub(super) fn first_hash_key(last: Option<&Identity>, keyring: &Keyring) -> anyhow::Result<[u8; 16]> {
+    let known = last.and_then(|last| last.hash_key(keyring)).or(keyring.derived.first().copied());
+    known.map_or_else(random_key, Ok)
+}
+
+fn random_key() -> anyhow::Result<[u8; 16]> {
     let mut key = [0; 16];
     let random = SystemRandom::new().fill(&mut key);
     random.map_err(|_| anyhow::anyhow!("the system provides no random numbers")).context(CouldNotStart)?;

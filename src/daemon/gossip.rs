@@ -79,7 +79,7 @@ pub(super) async fn run_alone(driver: Driver, stopped: watch::Receiver<bool>) {
     run(driver, ALONE_EVERY, stopped).await;
 }
 
-/// Logs when the others take over the share of a peer that was silent for too long.
+/// Logs when the others forget a peer that was silent for too long.
 async fn tell_forgotten(driver: &Driver) {
     let mut silent: Vec<ReplicaId> = Vec::new();
     loop {
@@ -87,24 +87,22 @@ async fn tell_forgotten(driver: &Driver) {
         let peers = driver.peers();
         // the peer may also have been replaced by a newer run of its node
         for peer in silent.iter().filter(|peer| peers.iter().all(|known| known.replica.node != peer.node)) {
-            tracing::warn!(%peer, "peer was silent for too long and is forgotten: the other nodes share its part of the limits");
+            tracing::warn!(%peer, "peer was silent for too long and is forgotten: the other nodes divide what is left of the limits");
         }
         silent = peers.into_iter().filter(|peer| peer.state == PeerState::Silent).map(|peer| peer.replica).collect();
     }
 }
 
-/// Waits until all peers that can be reached have confirmed everything that this node has said, for up to `most`.
-/// Returns the peers that have confirmed it.
-pub(super) async fn settle(driver: &Driver, most: Duration) -> Vec<ReplicaId> {
+/// Waits until all peers that can be reached have this node's counts and know that it leaves, for up to `most`.
+pub(super) async fn settle(driver: &Driver, most: Duration) {
     let until = Instant::now() + most;
     while !driver.node().has_left(driver.now().at) {
         if Instant::now() >= until {
-            tracing::warn!("some peers have not confirmed what this node gave them");
+            tracing::warn!("some peers have not confirmed this node's last counts");
             break;
         }
         sleep(Duration::from_millis(5)).await;
     }
-    driver.node().up_to_date()
 }
 
 /// Passes what the cluster receives to the driver.

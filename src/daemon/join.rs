@@ -11,7 +11,7 @@ use crate::driver::Driver;
 
 /// How long a node without seeds waits for others to find it.
 const ALONE_MAX: Duration = Duration::from_secs(1);
-/// How often to check whether the node has its share.
+/// How often to check whether the node may grant.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// How often to check whether peers refuse this node.
 const LOOK_LATER: Duration = Duration::from_millis(100);
@@ -21,18 +21,21 @@ pub(super) struct Join {
     pub(super) driver: Driver,
     pub(super) cluster: Cluster,
     pub(super) control: Arc<DaemonControl>,
-    /// After this time, the node is ready even if no other node has answered.
+    /// After this time, the node begins a cluster if no other node has answered.
     pub(super) timeout: Duration,
     /// Whether the node has no seeds.
     pub(super) alone: bool,
+    /// The key of the hash in the restored snapshot, if that has counts.
+    pub(super) restored_key: Option<[u8; 16]>,
 }
 
 impl Join {
     pub(super) async fn run(self) {
         self.join().await;
         self.control.become_ready();
-        let mut refused = false;
+        let (mut refused, mut hash_key) = (false, self.restored_key);
         loop {
+            self.follow_hash_key(&mut hash_key);
             sleep(LOOK_LATER).await;
             // if another process has this node's id, this node must not grant anything beside it
             let now = self.cluster.is_refused();
@@ -43,13 +46,24 @@ impl Join {
         }
     }
 
-    /// Returns when the node has its share of the limits, or has waited for long enough.
+    /// Warns if the node has taken over a table with another key of the hash. Its own counts mean nothing under that key.
+    fn follow_hash_key(&self, own: &mut Option<[u8; 16]>) {
+        let Some(origin) = self.driver.node().origin() else { return };
+        if own.replace(origin.hash_key).is_some_and(|own| own != origin.hash_key) {
+            tracing::warn!(
+                "this node's snapshot or earlier counts are not used, because the cluster hashes keys with another key: \
+                it was begun under another secret or `ca` file, by a node without a snapshot of that time"
+            );
+        }
+    }
+
+    /// Returns when the node may grant.
     async fn join(&self) {
         let start = Instant::now();
-        let mut waiting_since = start;
+        let (mut waiting_since, mut has_warned) = (start, false);
         loop {
             if self.cluster.is_refused() {
-                // a peer that accepts this node in the end still needs time to give it a share
+                // a peer that accepts this node in the end still needs time to send it the table
                 waiting_since = Instant::now();
             }
             let is_alone = self.driver.node().standing().members < 2;
@@ -59,36 +73,36 @@ impl Join {
                 self.timeout
             };
             let is_over = waiting_since.elapsed() >= patience;
-            // Nodes that start together see each other as new. This node waits for all that may still come up, or it
-            // would begin with full limits although a node that knows the counts is on its way.
+            // If no member has a table, this node waits for all that may still come up. Otherwise it would begin with
+            // full limits although a node that knows the counts is on its way.
             self.driver.set_meeting(!is_over && (is_alone || self.cluster.may_gain_peers()));
             let standing = self.driver.node().standing();
-            let peers = standing.members - 1;
-            if (standing.has_share || standing.early) && !is_over {
-                tracing::info!(peers, after_ms = start.elapsed().as_millis(), "joined the cluster and ready");
+            let peers = standing.members.saturating_sub(1);
+            if standing.may_grant() {
+                match peers {
+                    0 if is_over => self.warn_alone(patience),
+                    _ => tracing::info!(peers, after_ms = start.elapsed().as_millis(), "joined the cluster and ready"),
+                }
                 return;
             }
-            if is_over {
-                self.complain(patience, peers, standing.has_share);
-                return;
+            if is_over && peers > 0 && !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(
+                    waited = ?patience,
+                    peers,
+                    silent = standing.silent,
+                    "this node is not ready yet: it is still copying the cluster's counts, or waits for a member"
+                );
             }
             sleep(LOOK_EVERY).await;
         }
     }
 
-    fn complain(&self, waited: Duration, peers: u16, has_share: bool) {
-        if let (0, Some((seed, reason))) = (peers, self.cluster.last_refusal()) {
+    fn warn_alone(&self, waited: Duration) {
+        if let Some((seed, reason)) = self.cluster.last_refusal() {
             tracing::error!(%seed, reason, "its seed is of another cluster, or refuses it: this node begins with the whole \
                 limit beside theirs");
-        } else if peers == 0 {
+        } else {
             tracing::warn!(?waited, "no other node answered: this node begins with the whole limit");
-        } else if !has_share {
-            tracing::warn!(
-                ?waited,
-                peers,
-                "a member of the cluster is silent: this node has no share of its own until that \
-                member is back or forgotten (forget_after), and is ready without it"
-            );
         }
     }
 }

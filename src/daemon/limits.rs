@@ -36,8 +36,6 @@ struct Message {
 pub(super) struct LiveLimits {
     driver: Driver,
     cluster: Option<Cluster>,
-    /// The key for hashing keys, the same on all nodes of the cluster.
-    hash_key: [u8; 16],
     file: Option<File>,
     state: Mutex<State>,
     /// Locked while the file is written, so that the newest changes are written last.
@@ -55,7 +53,6 @@ impl LiveLimits {
     pub(super) fn new(
         driver: Driver,
         cluster: Option<Cluster>,
-        hash_key: [u8; 16],
         configured: Limits,
         file: Option<File>,
         traffic: Arc<Traffic>,
@@ -63,7 +60,7 @@ impl LiveLimits {
         let changed = file.as_ref().map(File::read).unwrap_or_default();
         let state = State { configured, changed };
         let (state, writing) = (Mutex::new(state), Mutex::default());
-        let limits = Self { driver, cluster, hash_key, file, state, writing, traffic };
+        let limits = Self { driver, cluster, file, state, writing, traffic };
         limits.enforce(&limits.state.lock());
         let set: Vec<String> = limits.changes().into_keys().collect();
         if !set.is_empty() {
@@ -126,7 +123,7 @@ impl LiveLimits {
         }
         if let Some(cluster) = &self.cluster {
             // limits that callers have set are not compared, because they differ while a change is on its way
-            cluster.set_rules(rules(&self.hash_key, &state.changed.unchanged(&state.configured)));
+            cluster.set_rules(rules(&state.changed.unchanged(&state.configured)));
         }
     }
 

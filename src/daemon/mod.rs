@@ -41,7 +41,9 @@ use crate::shutdown::wait_for_shutdown;
 use crate::snapshot;
 
 use control::{DaemonControl, Parts};
-use from_config::{bind_cluster, central, incarnation, last_run, live_limits, node_config, open_snapshots, random_key};
+use from_config::{
+    bind_cluster, central, first_hash_key, incarnation, last_run, live_limits, node_config, open_snapshots,
+};
 use runtime_thread::RuntimeThread;
 use snapshots::Snapshots;
 
@@ -70,6 +72,8 @@ pub struct Daemon {
     resp: Option<TcpListener>,
     token: Option<Arc<Token>>,
     snapshots: Option<Arc<Snapshots>>,
+    /// The key of the hash in the restored snapshot, if that has counts.
+    restored_key: Option<[u8; 16]>,
     hangup: Option<Signal>,
 }
 
@@ -99,28 +103,25 @@ impl Daemon {
             Some(directory) => Some(snapshot::lock_directory(directory).await.context(CouldNotStart)?),
             None => None,
         };
-        let (last_incarnation, last_key) = last_run(&config).unwrap_or_default();
+        let last = last_run(&config);
         // if the clock was put back, this run must not look older than the last
-        let incarnation = incarnation().max(last_incarnation.saturating_add(1));
-        let (credentials, hash_key) = match &config.cluster {
-            Some(section) => {
-                let (credentials, hash_key) = credentials(&section.credentials)?;
-                (Some(credentials), hash_key)
-            }
-            None => (None, last_key.map_or_else(random_key, Ok)?),
-        };
+        let incarnation = incarnation().max(last.as_ref().map_or(0, |last| last.incarnation.saturating_add(1)));
+        let (credentials, keyring) = config.cluster.as_ref().map(|c| credentials(&c.credentials)).transpose()?.unzip();
+        let keyring = keyring.unwrap_or_default();
+        let hash_key = first_hash_key(last.as_ref(), &keyring)?;
         let (cluster, gossip_thread) = bind_cluster(&config, incarnation, credentials).await?.unzip();
         let metrics = Arc::new(Metrics::default());
         let node = node_config(&config, incarnation, hash_key);
         let driver = Driver::new(node, config.limits.clone());
         let traffic = Arc::default();
-        let limits = live_limits(&config, &driver, cluster.clone(), hash_key, &traffic);
+        let limits = live_limits(&config, &driver, cluster.clone(), &traffic);
         let advertised = cluster.as_ref().map(Cluster::advertised_addr);
         let central = match &config.redis {
             Some(section) => Some(central(&config, section, advertised, &driver)?),
             None => None,
         };
-        let snapshots = claim.map(|claim| Arc::new(open_snapshots(&config, incarnation, &hash_key, &driver, claim)));
+        let snapshots =
+            claim.map(|claim| Arc::new(open_snapshots(&config, incarnation, &hash_key, keyring, &driver, claim)));
         if let Some(snapshots) = &snapshots {
             snapshots.restore();
         }
@@ -134,7 +135,7 @@ impl Daemon {
             traffic,
         };
         let control = Arc::new(DaemonControl::new(parts, &config, file, load));
-        let hangup = Some(hangup);
+        let (hangup, restored_key) = (Some(hangup), (!driver.node().is_empty()).then_some(hash_key));
         Ok(Self {
             config,
             driver,
@@ -148,6 +149,7 @@ impl Daemon {
             resp,
             token,
             snapshots,
+            restored_key,
             hangup,
         })
     }
@@ -199,13 +201,13 @@ impl Daemon {
         self.control.begin_draining();
         self.driver.answer_waiting();
         if let Some(cluster) = &self.cluster {
-            // before the shares are given away, so that the snapshot has what is used
+            // first, because the process may be killed while it waits for its peers
             if let Some(snapshots) = &self.snapshots {
                 snapshots.write().await;
             }
             self.driver.leave();
-            let know_all = gossip::settle(&self.driver, SETTLE_MAX).await;
-            cluster.leave(|peer| know_all.contains(peer)).await;
+            gossip::settle(&self.driver, SETTLE_MAX).await;
+            cluster.leave().await;
         }
         stop.send_replace(true);
         while tasks.join_next().await.is_some() {}
@@ -256,6 +258,7 @@ impl Daemon {
             control: self.control.clone(),
             timeout: section.join_timeout.into(),
             alone: section.seeds.is_empty(),
+            restored_key: self.restored_key,
         };
         let mut stopped = stopped.clone();
         tasks.spawn(async move {

@@ -7,8 +7,8 @@ use spillgate_core::limit::{Accuracy, Limit, Limits, Rule};
 use crate::cluster::Rules;
 
 /// This node's limits, as it describes them to its peers.
-pub(super) fn rules(hash_key: &[u8], limits: &Limits) -> Rules {
-    Rules::new(hash_key, limits.iter().map(|(name, limit)| (name.to_owned(), text(limit))))
+pub(super) fn rules(limits: &Limits) -> Rules {
+    Rules::new(limits.iter().map(|(name, limit)| (name.to_owned(), text(limit))))
 }
 
 /// Nodes of different versions compare this text. If a later version adds a setting, the text may contain it only where

@@ -8,12 +8,13 @@ use tokio::sync::watch;
 
 use crate::driver::Driver;
 use crate::shutdown::wait_for_shutdown;
-use crate::snapshot::SnapshotFile;
+use crate::snapshot::{Keyring, SnapshotFile};
 
 /// The node's snapshots on disk. No other process can use their directory meanwhile.
 pub(super) struct Snapshots {
     pub(super) file: Arc<SnapshotFile>,
     pub(super) driver: Driver,
+    pub(super) keyring: Keyring,
     pub(super) every: Duration,
     /// Reserves the directory while it is open.
     pub(super) _claim: File,
@@ -22,10 +23,13 @@ pub(super) struct Snapshots {
 impl Snapshots {
     /// Restores the last snapshot.
     pub(super) fn restore(&self) {
-        self.file.restore(|part| {
+        let head = self.file.restore(|part| {
             let restored = self.driver.restore(part).map_err(|e| format!("a part of it: {e}"))?;
             Ok((restored.keys, restored.dropped))
         });
+        if let Some((lineage, saved)) = head.and_then(|head| head.lineage()) {
+            self.driver.node().restore_origin(lineage, saved);
+        }
     }
 
     /// Writes a snapshot at regular intervals, and one as soon as the node is stopped. Connections may take a while to
@@ -44,12 +48,18 @@ impl Snapshots {
     /// Writes a snapshot now, on a thread for blocking work, because a slow disk must not delay the node's tasks.
     pub(super) async fn write(self: &Arc<Self>) {
         let snapshots = self.clone();
-        let writing = tokio::task::spawn_blocking(move || {
-            let mut parts = snapshots.driver.node().saved_parts();
-            snapshots.file.write(std::iter::from_fn(|| parts.next(snapshots.driver.now())));
-        });
-        if let Err(error) = writing.await {
+        if let Err(error) = tokio::task::spawn_blocking(move || snapshots.write_table()).await {
             tracing::error!(%error, "writing a snapshot failed");
         }
+    }
+
+    /// The table of a node that is joining is incomplete, so the last snapshot stays then.
+    fn write_table(&self) {
+        let node = self.driver.node();
+        let Some(origin) = node.origin() else { return };
+        let head = self.file.identity().with_origin(&origin, self.driver.now().wall, &self.keyring);
+        let mut parts = node.saved_parts();
+        let is_same_table = || node.origin().is_some_and(|after| after.run == origin.run);
+        self.file.write(&head, std::iter::from_fn(|| parts.next(self.driver.now())), is_same_table);
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Check, Facts, Finding, members, one_line};
+use super::{Check, Facts, Finding, one_line};
 use crate::terminal_text::{format_millis, format_value};
 
 /// The size of the receive buffer that the node requests from the system, in bytes.
@@ -18,7 +18,7 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
     checks.extend((!cluster["redis"].is_null()).then(|| redis(&cluster["redis"])));
     // a node of an earlier version doesn't report the rest
     if !health.is_null() {
-        checks.extend([configuration(health), open_files(health), memory(health), tokens(health), snapshots(health)]);
+        checks.extend([configuration(health), open_files(health), memory(health), tokens(), snapshots(health)]);
         checks.extend((!health["certificate"].is_null()).then(|| certificate(&health["certificate"])));
         checks.extend((!health["packets_dropped"].is_null()).then(|| packets(health)));
     }
@@ -137,15 +137,9 @@ fn memory(health: &Value) -> Check {
     Check::new("keys", "none in use was forgotten", finding)
 }
 
-fn tokens(health: &Value) -> Check {
-    let limits: Vec<String> = members(&health["depleted_limits"]).map(format_value).collect();
-    let finding = (!limits.is_empty()).then(|| {
-        Finding::new(
-            format!("a crash or a long partition has cost tokens of every key of these limits: {}", limits.join(", ")),
-            "Wait until buckets have refilled and windows have ended, or fill single keys with `spillgate reset`.",
-        )
-    });
-    Check::new("tokens", "none is missing after a crash", finding)
+/// Always passes, because slices are made anew from the counts after a crash. Scripts may rely on the check's name.
+fn tokens() -> Check {
+    Check::new("tokens", "none is missing after a crash", None)
 }
 
 fn snapshots(health: &Value) -> Check {

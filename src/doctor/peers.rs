@@ -147,12 +147,6 @@ fn clocks(facts: &Facts) -> Check {
 fn agreement(facts: &Facts) -> Check {
     let finding = |peer: &Value| {
         let node = format_value(&peer["node"]);
-        if peer["counts_apart"] == true {
-            return Some(Finding::new(
-                format!("{node} started with another cluster secret: neither node counts what the other grants"),
-                "Restart the nodes that have the old secret first in their file. If you are rotating it, that is the next step.",
-            ));
-        }
         let limits: Vec<String> = members(&peer["differing_limits"]).map(format_value).collect();
         (!limits.is_empty()).then(|| {
             Finding::new(

@@ -77,7 +77,6 @@ fn each_mistake_is_named_with_its_remedy() {
         ("/members/2/address", json!("10.0.0.2:8471"), "addresses", ["b and c both advertise", "its own"]),
         ("/members/1/clock_offset_ms", json!(-3000.0), "clocks", ["b is 3.0 s behind", "whichever node"]),
         ("/members/1/differing_limits", json!(["api"]), "limits", ["b has other settings for api", "same limits"]),
-        ("/members/1/counts_apart", json!(true), "limits", ["b started with another cluster secret", "Restart"]),
     ] {
         let found = found_with(path, value);
         let [(name, text)] = &found[..] else { panic!("{path}: {found:?}") };

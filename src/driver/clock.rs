@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
-use spillgate_core::time::{Nanos, Now};
+use spillgate_core::time::{Instant, Nanos, Now};
 
 /// The monotonic clock since the start, including the time for which the machine was suspended, and the wall clock as
 /// it was last read.
@@ -40,7 +40,7 @@ impl Clock {
 
     pub(super) fn now(&self) -> Now {
         let at = self.at();
-        Now { at, wall: self.wall_at_start.load(Relaxed).saturating_add(at.0) }
+        Now { at: Instant::after_start(at), wall: self.wall_at_start.load(Relaxed).saturating_add(at.0) }
     }
 
     /// Reads the wall clock and the suspended time. This happens once a tick, so that a check reads only one clock.

@@ -3,6 +3,8 @@
 
 mod clock;
 mod durations;
+#[cfg(test)]
+mod tests;
 mod wait;
 
 use std::collections::HashMap;
@@ -268,8 +270,8 @@ impl Driver {
         self.0.node.peer_ended(peer, self.now(), &mut &*self.0);
     }
 
-    /// Sets whether nodes that this node has not met may be about to come up. Until they can't, it takes no first
-    /// share.
+    /// Sets whether nodes that this node has not met may be about to come up. Until they can't, no member begins a
+    /// new cluster.
     pub fn set_meeting(&self, meeting: bool) {
         self.0.node.set_meeting(meeting, self.now(), &mut &*self.0);
     }
@@ -325,7 +327,7 @@ impl Driver {
         self.0.node.answer_all(&mut &*self.0);
     }
 
-    /// Gives the node's shares to its peers. The node grants nothing afterwards.
+    /// Sends the node's last counts to its peers. The node grants nothing afterwards.
     pub fn leave(&self) {
         self.0.node.leave(self.now(), &mut &*self.0);
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision};
 use spillgate_core::node::Attempt;
-use spillgate_core::time::Nanos;
+use spillgate_core::time::{Instant, Nanos};
 use spillgate_core::waiting::{hold_time, next};
 use tokio::sync::oneshot;
 
@@ -69,7 +69,7 @@ impl Driver {
         check: &Check<'_>,
         wait: Nanos,
         mut decision: Decision,
-        start: Nanos,
+        start: Instant,
     ) -> Result<Decision, CheckError> {
         if !worth_holding(&decision, wait) {
             return Ok(decision);
@@ -86,7 +86,7 @@ impl Driver {
     }
 
     /// How long to wait before the next attempt, or `None` if the time is up.
-    fn pause(&self, refused: &[Decision], wait: Nanos, start: Nanos) -> Option<Nanos> {
+    fn pause(&self, refused: &[Decision], wait: Nanos, start: Instant) -> Option<Nanos> {
         let now = self.now().at;
         next(refused, start, wait, now).filter(|_| !self.0.closing.load(Relaxed)).map(|then| then.since(now))
     }
@@ -145,7 +145,7 @@ impl Driver {
         join_all(held.iter_mut().map(|held| self.hold_one(held, start))).await;
     }
 
-    async fn hold_one(&self, held: &mut Held<'_>, start: Nanos) {
+    async fn hold_one(&self, held: &mut Held<'_>, start: Instant) {
         if let Some(Ok(decision)) = held.outcome
             && worth_holding(&decision, held.wait)
         {
@@ -198,7 +198,9 @@ impl Driver {
     }
 
     async fn decide_all(&self, checks: &[Check<'_>], before: &[Decision]) -> Result<Vec<Decision>, BatchError> {
-        if let Some(store) = self.active_store() {
+        // the store would charge a granted batch again, while the node only decides its open dry runs
+        let is_granted = !before.is_empty() && before.iter().all(|decision| decision.allowed);
+        if let Some(store) = self.active_store().filter(|_| !is_granted) {
             self.0.node.validate(checks)?;
             let attempt = |i: usize| before.get(i).map_or(Attempt::First, |d| Attempt::Again(d.reason));
             let attempts: Vec<Attempt> = (0..checks.len()).map(attempt).collect();

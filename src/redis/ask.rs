@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::join_all;
-use spillgate_core::account::{StoreQuery, StoreReply};
 use spillgate_core::decision::Check;
 use spillgate_core::node::Attempt;
+use spillgate_core::store::{StoreQuery, StoreReply};
 use tokio::time::{Instant, timeout_at};
 
 use super::job::{Job, Waiting, refuses};

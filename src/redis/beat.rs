@@ -189,7 +189,7 @@ impl Central {
         shared.alone.store(alone && !shares, Relaxed);
         shared.shares.store(shares, Relaxed);
         let cut_off = self.is_cut_off();
-        let switched = shared.switch.lock().look(now, cut_off);
+        let switched = shared.switch.lock().look(now.since_start(), cut_off);
         match switched {
             Some(Decider::Redis) => {
                 shared.episode.fetch_add(1, Relaxed);

@@ -1,6 +1,6 @@
 //! Requests to Redis. Each runs in its own task, so that its reply counts even if the caller no longer waits for it.
 
-use spillgate_core::account::{StoreQuery, StoreReply};
+use spillgate_core::store::{StoreQuery, StoreReply};
 use tokio::sync::oneshot;
 
 use super::link::Link;

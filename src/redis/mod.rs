@@ -21,9 +21,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use redis::{ConnectionInfo, TlsCertificates};
-use spillgate_core::account::StoreQuery;
 use spillgate_core::decision::{Check, CheckError, LimitRef};
 use spillgate_core::node::Attempt;
+use spillgate_core::store::StoreQuery;
 use spillgate_core::time::Nanos;
 
 use crate::driver::{CentralStore, Driver, StoreDecisions};

@@ -1,9 +1,9 @@
 //! The scripts that run in Redis, with their arguments and replies.
 
 use redis::{Cmd, RedisError, Value};
-use spillgate_core::account::{StoreQuery, StoreReply, StoreUsage};
 use spillgate_core::decision::Check;
 use spillgate_core::limit::{Algorithm, Origin};
+use spillgate_core::store::{StoreQuery, StoreReply, StoreUsage};
 
 /// A script, with the hash under which Redis stores it.
 pub(super) struct Script {

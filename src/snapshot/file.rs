@@ -5,47 +5,16 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::Path;
 
-use ring::digest::{Context, Digest, SHA256, SHA256_OUTPUT_LEN, digest};
-use serde::{Deserialize, Serialize};
+use ring::digest::{Context, Digest, SHA256, SHA256_OUTPUT_LEN};
 use spillgate_core::wire::saved::PART_BYTES_MAX;
 
-use super::replace::replace_file;
+use super::head::Identity;
 
 /// The format version of new snapshots.
 pub const VERSION: u32 = 1;
 const MAGIC: &str = "spillgate snapshot ";
 /// The maximum length of each of the first two lines, in bytes.
 const LINE_BYTES_MAX: u64 = 4096;
-
-/// Identifies the node that wrote a snapshot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
-    /// The node's id.
-    pub node: String,
-    /// The cluster's name, or `None` for a single node.
-    pub cluster: Option<String>,
-    /// The run of the node that wrote the snapshot.
-    pub incarnation: u64,
-    /// Shows whether this node still hashes keys in the same way. In a cluster, it is a fingerprint, because the key of
-    /// the hash is secret. For a single node, it is the key itself, which is random and used nowhere else.
-    key: String,
-}
-
-impl Identity {
-    /// Identifies this node. `hash_key` is the key with which it hashes the keys of its limits.
-    #[must_use]
-    pub fn new(node: &str, cluster: Option<&str>, incarnation: u64, hash_key: &[u8; 16]) -> Self {
-        let key = match cluster {
-            Some(_) => hex(&digest(&SHA256, &[b"spillgate snapshot", &hash_key[..]].concat()).as_ref()[..8]),
-            None => hex(hash_key),
-        };
-        Self { node: node.to_owned(), cluster: cluster.map(ToOwned::to_owned), incarnation, key }
-    }
-
-    fn is_of(&self, node: &str, cluster: Option<&str>) -> bool {
-        self.node == node && self.cluster.as_deref() == cluster
-    }
-}
 
 /// Why a file can't be used as this node's snapshot.
 #[derive(Debug, thiserror::Error)]
@@ -127,6 +96,7 @@ type Reader = Checksummed<BufReader<File>>;
 #[derive(Debug)]
 pub(super) struct Found {
     reader: Reader,
+    pub(super) identity: Identity,
 }
 
 impl std::fmt::Debug for Reader {
@@ -158,9 +128,9 @@ pub(super) fn open(path: &Path, own: &Identity, bytes_max: u64) -> Result<Found,
         return Err(Unusable::Foreign(format!("node {:?} of {cluster}", identity.node)));
     }
     if identity.key != own.key {
-        return Err(Unusable::Foreign("a time when the cluster had another secret".to_owned()));
+        return Err(Unusable::Foreign("a time when the cluster had another secret or `ca` file".to_owned()));
     }
-    Ok(Found { reader: begin(path)?.0 })
+    Ok(Found { reader: begin(path)?.0, identity })
 }
 
 impl Found {
@@ -180,13 +150,8 @@ impl Found {
 
 /// See [`super::peek`]. The rest of the file may be damaged. This does no harm: the new incarnation only has to be
 /// larger than the one in the file, and a wrong key has not hashed anything.
-pub(super) fn peek(path: &Path, node: &str, cluster: Option<&str>) -> Option<(u64, Option<[u8; 16]>)> {
-    let (_, identity) = begin(path).ok()?;
-    if !identity.is_of(node, cluster) {
-        return None;
-    }
-    let key = if cluster.is_none() { unhex(&identity.key) } else { None };
-    Some((identity.incarnation, key))
+pub(super) fn peek(path: &Path, node: &str, cluster: Option<&str>) -> Option<Identity> {
+    begin(path).ok().map(|(_, identity)| identity).filter(|identity| identity.is_of(node, cluster))
 }
 
 /// Reads the first two lines.
@@ -240,19 +205,8 @@ fn next_slice(reader: &mut Reader) -> Result<Option<Vec<u8>>, Unusable> {
     }
 }
 
-/// Writes a snapshot to `name` in `directory`, and replaces the last one. Returns its size, and whether it contains all
-/// slices.
-pub(super) fn write(
-    directory: &Path,
-    name: &str,
-    identity: &Identity,
-    slices: impl Iterator<Item = Vec<u8>>,
-    bytes_max: u64,
-) -> io::Result<(u64, bool)> {
-    replace_file(directory, name, |file| write_slices(file, identity, slices, bytes_max))
-}
-
-fn write_slices(
+/// Writes a snapshot to `file`. Returns its size, and whether it contains all slices.
+pub(super) fn write_slices(
     file: &mut File,
     identity: &Identity,
     slices: impl Iterator<Item = Vec<u8>>,
@@ -279,13 +233,4 @@ fn write_slices(
     writer.flush()?;
     drop(writer);
     Ok((file.metadata()?.len(), whole))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn unhex(text: &str) -> Option<[u8; 16]> {
-    let number = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32)?;
-    Some(number.to_be_bytes())
 }

@@ -5,6 +5,8 @@
 //! never stops the node. If the disk is full, the node logs that and continues without a new snapshot.
 
 mod file;
+mod head;
+mod key;
 mod lock;
 mod replace;
 #[cfg(test)]
@@ -15,7 +17,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-pub use file::{Identity, VERSION};
+pub use file::VERSION;
+pub use head::Identity;
+pub use key::Keyring;
 pub use lock::{InUse, lock_directory};
 pub use replace::replace_file;
 
@@ -68,18 +72,27 @@ impl SnapshotFile {
     }
 
     /// Passes each slice of the last snapshot to `take`, which returns how many keys it accepted and how many it
-    /// dropped. A snapshot that can't be used is set aside. The log contains the outcome.
-    pub fn restore(&self, take: impl FnMut(&[u8]) -> Result<(usize, usize), String>) {
+    /// dropped. A snapshot that can't be used is set aside. The log contains the outcome. Returns the head of a
+    /// snapshot that was read to its end.
+    pub fn restore(&self, take: impl FnMut(&[u8]) -> Result<(usize, usize), String>) -> Option<Identity> {
         let path = self.directory.join(FILE);
-        let found = file::open(&path, &self.identity, self.bytes_max).and_then(|found| found.hand_out(take));
-        match found {
-            Ok((keys, dropped)) if keys == 0 && dropped > 0 => {
+        let found = file::open(&path, &self.identity, self.bytes_max)
+            .and_then(|found| Ok((found.identity.clone(), found.hand_out(take)?)));
+        match &found {
+            Ok((_, (0, dropped @ 1..))) => {
                 self.set_aside("stale", &format!("none of its {dropped} keys is still valid"));
             }
-            Ok((keys, dropped)) => tracing::info!(path = %path.display(), keys, dropped, "restored the snapshot"),
+            Ok((_, (keys, dropped))) => tracing::info!(path = %path.display(), keys, dropped, "restored the snapshot"),
             Err(Unusable::Absent) => tracing::info!(path = %path.display(), "there is no snapshot: starting empty"),
             Err(unusable) => self.set_aside(unusable.name(), &unusable.to_string()),
         }
+        found.ok().map(|(identity, _)| identity)
+    }
+
+    /// This node, and the key of the hash that it started with.
+    #[must_use]
+    pub const fn identity(&self) -> &Identity {
+        &self.identity
     }
 
     fn set_aside(&self, name: &str, why: &str) {
@@ -93,10 +106,18 @@ impl SnapshotFile {
         }
     }
 
-    /// Writes a snapshot of these slices, and replaces the last one. Failures are counted. The log mentions the first
-    /// of several failures, and the first success after them.
-    pub fn write(&self, slices: impl Iterator<Item = Vec<u8>>) {
-        let outcome = file::write(&self.directory, FILE, &self.identity, slices, self.bytes_max);
+    /// Writes a snapshot of these slices. It replaces the last one if `is_valid` returns true after the last slice.
+    /// Failures are counted. The log mentions the first of several failures, and the first success after them.
+    pub fn write(&self, head: &Identity, slices: impl Iterator<Item = Vec<u8>>, is_valid: impl FnOnce() -> bool) {
+        let mut is_void = false;
+        let outcome = replace_file(&self.directory, FILE, |file| {
+            let written = file::write_slices(file, head, slices, self.bytes_max)?;
+            is_void = !is_valid();
+            if is_void { Err(io::Error::other("the table was replaced")) } else { Ok(written) }
+        });
+        if is_void {
+            return;
+        }
         let failed = outcome.is_err();
         let failed_before = self.failing.swap(failed, Relaxed);
         match outcome {
@@ -138,10 +159,9 @@ impl SnapshotFile {
     }
 }
 
-/// Returns what the node must know about its last snapshot before it starts: the incarnation that wrote it and, for a
-/// single node, the key with which it hashes the keys of its limits. Returns `None` if there is no snapshot of this
-/// node.
+/// Returns the head of the last snapshot, which the node needs before it starts: for its incarnation, and for the key of
+/// the hash. Returns `None` if there is no snapshot of this node.
 #[must_use]
-pub fn peek(directory: &Path, node: &str, cluster: Option<&str>) -> Option<(u64, Option<[u8; 16]>)> {
+pub fn peek(directory: &Path, node: &str, cluster: Option<&str>) -> Option<Identity> {
     file::peek(&directory.join(FILE), node, cluster)
 }

@@ -1,5 +1,8 @@
 use std::os::unix::fs::PermissionsExt as _;
 
+use spillgate_core::counts::{ANCESTORS_MAX, Lineage};
+use spillgate_core::node::Origin;
+
 use super::*;
 
 fn identity() -> Identity {
@@ -8,6 +11,10 @@ fn identity() -> Identity {
 
 fn snapshots(directory: &Path) -> SnapshotFile {
     SnapshotFile::new(directory, identity(), 1000)
+}
+
+fn write(snapshots: &SnapshotFile, slices: impl Iterator<Item = Vec<u8>>) {
+    snapshots.write(snapshots.identity(), slices, || true);
 }
 
 fn slices() -> Vec<Vec<u8>> {
@@ -36,7 +43,7 @@ fn what_was_written_is_found_and_nobody_else_may_read_it() {
     let directory = tempfile::tempdir().unwrap();
     let snapshots = snapshots(directory.path());
     for _ in 0..2 {
-        snapshots.write(slices().into_iter());
+        write(&snapshots, slices().into_iter());
         assert_eq!(found(&snapshots), slices());
         assert_eq!(names(directory.path()), [FILE]);
     }
@@ -50,7 +57,7 @@ fn what_was_written_is_found_and_nobody_else_may_read_it() {
 fn a_torn_snapshot_is_set_aside_and_no_slice_of_it_is_taken() {
     let directory = tempfile::tempdir().unwrap();
     let snapshots = snapshots(directory.path());
-    snapshots.write(slices().into_iter());
+    write(&snapshots, slices().into_iter());
     let path = directory.path().join(FILE);
     let whole = fs::read(&path).unwrap();
     let mut spoilt: Vec<Vec<u8>> = (0..whole.len()).step_by(97).map(|cut| whole[..cut].to_vec()).collect();
@@ -69,7 +76,7 @@ fn a_torn_snapshot_is_set_aside_and_no_slice_of_it_is_taken() {
         fs::remove_file(directory.path().join(&names[0])).unwrap();
     }
     // the next snapshot can still be written
-    snapshots.write(slices().into_iter());
+    write(&snapshots, slices().into_iter());
     assert_eq!(found(&snapshots), slices());
 }
 
@@ -83,7 +90,7 @@ fn a_snapshot_of_another_node_cluster_secret_or_version_is_set_aside_with_its_re
         (Identity::new("a", Some("prod"), 5, &[2; 16]), "foreign"),
     ];
     for (identity, name) in cases {
-        SnapshotFile::new(directory.path(), identity, 1000).write(slices().into_iter());
+        write(&SnapshotFile::new(directory.path(), identity, 1000), slices().into_iter());
         assert!(found(&snapshots(directory.path())).is_empty());
         assert_eq!(names(directory.path()), [format!("{FILE}.{name}")]);
     }
@@ -97,11 +104,11 @@ fn a_snapshot_of_another_node_cluster_secret_or_version_is_set_aside_with_its_re
 fn a_snapshot_of_which_nothing_counts_any_more_is_stale() {
     let directory = tempfile::tempdir().unwrap();
     let snapshots = snapshots(directory.path());
-    snapshots.write(slices().into_iter());
+    write(&snapshots, slices().into_iter());
     snapshots.restore(|_| Ok((0, 3)));
     assert_eq!(names(directory.path()), [format!("{FILE}.stale")]);
     // an empty snapshot of an idle node is valid
-    snapshots.write(std::iter::empty());
+    write(&snapshots, std::iter::empty());
     assert!(found(&snapshots).is_empty());
     assert_eq!(names(directory.path()), [FILE.to_owned(), format!("{FILE}.stale")]);
 }
@@ -111,7 +118,7 @@ fn a_directory_that_was_removed_is_made_anew() {
     let directory = tempfile::tempdir().unwrap();
     let snapshots = snapshots(directory.path());
     fs::remove_dir(directory.path()).unwrap();
-    snapshots.write(slices().into_iter());
+    write(&snapshots, slices().into_iter());
     assert_eq!(found(&snapshots).len(), slices().len());
 }
 
@@ -131,15 +138,15 @@ fn what_is_no_file_is_set_aside_and_not_waited_for() {
 fn a_full_disk_costs_the_snapshot_and_leaves_the_last_one() {
     let directory = tempfile::tempdir().unwrap();
     let snapshots = snapshots(directory.path());
-    snapshots.write(slices().into_iter());
+    write(&snapshots, slices().into_iter());
     std::os::unix::fs::symlink("/dev/full", directory.path().join(format!("{FILE}.tmp"))).unwrap();
-    snapshots.write(slices().into_iter().chain(slices()));
+    write(&snapshots, slices().into_iter().chain(slices()));
     assert_eq!(found(&snapshots), slices());
     let Written { written, failed, .. } = snapshots.written();
     assert_eq!((written, failed), (1, 1));
     // the failed write has removed the link
     assert_eq!(names(directory.path()), [FILE]);
-    snapshots.write(slices().into_iter());
+    write(&snapshots, slices().into_iter());
     assert_eq!(snapshots.written().written, 2);
 }
 
@@ -148,7 +155,7 @@ fn a_snapshot_grows_no_larger_than_its_bound() {
     let directory = tempfile::tempdir().unwrap();
     let snapshots = snapshots(directory.path());
     let slice = vec![1; 100_000];
-    snapshots.write(std::iter::repeat_n(slice.clone(), 1000));
+    write(&snapshots, std::iter::repeat_n(slice.clone(), 1000));
     let bytes = fs::metadata(directory.path().join(FILE)).unwrap().len();
     assert!(bytes <= BYTES_MIN + 1000 * KEY_BYTES_MAX && bytes > 1_000_000, "{bytes}");
     // the part that was written is valid
@@ -159,12 +166,37 @@ fn a_snapshot_grows_no_larger_than_its_bound() {
 fn the_last_run_is_told_of_before_the_node_is_made() {
     let directory = tempfile::tempdir().unwrap();
     assert_eq!(peek(directory.path(), "a", None), None);
-    SnapshotFile::new(directory.path(), Identity::new("a", None, 7, &[0x0f; 16]), 1000).write(std::iter::empty());
-    assert_eq!(peek(directory.path(), "a", None), Some((7, Some([0x0f; 16]))));
+    write(&SnapshotFile::new(directory.path(), Identity::new("a", None, 7, &[0x0f; 16]), 1000), std::iter::empty());
+    let told = |cluster| peek(directory.path(), "a", cluster).map(|h| (h.incarnation, h.hash_key(&Keyring::default())));
+    assert_eq!(told(None), Some((7, Some([0x0f; 16]))));
     assert_eq!(peek(directory.path(), "b", None), None);
     // the key of a cluster stays secret
-    snapshots(directory.path()).write(std::iter::empty());
-    assert_eq!(peek(directory.path(), "a", Some("prod")), Some((5, None)));
+    write(&snapshots(directory.path()), std::iter::empty());
+    assert_eq!(told(Some("prod")), Some((5, None)));
+}
+
+#[test]
+fn the_longest_origin_comes_back() {
+    let directory = tempfile::tempdir().unwrap();
+    let lineage = Lineage { cluster: u64::MAX, ancestors: vec![(u64::MAX, u64::MAX); ANCESTORS_MAX] };
+    let origin = Origin { hash_key: [2; 16], lineage: lineage.clone(), run: 1 };
+    let keyring = Keyring { seals: vec![[3; 32]], derived: vec![[1; 16]] };
+    let name = "n".repeat(255);
+    let node = |key| SnapshotFile::new(directory.path(), Identity::new(&name, Some(&name), u64::MAX, key), 1000);
+    let first = node(&[1; 16]);
+    first.write(&first.identity().with_origin(&origin, u64::MAX, &keyring), slices().into_iter(), || true);
+    assert_eq!(peek(directory.path(), &name, Some(&name)).unwrap().hash_key(&keyring), Some([2; 16]));
+    assert_eq!(node(&[2; 16]).restore(|_| Ok((1, 0))).unwrap().lineage(), Some((lineage, u64::MAX)));
+}
+
+#[test]
+fn a_snapshot_of_a_table_that_was_replaced_meanwhile_leaves_the_last_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let snapshots = snapshots(directory.path());
+    write(&snapshots, slices().into_iter());
+    snapshots.write(&identity(), std::iter::empty(), || false);
+    assert_eq!((found(&snapshots), names(directory.path())), (slices(), vec![FILE.to_owned()]));
+    assert_eq!((snapshots.written().written, snapshots.is_failing()), (1, false));
 }
 
 #[tokio::test(start_paused = true)]

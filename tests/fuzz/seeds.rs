@@ -1,14 +1,15 @@
 //! Inputs that the program itself encodes. The mutations of binary formats start from them.
 
+use spillgate_core::amount::Amount;
+use spillgate_core::counts::{Count, Counted, Lineage, Progress, RunId, RunIndex, Slot};
 use spillgate_core::decision::LimitRef;
-use spillgate_core::gossip::Pace;
-use spillgate_core::limit::Limits;
-use spillgate_core::members::first_run;
-use spillgate_core::node::{Node, NodeConfig};
-use spillgate_core::time::Nanos;
-use spillgate_core::view::ReplicaId;
+use spillgate_core::membership::{Listed, Listing, Run, RunState, Stage, Status, TableOf, first_run};
 use spillgate_core::wire::saved::{Part, SavedKey, encode_part};
-use spillgate_core::wire::{self, Counted, Describe, Header, Item, KeyItem, Used};
+use spillgate_core::wire::{
+    self, Copied, CopyHead, Describe, Header, Item, KeyItem, Piece, Reading, Refund, Reports, Used,
+};
+
+use crate::targets::node;
 
 /// The inputs of each target.
 pub fn all() -> [(&'static str, Vec<Vec<u8>>); 2] {
@@ -17,10 +18,7 @@ pub fn all() -> [(&'static str, Vec<Vec<u8>>); 2] {
 
 /// The key "k" of a limit, hashed as in the nodes of the targets.
 fn key(limit: &str) -> [u8; 16] {
-    let pace = Pace { interval: Nanos::SECOND, stale_after: Nanos::SECOND, forget_after: Nanos::SECOND };
-    let replica = ReplicaId { node: "a".into(), incarnation: 7 };
-    let config = NodeConfig { replica, hash_key: [7; 16], max_keys: 1, shards_max: 1, clustered: false, pace };
-    Node::new(config, Limits::default()).key_id(LimitRef::Named(limit), "k").to_bytes()
+    node().key_id(LimitRef::Named(limit), "k").to_bytes()
 }
 
 fn describe(limit: &str, algorithm: u8) -> Describe {
@@ -41,43 +39,75 @@ const MINUTE: u64 = 1_700_000_000 / 60;
 
 /// All kinds of content about a key.
 fn abouts(algorithm: u8) -> Vec<KeyItem> {
-    let counted = Counted { granted: 1020, refunded: 7, fresh: Some((20, 2)), missing: 18_000_000, stamp: 0 };
-    let piece = KeyItem::Piece { share: 1 << 29, amount: 9_000_000, stamp: MINUTE, reset: 0, left: Some(1_000_000) };
+    let (part, tokens) = (if algorithm < 2 { 0 } else { MINUTE }, Amount::tokens);
+    let counted = Counted { granted: 1020, refunded: 7 };
+    let slot = Slot { run: RunIndex(1), serial: 1, part, counted, report: 1, ..Slot::default() };
+    let count = Count { slot, increase: Some(Counted { granted: 20, refunded: 2 }), missing: tokens(18), reset: 0 };
+    let level = Reading { level: tokens(75), part, uses: vec![tokens(20), tokens(5)] };
     vec![
-        KeyItem::Ask { demand: 12.5, share: 1 << 30, need: 5_000_000 },
-        piece,
-        KeyItem::Nothing { left: -3 },
-        KeyItem::Gift(-2_000_000),
-        KeyItem::Count(counted),
-        KeyItem::Count(Counted { fresh: None, ..counted }),
-        KeyItem::Reset(1_700_000_000_500),
-        KeyItem::Refund { amount: 4_000_000, is_new: true, hops: 3 },
-        KeyItem::Saved(used(algorithm)),
+        KeyItem::Ask { demand: 12.5, share: 1 << 30, need: tokens(5) },
+        KeyItem::Piece(Piece { share: 1 << 29, amount: tokens(9), stamp: MINUTE, reset: 0, left: Some(tokens(1)) }),
+        KeyItem::Nothing { left: -tokens(3) },
+        KeyItem::Count(count),
+        KeyItem::Count(Count { slot: Slot { run: RunIndex(2), ..slot }, increase: None, ..count }),
+        KeyItem::Count(Count { reset: 1_700_000_000_500, ..count }),
+        KeyItem::Refund(Refund { unplaced: tokens(4), uncounted: 2, hops: 3 }),
+        KeyItem::Copy(Copied { level, reset: Some((1_700_000_000_500, 900)), slots: vec![slot] }),
     ]
 }
 
+fn run(node: &str) -> RunId {
+    RunId { node: node.into(), number: first_run(7) }
+}
+
+/// The progress of a run that has ended.
+fn digest() -> Vec<Progress> {
+    vec![Progress { run: run("c"), complete: 3, highest: 4, forgotten_in: Some(60), is_folded: false }]
+}
+
+/// The status of the peer "b", whose list has the node "a" in that state.
+fn status(cluster: u64, stage: Stage, state: RunState) -> Item {
+    let listed = |node: &str, state| Listed { node: node.into(), run: Run { number: first_run(7), state }, age: 9 };
+    let nodes = vec![listed("a", state), listed("b", RunState::Member), listed("c", RunState::Ended)];
+    let (run, table) = (first_run(7), Some(TableOf { cluster, members: 2 }));
+    let (ended, ancestors) = (digest(), vec![(5, 6)]);
+    let status = Status { run, table, stage, recount: 1, patience: 1000, ended, ancestors, ..Status::default() };
+    Item::Status(Some(Listing { nodes, round: 0 }), Box::new(status))
+}
+
+fn message(items: &[Item]) -> Vec<u8> {
+    let reports = Reports { run: first_run(7), stable: 0, confirmed: Some((first_run(7), 1)) };
+    let (number, wall) = (u64::from(!items.is_empty()), 1_700_000_000_000_000);
+    let mut bytes = Vec::new();
+    items.iter().for_each(|item| wire::append_item(item, &mut bytes));
+    wire::encode(&Header { number, taken: 1, at: 5, echo: (1, 1), wall, reports }, &bytes)
+}
+
 fn messages() -> Vec<Vec<u8>> {
-    let (b, a) = (first_run(7), first_run(7));
-    let header = Header { run: b, to: a, number: 1, taken: 1, at: 5, echo: (1, 1), wall: 1_700_000_000_000_000 };
-    let run = |name: &str, number, ended| (name.to_owned(), number, ended, 9);
-    let list = Item::List(vec![run("a", a, false), run("b", b, false)]);
-    let said = Item::Said { has_share: true, untouched: vec![1 << 20; 128] };
+    let cluster = node().origin().expect("it has a table").lineage.cluster;
+    let member = |stage| status(cluster, stage, RunState::Member);
     let rules = (0..).zip(LIMITS).map(|(n, (limit, algorithm))| Item::Rule(n, describe(limit, algorithm)));
+    let runs = [Item::Hello(wire::ITEM_KINDS), Item::Run(RunIndex(1), run("b")), Item::Run(RunIndex(2), run("c"))];
+    let names: Vec<Item> = runs.into_iter().chain(rules).collect();
     let keys = (0..).zip(LIMITS).flat_map(|(rule, (limit, algorithm))| {
         abouts(algorithm).into_iter().map(move |about| Item::Key { key: key(limit), rule, about })
     });
-    let all: Vec<Item> = [list.clone(), said.clone()].into_iter().chain(rules).chain(keys.clone()).collect();
-    let first: Vec<Item> = all[..7].to_vec();
-    let encode = |words: &[Item]| {
-        let mut bytes = Vec::new();
-        words.iter().for_each(|word| wire::append(word, &mut bytes));
-        wire::encode(&header, &bytes)
-    };
+    let keys: Vec<Item> = keys.collect();
+    let recount = [Stage::Prepared, Stage::Synced, Stage::Ready, Stage::Divided].map(member);
+    let rest = [Item::Reported { run: RunIndex(1), after: 0, until: 1 }, Item::AskCopy(1)];
+    let lineage = Lineage { cluster: 9, ancestors: vec![(5, 6)] };
+    let head = CopyHead { attempt: 1, hash_key: [7; 16], lineage, digest: digest() };
+    let copy = [status(9, Stage::Divided, RunState::Member), Item::BeginCopy(Box::new(head))];
     // the ends of the ranges, because mutations seldom set eight bytes at once
-    let last = Item::List(vec![run("a", u64::MAX >> 2, true), run("c", u64::MAX, false), run("b", b, false)]);
-    let mut messages = vec![wire::encode(&Header { number: 0, ..header }, &[]), encode(&all), encode(&[last, said])];
-    messages.push(encode(&[list, Item::Room(vec![1 << 20; 120])]));
-    messages.extend(keys.map(|word| encode(&[first.as_slice(), &[word]].concat())));
+    let last = |number| Item::Run(RunIndex(1), RunId { number, ..run("b") });
+    let mut messages = vec![
+        message(&[]),
+        message(&[&names[..], &recount, &keys, &rest].concat()),
+        message(&[&names[..], &copy, &keys, &[Item::EndCopy]].concat()),
+        message(&[member(Stage::Prepared), status(cluster, Stage::Divided, RunState::Silent)]),
+        message(&[status(u64::MAX, Stage::Ready, RunState::Ended), last(u64::MAX >> 2), last(u64::MAX)]),
+    ];
+    messages.extend(keys.into_iter().map(|item| message(&[&names[..], &[member(Stage::Prepared), item]].concat())));
     messages
 }
 

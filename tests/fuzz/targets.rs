@@ -19,7 +19,7 @@ use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
-use spillgate_core::share::WHOLE;
+use spillgate_core::slice::share::WHOLE;
 use spillgate_core::time::{Nanos, Now};
 use spillgate_core::view::ReplicaId;
 use spillgate_core::wire::saved::{decode_part, encode_part};
@@ -74,7 +74,7 @@ fn node_config(clustered: bool) -> NodeConfig {
 }
 
 /// A node with a share, a peer "b" and some keys. No message mentions the key "quiet".
-fn node() -> Node {
+pub fn node() -> Node {
     let node = Node::new(node_config(true), limits());
     node.set_meeting(false, present(0), &mut Nowhere);
     for limit in ["api", "leaky", "fixed", "sliding"] {
@@ -86,7 +86,7 @@ fn node() -> Node {
 }
 
 fn present(ms: u64) -> Now {
-    Now { at: Nanos::from_millis(ms), wall: 1_700_000_000_000_000_000 + ms * 1_000_000 }
+    Now { wall: 1_700_000_000_000_000_000 + ms * 1_000_000, ..Now::at(Nanos::from_millis(ms)) }
 }
 
 fn ask(node: &Node, limit: &str, key: &str, cost: u64) -> u64 {
@@ -108,8 +108,8 @@ fn still_well(node: &Node, speaks_of_quiet: bool) {
         assert!(slice.share <= WHOLE && slice.level <= slice.capacity, "{slice:?}");
     }
     let quiet = node.explain(LimitRef::Named("api"), "quiet", present(1)).expect("the limit is known");
-    let level = quiet.expect("it was charged").level;
-    assert!(speaks_of_quiet || (59.0..=61.0).contains(&level), "quiet has {level}");
+    let level = quiet.map(|quiet| quiet.level);
+    assert!(speaks_of_quiet || level.is_some_and(|level| (59.0..=61.0).contains(&level)), "quiet has {level:?}");
 }
 
 fn label(error: &impl Debug) -> String {
@@ -124,20 +124,25 @@ pub fn message(bytes: &[u8]) -> String {
     };
     let words: Vec<_> = words.collect();
     let mut encoded = Vec::new();
-    words.iter().flatten().for_each(|word| wire::append(word, &mut encoded));
+    words.iter().flatten().for_each(|word| wire::append_item(word, &mut encoded));
     let again = wire::encode(&header, &encoded);
     let (_, read) = wire::decode(&again).expect("it survives");
     assert!(read.flatten().eq(words.iter().flatten().cloned()), "it does not survive");
     let node = node();
     let key = node.key_id(LimitRef::Named("api"), "quiet").to_bytes();
-    // a list of members may take all shares
+    // a copy may replace the node's table
     let speaks_of_quiet = words.iter().flatten().any(|word| match word {
         Item::Key { key: of, .. } => *of == key,
-        Item::List(_) | Item::Said { .. } => true,
-        Item::Rule(..) | Item::Room(_) => false,
+        Item::BeginCopy(_) => true,
+        _ => false,
     });
     let heard = node.receive(&replica("b"), bytes, present(2), &mut Nowhere);
     still_well(&node, speaks_of_quiet);
+    // only a node without a table takes a copy
+    let joiner = Node::new(node_config(true), limits());
+    assert_eq!(joiner.receive(&replica("b"), bytes, present(2), &mut Nowhere), heard);
+    joiner.tick(present(3), &mut Nowhere);
+    ask(&joiner, "api", "k", 1);
     match heard {
         Ok(()) => format!("heard {} of {}", words.len().min(3), header.number.min(2)),
         Err(error) => label(&error),

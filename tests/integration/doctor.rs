@@ -45,13 +45,15 @@ async fn nothing_is_found_at_nodes_that_are_well() {
 }
 
 #[tokio::test]
-async fn tokens_that_were_lost_in_a_crash_are_found() {
+async fn no_limit_is_depleted_after_a_crash() {
     let mut daemons = start_cluster(2, LIMIT).await;
     let mut crashed = daemons.pop().unwrap();
-    until("it has its share", async || crashed.ready().await).await;
     crashed.kill().await;
     let restarted = crashed.restart().await;
-    finds(&restarted, "tokens: a crash or a long partition has cost tokens of every key of these limits: api").await;
+    until("it is back", async || restarted.ready().await).await;
+    assert_eq!(restarted.get("/v1/cluster").await["health"]["depleted_limits"], json!([]));
+    let outcome = look(&restarted, &[]).await;
+    assert!(!outcome.out.contains("cost tokens"), "{outcome:?}");
 }
 
 #[tokio::test]
@@ -71,8 +73,7 @@ async fn limits_that_differ_and_files_that_are_not_in_force_are_found() {
     assert!(outcome.out.contains("limits in force: the node that answers is b, but "), "{outcome:?}");
 }
 
-/// The two nodes are in the middle of a rotation: each accepts the other, but they hash their keys with different
-/// secrets.
+/// The two nodes are in the middle of a rotation: each accepts the other, but they sign with different secrets.
 #[tokio::test]
 async fn while_a_secret_is_rotated_nobody_is_said_to_have_other_limits() {
     let directory = Arc::new(TempDir::new().unwrap());
@@ -86,13 +87,13 @@ async fn while_a_secret_is_rotated_nobody_is_said_to_have_other_limits() {
         daemons.push(Daemon::start(&directory, setup).await);
     }
     meet(&daemons).await;
-    finds(&daemons[0], "limits: b started with another cluster secret").await;
+    crate::nodes::spend(&daemons[1], "k", 1).await;
     let status = run(&["status", "--addr", &daemons[0].http.to_string()]).await.good();
-    assert!(status.contains("\nb started with another cluster secret") && !status.contains("other rules"), "{status}");
+    assert!(!status.contains("other rules"), "{status}");
     let cluster = daemons[0].get("/v1/cluster").await;
     assert_eq!(
         (&cluster["members"][1]["differing_limits"], &cluster["members"][1]["counts_apart"]),
-        (&json!([]), &json!(true))
+        (&json!([]), &json!(false))
     );
 }
 

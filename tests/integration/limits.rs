@@ -266,5 +266,5 @@ async fn what_a_peer_says_and_nobody_can_use_is_counted_and_dropped() {
     // accepts fields that a later version may add
     peer.send_settings(None, json!({"changes": [good], "more": 1}).to_string().into_bytes());
     until("it is taken", async || limit(daemon, "x").await["rate"] == "5/s").await;
-    peer.leave(|_| true).await;
+    peer.leave().await;
 }

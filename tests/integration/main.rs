@@ -37,6 +37,7 @@ mod openapi;
 mod overload;
 mod persistence;
 mod private;
+mod quotas;
 mod reality;
 mod redis;
 mod redis_chaos;

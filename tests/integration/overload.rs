@@ -1,6 +1,7 @@
 //! Overload: more checks than a node can answer, a slow peer, and a member that lies. Clients and nodes that don't
 //! cause it are still served, and every grant is counted once.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -8,14 +9,16 @@ use std::time::Duration;
 
 use serde_json::json;
 use spillgate::cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials, Inbox};
+use spillgate_core::amount::Amount;
+use spillgate_core::counts::{Count, Counted, RunId, RunIndex, Slot};
 use spillgate_core::decision::LimitRef;
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::Limits;
-use spillgate_core::members::first_run;
+use spillgate_core::membership::{Listed, Listing, Run, Status, TableOf, first_run};
 use spillgate_core::node::{Node, NodeConfig};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::ReplicaId;
-use spillgate_core::wire::{self, Counted, Describe, Header, Item, KeyItem};
+use spillgate_core::wire::{self, Describe, Header, Item, KeyItem, Piece, Reports};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -139,17 +142,17 @@ async fn one_slow_peer_slows_neither_the_others_nor_the_api() {
 pub struct Liar {
     pub cluster: Cluster,
     id: ReplicaId,
-    up: mpsc::UnboundedReceiver<ReplicaId>,
+    /// The table that it claims to have.
+    table: TableOf,
     /// The number of messages sent to each peer.
     told: u64,
 }
 
-struct Ups(mpsc::UnboundedSender<ReplicaId>);
+/// Passes on which table each peer says that it has.
+struct Tables(mpsc::UnboundedSender<(ReplicaId, TableOf)>);
 
-impl Inbox for Ups {
-    fn peer_up(&self, peer: &ReplicaId, _: SocketAddr) {
-        let _ = self.0.send(peer.clone());
-    }
+impl Inbox for Tables {
+    fn peer_up(&self, _: &ReplicaId, _: SocketAddr) {}
 
     fn peer_dead(&self, _: &ReplicaId) {}
 
@@ -157,7 +160,15 @@ impl Inbox for Ups {
 
     fn peer_lost(&self, _: &ReplicaId) {}
 
-    fn message(&self, _: &ReplicaId, _: &[u8]) {}
+    fn message(&self, peer: &ReplicaId, bytes: &[u8]) {
+        for item in wire::decode(bytes).unwrap().1 {
+            if let Item::Status(_, status) = item.unwrap()
+                && let Some(table) = status.table
+            {
+                let _ = self.0.send((peer.clone(), table));
+            }
+        }
+    }
 }
 
 impl Liar {
@@ -177,13 +188,21 @@ impl Liar {
             message_bytes_max: 1 << 20,
         };
         let cluster = Cluster::bind(config).await.unwrap();
-        let (ups, up) = mpsc::unbounded_channel();
-        cluster.start(Arc::new(Ups(ups)));
-        let mut liar = Self { cluster, id, up, told: 0 };
-        for _ in daemons {
-            liar.up.recv().await.unwrap();
+        let (sender, mut told) = mpsc::unbounded_channel();
+        cluster.start(Arc::new(Tables(sender)));
+        let mut tables = BTreeMap::new();
+        while tables.len() < daemons.len() {
+            tables.extend([tokio::time::timeout(crate::daemon::DEADLINE, told.recv()).await.unwrap().unwrap()]);
         }
-        liar
+        Self { cluster, id, table: tables.into_values().next().unwrap(), told: 0 }
+    }
+
+    /// What makes it a member whose counts are taken.
+    fn introduction(&self) -> [Item; 2] {
+        let (node, run) = (self.id.node.clone(), first_run(self.id.incarnation));
+        let listing = Listing { nodes: vec![Listed { node: node.clone(), run: Run::member(run), age: 0 }], round: 0 };
+        let status = Status { run, table: Some(self.table), ..Status::default() };
+        [Item::Status(Some(listing), Box::new(status)), Item::Run(RunIndex(1), RunId { node, number: run })]
     }
 
     fn peers(&self) -> Vec<ReplicaId> {
@@ -194,13 +213,22 @@ impl Liar {
     fn tell(&mut self, words: &[Item]) {
         self.told += 1;
         let mut bytes = Vec::new();
-        words.iter().for_each(|word| wire::append(word, &mut bytes));
+        let introduction = self.introduction();
+        let items = introduction.iter().filter(|_| self.told == 1).chain(words);
+        items.for_each(|item| wire::append_item(item, &mut bytes));
+        let reports = Reports { run: first_run(self.id.incarnation), ..Reports::default() };
+        let header = Header { number: self.told, reports, ..Header::default() };
         for peer in self.peers() {
-            let (run, to) = (first_run(self.id.incarnation), first_run(peer.incarnation));
-            let header = Header { run, to, number: self.told, ..Header::default() };
             self.cluster.send(&peer, wire::encode(&header, &bytes));
         }
     }
+}
+
+/// The liar's first report of a key.
+fn granted(tokens: u64, missing: Amount) -> KeyItem {
+    let counted = Counted::grant(tokens);
+    let slot = Slot { run: RunIndex(1), serial: 1, counted, report: 1, ..Slot::default() };
+    KeyItem::Count(Count { slot, increase: Some(counted), missing, reset: 0 })
 }
 
 /// Content about a key of limit number 0.
@@ -259,16 +287,16 @@ async fn a_member_that_lies_harms_no_key_but_those_it_speaks_of() {
     all_see(&daemons, "k", 60.0).await;
     let mut liar = Liar::join(&daemons).await;
     let victim = key_id(daemons[0].directory.path(), "victim");
-    liar.tell(&[
-        Item::Rule(0, describe()),
-        of(victim, KeyItem::Count(Counted { granted: 1 << 61, refunded: 0, fresh: None, missing: i64::MAX, stamp: 0 })),
-    ]);
+    liar.tell(&[Item::Rule(0, describe()), of(victim, granted(1 << 61, Amount::MAX))]);
     for daemon in &daemons {
         until("the lie has arrived", async || daemon.level("victim").await <= 50.0).await;
         assert_eq!(daemon.level("k").await.round(), 60.0);
     }
     // more tokens than the limit has
-    liar.tell(&[of(victim, KeyItem::Piece { share: u32::MAX, amount: 0, stamp: 0, reset: 0, left: Some(0) })]);
+    liar.tell(&[of(
+        victim,
+        KeyItem::Piece(Piece { share: u32::MAX, amount: Amount::ZERO, stamp: 0, reset: 0, left: None }),
+    )]);
     for daemon in &daemons {
         until("that is refused", async || refused(daemon).await == 1.0).await;
     }
@@ -281,7 +309,7 @@ async fn a_member_that_lies_harms_no_key_but_those_it_speaks_of() {
         until("the liar is forgotten", alone).await;
     }
     let rest = exhaust(&daemons, "k").await;
-    assert!((56..=60).contains(&rest), "{rest}");
+    assert_eq!(rest, 60);
     assert!(daemons.iter_mut().all(Daemon::runs));
 }
 
@@ -293,7 +321,7 @@ async fn a_member_that_floods_with_keys_takes_no_memory_and_no_key_that_counts()
     let before = daemons[0].resident_bytes();
     let count = |n: u128| {
         let key = (n.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835)).to_le_bytes();
-        of(key, KeyItem::Count(Counted { granted: 2, refunded: 0, fresh: Some((2, 0)), missing: 2_000_000, stamp: 0 }))
+        of(key, granted(2, Amount::tokens(2)))
     };
     liar.tell(&[Item::Rule(0, describe())]);
     for message in 0..100 {
@@ -318,12 +346,12 @@ async fn messages_that_nobody_understands_are_refused_and_harm_nobody() {
     spend(&daemons[0], "k", 20).await;
     all_see(&daemons, "k", 80.0).await;
     let later = Liar::join(&daemons).await;
-    let mut of_a_later_version = wire::encode(&Header { run: first_run(7), number: 1, ..Header::default() }, &[]);
+    let mut of_a_later_version = wire::encode(&Header { number: 1, ..Header::default() }, &[]);
     of_a_later_version[0] = wire::VERSION + 1;
     for peer in later.peers() {
-        // an empty message, one of a later version, one with unknown content, and garbage
-        let unknown = wire::encode(&Header { run: first_run(7), number: 1, ..Header::default() }, &[77, 1, 2, 3]);
-        for message in [Vec::new(), of_a_later_version.clone(), unknown, vec![0xff; 1000]] {
+        // an empty message, one of a later version, one with an item that is cut off, and garbage
+        let cut_off = wire::encode(&Header { number: 1, ..Header::default() }, &[77, 1, 2, 3]);
+        for message in [Vec::new(), of_a_later_version.clone(), cut_off, vec![0xff; 1000]] {
             later.cluster.send(&peer, message);
         }
     }

@@ -40,12 +40,12 @@ fn snapshot(directory: &TempDir, name: &str) -> PathBuf {
 }
 
 /// The setup of a node that stores its table in its own directory.
-fn keeping(directory: &TempDir, name: &str) -> Setup {
+pub fn keeping(directory: &TempDir, name: &str) -> Setup {
     let node = format!("data_dir = {:?}\nsnapshot_interval = \"100ms\"", data_dir(directory, name));
     Setup { name: name.to_owned(), node, ..Setup::single(DAILY) }
 }
 
-async fn start_keeping_cluster(names: &[&str]) -> Vec<Daemon> {
+pub async fn start_keeping_cluster(names: &[&str]) -> Vec<Daemon> {
     let directory = Arc::new(TempDir::new().unwrap());
     let secret = write_secret(directory.path(), "secret");
     let mut daemons: Vec<Daemon> = Vec::new();
@@ -59,7 +59,7 @@ async fn start_keeping_cluster(names: &[&str]) -> Vec<Daemon> {
 }
 
 /// Starts all daemons again with their old ports. Each has all others as seeds.
-async fn start_again(mut stopped: Vec<Daemon>) -> Vec<Daemon> {
+pub async fn start_again(mut stopped: Vec<Daemon>) -> Vec<Daemon> {
     let seeds: Vec<String> = stopped.iter().filter_map(|d| d.cluster).map(|c| c.to_string()).collect();
     let mut starting = JoinSet::new();
     for daemon in &mut stopped {
@@ -78,7 +78,7 @@ async fn bucket_level(daemon: &Daemon) -> f64 {
 }
 
 /// Takes 60 of the 100 tokens of each limit, 20 at each node.
-async fn spend_sixty(daemons: &[Daemon]) {
+pub async fn spend_sixty(daemons: &[Daemon]) {
     for daemon in daemons {
         spend(daemon, "k", 20).await;
         let body = json!({"limit": "bucket", "key": "k", "cost": 20, "wait_ms": 1000});
@@ -92,16 +92,13 @@ async fn spend_sixty(daemons: &[Daemon]) {
 }
 
 /// Checks that each limit has 40 tokens left, and that the nodes grant no more than that.
-async fn forty_are_left(daemons: &[Daemon]) {
-    for daemon in daemons {
-        eprintln!("{} {}", daemon.name, daemon.get("/v1/keys/bucket/k").await);
-    }
+pub async fn forty_are_left(daemons: &[Daemon]) {
     for daemon in daemons {
         assert_eq!(daemon.level("k").await.round(), 40.0, "{}: {}", daemon.name, daemon.log());
         assert_eq!(bucket_level(daemon).await.round(), 40.0, "{}", daemon.name);
     }
     let rest = exhaust(daemons, "k").await;
-    assert!((36..=40).contains(&rest), "{rest}");
+    assert_eq!(rest, 40);
 }
 
 #[tokio::test]
@@ -219,7 +216,8 @@ fn write_format_1(directory: &TempDir, name: &str, cluster: Option<&str>, hash_k
     };
     let identity = Identity::new(name, cluster, 1, &hash_key);
     let limits = [("api", 0, bucket), ("leaky", 1, bucket), ("window", 2, window), ("sliding", 3, window)];
-    SnapshotFile::new(&data_dir(directory, name), identity, 1000).write(limits.into_iter().map(part));
+    let file = SnapshotFile::new(&data_dir(directory, name), identity, 1000);
+    file.write(file.identity(), limits.into_iter().map(part), || true);
 }
 
 async fn seven_hundred_are_left(daemon: &Daemon) {
@@ -256,7 +254,7 @@ async fn snapshots_of_version_0_1_0_are_taken_in_whole_by_one_node_and_by_three(
         seven_hundred_are_left(daemon).await;
     }
     let rest = exhaust(&daemons, "k").await;
-    assert!((698..=700).contains(&rest), "{rest}");
+    assert_eq!(rest, 700);
 }
 
 #[tokio::test]

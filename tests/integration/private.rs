@@ -56,6 +56,8 @@ async fn secrets_stand_in_no_log_no_answer_and_no_file_though_everything_is_logg
     // a token that is nearly right must not appear either
     let wrong = format!("Bearer {TOKEN}x");
     said += connection.ask("GET", "/v1/cluster", &[("authorization", wrong.as_str())], b"").await.text();
+    let snapshot = directory.path().join("data-b/spillgate.snapshot");
+    until("b has written a snapshot", async || snapshot.exists()).await;
     b.stop().await;
     assert!(a.log().len() > 10_000, "everything was to be logged");
     said += &a.log();

@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::accuracy::certain_overshoot;
+use crate::chaos::quota::take_the_rest;
 use crate::daemon::{DEADLINE, Daemon, meet, until};
 use crate::nodes::{all_see, meet_behind, spend};
 use crate::redis::{check, mode, outcome};
@@ -45,6 +46,7 @@ fn setting(name: &str, default: u64) -> u64 {
 #[derive(Default)]
 struct Granted {
     roomy: AtomicU64,
+    quota: AtomicU64,
     tight: Mutex<Vec<Answer>>,
     slowest_us: AtomicU64,
     resting: AtomicBool,
@@ -59,7 +61,7 @@ async fn load(daemon: spillgate::client::Client, begun: Instant, granted: Arc<Gr
         // checks `resting` after it has added itself to `asking`, so that a wait for the end of all requests includes
         // this caller
         if !granted.resting.load(Relaxed) {
-            for limit in ["api", "tight", "tight", "tight"] {
+            for limit in ["api", "quota", "tight", "tight", "tight"] {
                 let sent = begun.elapsed();
                 let body = json!({"limit": limit, "key": "k"});
                 let answer = daemon.post("/v1/check", &body, Duration::from_secs(10)).await.unwrap();
@@ -68,6 +70,8 @@ async fn load(daemon: spillgate::client::Client, begun: Instant, granted: Arc<Gr
                 let allowed = answer["allowed"] == true;
                 if limit == "api" {
                     granted.roomy.fetch_add(u64::from(allowed), Relaxed);
+                } else if limit == "quota" {
+                    granted.quota.fetch_add(u64::from(allowed), Relaxed);
                 } else if allowed {
                     granted.tight.lock().unwrap().push(Answer { node: 0, sent, answered, allowed });
                 }
@@ -142,16 +146,14 @@ async fn rest(granted: &Granted) {
     until("nobody asks", async || granted.asking.load(Relaxed) == 0).await;
 }
 
-/// Checks that every node has counted all grants. It may have counted slightly more: the tokens of other nodes are
-/// divided between two silent peers and rounded, by up to one token for each peer and round.
-async fn all_have_counted(daemons: &[Daemon], granted: &Granted, rounds: u64, story: &str) {
+/// Checks that every node has counted all grants exactly once.
+async fn all_have_counted(daemons: &[Daemon], granted: &Granted, story: &str) {
     let left = (ROOMY - granted.roomy.load(Relaxed)) as f64;
-    let slack = 2.0 * rounds as f64 + 0.5;
     for daemon in daemons {
         let deadline = Instant::now() + DEADLINE;
         loop {
             let level = daemon.level("k").await;
-            if level <= left + 0.5 && level >= left - slack {
+            if (level - left).abs() <= 0.5 {
                 break;
             }
             let late = Instant::now() > deadline;
@@ -182,7 +184,8 @@ async fn chaos(rounds: u64, mut faults: impl AsyncFnMut(&mut StdRng, &Relay, &mu
     let mut relay = Relay::new(seed);
     let limits = format!(
         "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = {ROOMY}\n[[limit]]\nname = \"tight\"\nrate = \
-         \"{TIGHT}/s\"\nburst = {TIGHT}\n{}",
+         \"{TIGHT}/s\"\nburst = {TIGHT}\n[[limit]]\nname = \"quota\"\nalgorithm = \"fixed-window\"\n\
+         rate = \"{ROOMY}/365d\"\naccuracy = \"strict\"\n{}",
         redis.section("")
     );
     let mut daemons = meet_behind(&mut relay, &NAMES, &limits).await;
@@ -201,7 +204,7 @@ async fn chaos(rounds: u64, mut faults: impl AsyncFnMut(&mut StdRng, &Relay, &mu
         callers.spawn(load(daemon.client(), begun, granted.clone()));
     }
     let mut story = format!("SPILLGATE_CHAOS_SEED={seed} SPILLGATE_CHAOS_ROUNDS={rounds}");
-    for n in 1..=rounds {
+    for _ in 0..rounds {
         let told = faults(&mut chance, &relay, &mut redis).await;
         story = format!("{story}; {told}");
         meet(&daemons).await;
@@ -209,7 +212,7 @@ async fn chaos(rounds: u64, mut faults: impl AsyncFnMut(&mut StdRng, &Relay, &mu
             until("the nodes decide", async || mode(daemon).await == "local").await;
         }
         rest(&granted).await;
-        all_have_counted(&daemons, &granted, n, &story).await;
+        all_have_counted(&daemons, &granted, &story).await;
         assert!(daemons.iter_mut().all(Daemon::runs), "{story}");
         granted.resting.store(false, Relaxed);
     }
@@ -217,6 +220,7 @@ async fn chaos(rounds: u64, mut faults: impl AsyncFnMut(&mut StdRng, &Relay, &mu
     while let Some(done) = callers.join_next().await {
         done.unwrap();
     }
+    take_the_rest(&daemons, "quota", ROOMY - granted.quota.load(Relaxed), &story).await;
     let tight = granted.tight.lock().unwrap().clone();
     let over = certain_overshoot(&tight, TIGHT, TIGHT);
     let allowed = TIGHT * (1.0 + begun.elapsed().as_secs_f64());

@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 
-use crate::cluster::{HUNDRED, LEFT_OVER, seeds_of};
+use crate::cluster::{HUNDRED, seeds_of};
 use crate::daemon::{DEADLINE, Daemon, meet, start_cluster, until};
 use crate::nodes::{all_see, at_rest, exhaust, meet_behind, spend};
 use crate::relay::{Path, Relay};
@@ -32,7 +32,7 @@ async fn back(daemon: &Daemon) -> (f64, u64) {
     tokio::join!(ready, first)
 }
 
-/// The tokens that the other nodes held are still there. Those of the killed node are lost.
+/// The tokens that the killed node held are still there.
 #[tokio::test]
 async fn a_node_that_was_killed_comes_back_with_the_level_of_its_peers() {
     let mut daemons = start_cluster(3, BOUNDED).await;
@@ -43,17 +43,16 @@ async fn a_node_that_was_killed_comes_back_with_the_level_of_its_peers() {
     a.setup.seeds = seeds_of(&daemons);
     let a = a.restart().await;
     let (level, left) = back(&a).await;
-    // the killed node held at most a third of the 60 tokens
-    assert!((39.0..60.5).contains(&level) && (39..60).contains(&left), "{level}, {left}");
+    assert!((59.0..60.5).contains(&level) && left == 59, "{level}, {left}");
     daemons.push(a);
     meet(&daemons).await;
     let rest = exhaust(&daemons, "k").await;
-    assert!((39 - LEFT_OVER..=left + OVER).contains(&rest), "{rest} of {left}");
+    assert!((59..=left + OVER).contains(&rest), "{rest} of {left}");
 }
 
 /// This also applies if the node is back before any other node has missed it.
 #[tokio::test]
-async fn a_node_that_was_killed_takes_its_share_of_a_strict_limit_along_though_it_is_back_at_once() {
+async fn a_node_that_was_killed_and_is_back_at_once_costs_a_strict_limit_nothing() {
     let mut daemons = start_cluster(2, HUNDRED).await;
     spend(&daemons[0], "k", 15).await;
     spend(&daemons[1], "k", 15).await;
@@ -64,8 +63,7 @@ async fn a_node_that_was_killed_takes_its_share_of_a_strict_limit_along_though_i
     daemons.push(a.restart().await);
     meet(&daemons).await;
     let rest = exhaust(&daemons, "k").await;
-    // it held half of the 70 tokens
-    assert!((35 - LEFT_OVER..=35).contains(&rest), "{rest}");
+    assert_eq!(rest, 70);
 }
 
 #[tokio::test]
@@ -83,13 +81,13 @@ async fn one_node_that_stays_keeps_the_counts_of_all() {
     let (b, a) = (daemons.pop().unwrap(), daemons.pop().unwrap());
     let (a, b) = tokio::join!(a.restart(), b.restart());
     let (at_a, at_b) = tokio::join!(back(&a), back(&b));
-    // at least a third of the 40 tokens, less what the two nodes have taken
+    // the 40 tokens, less what the two nodes have taken
     let left = at_a.1.min(at_b.1);
-    assert!((7..40).contains(&left), "{at_a:?} {at_b:?}");
+    assert!((38..40).contains(&left), "{at_a:?} {at_b:?}");
     let daemons = [a, b, stays];
     meet(&daemons).await;
     let rest = exhaust(&daemons, "k").await;
-    assert!((7 - LEFT_OVER..=left + OVER).contains(&rest), "{rest} of {left}");
+    assert!((38..=left + OVER).contains(&rest), "{rest} of {left}");
 }
 
 #[tokio::test]
@@ -131,8 +129,7 @@ async fn a_node_that_comes_back_knows_what_is_left_of_each_key_from_its_first_gr
         let body = serde_json::json!({"limit": "api", "key": key, "wait_ms": 1000});
         let answer = a.post("/v1/check", body).await.unwrap();
         if answer["allowed"] == true {
-            // the tokens that a held itself are lost
-            assert_eq!(answer["remaining"], 29, "{key}, after {granted} others: {}", a.log());
+            assert_eq!(answer["remaining"], 79, "{key}, after {granted} others: {}", a.log());
             granted += 1;
         }
         if granted == 100 {
@@ -160,10 +157,10 @@ async fn two_that_come_back_wait_for_the_one_that_stayed_though_it_is_far() {
     let (a, b) = tokio::join!(a.restart(), b.restart());
     let ((_, at_a), (_, at_b)) = tokio::join!(back(&a), back(&b));
     let left = at_a.min(at_b);
-    assert!((11..40).contains(&left), "{at_a} {at_b}\n{}\n{}", a.log(), b.log());
+    assert!((38..40).contains(&left), "{at_a} {at_b}\n{}\n{}", a.log(), b.log());
     let daemons = [a, b, stays];
     meet(&daemons).await;
     relay.set_all(Path::default());
     let rest = exhaust(&daemons, "k").await;
-    assert!((11 - LEFT_OVER..=left + OVER).contains(&rest), "{rest} of {left}");
+    assert!((38..=left + OVER).contains(&rest), "{rest} of {left}");
 }

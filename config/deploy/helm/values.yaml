@@ -23,7 +23,7 @@ redisProtocol: false
 # DaemonSet.
 minAvailable: 1
 
-# When a node stops, it first gives its share to the others, which takes a few seconds at most.
+# When a node stops, it first sends its counts to the others, which takes a few seconds at most.
 terminationGracePeriodSeconds: 30
 
 resources:

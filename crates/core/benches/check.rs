@@ -88,7 +88,7 @@ fn deliver<'a>(mut output: Output, mut from: &'a Node, mut to: &'a Node, now: No
 fn settle(node: &Node, peer: Option<&Node>, clock: &Clock) {
     let mut now = clock.now();
     for _ in 0..80 {
-        now = Now::at(now.at.plus(TICK));
+        now = Now::at(now.at.since_start().plus(TICK));
         match peer {
             Some(peer) => {
                 tell(node, peer, now);
@@ -124,7 +124,7 @@ impl Clock {
 
     /// Sets the clock.
     fn set(&self, now: Now) {
-        self.ahead.store(now.at.0.wrapping_sub(self.passed()), Relaxed);
+        self.ahead.store(now.at.since_start().0.wrapping_sub(self.passed()), Relaxed);
     }
 }
 
@@ -139,7 +139,7 @@ fn pair(algorithm: Algorithm, accuracy: Accuracy, quotas: Quotas, clock: &Clock)
         deliver(output, node, peer, now);
     }
     while !(a.standing().has_share && b.standing().has_share) {
-        now = Now::at(now.at.plus(TICK));
+        now = Now::at(now.at.since_start().plus(TICK));
         tell(&a, &b, now);
         tell(&b, &a, now);
     }
@@ -305,7 +305,7 @@ fn receive_report(keys: &[String]) {
     let (a, b) = pair(Algorithm::TokenBucket, Accuracy::default(), MANY, &clock);
     let (mut now, mut nanos) = (clock.now(), Vec::new());
     for _ in 0..1_000 {
-        now = Now::at(now.at.plus(ALL_TOLD));
+        now = Now::at(now.at.since_start().plus(ALL_TOLD));
         warm(&b, &keys[..TOLD], now);
         let (mut output, mut answers) = (Output::default(), Output::default());
         b.tick(now, &mut output);
@@ -326,7 +326,7 @@ fn tick(keys: &[String]) {
     let (a, b) = pair(Algorithm::TokenBucket, Accuracy::default(), MANY, &clock);
     let (mut now, mut dirty, mut quiet) = (clock.now(), Vec::new(), Vec::new());
     for _ in 0..50 {
-        now = Now::at(now.at.plus(ALL_TOLD));
+        now = Now::at(now.at.since_start().plus(ALL_TOLD));
         warm(&a, &keys[..DIRTY], now);
         for nanos in [&mut dirty, &mut quiet] {
             let mut output = Output::default();
@@ -334,7 +334,7 @@ fn tick(keys: &[String]) {
             a.tick(now, &mut output);
             nanos.push((used() - start) as f64);
             deliver(output, &a, &b, now);
-            now = Now::at(now.at.plus(TICK));
+            now = Now::at(now.at.since_start().plus(TICK));
         }
         tell(&b, &a, now);
     }

@@ -10,7 +10,7 @@ use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
-use spillgate_core::time::{Nanos, Now};
+use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 
 const NODES: usize = 10;
@@ -22,9 +22,9 @@ const COUNTED: u64 = 3_000;
 /// The messages in transit: when they arrive, sender, receiver, and content.
 struct Wire<'a> {
     from: usize,
-    arrives: Nanos,
+    arrives: Instant,
     names: &'a [ReplicaId],
-    under_way: VecDeque<(Nanos, usize, usize, Vec<u8>)>,
+    under_way: VecDeque<(Instant, usize, usize, Vec<u8>)>,
     messages: u64,
     bytes: u64,
 }
@@ -81,7 +81,7 @@ fn measure(keys: usize, delay: Nanos) {
     let nodes: Vec<Node> = names.iter().map(node).collect();
     let texts: Vec<String> = (0..keys).map(|i| format!("active:{i:08}")).collect();
     let mut wire =
-        Wire { from: 0, arrives: Nanos::ZERO, names: &names, under_way: VecDeque::new(), messages: 0, bytes: 0 };
+        Wire { from: 0, arrives: Instant::START, names: &names, under_way: VecDeque::new(), messages: 0, bytes: 0 };
     for (from, node) in nodes.iter().enumerate() {
         wire.from = from;
         let others = names.iter().filter(|name| *name != node.replica());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::limit::{COST_MAX, KEY_BYTES_MAX, Rule};
+use crate::limit::{COST_MAX, Catalog, KEY_BYTES_MAX, Rule};
 use crate::time::Nanos;
 
 /// The limit of a request.
@@ -21,6 +21,17 @@ impl<'a> LimitRef<'a> {
         match self {
             Self::Named(name) => name,
             Self::Inline(rule) => rule.limit(),
+        }
+    }
+
+    /// The rule of `key` under this limit.
+    pub(crate) fn rule(self, catalog: &'a Catalog, key: &str) -> Result<&'a Arc<Rule>, CheckError> {
+        match self {
+            Self::Named(name) => match catalog.limits.find(name) {
+                Some(limit) => Ok(limit.rule_for(key)),
+                None => Err(CheckError::UnknownLimit(name.chars().take(128).collect())),
+            },
+            Self::Inline(rule) => Ok(rule),
         }
     }
 }

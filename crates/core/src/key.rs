@@ -1,4 +1,4 @@
-//! The hash that names a key in the table and between nodes.
+//! The hash that names a key in the table and between nodes, and a hash for values that callers don't choose.
 
 /// The keyed hash of a limit's name and a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -14,4 +14,10 @@ impl KeyId {
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(u128::from_le_bytes(bytes))
     }
+}
+
+/// FNV-1a, continued from `seed`. The same on every node.
+pub(crate) fn fnv(seed: u64, bytes: impl IntoIterator<Item = u8>) -> u64 {
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    bytes.into_iter().fold(seed ^ 0xcbf2_9ce4_8422_2325, mix)
 }

@@ -3,14 +3,14 @@
 use std::fmt;
 use std::time::Duration;
 
-/// Nanoseconds: a duration, or an instant counted from the node's start.
+/// A duration in nanoseconds.
 ///
 /// Arithmetic saturates; 2^64 ns are 584 years.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Nanos(pub u64);
 
 impl Nanos {
-    /// No time at all, and the instant of the node's start.
+    /// No time at all.
     pub const ZERO: Self = Self(0);
     /// The longest duration there is; stands for "never".
     pub const MAX: Self = Self(u64::MAX);
@@ -47,7 +47,7 @@ impl Nanos {
         self.0 as f64 / 1e9
     }
 
-    /// `self - earlier`, zero when `earlier` is later.
+    /// `self - earlier`, or zero if that is negative.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Self {
         Self(self.0.saturating_sub(earlier.0))
@@ -98,20 +98,62 @@ impl fmt::Display for Nanos {
     }
 }
 
+/// An instant of a node's monotonic clock. Instants of different nodes can't be compared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Instant(u64);
+
+impl Instant {
+    /// The node's start.
+    pub const START: Self = Self(0);
+    /// An instant that never comes.
+    pub const NEVER: Self = Self(u64::MAX);
+
+    /// The instant that long after the node's start.
+    #[must_use]
+    pub const fn after_start(time: Nanos) -> Self {
+        Self(time.0)
+    }
+
+    /// The time since the node's start.
+    #[must_use]
+    pub const fn since_start(self) -> Nanos {
+        Nanos(self.0)
+    }
+
+    /// The time since `earlier`, or zero if that is later.
+    #[must_use]
+    pub const fn since(self, earlier: Self) -> Nanos {
+        Nanos(self.0.saturating_sub(earlier.0))
+    }
+
+    /// The instant that much later, at most [`Self::NEVER`].
+    #[must_use]
+    pub const fn plus(self, time: Nanos) -> Self {
+        Self(self.0.saturating_add(time.0))
+    }
+
+    /// The instant that much earlier, at least [`Self::START`].
+    #[must_use]
+    pub const fn minus(self, time: Nanos) -> Self {
+        Self(self.0.saturating_sub(time.0))
+    }
+}
+
 /// The current time, which the caller passes with every call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// Monotonic time since the node's start. All buckets and timers use it.
-    pub at: Nanos,
+    /// The monotonic clock. All buckets and timers use it.
+    pub at: Instant,
     /// The wall clock, in nanoseconds since the Unix epoch. It may jump. Windows, resets and snapshots use it.
     pub wall: u64,
 }
 
 impl Now {
-    /// The time of a node that started at the epoch, for tests and for limits without windows.
+    /// The time that long after the start of a node that started at the epoch. For tests and for limits without
+    /// windows.
     #[must_use]
-    pub const fn at(at: Nanos) -> Self {
-        Self { at, wall: at.0 }
+    pub const fn at(time: Nanos) -> Self {
+        Self { at: Instant::after_start(time), wall: time.0 }
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::decision::Reason;
-use crate::rate::Rate;
+use crate::limit::rate::Rate;
 use crate::time::Nanos;
 
 /// One process of a node. After a restart, the node is another replica.
@@ -67,6 +67,8 @@ pub struct PeerView {
     pub frames_received: u64,
     /// Messages that had to be sent to it again.
     pub frames_lost: u64,
+    /// How many kinds of items it understands. `None` before it has said so.
+    pub item_kinds: Option<u32>,
 }
 
 /// The counters of one node for a key.
@@ -74,12 +76,11 @@ pub struct PeerView {
 pub struct ReplicaCount {
     /// The node's process.
     pub replica: ReplicaId,
-    /// Cumulative tokens granted, from an arbitrary start.
+    /// Tokens granted that the key's counter still holds: in the current window, or since the bucket was last idle.
     pub granted: u64,
-    /// Cumulative tokens refunded, from an arbitrary start.
+    /// Tokens refunded in the same time.
     pub refunded: u64,
-    /// Tokens granted since the node made its entry for the key, which it drops when the key is idle. Wraps around at
-    /// the largest number.
+    /// [`Self::granted`], wrapped around at the largest number.
     pub recent: u32,
     /// Tokens requested at this node each second; 0 for peers.
     pub demand: f64,

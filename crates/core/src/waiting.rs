@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::decision::{Check, Decision, LimitRef, Reason};
-use crate::entry::KeyId;
+use crate::key::KeyId;
 use crate::limit::Rule;
-use crate::time::Nanos;
+use crate::time::{Instant, Nanos};
 
 /// The shortest time until a retry, unless tokens arrive.
 const SOONEST: Nanos = Nanos(100_000);
@@ -42,16 +42,16 @@ pub struct Request {
     /// The last decisions.
     pub refused: Vec<Decision>,
     /// When it arrived, and how long its caller is willing to wait.
-    start: Nanos,
+    start: Instant,
     wait: Nanos,
     /// When it was tried last.
-    tried: Nanos,
+    tried: Instant,
 }
 
 impl Request {
     /// A request that was refused just now.
     #[must_use]
-    pub fn new(checks: &[Check<'_>], keys: Vec<KeyId>, refused: Vec<Decision>, start: Nanos, wait: Nanos) -> Self {
+    pub fn new(checks: &[Check<'_>], keys: Vec<KeyId>, refused: Vec<Decision>, start: Instant, wait: Nanos) -> Self {
         let own = |check: &Check<'_>| Owned {
             limit: match check.limit {
                 LimitRef::Inline(rule) => Ok(Arc::clone(rule)),
@@ -71,21 +71,21 @@ impl Request {
     }
 
     /// Records another refusal.
-    pub fn refuse(&mut self, refused: Vec<Decision>, now: Nanos) {
+    pub fn refuse(&mut self, refused: Vec<Decision>, now: Instant) {
         (self.refused, self.tried) = (refused, now);
     }
 
     /// When to retry if no tokens arrive. `None` if its time is up.
     #[must_use]
-    pub fn next(&self, now: Nanos) -> Option<Nanos> {
+    pub fn next(&self, now: Instant) -> Option<Instant> {
         next(&self.refused, self.start, self.wait, now)
     }
 
     /// Whether its time is up and its last decision still holds, because no tokens can have arrived since.
     #[must_use]
-    pub fn is_settled(&self, now: Nanos) -> bool {
+    pub fn is_settled(&self, now: Instant) -> bool {
         let is_over = |d: &Decision| d.reason != Some(Reason::Unconfirmed) && self.tried.plus(d.retry_after) > now;
-        self.next(now).is_none() && self.refused.iter().filter(|d| d.reason.is_some()).all(is_over)
+        self.next(now).is_none() && awaited(&self.refused).all(is_over)
     }
 }
 
@@ -102,12 +102,22 @@ pub fn hold_time(decision: &Decision, wait: Nanos) -> Nanos {
     }
 }
 
+/// The decisions that a request waits for. A dry run holds up nothing, so it only counts once the request is granted,
+/// and only while peers may still have its tokens.
+fn awaited(decisions: &[Decision]) -> impl Iterator<Item = &Decision> {
+    let is_granted = decisions.iter().all(|d| d.allowed);
+    decisions.iter().filter(move |d| match is_granted {
+        true => d.reason == Some(Reason::Unconfirmed),
+        false => !d.allowed && d.reason.is_some(),
+    })
+}
+
 /// When to retry after these refusals. `None` if waiting any longer is useless.
 #[must_use]
-pub fn next(refused: &[Decision], start: Nanos, wait: Nanos, now: Nanos) -> Option<Nanos> {
+pub fn next(refused: &[Decision], start: Instant, wait: Nanos, now: Instant) -> Option<Instant> {
     // all checks must be granted, so the shortest wait counts
-    let until = refused.iter().filter(|d| d.reason.is_some()).map(|d| start.plus(hold_time(d, wait))).min()?;
-    let again = refused.iter().filter(|d| d.reason.is_some()).map(|d| match d.reason {
+    let until = awaited(refused).map(|d| start.plus(hold_time(d, wait))).min()?;
+    let again = awaited(refused).map(|d| match d.reason {
         Some(Reason::OverLimit) => now.plus(d.retry_after.max(SOONEST)),
         // a response from a peer triggers a retry at once
         _ => now.plus(d.retry_after.clamp(LOOK_AGAIN.0, LOOK_AGAIN.1)),
@@ -119,9 +129,9 @@ pub fn next(refused: &[Decision], start: Nanos, wait: Nanos, now: Nanos) -> Opti
 /// All requests that wait.
 #[derive(Debug, Default)]
 pub struct Waiting {
-    requests: BTreeMap<u64, (Request, Nanos)>,
+    requests: BTreeMap<u64, (Request, Instant)>,
     by_key: BTreeSet<(KeyId, u64)>,
-    by_time: BTreeSet<(Nanos, u64)>,
+    by_time: BTreeSet<(Instant, u64)>,
 }
 
 impl Waiting {
@@ -132,7 +142,7 @@ impl Waiting {
     }
 
     /// Adds a request, to be retried at `next`. Tickets must increase.
-    pub fn add(&mut self, ticket: u64, request: Request, next: Nanos) {
+    pub fn add(&mut self, ticket: u64, request: Request, next: Instant) {
         self.by_key.extend(request.keys.iter().map(|key| (*key, ticket)));
         self.by_time.insert((next, ticket));
         self.requests.insert(ticket, (request, next));
@@ -154,7 +164,7 @@ impl Waiting {
         self.by_key.range((key, 0)..=(key, u64::MAX)).map(|(_, ticket)| *ticket).collect()
     }
 
-    /// All of them.
+    /// The tickets of all requests.
     #[must_use]
     pub fn all(&self) -> Vec<u64> {
         self.requests.keys().copied().collect()
@@ -162,13 +172,13 @@ impl Waiting {
 
     /// The requests that are due for a retry.
     #[must_use]
-    pub fn due(&self, now: Nanos) -> Vec<u64> {
+    pub fn due(&self, now: Instant) -> Vec<u64> {
         self.by_time.range(..=(now, u64::MAX)).map(|(_, ticket)| *ticket).collect()
     }
 
     /// When the next retry is due.
     #[must_use]
-    pub fn next(&self) -> Option<Nanos> {
+    pub fn next(&self) -> Option<Instant> {
         self.by_time.first().map(|(at, _)| *at)
     }
 }

@@ -4,9 +4,7 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use spillgate_sim::checker::{self, Checker};
-use spillgate_sim::final_agreement::Agreement;
-use spillgate_sim::run::{Options, RunResult, run_watched};
+use spillgate_sim::run::run;
 use spillgate_sim::scenario::Scenario;
 use spillgate_sim::strategy::{self, Registered};
 
@@ -50,18 +48,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 fn one(scenario: &Scenario, strategy: &Registered, seed: u64) -> Vec<String> {
-    let drawn = scenario.drawn(seed).map(|d| d.expect("what is drawn can be read"));
-    let scenario = drawn.as_ref().unwrap_or(scenario);
-    let mut agreement = Agreement::new(scenario);
-    let checkers = checker::all(scenario, strategy.name);
-    let result: RunResult = {
-        let observers: Vec<Box<dyn spillgate_sim::observe::Observer + '_>> = vec![Box::new(&mut agreement)];
-        run_watched(scenario, strategy, seed, Options { checkers, observers })
-    };
-    let mut complaints: Vec<String> = result.violations.iter().map(|v| format!("{v:?}")).collect();
-    if let Some(v) = agreement.verdict() {
-        complaints.push(format!("{}: {:?}: {} at {}", agreement.name(), v.key, v.what, v.at));
-    }
+    let result = run(scenario, strategy, seed);
     if std::env::var_os("MEASURES").is_some() {
         for limit in &result.measures.limits {
             let (over, admitted) = (limit.overshoot_percent, limit.admitted);
@@ -71,5 +58,5 @@ fn one(scenario: &Scenario, strategy: &Registered, seed: u64) -> Vec<String> {
             );
         }
     }
-    complaints
+    result.violations.iter().map(|v| format!("{} at {} ns, {:?}: {}", v.checker, v.at, v.key, v.what)).collect()
 }

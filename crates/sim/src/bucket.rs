@@ -1,6 +1,7 @@
 //! One central bucket for each limit and key, decided with the core's own arithmetic.
 
-use spillgate_core::algorithm::{Meter, TOKEN};
+use spillgate_core::algorithm::Meter;
+use spillgate_core::amount::Amount;
 use spillgate_core::limit::{Algorithm, Rule};
 use spillgate_core::time::{Nanos, Now};
 
@@ -21,13 +22,13 @@ impl Bucket {
     /// The tokens that are left; negative if it is in debt.
     #[must_use]
     pub fn level(&self, rule: &Rule, now: Now) -> f64 {
-        self.0.level(rule, rule.whole(), now) as f64 / TOKEN as f64
+        self.0.level(rule, rule.whole(), now).as_f64()
     }
 
     /// Takes tokens, even if there are too few.
     pub fn charge(&mut self, rule: &Rule, now: Now, tokens: u64) {
         let (whole, level) = (rule.whole(), self.0.level(rule, rule.whole(), now));
-        self.0.spend(rule, whole, now, level, tokens.cast_signed() * TOKEN);
+        self.0.spend(rule, whole, now, level, Amount::tokens(tokens));
     }
 
     /// Decides a request, and takes its tokens if it is allowed.
@@ -35,7 +36,7 @@ impl Bucket {
         if cost > rule.capacity() {
             return Verdict { retry_after: Nanos::MAX, ..Verdict::denied(Reason::TooLarge) };
         }
-        let (whole, need) = (rule.whole(), cost.cast_signed() * TOKEN);
+        let (whole, need) = (rule.whole(), Amount::tokens(cost));
         let level = self.0.level(rule, whole, now);
         let is_leaky = rule.algorithm() == Algorithm::LeakyBucket;
         let delay = if is_leaky { rule.fill().time_for(whole, whole - level) } else { Nanos::ZERO };

@@ -1,6 +1,6 @@
 //! The nodes: which of them run, what their clocks show, and what they know about each other's membership.
 
-use spillgate_core::time::{Nanos, Now};
+use spillgate_core::time::{Instant, Nanos, Now};
 
 use crate::network::Links;
 use crate::random::Random;
@@ -78,7 +78,7 @@ impl Clock {
     pub fn present(&self, now: Nanos) -> Now {
         let reads = self.reads(now);
         let wall = u64::try_from(i128::from(reads.0) + self.wall_offset).unwrap_or(0);
-        Now { at: reads.since(self.started), wall }
+        Now { at: Instant::after_start(reads.since(self.started)), wall }
     }
 
     /// How long it takes until `own` has passed on the node's clock, rounded up.
@@ -308,12 +308,18 @@ mod tests {
     #[test]
     fn a_clock_runs_at_its_pace_and_only_the_wall_jumps() {
         let mut clock = Clock::new(&spec(100_000, -500), Nanos(1000));
-        assert_eq!(clock.present(Nanos(1000)), Now { at: Nanos(1100), wall: WALL_AT_START + 100 - 500 });
+        assert_eq!(
+            clock.present(Nanos(1000)),
+            Now { at: Instant::after_start(Nanos(1100)), wall: WALL_AT_START + 100 - 500 }
+        );
         clock.start(Nanos(1000));
-        assert_eq!(clock.present(Nanos(2000)).at, Nanos(1100));
+        assert_eq!(clock.present(Nanos(2000)).at.since_start(), Nanos(1100));
         clock.change(Nanos(2000), Some(-500_000), 1_000_000);
-        assert_eq!(clock.present(Nanos(2000)).at, Nanos(1100));
-        assert_eq!(clock.present(Nanos(4000)), Now { at: Nanos(2100), wall: WALL_AT_START + 1_001_700 });
+        assert_eq!(clock.present(Nanos(2000)).at.since_start(), Nanos(1100));
+        assert_eq!(
+            clock.present(Nanos(4000)),
+            Now { at: Instant::after_start(Nanos(2100)), wall: WALL_AT_START + 1_001_700 }
+        );
         assert_eq!((clock.real_duration(Nanos(10)), clock.real_duration(Nanos(11))), (Nanos(20), Nanos(22)));
     }
 }

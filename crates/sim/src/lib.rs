@@ -11,7 +11,6 @@ pub mod bucket;
 pub mod checker;
 pub mod cluster;
 pub mod event;
-pub mod final_agreement;
 pub(crate) mod hash;
 pub mod judge;
 pub mod math;

@@ -84,4 +84,5 @@ pub const MEASURES: &[&str] = &[
     "too_large",
     "unreachable",
     "unanswered",
+    "forgotten",
 ];

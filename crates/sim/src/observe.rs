@@ -290,6 +290,19 @@ pub enum Observation<'a> {
         /// How often a node has taken its first share before all nodes that it counts as members had heard of it.
         too_early: usize,
     },
+    /// Grants that have died with a node, because no survivor had their counts.
+    Forgotten {
+        /// When the node's process ended.
+        at: Nanos,
+        /// The node.
+        node: Endpoint,
+        /// The limit.
+        limit: LimitIndex,
+        /// The key.
+        key: KeyIndex,
+        /// The tokens.
+        tokens: u64,
+    },
     /// The size of a node's table of keys.
     Table {
         /// When it was sampled.

@@ -1,7 +1,7 @@
 //! What a strategy can see and do: clocks, messages, timers, random numbers and answers to requests.
 
 use spillgate_core::limit::Rule;
-use spillgate_core::time::{Nanos, Now};
+use spillgate_core::time::{Instant, Nanos, Now};
 
 use crate::cluster::{News, Status};
 use crate::event::Queue;
@@ -142,7 +142,7 @@ impl<'s, M: Clone> World<'s, M> {
             Some(node) => node.clock.present(self.now()),
             None => {
                 let wall = crate::cluster::WALL_AT_START + self.now().0;
-                Now { at: self.now(), wall: wall - self.scenario().start().0 }
+                Now { at: Instant::after_start(self.now()), wall: wall - self.scenario().start().0 }
             }
         }
     }

@@ -9,8 +9,9 @@ use spillgate_sim::scenario::Scenario;
 use spillgate_sim::strategy;
 
 /// Scenarios that take a fraction of a second each.
-const QUICK: [&str; 8] = [
+const QUICK: [&str; 9] = [
     "crash-restart",
+    "monthly-quota",
     "one-node",
     "one-way-link",
     "partition-even",

@@ -99,7 +99,7 @@ fn a_client_without_a_certificate_is_closed_and_hears_nothing() {
     let a = Setup::new("a-name-that-is-not-told").start();
     a.runtime().block_on(async {
         let client = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
-        let config = credulous_client(&["spillgate/2"]);
+        let config = credulous_client(&["spillgate/3"]);
         let connecting = client.connect_with(config, a.cluster().local_addr(), "spillgate").unwrap();
         // in TLS 1.3, the client's half of the handshake succeeds before the server has checked the client
         let connection = connecting.await.unwrap();
@@ -117,12 +117,12 @@ fn a_version_that_has_none_in_common_is_refused_in_the_handshake_and_told_so() {
     let a = Setup::new("a").start();
     a.runtime().block_on(async {
         let client = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
-        for versions in [&["spillgate/1"][..], &["spillgate/3", "spillgate/4"], &["h3"]] {
+        for versions in [&["spillgate/1"][..], &["spillgate/4", "spillgate/4"], &["h3"]] {
             let config = credulous_client(versions);
             let refused = client.connect_with(config, a.cluster().local_addr(), "spillgate").unwrap().await;
             let refusal = Refusal::from(refused.unwrap_err());
             assert!(matches!(refusal, Refusal::Version), "{versions:?}: {refusal}");
-            assert!(refusal.to_string().contains("spillgate/2"), "{refusal}");
+            assert!(refusal.to_string().contains("spillgate/3"), "{refusal}");
         }
     });
     assert!(a.cluster().members().is_empty());
@@ -134,10 +134,10 @@ fn a_later_version_that_still_speaks_this_one_is_spoken_to_in_it() {
     let a = Setup::new("a").start();
     a.runtime().block_on(async {
         let client = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
-        let config = credulous_client(&["spillgate/3", "spillgate/2"]);
+        let config = credulous_client(&["spillgate/4", "spillgate/3"]);
         let connection = client.connect_with(config, a.cluster().local_addr(), "spillgate").unwrap().await.unwrap();
         let agreed = connection.handshake_data().unwrap().downcast::<HandshakeData>().unwrap().protocol;
-        assert_eq!(agreed.as_deref(), Some(&b"spillgate/2"[..]));
+        assert_eq!(agreed.as_deref(), Some(&b"spillgate/3"[..]));
     });
 }
 

@@ -285,7 +285,7 @@ impl Node {
     }
 
     pub(super) fn leave(&mut self) {
-        self.runtime().block_on(self.cluster().leave(|_| true));
+        self.runtime().block_on(self.cluster().leave());
         self.crash();
     }
 

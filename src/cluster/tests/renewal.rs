@@ -61,7 +61,7 @@ fn a_connection_that_can_not_be_replaced_yet_stays() {
 
 #[test]
 fn rules_that_differ_are_noticed_and_forgotten_when_they_are_the_same() {
-    let rules = |rule: &str| Rules::new(b"key", [("api".to_owned(), rule.to_owned()), ("same".into(), "1".into())]);
+    let rules = |rule: &str| Rules::new([("api".to_owned(), rule.to_owned()), ("same".into(), "1".into())]);
     let a = Setup::new("a").start();
     let b = Setup::new("b").seed(&a).start();
     a.cluster().set_rules(rules("10/s"));

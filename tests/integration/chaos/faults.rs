@@ -161,6 +161,17 @@ impl Plan {
         self.network != Network::Well
     }
 
+    /// Whether the victim may be unable to reach all nodes that it sends its counts to first.
+    pub fn cuts_victim_off(&self) -> bool {
+        match self.network {
+            Network::Well => false,
+            Network::Isolated | Network::SlowPeer => self.who[0] == self.victim,
+            Network::Split | Network::Lossy => true,
+            // of two peers, at most one is out of reach
+            Network::OneWay => false,
+        }
+    }
+
     /// Whether a process ends before all others have received its last message.
     pub fn crashes(&self) -> bool {
         self.process == Process::Killed || self.process == Process::Restarted && self.is_cut()

@@ -19,39 +19,38 @@ const MAX_OVERSHOOT: f64 = 0.05;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
     Roomy,
+    Quota,
     Strict,
     Bounded,
     Window,
 }
 
-pub const LIMITS: [Limit; 4] = [Limit::Roomy, Limit::Strict, Limit::Bounded, Limit::Window];
+pub const LIMITS: [Limit; 5] = [Limit::Roomy, Limit::Quota, Limit::Strict, Limit::Bounded, Limit::Window];
+/// The limits that neither run out nor refill during a run: a bucket and a window, each of [`ROOMY`] tokens.
+pub const QUOTAS: [Limit; 2] = [Limit::Roomy, Limit::Quota];
 
 impl Limit {
     pub const fn name(self) -> &'static str {
         match self {
             // the name that the harness for daemons uses
             Self::Roomy => "api",
+            Self::Quota => "quota",
             Self::Strict => "strict",
             Self::Bounded => "bounded",
             Self::Window => "window",
         }
     }
 
-    /// The allowed overshoot in a round with this many crashes. `strict` counts the tokens that a crashed node may have
-    /// granted without reporting them. `bounded` may ignore them, up to a capacity for each crash
-    /// (`crates/sim/src/checker/promise.rs`).
-    pub fn promised(self, crashes: usize) -> f64 {
-        match self {
-            Self::Roomy | Self::Strict | Self::Window => 0.0,
-            Self::Bounded => MAX_OVERSHOOT * BURST + crashes as f64 * BURST,
-        }
+    /// The allowed overshoot in a round in which that many grants may have died with their node.
+    pub fn promised(self, forgotten: usize) -> f64 {
+        forgotten as f64 + if self == Self::Bounded { MAX_OVERSHOOT * BURST } else { 0.0 }
     }
 
     /// By how much these grants certainly exceed the limit. All of them were made while requests came without a pause.
     pub fn over(self, grants: &[Grant]) -> f64 {
         let of_it = grants.iter().filter(|g| g.limit == self);
         match self {
-            Self::Roomy => 0.0,
+            Self::Roomy | Self::Quota => 0.0,
             Self::Strict | Self::Bounded => {
                 let answer = |g: &Grant| Answer { node: g.node, sent: g.sent, answered: g.answered, allowed: true };
                 certain_overshoot(&of_it.map(answer).collect::<Vec<_>>(), RATE, BURST)
@@ -73,6 +72,7 @@ impl Limit {
 pub fn configured(roomy: u64) -> String {
     format!(
         "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = {roomy}\n\
+         [[limit]]\nname = \"quota\"\nalgorithm = \"fixed-window\"\nrate = \"{ROOMY}/365d\"\naccuracy = \"strict\"\n\
          [[limit]]\nname = \"strict\"\nrate = \"{RATE}/s\"\nburst = {BURST}\naccuracy = \"strict\"\n\
          [[limit]]\nname = \"bounded\"\nrate = \"{RATE}/s\"\nburst = {BURST}\naccuracy = \"bounded\"\n\
          [[limit]]\nname = \"window\"\nalgorithm = \"fixed-window\"\nrate = \"{WINDOW}/{WINDOW_SECS}s\"\naccuracy = \

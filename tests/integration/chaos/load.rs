@@ -41,8 +41,8 @@ pub struct Grant {
 pub struct Seen {
     pub grants: Vec<Grant>,
     pub answers: u64,
-    /// Requests without an answer because the node's process ended. The node may have granted them.
-    pub unanswered: u64,
+    /// The limits of requests without an answer because the node's process ended. The node may have granted them.
+    pub unanswered: Vec<Limit>,
     /// The longest wait for an answer, without the time for which the test paused the node or the machine did not run
     /// it.
     pub slowest: Duration,
@@ -180,7 +180,7 @@ impl Shared {
         let (answered, wall_answered) = (self.begun.elapsed(), wall());
         let mut seen = self.seen.lock().unwrap();
         let Some(answer) = answer else {
-            seen.unanswered += 1;
+            seen.unanswered.push(limit);
             *connection = None;
             return;
         };

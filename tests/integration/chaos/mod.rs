@@ -1,7 +1,8 @@
 //! Runs five daemons under load and breaks everything: kill -9, paused processes, restarts, partitions of all kinds,
 //! slow and lossy links, a full disk, reloads, random datagrams from strangers, and a Redis that is killed, stopped and
 //! paused. After each round, it checks that no limit was exceeded by more than it promises, every process runs, no
-//! answer was late, all nodes have counted what callers were granted, and memory has not grown.
+//! answer was late, all nodes have counted what callers were granted, and memory has not grown. At the end, the
+//! nodes must grant exactly what is left of each quota.
 //!
 //! Each run of the tests has two short runs of this one. Long runs take about two minutes each:
 //!
@@ -15,18 +16,19 @@
 mod faults;
 mod limits;
 mod load;
+pub mod quota;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep};
 
 use self::faults::{Faults, Plan, Process, WELL, configured_as_before, data_dir, start_again};
-use self::limits::{BURST, LIMITS, Limit, RATE, ROOMY, configured};
+use self::limits::{BURST, LIMITS, Limit, QUOTAS, RATE, ROOMY, configured};
 use self::load::{Grant, Load, Seen};
-use crate::daemon::{DEADLINE, Daemon, Setup, meet, until};
+use self::quota::{Quota, forgotten};
+use crate::daemon::{Daemon, Setup, meet, until};
 use crate::nodes::{behind, start_behind};
 use crate::redis::mode;
 use crate::redis_server::Redis;
@@ -41,9 +43,6 @@ const HELD_MAX: Duration = Duration::from_millis(25);
 const MACHINE: Duration = Duration::from_millis(300);
 /// How much a daemon's memory may grow after its first round. The allocator took half of that in twelve rounds.
 const GROWN_MAX: u64 = 8 << 20;
-/// Grants of this time before a crash may be unreported: it covers some rounds of messages, a lost message or two, and
-/// the interval of snapshots.
-const UNHEARD: Duration = Duration::from_millis(500);
 
 pub fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
@@ -56,10 +55,7 @@ struct Run {
     daemons: Vec<Daemon>,
     load: Load,
     story: String,
-    /// The tokens of the roomy limit that callers were granted.
-    granted: u64,
-    /// By how many tokens the nodes' count may differ from `granted`: how many more, and how many fewer.
-    slack: (f64, f64),
+    quotas: [Quota; 2],
     /// The resident bytes of each process after its first whole round, by process number.
     settled: BTreeMap<i32, u64>,
     worst: BTreeMap<&'static str, f64>,
@@ -88,8 +84,7 @@ impl Run {
             daemons,
             load,
             story,
-            granted: 0,
-            slack: (0.5, 0.5),
+            quotas: QUOTAS.map(Quota::new),
             settled: BTreeMap::new(),
             worst: BTreeMap::new(),
             slowest: Duration::ZERO,
@@ -97,6 +92,7 @@ impl Run {
     }
 
     async fn round(&mut self, plan: &Plan) {
+        self.load.go_on();
         let begun = self.load.now();
         let switched = self.switched().await;
         if plan.warm {
@@ -120,13 +116,15 @@ impl Run {
         self.all_grant().await;
         self.load.rest().await;
         let (seen, late) = self.load.take();
-        self.reckon(plan, &seen, begun, crashed_at);
-        self.judge(plan, &seen, late, by_redis);
-        self.all_have_counted().await;
+        let forgotten = forgotten(plan, &seen, begun, crashed_at);
+        self.judge(&forgotten, &seen, late, by_redis);
+        for quota in &mut self.quotas {
+            quota.reckon(&seen, &forgotten);
+            quota.all_have_counted(&self.daemons, &self.story).await;
+        }
         self.none_died(None);
         self.memory_is_flat();
         self.all_are_full().await;
-        self.load.go_on();
     }
 
     /// Checks that no process has ended, except for the one that the plan ended.
@@ -154,41 +152,14 @@ impl Run {
             .await;
     }
 
-    /// Adds up what was granted, and what can't be known for certain.
-    fn reckon(&mut self, plan: &Plan, seen: &Seen, begun: Duration, crashed_at: Duration) {
-        let roomy = || seen.grants.iter().filter(|g| g.limit == Limit::Roomy);
-        self.granted += roomy().count() as u64;
-        // a request without an answer may have been granted
-        self.slack.0 += seen.unanswered as f64;
-        if self.redis.is_some() {
-            // the tokens that silent peers used according to Redis are divided between the nodes in whole tokens
-            self.slack.0 += 2.0;
-        }
-        if !plan.crashes() {
-            return;
-        }
-        let of_victim = || roomy().filter(|g| g.node == plan.victim);
-        // up to the crash, so without the grants of the restarted process
-        let ended = of_victim().map(|g| g.answered).filter(|at| *at < crashed_at).max().unwrap_or(begun);
-        // if the node was cut off from all others, none of them hears what it granted during that time
-        let since = if plan.is_cut() { begun } else { ended }.saturating_sub(UNHEARD);
-        if plan.is_cut() {
-            // the peers that send the restarted node its counters may not have heard of each other's grants either
-            self.slack.1 += roomy().count() as f64;
-        }
-        self.slack.1 += of_victim().filter(|g| (since..=ended).contains(&g.answered)).count() as f64;
-        // the share of the crashed node is lost as soon as another node looks for its tokens
-        self.slack.0 += ROOMY as f64 / NAMES.len() as f64;
-    }
-
-    fn judge(&mut self, plan: &Plan, seen: &Seen, late: Duration, by_redis: bool) {
+    fn judge(&mut self, forgotten: &[Limit], seen: &Seen, late: Duration, by_redis: bool) {
         let mut told = Vec::new();
         for limit in LIMITS {
             let over = limit.over(&seen.grants);
             let name = limit.name();
             let worst = self.worst.entry(name).or_default();
             *worst = worst.max(over);
-            let promised = limit.promised(usize::from(plan.crashes()));
+            let promised = limit.promised(forgotten.iter().filter(|of| **of == limit).count());
             told.push(format!(
                 "{name} {} granted, {over:.1} over",
                 seen.grants.iter().filter(|g| g.limit == limit).count()
@@ -200,57 +171,11 @@ impl Run {
             "  {}; {} answers, {} none, slowest {:?}, machine {late:?}, Redis {by_redis}",
             told.join(", "),
             seen.answers,
-            seen.unanswered,
+            seen.unanswered.len(),
             seen.slowest
         );
         assert!(seen.slowest <= patience, "an answer took {:?}, at most {patience:?}; {}", seen.slowest, self.story);
         self.slowest = self.slowest.max(seen.slowest);
-    }
-
-    /// Checks that the counters of all nodes agree, and that the level matches them.
-    async fn all_have_counted(&self) {
-        let left = (ROOMY - self.granted) as f64;
-        let deadline = Instant::now() + DEADLINE;
-        let mut first = None;
-        while let Some(wrong) = self.disagreement(left).await {
-            let first = first.get_or_insert_with(|| wrong.clone());
-            assert!(Instant::now() < deadline, "first {first}, at last {wrong}; {}", self.story);
-            sleep(Duration::from_millis(20)).await;
-        }
-    }
-
-    async fn disagreement(&self, left: f64) -> Option<String> {
-        let mut counted = BTreeMap::<String, u64>::new();
-        let mut live = Vec::new();
-        let mut views = Vec::new();
-        for daemon in &self.daemons {
-            let cluster = daemon.get("/v1/cluster").await;
-            live.push((cluster["node"].clone(), cluster["incarnation"].clone()));
-            views.push(daemon.get("/v1/keys/api/k").await);
-        }
-        for (daemon, view) in self.daemons.iter().zip(&views) {
-            let level = view["level"].as_f64().unwrap();
-            if level > left + self.slack.1 || level < left - self.slack.0 {
-                return Some(format!(
-                    "{} has {level} left, it should be {left} (-{} +{})",
-                    daemon.name, self.slack.0, self.slack.1
-                ));
-            }
-            for (node, incarnation) in &live {
-                let replicas = view["replicas"].as_array().unwrap();
-                // a node keeps the counters of others for some seconds after the last request for the key
-                let Some(replica) = replicas.iter().find(|r| r["node"] == *node && r["incarnation"] == *incarnation)
-                else {
-                    continue;
-                };
-                let granted = replica["granted"].as_u64().unwrap();
-                let first = *counted.entry(node.to_string()).or_insert(granted);
-                if first != granted {
-                    return Some(format!("{} has {granted} of {node}, another {first}", daemon.name));
-                }
-            }
-        }
-        None
     }
 
     fn memory_is_flat(&mut self) {
@@ -288,9 +213,12 @@ async fn chaos(seed: u64, with_redis: bool) {
         run.story = format!("{}\n{n}: {plan:?}", run.story);
         run.round(&plan).await;
     }
+    for quota in &run.quotas {
+        quota.the_rest_is_granted(&run.daemons, &run.story).await;
+    }
     println!(
-        "chaos, seed {seed}, {rounds} rounds, Redis {with_redis}: {} granted of the roomy, over {:?}, slowest {:?}",
-        run.granted, run.worst, run.slowest
+        "chaos, seed {seed}, {rounds} rounds, Redis {with_redis}: {:?}, over {:?}, slowest {:?}",
+        run.quotas, run.worst, run.slowest
     );
     run.load.finish().await;
 }

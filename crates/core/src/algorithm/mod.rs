@@ -1,10 +1,8 @@
 //! The four algorithms.
 //!
-//! A [`Meter`] counts the tokens in one slice, which is a node's share of a limit for one key. The slice's capacity is
-//! passed with every call, because it changes when shares move between nodes. However a limit is divided, all its
-//! meters together never grant more than one meter for the whole limit.
-//!
-//! Amounts are in millionths of a token, see [`TOKEN`].
+//! A [`Meter`] counts the tokens of one key, in the whole limit or in a node's slice of it. The capacity is passed with
+//! every call, because it changes when shares move between nodes. However a limit is divided, the meters of its slices
+//! together never grant more than one meter for the whole limit.
 
 mod bucket;
 #[cfg(test)]
@@ -15,12 +13,12 @@ mod window;
 pub use bucket::Bucket;
 pub use window::{CLOCK_TOLERANCE, Parts, Window};
 
-pub use crate::fill::TOKEN;
+use crate::amount::Amount;
 use crate::limit::{Algorithm, Rule};
 use crate::time::{Nanos, Now};
 
 /// The deepest debt that [`Meter::level`] returns, so that sums and differences of amounts never overflow.
-const DEBT_MAX: i64 = 1 << 61;
+const DEBT_MAX: Amount = Amount::from_millionths(1 << 61);
 
 /// Counts the tokens in a slice.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +26,7 @@ pub enum Meter {
     /// Token bucket and leaky bucket.
     Bucket(Bucket),
     /// Fixed window: one part as long as the window.
-    Fixed(Window<[i64; 1]>),
+    Fixed(Window<[Amount; 1]>),
     /// Sliding window: the current tenth of it and the ten before.
     Sliding(Window<Parts>),
 }
@@ -36,10 +34,10 @@ pub enum Meter {
 impl Meter {
     /// The meter of a full slice.
     #[must_use]
-    pub fn full(rule: &Rule, capacity: i64, now: Now) -> Self {
+    pub fn full(rule: &Rule, capacity: Amount, now: Now) -> Self {
         match rule.algorithm() {
             Algorithm::TokenBucket | Algorithm::LeakyBucket => Self::Bucket(Bucket::new(capacity, now.at)),
-            Algorithm::FixedWindow => Self::Fixed(Window::new([0], now.wall / rule.part())),
+            Algorithm::FixedWindow => Self::Fixed(Window::new([Amount::ZERO], now.wall / rule.part())),
             Algorithm::SlidingWindow => Self::Sliding(Window::new(Parts::default(), now.wall / rule.part())),
         }
     }
@@ -47,7 +45,7 @@ impl Meter {
     /// The tokens in a slice of `capacity` now. Negative if the slice is in debt.
     #[must_use]
     #[inline(always)]
-    pub fn level(&self, rule: &Rule, capacity: i64, now: Now) -> i64 {
+    pub fn level(&self, rule: &Rule, capacity: Amount, now: Now) -> Amount {
         let level = match self {
             Self::Bucket(m) => m.level(rule.fill(), capacity, now.at),
             Self::Fixed(m) => capacity - m.used(rule, now),
@@ -56,9 +54,9 @@ impl Meter {
         level.max(-DEBT_MAX)
     }
 
-    /// Follows the wall clock after it was set back, see [`CLOCK_TOLERANCE`]. Used tokens stay used for one window from
-    /// now on. Without this call, an empty slice would stay empty until the clock reaches its old time again.
-    pub fn follow_clock(&mut self, rule: &Rule, now: Now) {
+    /// Moves a window to the part that the wall clock is in. If the clock was set back by more than
+    /// [`CLOCK_TOLERANCE`], used tokens stay used for one window from now on.
+    pub fn roll(&mut self, rule: &Rule, now: Now) {
         match self {
             Self::Bucket(_) => {}
             Self::Fixed(m) => m.roll(rule, now),
@@ -68,7 +66,7 @@ impl Meter {
 
     /// Takes `amount`, even if the slice holds less. `level` must be what [`Self::level`] returns for `now`.
     #[inline(always)]
-    pub fn spend(&mut self, rule: &Rule, capacity: i64, now: Now, level: i64, amount: i64) {
+    pub fn spend(&mut self, rule: &Rule, capacity: Amount, now: Now, level: Amount, amount: Amount) {
         match self {
             Self::Bucket(m) => m.spend(rule.fill(), capacity, now.at, level, amount),
             Self::Fixed(m) => m.spend(rule, now, amount),
@@ -77,36 +75,46 @@ impl Meter {
     }
 
     /// Gives `amount` back to the slice, at most up to its capacity, and returns how much of it fits.
-    pub fn give_back(&mut self, rule: &Rule, capacity: i64, now: Now, amount: i64) -> i64 {
+    pub fn give_back(&mut self, rule: &Rule, capacity: Amount, now: Now, amount: Amount) -> Amount {
         let level = self.level(rule, capacity, now);
-        let given = amount.clamp(0, (capacity - level).max(0));
+        let given = amount.min(capacity - level).max(Amount::ZERO);
         self.set(rule, capacity, now, level + given);
         given
     }
 
     /// Sets the level, at most to the capacity. In a window, a lower level counts as tokens taken now, and a higher one
     /// cancels the newest uses first.
-    pub fn set(&mut self, rule: &Rule, capacity: i64, now: Now, level: i64) {
+    pub fn set(&mut self, rule: &Rule, capacity: Amount, now: Now, level: Amount) {
         let level = level.min(capacity);
         match self {
-            Self::Bucket(m) => *m = Bucket::new(level, now.at),
-            Self::Fixed(m) => m.set(rule, now, capacity.saturating_sub(level)),
-            Self::Sliding(m) => m.set(rule, now, capacity.saturating_sub(level)),
+            Self::Bucket(m) => m.set(level, now.at),
+            Self::Fixed(m) => m.set(rule, now, capacity - level),
+            Self::Sliding(m) => m.set(rule, now, capacity - level),
         }
     }
 
     /// Changes the slice's capacity `from` one value `to` another and adds `amount`, which may be negative. Tokens that
     /// exceed the new capacity are lost.
-    pub fn resize(&mut self, rule: &Rule, from: i64, to: i64, now: Now, amount: i64) {
-        let level = self.level(rule, from, now).saturating_add(amount);
+    pub fn resize(&mut self, rule: &Rule, from: Amount, to: Amount, now: Now, amount: Amount) {
+        let level = self.level(rule, from, now) + amount;
         self.set(rule, to, now, level);
+    }
+
+    /// Changes from one rule and capacity to another. The number of used tokens stays the same.
+    pub fn convert(&mut self, (from, to): (&Rule, &Rule), capacities: (Amount, Amount), now: Now) {
+        if from.algorithm().windowed() && from.has_same_parts(to) {
+            return;
+        }
+        let used = capacities.0 - self.level(from, capacities.0, now);
+        *self = Self::full(to, capacities.1, now);
+        self.set(to, capacities.1, now, capacities.1 - used);
     }
 
     /// The time until the slice holds `amount` if no tokens are taken, or [`Nanos::MAX`] if that exceeds its capacity.
     /// It is exact to the nanosecond. For a window it is wall time.
     #[must_use]
     #[inline(always)]
-    pub fn wait_for(&self, rule: &Rule, capacity: i64, now: Now, amount: i64) -> Nanos {
+    pub fn wait_for(&self, rule: &Rule, capacity: Amount, now: Now, amount: Amount) -> Nanos {
         match self {
             _ if amount > capacity => Nanos::MAX,
             Self::Bucket(m) => m.wait_for(rule.fill(), capacity, now.at, amount),
@@ -133,20 +141,54 @@ impl Meter {
         }
     }
 
-    /// Whether the part of the window with that number has expired.
+    /// Whether the meter needs no [`Self::roll`].
     #[must_use]
-    pub fn is_over(&self, rule: &Rule, now: Now, stamp: u64) -> bool {
-        let parts = match self {
-            Self::Bucket(_) => return false,
-            Self::Fixed(_) => 1,
-            Self::Sliding(_) => window::SLIDING_PARTS as u64,
-        };
-        self.stamp(rule, now).saturating_sub(stamp) >= parts
+    #[inline(always)]
+    pub fn is_current(&self, rule: &Rule, now: Now) -> bool {
+        match self {
+            Self::Bucket(_) => true,
+            Self::Fixed(m) => m.is_current(rule, now),
+            Self::Sliding(m) => m.is_current(rule, now),
+        }
+    }
+
+    /// The number of the part that was current at the last change, and the tokens used in it and in the earlier parts
+    /// that count. A bucket has no parts.
+    #[must_use]
+    pub fn uses(&self) -> (u64, &[Amount]) {
+        match self {
+            Self::Bucket(_) => (0, &[]),
+            Self::Fixed(m) => m.uses(),
+            Self::Sliding(m) => m.uses(),
+        }
+    }
+
+    fn uses_mut(&mut self) -> (u64, &mut [Amount]) {
+        match self {
+            Self::Bucket(_) => (0, &mut []),
+            Self::Fixed(m) => m.uses_mut(),
+            Self::Sliding(m) => m.uses_mut(),
+        }
+    }
+
+    /// The tokens used in the part with that number. `None` if that is not among [`Self::uses`].
+    pub fn used_in(&mut self, part: u64) -> Option<&mut Amount> {
+        let (newest, uses) = self.uses_mut();
+        uses.get_mut(usize::try_from(newest.checked_sub(part)?).ok()?)
+    }
+
+    /// Makes this meter of a slice of `capacity` the meter of a part of that slice. `part_of` returns that part of an
+    /// amount. The tokens of a window come back at the same times as before.
+    pub fn scale(&mut self, rule: &Rule, capacity: Amount, now: Now, part_of: impl Fn(Amount) -> Amount) {
+        if let Self::Bucket(m) = self {
+            m.set(part_of(m.level(rule.fill(), capacity, now.at)), now.at);
+        }
+        self.uses_mut().1.iter_mut().for_each(|used| *used = part_of(*used));
     }
 
     /// Holds back `amount`, which [`Self::resize`] has just added, if the part of the window with that number has not
     /// begun by this node's clock. The tokens count as used until then.
-    pub fn keep_for(&mut self, rule: &Rule, now: Now, stamp: u64, amount: i64) {
+    pub fn keep_for(&mut self, rule: &Rule, now: Now, stamp: u64, amount: Amount) {
         match self {
             Self::Bucket(_) => {}
             Self::Fixed(m) => m.keep_for(rule, now, stamp, amount),

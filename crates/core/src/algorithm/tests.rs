@@ -5,8 +5,11 @@ use proptest::prelude::*;
 use super::*;
 use crate::limit::{CAPACITY_MAX, Origin, RuleSpec};
 use crate::rate::{PERIOD_MAX, PERIOD_MIN, Rate};
-use crate::share::{Share, WHOLE, part_of};
+use crate::slice::Slice;
+use crate::slice::share::{Share, WHOLE, part_of};
+use crate::time::Instant;
 
+const TOKEN: i64 = Amount::TOKEN.millionths();
 const WINDOWED: [Algorithm; 2] = [Algorithm::FixedWindow, Algorithm::SlidingWindow];
 
 /// A rule with this rate, and for a bucket with this burst.
@@ -25,7 +28,7 @@ fn secs(secs: u64) -> Now {
 
 /// The time `wait` nanoseconds after `now`, on both clocks.
 fn after(now: Now, wait: u64) -> Now {
-    Now { at: Nanos(now.at.0 + wait), wall: now.wall + wait }
+    Now { at: now.at.plus(Nanos(wait)), wall: now.wall + wait }
 }
 
 /// The meter of a whole limit, in tokens.
@@ -40,7 +43,7 @@ impl Whole {
     }
 
     fn level(&self, now: Now) -> i64 {
-        self.meter.level(&self.rule, self.rule.whole(), now)
+        self.meter.level(&self.rule, self.rule.whole(), now).millionths()
     }
 
     /// Whole tokens, rounded down.
@@ -49,16 +52,16 @@ impl Whole {
     }
 
     fn spend(&mut self, now: Now, tokens: i64) {
-        let level = self.level(now);
-        self.meter.spend(&self.rule, self.rule.whole(), now, level, tokens * TOKEN);
+        let level = Amount::from_millionths(self.level(now));
+        self.meter.spend(&self.rule, self.rule.whole(), now, level, Amount::from_millionths(tokens * TOKEN));
     }
 
     fn give_back(&mut self, now: Now, tokens: i64) -> i64 {
-        self.meter.give_back(&self.rule, self.rule.whole(), now, tokens * TOKEN) / TOKEN
+        self.meter.give_back(&self.rule, self.rule.whole(), now, Amount::from_millionths(tokens * TOKEN)).floor()
     }
 
     fn wait(&self, now: Now, tokens: i64) -> Nanos {
-        self.meter.wait_for(&self.rule, self.rule.whole(), now, tokens * TOKEN)
+        self.meter.wait_for(&self.rule, self.rule.whole(), now, Amount::from_millionths(tokens * TOKEN))
     }
 }
 
@@ -128,7 +131,7 @@ fn a_fixed_window_starts_anew_at_its_boundary() {
     assert_eq!([1, 10, 11].map(|n| window.wait(ms(1500), n)), [Nanos(500_000_000), Nanos(500_000_000), Nanos::MAX]);
     assert_eq!([1500, 2000].map(|at| window.meter.window(&window.rule, ms(at))), [Some(1), Some(2)]);
     // the wall clock counts, not the node's start
-    let now = Now { at: Nanos::ZERO, wall: 1_700_000_000_500_000_000 };
+    let now = Now { at: Instant::START, wall: 1_700_000_000_500_000_000 };
     let window = Whole::new(rule(Algorithm::FixedWindow, "10/s", None), now);
     assert_eq!(
         (window.meter.window(&window.rule, now), window.meter.stamp(&window.rule, now)),
@@ -169,7 +172,7 @@ fn a_window_follows_a_clock_that_is_set_back_far() {
         for used in [7, 10] {
             let mut window = Whole::new(rule(algorithm, "10/m", None), secs(1_000_000));
             window.spend(secs(1_000_000), used);
-            window.meter.follow_clock(&window.rule, secs(600));
+            window.meter.roll(&window.rule, secs(600));
             assert!(window.wait(secs(600), 10) <= Nanos::from_secs(66), "{algorithm:?}, {used} used");
             assert_eq!([600, 670].map(|at| window.tokens(secs(at))), [10 - used, 10], "{algorithm:?}, {used} used");
         }
@@ -198,7 +201,7 @@ fn a_monotonic_clock_that_goes_back_adds_no_tokens() {
 fn tokens_of_a_later_part_count_once_the_receivers_clock_reaches_it() {
     for (algorithm, part) in [(Algorithm::FixedWindow, 1000), (Algorithm::SlidingWindow, 100)] {
         let rule = rule(algorithm, "10/s", None);
-        let half = rule.whole() / 2;
+        let half = rule.whole().scaled(1, 2);
         // a fixed window counts only its current part
         for ahead in if algorithm == Algorithm::FixedWindow { vec![1] } else { vec![1, 3, 10] } {
             let (there, here) = (ms(10_000 + ahead * part), ms(10_000));
@@ -206,9 +209,9 @@ fn tokens_of_a_later_part_count_once_the_receivers_clock_reaches_it() {
             own.spend(&rule, half, here, half, half);
             // the sender's clock is ahead, so its tokens belong to a part that has not begun here
             let stamp = Meter::full(&rule, half, there).stamp(&rule, there);
-            own.resize(&rule, half, 2 * half, here, half);
+            own.resize(&rule, half, rule.whole(), here, half);
             own.keep_for(&rule, here, stamp, half);
-            let level = |at| own.level(&rule, 2 * half, ms(at)) / TOKEN;
+            let level = |at| own.level(&rule, rule.whole(), ms(at)).floor();
             assert_eq!(level(10_000), 0, "{algorithm:?}");
             assert_eq!(level(10_000 + ahead * part - 1), 0, "{algorithm:?}, {ahead} ahead");
             assert!(level(10_000 + ahead * part) >= 5, "{algorithm:?}, {ahead} ahead");
@@ -245,15 +248,15 @@ proptest! {
         let mut capacity = rule.whole();
         let mut meter = Meter::full(&rule, capacity, Now::default());
         for (step, at, wall, amount, share) in steps {
-            let now = Now { at: Nanos(at), wall };
+            let now = Now { at: Instant::after_start(Nanos(at)), wall };
             let level = meter.level(&rule, capacity, now);
             // at most about as much as the largest limit holds
-            let amount = amount.cast_signed() >> 3;
+            let amount = Amount::from_millionths(amount.cast_signed() >> 3);
             match step {
-                0 => meter.spend(&rule, capacity, now, level, amount.saturating_abs()),
-                1 => prop_assert!(meter.give_back(&rule, capacity, now, amount) <= amount.max(0)),
+                0 => meter.spend(&rule, capacity, now, level, amount.max(-amount)),
+                1 => prop_assert!(meter.give_back(&rule, capacity, now, amount) <= amount.max(Amount::ZERO)),
                 2 => meter.set(&rule, capacity, now, amount),
-                3 => meter.keep_for(&rule, now, wall, amount.saturating_abs()),
+                3 => meter.keep_for(&rule, now, wall, amount.max(-amount)),
                 _ => {
                     let to = part_of(rule.whole(), share);
                     meter.resize(&rule, capacity, to, now, amount);
@@ -261,8 +264,8 @@ proptest! {
                 }
             }
             prop_assert!(meter.level(&rule, capacity, now) <= capacity);
-            prop_assert_eq!(meter.wait_for(&rule, capacity, now, capacity.saturating_add(1)), Nanos::MAX);
-            let need = capacity / 2;
+            prop_assert_eq!(meter.wait_for(&rule, capacity, now, capacity + Amount::from_millionths(1)), Nanos::MAX);
+            let need = capacity.scaled(1, 2);
             let wait = meter.wait_for(&rule, capacity, now, need).0;
             // only within the ranges of clocks and debts
             if at.max(wall).max(wait) < 1 << 62 && meter.level(&rule, capacity, now) > -DEBT_MAX {
@@ -291,16 +294,9 @@ proptest! {
     }
 }
 
-/// A slice of the limit.
-#[derive(Clone, Debug)]
-struct Slice {
-    share: Share,
-    meter: Meter,
-}
-
 /// Checks that the grants, which are ordered by time, are no more than one central meter allows.
 fn assert_central(rule: &Rule, grants: &[(Now, i64)]) -> Result<(), TestCaseError> {
-    let (rate, capacity) = (rule.rate(), rule.whole());
+    let (rate, capacity) = (rule.rate(), rule.whole().millionths());
     for (i, (first, _)) in grants.iter().enumerate() {
         let mut sum = 0;
         for (now, amount) in &grants[i..] {
@@ -335,38 +331,28 @@ proptest! {
         let burst = (!algorithm.windowed()).then_some(20);
         let rule = rule(algorithm, rate, burst);
         let whole = rule.whole();
-        let mut now = Now { at: Nanos(5), wall: 1_700_000_000_400_000_000 };
-        let slice = |share| Slice { share, meter: Meter::full(&rule, part_of(whole, share), now) };
-        let mut slices = [WHOLE / 2, WHOLE / 4, WHOLE / 4].map(slice);
-        let mut pieces: Vec<(usize, Share, i64, u64)> = Vec::new();
+        let mut now = Now { at: Instant::after_start(Nanos(5)), wall: 1_700_000_000_400_000_000 };
+        let mut slices = [WHOLE / 2, WHOLE / 4, WHOLE / 4].map(|share| Slice::full(&rule, share, now));
+        let mut pieces: Vec<(usize, Share, Amount, u64)> = Vec::new();
         let mut grants = Vec::new();
         for (from, to, share, amount, wait, arrives) in steps {
             now = after(now, wait * 1_000_000);
             if arrives && !pieces.is_empty() {
                 let (to, share, amount, stamp) = pieces.remove(0);
-                let slice = &mut slices[to];
-                let (before, after) = (part_of(whole, slice.share), part_of(whole, slice.share + share));
-                slice.meter.resize(&rule, before, after, now, amount);
-                slice.meter.keep_for(&rule, now, stamp, amount);
-                slice.share += share;
+                slices[to].add(&rule, now, share, amount, stamp);
             }
             let slice = &mut slices[from];
-            let capacity = part_of(whole, slice.share);
-            let level = slice.meter.level(&rule, capacity, now);
-            prop_assert!(level >= 0 && level <= capacity);
+            let level = slice.level(&rule, now);
+            prop_assert!(level >= Amount::ZERO && level <= slice.capacity(&rule));
+            let part = Amount::from_millionths((level.millionths() as f64 * amount) as i64);
             if from == to {
-                // all tokens, or a part of them
-                let spent = if arrives { level } else { (level as f64 * amount) as i64 };
-                slice.meter.spend(&rule, capacity, now, level, spent);
-                grants.push((now, spent));
+                let spent = if arrives { level } else { part };
+                slice.spend(&rule, now, level, spent);
+                grants.push((now, spent.millionths()));
             } else {
-                let share = (f64::from(slice.share) * share) as Share;
-                let amount = ((level as f64 * amount) as i64).min(part_of(whole, share));
-                let stamp = slice.meter.stamp(&rule, now);
-                let left = part_of(whole, slice.share - share);
-                slice.meter.resize(&rule, capacity, left, now, -amount);
-                slice.share -= share;
-                pieces.push((to, share, amount, stamp));
+                let share = (f64::from(slice.share()) * share) as Share;
+                let amount = part.min(part_of(whole, share));
+                pieces.push((to, share, amount, slice.cut(&rule, now, share, amount)));
             }
         }
         assert_central(&rule, &grants)?;

@@ -1,13 +1,44 @@
-//! The usage of a limit in a form that every node understands, for snapshots and for nodes that compare theirs when
-//! they start together.
+//! The usage of a limit in forms that need no monotonic clock: for snapshots, and for a node that joins.
 
-use super::{Bucket, Meter, TOKEN};
 use bincode::{Decode, Encode};
 
+use super::{Bucket, Meter};
+use crate::amount::Amount;
 use crate::limit::Rule;
 use crate::time::{Nanos, Now};
 
-/// The usage of one key.
+/// The exact state of a meter for a whole limit.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Reading {
+    /// The tokens that are left.
+    pub level: Amount,
+    /// For a window, the number of its current part.
+    pub part: u64,
+    /// For a window, the tokens used in that part and in those before it.
+    pub uses: Vec<Amount>,
+}
+
+impl Reading {
+    /// Reads a meter for the whole limit.
+    #[must_use]
+    pub fn of(meter: &Meter, rule: &Rule, now: Now) -> Self {
+        let (part, uses) = meter.uses();
+        Self { level: meter.level(rule, rule.whole(), now), part, uses: uses.to_vec() }
+    }
+
+    /// A meter in this state.
+    #[must_use]
+    pub fn meter(&self, rule: &Rule, now: Now) -> Meter {
+        if !rule.algorithm().windowed() {
+            return Meter::Bucket(Bucket::new(self.level.min(rule.whole()), now.at));
+        }
+        let mut meter = Meter::full(rule, rule.whole(), Now { wall: self.part.saturating_mul(rule.part()), ..now });
+        meter.uses_mut().1.iter_mut().zip(&self.uses).for_each(|(used, read)| *used = *read);
+        meter
+    }
+}
+
+/// The usage of one key in a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Used {
     /// For a bucket, the nanoseconds until it is full again. Whole tokens would be less exact.
@@ -18,18 +49,17 @@ pub enum Used {
 
 /// The usage of a limit whose `meter` shows `level`.
 #[must_use]
-pub fn used(meter: &Meter, rule: &Rule, now: Now, level: i64) -> Used {
-    let missing = rule.whole().saturating_sub(level).max(0);
-    let tokens = |amount: i64| amount.max(0).unsigned_abs().div_ceil(TOKEN.unsigned_abs());
+pub fn used(meter: &Meter, rule: &Rule, now: Now, level: Amount) -> Used {
+    let missing = (rule.whole() - level).max(Amount::ZERO);
     let period = rule.rate().period().0;
     let number = now.wall / period;
     match meter {
         Meter::Bucket(_) => Used::Bucket(rule.fill().time_for(rule.whole(), missing).0),
-        Meter::Fixed(_) => Used::Window(number, tokens(missing), 0),
+        Meter::Fixed(_) => Used::Window(number, missing.ceil(), 0),
         Meter::Sliding(m) => {
             let first = (number * period).div_ceil(rule.part());
             let present = m.used_from(rule, now, first).min(missing);
-            Used::Window(number, tokens(present), tokens(missing - present))
+            Used::Window(number, present.ceil(), (missing - present).ceil())
         }
     }
 }
@@ -41,7 +71,7 @@ pub fn meter_for(rule: &Rule, now: Now, used: Used) -> Option<Meter> {
     let mut meter = Meter::full(rule, whole, now);
     match (&mut meter, used) {
         (Meter::Bucket(m), Used::Bucket(full_in)) => {
-            *m = Bucket::new(whole.saturating_sub(rule.fill().refilled(whole, Nanos(full_in))), now.at);
+            *m = Bucket::new(whole - rule.fill().refilled(whole, Nanos(full_in)), now.at);
         }
         (Meter::Fixed(m), Used::Window(number, used, previous)) => m.restore(rule, number, used, previous),
         (Meter::Sliding(m), Used::Window(number, used, previous)) => m.restore(rule, number, used, previous),
@@ -56,6 +86,7 @@ mod tests {
 
     use super::*;
     use crate::limit::{Algorithm, Origin, RuleSpec};
+    use crate::time::Instant;
 
     const NOON: u64 = 20_000 * 86_400_000_000_000 + 43_200_000_000_000;
 
@@ -64,26 +95,27 @@ mod tests {
         /// monotonic clock does not matter.
         #[test]
         fn a_restart_adds_no_tokens(
-            which in 0..4usize, spent in 0..3000i64, down in 0..200_000_000_000_000u64, up in 0..86_400_000_000_000u64,
+            which in 0..4usize, spent in 0..3000u64, down in 0..200_000_000_000_000u64, up in 0..86_400_000_000_000u64,
         ) {
             let algorithm = Algorithm::ALL[which];
             let mut spec = RuleSpec::new(algorithm, "1000/d".parse().expect("a rate"));
             spec.burst = (!algorithm.windowed()).then_some(1000);
             let rule = Rule::new("r", Origin::Configured, spec).expect("a rule");
             let whole = rule.whole();
-            let before = Now { at: Nanos(up), wall: NOON };
+            let before = Now { at: Instant::after_start(Nanos(up)), wall: NOON };
             let mut meter = Meter::full(&rule, whole, before);
-            meter.spend(&rule, whole, before, whole, spent * TOKEN);
+            meter.spend(&rule, whole, before, whole, Amount::tokens(spent));
             let kept = match used(&meter, &rule, before, meter.level(&rule, whole, before)) {
                 Used::Bucket(full_in) => Used::Bucket(full_in.saturating_sub(down)),
                 window => window,
             };
             // the new process has another monotonic clock
-            let after = Now { at: Nanos(7), wall: NOON + down };
+            let after = Now { at: Instant::after_start(Nanos(7)), wall: NOON + down };
             let restored = meter_for(&rule, after, kept).expect("the same algorithm").level(&rule, whole, after);
-            let lasting = meter.level(&rule, whole, Now { at: Nanos(up + down), wall: NOON + down });
+            let lasting = meter.level(&rule, whole, Now { at: Instant::after_start(Nanos(up + down)), wall: NOON + down });
+            let (restored, lasting) = (restored.millionths(), lasting.millionths());
             prop_assert!(restored <= lasting + 1, "the restart added tokens: {restored}, not {lasting}");
-            prop_assert!(algorithm == Algorithm::SlidingWindow || lasting - restored < TOKEN / 10, "{restored} {lasting}");
+            prop_assert!(algorithm == Algorithm::SlidingWindow || lasting - restored < 100_000, "{restored} {lasting}");
         }
     }
 }

@@ -4,7 +4,7 @@
 //! current tenth and the ten before it. So it never grants more than the limit in any time as long as the window, and
 //! tokens come back up to a tenth of the window late.
 
-use super::TOKEN;
+use crate::amount::Amount;
 use crate::limit::Rule;
 use crate::time::{Nanos, Now};
 
@@ -18,22 +18,22 @@ pub const CLOCK_TOLERANCE: Nanos = Nanos::from_secs(10);
 
 /// The parts of a sliding window. They are boxed, because most meters don't need them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Parts(Box<[i64; SLIDING_PARTS]>);
+pub struct Parts(Box<[Amount; SLIDING_PARTS]>);
 
 impl Default for Parts {
     fn default() -> Self {
-        Self(Box::new([0; SLIDING_PARTS]))
+        Self(Box::new([Amount::ZERO; SLIDING_PARTS]))
     }
 }
 
-impl AsRef<[i64]> for Parts {
-    fn as_ref(&self) -> &[i64] {
+impl AsRef<[Amount]> for Parts {
+    fn as_ref(&self) -> &[Amount] {
         &self.0[..]
     }
 }
 
-impl AsMut<[i64]> for Parts {
-    fn as_mut(&mut self) -> &mut [i64] {
+impl AsMut<[Amount]> for Parts {
+    fn as_mut(&mut self) -> &mut [Amount] {
         &mut self.0[..]
     }
 }
@@ -47,7 +47,7 @@ pub struct Window<U> {
     uses: U,
 }
 
-impl<U: AsRef<[i64]> + AsMut<[i64]>> Window<U> {
+impl<U: AsRef<[Amount]> + AsMut<[Amount]>> Window<U> {
     pub(super) const fn new(uses: U, number: u64) -> Self {
         Self { number, uses }
     }
@@ -55,30 +55,45 @@ impl<U: AsRef<[i64]> + AsMut<[i64]>> Window<U> {
     /// How many parts have passed since [`Self::number`].
     #[inline]
     fn passed(&self, rule: &Rule, now: Now) -> u64 {
-        // almost always none, and a multiplication is cheaper than a division
-        let start = self.number.saturating_mul(rule.part());
-        if now.wall.wrapping_sub(start) < rule.part() {
-            0
-        } else {
-            (now.wall / rule.part()).saturating_sub(self.number)
-        }
+        if self.is_current(rule, now) { 0 } else { (now.wall / rule.part()).saturating_sub(self.number) }
+    }
+
+    /// Whether the clock is in the part [`Self::number`]. It almost always is, and a multiplication is cheaper than a
+    /// division.
+    #[inline]
+    pub(super) fn is_current(&self, rule: &Rule, now: Now) -> bool {
+        now.wall.wrapping_sub(self.number.saturating_mul(rule.part())) < rule.part()
+    }
+
+    /// The number of the part that was current at the last change, and the tokens used in it and in those before.
+    pub(super) fn uses(&self) -> (u64, &[Amount]) {
+        (self.number, self.uses.as_ref())
+    }
+
+    pub(super) fn uses_mut(&mut self) -> (u64, &mut [Amount]) {
+        (self.number, self.uses.as_mut())
     }
 
     #[inline]
-    pub(super) fn used(&self, rule: &Rule, now: Now) -> i64 {
+    pub(super) fn used(&self, rule: &Rule, now: Now) -> Amount {
         let uses = self.uses.as_ref();
         let still = uses.len().saturating_sub(usize::try_from(self.passed(rule, now)).unwrap_or(usize::MAX));
-        uses[..still].iter().fold(0, |sum: i64, used| sum.saturating_add(*used))
+        // a refund may arrive before its grant
+        uses[..still].iter().copied().sum::<Amount>().max(Amount::ZERO)
     }
 
     /// Moves to the part that the clock is in.
+    #[inline]
     pub(super) fn roll(&mut self, rule: &Rule, now: Now) {
+        if self.is_current(rule, now) {
+            return;
+        }
         let passed = self.passed(rule, now);
         let uses = self.uses.as_mut();
         if passed > 0 {
             let gone = usize::try_from(passed).unwrap_or(usize::MAX).min(uses.len());
             uses.rotate_right(gone);
-            uses[..gone].fill(0);
+            uses[..gone].fill(Amount::ZERO);
             self.number += passed;
         } else if self.number.saturating_mul(rule.part()) > now.wall.saturating_add(CLOCK_TOLERANCE.0.max(rule.part()))
         {
@@ -91,33 +106,33 @@ impl<U: AsRef<[i64]> + AsMut<[i64]>> Window<U> {
         self.number + self.passed(rule, now)
     }
 
-    pub(super) fn spend(&mut self, rule: &Rule, now: Now, amount: i64) {
+    #[inline]
+    pub(super) fn spend(&mut self, rule: &Rule, now: Now, amount: Amount) {
         self.roll(rule, now);
-        let present = &mut self.uses.as_mut()[0];
-        *present = present.saturating_add(amount);
+        self.uses.as_mut()[0] += amount;
     }
 
-    pub(super) fn set(&mut self, rule: &Rule, now: Now, used: i64) {
+    pub(super) fn set(&mut self, rule: &Rule, now: Now, used: Amount) {
         self.roll(rule, now);
-        let mut less = self.used(rule, now).saturating_sub(used);
-        if less <= 0 {
+        let mut less = self.uses.as_ref().iter().copied().sum::<Amount>() - used;
+        if less <= Amount::ZERO {
             return self.spend(rule, now, -less);
         }
         for part in self.uses.as_mut() {
-            let off = less.min((*part).max(0));
+            let off = less.min((*part).max(Amount::ZERO));
             *part -= off;
             less -= off;
         }
     }
 
     /// The tokens used that many parts ago, if the clock is `passed` parts ahead of [`Self::number`].
-    fn ago(&self, parts: usize, passed: u64) -> i64 {
+    fn ago(&self, parts: usize, passed: u64) -> Amount {
         let passed = usize::try_from(passed).unwrap_or(usize::MAX);
-        parts.checked_sub(passed).and_then(|i| self.uses.as_ref().get(i)).copied().unwrap_or(0)
+        parts.checked_sub(passed).and_then(|i| self.uses.as_ref().get(i)).copied().unwrap_or_default()
     }
 
     /// The time until at most `room` counts as used.
-    pub(super) fn wait_for(&self, rule: &Rule, now: Now, room: i64) -> Nanos {
+    pub(super) fn wait_for(&self, rule: &Rule, now: Now, room: Amount) -> Nanos {
         let (passed, parts) = (self.passed(rule, now), self.uses.as_ref().len());
         let mut used = self.used(rule, now);
         if used <= room {
@@ -134,10 +149,10 @@ impl<U: AsRef<[i64]> + AsMut<[i64]>> Window<U> {
     }
 
     /// The tokens used since the beginning of the part with that number.
-    pub(super) fn used_from(&self, rule: &Rule, now: Now, first: u64) -> i64 {
+    pub(super) fn used_from(&self, rule: &Rule, now: Now, first: u64) -> Amount {
         let (passed, present) = (self.passed(rule, now), self.present(rule, now));
         let parts = usize::try_from(present.saturating_sub(first).saturating_add(1)).unwrap_or(usize::MAX);
-        (0..parts.min(self.uses.as_ref().len())).fold(0, |sum: i64, i| sum.saturating_add(self.ago(i, passed)))
+        (0..parts.min(self.uses.as_ref().len())).map(|i| self.ago(i, passed)).sum()
     }
 
     /// Restores the tokens used in the window with that number and in the one before it. Each counts as used at the end
@@ -150,19 +165,19 @@ impl<U: AsRef<[i64]> + AsMut<[i64]>> Window<U> {
             let Some(number) = number else { continue };
             let ago = usize::try_from(self.number.saturating_sub(end(number))).unwrap_or(usize::MAX);
             if let Some(part) = self.uses.as_mut().get_mut(ago) {
-                *part = part.saturating_add(i64::try_from(tokens).unwrap_or(i64::MAX).saturating_mul(TOKEN));
+                *part += Amount::tokens(tokens);
             }
         }
     }
 
-    pub(super) fn keep_for(&mut self, rule: &Rule, now: Now, stamp: u64, amount: i64) {
+    pub(super) fn keep_for(&mut self, rule: &Rule, now: Now, stamp: u64, amount: Amount) {
         self.roll(rule, now);
         let ahead = usize::try_from(stamp.saturating_sub(self.number)).unwrap_or(usize::MAX);
         let uses = self.uses.as_mut();
         // uses at this index expire when that part begins, or earlier if it is more than one window ahead
         let place = uses.len() - ahead.min(uses.len());
         if let Some(used) = uses.get_mut(place) {
-            *used = used.saturating_add(amount);
+            *used += amount;
         }
     }
 }

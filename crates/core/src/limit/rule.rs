@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::fill::{Fill, TOKEN};
-use crate::rate::{CAPACITY_MAX, Rate};
-use crate::time::{Nanos, Now};
+use super::fill::Fill;
+use super::rate::{CAPACITY_MAX, Rate};
+use crate::amount::Amount;
+use crate::time::Nanos;
 
 /// The largest cost of one request, in tokens.
 pub const COST_MAX: u64 = 1_000_000_000;
@@ -299,11 +300,10 @@ impl Rule {
         self.capacity
     }
 
-    /// The capacity in millionths of a token, see [`TOKEN`].
+    /// The capacity as an amount.
     #[must_use]
-    pub const fn whole(&self) -> i64 {
-        // at most 10^12 tokens
-        self.capacity.cast_signed() * TOKEN
+    pub const fn whole(&self) -> Amount {
+        Amount::tokens(self.capacity)
     }
 
     /// How fast a bucket fills.
@@ -319,10 +319,19 @@ impl Rule {
         self.part
     }
 
-    /// Whether `since` lies in the same part of a window as `now`.
+    /// Whether both rules count in the same way over time: as buckets, or in the same parts of the same window.
     #[must_use]
-    pub fn is_same_part(&self, since: Nanos, now: Now) -> bool {
-        now.wall / self.part == now.wall.saturating_sub(now.at.since(since).0) / self.part
+    pub fn has_same_parts(&self, other: &Self) -> bool {
+        match (self.algorithm().windowed(), other.algorithm().windowed()) {
+            (false, false) => true,
+            _ => (self.algorithm(), self.part) == (other.algorithm(), other.part),
+        }
+    }
+
+    /// Whether the limit takes a minute or more to refill. Peers hear of grants under such a limit sooner.
+    #[must_use]
+    pub const fn is_slow(&self) -> bool {
+        self.window.0 >= Nanos::from_secs(60).0
     }
 
     /// The time in which the whole capacity comes back: a window's length, or an empty bucket's time to fill.

@@ -1,24 +1,35 @@
-//! Batches of checks, and the other operations on a key: refund, reset, explanation.
+//! Batches of checks.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 
-use super::check::{reserved, validate};
-use super::response::reset_after;
+use super::check::{Plan, Request, count, note_denial, plan, reserved, validate};
+use super::response::Outcome;
 use super::{Attempt, Node};
-use crate::algorithm::TOKEN;
-use crate::counter::Slot;
-use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, Refunded};
-use crate::entry::{Denial, Entry, KeyId, SLACK, SavedMeters};
-use crate::limit::Rule;
-use crate::links::Links;
-use crate::share::{WHOLE, part_of};
+use crate::amount::Amount;
+use crate::decision::{Check, CheckError, Decision, Reason};
+use crate::key::KeyId;
 use crate::table::Shard;
 use crate::time::{Nanos, Now};
-use crate::view::{Explanation, ReplicaCount};
-use crate::wire::KeyItem;
+
+/// What a check of a batch comes to, if the others let it.
+#[derive(Clone, Copy, Debug)]
+enum Planned {
+    /// It needs no entry: its decision, its tally, and whether its rule is enforced.
+    Decided(Decision, u16, bool),
+    /// It has an entry. `enforced` says whether a refusal counts.
+    Entry { plan: Plan, enforced: bool },
+}
+
+impl Planned {
+    const fn is_allowed(&self) -> bool {
+        match self {
+            Self::Decided(decision, ..) => decision.allowed,
+            Self::Entry { plan, enforced } => plan.result.is_ok() || !*enforced,
+        }
+    }
+}
 
 impl Node {
     /// Decides several requests, each by itself.
@@ -33,7 +44,8 @@ impl Node {
 
     /// Decides several requests together: if one is refused, none takes tokens.
     ///
-    /// `before` has the decisions of the last attempt. It is empty for a new batch.
+    /// `before` has the decisions of the last attempt. It is empty for a new batch. If that attempt was granted, only its
+    /// dry runs that waited for peers are decided again.
     ///
     /// # Errors
     /// As for [`Node::check_each`].
@@ -44,45 +56,98 @@ impl Node {
         before: &[Decision],
     ) -> Result<Vec<Decision>, (usize, CheckError)> {
         self.validate(checks)?;
-        let ids: Vec<KeyId> = checks.iter().map(|c| self.key_id(c.limit, c.key)).collect();
-        let mut places: Vec<usize> = ids.iter().map(|id| self.shard_of(*id)).collect();
+        if !before.is_empty() && before.iter().all(|decision| decision.allowed) {
+            let again = |(i, (check, decision)): (usize, (_, &Decision))| match decision.reason {
+                Some(Reason::Unconfirmed) => {
+                    self.check(check, now, Attempt::Again(decision.reason)).map_err(|e| (i, e))
+                }
+                _ => Ok(*decision),
+            };
+            // the batch stays granted, even if a limit is enforced by now
+            let decisions = checks.iter().zip(before).enumerate().map(again);
+            return decisions.map(|decision| decision.map(|decision| Decision { allowed: true, ..decision })).collect();
+        }
+        let standing = self.standing_at(now);
+        let request = |(i, check): (usize, _)| Request {
+            check,
+            id: self.key_id(check.limit, check.key),
+            now,
+            attempt: before.get(i).map_or(Attempt::First, |decision| Attempt::Again(decision.reason)),
+            standing,
+        };
+        let requests: Vec<Request<'_>> = checks.iter().enumerate().map(request).collect();
+        let mut decisions = self.decide_all(&requests)?;
+        if decisions.iter().any(|decision| !decision.allowed) {
+            self.rule_out(checks, &mut decisions);
+        }
+        Ok(decisions)
+    }
+
+    /// Plans all checks before it carries out any, so that nothing has to be undone.
+    fn decide_all(&self, requests: &[Request<'_>]) -> Result<Vec<Decision>, (usize, CheckError)> {
+        let mut places: Vec<usize> = requests.iter().map(|request| self.shard_of(request.id)).collect();
         // always in the same order, so that two batches can't deadlock
         places.sort_unstable();
         places.dedup();
         let mut shards: Vec<MutexGuard<'_, Shard>> = places.iter().map(|p| self.shards[*p].0.lock()).collect();
         let shard_of = |id: KeyId| places.binary_search(&self.shard_of(id)).unwrap_or_default();
-        let mut taken = Vec::new();
-        let mut decisions = Vec::with_capacity(checks.len());
-        for (i, (check, id)) in checks.iter().zip(&ids).enumerate() {
-            let shard = &mut shards[shard_of(*id)];
-            let then = shard.find(*id).map(|entry| entry.saved());
-            let attempt = before.get(i).map_or(Attempt::First, |d| Attempt::Again(d.reason));
-            let decision = self.check_in(shard, *id, check, now, attempt).map_err(|e| (i, e))?;
-            if decision.allowed && decision.reason.is_none() {
-                taken.push((*id, check, then));
-            }
-            decisions.push(decision);
+        let mut wanted = BTreeMap::new();
+        let mut planned = Vec::with_capacity(requests.len());
+        for (i, request) in requests.iter().enumerate() {
+            let earlier = wanted.entry(request.id).or_insert(0);
+            planned.push(self.plan_one(&mut shards[shard_of(request.id)], request, earlier).map_err(|e| (i, e))?);
         }
-        if decisions.iter().all(|d| d.allowed) {
-            return Ok(decisions);
+        let is_granted = planned.iter().all(Planned::is_allowed);
+        let finish = |(i, (request, planned)): (usize, (&Request<'_>, _))| {
+            self.finish_one(&mut shards[shard_of(request.id)], request, planned, is_granted).map_err(|e| (i, e))
+        };
+        requests.iter().zip(planned).enumerate().map(finish).collect()
+    }
+
+    /// Plans a check. `earlier` has the tokens of its key that the batch takes so far.
+    fn plan_one(&self, shard: &mut Shard, request: &Request<'_>, earlier: &mut u64) -> Result<Planned, CheckError> {
+        if let Some((decision, tally, enforced)) = self.check_without_entry(shard, request)? {
+            return Ok(Planned::Decided(decision, tally, enforced));
         }
-        for (id, check, then) in taken.into_iter().rev() {
-            take_back(&mut shards[shard_of(id)], id, check, then, now);
-        }
-        for (decision, id) in decisions.iter_mut().zip(&ids) {
-            if decision.allowed && decision.reason.is_none() {
-                (decision.allowed, decision.delay) = (false, Nanos::ZERO);
-            }
-            if let Some(entry) = shards[shard_of(*id)].find(*id) {
-                // what is left now, not during the batch
+        let Request { check, id, now, .. } = *request;
+        let place = shard.locate(id, check.limit, check.key, now)?;
+        let plan = plan(shard, place, request, if check.cost > 0 { *earlier } else { 0 })?;
+        *earlier += if plan.result.is_ok() { check.cost } else { 0 };
+        Ok(Planned::Entry { plan, enforced: shard.at_touched(place).rule.spec().enforce })
+    }
+
+    /// Carries out a planned check. In a refused batch, a check that is not at fault has no reason and takes nothing.
+    fn finish_one(
+        &self,
+        shard: &mut Shard,
+        request: &Request<'_>,
+        planned: Planned,
+        is_granted: bool,
+    ) -> Result<Decision, CheckError> {
+        let Request { check, id, now, attempt, standing } = *request;
+        let (decision, tally, enforced) = match planned {
+            Planned::Decided(decision, tally, enforced) => (decision, tally, enforced),
+            Planned::Entry { plan, enforced } => {
+                // later checks may have moved the entry, or changed its rule
+                let place = shard.locate(id, check.limit, check.key, now)?;
+                let entry = shard.at(place, now);
                 let levels = entry.levels(now);
-                decision.remaining = levels.whole();
-                decision.reset_after = reset_after(entry, levels, decision.remaining, now);
+                if is_granted || plan.result.is_err() {
+                    let result = plan.result.map(|paid| (paid - Amount::tokens(plan.earlier)).max(Amount::ZERO));
+                    return Ok(self.carry_out(shard, request, Plan { place, levels, result, ..plan }));
+                }
+                let outcome = Outcome { cost: check.cost, reserved: plan.reserved, reason: None };
+                let decision = self.decided(entry, levels, outcome, now, standing);
+                note_denial(entry, &decision, attempt, now);
+                (decision, entry.tally, enforced)
             }
+        };
+        if is_granted || decision.reason.is_some() {
+            count(shard, tally, &decision, attempt, enforced);
+            return Ok(decision);
         }
-        drop(shards);
-        self.rule_out(checks, &mut decisions);
-        Ok(decisions)
+        shard.tallies.undo(tally, attempt.reason(), enforced);
+        Ok(Decision { allowed: false, ..decision })
     }
 
     /// Marks checks of a refused batch as `too_large` if the batch needs more tokens of their key than its capacity.
@@ -108,178 +173,8 @@ impl Node {
         let catalog = self.catalog.read();
         checks.iter().enumerate().try_for_each(|(i, check)| {
             let whole = validate(check.key, check.cost)
-                .and_then(|()| reserved(catalog.rule(check.limit, check.key)?, check.priority));
+                .and_then(|()| reserved(check.limit.rule(&catalog, check.key)?, check.priority));
             whole.map(|_| ()).map_err(|e| (i, e))
         })
-    }
-
-    /// Returns tokens to a key, at most up to its capacity. Tokens that don't fit this node's slice go to the peers.
-    ///
-    /// # Errors
-    /// [`CheckError`].
-    pub fn refund(&self, limit: LimitRef<'_>, key: &str, cost: u64, now: Now) -> Result<Refunded, CheckError> {
-        validate(key, cost)?;
-        let id = self.key_id(limit, key);
-        let mut links = self.config.clustered.then(|| self.links.lock());
-        let mut shard = self.shard(id).lock();
-        let rule = Arc::clone(shard.catalog.rule(limit, key)?);
-        let amount = cost.cast_signed() * TOKEN;
-        let capacity = rule.capacity().cast_signed();
-        let before = shard.find(id).map_or(capacity, |entry| entry.levels(now).tokens());
-        let given = shard.refund(id, &rule, amount, true, now);
-        drop(shard);
-        let (here, missing) = ((given + TOKEN / 2) / TOKEN, capacity - before);
-        if let Some(links) = &mut links {
-            let hops = links.hops();
-            self.pass_refund(links, id, &rule, (amount - given, true), hops, now);
-        }
-        let refunded = cost.cast_signed().min(missing.max(here)).max(0);
-        let remaining = (before + refunded).clamp(0, capacity).unsigned_abs();
-        Ok(Refunded { refunded: refunded.unsigned_abs(), capacity: rule.capacity(), remaining })
-    }
-
-    /// Passes tokens that don't fit this node's slice on to the next member.
-    pub(super) fn pass_refund(
-        &self,
-        links: &mut Links,
-        key: KeyId,
-        rule: &Arc<Rule>,
-        (amount, is_new): (i64, bool),
-        hops: u16,
-        now: Now,
-    ) {
-        if let (Some(place), true) = (links.next(now.at), rule.is_sliced() && amount > SLACK && hops > 0) {
-            links.all[place].queue_for_key(key, rule, KeyItem::Refund { amount, is_new, hops: hops - 1 });
-        }
-    }
-
-    /// Fills a key to its whole capacity. The peers follow when the message arrives.
-    ///
-    /// # Errors
-    /// [`CheckError`].
-    pub fn reset(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Result<Refunded, CheckError> {
-        validate(key, 0)?;
-        let id = self.key_id(limit, key);
-        let mut links = self.config.clustered.then(|| self.links.lock());
-        let mut shard = self.shard(id).lock();
-        let known = shard.place(id);
-        if let Some(rule) = rule_of_full(&shard, known, limit, key, now)? {
-            let about = KeyItem::Reset(now.wall / 1_000_000);
-            links
-                .iter_mut()
-                .flat_map(|links| links.members_mut())
-                .for_each(|link| link.queue_for_key(id, &rule, about));
-            return Ok(Refunded { refunded: 0, capacity: rule.capacity(), remaining: rule.capacity() });
-        }
-        let place = shard.locate(known, id, limit, key, now)?;
-        let entry = shard.at(place);
-        let capacity = entry.rule.capacity();
-        let refunded = u64::try_from(capacity.cast_signed() - entry.levels(now).tokens()).unwrap_or(0);
-        entry.fill(now);
-        if let Some(account) = entry.shared.as_mut().and_then(|shared| shared.account.as_mut()) {
-            // a central store learns of it as a refund
-            account.counted = account.counted.wrapping_add_unsigned(refunded);
-        }
-        if let Some(links) = &mut links {
-            let shared = entry.shared.get_or_insert_default();
-            shared.reset = shared.reset.max(shared.since).saturating_add(1).max(now.wall / 1_000_000);
-            let about = KeyItem::Reset(shared.reset);
-            links.members_mut().for_each(|link| link.queue_for_key(id, &entry.rule, about));
-        }
-        Ok(Refunded { refunded, capacity, remaining: capacity })
-    }
-
-    /// The state of a key. `None` if it has no entry and therefore is full.
-    ///
-    /// # Errors
-    /// [`CheckError`].
-    pub fn explain(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Result<Option<Explanation>, CheckError> {
-        validate(key, 0)?;
-        let id = self.key_id(limit, key);
-        let names: BTreeMap<Slot, _> = self.links.lock().all.iter().map(|l| (l.slot, l.replica.clone())).collect();
-        let mut shard = self.shard(id).lock();
-        if shard.place(id).is_none() {
-            return shard.catalog.rule(limit, key).map(|_| None);
-        }
-        let known = shard.place(id);
-        let place = shard.locate(known, id, limit, key, now)?;
-        let (entry, due_share) = (shard.at(place).clone(), shard.due_share);
-        drop(shard);
-        let levels = entry.levels(now);
-        let demand = entry.demand.rate(now.at);
-        // without grants or refunds, the start of the counters is meaningless
-        let (granted, refunded) = if entry.has_counted() { entry.counted() } else { (0, 0) };
-        let own = self.config.replica.clone();
-        let recent = entry.granted as u32;
-        let mut replicas = vec![ReplicaCount { replica: own, granted, refunded, recent, demand, age: Nanos::ZERO }];
-        let shared = entry.shared.as_deref();
-        for (slot, count, heard, recent) in shared.map(|s| s.counts.as_slice()).unwrap_or_default() {
-            if let Some(replica) = names.get(slot) {
-                let (granted, refunded, age) = (count.granted(), count.refunded(), now.at.since(*heard));
-                let (replica, recent) = (replica.clone(), *recent);
-                replicas.push(ReplicaCount { replica, granted, refunded, recent, demand: 0.0, age });
-            }
-        }
-        let lent = due_share.saturating_sub(entry.share);
-        let part = |share: f64| share / f64::from(WHOLE);
-        Ok(Some(Explanation {
-            algorithm: entry.rule.algorithm().as_str(),
-            accuracy: entry.rule.spec().accuracy.as_str(),
-            rate: entry.rule.rate(),
-            capacity: entry.rule.capacity(),
-            level: levels.total as f64 / TOKEN as f64,
-            unacked: part(f64::from(lent)) * entry.rule.capacity() as f64,
-            allowance: entry.capacity() as f64 / TOKEN as f64,
-            weight: part(f64::from(entry.share)),
-            demand,
-            bound: self.bound(&entry.rule),
-            window: entry.own.window(&entry.rule, now),
-            denied: entry.last_denial.map(Denial::reason),
-            denied_age: now.at.since(entry.last_denial.map_or(Nanos::ZERO, Denial::at)),
-            replicas,
-        }))
-    }
-}
-
-/// The rule of a key that has no entry and is full. A reset makes no entry for it, so that a flood of mistakes can't
-/// evict other keys. `None` for other keys.
-fn rule_of_full(
-    shard: &Shard,
-    known: Option<usize>,
-    limit: LimitRef<'_>,
-    key: &str,
-    now: Now,
-) -> Result<Option<Arc<Rule>>, CheckError> {
-    if known.is_some() {
-        return Ok(None);
-    }
-    let rule = shard.catalog.rule(limit, key)?;
-    let is_full = shard.untouched.level(rule, now) >= part_of(rule.whole(), shard.untouched.share);
-    Ok(is_full.then(|| Arc::clone(rule)))
-}
-
-/// Undoes a grant of the current batch. Nobody has seen it, because the shard has been locked since. `then` has the
-/// meters before the grant, or `None` if the key had no entry.
-fn take_back(shard: &mut Shard, id: KeyId, check: &Check<'_>, then: Option<SavedMeters>, now: Now) {
-    let full = shard.untouched.clone();
-    let due_share = shard.due_share;
-    let tally = match shard.find(id) {
-        Some(entry) => {
-            let new = || Entry::new(id, Arc::clone(&entry.rule), due_share, &full, now).saved();
-            let then = then.unwrap_or_else(new);
-            entry.restore(then);
-            entry.granted = entry.granted.saturating_sub(check.cost);
-            entry.unreported = entry.unreported.saturating_sub(u32::try_from(check.cost).unwrap_or(u32::MAX));
-            entry.tally
-        }
-        // the request made no entry, because its cost is 0 or its rule is unlimited
-        None => match shard.catalog.rule(check.limit, check.key) {
-            Ok(rule) => shard.catalog.tally(rule),
-            Err(_) => return,
-        },
-    };
-    if let Some(tally) = shard.tallies.get_mut(tally) {
-        tally.allowed = tally.allowed.saturating_sub(1);
-        tally.granted = tally.granted.saturating_sub(check.cost);
     }
 }

@@ -1,64 +1,61 @@
 //! A node of the cluster. The daemon and the simulator drive it in the same way.
 //!
-//! Each call takes an event and the time, and hands messages and responses to an [`Outbox`]. All methods take `&self`.
-//! A check locks only one shard. Locks are always taken in the same order: links, waiting requests, then shards by
-//! index.
+//! Locks are always taken in the same order: the cluster, waiting requests, then shards by index.
 
 mod audit;
 mod batch;
-mod central;
-mod charge;
 mod check;
-mod handover;
+mod cluster;
+mod decide;
+mod hasher;
+mod inspect;
+mod join_state;
 mod joining;
+mod members;
 mod receive;
+mod refund;
+mod report;
 mod response;
 mod search;
 mod snapshots;
 mod standing;
+mod store;
 mod tick;
 mod wait;
 
-use std::hash::Hasher as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, RwLock};
-use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
-use crate::catalog::Catalog;
+pub use self::audit::Slice;
+pub use self::check::Attempt;
+use self::cluster::Cluster;
+use self::hasher::Hasher;
+pub use self::snapshots::{Origin, Restored, SavedParts};
+pub use self::standing::Standing;
 use crate::decision::{Decision, LimitRef};
-use crate::entry::KeyId;
 use crate::gossip::Pace;
-use crate::limit::{Accuracy, Limits, Rule};
-use crate::links::Links;
-use crate::policy;
-use crate::share::{WHOLE, part_of};
+use crate::key::KeyId;
+use crate::limit::{Catalog, Limits};
 use crate::table::Shard;
-use crate::time::{Nanos, Now};
-use crate::untouched::Untouched;
-use crate::view::{PeerView, ReplicaId, TopBy, TopKey};
-use crate::waiting::Waiting;
-
-pub use audit::Slice;
-pub use check::Attempt;
-pub use snapshots::{Restored, SavedParts};
-pub use standing::Standing;
-
 pub use crate::table::Tally;
+use crate::time::{Instant, Nanos, Now};
+use crate::view::ReplicaId;
+use crate::waiting::Waiting;
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// The node's name and incarnation.
     pub replica: ReplicaId,
-    /// The secret key of the hash function for keys. All nodes must have the same.
+    /// The secret key of the hash function for keys. A node that joins a cluster takes over the cluster's key.
     pub hash_key: [u8; 16],
     /// The most keys in the table.
     pub max_keys: usize,
     /// The most shards. A small table has fewer.
     pub shards_max: usize,
-    /// Whether the node has peers. Then it grants nothing until it has a share.
+    /// Whether the node has peers. Then it grants nothing until it has joined them, or has begun a cluster.
     pub clustered: bool,
     /// Intervals and timeouts.
     pub pace: Pace,
@@ -78,38 +75,105 @@ pub trait Outbox {
 #[repr(align(128))]
 struct Padded(Mutex<Shard>);
 
-/// A node.
+/// A rate limiter that shares its limits with other nodes.
+///
+/// Each call takes an event and the time, and hands messages and responses to an [`Outbox`]. All methods take `&self`,
+/// and may be called from any thread. A check locks only one shard of the table.
+///
+/// # Order of calls
+///
+/// 1. **Start.** [`new`](Self::new), then [`restore`](Self::restore) and [`restore_origin`](Self::restore_origin) if
+///    there is a snapshot. From now on, [`tick`](Self::tick) once every [`Pace::interval`]. A node without peers is
+///    ready.
+/// 2. **Join.** [`peer_up`](Self::peer_up) for each peer that is found, and [`receive`](Self::receive) for each message.
+///    [`set_meeting`](Self::set_meeting) with `false` once no more peers are expected. The node is ready when
+///    [`Standing::may_grant`] says so.
+/// 3. **Serve.** [`check`](Self::check), [`check_all`](Self::check_all), [`charge`](Self::charge),
+///    [`refund`](Self::refund), [`reset`](Self::reset). After a refusal, [`wait`](Self::wait). After any call,
+///    [`ask_peers`](Self::ask_peers) if [`needs_peers`](Self::needs_peers), and [`retry_due`](Self::retry_due) at
+///    [`next_due`](Self::next_due). [`peer_dead`](Self::peer_dead) and [`peer_ended`](Self::peer_ended) when peers go.
+/// 4. **Stop.** [`answer_all`](Self::answer_all) and [`leave`](Self::leave), then `tick` and `receive` until
+///    [`has_left`](Self::has_left).
+///
+/// # Example
+///
+/// Two nodes share a quota. One uses a part of it and crashes, and the other has all the rest.
+///
+/// ```
+/// use spillgate_core::decision::{Check, Decision, LimitRef};
+/// use spillgate_core::gossip::Pace;
+/// use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
+/// use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
+/// use spillgate_core::time::{Nanos, Now};
+/// use spillgate_core::view::ReplicaId;
+///
+/// #[derive(Default)]
+/// struct Messages(Vec<Vec<u8>>);
+///
+/// impl Outbox for Messages {
+///     fn send(&mut self, _: &ReplicaId, bytes: Vec<u8>) {
+///         self.0.push(bytes);
+///     }
+///
+///     fn answer(&mut self, _: u64, _: Vec<Decision>) {}
+/// }
+///
+/// let limits = Limits::new([Limit::new("api", RuleSpec::new(Algorithm::FixedWindow, "100/d".parse()?), &[])?])?;
+/// let pace = Pace { interval: Nanos::from_millis(10), stale_after: Nanos::SECOND, forget_after: Nanos::from_secs(60) };
+/// let nodes = ["a", "b"].map(|name| {
+///     let replica = ReplicaId { node: name.into(), incarnation: 1 };
+///     let config = NodeConfig { replica, hash_key: [7; 16], max_keys: 1000, shards_max: 1, clustered: true, pace };
+///     Node::new(config, limits.clone())
+/// });
+/// let (mut sent, mut now) = ([Messages::default(), Messages::default()], Now::at(Nanos::SECOND));
+/// let check = |cost| Check { limit: LimitRef::Named("api"), key: "alice", cost, priority: "normal" };
+///
+/// for i in 0..2 {
+///     nodes[i].peer_up(nodes[1 - i].replica(), now, &mut sent[i]);
+/// }
+/// for tick in 1..=30 {
+///     now = Now::at(Nanos::SECOND.plus(pace.interval.times(tick)));
+///     for i in 0..2 {
+///         for bytes in std::mem::take(&mut sent[1 - i].0) {
+///             nodes[i].receive(nodes[1 - i].replica(), &bytes, now, &mut sent[i])?;
+///         }
+///         nodes[i].set_meeting(nodes[i].standing().members < 2, now, &mut sent[i]);
+///         nodes[i].tick(now, &mut sent[i]);
+///     }
+///     if tick == 20 {
+///         assert!(nodes[1].check(&check(30), now, Attempt::First)?.allowed);
+///     }
+/// }
+///
+/// nodes[0].peer_ended(nodes[1].replica(), now, &mut sent[0]);
+/// assert!(!nodes[0].check(&check(71), now, Attempt::First)?.allowed);
+/// assert!(nodes[0].check(&check(70), now, Attempt::First)?.allowed);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
 pub struct Node {
     config: NodeConfig,
-    /// Hashes keys with [`NodeConfig::hash_key`].
-    hasher: SipHasher13,
+    hasher: Hasher,
     shards: Box<[Padded]>,
-    links: Mutex<Links>,
+    cluster: Mutex<Cluster>,
     /// The packed [`Standing`].
     standing: AtomicU64,
-    /// Until when `standing` is valid without another tick. After a long pause, the other members may have removed this
-    /// node.
+    /// Until when `standing` is valid without another tick, in nanoseconds since the start. After a long pause, the
+    /// other members may have ended this run.
     valid_until: AtomicU64,
-    /// See [`Standing::joined`].
-    joined: AtomicU64,
-    /// When the member that has been silent the longest sent its last message.
+    /// When the member that has been silent the longest sent its last message, on the same clock.
     heard_all: AtomicU64,
     waiting: Mutex<Waiting>,
     catalog: RwLock<Arc<Catalog>>,
     /// Keys that need tokens from peers, see [`Node::needs_peers`].
     wanted: Mutex<Vec<KeyId>>,
     /// Whether `wanted` has keys. Checks read this without a lock.
-    pressed: AtomicBool,
+    has_wanted: AtomicBool,
 }
 
 /// The least capacity of a shard, in keys. With smaller shards, an uneven distribution would evict keys long before the
 /// table is full.
 const SHARD_KEYS_MIN: usize = 256;
-/// Most pairs of limit name and key are at most this long, in bytes.
-const SHORT: usize = 128;
-/// The bytes that are hashed ahead of such a pair.
-const HEAD: usize = 3;
 
 impl Node {
     /// A node with these limits and an empty table.
@@ -119,20 +183,20 @@ impl Node {
         let shards = (config.max_keys / SHARD_KEYS_MIN).clamp(1, config.shards_max.max(1));
         // rounded down, so that the sum stays within `max_keys`
         let keys = config.max_keys / shards;
-        let untouched = Arc::new(if config.clustered { Untouched::none() } else { Untouched::full(WHOLE) });
-        let shard = |_| Padded(Mutex::new(Shard::new(Arc::clone(&catalog), keys, untouched.clone(), config.clustered)));
+        let shard = |_| Padded(Mutex::new(Shard::new(Arc::clone(&catalog), keys, config.clustered)));
         Self {
             shards: (0..shards).map(shard).collect(),
-            links: Mutex::new(Links::new(config.replica.clone(), config.pace, config.clustered)),
-            standing: AtomicU64::new(Standing::alone(!config.clustered).pack()),
+            cluster: Mutex::new(Cluster::new(&config)),
+            standing: AtomicU64::new(
+                Standing { members: 1, has_share: !config.clustered, ..Standing::default() }.pack(),
+            ),
             valid_until: AtomicU64::new(u64::MAX),
-            joined: AtomicU64::new(0),
             heard_all: AtomicU64::new(0),
             waiting: Mutex::default(),
             catalog: RwLock::new(catalog),
             wanted: Mutex::default(),
-            pressed: AtomicBool::new(false),
-            hasher: SipHasher13::new_with_key(&config.hash_key),
+            has_wanted: AtomicBool::new(false),
+            hasher: Hasher::new(config.hash_key),
             config,
         }
     }
@@ -147,26 +211,7 @@ impl Node {
     #[must_use]
     #[inline(always)]
     pub fn key_id(&self, limit: LimitRef<'_>, key: &str) -> KeyId {
-        let (name, key) = (limit.name().as_bytes(), key.as_bytes());
-        // a tag and the name's length come first, so that no two pairs of limit and key have the same bytes
-        let tag = u8::from(matches!(limit, LimitRef::Inline(_)));
-        let head = u32::from(tag) | u32::from(u16::try_from(name.len()).unwrap_or(u16::MAX)) << 8;
-        let (mut room, named) = ([0; SHORT], HEAD + name.len());
-        room[..4].copy_from_slice(&head.to_le_bytes());
-        let hash = match room.get_mut(..named + key.len()) {
-            // hashing one slice takes half as long as hashing three
-            Some(text) => {
-                text[HEAD..named].copy_from_slice(name);
-                text[named..].copy_from_slice(key);
-                self.hasher.hash(text)
-            }
-            None => {
-                let mut hasher = self.hasher;
-                [&room[..HEAD], name, key].into_iter().for_each(|part| hasher.write(part));
-                hasher.finish128()
-            }
-        };
-        KeyId(hash.as_u128())
+        self.hasher.hash(limit, key)
     }
 
     fn shard_of(&self, key: KeyId) -> usize {
@@ -184,15 +229,17 @@ impl Node {
         Standing::unpack(self.standing.load(Relaxed))
     }
 
-    /// The same for a decision at that time.
+    /// The state of the cluster for a decision at that time.
     #[inline]
     fn standing_at(&self, now: Now) -> Standing {
         let standing = self.standing();
-        let is_valid = now.at.0 < self.valid_until.load(Relaxed) || standing.members <= 1;
-        let joined = Some(self.joined.load(Relaxed)).filter(|at| *at > 0).map(Nanos);
-        let silent_since = if standing.silent > 0 { Nanos(self.heard_all.load(Relaxed)) } else { Nanos::MAX };
-        let (has_share, early) = (standing.has_share && is_valid, standing.early && is_valid);
-        Standing { has_share, early, joined, silent_since, ..standing }
+        let is_valid = now.at.since_start().0 < self.valid_until.load(Relaxed) || standing.members <= 1;
+        Standing { has_share: standing.has_share && is_valid, is_guest: standing.is_guest && is_valid, ..standing }
+    }
+
+    /// When the member that has been silent the longest sent its last message.
+    fn heard_all(&self) -> Instant {
+        Instant::after_start(Nanos(self.heard_all.load(Relaxed)))
     }
 
     /// The configured limits.
@@ -209,131 +256,8 @@ impl Node {
             Arc::clone(&catalog)
         };
         for shard in &self.shards {
-            let mut shard = shard.0.lock();
-            shard.set_catalog(Arc::clone(&catalog), now);
             // a smaller limit may leave a debt here while peers still hold tokens
-            shard.entries().iter_mut().for_each(|entry| self.cover_debt(entry, now));
+            shard.0.lock().set_catalog(Arc::clone(&catalog), now, |entry| self.cover_debt(entry, now));
         }
-    }
-
-    /// Keys in the table.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.shards.iter().map(|s| s.0.lock().len()).sum()
-    }
-
-    /// Whether no key is in the table.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    /// The number of evicted keys that held information.
-    #[must_use]
-    pub fn evictions(&self) -> u64 {
-        self.shards.iter().map(|s| s.0.lock().evictions).sum()
-    }
-
-    /// The configured limits under which even unused keys lack tokens at this node, because they were lost in a crash.
-    #[must_use]
-    pub fn depleted_limits(&self, now: Now) -> Vec<String> {
-        let untouched = self.links.lock().untouched.clone();
-        let is_depleted = |rule: &Rule| {
-            // less than a thousandth may be rounding
-            let capacity = part_of(rule.whole(), untouched.share);
-            rule.is_sliced() && !rule.rate().is_fixed() && untouched.level(rule, now) < capacity - capacity / 1000
-        };
-        self.limits().iter().filter(|(_, limit)| is_depleted(limit.rule())).map(|(name, _)| name.to_owned()).collect()
-    }
-
-    /// The most that all nodes may grant beyond a limit, in tokens. Infinite for `gossip`.
-    #[must_use]
-    pub fn bound(&self, rule: &Rule) -> f64 {
-        let members = self.standing().members;
-        match rule.spec().accuracy {
-            _ if !self.config.clustered || rule.rate().is_fixed() => 0.0,
-            Accuracy::Strict => 0.0,
-            Accuracy::Bounded { .. } => {
-                // `members` includes those that have just left, because their debt may still count
-                policy::overdraft(rule, members) as f64 / 1e6 * f64::from(members)
-            }
-            Accuracy::Gossip => f64::INFINITY,
-        }
-    }
-
-    /// The tally of each limit, and the bound of its rule in tokens. The bound is NaN for limits that are not
-    /// configured.
-    #[must_use]
-    pub fn tallies(&self) -> Vec<(String, Tally, f64)> {
-        let catalog = Arc::clone(&self.catalog.read());
-        let mut sums = self.sums(&catalog);
-        for shard in &self.shards {
-            for tally in shard.0.lock().tallied() {
-                if let Some(sum) = sums.get_mut(usize::from(tally)) {
-                    sum.keys += 1;
-                }
-            }
-        }
-        let bound = |name: &str| catalog.limits.find(name).map_or(f64::NAN, |l| self.bound(l.rule()));
-        let names = catalog.tally_names();
-        names.iter().zip(sums).map(|(name, sum)| (name.clone(), sum, bound(name))).collect()
-    }
-
-    /// The tally of each limit without [`Tally::keys`]. Its cost does not grow with the number of keys.
-    #[must_use]
-    pub fn counts(&self) -> Vec<(String, Tally)> {
-        let catalog = Arc::clone(&self.catalog.read());
-        let sums = self.sums(&catalog);
-        catalog.tally_names().iter().cloned().zip(sums).collect()
-    }
-
-    fn sums(&self, catalog: &Catalog) -> Vec<Tally> {
-        let mut sums = vec![Tally::default(); catalog.tally_names().len()];
-        for shard in &self.shards {
-            for (sum, tally) in sums.iter_mut().zip(shard.0.lock().tallies.all()) {
-                sum.allowed += tally.allowed;
-                sum.granted = sum.granted.saturating_add(tally.granted);
-                sum.would_deny += tally.would_deny;
-                sum.overshoot = sum.overshoot.max(tally.overshoot);
-                for (sum, denied) in sum.denied.iter_mut().zip(tally.denied) {
-                    *sum += denied;
-                }
-            }
-        }
-        sums
-    }
-
-    /// The `n` busiest keys at this node, each with the demand at its last request.
-    #[must_use]
-    pub fn top(&self, by: TopBy, n: usize) -> Vec<TopKey> {
-        self.top_at(by, n, None)
-    }
-
-    /// The same, but with the demand at `now` if that is given.
-    #[must_use]
-    pub fn top_at(&self, by: TopBy, n: usize, now: Option<Nanos>) -> Vec<TopKey> {
-        let mut top = Vec::new();
-        for shard in &self.shards {
-            shard.0.lock().top(by, n, now, &mut top);
-        }
-        top.sort_by(|a, b| match by {
-            TopBy::Granted => b.granted.cmp(&a.granted),
-            TopBy::Denied => b.denied.cmp(&a.denied),
-            TopBy::Demand => b.demand.total_cmp(&a.demand),
-        });
-        top.truncate(n);
-        top
-    }
-
-    /// The peers as this node sees them.
-    #[must_use]
-    pub fn peers(&self, now: Nanos) -> Vec<PeerView> {
-        self.links.lock().views(now)
-    }
-
-    /// How long each report of grants took until all peers had confirmed it, since the last call.
-    #[must_use]
-    pub fn take_converged(&self) -> Vec<Nanos> {
-        std::mem::take(&mut self.links.lock().converged)
     }
 }

@@ -2,20 +2,34 @@
 
 use std::sync::Arc;
 
-use super::tick::count_of;
+use crdts::Dot;
+
+use super::cluster::{Cluster, Passing, Service};
+use super::search::{give, take_piece};
 use super::{Node, Outbox};
-use crate::algorithm::TOKEN;
-use crate::counter::{Count, Slot};
-use crate::entry::{Entry, KeyId, still_missing};
+use crate::amount::Amount;
+use crate::counts::{Count, RUNS_KEPT, RunIndex};
+use crate::key::KeyId;
 use crate::limit::Rule;
-use crate::links::Links;
-use crate::members::{List, Run};
-use crate::share::{Share, WHOLE, part_of};
-use crate::table::Shard;
-use crate::time::{Nanos, Now};
-use crate::untouched::add_gifts;
+use crate::link::Feed;
+use crate::link::wire::{self, DecodeError, Item, KeyItem, MESSAGE_BYTES, Refund, Reports};
+use crate::membership::{List, Listing, Status, Verdict};
+use crate::slice::policy::{self, Ask};
+use crate::table::{Timing, Urgency};
+use crate::time::Now;
 use crate::view::ReplicaId;
-use crate::wire::{self, Counted, DecodeError, Header, Item, KeyItem};
+
+/// A node takes no more runs from peers once it knows this many.
+const RUNS_MAX: usize = 4 * RUNS_KEPT;
+
+/// An item about one key, and where it comes from.
+struct About {
+    /// The index of the sender's link.
+    place: usize,
+    key: KeyId,
+    /// The key's rule at the sender.
+    rule: Arc<Rule>,
+}
 
 impl Node {
     /// Processes a message from a peer.
@@ -29,289 +43,212 @@ impl Node {
         now: Now,
         outbox: &mut impl Outbox,
     ) -> Result<(), DecodeError> {
-        let (header, items) = wire::decode(bytes)?;
-        let mut links = self.links.lock();
-        let place = links.meet(from, now.at);
-        let was_live = links.all[place].is_live(now.at, links.pace.stale_after);
-        let is_next = links.all[place].receive(&header, now);
-        let (mut changed, mut has_list) = (Vec::new(), false);
-        let mut result = Ok(());
-        if is_next {
-            let is_new_run = links.all[place].run != header.run;
-            let mut place = Some(if is_new_run { links.begin_run(place, header.run) } else { place });
-            for item in items {
-                match (item, place) {
-                    (Ok(item), Some(at)) => {
-                        let is_list = matches!(item, Item::List(_));
-                        has_list |= is_list;
-                        self.handle(&mut links, at, &header, item, now, &mut changed);
-                        // a list may change the links; if this one is gone, the rest is void
-                        place = if is_list { links.place(from) } else { place };
-                    }
-                    (Ok(_), None) => break,
-                    (Err(error), _) => result = Err(error),
-                }
+        let (header, mut items) = wire::decode(bytes)?;
+        let mut cluster = self.cluster.lock();
+        self.rejoin_after_pause(&mut cluster, now);
+        let place = cluster.meet(from, now.at);
+        let was_live = cluster.is_live(&cluster.links[place], now.at);
+        let (mut changed, mut is_news, mut result) = (Vec::new(), !was_live, Ok(()));
+        if cluster.links[place].channel.receive(&header, now) {
+            result = items.try_for_each(|item| {
+                let item = item?;
+                is_news |= !matches!(item, Item::Key { .. } | Item::Reported { .. });
+                self.handle(&mut cluster, place, item, now, &mut changed);
+                Ok(())
+            });
+            // the sender may be waiting for room to send more
+            if is_news || bytes.len() >= MESSAGE_BYTES {
+                cluster.links[place].channel.hurry();
             }
         }
-        links.note_confirmed(now.at);
-        let grown = self.complete(&mut links, now);
-        if grown || has_list || !was_live || !changed.is_empty() {
-            self.publish(&links, now.at);
-        }
-        self.send_all(&mut links, now, outbox);
-        drop(links);
-        if grown {
-            self.retry_all(now, outbox);
+        cluster.take_reports(place, header.reports, now);
+        let is_busy = !cluster.membership.is_settled() || !cluster.links[place].feed.is_complete();
+        if is_news || is_busy || !cluster.refunds.is_empty() || cluster.service == Service::Leaving {
+            self.finish_call(cluster, now, outbox);
         } else {
-            self.retry_keys(&changed, now, outbox);
+            cluster.send_due(now, |to, bytes| outbox.send(to, bytes));
+            drop(cluster);
         }
+        self.retry_keys(&changed, now, outbox);
         result
     }
 
     /// Processes one item. Adds keys that may have more tokens now to `changed`.
-    fn handle(&self, links: &mut Links, place: usize, header: &Header, item: Item, now: Now, changed: &mut Vec<KeyId>) {
+    fn handle(&self, cluster: &mut Cluster, place: usize, item: Item, now: Now, changed: &mut Vec<KeyId>) {
+        let link = &mut cluster.links[place];
         match item {
-            Item::Rule(number, rule) => {
-                let catalog = Arc::clone(&self.catalog.read());
-                links.all[place].learn_rule(number, &rule, &catalog);
+            Item::Hello(kinds) => link.item_kinds = Some(kinds),
+            Item::Rule(number, rule) => link.names.learn_rule(number, self.catalog.read().described(&rule)),
+            Item::Run(number, id) => {
+                let run =
+                    if cluster.runs.len() < RUNS_MAX { Some(cluster.runs.index(&id)) } else { cluster.runs.find(&id) };
+                link.names.learn_run(number, run.unwrap_or_default());
             }
-            Item::List(runs) => self.handle_list(links, place, runs, now),
-            Item::Room(room) => links.all[place].room = Some(room),
-            Item::Said { has_share, untouched } => {
-                let link = &mut links.all[place];
-                (link.said, link.has_share) = (true, has_share);
-                if header.to == links.run && !link.is_replaced && !links.is_confirmed {
-                    add_gifts(&mut links.gifts, &untouched);
+            Item::Status(listing, status) => self.handle_status(cluster, place, listing, &status, now),
+            Item::Key { key, rule, about: item } => {
+                let Some(rule) = link.names.rule(rule) else { return };
+                let about = About { place, key: KeyId::from_bytes(key), rule };
+                if self.handle_for_key(cluster, &about, item, now) {
+                    changed.push(about.key);
                 }
             }
-            Item::Key { key, rule, about } => {
-                let key = KeyId::from_bytes(key);
-                let Some(rule) = links.all[place].rule(rule) else { return };
-                // tokens for an earlier run of this node are void
-                let is_due = header.to == links.run && !links.all[place].is_replaced;
-                self.handle_for_key(links, place, is_due, key, &rule, about, now, changed);
+            Item::Reported { run, after, until } => {
+                if let Some(run) = cluster.reporter(place, run).filter(|run| cluster.runs.complete(*run) >= after) {
+                    cluster.runs.advance(Dot::new(run, until));
+                }
+            }
+            Item::AskCopy(attempt) => self.send_copy(cluster, place, attempt, now),
+            Item::BeginCopy(head) => self.begin_copy(cluster, place, *head, now),
+            Item::EndCopy => self.end_copy(cluster, place),
+        }
+    }
+
+    fn handle_status(&self, cluster: &mut Cluster, place: usize, listing: Option<Listing>, status: &Status, now: Now) {
+        let link = &mut cluster.links[place];
+        if std::mem::replace(&mut link.run, status.run) != status.run {
+            link.feed = Feed::default();
+        }
+        if let Some(listing) = listing {
+            link.list = Arc::new(List::of(listing, now.at));
+        }
+        let (node, list) = (Arc::clone(&link.replica.node), Arc::clone(&link.list));
+        match cluster.membership.receive(&node, status, &list, now.at) {
+            Verdict::Taken => {}
+            Verdict::Outdated => cluster.links[place].tell(&cluster.membership, now.at),
+            Verdict::Rejoin => {
+                self.rejoin(cluster, &list, now.wall, now);
+                cluster.membership.receive(&node, status, &list, now.at);
             }
         }
+        if cluster.shares_counts(&cluster.links[place]) {
+            cluster.lineage.include(status.ancestors.iter().copied());
+        }
+        // the items that follow depend on the step that this status completes
+        self.advance(cluster, now);
     }
 
-    /// Processes a peer's list of members.
-    fn handle_list(&self, links: &mut Links, place: usize, runs: Vec<(String, u64, bool, u64)>, now: Now) {
-        let entry = |(name, number, ended, ago): (String, u64, bool, u64)| {
-            (Arc::from(name), Run { number, ended }, Nanos::from_secs(ago))
-        };
-        let theirs = List::of(runs.into_iter().map(entry), now.at);
-        let link = &links.all[place];
-        let name = Arc::clone(&link.replica.node);
-        // a peer that has rejoined may still deliver lists of its earlier run
-        let run = theirs.run(&name).map_or(link.run, |run| run.number);
-        let (me, own) = (Arc::clone(&links.me.node), links.run);
-        let peer_ended = links.list.has_ended(&name, run);
-        let self_ended = theirs.has_ended(&me, own);
-        let is_leaving = theirs.has_ended(&name, run);
-        let is_split = peer_ended && self_ended && !(is_leaving && links.leaving);
-        if is_split && theirs.members().any(|(name, run)| links.list.has(name, run)) {
-            // one side had not forgotten all of the other yet, so a later list decides which is the larger one
-            return;
-        }
-        if peer_ended && if is_split { links.list.keeps_its_shares(&theirs) } else { !is_leaving } {
-            // the peer learns that its run has ended, and rejoins
-            links.all[place].has_list = false;
-            return;
-        }
-        let theirs = Arc::new(theirs);
-        let link = &mut links.all[place];
-        link.agrees = theirs.is_same(&links.list, now.at);
-        // receiving the same list again changes nothing
-        if !theirs.is_same(&link.list, now.at) {
-            (link.said, link.room) = (false, None);
-        }
-        link.is_replaced &= is_leaving;
-        link.list = Arc::clone(&theirs);
-        // if this changes the list, `adopt` checks again which peers agree
-        if self_ended && !links.leaving {
-            self.begin_anew(links, &theirs, now);
-        }
-        self.adopt(links, &theirs, now);
-    }
-
-    #[allow(clippy::too_many_arguments)] // the whole context of one item
-    fn handle_for_key(
-        &self,
-        links: &mut Links,
-        place: usize,
-        is_due: bool,
-        key: KeyId,
-        rule: &Arc<Rule>,
-        about: KeyItem,
-        now: Now,
-        changed: &mut Vec<KeyId>,
-    ) {
-        let mut shard = self.shard(key).lock();
-        let link = &links.all[place];
-        let takes_shares = is_due && link.agrees && links.is_member(link) && !links.leaving;
-        let takes_gifts = is_due && !links.is_confirmed;
-        match about {
-            KeyItem::Ask { .. } if !takes_shares || !links.has_share => {
-                // without a response, the peer's search would stall until it times out
-                links.all[place].queue_for_key(key, rule, KeyItem::Nothing { left: i64::MAX });
+    /// Returns whether the key may have more tokens now.
+    fn handle_for_key(&self, cluster: &mut Cluster, about: &About, item: KeyItem, now: Now) -> bool {
+        let About { place, key, ref rule } = *about;
+        let (link, stage) = (&cluster.links[place], cluster.reset_stage());
+        let is_partner =
+            link.peer(&cluster.membership).is_some_and(|peer| cluster.membership.shares_division_with(peer));
+        match item {
+            // without a response, the peer's search would stall until it times out
+            KeyItem::Ask { .. } if !is_partner => {
+                cluster.queue(place, key, rule, KeyItem::Nothing { left: Amount::MAX })
             }
             KeyItem::Ask { demand, share, need } => {
-                let ask = crate::policy::Ask { demand: demand.into(), share, need };
-                // the response reflects grants that have not been reported yet: report them first, or the peer would
-                // count them twice
-                if let Some(count) =
-                    shard.find(key).filter(|entry| entry.unreported > 0).map(|e| KeyItem::Count(count_of(e, now)))
-                {
-                    links.all[place].queue_for_key(key, rule, count);
-                }
-                let entry = shard.entry_for(key, rule, now);
-                let give = super::search::give(entry, &links.all[place], &links.me.node, ask, now);
-                links.all[place].queue_for_key(key, &entry.rule, give);
+                self.handle_ask(cluster, about, Ask { demand: demand.into(), share, need }, now);
             }
-            KeyItem::Piece { share, amount, stamp, reset, left } => {
-                if takes_shares {
-                    take_piece(&mut shard, key, rule, share, amount, stamp, reset, now);
-                } else if takes_gifts {
-                    salvage(shard.entry_for(key, rule, now), amount, stamp, now);
+            KeyItem::Piece(piece) => {
+                let mut shard = self.shard(key).lock();
+                // a piece of another division is dropped, and the counts bring its tokens back
+                if is_partner {
+                    let entry = shard.entry_for(key, rule, now);
+                    let is_current = entry.follow_reset(piece.reset, stage, now);
+                    take_piece(entry, &piece, rule, is_current, now);
+                    shard.note_surplus(key, now);
                 }
-                if let Some(left) = left {
-                    let is_useful = takes_shares && crate::policy::is_useful(rule, share, amount);
-                    self.answered(&mut shard, links, key, is_useful, left, now);
+                if let (Some(entry), Some(left)) = (shard.find(key, now), piece.left) {
+                    cluster.answered(
+                        entry,
+                        is_partner && policy::is_useful(rule, piece.share, piece.amount),
+                        left,
+                        now,
+                    );
                 }
-                changed.push(key);
+                return true;
             }
             KeyItem::Nothing { left } => {
-                self.answered(&mut shard, links, key, false, left, now);
-                changed.push(key);
+                self.shard(key)
+                    .lock()
+                    .find(key, now)
+                    .into_iter()
+                    .for_each(|entry| cluster.answered(entry, false, left, now));
+                return true;
             }
-            KeyItem::Gift(amount) if takes_gifts => shard.entry_for(key, rule, now).set_aside(amount),
-            KeyItem::Gift(_) => {}
-            KeyItem::Count(counted) => {
-                let slot = links.all[place].slot;
-                count(&mut shard, key, rule, slot, &counted, now);
-                // a peer that is back may pay a debt that a central store has left
-                if let Some(entry) = shard.find(key) {
-                    self.cover_debt(entry, now);
-                }
+            KeyItem::Count(count) => return self.handle_count(cluster, about, count, now),
+            KeyItem::Refund(refund) if cluster.shares_counts(link) => {
+                let refund = Refund { unplaced: if is_partner { refund.unplaced } else { Amount::ZERO }, ..refund };
+                cluster.add_refund(Passing { key, rule: Arc::clone(rule), refund, since: now.at });
             }
-            KeyItem::Reset(at) => {
-                let is_untouched = shard.place(key).is_none();
-                let entry = shard.entry_for(key, rule, now);
-                if reset(entry, at, now) {
-                    changed.push(key);
-                } else if is_untouched {
-                    // the entry is newer than the reset, but lacks what was lost in a crash
-                    entry.fill(now);
-                }
-            }
-            KeyItem::Refund { amount, .. } if !links.is_confirmed => shard.entry_for(key, rule, now).set_aside(amount),
-            KeyItem::Refund { amount, is_new, hops } => {
-                let amount = if is_new { amount } else { still_missing(rule, amount, links.changed, now) };
-                let given = shard.refund(key, rule, amount, is_new, now);
-                drop(shard);
-                self.pass_refund(links, key, rule, (amount - given, is_new), hops, now);
-                changed.push(key);
-            }
-            KeyItem::Saved(used) => {
-                if !links.has_share {
-                    self.take_saved(&mut shard, key, rule, used, now);
-                }
-            }
+            KeyItem::Refund(_) => {}
+            KeyItem::Copy(copied) => self.copy_key(cluster, place, key, rule, copied, now),
+        }
+        false
+    }
+
+    fn handle_ask(&self, cluster: &mut Cluster, &About { place, key, ref rule }: &About, ask: Ask, now: Now) {
+        let mut shard = self.shard(key).lock();
+        // the peer needs the latest grants to tell its caller when to retry
+        if shard.entry_for(key, rule, now).unreported().granted > 0 {
+            shard.note_urgent(key);
+            cluster.report_shard(&mut shard, Urgency::Urgent, now);
+            cluster.end_report();
+        }
+        let entry = shard.entry_for(key, rule, now);
+        let response = give(entry, &cluster.links[place], &self.config.replica.node, ask, now);
+        cluster.queue(place, key, &entry.rule, response);
+    }
+
+    /// Returns whether the key may have more tokens now.
+    fn handle_count(
+        &self,
+        cluster: &mut Cluster,
+        &About { place, key, ref rule }: &About,
+        mut count: Count,
+        now: Now,
+    ) -> bool {
+        let Some(run) = cluster.reporter(place, count.slot.run) else { return false };
+        let complete = cluster.runs.complete(run);
+        let mut shard = self.shard(key).lock();
+        if count.slot.report <= complete {
+            return false;
+        }
+        count.slot.run = run;
+        cluster.runs.note(run, count.slot.report);
+        let closed =
+            cluster.links[place].peer(&cluster.membership).and_then(|peer| cluster.membership.closed_for(peer));
+        let entry = shard.entry_for(key, rule, now);
+        let before = entry.levels(now).total;
+        if entry.follow_reset(count.reset, cluster.reset_stage(), now) {
+            entry.count(&count, rule, complete, closed.map_or(Timing::Open, Timing::PeerClosed), now);
+        }
+        // a peer that is back may pay a debt that a central store has left
+        self.cover_debt(entry, now);
+        let (level, tally) = (entry.levels(now).total, entry.tally);
+        if !entry.rule.is_sliced() && level < before {
+            shard.tallies.note_debt(tally, -level);
+        }
+        level > before
+    }
+}
+
+impl Cluster {
+    /// The run that the peer at `place` names, if this node takes that run's counts from it. A member may only send its
+    /// own, and those of runs that have ended.
+    fn reporter(&self, place: usize, number: RunIndex) -> Option<RunIndex> {
+        let link = &self.links[place];
+        let run = link.names.run(number).filter(|_| self.shares_counts(link))?;
+        let id = self.runs.id(run)?;
+        let is_own = id.number == link.run && id.node == link.replica.node;
+        (is_own || !self.membership.list().has(&id.node, id.number)).then_some(run)
+    }
+
+    /// Processes what the header of a message says about reports.
+    fn take_reports(&mut self, place: usize, reports: Reports, now: Now) {
+        let link = &self.links[place];
+        self.membership.hear(&link.replica.node, reports.run, now.at);
+        if reports.run != link.run || !self.shares_counts(link) {
+            return;
+        }
+        if let Some(run) = self.runs.find(&link.run_id()) {
+            self.runs.set_stable(run, reports.stable);
+        }
+        if let Some((_, confirmed)) = reports.confirmed.filter(|(run, _)| *run == self.membership.run()) {
+            let feed = &mut self.links[place].feed;
+            feed.confirmed = feed.confirmed.max(Some(confirmed));
         }
     }
-}
-
-/// Adds a received piece to this node's slice.
-#[allow(clippy::too_many_arguments)] // one piece, as it came
-fn take_piece(
-    shard: &mut Shard,
-    key: KeyId,
-    rule: &Arc<Rule>,
-    share: Share,
-    amount: i64,
-    stamp: u64,
-    reset_at: u64,
-    now: Now,
-) {
-    let entry = shard.entry_for(key, rule, now);
-    if !entry.rule.is_sliced() {
-        return;
-    }
-    reset(entry, reset_at, now);
-    let share = share.min(WHOLE - entry.share);
-    // while a limit is being changed, the sender may have another capacity, and used tokens must stay used
-    let used = (part_of(rule.whole(), share) - amount).max(0);
-    let amount = part_of(entry.rule.whole(), share) - used;
-    entry.set_share(entry.share + share, amount, now);
-    entry.own.keep_for(&entry.rule, now, stamp, amount.max(0));
-    shard.note_surplus(key);
-}
-
-/// Keeps the tokens of a piece that was cut under an earlier list. Its share is void, because the new list divides the
-/// whole limit again.
-fn salvage(entry: &mut Entry, amount: i64, stamp: u64, now: Now) {
-    if entry.rule.is_sliced() && stamp == entry.own.stamp(&entry.rule, now) {
-        entry.set_aside(amount);
-    }
-}
-
-/// Processes a peer's counters for a key.
-fn count(shard: &mut Shard, key: KeyId, rule: &Arc<Rule>, slot: Slot, told: &Counted, now: Now) {
-    // if the key is full here, this node's earlier grants have been refilled: drop them, or its next report would
-    // present the tokens that this peer has granted as its own
-    shard.drop_idle(key, now);
-    // a full key without an entry needs none
-    if told.missing <= 0 && shard.place(key).is_none() {
-        return;
-    }
-    let entry = shard.entry_for(key, rule, now);
-    let whole = entry.rule.whole();
-    entry.is_reported = false;
-    let shared = entry.shared.get_or_insert_default();
-    let place = shared.counts.iter().position(|(of, ..)| *of == slot).unwrap_or_else(|| {
-        // no spare capacity, since there is one for each peer
-        shared.counts.reserve_exact(1);
-        shared.counts.push((slot, Count::default(), now.at, 0));
-        shared.counts.len() - 1
-    });
-    let (_, known, heard, recent) = &mut shared.counts[place];
-    *heard = now.at;
-    *recent = told.fresh.map_or(*recent, |(granted, _)| granted as u32);
-    let is_first = known.granted() == 0;
-    let step = known.merge(told.granted, told.refunded);
-    if entry.total.is_over(&entry.rule, now, told.stamp) {
-        return;
-    }
-    let (granted, refunded) = match told.fresh {
-        // each peer includes the same missing tokens, so they must not be added up
-        None => return entry.lower_total(now, whole - told.missing),
-        Some(fresh) if is_first => fresh,
-        Some(_) => (step.granted, step.refunded),
-    };
-    let tokens = |n: u64| i64::try_from(n).unwrap_or(i64::MAX).saturating_mul(TOKEN);
-    // granted tokens that have been refilled since are not missing
-    let spent = tokens(granted).min(told.missing).max(0);
-    if entry.rule.is_sliced() {
-        entry.spend_total(now, spent);
-        entry.return_total(now, tokens(refunded));
-        return;
-    }
-    let level = entry.levels(now).own;
-    entry.spend(now, level, spent);
-    entry.give_back(now, tokens(refunded));
-    let (debt, tally) = (spent.saturating_sub(level), entry.tally);
-    if let Some(tally) = shard.tallies.get_mut(tally).filter(|_| debt > 0) {
-        tally.overshoot = tally.overshoot.max(debt as f64 / TOKEN as f64);
-    }
-}
-
-/// Applies a reset. Returns false if this node already knew of it.
-fn reset(entry: &mut Entry, at: u64, now: Now) -> bool {
-    let shared = entry.shared.get_or_insert_default();
-    let is_new = at > shared.reset.max(shared.since);
-    if is_new {
-        shared.reset = at;
-        entry.fill(now);
-    }
-    is_new
 }

@@ -1,177 +1,190 @@
-//! Searches for tokens at peers, and gives tokens to peers that search.
+//! Searches for tokens at peers, and gives pieces to peers that search.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::cluster::Cluster;
 use super::{Node, Outbox};
-use crate::algorithm::TOKEN;
-use crate::entry::{Entry, KeyId, SLACK};
+use crate::amount::Amount;
+use crate::limit::Rule;
 use crate::link::Link;
-use crate::links::Links;
-use crate::policy::{self, Ask, Giver};
-use crate::share::{Share, part_of, share_for};
-use crate::table::Shard;
-use crate::time::{Nanos, Now};
-use crate::wire::KeyItem;
+use crate::link::wire::{KeyItem, Piece};
+use crate::slice::policy::{self, Ask, Giver};
+use crate::slice::share::{Share, WHOLE, part_of, share_for};
+use crate::table::Entry;
+use crate::time::{Instant, Nanos, Now};
 
 impl Node {
     /// Whether a request lacks tokens that peers may have. The caller must then call [`Self::ask_peers`] at once.
     #[must_use]
     #[inline]
     pub fn needs_peers(&self) -> bool {
-        self.pressed.load(Relaxed)
+        self.has_wanted.load(Relaxed)
     }
 
     /// Asks peers for the tokens that requests here lack.
     pub fn ask_peers(&self, now: Now, outbox: &mut impl Outbox) {
-        let mut links = self.links.lock();
-        self.pressed.store(false, Relaxed);
+        let mut cluster = self.cluster.lock();
+        self.has_wanted.store(false, Relaxed);
         let wanted = std::mem::take(&mut *self.wanted.lock());
-        let partners = links.partners(now.at);
+        let partners = cluster.partners(now.at);
         let mut over = Vec::new();
         for key in wanted {
             let mut shard = self.shard(key).lock();
-            let Some(entry) = shard.find(key) else { continue };
-            if let Some(shared) = &mut entry.shared {
-                (shared.search.is_due, shared.search.began) = (false, now.at);
-            }
-            if !ask_some(entry, &mut links, &partners, now) {
+            let Some(entry) = shard.find(key, now) else { continue };
+            (entry.search_mut().is_due, entry.search_mut().began) = (false, now.at);
+            if !cluster.ask_some(entry, &partners, now) {
                 over.push(key);
             }
         }
-        self.send_all(&mut links, now, outbox);
-        drop(links);
+        cluster.send_due(now, |to, bytes| outbox.send(to, bytes));
+        drop(cluster);
         // without a peer to ask, the requests can be decided now
         self.retry_keys(&over, now, outbox);
     }
 
-    /// Processes a peer's response to a search. If tokens are still missing, the search asks more peers.
-    pub(super) fn answered(
-        &self,
-        shard: &mut Shard,
-        links: &mut Links,
-        key: KeyId,
-        is_useful: bool,
-        left: i64,
-        now: Now,
-    ) {
-        let Some(entry) = shard.find(key) else { return };
-        let level = entry.levels(now).own;
-        let Some(shared) = &mut entry.shared else { return };
-        let longest = policy::longest_pause(&entry.rule, links.list.members().count());
-        let search = &mut shared.search;
-        search.open = search.open.saturating_sub(1);
-        search.found |= is_useful;
-        search.left = search.left.saturating_add(left);
-        if search.open > 0 || search.asked == 0 {
+    /// Requests tokens from peers if this node's slice is in debt.
+    pub(super) fn cover_debt(&self, entry: &mut Entry, now: Now) {
+        let is_in_debt = entry.rule.is_sliced() && !entry.slice.level(&entry.rule, now).covers(Amount::ZERO);
+        if is_in_debt && self.config.clustered && entry.search().may_begin(now.at) {
+            self.request_search(entry, Amount::ZERO, now.at);
+        }
+    }
+
+    /// Requests a search for `need` tokens at the peers, which [`Node::ask_peers`] begins.
+    pub(super) fn request_search(&self, entry: &mut Entry, need: Amount, now: Instant) {
+        let (key, is_slow, search) = (entry.key, entry.rule.is_slow(), entry.search_mut());
+        if search.is_incomplete && !self.standing().is_recounting {
+            search.forget_results();
+        }
+        if search.is_over(now) {
             return;
         }
-        let is_enough = search.found && level + SLACK >= search.need;
-        if is_enough {
-            let trip = links.all.iter().filter_map(|link| link.trip).max().unwrap_or_default();
-            (search.need, search.seen) = (0, None);
-            search.end(now.at, trip, longest);
-        } else {
-            let partners = links.partners(now.at);
-            ask_some(entry, links, &partners, now);
+        // under a fast limit, a refused request can retry sooner than a second round would end
+        search.has_grown |= is_slow && search.asked > 0 && need > search.need;
+        search.need = search.need.max(need);
+        if search.asked == 0 && !std::mem::replace(&mut search.is_due, true) {
+            self.wanted.lock().push(key);
+            self.has_wanted.store(true, Relaxed);
         }
     }
 }
 
-/// Asks the next peers of a search. If none is left, ends the search and returns false.
-fn ask_some(entry: &mut Entry, links: &mut Links, partners: &[usize], now: Now) -> bool {
-    let (key, rule, share) = (entry.key, Arc::clone(&entry.rule), entry.share);
-    let (demand, level) = (entry.demand.rate(now.at), entry.levels(now).own);
-    let Some(shared) = &mut entry.shared else { return false };
-    let longest = policy::longest_pause(&rule, links.list.members().count());
-    let search = &mut shared.search;
-    let trip = partners.iter().filter_map(|place| links.all[*place].trip).max().unwrap_or_default();
-    let each = (rule.whole() / i64::try_from(partners.len() + 1).unwrap_or(i64::MAX)).max(1);
-    let least = usize::try_from((search.need - level).max(0) / each).unwrap_or(usize::MAX);
-    let batch = search.batch(partners.len(), trip, least);
-    if batch == 0 {
-        // a silent member may hold tokens
-        let are_all = partners.len() + 1 == links.list.members().count();
-        let seen = if are_all { level.saturating_add(search.left) } else { i64::MAX };
-        search.held = search.seen.replace(seen).map_or(i64::MAX, |before| before.max(seen));
-        search.end(now.at, trip, longest);
-        return false;
+impl Cluster {
+    /// Processes a peer's response to a search. If tokens are still missing, the search asks more peers.
+    pub(super) fn answered(&mut self, entry: &mut Entry, is_useful: bool, left: Amount, now: Now) {
+        let level = entry.levels(now).own;
+        let search = entry.search_mut();
+        search.open = search.open.saturating_sub(1);
+        search.found |= is_useful;
+        search.left += left;
+        if search.open > 0 || search.asked == 0 {
+            return;
+        }
+        if search.found && level.covers(search.need) {
+            (search.need, search.seen) = (Amount::ZERO, None);
+            self.end_search(entry, self.longest_trip(0..self.links.len()), now.at);
+        } else {
+            self.ask_some(entry, &self.partners(now.at), now);
+        }
     }
-    // searches for different keys begin with different peers
-    let first = (key.0 as usize).wrapping_add(usize::from(search.turn)).wrapping_add(usize::from(search.asked));
-    // the need includes a debt, unless refill covers it soon
-    let held = if level < 0 { (level + policy::soon(&rule, share)).min(0) } else { level };
-    let need = search.need.saturating_sub(held).max(0);
-    for place in (0..batch).map(|i| partners[first.wrapping_add(i) % partners.len()]) {
-        let ask = KeyItem::Ask { demand: demand as f32, share, need };
-        links.all[place].queue_for_key(key, &rule, ask);
+
+    /// Asks the next peers of a search. If none is left, ends the search and returns false.
+    fn ask_some(&mut self, entry: &mut Entry, partners: &[usize], now: Now) -> bool {
+        let (key, rule, share) = (entry.key, Arc::clone(&entry.rule), entry.slice.share());
+        let (demand, level) = (entry.slice.demand.rate(now.at), entry.levels(now).own);
+        let (search, trip) = (entry.search_mut(), self.longest_trip(partners.iter().copied()));
+        if usize::from(search.asked) >= partners.len() && std::mem::take(&mut search.has_grown) {
+            (search.asked, search.left) = (0, Amount::ZERO);
+        }
+        let each = rule.whole().as_f64() / (partners.len() + 1) as f64;
+        let batch = search.batch(partners.len(), trip, ((search.need - level).as_f64() / each) as usize);
+        if batch == 0 {
+            // a silent member may hold tokens, and so may no member during a recount
+            let are_all = partners.len() + 1 == self.membership.members() && self.membership.is_settled();
+            let seen = if are_all { level + search.left } else { Amount::MAX };
+            search.held = search.seen.replace(seen).map_or(Amount::MAX, |before| before.max(seen));
+            self.end_search(entry, trip, now.at);
+            return false;
+        }
+        // searches for different keys begin with different peers
+        let first = (key.0 as usize).wrapping_add(usize::from(search.turn)).wrapping_add(usize::from(search.asked));
+        // the need includes a debt, unless refill covers it soon
+        let held = if level < Amount::ZERO { (level + policy::soon(&rule, share)).min(Amount::ZERO) } else { level };
+        let need = (search.need - held).max(Amount::ZERO);
+        for place in (0..batch).map(|i| partners[first.wrapping_add(i) % partners.len()]) {
+            self.queue(place, key, &rule, KeyItem::Ask { demand: demand as f32, share, need });
+        }
+        let batch = u16::try_from(batch).unwrap_or(u16::MAX);
+        (search.asked, search.open) = (search.asked.saturating_add(batch), batch);
+        true
     }
-    let batch = u16::try_from(batch).unwrap_or(u16::MAX);
-    (search.asked, search.open) = (search.asked.saturating_add(batch), batch);
-    true
+
+    pub(super) fn end_search(&self, entry: &mut Entry, trip: Nanos, now: Instant) {
+        let longest = policy::longest_pause(&entry.rule, self.membership.members());
+        entry.search_mut().end(now, trip, longest);
+        entry.search_mut().is_incomplete = !self.membership.is_settled();
+    }
+
+    /// Gives back a borrowed share that this node does not need, beyond its `usual` one. The `next` member receives it,
+    /// and passes it on until a member has less than its own share. Returns false if this node must try again later.
+    pub(super) fn pass_on(&mut self, entry: &mut Entry, usual: Share, next: Option<usize>, now: Now) -> bool {
+        let (rule, share) = (Arc::clone(&entry.rule), entry.slice.share());
+        if share <= usual {
+            return true;
+        }
+        let (level, total) = (entry.slice.level(&rule, now), entry.levels(now).total);
+        let used = policy::to_keep(&rule, share, level, &entry.slice.demand, self.membership.members(), now.at);
+        let Some(place) = next.filter(|_| used < share && entry.search().is_idle()) else { return false };
+        let (share, tokens) = if rule.algorithm().windowed() && !level.covers(entry.slice.capacity(&rule)) {
+            // Used tokens of a window stay here until the window ends. This node keeps its own part of what is left and
+            // passes on the rest, which would be out of reach while it is silent.
+            let tokens = level - part_of(total.max(Amount::ZERO), usual).max(part_of(rule.whole(), used));
+            if tokens < Amount::TOKEN { (0, Amount::ZERO) } else { (share_for(rule.whole(), tokens), tokens) }
+        } else {
+            let spare = share - used.max(usual);
+            (spare, level.max(Amount::ZERO).scaled(spare, share).min(part_of(rule.whole(), spare)))
+        };
+        if share > 0 {
+            let piece = cut(entry, share, tokens, now);
+            self.queue(place, entry.key, &rule, KeyItem::Piece(piece));
+        }
+        true
+    }
 }
 
 /// The response to a peer that asks for tokens.
 pub(super) fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, now: Now) -> KeyItem {
-    let (key, level) = (entry.key, entry.levels(now).own);
     if !entry.rule.is_sliced() {
-        return KeyItem::Nothing { left: 0 };
+        return KeyItem::Nothing { left: Amount::ZERO };
     }
-    let search = entry.shared.as_ref().map(|shared| *shared.search).unwrap_or_default();
-    let is_short = search.is_short(level, now.at);
-    let trip = link.trip.unwrap_or_default();
+    let (key, level, trip) = (entry.key, entry.levels(now).own, link.channel.trip().unwrap_or_default());
+    let is_short = entry.search().is_short(level, now.at);
     // of two nodes that search for the same last tokens, one must give its own to the other
-    let next = entry.own.wait_for(&entry.rule, entry.capacity(), now, TOKEN);
-    let gives_last =
-        next > policy::FAR_TOKEN.max(trip.times(8)) && policy::rank(key, me) < policy::rank(key, &link.replica.node);
-    let (demand, ended) = (entry.demand.recent(now.at), entry.demand.ended(now.at));
-    let own = Giver { demand, ended, share: entry.share, level, trip, is_short, gives_last };
-    let (share, amount) = policy::to_give(&entry.rule, &own, &ask);
-    if share == 0 {
-        return KeyItem::Nothing { left: level };
+    let is_far = entry.wait_for(Amount::TOKEN, now) > policy::FAR_TOKEN.max(trip.times(8));
+    let gives_last = is_far && policy::rank(key, me) < policy::rank(key, &link.replica.node);
+    let (demand, ended) = (entry.slice.demand.recent(now.at), entry.slice.demand.ended(now.at));
+    let own = Giver { demand, ended, share: entry.slice.share(), level, trip, is_short, gives_last };
+    match policy::to_give(&entry.rule, &own, &ask) {
+        (0, _) => KeyItem::Nothing { left: level },
+        (share, amount) => {
+            let piece = cut(entry, share, amount, now);
+            KeyItem::Piece(Piece { left: Some(entry.levels(now).own), ..piece })
+        }
     }
-    cut(entry, share, amount, true, now)
 }
 
-/// Gives back a borrowed share that this node does not need. The `next` member receives it, and passes it on until a
-/// member has less than its own share. Returns false if this node must try again later.
-pub(super) fn pass_on(entry: &mut Entry, links: &mut Links, next: Option<usize>, now: Now) -> bool {
-    let (due_share, share, whole) = (links.due_share(), entry.share, entry.rule.whole());
-    if !entry.rule.is_sliced() || share <= due_share {
-        return true;
-    }
-    let levels = entry.levels(now);
-    let members = links.list.members().count();
-    let used = policy::to_keep(&entry.rule, share, levels.own, &entry.demand, members, now.at);
-    let is_idle = entry.shared.as_ref().is_none_or(|shared| shared.search.is_idle());
-    let Some(place) = next.filter(|_| used < share && is_idle) else { return false };
-    let (share, tokens) = if entry.rule.algorithm().windowed() && levels.own + SLACK < entry.capacity() {
-        // Used tokens of a window stay here until the window ends. This node keeps its own part of what is left and
-        // passes on the rest, which would be lost if it crashed.
-        let own = part_of(levels.total.max(0), due_share).max(part_of(whole, used));
-        let tokens = levels.own - own;
-        if tokens < TOKEN { (0, 0) } else { (share_for(whole, tokens), tokens) }
-    } else {
-        let spare = share - used.max(due_share);
-        (spare, (i128::from(levels.own.max(0)) * i128::from(spare) / i128::from(share)) as i64)
-    };
-    if share > 0 {
-        let piece = cut(entry, share, tokens, false, now);
-        links.all[place].queue_for_key(entry.key, &entry.rule, piece);
-    }
-    true
+/// Cuts a piece off this node's slice.
+fn cut(entry: &mut Entry, share: Share, amount: Amount, now: Now) -> Piece {
+    let stamp = entry.slice.cut(&entry.rule, now, share, amount);
+    Piece { share, amount, stamp, reset: entry.reset_mark(now), left: None }
 }
 
-/// Cuts a piece off this node's slice. `is_asked` says whether a peer has asked for it.
-fn cut(entry: &mut Entry, share: Share, amount: i64, is_asked: bool, now: Now) -> KeyItem {
-    let stamp = entry.own.stamp(&entry.rule, now);
-    entry.set_share(entry.share - share, -amount, now);
-    let reset = entry.shared.as_ref().map_or(0, |shared| shared.reset);
-    KeyItem::Piece { share, amount, stamp, reset, left: is_asked.then(|| entry.levels(now).own) }
-}
-
-/// Whether a search has waited too long for a response.
-pub(super) fn is_lost(entry: &Entry, now: Nanos, stale_after: Nanos) -> bool {
-    let lost = |search: &policy::Search| search.open > 0 && now.since(search.began) >= stale_after;
-    entry.shared.as_ref().is_some_and(|shared| lost(&shared.search))
+/// Adds a piece to this node's slice. Its sender has the rule `of`. `is_current` is false if it precedes a reset.
+pub(super) fn take_piece(entry: &mut Entry, piece: &Piece, of: &Rule, is_current: bool, now: Now) {
+    let share = piece.share.min(WHOLE - entry.slice.share());
+    // while a limit is being changed, the sender may have another capacity, and used tokens must stay used
+    let used = if is_current { (part_of(of.whole(), share) - piece.amount).max(Amount::ZERO) } else { Amount::ZERO };
+    let stamp = if entry.rule.has_same_parts(of) { piece.stamp } else { 0 };
+    entry.slice.add(&entry.rule, now, share, part_of(entry.rule.whole(), share) - used, stamp);
 }

@@ -1,21 +1,19 @@
 //! Saves the table to snapshots and restores it.
 //!
-//! A snapshot has the usage of the whole limit for each key, as far as this node knows it. A single node continues from
-//! there. Nodes that start together use the highest usage in their snapshots, and each takes its share of what is left.
-//! A node that joins running nodes ignores its snapshot, because they know better.
+//! A snapshot has the level of each key, and the [`Origin`] of the table. A single node continues from there. So does a
+//! node that begins a cluster. A node that joins one adds what the cluster lacks, see `joining.rs`.
 
 use std::sync::Arc;
 
 use super::Node;
-use crate::algorithm::usage;
-use crate::catalog::describe;
-use crate::entry::{Entry, KeyId, SLACK};
-use crate::limit::Rule;
-use crate::share::WHOLE;
-use crate::table::Shard;
+use crate::algorithm::usage::{self, Used};
+use crate::counts::Lineage;
+use crate::key::KeyId;
+use crate::limit::{Rule, describe};
+use crate::link::wire::DecodeError;
+use crate::link::wire::saved::{KEYS_MAX, Part, SavedKey, decode_part, encode_part};
+use crate::table::Cursor;
 use crate::time::{Nanos, Now};
-use crate::wire::saved::{KEYS_MAX, Part, SavedKey, decode_part, encode_part};
-use crate::wire::{DecodeError, Used};
 
 /// The result of [`Node::restore`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,40 +24,50 @@ pub struct Restored {
     pub dropped: usize,
 }
 
+/// What a snapshot must keep beside its parts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// The key with which the keys are hashed. It is secret. The next process needs it as
+    /// [`super::NodeConfig::hash_key`].
+    pub hash_key: [u8; 16],
+    /// For [`Node::restore_origin`].
+    pub lineage: Lineage,
+    /// The node's run. The table is not replaced while that stays the same.
+    pub run: u64,
+}
+
 /// Iterates over the table in parts. The table may change meanwhile.
 #[derive(Debug)]
 pub struct SavedParts<'a> {
     node: &'a Node,
-    shard: usize,
-    /// How many entries of the shard are left. The iteration begins at the end: a removed entry is replaced by the last
-    /// one, so an entry may be saved twice, but none is missed.
-    left: usize,
+    cursor: Cursor,
 }
 
 impl SavedParts<'_> {
     /// The next part, encoded. `None` at the end of the table. Locks one shard for at most [`KEYS_MAX`] keys.
     pub fn next(&mut self, now: Now) -> Option<Vec<u8>> {
-        while let Some(shard) = self.node.shards.get(self.shard) {
-            let mut part = Part { wall: now.wall, replicas: self.node.own_name(), rules: Vec::new(), keys: Vec::new() };
+        let replica = &self.node.config.replica;
+        while let Some(shard) = self.node.shards.get(self.cursor.shard()) {
+            let replicas = vec![(replica.node.to_string(), replica.incarnation)];
+            let mut part = Part { wall: now.wall, replicas, rules: Vec::new(), keys: Vec::new() };
             let mut rules: Vec<Arc<Rule>> = Vec::new();
             let mut shard = shard.0.lock();
-            let end = self.left.min(shard.len());
-            self.left = end.saturating_sub(KEYS_MAX);
-            for entry in &shard.entries()[self.left..end] {
-                let Some(used) = self.node.saved(entry, now) else { continue };
+            for place in self.cursor.advance(shard.len(), KEYS_MAX) {
+                let entry = shard.at(place, now);
+                let level = entry.levels(now).total;
+                if level.covers(entry.rule.whole()) {
+                    continue;
+                }
                 let rule = rules.iter().rposition(|rule| Arc::ptr_eq(rule, &entry.rule)).unwrap_or_else(|| {
                     rules.push(Arc::clone(&entry.rule));
                     part.rules.push(describe(&entry.rule));
                     rules.len() - 1
                 });
                 // at most KEYS_MAX rules
-                let rule = u16::try_from(rule).unwrap_or(u16::MAX);
+                let (rule, used) = (rule as u16, usage::used(entry.known(), &entry.rule, now, level));
                 part.keys.push(SavedKey { key: entry.key.to_bytes(), rule, used, counts: Vec::new(), unheard: 0 });
             }
             drop(shard);
-            if self.left == 0 {
-                (self.shard, self.left) = (self.shard + 1, usize::MAX);
-            }
             if !part.keys.is_empty() {
                 return Some(encode_part(&part));
             }
@@ -69,70 +77,64 @@ impl SavedParts<'_> {
 }
 
 impl Node {
-    fn own_name(&self) -> Vec<(String, u64)> {
-        let replica = &self.config.replica;
-        vec![(replica.node.to_string(), replica.incarnation)]
+    /// The origin of the table. `None` while the node is joining: its table is incomplete then, and must not be saved.
+    /// A snapshot is valid if the origin has the same run before its first part and after its last.
+    #[must_use]
+    pub fn origin(&self) -> Option<Origin> {
+        let cluster = self.cluster.lock();
+        let (hash_key, run) = (self.hasher.key(), cluster.membership.run());
+        cluster.joining.is_none().then(|| Origin { hash_key, lineage: cluster.lineage.clone(), run })
     }
 
     /// Encodes the table for a snapshot.
     #[must_use]
     pub const fn saved_parts(&self) -> SavedParts<'_> {
-        SavedParts { node: self, shard: 0, left: usize::MAX }
+        SavedParts { node: self, cursor: Cursor::START }
     }
 
-    /// The usage of a key for a snapshot. `None` if nothing is used.
-    pub(super) fn saved(&self, entry: &Entry, now: Now) -> Option<Used> {
-        let (rule, level) = (&entry.rule, entry.levels(now).total);
-        let missing = rule.whole() - level;
-        if missing <= SLACK {
-            return None;
+    /// Restores the lineage of a snapshot that was begun when the wall clock showed `saved`. Must be called before the
+    /// node meets a peer.
+    pub fn restore_origin(&self, lineage: Lineage, saved: u64) {
+        self.cluster.lock().lineage.cluster = lineage.cluster;
+        self.cluster.lock().lineage.include(lineage.ancestors);
+        self.note_saved(saved);
+    }
+
+    fn note_saved(&self, saved: u64) {
+        let cluster = &mut *self.cluster.lock();
+        if let Some(joining) = &mut cluster.joining {
+            joining.saved = joining.saved.max(saved);
+            cluster.membership.set_saved(joining.saved);
         }
-        Some(usage::used(entry.known(), rule, now, level))
     }
 
-    /// Restores a part of a snapshot. Must be called before any request. The wall clock says how much time has passed
-    /// since the snapshot; none if it was set back.
+    /// Restores a part of a snapshot. Must be called before any request, and before the node meets a peer. The wall
+    /// clock says how much time has passed since the snapshot; none if it was set back.
     ///
     /// # Errors
     /// [`DecodeError`]; nothing was changed then.
     pub fn restore(&self, bytes: &[u8], now: Now) -> Result<Restored, DecodeError> {
         let part = decode_part(bytes)?;
+        self.note_saved(part.wall);
         let passed = Nanos(now.wall.saturating_sub(part.wall));
+        let catalog = Arc::clone(&self.catalog.read());
+        let rules: Vec<_> = part.rules.iter().take(KEYS_MAX).map(|rule| catalog.described(rule)).collect();
         let mut restored = Restored::default();
         for saved in &part.keys {
-            let key = KeyId::from_bytes(saved.key);
-            let mut shard = self.shard(key).lock();
-            let rule = part.rules.get(usize::from(saved.rule)).and_then(|rule| shard.catalog.described(rule));
             let used = match saved.used {
                 Used::Bucket(full_in) => Used::Bucket(full_in.saturating_sub(passed.0)),
                 window @ Used::Window(..) => window,
             };
-            let taken = rule.is_some_and(|rule| self.take_saved(&mut shard, key, &rule, used, now));
-            restored.keys += usize::from(taken);
-            restored.dropped += usize::from(!taken);
+            let rule = rules.get(usize::from(saved.rule)).and_then(Option::as_ref);
+            match rule.and_then(|rule| Some((rule, usage::meter_for(rule, now, used)?))) {
+                Some((rule, level)) if level.level(rule, rule.whole(), now) < rule.whole() => {
+                    let key = KeyId::from_bytes(saved.key);
+                    self.shard(key).lock().entry_for(key, rule, now).restore(level, now);
+                    restored.keys += 1;
+                }
+                _ => restored.dropped += 1,
+            }
         }
         Ok(restored)
-    }
-
-    /// Applies the usage of a key from a snapshot, which is a lower bound. Returns whether any of it still counts.
-    pub(super) fn take_saved(&self, shard: &mut Shard, key: KeyId, rule: &Arc<Rule>, used: Used, now: Now) -> bool {
-        let whole = rule.whole();
-        let Some(meter) = usage::meter_for(rule, now, used) else { return false };
-        let level = meter.level(rule, whole, now);
-        if level >= whole {
-            return false;
-        }
-        let entry = shard.entry_for(key, rule, now);
-        if entry.share == WHOLE {
-            entry.own = meter;
-            return true;
-        }
-        let shared = entry.shared.get_or_insert_default();
-        // of several snapshots, the highest usage counts
-        if shared.reported.as_ref().is_none_or(|told| level < told.level(rule, whole, now)) {
-            shared.reported = Some(meter.into());
-        }
-        (shared.restored, entry.is_reported) = (true, true);
-        true
     }
 }

@@ -2,8 +2,8 @@
 
 use super::{Attempt, Node, Outbox};
 use crate::decision::{Check, Decision, LimitRef, Reason};
-use crate::entry::KeyId;
-use crate::time::{Nanos, Now};
+use crate::key::KeyId;
+use crate::time::{Instant, Nanos, Now};
 use crate::waiting::{Request, next};
 
 impl Node {
@@ -23,7 +23,7 @@ impl Node {
 
     fn is_looked_for(&self, key: KeyId) -> bool {
         let mut shard = self.shard(key).lock();
-        shard.find(key).and_then(|entry| entry.shared.as_ref()).is_some_and(|shared| !shared.search.is_idle())
+        shard.find_untouched(key).is_some_and(|entry| !entry.search().is_idle())
     }
 
     /// Removes a request whose caller has gone.
@@ -33,7 +33,7 @@ impl Node {
 
     /// When [`Self::retry_due`] is to be called next.
     #[must_use]
-    pub fn next_due(&self) -> Option<Nanos> {
+    pub fn next_due(&self) -> Option<Instant> {
         self.waiting.lock().next()
     }
 
@@ -101,11 +101,11 @@ impl Node {
     }
 
     /// Records a denial for each key whose tokens have not come from peers in time.
-    fn note_unconfirmed(&self, request: &Request, now: Nanos) {
+    fn note_unconfirmed(&self, request: &Request, now: Instant) {
         for (key, decision) in request.keys.iter().zip(&request.refused) {
             if !decision.allowed
                 && decision.reason == Some(Reason::Unconfirmed)
-                && let Some(entry) = self.shard(*key).lock().find(*key)
+                && let Some(entry) = self.shard(*key).lock().find_untouched(*key)
             {
                 entry.note_denied(decision.reason, now);
             }

@@ -2,8 +2,9 @@
 
 use std::ops::{Deref, DerefMut};
 
+use super::entry::Entry;
 use super::index::Index;
-use crate::entry::{Entry, KeyId};
+use crate::key::KeyId;
 
 /// Entries by key. They iterate in the same order in every run with the same input.
 #[derive(Debug)]
@@ -50,6 +51,11 @@ impl Entries {
         if let Some(moved) = self.entries.get(place) {
             self.index.moved(hash_of(moved.key), self.entries.len(), place);
         }
+    }
+
+    /// Removes all entries.
+    pub(super) fn take(&mut self) -> Vec<Entry> {
+        std::mem::replace(self, Self::new()).entries
     }
 
     /// Frees memory if less than a quarter of it is in use.

@@ -1,5 +1,8 @@
 //! Counts the requests of a shard for each limit.
 
+use crate::amount::Amount;
+use crate::decision::Reason;
+
 /// The counts of one limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Tally {
@@ -7,7 +10,7 @@ pub struct Tally {
     pub allowed: u64,
     /// Tokens granted to them.
     pub granted: u64,
-    /// Requests denied, by [`crate::decision::Reason`] in the order of `Reason::ALL`.
+    /// Requests denied, by [`Reason`] in the order of `Reason::ALL`.
     pub denied: [u64; 4],
     /// Requests that a dry run would have denied.
     pub would_deny: u64,
@@ -49,10 +52,29 @@ impl Tallies {
         self.granted = self.granted.saturating_add(cost);
     }
 
-    /// The counts of one limit.
-    pub fn get_mut(&mut self, of: u16) -> Option<&mut Tally> {
-        self.sum_up();
-        self.all.get_mut(usize::from(of))
+    /// Records that a key of the limit `of` is in debt.
+    pub fn note_debt(&mut self, of: u16, debt: Amount) {
+        if let Some(tally) = self.all.get_mut(usize::from(of)) {
+            tally.overshoot = tally.overshoot.max(debt.as_f64());
+        }
+    }
+
+    /// Counts a request that was denied, or would have been if the limit `of` were `enforced`.
+    pub fn deny(&mut self, of: u16, reason: Reason, enforced: bool) {
+        self.denied(of, reason, enforced).into_iter().for_each(|denied| *denied += 1);
+    }
+
+    /// Undoes [`Self::deny`] for a request that is decided again.
+    #[inline(always)]
+    pub fn undo(&mut self, of: u16, reason: Option<Reason>, enforced: bool) {
+        if let Some(denied) = reason.and_then(|reason| self.denied(of, reason, enforced)) {
+            *denied = denied.saturating_sub(1);
+        }
+    }
+
+    fn denied(&mut self, of: u16, reason: Reason, enforced: bool) -> Option<&mut u64> {
+        let tally = self.all.get_mut(usize::from(of))?;
+        Some(if enforced { &mut tally.denied[reason as usize] } else { &mut tally.would_deny })
     }
 
     /// All of them, in the catalog's order.

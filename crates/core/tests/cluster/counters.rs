@@ -154,7 +154,7 @@ fn a_reset_counts_once_even_if_a_node_has_dropped_the_key() {
     for seed in 0..6 {
         let mut cluster = Cluster::new(2, limits(limit(Algorithm::TokenBucket, "100/d", Accuracy::Strict)));
         cluster.random.0 = seed;
-        cluster.start_all(&[vec![], vec![]]);
+        cluster.start_all(&[Default::default(), Default::default()]);
         assert_eq!(drain(&mut cluster, 0), 100);
         reset(&mut cluster, 0);
         let dropped = loop {

@@ -6,7 +6,7 @@ mod central;
 mod charges;
 mod counters;
 mod crashes;
-mod handover;
+mod members;
 mod mistakes;
 mod network;
 mod options;

@@ -6,7 +6,7 @@ use spillgate_core::decision::{Check, CheckError, LimitRef, Reason};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, Origin, Reserve, Rule, RuleSpec};
 use spillgate_core::node::{Attempt, Node, NodeConfig};
-use spillgate_core::time::{Nanos, Now};
+use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 
 const MAX_KEYS: usize = 1000;
@@ -18,7 +18,7 @@ fn spec(burst: u64) -> RuleSpec {
 }
 
 fn now(ms: u64) -> Now {
-    Now { at: Nanos::from_millis(ms), wall: 1_700_000_000_000_000_000 + ms * 1_000_000 }
+    Now { at: Instant::after_start(Nanos::from_millis(ms)), wall: 1_700_000_000_000_000_000 + ms * 1_000_000 }
 }
 
 fn check<'a>(key: &'a str, cost: u64, priority: &'a str) -> Check<'a> {

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
-use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
-use spillgate_core::time::{Nanos, Now};
+use spillgate_core::node::{Attempt, Node, NodeConfig, Origin, Outbox};
+use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::{Explanation, ReplicaId};
 
 pub const MS: u64 = 1_000_000;
@@ -64,6 +64,13 @@ impl Outbox for Output {
     }
 }
 
+/// A node's table with its origin, and the wall clock at which it was saved.
+#[derive(Clone, Debug, Default)]
+pub struct Snapshot {
+    pub origin: Option<(Origin, u64)>,
+    pub parts: Vec<Vec<u8>>,
+}
+
 /// A machine and its process.
 #[derive(Debug, Default)]
 pub struct Machine {
@@ -98,6 +105,8 @@ pub struct Cluster {
     pub sent: (u64, u64),
     pub limits: Limits,
     pub max_keys: usize,
+    /// The key of the hash that a node derives from its secret.
+    pub hash_key: [u8; 16],
     /// The incarnation of the last process. The daemon takes it from the wall clock.
     pub incarnations: u64,
     wires: BTreeMap<(usize, usize), Wire>,
@@ -116,6 +125,7 @@ impl Cluster {
             sent: (0, 0),
             limits,
             max_keys: 10_000,
+            hash_key: [7; 16],
             wires: BTreeMap::new(),
             incarnations: 0,
             tickets: 0,
@@ -125,12 +135,12 @@ impl Cluster {
     /// A cluster in which every machine has a node, and every node its share.
     pub fn formed(machines: usize, limits: Limits) -> Self {
         let mut cluster = Self::new(machines, limits);
-        cluster.start_all(&vec![Vec::new(); machines]);
+        cluster.start_all(&vec![Snapshot::default(); machines]);
         cluster
     }
 
     /// Starts a node on each machine from its snapshot, and waits until all have their shares.
-    pub fn start_all(&mut self, saved: &[Vec<Vec<u8>>]) {
+    pub fn start_all(&mut self, saved: &[Snapshot]) {
         for (i, parts) in saved.iter().enumerate() {
             self.boot(i, parts);
         }
@@ -150,29 +160,32 @@ impl Cluster {
 
     /// Starts a node on the machine. It meets all nodes that it can reach.
     pub fn start(&mut self, i: usize) {
-        self.start_from(i, &[]);
+        self.start_from(i, &Snapshot::default());
     }
 
     /// Like [`Self::start`], but from a snapshot.
-    pub fn start_from(&mut self, i: usize, saved: &[Vec<u8>]) {
+    pub fn start_from(&mut self, i: usize, saved: &Snapshot) {
         self.boot(i, saved);
         self.meet_all(i);
         self.update_meeting(i);
     }
 
-    fn boot(&mut self, i: usize, saved: &[Vec<u8>]) {
+    fn boot(&mut self, i: usize, saved: &Snapshot) {
         self.incarnations += 1;
         let pace = Pace { interval: Nanos(TICK), stale_after: Nanos::from_millis(200), forget_after: Nanos(FORGET) };
         let config = NodeConfig {
             replica: ReplicaId { node: format!("n{i}").into(), incarnation: self.incarnations },
-            hash_key: [7; 16],
+            hash_key: saved.origin.as_ref().map_or(self.hash_key, |(origin, _)| origin.hash_key),
             max_keys: self.max_keys,
             shards_max: 2,
             clustered: self.machines.len() > 1,
             pace,
         };
         let node = Node::new(config, self.limits.clone());
-        for part in saved {
+        if let Some((origin, at)) = &saved.origin {
+            node.restore_origin(origin.lineage.clone(), *at);
+        }
+        for part in &saved.parts {
             node.restore(part, self.present(i)).expect("a part");
         }
         let ticks = self.now + self.random.below(TICK);
@@ -190,7 +203,10 @@ impl Cluster {
     }
 
     pub fn present(&self, i: usize) -> Now {
-        Now { at: Nanos(self.now), wall: (EPOCH + self.now).saturating_add_signed(self.machines[i].ahead) }
+        Now {
+            at: Instant::after_start(Nanos(self.now)),
+            wall: (EPOCH + self.now).saturating_add_signed(self.machines[i].ahead),
+        }
     }
 
     fn is_cut(&self, a: usize, b: usize) -> bool {
@@ -209,7 +225,7 @@ impl Cluster {
     pub fn introduce(&mut self, i: usize, j: usize) {
         for (at, peer) in [(i, j), (j, i)] {
             let id = self.node(peer).replica().clone();
-            let earlier = self.node(at).peers(Nanos(self.now));
+            let earlier = self.node(at).peers(self.present(at).at);
             for old in earlier.iter().map(|view| &view.replica).filter(|old| old.node == id.node && **old != id) {
                 self.call(at, |node, now, output| node.peer_ended(old, now, output));
             }
@@ -217,10 +233,10 @@ impl Cluster {
         }
     }
 
-    /// Tells a node whether it has met all running nodes. Only then may it take its first share: a node that is cut off
+    /// Tells a node whether it has met all running nodes. Only then may it begin a cluster: a node that is cut off
     /// would otherwise form a cluster of its own.
     fn update_meeting(&mut self, i: usize) {
-        let known = self.node(i).peers(Nanos(self.now));
+        let known = self.node(i).peers(self.present(i).at);
         let is_known = |j: &usize| known.iter().any(|view| view.replica == *self.node(*j).replica());
         let meeting = !self.up().iter().all(|j| *j == i || is_known(j));
         self.call(i, |node, now, output| node.set_meeting(meeting, now, output));
@@ -239,18 +255,18 @@ impl Cluster {
         }
     }
 
-    /// Lets a node leave. Its process ends once the peers have its tokens, or after a timeout.
+    /// Lets a node leave. Its process ends once the peers have its counts, or after a timeout.
     pub fn begin_leaving(&mut self, i: usize) {
         self.machines[i].ends_by = Some(self.now + LEAVE_MAX);
         self.call(i, |node, now, output| node.leave(now, output));
     }
 
-    /// Ends the process of a leaving node. As in the daemon, only peers that have confirmed all its messages are told.
+    /// Ends the process of a leaving node. As in the daemon, the peers that it can reach are told.
     fn end(&mut self, i: usize) {
-        let (gone, knowing) = (self.node(i).replica().clone(), self.node(i).up_to_date());
+        let gone = self.node(i).replica().clone();
         self.crash(i);
         for j in self.up() {
-            if knowing.contains(self.node(j).replica()) {
+            if !self.is_cut(i, j) {
                 self.call(j, |node, now, output| node.peer_ended(&gone, now, output));
             }
         }
@@ -327,7 +343,7 @@ impl Cluster {
     fn next(&self) -> Option<Due> {
         let after = |i: usize, at: u64| at.max(self.machines[i].paused).max(self.now);
         let timers = self.up().into_iter().map(|i| {
-            let due = self.node(i).next_due().map_or(u64::MAX, |due| due.0);
+            let due = self.node(i).next_due().map_or(u64::MAX, |due| due.since_start().0);
             (after(i, self.machines[i].ticks.min(due)), i, None)
         });
         let wires = self.wires.iter().filter(|(_, wire)| !wire.is_held);
@@ -353,7 +369,7 @@ impl Cluster {
                 self.machines[i].ticks = at + TICK;
                 self.call(i, Node::tick);
                 match self.machines[i].ends_by {
-                    Some(latest) if at >= latest || self.node(i).has_left(Nanos(at)) => self.end(i),
+                    Some(latest) if at >= latest || self.node(i).has_left(self.present(i).at) => self.end(i),
                     None if !self.node(i).standing().has_share => self.update_meeting(i),
                     _ => {}
                 }
@@ -362,6 +378,15 @@ impl Cluster {
             }
         }
         self.now = end;
+    }
+
+    /// Lets time pass until the condition holds, which must be within a second.
+    pub fn run_until(&mut self, condition: impl Fn(&Self) -> bool) {
+        let end = self.now + SECOND;
+        while !condition(self) {
+            assert!(self.now < end, "the condition does not come true");
+            self.run(MS / 10);
+        }
     }
 
     pub fn check(&mut self, i: usize, key: &str, cost: u64) -> Decision {
@@ -416,8 +441,9 @@ impl Cluster {
     }
 
     /// A snapshot of the node's table.
-    pub fn saved(&self, i: usize) -> Vec<Vec<u8>> {
-        let mut parts = self.node(i).saved_parts();
-        std::iter::from_fn(|| parts.next(self.present(i))).collect()
+    pub fn saved(&self, i: usize) -> Snapshot {
+        let (mut parts, now) = (self.node(i).saved_parts(), self.present(i));
+        let origin = self.node(i).origin().map(|origin| (origin, now.wall));
+        Snapshot { origin, parts: std::iter::from_fn(|| parts.next(now)).collect() }
     }
 }

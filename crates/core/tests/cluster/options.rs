@@ -121,7 +121,7 @@ fn two_sides_that_have_forgotten_each_other_become_one_cluster_when_they_meet() 
     let mut cluster = partitioned(OnPartition::Share);
     cluster.run(FORGET + SECOND);
     assert_eq!([0, 2].map(|i| cluster.node(i).standing().members), [2, 1]);
-    assert_eq!([0, 2].map(|i| granted(&mut cluster, i, "normal")), [66, 33], "each side has its own tokens");
+    assert_eq!([0, 2].map(|i| granted(&mut cluster, i, "normal")), [100, 100], "each side has all that was left");
     cluster.heal();
     cluster.run(SECOND);
     let standings = [0, 1, 2].map(|i| cluster.node(i).standing());

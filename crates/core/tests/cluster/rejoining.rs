@@ -2,8 +2,7 @@
 
 use spillgate_core::decision::LimitRef;
 use spillgate_core::limit::{Accuracy, Algorithm};
-use spillgate_core::share::WHOLE;
-use spillgate_core::time::Nanos;
+use spillgate_core::slice::share::WHOLE;
 
 use crate::network::{Cluster, FORGET, MS, SECOND, limit, limits};
 
@@ -11,7 +10,7 @@ use crate::network::{Cluster, FORGET, MS, SECOND, limit, limits};
 fn three_nodes(seed: u64) -> Cluster {
     let mut cluster = Cluster::new(4, limits(limit(Algorithm::TokenBucket, "100/s", Accuracy::Strict)));
     (cluster.incarnations, cluster.random.0, cluster.delay) = (1000, seed, (MS, 5 * MS));
-    cluster.start_all(&vec![Vec::new(); 3]);
+    cluster.start_all(&vec![Default::default(); 3]);
     cluster
 }
 
@@ -21,7 +20,7 @@ fn assert_complete(cluster: &mut Cluster) {
     let share = |i| cluster.node(i).slice(LimitRef::Named("api"), "unused", cluster.present(i)).unwrap().share;
     assert_eq!(cluster.up().into_iter().map(share).sum::<u32>(), WHOLE);
     for i in cluster.up() {
-        assert_eq!(cluster.node(i).peers(Nanos(cluster.now)).len() + 1, cluster.up().len(), "node {i}");
+        assert_eq!(cluster.node(i).peers(cluster.present(i).at).len() + 1, cluster.up().len(), "node {i}");
         assert!(cluster.request(i, "k", 99, 3 * SECOND).allowed, "node {i}");
     }
 }

@@ -219,28 +219,3 @@ fn a_joining_node_that_loses_its_only_peer_looks_for_others_before_it_takes_the_
     cluster.run(300 * MS);
     assert!(cluster.node(1).standing().has_share, "without another peer, the node takes the whole limit");
 }
-
-#[test]
-fn reset_after_includes_the_tokens_lost_in_a_crash() {
-    let day = limit(Algorithm::FixedWindow, "900/d", Accuracy::Strict);
-    let mut cluster = Cluster::formed(3, limits(day));
-    cluster.crash(2);
-    cluster.run(40_000 * MS);
-    assert!(cluster.request(0, "k", 10, 1000 * MS).allowed);
-    cluster.run(1000 * MS);
-    let seen = cluster.check(0, "k", 0);
-    assert!(seen.remaining < 890, "{seen:?}");
-    assert!(seen.reset_after.as_secs_f64() > 60.0, "{seen:?}");
-}
-
-#[test]
-fn the_first_request_for_a_key_also_reports_tokens_lost_in_a_crash() {
-    let hour = limit(Algorithm::TokenBucket, "900/h", Accuracy::Strict);
-    let mut cluster = Cluster::formed(3, limits(hour));
-    cluster.crash(2);
-    cluster.run(40_000 * MS);
-    let seen = cluster.request(0, "k", 1, 1000 * MS);
-    assert!(seen.allowed && seen.remaining < 890, "{seen:?}");
-    let missing = (seen.capacity - seen.remaining) as f64;
-    assert!(seen.reset_after.as_secs_f64() >= missing * 4.0, "{seen:?}");
-}

@@ -2,8 +2,9 @@
 
 use spillgate_core::limit::{Accuracy, Algorithm};
 use spillgate_core::node::Restored;
+use spillgate_core::time::Nanos;
 
-use crate::network::{Cluster, SECOND, limit, limits};
+use crate::network::{Cluster, SECOND, Snapshot, limit, limits};
 
 const HOUR: u64 = 3600 * SECOND;
 
@@ -16,13 +17,13 @@ fn level(cluster: &Cluster, i: usize, key: &str) -> f64 {
 }
 
 /// Stops all nodes at once, and starts them again after `down` nanoseconds.
-fn restart_all(cluster: &mut Cluster, saved: &[Vec<Vec<u8>>], down: u64) {
+fn restart_all(cluster: &mut Cluster, saved: &[Snapshot], down: u64) {
     cluster.up().into_iter().for_each(|i| cluster.crash(i));
     cluster.run(down);
     cluster.start_all(saved);
 }
 
-fn all_saved(cluster: &Cluster) -> Vec<Vec<Vec<u8>>> {
+fn all_saved(cluster: &Cluster) -> Vec<Snapshot> {
     cluster.up().into_iter().map(|i| cluster.saved(i)).collect()
 }
 
@@ -38,7 +39,7 @@ fn a_restarted_node_has_all_keys_of_a_large_table() {
             assert!(cluster.check(0, &format!("k{k}"), 1 + k % 100).allowed);
         }
         let saved = all_saved(&cluster);
-        assert!(saved[0].len() >= 3000 / 512, "{} parts", saved[0].len());
+        assert!(saved[0].parts.len() >= 3000 / 512, "{} parts", saved[0].parts.len());
         restart_all(&mut cluster, &saved, 60 * SECOND);
         assert_eq!(cluster.node(0).len(), 3000);
         for k in 0..3000_u64 {
@@ -57,7 +58,7 @@ fn restoring_a_snapshot_drops_keys_that_are_full_again() {
     let saved = cluster.saved(0);
     cluster.run(HOUR);
     let fresh = self::cluster(1, Algorithm::TokenBucket, "1000/d", Accuracy::Strict);
-    let restored = fresh.node(0).restore(&saved[0], cluster.present(0)).unwrap();
+    let restored = fresh.node(0).restore(&saved.parts[0], cluster.present(0)).unwrap();
     assert_eq!(restored, Restored { keys: 1, dropped: 1 });
 }
 
@@ -74,7 +75,7 @@ fn a_snapshot_misses_no_key_while_others_are_dropped() {
     let mut now = cluster.present(0);
     while let Some(part) = parts.next(now) {
         kept.push(part);
-        now.at.0 += SECOND / 50;
+        now.at = now.at.plus(Nanos(SECOND / 50));
         cluster.node(0).tick(now, &mut crate::network::Output::default());
     }
     let fresh = self::cluster(1, Algorithm::TokenBucket, "1000/s", Accuracy::Strict);
@@ -129,6 +130,7 @@ fn a_node_that_rejoins_running_nodes_brings_no_tokens() {
                 used += u64::from(cluster.request(n % 3, "k", 1, SECOND).allowed);
             }
             let saved = cluster.saved(0);
+            cluster.run(SECOND / 10);
             cluster.crash(0);
             cluster.run(down);
             for n in 0..90 {
@@ -137,9 +139,7 @@ fn a_node_that_rejoins_running_nodes_brings_no_tokens() {
             cluster.start_from(0, &saved);
             cluster.run(2 * SECOND);
             let left = drain(&mut cluster, 0, "k");
-            assert!(used + left <= 1000, "{algorithm:?}: {used} used, then {left}");
-            // the tokens that were lost in the crash come back only when the limit is full again
-            assert!(used + left >= 650, "{algorithm:?}: {used} used, then {left}");
+            assert_eq!(used + left, 1000, "{algorithm:?}: {used} used, then {left}");
         }
     }
 }
@@ -148,7 +148,7 @@ fn a_node_that_rejoins_running_nodes_brings_no_tokens() {
 fn invalid_snapshots_are_rejected() {
     let mut cluster = cluster(1, Algorithm::TokenBucket, "1000/d", Accuracy::Strict);
     assert!(cluster.check(0, "k", 10).allowed);
-    let saved = cluster.saved(0).remove(0);
+    let saved = cluster.saved(0).parts.remove(0);
     let fresh = self::cluster(1, Algorithm::TokenBucket, "1000/d", Accuracy::Strict);
     for length in 0..saved.len() {
         assert!(fresh.node(0).restore(&saved[..length], fresh.present(0)).is_err(), "{length} bytes");

@@ -212,11 +212,11 @@ fn only_a_final_refusal_is_a_keys_last_denial() {
     // the rest moves to another node, so that the next request waits for it
     assert!(!cluster.request(1, "k", 20, 0).allowed);
     cluster.run(10 * MS);
-    let ticket = queue(&mut cluster, 0, 10, 0).expect("it waits");
+    let ticket = queue(&mut cluster, 0, 5, 0).expect("it waits");
     assert!(cluster.answer(ticket)[0].allowed);
     assert_eq!(last(&cluster), Some(Reason::OverLimit));
     cluster.run(SECOND);
     cluster.crash(1);
-    assert!(!cluster.request(0, "k", 1, 0).allowed);
+    assert!(!cluster.request(0, "k", 5, 0).allowed);
     assert_eq!(last(&cluster), Some(Reason::Unconfirmed));
 }

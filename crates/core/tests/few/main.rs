@@ -8,7 +8,7 @@ mod store;
 use spillgate_core::decision::{Check, CheckError, LimitRef};
 use spillgate_core::limit::{Algorithm, Limits};
 use spillgate_core::node::Attempt;
-use spillgate_core::share::WHOLE;
+use spillgate_core::slice::share::WHOLE;
 use spillgate_core::time::Nanos;
 
 use nodes::{Cluster, FORGET, MACHINES, limits, node, replica};

@@ -6,7 +6,7 @@ use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
-use spillgate_core::time::{Nanos, Now};
+use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 
 pub const TICK: Nanos = Nanos::from_millis(10);
@@ -95,7 +95,7 @@ impl Cluster {
     }
 
     pub fn present(&self) -> Now {
-        Now { at: self.now, wall: 1_700_000_000_000_000_000 + self.now.0 }
+        Now { at: Instant::after_start(self.now), wall: 1_700_000_000_000_000_000 + self.now.0 }
     }
 
     /// Calls a node, then delivers messages until none is left.

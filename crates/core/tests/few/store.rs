@@ -1,9 +1,9 @@
 //! Tests of what a node and a central store report to each other about a key.
 
-use spillgate_core::account::{StoreReply, StoreUsage};
 use spillgate_core::decision::{Check, LimitRef};
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::Attempt;
+use spillgate_core::store::{StoreReply, StoreUsage};
 use spillgate_core::time::Nanos;
 
 use crate::nodes::{Cluster, limits};

@@ -8,7 +8,7 @@ use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
-use spillgate_core::time::{Nanos, Now};
+use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 
 #[global_allocator]
@@ -60,7 +60,7 @@ fn ask(node: &Node, limit: &str, key: &str, cost: u64, now: Now) -> Decision {
 }
 
 fn at(ms: u64) -> Now {
-    Now { at: Nanos::from_millis(ms), wall: 1_700_000_000_000_000_000 + ms * 1_000_000 }
+    Now { at: Instant::after_start(Nanos::from_millis(ms)), wall: 1_700_000_000_000_000_000 + ms * 1_000_000 }
 }
 
 /// There is only one test, because the allocator counts for the whole process.

@@ -1,10 +1,8 @@
-//! `agreement`: once all links work and nobody uses tokens, all nodes know the same counters, and lent shares are back.
+//! `agreement`: once all links work and nobody uses tokens, lent shares are back.
 
-use std::collections::BTreeMap;
-
-use spillgate_core::policy::return_after;
+use spillgate_core::slice::policy::return_after;
 use spillgate_core::time::Nanos;
-use spillgate_core::view::{Explanation, ReplicaId};
+use spillgate_core::view::Explanation;
 
 use super::ground::{ClusterState, named};
 use super::{Checker, Finding};
@@ -15,26 +13,16 @@ use crate::stage::Stage;
 /// The rounding error of a share that has moved between nodes, in tokens.
 const ROUNDING: f64 = 0.001;
 
-type Of = (LimitIndex, KeyIndex, ReplicaId);
-
-/// **Counters.** A node tells its peers about every grant within a second. A peer that it could not reach gets all
-/// counters within a second after it is heard again. [`ClusterState::settling`] adds the time in transit, with as many
-/// attempts as the loss makes necessary. Then every node that still has the key knows the present counter of each
-/// running replica. For processes that have ended, nodes may know different counters for ever, because only the owner
-/// sends its counter.
-///
-/// **Shares.** A node returns a share that it got from others once nobody requests the key any more: after a quarter of
+/// A node returns a share that it got from others once nobody requests the key any more: after a quarter of
 /// a second, or after a minute if there are less than two tokens for each node (see [`return_after`]). Tokens used from
 /// a window stay with the node that granted them until the window ends, and so does the part of the share that they
-/// fill. While a node is missing, its share can't be returned.
+/// fill. A debt keeps its share until it is repaid. The share of a node that has crashed is back once the others have forgotten it.
 pub(super) struct Agreement<'s> {
     ground: ClusterState<'s>,
     settling: Option<Nanos>,
     at: Nanos,
     /// When a node last had requests for tokens.
     asked: Nanos,
-    own: BTreeMap<Of, u64>,
-    heard: Vec<(Endpoint, Of, u64)>,
     found: Option<Finding>,
 }
 
@@ -42,15 +30,7 @@ impl<'s> Agreement<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
         let ground = ClusterState::new(scenario);
         let settling = ground.settling();
-        Self {
-            ground,
-            settling,
-            at: Nanos::ZERO,
-            asked: Nanos::ZERO,
-            own: BTreeMap::new(),
-            heard: Vec::new(),
-            found: None,
-        }
+        Self { ground, settling, at: Nanos::ZERO, asked: Nanos::ZERO, found: None }
     }
 
     fn settled(&self, at: Nanos) -> bool {
@@ -58,36 +38,15 @@ impl<'s> Agreement<'s> {
         self.settling.is_some_and(|settling| at.since(since) >= settling) && self.ground.whole()
     }
 
-    fn compare(&mut self) {
-        for (node, of, granted) in std::mem::take(&mut self.heard) {
-            if let Some(own) = self.own.get(&of).filter(|own| **own != granted && **own > 0) {
-                let name = self.ground.scenario.nodes.name(node);
-                let what = format!(
-                    "{name} counts {granted} tokens granted by {}, which counts {own}, after {} without activity",
-                    of.2,
-                    self.at.since(self.ground.quiet_since())
-                );
-                let key = Some(named(self.ground.scenario, of.0, of.1));
-                self.found.get_or_insert(Finding { at: self.at, key, what });
-            }
-        }
-        self.own.clear();
-    }
-
     fn known(&mut self, node: Endpoint, limit: LimitIndex, key: KeyIndex, explanation: &Explanation) {
-        let mut counts = explanation.replicas.iter();
-        let Some(own) = counts.next() else { return };
-        self.own.insert((limit, key, own.replica.clone()), own.granted);
-        for count in counts {
-            self.heard.push((node, (limit, key, count.replica.clone()), count.granted));
-        }
         // refused requests also draw shares to their node
         let (scenario, quiet) = (self.ground.scenario, self.at.since(self.ground.quiet_since().max(self.asked)));
         // shares return from one node to the next
         let way = Nanos(self.ground.way().0 / 8 * scenario.nodes.all.len() as u64);
-        let kept = kept_for(scenario, limit, key).plus(way);
+        let kept = kept_for(scenario, limit, key).plus(way).max(self.ground.restored_within());
         let returned = self.settling.is_some_and(|settling| quiet >= settling.plus(kept));
-        if explanation.unacked > ROUNDING && returned && !scenario.is_crowded() && self.ground.nobody_missing() {
+        if explanation.unacked > ROUNDING && explanation.level >= 0.0 && returned && self.ground.nobody_missing(self.at)
+        {
             let (name, lent) = (scenario.nodes.name(node), explanation.unacked);
             let what = format!("{name} has not got back {lent} tokens that it lent, after {quiet} without activity");
             let key = Some(named(scenario, limit, key));
@@ -114,17 +73,13 @@ impl Checker for Agreement<'_> {
         if explanation.demand > 0.0 {
             self.asked = at;
         }
-        if at != self.at {
-            self.compare();
-            self.at = at;
-        }
+        self.at = at;
         if self.settled(at) {
             self.known(node, limit, key, explanation);
         }
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {
-        self.compare();
         self.found.take()
     }
 }

@@ -1,16 +1,21 @@
-//! Tracks for the checkers whether the cluster is undisturbed, and whether its promises still hold.
+//! Tracks for the checkers whether the cluster is undisturbed, and what its promises allow.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use spillgate_core::limit::Rule;
+use spillgate_core::limit::{OnPartition, Rule};
 use spillgate_core::time::Nanos;
 
 use crate::observe::{Fault, Observation};
 use crate::scenario::{Endpoint, EventKind, KeyIndex, Latency, LimitIndex, Profile, Scenario};
 
-/// Within this time a node tells its peers about every grant, and sends all counters to peers that are new or were
-/// silent.
+/// Within this time a node has sent its counts to peers that are new or were silent.
 const TOLD_WITHIN: Nanos = Nanos::from_secs(2);
+/// Within this time a node reports a grant to its peers.
+const REPORTED_WITHIN: Nanos = Nanos::SECOND;
+/// The same for a limit that takes a minute or more to refill.
+const SLOW_REPORTED_WITHIN: Nanos = Nanos::from_millis(50);
+/// After an eviction, a node asks for a recount within this time.
+const RECOUNT_WITHIN: Nanos = Nanos::from_secs(2);
 /// How many gossip rounds a message may have to wait on its way, with some to spare.
 const TICKS: u64 = 10;
 /// About how many bytes a node sends about a key.
@@ -22,13 +27,12 @@ const HEARD_WITHIN: Nanos = Nanos::SECOND;
 
 /// The state of the cluster, as far as promises depend on it.
 ///
-/// No promise holds in these cases:
-/// - Two running nodes are apart, so each side has a whole limit of its own. This happens when a running peer was
-///   silent for `forget_after` and counts as ended, and when a process reaches no other node and begins alone after
+/// A limit can be exceeded in these cases:
+/// - Two running nodes are apart, so each side has all that was left. This happens when a running peer was silent for
+///   `forget_after` and counts as ended, and when a process reaches no other node and begins alone after
 ///   `join_timeout`.
-/// - All processes that had a share have ended. Nobody knows what they granted, and new processes begin with full
-///   slices.
-/// - A node without room for all keys has forgotten some that held information.
+/// - Grants have died with their node.
+/// - A node without room for all keys has evicted some, which begin anew.
 ///
 /// A fault in the core must not excuse itself by setting nodes apart. So `ledger` checks that there was a reason.
 #[derive(Debug)]
@@ -36,26 +40,32 @@ pub(super) struct ClusterState<'s> {
     pub scenario: &'s Scenario,
     /// When the last fault, change of links or charge happened.
     disturbed: Nanos,
+    /// When the last fault or change of links happened.
+    troubled: Nanos,
+    /// The last sample at which the cluster had settled after all faults.
+    calm: Nanos,
+    settling: Option<Nanos>,
+    way: Nanos,
     /// How many changes of links, paused nodes and running peers that are called dead there are at this time.
     troubles: usize,
     /// Since when `troubles` has been above 0.
     since: Nanos,
     running: BTreeSet<Endpoint>,
     called_dead: BTreeSet<(Endpoint, Endpoint)>,
-    /// How many processes were started.
-    pub started: u64,
-    /// How many processes crashed, or left while some peers could not hear them.
-    pub crashed: u64,
+    /// Nodes that have crashed, or have left while some peers could not hear them, and have not started again.
+    missing: BTreeSet<Endpoint>,
+    forgotten: BTreeMap<(LimitIndex, KeyIndex), u64>,
+    /// The evictions that each node has last reported, and those of all processes together.
+    evictions: (BTreeMap<Endpoint, u64>, u64),
     /// Whether membership has ever called a peer dead.
-    pub any_dead: bool,
+    any_dead: bool,
     /// How many nodes have a share, and how many pairs of them are apart.
     sides: (usize, usize),
     /// The most sides at the same time. Each has a whole limit.
-    pub most_sides: usize,
+    most_sides: usize,
     /// Whether running nodes may be apart, because one was silent for too long or started when it could not reach all
     /// others.
     may_part: bool,
-    shares_lost: bool,
 }
 
 impl<'s> ClusterState<'s> {
@@ -63,17 +73,21 @@ impl<'s> ClusterState<'s> {
         Self {
             scenario,
             disturbed: Nanos::ZERO,
+            troubled: Nanos::ZERO,
+            calm: Nanos::ZERO,
+            settling: settling(scenario),
+            way: way(scenario),
             troubles: 0,
             since: Nanos::ZERO,
             running: BTreeSet::new(),
             called_dead: BTreeSet::new(),
-            started: 0,
-            crashed: 0,
+            missing: BTreeSet::new(),
+            forgotten: BTreeMap::new(),
+            evictions: (BTreeMap::new(), 0),
             any_dead: false,
             sides: (0, 0),
             most_sides: 1,
             may_part: false,
-            shares_lost: false,
         }
     }
 
@@ -82,27 +96,40 @@ impl<'s> ClusterState<'s> {
             Observation::Decided(d) | Observation::Probed(d) if d.verdict.allowed => self.disturbed = d.at,
             Observation::Links { at, over, .. } => self.trouble(*at, !over),
             Observation::Fault { at, fault } => self.fault(*at, *fault),
-            Observation::Sides { with_share, apart, sides, .. } => {
-                // before the first share nothing was granted, so nothing can be lost
-                self.shares_lost |= *with_share == 0 && self.sides.0 > 0;
+            Observation::Sides { at, with_share, apart, sides, .. } => {
                 self.most_sides = self.most_sides.max(*sides);
+                if self.sides != (*with_share, *apart) {
+                    (self.disturbed, self.troubled) = (*at, *at);
+                }
                 self.sides = (*with_share, *apart);
+                if self.has_settled(*at) {
+                    self.calm = *at;
+                }
+            }
+            Observation::Forgotten { limit, key, tokens, .. } => {
+                *self.forgotten.entry((*limit, *key)).or_default() += tokens;
+            }
+            Observation::Table { node, evictions, .. } => {
+                let before = self.evictions.0.insert(*node, *evictions).unwrap_or(0);
+                self.evictions.1 += evictions.saturating_sub(before);
             }
             _ => {}
         }
     }
 
     fn fault(&mut self, at: Nanos, fault: Fault) {
-        self.disturbed = at;
+        (self.disturbed, self.troubled) = (at, at);
         match fault {
             Fault::Up(node) => {
-                self.started += 1;
+                self.missing.remove(&node);
+                self.evictions.0.remove(&node);
                 self.may_part |= self.troubles > 0;
                 self.running.insert(node);
             }
             Fault::Crashed(node) | Fault::Gone(node) => {
-                // while some peers can't hear a leaving node, its tokens may be lost
-                self.crashed += u64::from(fault == Fault::Crashed(node) || self.troubles > 0);
+                if fault == Fault::Crashed(node) || self.troubles > 0 {
+                    self.missing.insert(node);
+                }
                 self.running.remove(&node);
                 let gone: Vec<_> = self.called_dead.iter().filter(|(n, p)| *n == node || *p == node).copied().collect();
                 for pair in gone {
@@ -129,7 +156,7 @@ impl<'s> ClusterState<'s> {
     }
 
     fn trouble(&mut self, at: Nanos, more: bool) {
-        self.disturbed = at;
+        (self.disturbed, self.troubled) = (at, at);
         if more {
             // a node without a share may not have met all others
             self.may_part |= self.running.len() > self.sides.0;
@@ -154,14 +181,49 @@ impl<'s> ClusterState<'s> {
         self.sides.1
     }
 
-    /// Whether the promises for this rule still hold.
-    pub fn holds_for(&self, rule: &Rule) -> bool {
-        use spillgate_core::limit::OnPartition;
-        // each side also grants what it believes the other side to hold
-        let split = rule.spec().on_partition == OnPartition::Continue && self.any_dead;
+    /// How many nodes have a share at this time.
+    pub const fn with_share(&self) -> usize {
+        self.sides.0
+    }
+
+    /// How many whole limits the cluster may have granted by, beside the one that it should.
+    pub fn further_limits(&self, rule: &Rule) -> usize {
+        // each node may also grant what it believes the others to hold
+        let continues = rule.spec().on_partition == OnPartition::Continue && self.any_dead;
+        let sides = if continues { self.scenario.nodes.all.len() } else { self.most_sides };
         // nodes whose wall clocks differ are in different windows, and each keeps the limit in its own
-        let differs = rule.algorithm().windowed() && clocks_differ(self.scenario);
-        !split && !differs && !self.scenario.is_crowded() && !self.shares_lost
+        sides - 1 + usize::from(rule.algorithm().windowed() && clocks_differ(self.scenario))
+    }
+
+    /// The tokens of this key that have died with their nodes.
+    pub fn forgotten(&self, limit: LimitIndex, key: KeyIndex) -> f64 {
+        self.forgotten.get(&(limit, key)).copied().unwrap_or(0) as f64
+    }
+
+    /// How many keys all processes have evicted, up to the last sample.
+    pub const fn evictions(&self) -> u64 {
+        self.evictions.1
+    }
+
+    /// All grants before this time have reached all nodes.
+    pub fn reported_until(&self, rule: &Rule) -> Nanos {
+        self.calm.since(if rule.is_slow() { SLOW_REPORTED_WITHIN } else { REPORTED_WITHIN }).since(self.way)
+    }
+
+    /// Whether the last fault is over, and the nodes have had time to catch up.
+    fn has_settled(&self, at: Nanos) -> bool {
+        self.whole() && self.settling.is_some_and(|settling| at.since(self.troubled) >= settling)
+    }
+
+    /// Whether all nodes must have all counts, and must have divided by the present members.
+    pub fn has_all_counts(&self, at: Nanos) -> bool {
+        let is_reported = at.since(self.disturbed) >= REPORTED_WITHIN.plus(self.way);
+        is_reported && self.has_settled(at) && self.nobody_missing(at)
+    }
+
+    /// How long tokens can be in no slice: as a piece in transit, or from an eviction until its recount.
+    pub fn restored_within(&self) -> Nanos {
+        if self.scenario.is_crowded() { RECOUNT_WITHIN.plus(self.way.times(2)) } else { self.way }
     }
 
     /// Whether all links and nodes work, apart from processes that have ended for good.
@@ -169,9 +231,10 @@ impl<'s> ClusterState<'s> {
         self.troubles == 0 && self.sides.1 == 0
     }
 
-    /// Whether all nodes run, or none has ever crashed.
-    pub fn nobody_missing(&self) -> bool {
-        self.crashed == 0 || self.running.len() == self.scenario.nodes.all.len()
+    /// Whether every node that has crashed is back, or has been forgotten by the others.
+    pub fn nobody_missing(&self, at: Nanos) -> bool {
+        let forgotten = self.scenario.nodes.forget_after.plus(self.settling.unwrap_or(Nanos::MAX));
+        self.missing.is_empty() || at.since(self.troubled) >= forgotten
     }
 
     /// When the last fault, change of links or charge happened.
@@ -180,18 +243,13 @@ impl<'s> ClusterState<'s> {
     }
 
     /// How long after the last disturbance all nodes must agree. `None` if links lose too many messages to tell.
-    pub fn settling(&self) -> Option<Nanos> {
-        let scenario = self.scenario;
-        let loss = worst_loss(scenario);
-        let keys = scenario.keys.len() as u64 * KEY_BYTES * 8 * 1_000_000_000 / narrowest(scenario);
-        (loss <= LOSS_MAX).then(|| TOLD_WITHIN.plus(self.way()).plus(Nanos(keys)).plus(scenario.nodes.stale_after))
+    pub const fn settling(&self) -> Option<Nanos> {
+        self.settling
     }
 
     /// The time in which a message arrives, with as many attempts as the loss makes necessary.
-    pub fn way(&self) -> Nanos {
-        let (scenario, loss) = (self.scenario, worst_loss(self.scenario));
-        let told = scenario.nodes.gossip_interval.times(TICKS).plus(longest_way(scenario).times(8));
-        told.times((1.0 / ((1.0 - loss) * (1.0 - loss))).ceil() as u64)
+    pub const fn way(&self) -> Nanos {
+        self.way
     }
 
     /// The time in which a node can ask all others: first one, then twice as many each time. `None` if messages are
@@ -204,7 +262,19 @@ impl<'s> ClusterState<'s> {
     }
 }
 
-fn clocks_differ(scenario: &Scenario) -> bool {
+fn settling(scenario: &Scenario) -> Option<Nanos> {
+    let keys = scenario.keys.len() as u64 * KEY_BYTES * 8 * 1_000_000_000 / narrowest(scenario);
+    let time = TOLD_WITHIN.plus(way(scenario)).plus(Nanos(keys)).plus(scenario.nodes.stale_after);
+    (worst_loss(scenario) <= LOSS_MAX).then_some(time)
+}
+
+fn way(scenario: &Scenario) -> Nanos {
+    let loss = worst_loss(scenario);
+    let told = scenario.nodes.gossip_interval.times(TICKS).plus(longest_way(scenario).times(8));
+    told.times((1.0 / ((1.0 - loss) * (1.0 - loss))).ceil() as u64)
+}
+
+pub(super) fn clocks_differ(scenario: &Scenario) -> bool {
     let changed = scenario.events.iter().any(|e| matches!(e.what, EventKind::Clock { .. }));
     changed || scenario.nodes.all.iter().any(|n| n.clock_ppm != 0 || n.wall_offset != 0)
 }

@@ -1,10 +1,10 @@
 //! `ledger`: the nodes' shares of a key never add up to more than the whole, and no slice holds more than its share of
 //! tokens.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use spillgate_core::node::Slice;
-use spillgate_core::share::{Share, WHOLE};
+use spillgate_core::slice::share::{Share, WHOLE};
 use spillgate_core::time::Nanos;
 
 use super::ground::{ClusterState, named};
@@ -40,17 +40,18 @@ impl Shares {
 /// Nodes that are apart have shares of different whole limits (see [`ClusterState`]), so their shares are not added up. Once
 /// they have met again, the sum must be right at once. They may be apart only for a reason: a silence of
 /// `forget_after`, or a start when not all nodes could be reached. A node must not take its first share before all
-/// nodes that it counts as members have heard of it. The sum is not checked either where nodes have no room for all
-/// keys, because they may forget what they have lent.
+/// nodes that it counts as members have heard of it.
 pub(super) struct Ledger<'s> {
     ground: ClusterState<'s>,
     shares: BTreeMap<(LimitIndex, KeyIndex), Shares>,
+    /// Nodes that have crashed or were told to leave. They grant nothing, so their shares don't count.
+    stopped: BTreeSet<Endpoint>,
     found: Option<Finding>,
 }
 
 impl<'s> Ledger<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
-        Self { ground: ClusterState::new(scenario), shares: BTreeMap::new(), found: None }
+        Self { ground: ClusterState::new(scenario), shares: BTreeMap::new(), stopped: BTreeSet::new(), found: None }
     }
 
     fn find(&mut self, at: Nanos, key: Option<(LimitIndex, KeyIndex)>, what: impl FnOnce(&Scenario) -> String) {
@@ -66,12 +67,12 @@ impl<'s> Ledger<'s> {
         shares.set(node, slice.share);
         let sum = shares.sum;
         if slice.level > slice.capacity {
-            let (level, capacity) = (slice.level, slice.capacity);
+            let (level, capacity) = (slice.level.millionths(), slice.capacity.millionths());
             self.find(at, Some(of), |s| {
                 format!("{} holds {level} millionths of a token, but has room for {capacity}", s.nodes.name(node))
             });
         }
-        if sum > u64::from(WHOLE) && self.ground.apart() == 0 && !self.ground.scenario.is_crowded() {
+        if sum > u64::from(WHOLE) && self.ground.apart() == 0 {
             let parts = self.shares[&of].by_node.clone();
             self.find(at, Some(of), |_| {
                 let part = |share: u64| share as f64 / f64::from(WHOLE);
@@ -90,8 +91,12 @@ impl Checker for Ledger<'_> {
     fn observe(&mut self, seen: &Observation<'_>) {
         self.ground.note(seen);
         match *seen {
-            Observation::Slice { at, node, limit, key, slice } => self.slice(at, node, (limit, key), slice),
-            Observation::Fault { fault: Fault::Crashed(node) | Fault::Gone(node), .. } => {
+            Observation::Slice { at, node, limit, key, slice } if !self.stopped.contains(&node) => {
+                self.slice(at, node, (limit, key), slice)
+            }
+            Observation::Fault { fault: Fault::Up(node), .. } => _ = self.stopped.remove(&node),
+            Observation::Fault { fault: Fault::Crashed(node) | Fault::Leaving(node), .. } => {
+                self.stopped.insert(node);
                 self.shares.values_mut().for_each(|shares| shares.set(node, 0));
             }
             Observation::Sides { at, too_early, .. } if too_early > 0 => {

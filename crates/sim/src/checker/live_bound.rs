@@ -16,12 +16,10 @@ const ROUNDING: f64 = 1e-4;
 /// the whole limit by itself. [`Excess`] tells how far the limit was really exceeded, and [`Stated`] compares that with
 /// the bounds.
 ///
-/// Keys with their own rule are left out, because the bound is that of the limit's rule. [`ClusterState`] tells when no
-/// promise holds. Nobody states the debt of a crashed process, so bounded limits are not checked after a crash.
+/// Keys with their own rule are left out, because the bound is that of the limit's rule. No node can state what is forgotten,
+/// what other sides grant, or what it has evicted. So forgotten tokens are subtracted, and `promise` checks the rest.
 pub(super) struct LiveBound<'s> {
     ground: ClusterState<'s>,
-    /// Whether no node may go into debt.
-    strict: bool,
     excess: ByKey<Excess>,
     faster: f64,
     stated: Vec<Stated>,
@@ -29,10 +27,9 @@ pub(super) struct LiveBound<'s> {
 }
 
 impl<'s> LiveBound<'s> {
-    pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
+    pub fn new(scenario: &'s Scenario) -> Self {
         Self {
             ground: ClusterState::new(scenario),
-            strict: strategy == "strict",
             excess: ByKey::new(scenario),
             faster: super::ground::fastest(scenario),
             stated: vec![Stated::default(); scenario.limits.len()],
@@ -44,11 +41,12 @@ impl<'s> LiveBound<'s> {
         let rule = self.ground.scenario.rule(request.limit, request.key);
         let excess = self.excess.at(request.limit, request.key, &Excess::EMPTY);
         let over = excess.admit_faster(rule, *at, request.cost, self.faster);
-        if over == 0.0 || (self.ground.crashed > 0 && !self.strict) {
+        let over = over - self.ground.forgotten(request.limit, request.key);
+        if over <= 0.0 {
             return;
         }
         let own = rule == self.ground.scenario.limits[request.limit].own_rule();
-        if own && self.ground.holds_for(rule) && self.ground.most_sides < 2 {
+        if own && self.ground.further_limits(rule) == 0 && !self.ground.scenario.is_crowded() {
             self.stated[request.limit].admitted(*at, request.key, over);
         }
     }

@@ -1,12 +1,13 @@
 //! Checkers watch a run for things that must never happen. Each has its own file, which explains why its rule holds.
 
 mod agreement;
+mod forgotten;
 mod ground;
-mod growth;
 mod ledger;
 mod live_bound;
 mod memory;
 mod not_for_good;
+mod nothing_lost;
 mod promise;
 
 use serde::{Deserialize, Serialize};
@@ -88,9 +89,10 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
     }
     vec![
         Box::new(promise::Promise::new(scenario, strategy)),
-        Box::new(live_bound::LiveBound::new(scenario, strategy)),
+        Box::new(live_bound::LiveBound::new(scenario)),
         Box::new(ledger::Ledger::new(scenario)),
-        Box::new(growth::Growth::new(scenario)),
+        Box::new(forgotten::Forgotten::new(scenario)),
+        Box::new(nothing_lost::NothingLost::new(scenario)),
         Box::new(agreement::Agreement::new(scenario)),
         Box::new(not_for_good::NotForGood::new(scenario, strategy)),
         Box::new(memory::Memory::new(scenario)),

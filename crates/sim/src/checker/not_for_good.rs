@@ -17,8 +17,7 @@ use crate::stage::Stage;
 ///
 /// These refusals are excused:
 /// - Links or nodes are still broken.
-/// - A node is missing, and its part of the tokens with it.
-/// - Nodes have no room for all keys, and lose what they evict.
+/// - A node has crashed, and the others have not forgotten it yet.
 /// - Under `gossip`, a link or node has ever been in trouble. Nodes assume nothing about silent peers. When they hear a
 ///   peer again, they charge all its grants at once, to a bucket that was full and gained no refill in the meantime.
 pub(super) struct NotForGood<'s> {
@@ -68,11 +67,8 @@ impl<'s> NotForGood<'s> {
         } else {
             quiet.as_secs_f64() * rule.rate().per_second() >= rule.capacity() as f64 + worst
         };
-        let settled = self.settling.is_some_and(|settling| quiet >= settling);
-        let excused = !self.ground.whole()
-            || !self.ground.nobody_missing()
-            || self.gossip && self.troubled
-            || scenario.is_crowded();
+        let settled = self.settling.is_some_and(|settling| quiet >= settling.max(self.ground.restored_within()));
+        let excused = !self.ground.whole() || !self.ground.nobody_missing(*at) || self.gossip && self.troubled;
         let answered = match verdict.reason {
             Reason::OverLimit => true,
             Reason::Unconfirmed => self.ground.asked_within().is_some_and(|time| time <= rule.spec().confirm_wait),

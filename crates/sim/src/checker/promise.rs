@@ -17,12 +17,11 @@ const ROUNDING: f64 = 1e-4;
 /// `bounded`, a node whose peers do not answer may go into debt by its part of `max_overshoot`, or by one token if that
 /// is more.
 ///
-/// The checker allows for three things:
+/// The checker allows for these things:
 /// - Nodes refill by their own clocks, so the limit refills as fast as the fastest clock runs.
-/// - A node that crashes forgets its debt, so every process that was started may be in debt.
-/// - Nodes that are apart have one limit for each side.
-///
-/// [`ClusterState`] tells when no promise holds.
+/// - Grants that have died with their node can be made again. The checker `forgotten` limits them.
+/// - Nodes that are apart have one limit for each side (see [`ClusterState::further_limits`]).
+/// - An evicted key begins anew, so each eviction allows one more capacity.
 pub(super) struct Promise<'s> {
     ground: ClusterState<'s>,
     strict: bool,
@@ -30,7 +29,8 @@ pub(super) struct Promise<'s> {
     promises: bool,
     faster: f64,
     excess: ByKey<Excess>,
-    found: Option<Finding>,
+    /// The worst excess beyond all that is allowed without evictions, in capacities.
+    worst: Option<(f64, Finding)>,
 }
 
 impl<'s> Promise<'s> {
@@ -41,25 +41,27 @@ impl<'s> Promise<'s> {
             promises: strategy != "gossip",
             faster: fastest(scenario),
             excess: ByKey::new(scenario),
-            found: None,
+            worst: None,
         }
     }
 
     fn admitted(&mut self, Decided { at, request, .. }: &Decided) {
         let scenario = self.ground.scenario;
         let rule = scenario.rule(request.limit, request.key);
-        // every further side has its own limit
-        let further = self.ground.most_sides as f64 - 1.0;
+        let further = self.ground.further_limits(rule) as f64;
         let excess = self.excess.at(request.limit, request.key, &Excess::EMPTY);
         let over = excess.admit_faster(rule, *at, request.cost, self.faster + further);
         let over = (over - further * rule.capacity() as f64).max(0.0);
-        if over == 0.0 || self.found.is_some() {
+        if over == 0.0 {
             return;
         }
-        let allowed = self.allowed(rule, scenario.limits[request.limit].max_overshoot());
-        if over > allowed + ROUNDING * rule.capacity() as f64 && self.ground.holds_for(rule) {
+        let promised = self.allowed(rule, scenario.limits[request.limit].max_overshoot());
+        let allowed = promised + self.ground.forgotten(request.limit, request.key);
+        let beyond = (over - allowed) / rule.capacity() as f64 - ROUNDING;
+        if beyond > self.worst.as_ref().map_or(0.0, |(worst, _)| *worst) {
             let what = format!("the limit was exceeded by {over:.3} tokens, and at most {allowed:.3} are allowed");
-            self.found = Some(Finding { at: *at, key: Some(named(scenario, request.limit, request.key)), what });
+            let key = Some(named(scenario, request.limit, request.key));
+            self.worst = Some((beyond, Finding { at: *at, key, what }));
         }
     }
 
@@ -67,7 +69,7 @@ impl<'s> Promise<'s> {
         if self.strict {
             return 0.0;
         }
-        (max_overshoot * rule.capacity() as f64).max(self.ground.started as f64)
+        (max_overshoot * rule.capacity() as f64).max(self.ground.scenario.nodes.all.len() as f64)
     }
 }
 
@@ -89,6 +91,8 @@ impl Checker for Promise<'_> {
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {
-        self.found.take()
+        // evictions are only known from the next sample
+        let evictions = self.ground.evictions() as f64;
+        self.worst.take().filter(|(beyond, _)| *beyond > evictions).map(|(_, finding)| finding)
     }
 }

@@ -1,9 +1,10 @@
 //! Tests the checkers with made-up observations and with sound runs.
 
+use spillgate_core::amount::Amount;
 use spillgate_core::node::Slice;
-use spillgate_core::share::WHOLE;
+use spillgate_core::slice::share::WHOLE;
 use spillgate_core::time::Nanos;
-use spillgate_core::view::{Explanation, ReplicaCount, ReplicaId};
+use spillgate_core::view::Explanation;
 
 use super::*;
 use crate::observe::{Decided, Fault, Reason, Request, Verdict};
@@ -98,21 +99,13 @@ fn a_stated_bound_below_the_truth_is_found() {
     assert_eq!(names(&find(&scenario, "gossip", &seen)), ["live-bound"]);
 }
 
-fn explanation(counts: &[(&str, u64)], unacked: f64) -> Explanation {
-    let count = |(node, granted): &(&str, u64)| ReplicaCount {
-        replica: ReplicaId { node: (*node).into(), incarnation: 1 },
-        granted: *granted,
-        refunded: 0,
-        recent: 0,
-        demand: 0.0,
-        age: Nanos::ZERO,
-    };
+fn explanation(level: f64, unacked: f64) -> Explanation {
     Explanation {
         algorithm: "token-bucket",
         accuracy: "strict",
         rate: "10/s".parse().expect("a rate"),
         capacity: 100,
-        level: 100.0,
+        level,
         unacked,
         allowance: 33.0,
         weight: 0.3,
@@ -121,38 +114,80 @@ fn explanation(counts: &[(&str, u64)], unacked: f64) -> Explanation {
         window: None,
         denied: None,
         denied_age: Nanos::ZERO,
-        replicas: counts.iter().map(count).collect(),
+        replicas: Vec::new(),
     }
 }
 
-/// What the checkers find when the first node reports `one` and the second `two`, after `seconds`.
-fn known(one: &Explanation, two: &Explanation, seconds: u64) -> Vec<(&'static str, Finding)> {
-    let at = Nanos::from_secs(seconds);
-    let known = |node, explanation| Observation::Known { at, node, limit: 0, key: 0, explanation: Some(explanation) };
-    find(&scenario(PLAIN), "strict", &[known(0, one), known(1, two)])
+const QUOTA: &str = "
+duration = '2s'
+[[limit]]
+algorithm = 'fixed-window'
+rate = '100/d'
+[[workload]]
+rate = '10/s'
+";
+
+fn known(seconds: u64, node: Endpoint, explanation: &Explanation) -> Observation<'_> {
+    Observation::Known { at: Nanos::from_secs(seconds), node, limit: 0, key: 0, explanation: Some(explanation) }
 }
 
 #[test]
 fn counts_from_nowhere_and_counts_that_never_arrive_are_found() {
-    let one = explanation(&[("n1", 10)], 0.0);
-    let (same, more, less) = (
-        explanation(&[("n2", 5), ("n1", 10)], 0.0),
-        explanation(&[("n2", 5), ("n1", 11)], 0.0),
-        explanation(&[("n2", 5), ("n1", 9)], 0.0),
-    );
-    assert_eq!(names(&known(&one, &same, 60)), [""; 0]);
-    assert_eq!(names(&known(&one, &more, 0)), ["counters-grow"]);
-    assert_eq!(names(&known(&one, &less, 0)), [""; 0]);
-    assert_eq!(names(&known(&one, &less, 60)), ["agreement"]);
-    let lent = explanation(&[("n1", 10)], 2.0);
-    assert_eq!(names(&known(&lent, &same, 60)), ["agreement"]);
+    let (scenario, ten) = (scenario(QUOTA), granted(0, 10));
+    let found = |seconds, level| {
+        let (right, other) = (explanation(90.0, 0.0), explanation(level, 0.0));
+        let seen = [Observation::Decided(&ten), known(seconds, 0, &right), known(seconds, 1, &other)];
+        names(&find(&scenario, "strict", &seen))
+    };
+    assert_eq!(found(60, 90.0), [""; 0]);
+    assert_eq!(found(0, 89.0), ["nothing-lost"]);
+    assert_eq!(found(0, 91.0), [""; 0]);
+    assert_eq!(found(60, 91.0), ["nothing-lost"]);
+}
+
+#[test]
+fn a_share_that_stays_lent_is_found() {
+    let found = |unacked| names(&find(&scenario(PLAIN), "strict", &[known(60, 0, &explanation(100.0, unacked))]));
+    assert_eq!((found(0.0), found(2.0)), (vec![], vec!["agreement"]));
+}
+
+#[test]
+fn only_the_last_grants_may_be_forgotten_and_made_again() {
+    let (scenario, at) = (scenario(QUOTA), Nanos::from_secs(20));
+    let (old, last) = (granted(10_000, 97), granted(19_990, 3));
+    let found = |tokens, again| {
+        let again = granted(21_000, again);
+        let seen = [
+            sides(0, 0),
+            Observation::Decided(&old),
+            Observation::Decided(&last),
+            sides(20_000, 0),
+            Observation::Fault { at, fault: Fault::Crashed(0) },
+            Observation::Forgotten { at, node: 0, limit: 0, key: 0, tokens },
+            Observation::Decided(&again),
+        ];
+        names(&find(&scenario, "strict", &seen))
+    };
+    assert_eq!(found(3, 3), [""; 0]);
+    assert_eq!(found(3, 4), ["promise"]);
+    assert_eq!(found(4, 4), ["forgotten"]);
+}
+
+#[test]
+fn each_eviction_allows_one_more_capacity() {
+    let found = |evictions, tokens| {
+        let table = Observation::Table { at: Nanos::SECOND, node: 0, keys: 1, evictions };
+        names(&find(&scenario(QUOTA), "strict", &[Observation::Decided(&granted(0, tokens)), table]))
+    };
+    assert_eq!((found(1, 200), found(1, 201)), (vec![], vec!["promise"]));
 }
 
 #[test]
 fn shares_that_add_up_to_more_than_the_whole_are_found() {
     let scenario = scenario(PLAIN);
     let slice = |node, share, level| {
-        let slice = Slice { share, level, capacity: i64::from(share) };
+        let (level, capacity) = (Amount::from_millionths(level), Amount::from_millionths(i64::from(share)));
+        let slice = Slice { share, level, capacity, total: level };
         Observation::Slice { at: Nanos::ZERO, node, limit: 0, key: 0, slice }
     };
     let found = |seen: &[Observation<'_>]| names(&find(&scenario, "strict", seen));
@@ -162,21 +197,6 @@ fn shares_that_add_up_to_more_than_the_whole_are_found() {
     let gone = Observation::Fault { at: Nanos::ZERO, fault: Fault::Crashed(0) };
     assert_eq!(found(&[slice(0, half, 0), gone, slice(1, more, 0)]), [""; 0]);
     assert_eq!(found(&[slice(0, half, i64::from(more))]), ["ledger"], "a slice that is too full");
-}
-
-#[test]
-fn a_counter_that_shrinks_is_found() {
-    let scenario = scenario(PLAIN);
-    let (before, after) = (explanation(&[("n1", 10)], 0.0), explanation(&[("n1", 9)], 0.0));
-    let known = |ms, explanation| Observation::Known {
-        at: Nanos::from_millis(ms),
-        node: 0,
-        limit: 0,
-        key: 0,
-        explanation: Some(explanation),
-    };
-    let found = find(&scenario, "strict", &[known(1, &before), known(2, &after)]);
-    assert_eq!((names(&found), found[0].1.at), (vec!["counters-grow"], Nanos::from_millis(2)));
 }
 
 #[test]

@@ -8,7 +8,7 @@ mod timeline;
 
 use std::collections::BTreeSet;
 
-use spillgate_core::time::{Nanos, Now};
+use spillgate_core::time::{Instant, Nanos, Now};
 
 pub use durations::{Durations, Spread};
 pub use excess::Excess;
@@ -30,10 +30,12 @@ struct Account {
     admitted: u64,
     central: u64,
     false_refusals: u64,
+    forgotten: u64,
 }
 
 impl Account {
-    const EMPTY: Self = Self { excess: Excess::EMPTY, offered: 0, admitted: 0, central: 0, false_refusals: 0 };
+    const EMPTY: Self =
+        Self { excess: Excess::EMPTY, offered: 0, admitted: 0, central: 0, false_refusals: 0, forgotten: 0 };
 }
 
 /// What was requested and admitted at one node, in tokens.
@@ -116,6 +118,7 @@ impl<'s> Measure<'s> {
             Observation::Sent { bytes, .. } => self.measures.traffic.add(*bytes as u64),
             Observation::Converged { took, .. } => self.convergence.add(*took),
             Observation::Bound { at, limit, tokens, .. } => self.bound(*at, *limit, *tokens),
+            Observation::Forgotten { limit, key, tokens, .. } => self.account(*limit, *key).forgotten += tokens,
             Observation::Links { .. } => self.spans.note(self.scenario, seen),
             Observation::Fault { at, fault } => {
                 self.spans.note(self.scenario, seen);
@@ -141,7 +144,7 @@ impl<'s> Measure<'s> {
             return;
         }
         let rule = self.scenario.rule(request.limit, request.key);
-        let now = Now { at: request.at, wall: WALL_AT_START + request.at.0 };
+        let now = Now { at: Instant::after_start(request.at), wall: WALL_AT_START + request.at.0 };
         let verdict = self.central.decide(rule, now, request.limit, request.key, request.cost);
         if !verdict.allowed {
             return;
@@ -237,6 +240,7 @@ impl<'s> Measure<'s> {
             let uncovered = self.stated[limit].uncovered();
             self.exceeded(limit, uncovered);
             self.classify(limit);
+            self.measures.limits[limit].forgotten = self.accounts[limit].iter().map(|a| a.forgotten).max().unwrap_or(0);
             // all plots of a scenario have the same length, whatever was observed last
             let last = Nanos(end.0.saturating_sub(1));
             self.slice(limit, last);

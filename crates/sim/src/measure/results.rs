@@ -76,6 +76,9 @@ pub struct LimitMeasures {
     pub overshoot: f64,
     /// The most by which one key exceeded the limit, in percent of its capacity.
     pub overshoot_percent: f64,
+    /// The most tokens of one key whose grants died with their nodes. The key can exceed the limit by that much.
+    #[serde(default)]
+    pub forgotten: u64,
     /// The key that exceeded the limit most, if any did.
     pub worst_key: Option<String>,
     /// Tokens admitted.
@@ -126,6 +129,7 @@ impl Measures {
         let value = match name {
             "overshoot" => most(|l| l.overshoot),
             "overshoot_percent" => most(|l| l.overshoot_percent),
+            "forgotten" => most(|l| l.forgotten as f64),
             "utilisation_percent" => self.utilisation() * 100.0,
             "over_admitted" => self.over_admitted as f64,
             "false_refusals" => self.false_refusals.count as f64,

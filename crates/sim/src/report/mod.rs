@@ -20,9 +20,10 @@ pub use html::html;
 pub use rivals::{Rival, SPILLGATE_STRATEGIES, rivals};
 
 /// Columns of the terminal's table: heading, measure and number of decimals.
-const COLUMNS: [(&str, &str, usize); 6] = [
+const COLUMNS: [(&str, &str, usize); 7] = [
     ("over tokens", "overshoot", 1),
     ("over %", "overshoot_percent", 1),
+    ("forgotten", "forgotten", 0),
     ("util %", "utilisation_percent", 1),
     ("conv p99 ms", "convergence_p99_ms", 1),
     ("wait p99 ms", "wait_p99_ms", 1),

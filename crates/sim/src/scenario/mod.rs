@@ -40,7 +40,6 @@ pub use published::{Figure, Published};
 pub use recorded::TraceRow;
 pub use requests::{Arrivals, Cost, KeyChoice, NodeChoice, Phases, Retry, Shape, Workload};
 pub use spillgate_toml::{Problem, Problems};
-pub(crate) use swarm::QUIET_AFTER;
 pub use swarm::Swarm;
 
 use crate::hash::WordHash;

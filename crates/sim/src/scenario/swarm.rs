@@ -9,8 +9,6 @@ use std::path::Path;
 
 use spillgate_toml::{Problems, Table};
 
-pub(crate) use draw::QUIET_AFTER;
-
 use super::{Scenario, expect, read_strategies};
 use crate::names;
 

@@ -148,7 +148,7 @@ impl<D: Design> Strategy for Limiters<D> {
         if let Some(verdict) = too_large(rule, request.cost) {
             return world.decide(request, verdict);
         }
-        let view = View::new(rule, self.peers.members(request.node), world.clock(request.node).at);
+        let view = View::new(rule, self.peers.members(request.node), world.clock(request.node).at.since_start());
         let keys = &mut self.nodes[request.node].keys;
         let key = keys.entry(key_of(request)).or_insert_with(|| KeyState::new(view));
         key.arrived += request.cost;
@@ -157,7 +157,7 @@ impl<D: Design> Strategy for Limiters<D> {
     }
 
     fn deliver(&mut self, world: &mut World<'_, Self::Message>, _from: Endpoint, to: Endpoint, all: &Arc<[Estimate]>) {
-        let (members, now) = (self.peers.members(to), world.clock(to).at);
+        let (members, now) = (self.peers.members(to), world.clock(to).at.since_start());
         // ignore estimates of this node itself, of members that are gone and of earlier processes
         let counts = |e: &&Estimate| self.peers.run(to, e.member) == Some(e.version.0);
         // the estimates of a key are next to each other
@@ -182,7 +182,7 @@ impl<D: Design> Strategy for Limiters<D> {
         self.peers.note(fault);
         match fault {
             Fault::Up(node) => {
-                self.nodes[node] = Process::new(world.clock(node).at);
+                self.nodes[node] = Process::new(world.clock(node).at.since_start());
                 let phase = Nanos(world.random().below(ESTIMATE.0));
                 world.timer(node, phase, 0);
             }
@@ -201,7 +201,7 @@ impl<D: Design> Strategy for Limiters<D> {
 
 impl<D: Design> Limiters<D> {
     fn estimate(&mut self, world: &World<'_, Arc<[Estimate]>>, node: Endpoint) {
-        let (members, now) = (self.peers.members(node), world.clock(node).at);
+        let (members, now) = (self.peers.members(node), world.clock(node).at.since_start());
         let process = &mut self.nodes[node];
         let passed = now.since(std::mem::replace(&mut process.estimated, now)).as_secs_f64();
         process.estimates += 1;

@@ -98,7 +98,7 @@ impl Strategy for DemandShare {
     }
 
     fn arrival(&mut self, world: &mut World<'_, Report>, request: &Request) {
-        let (rule, now) = (world.rule(request), world.clock(request.node).at);
+        let (rule, now) = (world.rule(request), world.clock(request.node).at.since_start());
         if let Some(verdict) = too_large(rule, request.cost) {
             return world.decide(request, verdict);
         }
@@ -120,7 +120,7 @@ impl Strategy for DemandShare {
             return;
         }
         let peer = &mut self.nodes[to].others[from];
-        peer.heard = Some(world.clock(to).at);
+        peer.heard = Some(world.clock(to).at.since_start());
         peer.demands = report.demands.iter().copied().collect();
         if !report.answer {
             self.tell(world, to, from, true);
@@ -146,13 +146,13 @@ impl Strategy for DemandShare {
         self.peers.note(fault);
         match fault {
             Fault::Up(node) => {
-                self.nodes[node] = Process::new(self.nodes.len(), world.clock(node).at);
+                self.nodes[node] = Process::new(self.nodes.len(), world.clock(node).at.since_start());
                 let phase = Nanos(world.random().below(PERIOD.0));
                 world.timer(node, phase, 0);
             }
             Fault::PeerUp { node, peer, .. } => self.nodes[node].others[peer] = Peer::default(),
             Fault::PeerDead { node, peer, .. } => {
-                let until = world.clock(node).at.plus(HOLD_DOWN);
+                let until = world.clock(node).at.since_start().plus(HOLD_DOWN);
                 self.nodes[node].others[peer].held_until = Some(until);
             }
             Fault::PeerLeft { node, peer, .. } if self.peers.run(node, peer).is_none() => {
@@ -185,7 +185,7 @@ impl DemandShare {
 
     /// Computes the demand, the hot keys and the node's shares, once in each round.
     fn share_out(&mut self, world: &World<'_, Report>, node: Endpoint) {
-        let now = world.clock(node).at;
+        let now = world.clock(node).at.since_start();
         let members = self.counted(node, now);
         let stale = PERIOD.times((3 * members as u64).max(10));
         let live: Vec<Endpoint> = self.peers.of(node).collect();

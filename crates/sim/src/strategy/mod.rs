@@ -6,6 +6,7 @@ pub(crate) mod cloud_control;
 pub(crate) mod demand_share;
 pub(crate) mod fixed_split;
 mod fluid;
+mod forgotten;
 mod meters;
 pub(crate) mod oracle;
 pub(crate) mod owner;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use spillgate_core::members::List;
+use spillgate_core::membership::List;
 
 use crate::scenario::Endpoint;
 

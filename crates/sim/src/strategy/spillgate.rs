@@ -8,10 +8,11 @@ use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Accuracy, Limits};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
-use spillgate_core::time::Nanos;
+use spillgate_core::time::{Instant, Nanos};
 use spillgate_core::view::ReplicaId;
 
 use super::Strategy;
+use super::forgotten::forgotten;
 use super::sides::{Side, Sides};
 use crate::observe::{Fault, Observation, Reason, Request, Verdict};
 use crate::scenario::{Endpoint, KeyIndex, LimitIndex, Scenario, limits_with};
@@ -28,7 +29,7 @@ const DUE: u64 = 2;
 const LOOK_EVERY: Nanos = Nanos::from_millis(5);
 /// A node without seeds waits at most this long for others to find it.
 const ALONE_MAX: Nanos = Nanos::SECOND;
-/// A leaving node waits at most this long until its peers have what it gave away.
+/// A leaving node waits at most this long until its peers have its counts.
 const LAST_WORD_MAX: Nanos = Nanos::from_secs(3);
 /// How many keys a shard should have. As in the daemon, nodes sweep their tables one shard at a time.
 const KEYS_PER_SHARD: usize = 256;
@@ -44,11 +45,11 @@ struct Process {
     /// Waiting requests by their numbers.
     waiting: BTreeMap<u64, Request>,
     /// When the timer for them expires.
-    due: Option<Nanos>,
+    due: Option<Instant>,
     /// Whether it accepts requests.
     ready: bool,
     /// Until when it waits for its peers, while it joins or leaves.
-    patience: Nanos,
+    patience: Instant,
     leaving: bool,
 }
 
@@ -174,11 +175,7 @@ impl Strategy for Spillgate {
     fn fault(&mut self, world: &mut World<'_, PeerMessage>, fault: Fault) {
         match fault {
             Fault::Up(node) => self.start(world, node),
-            Fault::Crashed(node) | Fault::Gone(node) => {
-                self.processes[node] = None;
-                self.sides.set(node, None);
-                self.tell_sides(world);
-            }
+            Fault::Crashed(node) | Fault::Gone(node) => self.end(world, node),
             Fault::Leaving(node) => {
                 let now = world.clock(node).at;
                 let Some(process) = &mut self.processes[node] else { return };
@@ -276,8 +273,21 @@ impl Spillgate {
         world.timer(node, phase, TICK);
     }
 
+    /// Ends a process, and reports what dies with it.
+    fn end(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
+        let Some(Process { node: dying, .. }) = self.processes[node].take() else { return };
+        self.sides.set(node, None);
+        self.tell_sides(world);
+        let at = world.stage().scenario_time();
+        world.observe(&Observation::Table { at, node, keys: dying.len(), evictions: dying.evictions() });
+        let survivors: Vec<&Node> = self.processes.iter().flatten().map(|process| &process.node).collect();
+        for (limit, key, tokens) in forgotten(world.scenario(), &dying, &survivors, world.clock(node)) {
+            world.observe(&Observation::Forgotten { at, node, limit, key, tokens });
+        }
+    }
+
     /// Lets a joining node accept requests once it can grant any, and ends a leaving node's process once its peers have
-    /// what it gave away. Both stop waiting when `patience` is over.
+    /// its counts. Both stop waiting when `patience` is over.
     fn look(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let Some(process) = &self.processes[node] else { return };
         let is_over = world.clock(node).at >= process.patience;
@@ -294,7 +304,7 @@ impl Spillgate {
         self.call(world, node, |node, now, out| node.set_meeting(meeting, now, out));
         let Some(process) = &mut self.processes[node] else { return };
         let standing = process.node.standing();
-        process.ready = is_over || standing.has_share || standing.early;
+        process.ready = is_over || standing.may_grant();
         if process.ready { world.admit_traffic(node) } else { world.timer(node, LOOK_EVERY, LOOK) }
     }
 

@@ -13,10 +13,9 @@ const HEALED_AT: u64 = 3400;
 /// How long requests come, in milliseconds. After the faults, nodes need time under load to reconnect, join and
 /// exchange messages.
 const DURATION: u64 = 5000;
-/// How long after the end of the workload nothing is in transit any more, in milliseconds. By then, waiting requests
-/// have their answers, and restarted nodes that could not join in time have started anyway.
-pub(crate) const QUIET_AFTER: u64 = 1000;
 
+/// The part of the limits that are daily quotas.
+const QUOTAS: f64 = 0.4;
 /// The most nodes that join.
 const JOINERS_MAX: u64 = 3;
 
@@ -125,6 +124,9 @@ impl Draw {
         let algorithm =
             self.one_of(&["token-bucket", "token-bucket", "leaky-bucket", "fixed-window", "sliding-window"]);
         let rate = self.magnitude(2, 2000);
+        if self.random.happens(QUOTAS) {
+            return self.quota(i, algorithm, rate);
+        }
         self.line(format_args!("\n[[limit]]\nname = \"l{i}\"\nalgorithm = \"{algorithm}\"\nrate = \"{rate}/s\""));
         let mut capacity = rate;
         if algorithm.ends_with("bucket") {
@@ -142,6 +144,13 @@ impl Draw {
             let wait = self.one_of(&[0, 5, 50, 200]);
             self.line(format_args!("confirm_wait = \"{wait}ms\""));
         }
+        Limit { windowed: !algorithm.ends_with("bucket"), rate, capacity }
+    }
+
+    /// A limit that hardly refills during the run. Requests at `rate` use it up by the end of the workload.
+    fn quota(&mut self, i: u64, algorithm: &str, rate: u64) -> Limit {
+        let capacity = rate * DURATION / 1000;
+        self.line(format_args!("\n[[limit]]\nname = \"l{i}\"\nalgorithm = \"{algorithm}\"\nrate = \"{capacity}/d\""));
         Limit { windowed: !algorithm.ends_with("bucket"), rate, capacity }
     }
 

@@ -1,0 +1,249 @@
+//! The PN-counter of one key.
+//!
+//! Slots hold cumulative counts, so it is harmless to apply one twice, late or out of order. Only the increase of a
+//! slot changes the key's level.
+
+use std::convert::Infallible;
+
+use bincode::{Decode, Encode};
+use crdts::{CmRDT, CvRDT};
+
+use crate::amount::Amount;
+use crate::time::{Instant, Nanos};
+
+/// The unit of [`Slot::changed`].
+const TENTH: Nanos = Nanos::from_millis(100);
+
+/// A short id for a run, valid only inside one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+pub struct RunIndex(pub u32);
+
+/// Whole tokens, granted and refunded.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Counted {
+    /// Tokens granted.
+    pub granted: u64,
+    /// Tokens refunded.
+    pub refunded: u64,
+}
+
+impl Counted {
+    /// Only a grant.
+    #[must_use]
+    pub const fn grant(granted: u64) -> Self {
+        Self { granted, refunded: 0 }
+    }
+
+    /// The sum of both.
+    #[must_use]
+    pub const fn plus(self, other: Self) -> Self {
+        Self {
+            granted: self.granted.saturating_add(other.granted),
+            refunded: self.refunded.saturating_add(other.refunded),
+        }
+    }
+
+    /// The increase since `before`.
+    #[must_use]
+    pub const fn since(self, before: Self) -> Self {
+        Self {
+            granted: self.granted.saturating_sub(before.granted),
+            refunded: self.refunded.saturating_sub(before.refunded),
+        }
+    }
+
+    /// Grants minus refunds.
+    #[must_use]
+    pub fn net(self) -> Amount {
+        Amount::tokens(self.granted.saturating_sub(self.refunded))
+            - Amount::tokens(self.refunded.saturating_sub(self.granted))
+    }
+}
+
+/// What one run has counted under a key, in one part of a window or since a bucket was last idle.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Slot {
+    /// The run.
+    pub run: RunIndex,
+    /// Tells the slots of a run apart. Each new slot begins at zero, under another serial number.
+    pub serial: u32,
+    /// The number of the window's part. 0 for a bucket.
+    pub part: u64,
+    /// The cumulative counts.
+    pub counted: Counted,
+    /// The number of the run's report that last changed the slot.
+    pub report: u64,
+    /// Whether the run has read this count from a snapshot. Several snapshots contain the same grants, so of such slots
+    /// only the highest counts.
+    pub is_restored: bool,
+    /// When this node last changed the slot, in tenths of a second since its start. Means nothing to other nodes.
+    pub changed: u32,
+}
+
+/// A slot as a node reports it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Count {
+    /// The slot.
+    pub slot: Slot,
+    /// Its increase in this report, for a receiver that has dropped the key. `None` if the receiver may have missed
+    /// earlier reports.
+    pub increase: Option<Counted>,
+    /// What is missing of the whole limit, as far as the sender knows. Under a slow limit, refunded tokens still count
+    /// as missing, because the receiver may not have the refund yet.
+    pub missing: Amount,
+    /// The key's last reset. 0 if there has been none recently.
+    pub reset: u64,
+}
+
+/// The slots of a key.
+///
+/// `crdts::PNCounter` keeps its counts in two trees, which take several hundred bytes for each key. This counter merges
+/// in the same way, and takes no more memory than its slots.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Counter(Box<[Slot]>);
+
+impl Counter {
+    /// The slots, the oldest first.
+    pub fn slots(&self) -> &[Slot] {
+        &self.0
+    }
+
+    /// This counter's state of `slot`.
+    pub fn find(&self, slot: &Slot) -> Option<&Slot> {
+        self.0.iter().find(|known| known.is_same(slot))
+    }
+
+    /// Removes the slots for which `keep` returns false.
+    pub fn retain(&mut self, keep: impl Fn(&Slot) -> bool) {
+        if !self.0.iter().all(&keep) {
+            self.0 = self.0.iter().copied().filter(keep).collect();
+        }
+    }
+
+    /// Assigns all slots to that part of a window.
+    pub fn move_to(&mut self, part: u64) {
+        self.0.iter_mut().for_each(|slot| slot.part = part);
+    }
+
+    /// The grants minus the refunds in that part of a window, without restored slots.
+    pub fn net_in(&self, part: u64) -> Amount {
+        self.0.iter().filter(|slot| slot.part == part && !slot.is_restored).map(|slot| slot.counted.net()).sum()
+    }
+}
+
+impl Slot {
+    /// The slot as it is when this node changes it at that instant.
+    pub(crate) const fn changed(self, at: Instant) -> Self {
+        Self { changed: (at.since_start().0 / TENTH.0) as u32, ..self }
+    }
+
+    /// When this node last changed the slot.
+    pub(crate) const fn changed_at(&self) -> Instant {
+        Instant::after_start(TENTH.times(self.changed as u64))
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        (self.run, self.serial) == (other.run, other.serial)
+    }
+}
+
+impl CmRDT for Counter {
+    type Op = Slot;
+    type Validation = Infallible;
+
+    fn validate_op(&self, _: &Slot) -> Result<(), Infallible> {
+        Ok(())
+    }
+
+    /// Keeps the larger of the known and the given counts.
+    fn apply(&mut self, slot: Slot) {
+        match self.0.iter_mut().find(|known| known.is_same(&slot)) {
+            Some(known) => {
+                let counted = known.counted.plus(slot.counted.since(known.counted));
+                *known = Slot { counted, ..if slot.report >= known.report { slot } else { *known } };
+            }
+            None => self.0 = self.0.iter().copied().chain([slot]).collect(),
+        }
+    }
+}
+
+impl CvRDT for Counter {
+    type Validation = Infallible;
+
+    fn validate_merge(&self, _: &Self) -> Result<(), Infallible> {
+        Ok(())
+    }
+
+    fn merge(&mut self, other: Self) {
+        if self.0.is_empty() {
+            *self = other;
+        } else {
+            other.0.into_iter().for_each(|slot| self.apply(slot));
+        }
+    }
+}
+
+impl FromIterator<Slot> for Counter {
+    fn from_iter<I: IntoIterator<Item = Slot>>(slots: I) -> Self {
+        let mut counter = Self::default();
+        slots.into_iter().for_each(|slot| counter.apply(slot));
+        counter
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crdts::Dot;
+    use crdts::pncounter::{Dir, Op, PNCounter};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn slots() -> impl Strategy<Value = Vec<Slot>> {
+        let slot = (0..3u32, 0..2u32, 0..1000u64, 0..1000u64).prop_map(|(run, serial, granted, refunded)| Slot {
+            run: RunIndex(run),
+            serial,
+            counted: Counted { granted, refunded },
+            ..Slot::default()
+        });
+        proptest::collection::vec(slot, 1..20)
+    }
+
+    /// The slots of the merged counters, in a fixed order.
+    fn merged(all: &[&[Slot]]) -> Vec<Slot> {
+        let mut counter = Counter::default();
+        all.iter().for_each(|slots| counter.merge(slots.iter().copied().collect()));
+        let mut slots = counter.slots().to_vec();
+        slots.sort_by_key(|slot| (slot.run, slot.serial));
+        slots
+    }
+
+    proptest! {
+        #[test]
+        fn merge_is_commutative_associative_and_idempotent(a in slots(), b in slots(), c in slots()) {
+            prop_assert_eq!(merged(&[&a, &b]), merged(&[&b, &a]));
+            prop_assert_eq!(merged(&[&merged(&[&a, &b]), &c]), merged(&[&a, &merged(&[&b, &c])]));
+            prop_assert_eq!(merged(&[&a, &a]), merged(&[&a]));
+        }
+
+        /// The model is the PN-counter of the crate `crdts`.
+        #[test]
+        fn reordered_and_repeated_slots_end_with_the_value_of_a_pn_counter(
+            slots in slots(), order in proptest::collection::vec(0..1000usize, 1..60),
+        ) {
+            let mut model = PNCounter::new();
+            for Slot { run, serial, counted, .. } in &slots {
+                model.apply(Op { dot: Dot::new((*run, *serial), counted.granted), dir: Dir::Pos });
+                model.apply(Op { dot: Dot::new((*run, *serial), counted.refunded), dir: Dir::Neg });
+            }
+            let (mut counter, mut increases) = (Counter::default(), Amount::ZERO);
+            for slot in order.iter().map(|i| i % slots.len()).chain(0..slots.len()).map(|i| slots[i]) {
+                let known = counter.find(&slot).map(|known| known.counted).unwrap_or_default();
+                increases += slot.counted.since(known).net();
+                counter.apply(slot);
+            }
+            prop_assert_eq!(counter.net_in(0).floor().to_string(), model.read().to_string());
+            prop_assert_eq!(increases, counter.net_in(0));
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Which cluster a table belongs to, and which snapshots it includes.
+
+use bincode::{Decode, Encode};
+
+use crate::time::Nanos;
+
+/// The most ancestors that a lineage remembers.
+pub const ANCESTORS_MAX: usize = 16;
+/// Nodes that stop together write their snapshots within this time. None of those snapshots replaces another.
+const TOGETHER: Nanos = Nanos::from_secs(60);
+
+/// Where the counts in a table come from. A cluster begins when a node finds no other with a table, and lasts as long
+/// as one node has that table.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Lineage {
+    /// Identifies the cluster. An older cluster has a smaller number. 0 stands for snapshots that name none.
+    pub cluster: u64,
+    /// Earlier clusters whose counts are included, each with the wall clock at which those counts were saved.
+    pub ancestors: Vec<(u64, u64)>,
+}
+
+/// What another table adds to a cluster's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Addition {
+    /// The cluster knows better.
+    Nothing,
+    /// The slots that the cluster lacks. The rest of the table comes from this cluster.
+    Slots,
+    /// Its usage, where that is higher. The cluster began from an earlier state of that table.
+    Usage,
+    /// The slots that the cluster lacks, and the rest of its usage where that is higher.
+    Both,
+}
+
+impl Lineage {
+    /// What a table of the lineage `other` adds, which was last current when the wall clock showed `saved`.
+    pub(crate) fn addition(&self, other: &Self, saved: u64) -> Addition {
+        if other.cluster == self.cluster {
+            return Addition::Slots;
+        }
+        match self.included(other.cluster) {
+            Some(included) if saved.saturating_add(TOGETHER.0) <= included => Addition::Nothing,
+            Some(_) => Addition::Usage,
+            None if other.included(self.cluster).is_some() => Addition::Slots,
+            None => Addition::Both,
+        }
+    }
+
+    fn included(&self, cluster: u64) -> Option<u64> {
+        self.ancestors.iter().find(|(ancestor, _)| *ancestor == cluster).map(|(_, saved)| *saved)
+    }
+
+    /// Records that these ancestors are included.
+    pub(crate) fn include(&mut self, ancestors: impl IntoIterator<Item = (u64, u64)>) {
+        self.ancestors.extend(ancestors.into_iter().filter(|(cluster, _)| *cluster != self.cluster));
+        self.ancestors.sort_unstable_by(|a, b| b.cmp(a));
+        self.ancestors.dedup_by_key(|(cluster, _)| *cluster);
+        self.ancestors.truncate(ANCESTORS_MAX);
+    }
+
+    /// Records that a table of the lineage `other` is included, as it was when the wall clock showed `saved`.
+    pub(crate) fn include_table(&mut self, other: &Self, saved: u64) {
+        self.include(other.ancestors.iter().copied().chain([(other.cluster, saved)]));
+    }
+}

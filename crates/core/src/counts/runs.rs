@@ -1,0 +1,230 @@
+//! The runs whose counts a node knows, and up to which report it knows them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+use crdts::{CmRDT as _, Dot, VClock};
+
+use super::counter::{RunIndex, Slot};
+use crate::time::{Instant, Nanos};
+
+/// The most runs that a node remembers, unless more have counts that not all members have.
+pub const RUNS_KEPT: usize = 8192;
+/// The slots of a settled run are folded after this time at the latest. The run is forgotten after twice this time.
+const FOLD_WITHIN: Nanos = Nanos::from_secs(86_400);
+
+/// A run of a node.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct RunId {
+    /// The node's id.
+    pub node: Arc<str>,
+    /// The run's number.
+    pub number: u64,
+}
+
+/// How far a node has the reports of a run.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Progress {
+    /// The run.
+    pub run: RunId,
+    /// The node has all reports up to this number.
+    pub complete: u64,
+    /// The last report of which it has a part.
+    pub highest: u64,
+    /// If the run is settled, the seconds until the node forgets it.
+    pub forgotten_in: Option<u64>,
+    /// Whether its slots are folded.
+    pub is_folded: bool,
+}
+
+/// A run that has ended is first settled and then folded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// All members have its reports up to this number, but may lack later ones.
+    Open { stable: u64 },
+    /// All members have all its reports.
+    Settled { forgotten: Instant },
+    /// Its slots are dropped, and its counts stay only in the levels.
+    Folded { forgotten: Instant },
+}
+
+#[derive(Debug)]
+struct Known {
+    id: RunId,
+    highest: u64,
+    state: State,
+}
+
+/// The runs that a node knows. Indices are never reused.
+#[derive(Debug, Default)]
+pub struct Runs {
+    known: BTreeMap<RunIndex, Known>,
+    indices: BTreeMap<RunId, RunIndex>,
+    /// For each run, the number up to which this node has all reports.
+    digest: VClock<RunIndex>,
+    last_index: u32,
+    /// Changes whenever slots are to be folded.
+    folds: u32,
+}
+
+impl Runs {
+    /// The index of a run, which is added if it is new.
+    pub fn index(&mut self, id: &RunId) -> RunIndex {
+        if let Some(index) = self.indices.get(id) {
+            return *index;
+        }
+        self.last_index += 1;
+        let index = RunIndex(self.last_index);
+        self.indices.insert(id.clone(), index);
+        self.known.insert(index, Known { id: id.clone(), highest: 0, state: State::Open { stable: 0 } });
+        index
+    }
+
+    pub fn find(&self, id: &RunId) -> Option<RunIndex> {
+        self.indices.get(id).copied()
+    }
+
+    /// The last report of the run of which this node has a part.
+    pub fn highest(&self, run: RunIndex) -> u64 {
+        self.known.get(&run).map_or(0, |known| known.highest)
+    }
+
+    /// `None` if the run has been forgotten.
+    pub fn id(&self, run: RunIndex) -> Option<&RunId> {
+        self.known.get(&run).map(|known| &known.id)
+    }
+
+    pub fn len(&self) -> usize {
+        self.known.len()
+    }
+
+    /// The number up to which this node has all reports of the run.
+    pub fn complete(&self, run: RunIndex) -> u64 {
+        self.digest.get(&run)
+    }
+
+    /// [`Self::complete`] for a run that may be unknown.
+    pub fn complete_of(&self, id: &RunId) -> u64 {
+        self.find(id).map_or(0, |run| self.complete(run))
+    }
+
+    /// Records that this node has a part of that report. Other members may lack it.
+    pub fn note(&mut self, run: RunIndex, report: u64) {
+        if let Some(known) = self.known.get_mut(&run).filter(|known| report > known.highest) {
+            known.highest = report;
+            if !matches!(known.state, State::Open { .. }) {
+                known.state = State::Open { stable: 0 };
+            }
+        }
+    }
+
+    /// Records that this node has all reports of a run up to the one that `dot` names.
+    pub fn advance(&mut self, dot: Dot<RunIndex>) {
+        if self.known.contains_key(&dot.actor) {
+            self.note(dot.actor, dot.counter);
+            self.digest.apply(dot);
+        }
+    }
+
+    /// The number up to which all members have the reports of a run.
+    pub fn stable(&self, run: RunIndex) -> u64 {
+        match self.known.get(&run).map(|known| known.state) {
+            Some(State::Open { stable }) => stable.min(self.complete(run)),
+            _ => u64::MAX,
+        }
+    }
+
+    pub fn set_stable(&mut self, run: RunIndex, report: u64) {
+        if let Some(Known { state: State::Open { stable }, .. }) = self.known.get_mut(&run) {
+            *stable = report.max(*stable);
+        }
+    }
+
+    /// Whether all members have the slot, so that no node will need it from this one.
+    pub fn is_stable(&self, slot: &Slot) -> bool {
+        slot.report <= self.stable(slot.run)
+    }
+
+    pub fn is_folded(&self, run: RunIndex) -> bool {
+        self.known.get(&run).is_none_or(|known| matches!(known.state, State::Folded { .. }))
+    }
+
+    /// A number that changes whenever slots are to be folded.
+    pub const fn folds(&self) -> u32 {
+        self.folds
+    }
+
+    /// The progress of every run that has reported anything.
+    pub fn progress(&self, now: Instant) -> impl Iterator<Item = Progress> {
+        self.known.iter().filter(|(_, known)| known.highest > 0).map(move |(run, known)| Progress {
+            run: known.id.clone(),
+            complete: self.complete(*run),
+            highest: known.highest,
+            forgotten_in: match known.state {
+                State::Open { .. } => None,
+                State::Settled { forgotten } | State::Folded { forgotten } => Some(forgotten.since(now).as_secs_ceil()),
+            },
+            is_folded: matches!(known.state, State::Folded { .. }),
+        })
+    }
+
+    /// Replaces the progress of all runs, because the table is replaced.
+    pub fn replace(&mut self, progress: &[Progress], now: Instant) {
+        self.digest = VClock::new();
+        self.known.values_mut().for_each(|known| (known.highest, known.state) = (0, State::Open { stable: 0 }));
+        for Progress { run, complete, highest, forgotten_in, is_folded } in progress {
+            let index = self.index(run);
+            self.digest.apply(Dot::new(index, *complete));
+            let state = match forgotten_in.map(|secs| now.plus(Nanos::from_secs(secs))) {
+                None => State::Open { stable: 0 },
+                Some(forgotten) if *is_folded => State::Folded { forgotten },
+                Some(forgotten) => State::Settled { forgotten },
+            };
+            self.known.insert(index, Known { id: run.clone(), highest: *highest.max(complete), state });
+        }
+    }
+
+    /// Settles the runs that are not members, because all members have divided without them. With `may_fold`, folds all
+    /// settled runs.
+    pub fn settle(&mut self, is_member: impl Fn(&RunId) -> bool, may_fold: bool, now: Instant) {
+        for known in self.known.values_mut().filter(|known| !is_member(&known.id)) {
+            if let State::Open { .. } = known.state {
+                known.state = State::Settled { forgotten: now.plus(FOLD_WITHIN.times(2)) };
+            }
+        }
+        self.fold(if may_fold { Instant::NEVER } else { now });
+        let folded = self.known.iter().filter(|(_, known)| matches!(known.state, State::Folded { .. }));
+        let oldest: Vec<RunIndex> = folded.map(|(run, _)| *run).take(self.len().saturating_sub(RUNS_KEPT)).collect();
+        oldest.into_iter().for_each(|run| self.forget(run));
+        // a copy may have brought slots of runs that were already folded
+        self.folds = self.folds.wrapping_add(1);
+    }
+
+    /// Folds and forgets the runs whose time has come.
+    pub fn expire(&mut self, now: Instant) {
+        self.fold(now);
+        let is_due = |known: &Known| matches!(known.state, State::Folded { forgotten } if forgotten <= now);
+        let due: Vec<RunIndex> = self.known.iter().filter(|(_, known)| is_due(known)).map(|(run, _)| *run).collect();
+        due.into_iter().for_each(|run| self.forget(run));
+    }
+
+    /// Folds the settled runs that are due by `time`.
+    fn fold(&mut self, time: Instant) {
+        for known in self.known.values_mut() {
+            if let State::Settled { forgotten } = known.state
+                && forgotten.minus(FOLD_WITHIN) <= time
+            {
+                known.state = State::Folded { forgotten };
+                self.folds = self.folds.wrapping_add(1);
+            }
+        }
+    }
+
+    fn forget(&mut self, run: RunIndex) {
+        if let Some(known) = self.known.remove(&run) {
+            self.indices.remove(&known.id);
+            self.digest.dots.remove(&run);
+        }
+    }
+}

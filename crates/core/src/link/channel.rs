@@ -1,0 +1,247 @@
+//! Numbered messages to one peer.
+//!
+//! Messages are processed once, in order. The transport keeps the order and repeats lost packets, but messages get lost
+//! when a connection breaks. So each message is kept until the peer has confirmed it. It is sent again on a new
+//! connection, or when the peer has received a later message without it.
+
+use std::collections::VecDeque;
+
+use super::wire::{self, Header, Item, MESSAGE_BYTES, Reports};
+use crate::time::{Instant, Nanos, Now};
+use crate::view::{PeerState, PeerView, ReplicaId};
+
+/// The messages between this node and one peer.
+#[derive(Debug, Default)]
+pub struct Channel {
+    /// When the peer's last message arrived.
+    heard: Option<Instant>,
+    /// The shortest recent round trip.
+    trip: Option<Nanos>,
+    clock_offset: Option<f64>,
+    /// Messages sent, received, and sent again.
+    messages: (u64, u64, u64),
+    /// Encoded items that wait to be sent. The complete messages in `full` go first.
+    items: Vec<u8>,
+    full: VecDeque<Vec<u8>>,
+    /// Whether to send a message at once, even without items.
+    is_due: bool,
+    sent_at: Instant,
+    /// The numbers of the last message sent and of the last one processed.
+    sent: u64,
+    taken: u64,
+    /// Messages that the peer has not confirmed: number, when last sent, items.
+    kept: VecDeque<(u64, Instant, Vec<u8>)>,
+    /// How many of the last kept messages are to be sent again.
+    lost: usize,
+    /// The bytes in `items`, `full` and `kept`.
+    backlog: usize,
+    /// The peer's clock in its last message, and when that arrived.
+    echo: (u64, Instant),
+}
+
+const fn micros(time: Nanos) -> u64 {
+    time.0 / 1000
+}
+
+impl Channel {
+    /// Queues an item.
+    pub fn queue(&mut self, item: &Item) {
+        let before = self.items.len();
+        wire::append_item(item, &mut self.items);
+        self.backlog += self.items.len() - before;
+        if self.items.len() >= MESSAGE_BYTES {
+            self.full.push_back(std::mem::take(&mut self.items));
+        }
+    }
+
+    /// The bytes of the items that the peer has not confirmed.
+    pub const fn backlog(&self) -> usize {
+        self.backlog
+    }
+
+    /// The shortest recent round trip.
+    pub const fn trip(&self) -> Option<Nanos> {
+        self.trip
+    }
+
+    /// When the peer's last message arrived.
+    pub const fn heard(&self) -> Option<Instant> {
+        self.heard
+    }
+
+    /// Whether a message must not wait for the next tick.
+    pub const fn is_due(&self) -> bool {
+        self.is_due || self.lost > 0
+    }
+
+    /// Sends a message at once, even without items.
+    pub const fn hurry(&mut self) {
+        self.is_due = true;
+    }
+
+    /// Sends all messages again that the peer has not confirmed.
+    pub fn resend(&mut self) {
+        self.lost = self.kept.len();
+    }
+
+    /// Whether [`Self::next`] has a message: items, a confirmation that is due, or a keep-alive after `idle`.
+    pub fn has_next(&self, now: Instant, idle: Nanos) -> bool {
+        self.is_due
+            || self.lost > 0
+            || !self.items.is_empty()
+            || !self.full.is_empty()
+            || now.since(self.sent_at) >= idle
+    }
+
+    /// The next message to send.
+    pub fn next(&mut self, reports: Reports, now: Now) -> Vec<u8> {
+        let (echo, came) = self.echo;
+        let (at, echo) = (micros(now.at.since_start()), (echo, micros(now.at.since(came))));
+        let header = Header { number: 0, taken: self.taken, at, echo, wall: now.wall / 1000, reports };
+        (self.sent_at, self.is_due) = (now.at, false);
+        self.messages.0 += 1;
+        if self.lost > 0 {
+            self.messages.2 += 1;
+        } else {
+            let items = self.full.pop_front().unwrap_or_else(|| std::mem::take(&mut self.items));
+            if items.is_empty() {
+                return wire::encode(&header, &[]);
+            }
+            (self.sent, self.lost) = (self.sent + 1, 1);
+            self.kept.push_back((self.sent, now.at, items));
+        }
+        let place = self.kept.len() - self.lost;
+        self.lost -= 1;
+        let (number, sent, items) = &mut self.kept[place];
+        *sent = now.at;
+        wire::encode(&Header { number: *number, ..header }, items)
+    }
+
+    /// Processes the header of a received message. Returns false if its items must not be processed, because they
+    /// already were, or because an earlier message is missing.
+    pub fn receive(&mut self, header: &Header, now: Now) -> bool {
+        self.messages.1 += 1;
+        self.heard = Some(now.at);
+        while let Some((.., items)) = self.kept.pop_front_if(|(number, ..)| *number <= header.taken) {
+            self.backlog -= items.len();
+        }
+        self.lost = self.lost.min(self.kept.len());
+        if self.kept.front().is_some_and(|(_, sent, _)| micros(sent.since_start()) < header.echo.0) {
+            self.resend();
+        }
+        self.measure(header, now);
+        self.is_due |= (1..=self.taken).contains(&header.number);
+        let is_next = header.number == self.taken + 1;
+        self.taken += u64::from(is_next);
+        is_next
+    }
+
+    /// Measures the round trip and the difference between the wall clocks.
+    fn measure(&mut self, header: &Header, now: Now) {
+        self.echo = (header.at, now.at);
+        let (echo, held) = header.echo;
+        if echo == 0 {
+            return;
+        }
+        let trip = micros(now.at.since_start()).saturating_sub(echo).saturating_sub(held);
+        let trip = Nanos(trip.saturating_mul(1000).max(1));
+        // the shortest recent one, because longer ones include waiting
+        self.trip = Some(self.trip.map_or(trip, |known| trip.min(Nanos(known.0 + known.0 / 16))));
+        let theirs = header.wall as f64 / 1e6 + trip.as_secs_f64() / 2.0;
+        let offset = theirs - now.wall as f64 / 1e9;
+        self.clock_offset = Some(self.clock_offset.map_or(offset, |known| known + (offset - known) / 8.0));
+    }
+
+    /// Whether the peer has sent a message recently.
+    pub fn is_live(&self, now: Instant, stale_after: Nanos) -> bool {
+        let patience = stale_after.max(self.trip.unwrap_or_default().times(5));
+        self.heard.is_some_and(|heard| now.since(heard) < patience)
+    }
+
+    /// This process was paused for that time, so it has missed the peer's messages.
+    pub fn excuse_silence(&mut self, pause: Nanos) {
+        self.heard = self.heard.map(|heard| heard.plus(pause));
+    }
+
+    /// How this node sees the peer.
+    pub fn view(&self, replica: ReplicaId, now: Instant, stale_after: Nanos) -> PeerView {
+        PeerView {
+            replica,
+            state: match (self.trip.is_some(), self.is_live(now, stale_after)) {
+                (false, _) => PeerState::Joining,
+                (true, true) => PeerState::Alive,
+                (true, false) => PeerState::Silent,
+            },
+            round_trip: self.trip,
+            news_age: self.heard.map(|heard| now.since(heard)),
+            clock_offset: self.clock_offset,
+            frames_sent: self.messages.0,
+            frames_received: self.messages.1,
+            frames_lost: self.messages.2,
+            item_kinds: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ms: u64) -> Now {
+        Now::at(Nanos::from_millis(ms))
+    }
+
+    /// The messages that a channel sends at that time.
+    fn sent(channel: &mut Channel, ms: u64) -> Vec<Vec<u8>> {
+        let next =
+            || channel.has_next(at(ms).at, Nanos::from_millis(50)).then(|| channel.next(Reports::default(), at(ms)));
+        std::iter::from_fn(next).collect()
+    }
+
+    fn queue(channel: &mut Channel, n: u32) -> Vec<u8> {
+        channel.queue(&Item::Hello(n));
+        sent(channel, n.into()).remove(0)
+    }
+
+    /// The numbers in the messages that a channel accepts.
+    fn heard(channel: &mut Channel, messages: &[Vec<u8>], ms: u64) -> Vec<u32> {
+        let mut heard = Vec::new();
+        for bytes in messages {
+            let (header, items) = wire::decode(bytes).expect("a message");
+            if channel.receive(&header, at(ms)) {
+                heard.extend(items.flatten().map(|item| if let Item::Hello(n) = item { n } else { 0 }));
+            }
+        }
+        heard
+    }
+
+    #[test]
+    fn lost_messages_are_resent_in_order_and_accepted_once() {
+        let (mut to_b, mut to_a) = (Channel::default(), Channel::default());
+        let messages: Vec<Vec<u8>> = (1..=4).map(|n| queue(&mut to_b, n)).collect();
+        // the second message is lost, so later ones are not accepted yet
+        assert_eq!(heard(&mut to_a, &[messages[0].clone(), messages[2].clone()], 5), [1]);
+        let answer = sent(&mut to_a, 60);
+        heard(&mut to_b, &answer, 61);
+        let again = sent(&mut to_b, 61);
+        heard(&mut to_b, &answer, 62);
+        assert!(sent(&mut to_b, 62).is_empty(), "the same loss is mended once");
+        assert_eq!(heard(&mut to_a, &again, 63), [2, 3, 4]);
+        assert_eq!(heard(&mut to_a, &messages, 64), [0; 0]);
+        assert!(to_b.backlog() > 0);
+        heard(&mut to_b, &sent(&mut to_a, 65), 66);
+        assert_eq!(to_b.backlog(), 0);
+    }
+
+    #[test]
+    fn messages_that_are_only_slow_are_not_resent() {
+        let (mut to_b, mut to_a) = (Channel::default(), Channel::default());
+        let first = queue(&mut to_b, 1);
+        (2..10).for_each(|n| _ = queue(&mut to_b, n));
+        heard(&mut to_a, &[first], 10);
+        for ms in (100..10_000).step_by(100) {
+            heard(&mut to_b, &sent(&mut to_a, ms), ms);
+            assert_eq!(sent(&mut to_b, ms).len(), 1, "only a keep-alive");
+        }
+    }
+}

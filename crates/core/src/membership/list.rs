@@ -1,0 +1,287 @@
+//! The list of members, which determines each node's share.
+//!
+//! Each start of a node is a new run. The list has the newest run of each node, and whether it has ended. Two lists
+//! merge by taking the later entry for each node. So all nodes end up with the same list, in whatever order they
+//! receive changes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+
+use crate::slice::share::{Share, WHOLE};
+use crate::time::{Instant, Nanos};
+
+/// Runs that ended this long ago are removed, so that the list does not grow forever.
+const REMEMBERED: Nanos = Nanos::from_secs(86_400);
+/// A run that ended this long ago is ignored if only one of two lists has it. So a node that has removed it and one
+/// that has not still agree.
+const SETTLED: Nanos = Nanos::from_secs(43_200);
+
+/// Whether a run is a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub enum RunState {
+    /// It is a member.
+    Member,
+    /// It was ended for its silence. It may be alive, and come back with more counts.
+    Silent,
+    /// Its process has ended, or has begun another run.
+    Ended,
+}
+
+/// A run of a node. A later run is greater, and so is the same run once it has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct Run {
+    /// Increases with each run, see [`first_run`].
+    pub number: u64,
+    /// Whether it is a member.
+    pub state: RunState,
+}
+
+impl Run {
+    /// A run that is a member.
+    #[must_use]
+    pub const fn member(number: u64) -> Self {
+        Self { number, state: RunState::Member }
+    }
+
+    /// Whether it is a member.
+    #[must_use]
+    pub fn is_member(self) -> bool {
+        self.state == RunState::Member
+    }
+}
+
+/// A node's entry in a [`Listing`].
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Listed {
+    /// The node's id.
+    pub node: Arc<str>,
+    /// Its newest run.
+    pub run: Run,
+    /// The seconds since the entry last changed.
+    pub age: u64,
+}
+
+/// A [`List`] as it is sent to peers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Listing {
+    /// The nodes.
+    pub nodes: Vec<Listed>,
+    /// See [`List::next_round`].
+    pub round: u64,
+}
+
+/// The first run of a process is this multiple of its incarnation. No later run is a multiple of it.
+const RUNS: u64 = 1 << 8;
+
+/// The first run of a process.
+#[must_use]
+pub const fn first_run(incarnation: u64) -> u64 {
+    incarnation.saturating_mul(RUNS)
+}
+
+/// The run that a process begins when it learns that its node's run `last` has ended.
+#[must_use]
+pub const fn run_after(last: u64) -> u64 {
+    last.saturating_add(if last % RUNS == RUNS - 1 { 2 } else { 1 })
+}
+
+/// The incarnation of the process that a run belongs to. For a run other than the first, this is only a guess: the run
+/// may follow that of another process, whose clock was ahead.
+#[must_use]
+pub const fn process_of(run: u64) -> u64 {
+    run / RUNS
+}
+
+/// For each node name, its newest run and the time at which that is a day old. The time at which it was added may lie
+/// before this node's start, which an [`Instant`] can't express.
+#[derive(Clone, Debug, Default)]
+pub struct List {
+    runs: BTreeMap<Arc<str>, (Run, Instant)>,
+    round: u64,
+}
+
+impl List {
+    /// The list with this run of a node, unless it already has a later one.
+    #[must_use]
+    pub fn with(&self, name: &Arc<str>, run: Run, now: Instant) -> Self {
+        let mut list = self.clone();
+        list.add(name, run, now.plus(REMEMBERED));
+        list
+    }
+
+    /// A later list of the same members, so that they recount.
+    #[must_use]
+    pub fn next_round(&self) -> Self {
+        Self { round: self.round + 1, ..self.clone() }
+    }
+
+    fn add(&mut self, name: &Arc<str>, run: Run, expiry: Instant) {
+        let known = self.runs.entry(Arc::clone(name)).or_insert((run, expiry));
+        if run > known.0 {
+            *known = (run, expiry);
+        }
+    }
+
+    /// Merges two lists: the later run of each node, without those that ended long ago.
+    #[must_use]
+    pub fn merged(&self, other: &Self, now: Instant) -> Self {
+        let mut list = self.clone();
+        for (name, (run, expiry)) in &other.runs {
+            list.add(name, *run, *expiry);
+        }
+        list.round = self.round.max(other.round);
+        list.runs.retain(|_, (run, expiry)| !is_old(*run, *expiry, now, REMEMBERED));
+        list
+    }
+
+    /// Whether both lists are equal, except for runs that ended long ago.
+    #[must_use]
+    pub fn is_same(&self, other: &Self, now: Instant) -> bool {
+        let held = |a: &Self, b: &Self| {
+            a.runs.iter().all(|(name, (run, expiry))| match b.runs.get(name) {
+                Some((known, _)) => known == run,
+                None => is_old(*run, *expiry, now, SETTLED),
+            })
+        };
+        self.round == other.round && held(self, other) && held(other, self)
+    }
+
+    /// The newest run of that node.
+    #[must_use]
+    pub fn run(&self, name: &str) -> Option<Run> {
+        self.runs.get(name).map(|(run, _)| *run)
+    }
+
+    /// Whether that run of the node has ended.
+    #[must_use]
+    pub fn has_ended(&self, name: &str, number: u64) -> bool {
+        self.run(name).is_some_and(|run| run > Run::member(number))
+    }
+
+    /// The members with their run numbers, ordered by name.
+    pub fn members(&self) -> impl Iterator<Item = (&Arc<str>, u64)> {
+        self.runs.iter().filter(|(_, (run, _))| run.is_member()).map(|(name, (run, _))| (name, run.number))
+    }
+
+    /// Whether that run of the node is a member.
+    #[must_use]
+    pub fn has(&self, name: &str, number: u64) -> bool {
+        self.run(name) == Some(Run::member(number))
+    }
+
+    /// The share of a run: an equal part. The first member also gets the remainder of the division.
+    #[must_use]
+    pub fn due_share(&self, name: &str, number: u64) -> Share {
+        if !self.has(name, number) {
+            return 0;
+        }
+        let n = Share::try_from(self.members().count()).unwrap_or(WHOLE).max(1);
+        let is_first = self.members().next().is_some_and(|(first, _)| **first == *name);
+        WHOLE / n + if is_first { WHOLE % n } else { 0 }
+    }
+
+    /// Whether the list remembers a run that was ended for its silence.
+    #[must_use]
+    pub fn has_silent(&self, now: Instant) -> bool {
+        self.runs.values().any(|(run, expiry)| run.state == RunState::Silent && *expiry > now)
+    }
+
+    /// After a long partition, both sides may have ended each other's runs. Returns whether the other side has to join
+    /// this one: the one with more members stays, or else the one with the first name.
+    #[must_use]
+    pub fn outranks(&self, other: &Self) -> bool {
+        let (own, theirs) = (self.members().count(), other.members().count());
+        own > theirs || own == theirs && self.members().map(|m| m.0).le(other.members().map(|m| m.0))
+    }
+
+    /// The list as it is sent to peers.
+    #[must_use]
+    pub fn listing(&self, now: Instant) -> Listing {
+        let listed = |(node, (run, expiry)): (&Arc<str>, &(Run, Instant))| Listed {
+            node: Arc::clone(node),
+            run: *run,
+            age: age(*expiry, now).as_secs_ceil(),
+        };
+        Listing { nodes: self.runs.iter().map(listed).collect(), round: self.round }
+    }
+
+    /// The list that a peer has sent.
+    #[must_use]
+    pub fn of(listing: Listing, now: Instant) -> Self {
+        let entry = |Listed { node, run, age }| (node, (run, now.plus(REMEMBERED.since(Nanos::from_secs(age)))));
+        Self { runs: listing.nodes.into_iter().map(entry).collect(), round: listing.round }
+    }
+}
+
+fn is_old(run: Run, expiry: Instant, now: Instant, least: Nanos) -> bool {
+    !run.is_member() && age(expiry, now) >= least
+}
+
+const fn age(expiry: Instant, now: Instant) -> Nanos {
+    now.plus(REMEMBERED).since(expiry)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn list(runs: &[(u8, u64, bool)]) -> List {
+        let name = |n: u8| Arc::from(char::from(b'a' + n % 4).to_string());
+        runs.iter().fold(List::default(), |list, (n, number, ended)| {
+            list.with(
+                &name(*n),
+                Run { number: *number, state: if *ended { RunState::Ended } else { RunState::Member } },
+                Instant::START,
+            )
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn lists_merge_to_the_same_list_in_any_order(
+            a in proptest::collection::vec((0..4u8, 0..3u64, any::<bool>()), 0..6),
+            b in proptest::collection::vec((0..4u8, 0..3u64, any::<bool>()), 0..6),
+        ) {
+            let (a, b) = (list(&a), list(&b));
+            let merged = a.merged(&b, Instant::START);
+            prop_assert!(merged.is_same(&b.merged(&a, Instant::START), Instant::START));
+            prop_assert!(merged.is_same(&merged.merged(&a, Instant::START), Instant::START));
+            let shares: u64 = merged.members().map(|(name, run)| u64::from(merged.due_share(name, run))).sum();
+            prop_assert!(shares == u64::from(WHOLE) || merged.members().count() == 0);
+        }
+    }
+
+    #[test]
+    fn exactly_one_of_two_sides_stays() {
+        let (one, two) = (list(&[(0, 1, false)]), list(&[(1, 1, false), (2, 1, false)]));
+        assert!(two.outranks(&one) && !one.outranks(&two));
+        let other = list(&[(1, 1, false)]);
+        assert!(one.outranks(&other) && !other.outranks(&one));
+    }
+
+    #[test]
+    fn lists_with_and_without_runs_that_ended_long_ago_are_the_same() {
+        let gone = list(&[(0, 1, false), (1, 1, true)]);
+        let without = list(&[(0, 1, false)]);
+        let day = Instant::after_start(REMEMBERED);
+        assert!(!gone.is_same(&without, Instant::START) && gone.is_same(&without, Instant::after_start(SETTLED)));
+        assert!(gone.merged(&without, day).run("b").is_none() && without.merged(&gone, day).run("b").is_none());
+    }
+
+    #[test]
+    fn an_ended_run_expires_although_no_node_lives_for_a_day() {
+        let hour = Instant::after_start(Nanos::from_secs(3600));
+        let mut list = list(&[(0, 1, true)]);
+        for _ in 0..24 {
+            assert!(list.run("a").is_some());
+            // a node that has just started receives the list of one that has run for an hour
+            let sent = list.listing(hour);
+            list = List::default().merged(&List::of(sent, Instant::START), Instant::START);
+        }
+        assert!(list.run("a").is_none());
+    }
+}

@@ -1,0 +1,95 @@
+//! How a node comes by a table, and which side has to join the other when two meet.
+
+use std::sync::Arc;
+
+use super::{List, Membership, Phase, Run, RunState, Slices, Status, TableOf, run_after};
+use crate::time::{Instant, Nanos};
+
+/// What follows from a peer's status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// Nothing, apart from the actions that [`Membership::advance`] returns.
+    Taken,
+    /// The peer has to rejoin. It must receive this node's status to learn that.
+    Outdated,
+    /// This node has to rejoin with the peer's list, see [`Membership::rejoin`].
+    Rejoin,
+}
+
+impl Membership {
+    /// Takes in the status and the list of a peer.
+    pub fn receive(&mut self, node: &str, status: &Status, theirs: &Arc<List>, now: Instant) -> Verdict {
+        if self.has_left() {
+            return Verdict::Taken;
+        }
+        let is_leaving = theirs.has_ended(node, status.run);
+        let (peer_ended, self_ended) =
+            (self.list.has_ended(node, status.run), theirs.has_ended(&self.me, self.own.run));
+        let outranks = match (self.own.table, status.table) {
+            _ if is_leaving && peer_ended => return Verdict::Taken,
+            (Some(own), Some(other)) if own.cluster != other.cluster => own.rank() > other.rank() || is_leaving,
+            _ if peer_ended && self_ended => {
+                if theirs.members().any(|(node, run)| self.list.has(node, run)) {
+                    // one side had not forgotten all of the other yet, so a later list decides which is the larger one
+                    return Verdict::Taken;
+                }
+                let tables = (self.own.table.is_some(), status.table.is_some());
+                if tables.0 == tables.1 { self.list.outranks(theirs) } else { tables.0 }
+            }
+            _ if peer_ended || self_ended => peer_ended,
+            _ => {
+                self.adopt(theirs, now);
+                if let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.status.run == status.run) {
+                    peer.agrees = theirs.is_same(&self.list, now);
+                    (peer.status, peer.list) = (status.clone(), Arc::clone(theirs));
+                }
+                return Verdict::Taken;
+            }
+        };
+        if outranks { Verdict::Outdated } else { Verdict::Rejoin }
+    }
+
+    /// Begins a new run without a table, under the list of the side that this node joins. `saved` is the wall clock at
+    /// which the counts that it brings were current.
+    pub fn rejoin(&mut self, list: &List, saved: u64, now: Instant) {
+        let known = list.run(&self.me).map_or(0, |run| run.number);
+        let ended = list.with(&self.me, Run { number: self.own.run, state: RunState::Ended }, now);
+        // the driver stops looking for other nodes once this one is ready
+        self.own.is_meeting &= self.own.table.is_none();
+        (self.own.run, self.own.table, self.own.saved) = (run_after(self.own.run.max(known)), None, saved);
+        (self.phase, self.slices, self.divided) = (Phase::Joining, Slices::None, None);
+        // this side's view of the others is void, and so is the time of their silence
+        self.peers.clear();
+        self.replace_list(ended.with(&self.me, Run::member(self.own.run), now), now);
+    }
+
+    /// Sets whether this node still expects to meet other nodes.
+    pub fn set_meeting(&mut self, is_meeting: bool) {
+        let was_meeting = std::mem::replace(&mut self.own.is_meeting, is_meeting);
+        self.version += u64::from(was_meeting != is_meeting && self.phase == Phase::Joining);
+    }
+
+    /// Sets the wall clock at which the counts that this node brings were current.
+    pub const fn set_saved(&mut self, saved: u64) {
+        self.own.saved = saved;
+    }
+
+    /// Whether this node has to begin a cluster. No member has a table or expects to meet another node, and this one
+    /// brings the newest counts. A node that has just lost a peer first waits for `patience`, to find others.
+    pub fn must_found(&self, patience: Nanos, now: Instant) -> bool {
+        let rank = |node, status: &Status| (status.saved, std::cmp::Reverse(node));
+        self.phase == Phase::Joining
+            && !self.own.is_meeting
+            && self.lost_peer.is_none_or(|since| now.since(since) >= patience)
+            && self.peers.iter().all(|(node, peer)| {
+                let is_lower = rank(node, &peer.status) < rank(&self.me, &self.own);
+                peer.agrees && peer.status.table.is_none() && !peer.status.is_meeting && is_lower
+            })
+    }
+
+    /// The node now has this table.
+    pub fn set_table(&mut self, table: TableOf) {
+        debug_assert_eq!(self.phase, Phase::Joining);
+        (self.own.table, self.phase) = (Some(table), Phase::Changed);
+    }
+}

@@ -1,0 +1,253 @@
+//! Who the members are, and when their slices are made anew.
+//!
+//! The [`List`] of members only grows, and merges without agreement. Every new list begins a recount (`recount.rs`).
+//! Joining, leaving, crashing and healing all take this one path. This module knows no keys and no links: it takes the
+//! [`Status`] of peers and the time, and returns what the node has to do.
+
+mod list;
+mod meeting;
+mod recount;
+mod status;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub use self::list::{List, Listed, Listing, Run, RunState, first_run, process_of, run_after};
+pub(crate) use self::meeting::Verdict;
+pub(crate) use self::recount::Action;
+pub use self::status::{Stage, Status, TableOf};
+use crate::counts::RunId;
+use crate::slice::share::Share;
+use crate::time::{Instant, Nanos};
+
+/// Where a node is on its way from a list to slices.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// It has no table.
+    Joining,
+    /// The list has changed, and the node has yet to prepare.
+    Changed,
+    /// It waits until all members have the table and the list, and sends them the counts that they lack.
+    Prepared,
+    /// Since that instant, it waits until all members have sent such counts.
+    Synced(Instant),
+    /// It has closed, and waits until all members have.
+    Ready,
+    /// It has divided, and waits until all members have.
+    Divided,
+    /// All members have divided.
+    Settled,
+    /// Its run has ended.
+    Left,
+}
+
+/// The state of a node's slices. A new list does not change it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Slices {
+    /// It has none.
+    None,
+    /// They belong to this division, and exchange pieces with those of peers in the same division.
+    Open(u64),
+    /// They were closed for a recount that gives the node `share`. They are widened at that instant.
+    Closed { recount: u32, share: Share, widen: Instant },
+}
+
+/// Another member.
+#[derive(Clone, Debug)]
+pub(crate) struct Peer {
+    /// The last status of its run.
+    pub status: Status,
+    list: Arc<List>,
+    /// Whether it has the same list as this node.
+    pub agrees: bool,
+    /// When its run last sent a message, or became a member.
+    heard: Instant,
+}
+
+/// A node's membership.
+#[derive(Debug)]
+pub(crate) struct Membership {
+    me: Arc<str>,
+    list: Arc<List>,
+    /// The other members, by name.
+    peers: BTreeMap<Arc<str>, Peer>,
+    phase: Phase,
+    slices: Slices,
+    /// What the peers are told. [`Self::status`] adds the phase and the slices.
+    own: Status,
+    /// When this run last divided. `None` if it has not.
+    divided: Option<Instant>,
+    /// When a peer's process last ended, or the node became the only member.
+    lost_peer: Option<Instant>,
+    /// Whether some tokens are in no slice.
+    wants_recount: bool,
+    /// Changes with every change of the list or the status.
+    version: u64,
+}
+
+impl Membership {
+    /// For a process that has met no other.
+    pub fn new(me: Arc<str>, incarnation: u64) -> Self {
+        let run = first_run(incarnation);
+        Self {
+            list: Arc::new(List::default().with(&me, Run::member(run), Instant::START)),
+            me,
+            peers: BTreeMap::new(),
+            phase: Phase::Joining,
+            slices: Slices::None,
+            own: Status { run, is_meeting: true, patience: recount::PATIENCE.as_millis_ceil(), ..Status::default() },
+            divided: None,
+            lost_peer: None,
+            wants_recount: false,
+            version: 1,
+        }
+    }
+
+    pub const fn list(&self) -> &Arc<List> {
+        &self.list
+    }
+
+    pub const fn run(&self) -> u64 {
+        self.own.run
+    }
+
+    pub fn run_id(&self) -> RunId {
+        RunId { node: Arc::clone(&self.me), number: self.own.run }
+    }
+
+    /// The number of members, this node included.
+    pub fn members(&self) -> usize {
+        self.peers.len() + 1
+    }
+
+    /// That run of a node, if it is another member.
+    pub fn peer(&self, node: &str, run: u64) -> Option<&Peer> {
+        self.peers.get(node).filter(|peer| peer.status.run == run)
+    }
+
+    /// Changes whenever [`Self::list`] or [`Self::status`] does.
+    pub const fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub fn status(&self) -> Status {
+        let stage = match self.phase {
+            Phase::Joining | Phase::Changed | Phase::Left => Stage::Absent,
+            Phase::Prepared => Stage::Prepared,
+            Phase::Synced(_) => Stage::Synced,
+            Phase::Ready => Stage::Ready,
+            Phase::Divided | Phase::Settled => Stage::Divided,
+        };
+        Status { stage, division: self.division(), ..self.own.clone() }
+    }
+
+    /// `None` until the node has a table.
+    pub const fn table(&self) -> Option<TableOf> {
+        self.own.table
+    }
+
+    /// Whether the peer has the same cluster's table as this node.
+    pub fn shares_table_with(&self, peer: &Peer) -> bool {
+        self.own.table.is_some_and(|own| peer.status.table.is_some_and(|theirs| theirs.cluster == own.cluster))
+    }
+
+    /// The division that this node's slices belong to, unless they are closed.
+    pub const fn division(&self) -> Option<u64> {
+        match self.slices {
+            Slices::Open(division) => Some(division),
+            Slices::None | Slices::Closed { .. } => None,
+        }
+    }
+
+    /// Whether this node and the peer can exchange pieces.
+    pub fn shares_division_with(&self, peer: &Peer) -> bool {
+        self.division().is_some() && peer.status.division == self.division()
+    }
+
+    /// Whether this run has had a share of its own.
+    pub const fn has_share(&self) -> bool {
+        self.divided.is_some()
+    }
+
+    pub const fn is_closed(&self) -> bool {
+        matches!(self.slices, Slices::Closed { .. })
+    }
+
+    /// Whether all members have divided by the current list.
+    pub fn is_settled(&self) -> bool {
+        self.phase == Phase::Settled
+    }
+
+    pub fn has_left(&self) -> bool {
+        self.phase == Phase::Left
+    }
+
+    /// Records a message of that run.
+    pub fn hear(&mut self, node: &str, run: u64, now: Instant) {
+        if let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.status.run == run) {
+            peer.heard = now;
+        }
+    }
+
+    /// When the member that has been silent the longest sent its last message.
+    pub fn heard_all(&self) -> Instant {
+        self.peers.values().map(|peer| peer.heard).min().unwrap_or(Instant::NEVER)
+    }
+
+    /// This process was paused for that time, so it has missed the peers' messages.
+    pub fn excuse_silence(&mut self, pause: Nanos) {
+        self.peers.values_mut().for_each(|peer| peer.heard = peer.heard.plus(pause));
+    }
+
+    /// Ends the runs of members that have been silent for `forget_after`.
+    pub fn forget_silent(&mut self, forget_after: Nanos, now: Instant) {
+        let mut silent = self.peers.iter().filter(|(_, peer)| now.since(peer.heard) >= forget_after).peekable();
+        if silent.peek().is_some() {
+            let ended = |list: List, (node, peer): (_, &Peer)| {
+                list.with(node, Run { number: peer.status.run, state: RunState::Silent }, now)
+            };
+            let list = silent.fold(List::default(), ended);
+            self.adopt(&list, now);
+        }
+    }
+
+    /// Ends a run of a process that has ended.
+    pub fn end(&mut self, node: &Arc<str>, number: u64, now: Instant) {
+        self.lost_peer = Some(now);
+        if self.list.has(node, number) {
+            self.adopt(&List::default().with(node, Run { number, state: RunState::Ended }, now), now);
+        }
+    }
+
+    /// Ends this node's run.
+    pub fn leave(&mut self, now: Instant) {
+        (self.phase, self.slices, self.divided) = (Phase::Left, Slices::None, None);
+        self.end(&Arc::clone(&self.me), self.own.run, now);
+    }
+
+    /// Merges another list into this node's. If that changes it, a recount begins.
+    fn adopt(&mut self, other: &List, now: Instant) {
+        let list = self.list.merged(other, now);
+        if !list.is_same(&self.list, now) {
+            self.replace_list(list, now);
+        }
+    }
+
+    fn replace_list(&mut self, list: List, now: Instant) {
+        self.peers.retain(|node, peer| list.has(node, peer.status.run));
+        for (node, run) in list.members().filter(|(node, _)| **node != self.me) {
+            let status = Status { run, is_meeting: true, ..Status::default() };
+            let new = Peer { status, list: Arc::default(), agrees: false, heard: now };
+            let peer = self.peers.entry(Arc::clone(node)).or_insert(new);
+            peer.agrees = peer.list.is_same(&list, now);
+        }
+        if self.peers.is_empty() {
+            self.lost_peer = Some(now);
+        }
+        self.list = Arc::new(list);
+        if !matches!(self.phase, Phase::Joining | Phase::Left) {
+            self.phase = Phase::Changed;
+        }
+        self.version += 1;
+    }
+}

@@ -1,0 +1,154 @@
+//! The recount: makes all slices anew from the counts.
+//!
+//! 1. **Prepare.** A node with the table announces the list. It goes on as before, and sends each member the counts
+//!    that the member lacks. A silent member only delays this step.
+//! 2. **Close.** Once all members have done so, the node keeps `1/n` of each slice, and sends its unreported counts.
+//! 3. **Divide.** Once all members have closed, each slice becomes `1/n` of the level, less what the node has granted
+//!    since it closed.
+//!
+//! Every member has closed before any divides, so all divide a level that includes every grant of the old slices. A
+//! closed slice grants at most `1/n` of tokens that are really there, which is no more than it will be given.
+//!
+//! If a member fails between steps 2 and 3, the others would stay closed until it is forgotten. So closed slices are
+//! widened once every member has either closed or lost its patience. A node that has lost its patience begins another
+//! round in place of closing.
+
+use super::{Membership, Peer, Phase, Slices, Stage, TableOf};
+use crate::counts::Progress;
+use crate::key::fnv;
+use crate::slice::{Change, Step};
+use crate::time::{Instant, Nanos, Now};
+
+/// See [`super::Status::patience`]. It doubles with each round that it was too short for.
+pub(super) const PATIENCE: Nanos = Nanos::SECOND;
+const PATIENCE_MAX: Nanos = Nanos::from_secs(64);
+/// The least time between a division and a recount that no change of members has caused.
+const RECOUNT_PAUSE: Nanos = Nanos::from_secs(2);
+
+/// What a node has to do.
+#[derive(Clone, Copy, Debug)]
+pub enum Action {
+    /// Call [`Membership::prepare`].
+    Prepare,
+    /// Apply this step to all slices. With [`Change::Close`], report all counts before the step.
+    Step(Step),
+    /// All members have all counts of the runs that have ended.
+    Settle,
+    /// Only the status has changed.
+    Announce,
+}
+
+impl Membership {
+    /// Takes the next step that is due. `is_synced` says whether every member has been sent all counts that it lacked.
+    pub fn advance(&mut self, is_synced: bool, now: Now) -> Option<Action> {
+        let action = match self.phase {
+            Phase::Changed => Action::Prepare,
+            Phase::Prepared if is_synced && self.have_all(Stage::Prepared) => {
+                self.phase = Phase::Synced(now.at);
+                Action::Announce
+            }
+            Phase::Synced(since) if is_synced && self.have_all(Stage::Synced) => self.close(since, now),
+            Phase::Ready if self.have_all(Stage::Ready) => self.divide(now),
+            Phase::Divided if self.have_all(Stage::Divided) => {
+                self.phase = Phase::Settled;
+                return Some(Action::Settle);
+            }
+            Phase::Settled
+                if self.wants_recount && self.divided.is_some_and(|at| now.at.since(at) >= RECOUNT_PAUSE) =>
+            {
+                self.begin_round(now.at)
+            }
+            _ => return self.widen(now),
+        };
+        self.version += 1;
+        Some(action)
+    }
+
+    /// Announces the current list. `ended` is the node's digest of the ended runs that not all members may have.
+    pub fn prepare(&mut self, ended: Vec<Progress>, ancestors: Vec<(u64, u64)>) {
+        debug_assert_eq!(self.phase, Phase::Changed);
+        (self.own.ended, self.own.ancestors, self.phase) = (ended, ancestors, Phase::Prepared);
+        self.own.recount += 1;
+    }
+
+    /// The number of the recount at this node and its digest of ended runs, while it has yet to close.
+    pub fn preparation(&self) -> Option<(u32, &[Progress])> {
+        matches!(self.phase, Phase::Prepared | Phase::Synced(_)).then_some((self.own.recount, &self.own.ended))
+    }
+
+    /// Whether the peer has come that far under this node's list.
+    pub fn has_reached(&self, peer: &Peer, stage: Stage) -> bool {
+        peer.agrees && peer.status.stage >= stage && self.shares_table_with(peer)
+    }
+
+    fn have_all(&self, stage: Stage) -> bool {
+        self.peers.values().all(|peer| self.has_reached(peer, stage))
+    }
+
+    /// The number of the recount that the peer has closed for, if this node has yet to divide.
+    pub fn closed_for(&self, peer: &Peer) -> Option<u32> {
+        let is_under_way = matches!(self.phase, Phase::Prepared | Phase::Synced(_) | Phase::Ready);
+        (is_under_way && self.has_reached(peer, Stage::Ready)).then_some(self.own.recount)
+    }
+
+    /// Asks for a recount, because some tokens are in no slice.
+    pub const fn request_recount(&mut self) {
+        self.wants_recount = true;
+    }
+
+    /// Lets a node that has the table but no slices borrow pieces in a peer's division, while the recount is delayed.
+    pub fn become_guest(&mut self) {
+        if self.slices == Slices::None && self.preparation().is_some() {
+            let hosts = self.peers.values().filter(|peer| self.has_reached(peer, Stage::Prepared));
+            if let Some(division) = hosts.filter_map(|peer| peer.status.division).next() {
+                self.slices = Slices::Open(division);
+                self.version += 1;
+            }
+        }
+    }
+
+    fn begin_round(&mut self, now: Instant) -> Action {
+        self.replace_list(self.list.next_round(), now);
+        Action::Prepare
+    }
+
+    fn close(&mut self, synced: Instant, now: Now) -> Action {
+        let patience = Nanos::from_millis(self.own.patience);
+        if now.at.since(synced) > patience && self.slices != Slices::None {
+            self.own.patience = patience.times(2).min(PATIENCE_MAX).as_millis_ceil();
+            return self.begin_round(now.at);
+        }
+        let longest = Nanos::from_millis(self.peers.values().map(|peer| peer.status.patience).max().unwrap_or(0));
+        // a quarter more, for clocks that differ in speed and for the time that closing takes
+        let widen = now.at.plus(longest).plus(Nanos(longest.0 / 4));
+        let (recount, share) = (self.own.recount, self.list.due_share(&self.me, self.own.run));
+        (self.phase, self.slices, self.wants_recount) = (Phase::Ready, Slices::Closed { recount, share, widen }, false);
+        Action::Step(Step { change: Change::Close, share, recount, at: now })
+    }
+
+    fn widen(&mut self, now: Now) -> Option<Action> {
+        let Slices::Closed { recount, share, widen } = &mut self.slices else { return None };
+        if now.at < *widen {
+            return None;
+        }
+        *widen = Instant::NEVER;
+        Some(Action::Step(Step { change: Change::Widen, share: *share, recount: *recount, at: now }))
+    }
+
+    fn divide(&mut self, now: Now) -> Action {
+        debug_assert!(matches!(self.slices, Slices::Closed { recount, .. } if recount == self.own.recount));
+        // all members compute the same number, and no two recounts have the same
+        let mark = |node: &str, run: u64, recount: u32| {
+            let hash = fnv(0, node.bytes().chain(run.to_le_bytes()).chain(recount.to_le_bytes()));
+            (hash ^ hash >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9)
+        };
+        let marks = self.peers.iter().map(|(node, peer)| mark(node, peer.status.run, peer.status.recount));
+        let division = marks.fold(mark(&self.me, self.own.run, self.own.recount), u64::wrapping_add);
+        (self.phase, self.slices, self.divided) = (Phase::Divided, Slices::Open(division), Some(now.at));
+        let members = u16::try_from(self.members()).unwrap_or(u16::MAX);
+        self.own.table = self.own.table.map(|table| TableOf { members, ..table });
+        (self.own.patience, self.own.ended) = (PATIENCE.as_millis_ceil(), Vec::new());
+        let share = self.list.due_share(&self.me, self.own.run);
+        Action::Step(Step { change: Change::Divide, share, recount: self.own.recount, at: now })
+    }
+}

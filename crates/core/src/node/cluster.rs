@@ -1,0 +1,234 @@
+//! What a node knows of the other nodes. It is all behind one lock, which checks never take.
+
+use std::sync::Arc;
+
+use super::NodeConfig;
+use super::join_state::Joining;
+use crate::amount::Amount;
+use crate::counts::{Lineage, RunIndex, Runs};
+use crate::gossip::Pace;
+use crate::key::KeyId;
+use crate::limit::Rule;
+use crate::link::Link;
+use crate::link::wire::{KeyItem, Refund, Reports};
+use crate::membership::{Membership, Peer};
+use crate::time::{Instant, Nanos, Now};
+use crate::view::{PeerView, ReplicaId};
+
+/// While a node leaves, it waits this long for a silent peer.
+const LEAVING_PATIENCE: Nanos = Nanos::SECOND;
+
+/// The state of a node that is not about single keys.
+#[derive(Debug)]
+pub(super) struct Cluster {
+    pub pace: Pace,
+    pub membership: Membership,
+    /// The links to processes that have made contact.
+    pub links: Vec<Link>,
+    pub runs: Runs,
+    /// This node's run.
+    pub own: RunIndex,
+    /// The serial number of its last slot.
+    pub serial: u32,
+    /// Where the counts in the table come from.
+    pub lineage: Lineage,
+    /// The way to a table, until the node has one.
+    pub joining: Option<Joining>,
+    /// Refunds that have yet to reach the slices.
+    pub refunds: Vec<Passing>,
+    pub service: Service,
+    /// Whether the slices have changed since the waiting requests were last retried.
+    pub must_retry: bool,
+    pub timers: Timers,
+    /// The report whose time of convergence is being measured: when it was sent, and its number.
+    pub measured: Option<(Instant, u64)>,
+    /// How long each such report took until all members had confirmed it.
+    pub converged: Vec<Nanos>,
+}
+
+/// A refund that is at this node.
+#[derive(Debug)]
+pub(super) struct Passing {
+    pub key: KeyId,
+    pub rule: Arc<Rule>,
+    pub refund: Refund,
+    pub since: Instant,
+}
+
+impl Passing {
+    /// A recount divides these tokens, because they are counted.
+    pub const fn forget_unplaced(&mut self) {
+        self.refund.unplaced = Amount::ZERO;
+    }
+}
+
+/// Whether a node may grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Service {
+    Serving,
+    /// Not for now, because its peers reject it.
+    Suspended,
+    /// Never again. Its run ends once the peers have its counts.
+    Leaving,
+}
+
+/// When periodic work was last done.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Timers {
+    pub tick: Option<Now>,
+    pub slow_report: Instant,
+    pub full_report: Instant,
+    pub returned: Instant,
+    /// Which shard is swept next, and when one was last swept.
+    pub sweep: (usize, Instant),
+}
+
+impl Cluster {
+    /// For a node that has met no other.
+    pub fn new(config: &NodeConfig) -> Self {
+        let membership = Membership::new(Arc::clone(&config.replica.node), config.replica.incarnation);
+        let mut runs = Runs::default();
+        Self {
+            pace: config.pace,
+            own: runs.index(&membership.run_id()),
+            membership,
+            links: Vec::new(),
+            runs,
+            serial: 0,
+            lineage: Lineage::default(),
+            joining: config.clustered.then(Joining::default),
+            refunds: Vec::new(),
+            service: Service::Serving,
+            must_retry: false,
+            timers: Timers::default(),
+            measured: None,
+            converged: Vec::new(),
+        }
+    }
+
+    /// The index of the link to that process.
+    pub fn place(&self, replica: &ReplicaId) -> Option<usize> {
+        self.links.iter().position(|link| link.replica == *replica)
+    }
+
+    /// The index of the link to a process that has made contact. Makes the link if there is none, and removes links to
+    /// earlier processes of that node.
+    pub fn meet(&mut self, replica: &ReplicaId, now: Instant) -> usize {
+        self.place(replica).unwrap_or_else(|| {
+            self.links
+                .retain(|link| link.replica.node != replica.node || link.replica.incarnation > replica.incarnation);
+            self.links.push(Link::new(replica.clone(), now));
+            self.links.len() - 1
+        })
+    }
+
+    pub fn is_live(&self, link: &Link, now: Instant) -> bool {
+        link.channel.is_live(now, self.pace.stale_after)
+    }
+
+    /// Whether the peer may still respond. A short silence does not rule that out.
+    pub fn expects(&self, link: &Link, now: Instant) -> bool {
+        let heard = link.channel.heard().unwrap_or(link.made);
+        self.is_live(link, now) || !link.is_dead && now.since(heard) < LEAVING_PATIENCE
+    }
+
+    /// The members that are not silent, with the indices of their links.
+    pub fn live_members(&self, now: Instant) -> impl Iterator<Item = (usize, &Peer)> {
+        let live = self.links.iter().enumerate().filter(move |(_, link)| self.is_live(link, now));
+        live.filter_map(|(place, link)| Some((place, link.peer(&self.membership)?)))
+    }
+
+    /// Members that can exchange pieces with this node now, as indices of links.
+    pub fn partners(&self, now: Instant) -> Vec<usize> {
+        let partners = self.live_members(now).filter(|(_, peer)| self.membership.shares_division_with(peer));
+        partners.map(|(place, _)| place).collect()
+    }
+
+    /// The next of these links in the order of names, as in a ring.
+    pub fn next_of(&self, places: &[usize]) -> Option<usize> {
+        let (me, name) = (self.membership.run_id().node, |place: usize| &self.links[place].replica.node);
+        places.iter().copied().min_by_key(|place| (*name(*place) <= me, name(*place)))
+    }
+
+    /// The longest round trip of these links.
+    pub fn longest_trip(&self, places: impl Iterator<Item = usize>) -> Nanos {
+        places.filter_map(|place| self.links[place].channel.trip()).max().unwrap_or_default()
+    }
+
+    /// Whether the peer behind the link and this node take each other's counts.
+    pub fn shares_counts(&self, link: &Link) -> bool {
+        link.peer(&self.membership).is_some_and(|peer| self.membership.shares_table_with(peer))
+    }
+
+    /// How long a node remembers a reset before it begins to forget it. By then, every member has heard of it.
+    pub const fn reset_stage(&self) -> Nanos {
+        self.pace.forget_after.times(2)
+    }
+
+    /// Queues an item about a key.
+    pub fn queue(&mut self, place: usize, key: KeyId, rule: &Arc<Rule>, about: KeyItem) {
+        self.links[place].queue_for_key(key, rule, about, &self.runs);
+    }
+
+    /// Queues this node's status for the peers that lack it. A silent peer that is not a member may be gone for good,
+    /// so it only receives the last one, when it is heard again.
+    pub fn tell(&mut self, now: Instant) {
+        for link in self.links.iter_mut().filter(|link| !link.is_told(&self.membership)) {
+            let is_live = link.channel.is_live(now, self.pace.stale_after);
+            if is_live || !link.has_told() || link.peer(&self.membership).is_some() {
+                link.tell(&self.membership, now);
+            }
+        }
+    }
+
+    /// Passes all queued messages and the keep-alives that are due to `send`.
+    pub fn send_all(&mut self, now: Now, send: impl FnMut(&ReplicaId, Vec<u8>)) {
+        self.send(|_| true, now, send);
+    }
+
+    /// Passes the messages that can't wait for the next tick to `send`. Counts can wait.
+    pub fn send_due(&mut self, now: Now, send: impl FnMut(&ReplicaId, Vec<u8>)) {
+        self.send(|link| link.channel.is_due(), now, send);
+    }
+
+    fn send(&mut self, is_wanted: impl Fn(&Link) -> bool, now: Now, mut send: impl FnMut(&ReplicaId, Vec<u8>)) {
+        let idle = Nanos(self.pace.stale_after.0 / 4);
+        for place in 0..self.links.len() {
+            let is_wanted = is_wanted(&self.links[place]);
+            while is_wanted && self.links[place].channel.has_next(now.at, idle) {
+                let reports = self.reports_for(&self.links[place]);
+                let link = &mut self.links[place];
+                send(&link.replica, link.channel.next(reports, now));
+            }
+        }
+    }
+
+    fn reports_for(&self, link: &Link) -> Reports {
+        let confirmed = self.shares_counts(link).then(|| (link.run, self.runs.complete_of(&link.run_id())));
+        Reports { run: self.membership.run(), stable: self.runs.stable(self.own), confirmed }
+    }
+
+    /// The peers as this node sees them, without those that have ended.
+    pub fn views(&self, now: Instant) -> Vec<PeerView> {
+        let (list, stale_after) = (self.membership.list(), self.pace.stale_after);
+        // the list drops an ended run after a day, but the link stays, because the process may still come back
+        let is_there = |link: &&Link| match link.peer(&self.membership) {
+            Some(_) => true,
+            None => !list.has_ended(&link.replica.node, link.run) && self.expects(link, now),
+        };
+        let view = |link: &Link| PeerView {
+            item_kinds: link.item_kinds,
+            ..link.channel.view(link.replica.clone(), now, stale_after)
+        };
+        let mut views: Vec<PeerView> = self.links.iter().filter(is_there).map(view).collect();
+        let me = self.membership.run_id().node;
+        for (node, run) in list.members().filter(|(node, _)| **node != me) {
+            if views.iter().all(|view| view.replica.node != *node) {
+                // only other nodes have met this member
+                let replica = ReplicaId { node: Arc::clone(node), incarnation: crate::membership::process_of(run) };
+                views.push(view(&Link::new(replica, now)));
+            }
+        }
+        views
+    }
+}

@@ -1,0 +1,94 @@
+//! Decides whether a request is granted. Changes nothing.
+
+use super::Standing;
+use crate::amount::Amount;
+use crate::decision::Reason;
+use crate::limit::{Algorithm, OnPartition};
+use crate::slice::policy;
+use crate::slice::share::part_of;
+use crate::table::{Entry, Levels};
+use crate::time::{Nanos, Now};
+
+/// Returns how much of the cost this node's slice pays, or why the request is refused. The request must leave
+/// `reserved` tokens.
+#[inline(always)]
+pub(super) fn decide(
+    entry: &Entry,
+    levels: Levels,
+    cost: u64,
+    reserved: u64,
+    now: Now,
+    standing: Standing,
+) -> Result<Amount, Reason> {
+    let (rule, need) = (&entry.rule, Amount::tokens(cost));
+    if cost == 0 {
+        // reports of other nodes' grants arrive late, so a debt of less than a token is ignored
+        return if levels.total > -Amount::TOKEN { Ok(need) } else { Err(Reason::OverLimit) };
+    }
+    if rule.can_never_grant(cost, reserved) {
+        return Err(Reason::TooLarge);
+    }
+    if !standing.may_grant() || standing.silent > 0 && rule.spec().on_partition == OnPartition::Deny {
+        return Err(if standing.silent > 0 { Reason::Partition } else { Reason::Unconfirmed });
+    }
+    // the slice only holds back its own part of the reserve, and other priorities may have taken the rest elsewhere
+    if entry.is_used_up(levels, need) || reserved > 0 && !levels.total.covers(need + Amount::tokens(reserved)) {
+        return Err(Reason::OverLimit);
+    }
+    let amount = entry.needed(need, reserved);
+    let own = match entry.stored() {
+        // other nodes may have spent tokens that this slice holds
+        Some(_) if rule.is_sliced() => levels.own.min(part_of(levels.total, entry.slice.share())),
+        _ => levels.own,
+    };
+    if own.covers(amount) {
+        Ok(need)
+    } else {
+        decide_beyond_slice(entry, Levels { own, ..levels }, need, amount, now, standing)
+    }
+}
+
+/// Decides a request for `need` tokens, for which the slice would have to hold `amount`.
+#[inline(never)]
+fn decide_beyond_slice(
+    entry: &Entry,
+    levels: Levels,
+    need: Amount,
+    amount: Amount,
+    now: Now,
+    standing: Standing,
+) -> Result<Amount, Reason> {
+    let (rule, search) = (&entry.rule, entry.search());
+    if !rule.is_sliced() || standing.members <= 1 && !standing.is_recounting {
+        return Err(Reason::OverLimit);
+    }
+    if standing.has_dead && rule.spec().on_partition == OnPartition::Continue && levels.total >= amount {
+        // the rest are tokens that silent peers should hold
+        return Ok(levels.own.clamp(Amount::ZERO, need));
+    }
+    let is_over = standing.is_closed || search.is_over(now.at) && (standing.is_recounting || !search.is_incomplete);
+    let waited = search.open > 0 && now.at.since(search.began) >= rule.spec().confirm_wait;
+    // a peer that may have tokens does not respond
+    let is_unanswered = waited || is_over && standing.silent > 0;
+    if is_unanswered && standing.has_share && levels.own - amount >= -policy::overdraft(rule, standing.members) {
+        return Ok(need);
+    }
+    Err(match is_over {
+        true if standing.silent > 0 => Reason::Partition,
+        // during a recount, tokens may be in no slice
+        true if !standing.is_recounting || !levels.total.covers(need) => Reason::OverLimit,
+        _ => Reason::Unconfirmed,
+    })
+}
+
+/// How long a request that is granted at this `level` has to be delayed. Zero except for a leaky bucket.
+#[inline(always)]
+pub(super) fn delay(entry: &Entry, level: Amount) -> Nanos {
+    if entry.rule.algorithm() != Algorithm::LeakyBucket {
+        return Nanos::ZERO;
+    }
+    let (rule, capacity) = (&entry.rule, entry.capacity());
+    // an overdrawn slice may have lent all of its share, and would never drain
+    let longest = rule.spec().max_delay.map_or(rule.window(), |most| most.min(rule.window()));
+    rule.fill().time_for(capacity, capacity - level).min(longest)
+}

@@ -1,0 +1,64 @@
+//! The keyed hash that names a key in the table and between nodes.
+
+use std::hash::Hasher as _;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use siphasher::sip128::{Hasher128 as _, SipHasher13};
+
+use crate::decision::LimitRef;
+use crate::key::KeyId;
+
+/// Most pairs of limit name and key are at most this long, in bytes.
+const SHORT: usize = 128;
+/// The bytes that are hashed ahead of such a pair.
+const HEAD: usize = 3;
+
+/// Hashes keys. Its own key changes only while the node has no table, and so grants nothing.
+#[derive(Debug, Default)]
+pub(super) struct Hasher([AtomicU64; 2]);
+
+impl Hasher {
+    pub fn new(key: [u8; 16]) -> Self {
+        let hasher = Self::default();
+        hasher.set_key(key);
+        hasher
+    }
+
+    #[inline(always)]
+    fn sip(&self) -> SipHasher13 {
+        SipHasher13::new_with_keys(self.0[0].load(Relaxed), self.0[1].load(Relaxed))
+    }
+
+    pub fn key(&self) -> [u8; 16] {
+        self.sip().key()
+    }
+
+    pub fn set_key(&self, key: [u8; 16]) {
+        let (low, high) = SipHasher13::new_with_key(&key).keys();
+        self.0[0].store(low, Relaxed);
+        self.0[1].store(high, Relaxed);
+    }
+
+    #[inline(always)]
+    pub fn hash(&self, limit: LimitRef<'_>, key: &str) -> KeyId {
+        let (name, key, mut hasher) = (limit.name().as_bytes(), key.as_bytes(), self.sip());
+        // a tag and the name's length come first, so that no two pairs of limit and key have the same bytes
+        let tag = u8::from(matches!(limit, LimitRef::Inline(_)));
+        let head = u32::from(tag) | u32::from(u16::try_from(name.len()).unwrap_or(u16::MAX)) << 8;
+        let (mut room, named) = ([0; SHORT], HEAD + name.len());
+        room[..4].copy_from_slice(&head.to_le_bytes());
+        let hash = match room.get_mut(..named + key.len()) {
+            // hashing one slice takes half as long as hashing three
+            Some(text) => {
+                text[HEAD..named].copy_from_slice(name);
+                text[named..].copy_from_slice(key);
+                hasher.hash(text)
+            }
+            None => {
+                [&room[..HEAD], name, key].into_iter().for_each(|part| hasher.write(part));
+                hasher.finish128()
+            }
+        };
+        KeyId(hash.as_u128())
+    }
+}

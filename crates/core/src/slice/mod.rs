@@ -1,0 +1,121 @@
+//! A node's slice of a key: its permission to grant a part of the limit without asking.
+//!
+//! A recount makes all slices anew from the counts, see `steps.rs`. Between two recounts, nodes move shares and tokens
+//! as pieces. A [`Search`] asks peers for them, and [`policy`] decides how much a peer gives.
+
+mod demand;
+pub mod policy;
+mod search;
+pub mod share;
+mod steps;
+
+pub use self::demand::Demand;
+pub use self::search::Search;
+use self::share::{Share, WHOLE, part_of};
+pub(crate) use self::steps::{Change, Step, Steps};
+use crate::algorithm::Meter;
+use crate::amount::Amount;
+use crate::limit::Rule;
+use crate::time::{Nanos, Now};
+
+/// A share of a key's limit, and the tokens in it. It never holds more than its share of the capacity.
+#[derive(Clone, Debug)]
+pub(crate) struct Slice {
+    meter: Meter,
+    share: Share,
+    /// The demand for the key at this node.
+    pub demand: Demand,
+}
+
+impl Slice {
+    pub fn full(rule: &Rule, share: Share, now: Now) -> Self {
+        Self { meter: Meter::full(rule, part_of(rule.whole(), share), now), share, demand: Demand::default() }
+    }
+
+    pub const fn share(&self) -> Share {
+        self.share
+    }
+
+    #[inline]
+    pub const fn capacity(&self, rule: &Rule) -> Amount {
+        part_of(rule.whole(), self.share)
+    }
+
+    /// The tokens in the slice. Negative if it is in debt.
+    #[inline(always)]
+    pub fn level(&self, rule: &Rule, now: Now) -> Amount {
+        self.meter.level(rule, self.capacity(rule), now)
+    }
+
+    /// The time until the slice holds `amount`.
+    pub fn wait_for(&self, rule: &Rule, now: Now, amount: Amount) -> Nanos {
+        self.meter.wait_for(rule, self.capacity(rule), now, amount)
+    }
+
+    /// Takes `amount`, even if the slice holds less. `level` must be what [`Self::level`] returns for `now`.
+    #[inline(always)]
+    pub fn spend(&mut self, rule: &Rule, now: Now, level: Amount, amount: Amount) {
+        self.meter.spend(rule, self.capacity(rule), now, level, amount);
+    }
+
+    /// Gives `amount` back, and returns how much of it fits.
+    pub fn give_back(&mut self, rule: &Rule, now: Now, amount: Amount) -> Amount {
+        self.meter.give_back(rule, self.capacity(rule), now, amount)
+    }
+
+    pub fn set_level(&mut self, rule: &Rule, now: Now, level: Amount) {
+        self.meter.set(rule, self.capacity(rule), now, level);
+    }
+
+    /// See [`Meter::roll`].
+    pub fn roll(&mut self, rule: &Rule, now: Now) {
+        self.meter.roll(rule, now);
+    }
+
+    /// Cuts off a piece, and returns the part of the window that its tokens belong to.
+    pub fn cut(&mut self, rule: &Rule, now: Now, share: Share, amount: Amount) -> u64 {
+        debug_assert!(share <= self.share && amount <= part_of(rule.whole(), share));
+        self.resize(rule, now, self.share - share, -amount);
+        self.meter.stamp(rule, now)
+    }
+
+    /// Adds a piece. Its tokens can't be used before the part `stamp` of the window has begun.
+    pub fn add(&mut self, rule: &Rule, now: Now, share: Share, amount: Amount, stamp: u64) {
+        debug_assert!(share <= WHOLE - self.share);
+        self.resize(rule, now, self.share + share, amount);
+        self.meter.keep_for(rule, now, stamp, amount.max(Amount::ZERO));
+    }
+
+    fn resize(&mut self, rule: &Rule, now: Now, share: Share, amount: Amount) {
+        self.meter.resize(rule, self.capacity(rule), part_of(rule.whole(), share), now, amount);
+        self.share = share;
+    }
+
+    /// Keeps only the part `part` of the share and of the tokens. A debt stays as it is.
+    pub fn close(&mut self, rule: &Rule, now: Now, part: Share) {
+        let level = self.level(rule, now);
+        self.meter.scale(rule, self.capacity(rule), now, |amount| part_of(amount, part));
+        self.share = ((u64::from(self.share) * u64::from(part)) / u64::from(WHOLE)) as Share;
+        if level < Amount::ZERO {
+            self.set_level(rule, now, level);
+        }
+    }
+
+    /// Undoes the cut of the share by [`Self::close`], up to `part`. Adds no tokens.
+    pub fn widen(&mut self, rule: &Rule, now: Now, part: Share) {
+        let before = u64::from(self.share) * u64::from(WHOLE) / u64::from(part.max(1));
+        self.resize(rule, now, before.min(part.into()) as Share, Amount::ZERO);
+    }
+
+    /// Becomes the part `share` of `whole`, which is a meter for the whole limit.
+    pub fn divide(&mut self, rule: &Rule, now: Now, share: Share, mut whole: Meter) {
+        whole.scale(rule, rule.whole(), now, |amount| part_of(amount, share));
+        (self.meter, self.share) = (whole, share);
+    }
+
+    /// Applies another rule. The share and the number of used tokens stay the same.
+    pub fn convert(&mut self, from: &Rule, to: &Rule, now: Now) {
+        let capacities = (self.capacity(from), self.capacity(to));
+        self.meter.convert((from, to), capacities, now);
+    }
+}

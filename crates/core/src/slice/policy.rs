@@ -1,0 +1,258 @@
+//! Decides when to ask peers for tokens and how much to give away.
+//!
+//! Only [`overdraft`] can exceed a limit. Otherwise nodes only move tokens that they hold, and a bad choice wastes
+//! tokens or traffic.
+
+use super::demand::Demand;
+use super::search::PAUSE_MAX;
+use super::share::{Share, WHOLE, part_of, share_for};
+use crate::amount::Amount;
+use crate::key::{KeyId, fnv};
+use crate::limit::{Accuracy, Rule};
+use crate::time::{Instant, Nanos};
+
+/// A node returns what it has borrowed of a key after this long without requests. By then, a node that receives the
+/// requests instead has had the time to ask for it.
+const RETURN_AFTER: Nanos = Nanos::from_millis(250);
+/// The same for limits with fewer than two tokens for each node, where each move makes a request wait.
+const RETURN_SMALL_AFTER: Nanos = Nanos::from_secs(60);
+/// A node borrows what its demand needs for about this long. More would be missing while the node is silent.
+const AHEAD: Nanos = Nanos::from_secs(5);
+/// A slice has tokens to spare if it holds more than this fraction of its capacity: one third.
+const PLENTY: u32 = 3;
+/// A slice with at most this capacity is small.
+const FEW: Amount = Amount::tokens(20);
+/// A slice's next token comes too late for a waiting request if it takes longer than this and longer than eight round
+/// trips.
+pub const FAR_TOKEN: Nanos = Nanos::from_millis(20);
+/// A piece with less than this is not worth another search.
+const USEFUL: Amount = Amount::from_millionths(10_000);
+/// A node asks for more tokens before its slice is empty: when it is less than half full, and the tokens last for less than this
+/// many seconds or two round trips, whichever is longer.
+const SOON: f64 = 0.05;
+
+/// The longest pause between two searches for a key. If there are fewer than two tokens for each node, it lasts only
+/// until the next token is due, because that may be at any node.
+#[must_use]
+pub fn longest_pause(rule: &Rule, members: usize) -> Nanos {
+    let next = rule.rate().time_for(1);
+    if is_small(rule, members) && !rule.algorithm().windowed() { next.min(PAUSE_MAX) } else { PAUSE_MAX }
+}
+
+/// Whether there are less than two tokens for each node.
+fn is_small(rule: &Rule, members: usize) -> bool {
+    rule.capacity() < 2 * members as u64
+}
+
+/// Whether a slice that holds `level` of `capacity` is about to be empty.
+#[must_use]
+#[inline]
+pub fn is_low(level: Amount, capacity: Amount, trip_ms: u16, demand: impl FnOnce() -> f64) -> bool {
+    let soon = SOON.max(f64::from(trip_ms) / 500.0);
+    level + level < capacity && level.as_f64() < demand() * soon + 1.0
+}
+
+/// How far a node may go into debt under `bounded` when a peer that may have tokens does not respond: its part of
+/// `max_overshoot`, or one token if that is more.
+#[must_use]
+pub fn overdraft(rule: &Rule, members: u16) -> Amount {
+    match rule.spec().accuracy {
+        Accuracy::Bounded { max_overshoot } => {
+            let all = Amount::from_f64(max_overshoot * rule.whole().as_f64());
+            all.scaled(1, members.max(1).into()).max(Amount::TOKEN)
+        }
+        Accuracy::Strict | Accuracy::Gossip => Amount::ZERO,
+    }
+}
+
+/// How much of a borrowed share a node keeps: what its demand needs, and nothing after a while without requests.
+#[must_use]
+pub fn to_keep(rule: &Rule, share: Share, level: Amount, demand: &Demand, members: usize, now: Instant) -> Share {
+    if demand.quiet_for(now) >= return_after(rule, members) {
+        return 0;
+    }
+    let rate = demand.rate(now);
+    let enough = enough(rule, share, level, rate);
+    // keep all of it if the limit is small, if the demand may only be pausing, or if less than half could be returned
+    if return_after(rule, members) > RETURN_AFTER || rate == 0.0 || enough > share / 2 { share } else { enough }
+}
+
+/// How long a key must be without requests before a node returns its borrowed share.
+#[must_use]
+pub fn return_after(rule: &Rule, members: usize) -> Nanos {
+    if is_small(rule, members) { RETURN_SMALL_AFTER } else { RETURN_AFTER }
+}
+
+/// The share that suffices for twice the `demand` during `AHEAD`. Each part of it counts with its refill and with the
+/// tokens that a slice of `share` and `level` holds.
+#[must_use]
+pub fn enough(rule: &Rule, share: Share, level: Amount, demand: f64) -> Share {
+    let refill = if rule.algorithm().windowed() { Amount::ZERO } else { rule.fill().refilled(rule.whole(), AHEAD) };
+    let each = level.as_f64().max(0.0) / f64::from(share.max(1)) + refill.as_f64() / f64::from(WHOLE);
+    (2.0 * demand * AHEAD.as_secs_f64() / each.max(1e-15)).min(f64::from(WHOLE)) as Share
+}
+
+/// Whether a received piece is worth another search soon: it has tokens, or its share refills noticeably until then. An
+/// empty piece of a daily quota is not.
+#[must_use]
+pub fn is_useful(rule: &Rule, share: Share, amount: Amount) -> bool {
+    amount >= USEFUL || soon(rule, share) >= USEFUL
+}
+
+/// The tokens that `share` gains in the longest pause between two searches.
+#[must_use]
+pub fn soon(rule: &Rule, share: Share) -> Amount {
+    if rule.algorithm().windowed() {
+        Amount::ZERO
+    } else {
+        rule.fill().refilled(part_of(rule.whole(), share), PAUSE_MAX)
+    }
+}
+
+/// A request for tokens from a peer.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Ask {
+    /// The demand at the asking node, in tokens per second.
+    pub demand: f64,
+    /// Its share.
+    pub share: Share,
+    /// What it needs immediately.
+    pub need: Amount,
+}
+
+/// The state of the node that is asked.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Giver {
+    /// Its demand, in tokens per second. If it has just gone quiet, the demand before that.
+    pub demand: f64,
+    /// Its demand before it went quiet, if that was within the last second. Otherwise 0.
+    pub ended: f64,
+    /// Its share.
+    pub share: Share,
+    /// The tokens in its slice.
+    pub level: Amount,
+    /// The round trip between the two.
+    pub trip: Nanos,
+    /// Whether it lacks tokens itself.
+    pub is_short: bool,
+    /// Whether it gives its last tokens even if it lacks tokens itself.
+    pub gives_last: bool,
+}
+
+/// The priority of a node when several search for the last tokens of a key. The node with the highest rank gets them.
+/// Otherwise each would give its own to the others, and none would have enough.
+#[must_use]
+pub fn rank(key: KeyId, node: &str) -> u64 {
+    fnv(key.0 as u64, node.bytes())
+}
+
+/// How much to give to a peer that asks: a share, and tokens. The aim is shares in proportion to demand.
+///
+/// A piece in transit is not refilled, so a node with few tokens left gives only large pieces.
+#[must_use]
+pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
+    let (share, theirs, level) = (f64::from(own.share), f64::from(ask.share), own.level.max(Amount::ZERO));
+    let demand = ask.demand.max(2.0 * ask.need.as_f64());
+    // demand has moved to the peer if it begins there and has ended here
+    let has_moved = ask.demand < own.ended / 4.0;
+    let (demand, own_demand) = if has_moved { (own.ended, 0.0) } else { (demand, own.demand) };
+    // a small slice keeps its last token if a request is expected here before the next token arrives
+    let capacity = part_of(rule.whole(), own.share);
+    let next = rule.fill().time_for(capacity, Amount::TOKEN).min(own.trip.times(8));
+    if capacity <= FEW && level < Amount::tokens(2) && own_demand * next.as_secs_f64() >= 1.0 {
+        return (0, Amount::ZERO);
+    }
+    let even = (share + theirs) * demand / (demand + own_demand).max(1e-9) - theirs;
+    // keep the whole tokens that will be requested here within a round trip
+    let kept = Amount::tokens((own_demand * own.trip.as_secs_f64()) as u64);
+    let has_plenty = level > kept + Amount::TOKEN && level > capacity.scaled(1, PLENTY);
+    let least = if has_plenty { 0.1 * theirs } else { theirs.max(0.7 * share) };
+    let spare = match (own.is_short, own.gives_last) {
+        (false, _) => level - kept,
+        (true, true) => level,
+        (true, false) => Amount::ZERO,
+    };
+    let needed = ask.need.min(spare).max(Amount::ZERO);
+    let most = enough(rule, own.share, level, demand);
+    let even = if even >= least { (even.min(share) as Share).min(most) } else { 0 };
+    // the peer needs enough capacity for its request, even if the tokens arrive later
+    let room = if own.is_short { needed } else { ask.need };
+    let give = even.max(share_for(rule.whole(), room)).min(own.share);
+    if give == 0 {
+        return (0, Amount::ZERO);
+    }
+    let room = part_of(rule.whole(), give);
+    if rule.algorithm().windowed() {
+        // only unused tokens move; used ones stay until the window ends
+        let free = room.min(level);
+        return (share_for(rule.whole(), free), free);
+    }
+    let part = level.scaled(give, own.share);
+    // the remaining tokens must fit the remaining share
+    let surplus = level - part_of(rule.whole(), own.share - give);
+    (give, part.max(needed).max(surplus).min(room).min(level))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limit::{Algorithm, Origin, RuleSpec};
+
+    fn rule(algorithm: Algorithm) -> Rule {
+        Rule::new("r", Origin::Configured, RuleSpec::new(algorithm, "100/s".parse().expect("a rate"))).expect("a rule")
+    }
+
+    fn giver(demand: f64, share: Share, tokens: u64) -> Giver {
+        Giver {
+            demand,
+            ended: 0.0,
+            share,
+            level: Amount::tokens(tokens),
+            trip: Nanos::from_millis(1),
+            is_short: demand > 0.0,
+            gives_last: false,
+        }
+    }
+
+    #[test]
+    fn a_quiet_node_gives_all_that_is_needed_and_a_busy_one_keeps_an_even_share() {
+        for algorithm in Algorithm::ALL {
+            let rule = rule(algorithm);
+            let ask = Ask { demand: 100.0, share: WHOLE / 2, need: Amount::tokens(50) };
+            let (share, tokens) = to_give(&rule, &giver(0.0, WHOLE / 2, 50), &ask);
+            assert_eq!((share, tokens), (WHOLE / 2, Amount::tokens(50)), "{algorithm:?}");
+            let (share, _) = to_give(&rule, &giver(100.0, WHOLE / 2, 50), &Ask { need: Amount::ZERO, ..ask });
+            assert_eq!(share, 0, "{algorithm:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_keeps_its_last_token_if_it_expects_a_request_before_the_next_token() {
+        let rule = rule(Algorithm::TokenBucket);
+        let ask = Ask { demand: 100.0, share: WHOLE / 50, need: Amount::TOKEN };
+        // this slice refills two tokens per second
+        let given = |demand, tokens| {
+            let own = Giver { trip: Nanos::from_millis(100), is_short: false, ..giver(demand, WHOLE / 50, tokens) };
+            to_give(&rule, &own, &ask).1 >= Amount::TOKEN
+        };
+        assert_eq!([given(3.0, 1), given(3.0, 2), given(1.0, 1)], [false, true, true]);
+    }
+
+    #[test]
+    fn a_piece_and_the_rest_of_the_slice_have_room_for_their_tokens() {
+        let rule = rule(Algorithm::TokenBucket);
+        for (own, other) in [(10.0, 0.0), (0.0, 10.0), (1.0, 500.0)] {
+            for tokens in 0..=50 {
+                for need in [0, 1, 40] {
+                    let ask = Ask { demand: other, share: WHOLE / 4, need: Amount::tokens(need) };
+                    let (share, given) = to_give(&rule, &giver(own, WHOLE / 2, tokens), &ask);
+                    assert!(given <= part_of(rule.whole(), share));
+                    assert!(
+                        Amount::tokens(tokens) - given
+                            <= part_of(rule.whole(), WHOLE / 2 - share) + Amount::from_millionths(1)
+                    );
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! A node's search for tokens at its peers.
+
+use crate::amount::Amount;
+use crate::time::{Instant, Nanos};
+
+/// The pause after a search that found nothing. It doubles with each such search, up to the maximum.
+const PAUSE_MIN: Nanos = Nanos::from_millis(5);
+pub(super) const PAUSE_MAX: Nanos = Nanos::from_millis(320);
+/// Tokens in transit have usually arrived after this time.
+const UNDER_WAY: Nanos = Nanos::from_millis(40);
+/// The shortest round trip that is assumed.
+const TRIP_MIN: Nanos = Nanos(100_000);
+/// From this round trip on, a search asks many peers at once.
+const FAR: Nanos = Nanos::from_millis(4);
+/// The number of peers that such a search asks at once.
+const MANY: usize = 10;
+
+/// A search for tokens of one key. It asks one peer, then twice as many each time, until there are enough tokens or all
+/// peers were asked.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Search {
+    /// When it began.
+    pub began: Instant,
+    /// Peers asked so far; 0 if no search is running.
+    pub asked: u16,
+    /// Responses that are still missing.
+    pub open: u16,
+    /// How many peers earlier searches have asked. The next search begins with the peer after them.
+    pub turn: u16,
+    /// Whether a search has been requested and has not begun.
+    pub is_due: bool,
+    /// Whether it has found any tokens.
+    pub found: bool,
+    /// The largest request that waits for it.
+    pub need: Amount,
+    /// Whether some peers were asked for less than that, so that they have to be asked again.
+    pub has_grown: bool,
+    /// The tokens that the asked peers still hold, by their responses.
+    pub left: Amount,
+    /// The tokens that all nodes held when the last search failed, without those in transit.
+    pub seen: Option<Amount>,
+    /// The larger result of the last two failed searches: tokens in transit during one have arrived by the next.
+    pub held: Amount,
+    /// The earliest time of the next search.
+    pub next: Instant,
+    /// Whether the last search ended during a recount, when some tokens were in no slice.
+    pub is_incomplete: bool,
+    /// Whether the last search was for a request that lacked tokens. Until `next`, such requests are refused at once.
+    lacked: bool,
+    pause: Nanos,
+}
+
+impl Search {
+    /// Whether no search is running or requested.
+    #[must_use]
+    pub const fn is_idle(&self) -> bool {
+        self.asked == 0 && !self.is_due
+    }
+
+    /// Whether the peers were asked recently and have no tokens to give.
+    #[must_use]
+    pub fn is_over(&self, now: Instant) -> bool {
+        self.is_idle() && self.lacked && now < self.next
+    }
+
+    /// Corrects `wait`, an estimate of the time until all nodes together hold `need`, by what they held when the last
+    /// search failed. `refill` returns the time in which a number of tokens is refilled.
+    #[must_use]
+    pub fn correct(&self, wait: Nanos, need: Amount, now: Instant, refill: impl Fn(Amount) -> Nanos) -> Nanos {
+        if !self.is_over(now) {
+            return wait;
+        }
+        let passed = now.since(self.next.minus(self.pause));
+        let lacks = |held: Amount| if held < need { refill(need - held).since(passed) } else { Nanos::ZERO };
+        // a single search misses tokens in transit, which arrive soon
+        let seen = lacks(self.seen.unwrap_or(Amount::MAX)).min(wait.plus(UNDER_WAY));
+        wait.max(lacks(self.held)).max(seen)
+    }
+
+    /// Whether this node lacks tokens itself if it holds `level`.
+    #[must_use]
+    pub fn is_short(&self, level: Amount, now: Instant) -> bool {
+        // after a failed search it does, unless tokens have arrived since
+        let has_none = self.is_over(now) && self.pause > Nanos::ZERO && level < Amount::TOKEN;
+        !self.is_idle() && self.need > level || has_none
+    }
+
+    /// Whether a search may begin now.
+    #[must_use]
+    pub fn may_begin(&self, now: Instant) -> bool {
+        self.is_idle() && now >= self.next
+    }
+
+    /// How many more of `peers` to ask now: at least `least`, because fewer could not hold the missing tokens. With
+    /// long round trips, many at once, because waiting costs more than messages do. But not all peers of a large
+    /// cluster, or most tokens would be in transit.
+    #[must_use]
+    pub fn batch(&self, peers: usize, trip: Nanos, least: usize) -> usize {
+        let left = peers.saturating_sub(usize::from(self.asked));
+        let more = if trip >= FAR { MANY } else { 1 };
+        left.min(least.max(usize::from(self.asked) + more))
+    }
+
+    /// Forgets what earlier searches have found, so that the next one may begin at once.
+    pub fn forget_results(&mut self) {
+        (self.next, self.pause, self.seen) = (Instant::START, Nanos::ZERO, None);
+        (self.lacked, self.is_incomplete) = (false, false);
+    }
+
+    /// Ends the search. The pause until the next one grows with each failure, up to `longest`.
+    pub fn end(&mut self, now: Instant, trip: Nanos, longest: Nanos) {
+        (self.left, self.has_grown) = (Amount::ZERO, false);
+        self.lacked = self.need > Amount::ZERO;
+        self.pause = match (self.found, self.lacked) {
+            (true, _) => Nanos::ZERO,
+            (false, true) => self.pause.times(2).clamp(PAUSE_MIN, longest.max(PAUSE_MIN)),
+            (false, false) => self.pause.max(PAUSE_MIN),
+        };
+        // always after `now`, or a node without peers to ask would search forever
+        self.next = now.plus(if self.found { trip.max(TRIP_MIN) } else { self.pause });
+        self.turn = self.turn.wrapping_add(self.asked);
+        (self.asked, self.open, self.need, self.found) = (0, 0, Amount::ZERO, false);
+    }
+}

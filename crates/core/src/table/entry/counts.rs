@@ -1,0 +1,228 @@
+//! A key's counter: reports this node's counts, and takes in those of other runs.
+
+use crdts::CmRDT as _;
+
+use super::level::{Use, error_max};
+use super::{Entry, Pending, Timing};
+use crate::amount::Amount;
+use crate::counts::{Count, Counted, RunIndex, Runs, Slot};
+use crate::limit::Rule;
+use crate::time::{Instant, Now};
+
+/// Counts for parts of a window that lie further ahead than this are ignored. The sender's clock is wrong.
+const PARTS_AHEAD_MAX: u64 = 32;
+
+/// What an entry needs to report its counts.
+#[derive(Debug)]
+pub struct Reporter<'a> {
+    /// This node's run.
+    pub run: RunIndex,
+    /// The number of the report.
+    pub report: u64,
+    /// The serial number of the last slot.
+    pub serial: &'a mut u32,
+    /// When the member that has been silent the longest sent its last message.
+    pub heard: Instant,
+}
+
+impl Entry {
+    pub fn slots(&self) -> &[Slot] {
+        self.shared.as_ref().map_or(&[], |shared| shared.counter.slots())
+    }
+
+    /// This node's counts that are not in its slots yet.
+    pub(super) fn pending(&self) -> impl Iterator<Item = Pending> + Clone {
+        let counted = Counted::grant(self.unreported.into());
+        let last = (self.unreported > 0).then_some(Pending { part: self.part(), counted, is_restored: false });
+        self.rare().into_iter().flat_map(|rare| rare.pending.iter().copied()).chain(last)
+    }
+
+    /// The sum of this node's counts that are not in its slots yet.
+    pub fn unreported(&self) -> Counted {
+        self.pending().filter(|pending| !pending.is_restored).fold(Counted::default(), |sum, p| sum.plus(p.counted))
+    }
+
+    /// Returns the tokens that were unreported before.
+    #[inline(always)]
+    pub(super) fn add_unreported(&mut self, cost: u64) -> u64 {
+        let before = u64::from(self.unreported);
+        match u32::try_from(before + cost) {
+            Ok(sum) => self.unreported = sum,
+            Err(_) if self.shared.is_some() => self.add_pending(self.part(), Counted::grant(cost), false),
+            Err(_) => {}
+        }
+        before
+    }
+
+    pub(super) fn set_unreported_aside(&mut self, part: u64) {
+        if self.unreported > 0 {
+            let counted = Counted::grant(std::mem::take(&mut self.unreported).into());
+            self.add_pending(part, counted, false);
+        }
+    }
+
+    pub(super) fn add_pending(&mut self, part: u64, counted: Counted, is_restored: bool) {
+        let all = &mut self.rare_mut().pending;
+        match all.iter_mut().find(|pending| pending.part == part && !pending.is_restored && !is_restored) {
+            Some(pending) => pending.counted = pending.counted.plus(counted),
+            None => all.push(Pending { part, counted, is_restored }),
+        }
+    }
+
+    /// Moves this node's new counts into its slots, and passes each changed slot to `send`.
+    pub fn report(&mut self, reporter: &mut Reporter<'_>, now: Now, mut send: impl FnMut(&Self, Count)) {
+        let last = self.pending().last().filter(|_| self.unreported > 0);
+        self.unreported = 0;
+        let rare = self.shared.as_mut().and_then(|shared| shared.rare.as_mut());
+        let earlier = rare.map(|rare| std::mem::take(&mut rare.pending)).unwrap_or_default();
+        for Pending { part, counted, is_restored } in earlier.into_iter().chain(last) {
+            let shared = self.shared.get_or_insert_default();
+            let is_own = |slot: &&Slot| slot.run == reporter.run && slot.part == part && !slot.is_restored;
+            let known = shared.counter.slots().iter().rfind(is_own).filter(|_| !is_restored).copied();
+            let slot = known.unwrap_or_else(|| {
+                *reporter.serial = reporter.serial.wrapping_add(1);
+                Slot { run: reporter.run, serial: *reporter.serial, part, is_restored, ..Slot::default() }
+            });
+            let slot = Slot { counted: slot.counted.plus(counted), report: reporter.report, ..slot }.changed(now.at);
+            shared.counter.apply(slot);
+            let unheard = if shared.unheard.1 >= reporter.heard { shared.unheard.0 } else { 0 };
+            let granted = if is_restored { 0 } else { u32::try_from(counted.granted).unwrap_or(u32::MAX) };
+            shared.unheard = (unheard.saturating_add(granted), now.at);
+            send(self, Count { increase: Some(counted), ..self.count_of(&slot, now) });
+        }
+    }
+
+    /// A slot as it is sent to a peer that may have missed earlier reports.
+    pub fn count_of(&self, slot: &Slot, now: Now) -> Count {
+        let slot = Slot { changed: 0, ..*slot };
+        Count { slot, increase: None, missing: self.missing_before_refunds(now), reset: self.reset_mark(now) }
+    }
+
+    /// See [`Count::missing`].
+    pub(super) fn missing_before_refunds(&self, now: Now) -> Amount {
+        let refunds = self.slots().iter().filter(|_| self.rule.is_slow()).map(|slot| slot.counted.refunded);
+        self.missing(now) + refunds.map(Amount::tokens).sum()
+    }
+
+    /// What the counts have taken from the whole limit.
+    pub(super) fn missing(&self, now: Now) -> Amount {
+        self.rule.whole() - self.level.level(&self.rule, self.rule.whole(), now)
+    }
+
+    /// Takes in a count of another run, which its sender has under the rule `of`. This node has all reports of that run
+    /// up to `complete`.
+    pub fn count(&mut self, count: &Count, of: &Rule, complete: u64, timing: Timing, now: Now) {
+        let (present, is_bucket) = (self.part(), !self.rule.algorithm().windowed());
+        let part = if self.rule.has_same_parts(of) && !is_bucket { count.slot.part } else { present };
+        let has_expired = part <= present && !is_bucket && self.level.used_in(part).is_none();
+        if has_expired || part > present.saturating_add(PARTS_AHEAD_MAX) {
+            return;
+        }
+        self.forget_stored();
+        let slot = Slot { part, ..count.slot }.changed(now.at);
+        let known = self.shared.as_ref().and_then(|shared| shared.counter.find(&slot)).map(|known| known.counted);
+        let amount = match (known, count.increase.filter(|_| slot.report == complete + 1)) {
+            (Some(_), _) if slot.is_restored => Amount::ZERO,
+            (None, _) if slot.is_restored => self.beyond_base(&slot, now),
+            (Some(known), _) => slot.counted.since(known).net(),
+            (None, Some(increase)) => increase.net(),
+            // the beginning of the slot may have been taken and refilled before this node dropped the key
+            (None, None) if is_bucket => slot.counted.net().min(count.missing + error_max(&self.rule)),
+            (None, None) => slot.counted.net(),
+        };
+        let counter = &mut self.shared.get_or_insert_default().counter;
+        if is_bucket && known.is_none() {
+            // the run has dropped the key, so its earlier slots won't change
+            counter.retain(|old| old.run != slot.run || old.report > complete);
+        }
+        counter.apply(slot);
+        if part <= present {
+            let used =
+                if is_bucket { self.bucket_use(amount, count, of, now) } else { Use { part, amount, floor: None } };
+            self.take(used, timing, now);
+        }
+    }
+
+    /// What a bucket takes of a peer's count.
+    fn bucket_use(&mut self, amount: Amount, count: &Count, of: &Rule, now: Now) -> Use {
+        let amount = self.after_credit(amount, now);
+        if self.rule.is_sliced() {
+            return Use { part: 0, amount, floor: Some((of.whole() - count.missing).min(Amount::ZERO)) };
+        }
+        // under `gossip` a debt is real, but tokens that were refilled before the report are not owed
+        Use { part: 0, amount: if self.rule.is_slow() { amount } else { amount.min(count.missing) }, floor: None }
+    }
+
+    /// By how much a restored slot exceeds the usage that is in no other kind of slot.
+    pub(super) fn beyond_base(&mut self, slot: &Slot, now: Now) -> Amount {
+        let base = self.base(slot.part, now);
+        if slot.counted.granted > base.ceil() { slot.counted.net() - base } else { Amount::ZERO }
+    }
+
+    /// The usage in that part that comes from snapshots and from folded slots.
+    pub(super) fn base(&mut self, part: u64, now: Now) -> Amount {
+        let used = self.level.used_in(part).copied().unwrap_or_else(|| self.missing(now));
+        let own = self.pending().filter(|pending| pending.part == part && !pending.is_restored);
+        let counted = self.shared.as_ref().map(|shared| shared.counter.net_in(part)).unwrap_or_default();
+        (used - counted - own.map(|pending| pending.counted.net()).sum()).max(Amount::ZERO)
+    }
+
+    /// Counts a refund of up to `most` tokens, and returns how many were missing. The slice gets nothing.
+    pub fn count_refund(&mut self, most: u64, timing: Timing, now: Now) -> u64 {
+        let missing = self.missing(now).max(self.rule.whole() - self.levels(now).total);
+        let (tokens, present) = (most.min(missing.ceil()), self.part());
+        // a window returns its newest uses first
+        let uses = self.level.uses().1.iter().zip(0..).map(|(used, ago)| (present.wrapping_sub(ago), used.ceil()));
+        let uses: Vec<(u64, u64)> = uses.chain([(present, tokens)]).collect();
+        let mut left = tokens;
+        for (part, used) in uses {
+            let refunded = used.min(left);
+            if refunded == 0 {
+                continue;
+            }
+            left -= refunded;
+            self.take_own(Use { part, amount: -Amount::tokens(refunded), floor: None }, timing, now);
+            if self.shared.is_some() {
+                self.add_pending(part, Counted { granted: 0, refunded }, false);
+                self.rare_mut().refunded = self.rare_mut().refunded.saturating_add(refunded);
+            }
+        }
+        tokens
+    }
+
+    /// Moves the counts from the rule `before` to the entry's rule.
+    pub(super) fn convert_counts(&mut self, before: &Rule, now: Now) {
+        let (rules, wholes) = ((before, &*self.rule), (before.whole(), self.rule.whole()));
+        self.level.convert(rules, wholes, now);
+        let part = self.level.uses().0;
+        let Some(shared) = &mut self.shared else { return };
+        if let Some((_, next)) = shared.rare.as_mut().and_then(|rare| rare.next.as_mut()) {
+            next.convert(rules, wholes, now);
+        }
+        if !before.has_same_parts(&self.rule) {
+            shared.counter.move_to(part);
+            shared.rare.iter_mut().flat_map(|rare| &mut rare.pending).for_each(|pending| pending.part = part);
+        }
+        self.forget_stored();
+    }
+
+    /// Drops the slots of folded runs. Their counts stay in the level.
+    pub fn fold(&mut self, runs: &Runs) {
+        if let Some(shared) = &mut self.shared {
+            shared.counter.retain(|slot| !runs.is_folded(slot.run));
+        }
+    }
+
+    /// Whether no node will need the counts of this key, if it is full.
+    pub fn is_counted(&self, runs: &Runs, now: Now) -> bool {
+        // without the slots, a count that repeats a refunded grant could not be told from a new one
+        let is_recent = |slot: &Slot| self.rule.is_slow() && now.at.since(slot.changed_at()) < self.rule.window();
+        let is_done = |slot: &Slot| {
+            runs.is_stable(slot) && !self.rule.algorithm().windowed() && !(slot.counted.refunded > 0 && is_recent(slot))
+        };
+        self.pending().next().is_none()
+            && !self.was_reset(now)
+            && self.credit(now) == Amount::ZERO
+            && self.slots().iter().all(is_done)
+    }
+}

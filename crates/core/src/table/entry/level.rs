@@ -1,0 +1,178 @@
+//! Applies counts to a key's level.
+
+use super::{Entry, Levels};
+use crate::algorithm::Meter;
+use crate::amount::Amount;
+use crate::limit::Rule;
+use crate::slice::Step;
+use crate::slice::policy::overdraft;
+use crate::slice::share::{Share, WHOLE};
+use crate::time::{Nanos, Now};
+
+/// A count is assumed to arrive within this time. So a bucket's level is too low by at most the refill of this time.
+pub(super) const DELAY_MAX: Nanos = Nanos::from_secs(60);
+
+/// Whether a count belongs before or after the recount that is under way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Timing {
+    /// Its run had not closed. All members divide what is left after it.
+    Open,
+    /// A peer had closed for the recount with this number. That peer's new slice pays for it.
+    PeerClosed(u32),
+    /// This node had closed for the recount with this number, which gives it this share.
+    Closed(u32, Share),
+}
+
+impl Timing {
+    /// For a count of this node, whose slices may be `closed`.
+    #[inline]
+    pub fn of_own(closed: Option<&Step>) -> Self {
+        closed.map_or(Self::Open, |step| Self::Closed(step.recount, step.share))
+    }
+}
+
+/// A change of a level.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Use {
+    /// The part of the window that it belongs to.
+    pub part: u64,
+    /// Negative for a refund.
+    pub amount: Amount,
+    /// For a bucket: the level is known not to be below this. `None` if the tokens were not in a slice.
+    pub floor: Option<Amount>,
+}
+
+/// The most by which the level of a limit can be too low.
+pub(super) fn error_max(rule: &Rule) -> Amount {
+    if rule.algorithm().windowed() { Amount::ZERO } else { rule.fill().refilled(rule.whole(), DELAY_MAX) }
+}
+
+impl Use {
+    /// A bucket takes a late count late, when it may have been full in between. The refill of that time is lost. The
+    /// floor keeps such errors from turning into a debt. It also forgives real debts, a little with each count. A slow
+    /// limit would keep that error for long, so it has no floor.
+    pub fn apply(self, meter: &mut Meter, rule: &Rule, now: Now) {
+        if rule.algorithm().windowed() {
+            meter.roll(rule, now);
+            if let Some(used) = meter.used_in(self.part) {
+                *used += self.amount;
+            }
+            return;
+        }
+        let level = meter.level(rule, rule.whole(), now);
+        let mut left = level - self.amount;
+        // a debt up to the overdraft may be real
+        let lowest = |floor: Amount| floor.min(level).min(-overdraft(rule, 1));
+        if let Some(floor) = self.floor.map(lowest).filter(|floor| left < *floor && !rule.is_slow()) {
+            left = floor.min(left + error_max(rule));
+        }
+        if left > level {
+            meter.set(rule, rule.whole(), now, left);
+        } else {
+            meter.spend(rule, rule.whole(), now, level, level - left);
+        }
+    }
+}
+
+impl Entry {
+    /// The number of the level's current part. 0 for a bucket.
+    pub(super) fn part(&self) -> u64 {
+        self.level.uses().0
+    }
+
+    /// Whether the counts leave too little for `need`, whatever the slices hold.
+    #[inline]
+    pub fn is_used_up(&self, levels: Levels, need: Amount) -> bool {
+        !levels.total.covers(need) && !(levels.total + error_max(&self.rule)).covers(need)
+    }
+
+    /// The time until [`Self::is_used_up`] is false.
+    pub fn used_up_for(&self, need: Amount, now: Now) -> Nanos {
+        self.known().wait_for(&self.rule, self.rule.whole(), now, need - error_max(&self.rule))
+    }
+
+    /// Counts a grant of `cost` tokens, of which the slice pays `paid`. `levels` must be current. Returns the tokens
+    /// that were unreported before.
+    #[inline(always)]
+    pub fn grant(&mut self, cost: u64, paid: Amount, levels: Levels, timing: Timing, now: Now) -> u64 {
+        let (amount, is_sliced) = (Amount::tokens(cost), self.rule.is_sliced());
+        if is_sliced {
+            self.slice.spend(&self.rule, now, levels.own, paid);
+        }
+        if timing == Timing::Open && !self.has_more_meters && levels.total >= amount {
+            self.level.spend(&self.rule, self.rule.whole(), now, levels.total, amount);
+        } else {
+            let floor = (is_sliced && levels.own.covers(amount)).then_some(Amount::ZERO);
+            self.take_own(Use { part: self.part(), amount, floor }, timing, now);
+        }
+        self.granted = self.granted.saturating_add(cost);
+        self.add_unreported(cost)
+    }
+
+    /// Applies a count of this node. A central store will hear of it, so its level follows too.
+    #[inline(never)]
+    pub(super) fn take_own(&mut self, used: Use, timing: Timing, now: Now) {
+        self.take(used, timing, now);
+        let rare = self.shared.as_mut().and_then(|shared| shared.rare.as_mut());
+        if let Some(stored) = rare.and_then(|rare| rare.stored.as_mut()) {
+            let whole = self.rule.whole();
+            stored.resize(&self.rule, whole, whole, now, -used.amount);
+        }
+    }
+
+    /// Applies a count to the level, and to the level that a recount will divide.
+    pub(super) fn take(&mut self, used: Use, timing: Timing, now: Now) {
+        let rule = std::sync::Arc::clone(&self.rule);
+        match timing {
+            // closed for an earlier list, this node will close again
+            Timing::Closed(recount, share) if self.next_recount().is_none_or(|next| next <= recount) => {
+                // a refund reaches the slices after the division
+                let amount = used.amount.max(Amount::ZERO).scaled(WHOLE, share.max(1));
+                Use { amount, ..used }.apply(self.next_for(recount), &rule, now);
+            }
+            Timing::PeerClosed(recount) => _ = self.next_for(recount),
+            Timing::Open | Timing::Closed(..) => {
+                if let Some(recount) = self.next_recount() {
+                    used.apply(self.next_for(recount), &rule, now);
+                }
+            }
+        }
+        used.apply(&mut self.level, &rule, now);
+    }
+
+    fn next_recount(&self) -> Option<u32> {
+        self.rare()?.next.as_ref().map(|(recount, _)| *recount)
+    }
+
+    /// The level that this recount will divide. Until it is first needed, it is the same as the level.
+    fn next_for(&mut self, recount: u32) -> &mut Meter {
+        self.has_more_meters = true;
+        let next = &mut self.shared.get_or_insert_default().rare.get_or_insert_default().next;
+        next.take_if(|(of, _)| *of != recount);
+        &mut next.get_or_insert_with(|| (recount, self.level.clone())).1
+    }
+
+    /// Keeps the part of a peer's refund that doesn't fit a bucket, for the grant that it must have overtaken. Returns
+    /// what is left of a peer's count after such credit. In a window, a part can be negative instead.
+    pub(super) fn after_credit(&mut self, amount: Amount, now: Now) -> Amount {
+        if amount >= Amount::ZERO {
+            let used = self.credit(now).min(amount);
+            if used > Amount::ZERO {
+                self.rare_mut().credit.0 -= used;
+            }
+            return amount - used;
+        }
+        let whole = self.rule.whole();
+        let excess = self.level.level(&self.rule, whole, now) - amount - whole;
+        // refunds are rounded up to whole tokens, and the bucket may have been refilled since
+        if excess.as_f64() > 0.99 && excess > error_max(&self.rule) {
+            self.rare_mut().credit = (self.credit(now) + excess, now.at);
+        }
+        amount
+    }
+
+    pub(super) fn credit(&self, now: Now) -> Amount {
+        let credit = self.rare().map(|rare| rare.credit).filter(|(_, at)| now.at.since(*at) < DELAY_MAX);
+        credit.unwrap_or_default().0
+    }
+}

@@ -1,0 +1,238 @@
+//! A node's state for one key: the level that the counts leave, and the node's slice of it.
+
+mod counts;
+mod denial;
+mod level;
+mod recount;
+mod reset;
+mod store;
+mod transfer;
+
+use std::sync::{Arc, LazyLock};
+
+use arcstr::ArcStr;
+
+pub use self::counts::Reporter;
+pub use self::denial::Denial;
+pub use self::level::Timing;
+use self::reset::Reset;
+pub use self::transfer::Copied;
+use crate::algorithm::Meter;
+use crate::amount::Amount;
+use crate::counts::{Counted, Counter};
+use crate::key::KeyId;
+use crate::limit::{Rule, TallyId};
+use crate::slice::share::{Share, part_of};
+use crate::slice::{Search, Slice, Steps};
+use crate::store::Account;
+use crate::time::{Instant, Nanos, Now};
+
+/// A key's state. It fills exactly two cache lines, because cache misses take most of a check's time in a large table.
+#[derive(Clone, Debug)]
+#[repr(align(64))]
+pub struct Entry {
+    pub key: KeyId,
+    pub rule: Arc<Rule>,
+    /// The key's text. `None` until a request at this node names the key.
+    pub text: Option<ArcStr>,
+    /// What this node may grant without asking. Under `gossip`, it grants from the level instead.
+    pub slice: Slice,
+    /// What is left of the whole limit after all counts that this node knows.
+    level: Meter,
+    /// Tokens granted here since the entry was made.
+    pub granted: u64,
+    /// Requests denied here.
+    pub denied: u32,
+    /// Why and when the last of them was denied.
+    pub last_denial: Option<Denial>,
+    /// Tokens granted since the last report, in the level's current part.
+    unreported: u32,
+    /// The tally that counts its requests.
+    pub tally: TallyId,
+    /// See [`Steps::taken`].
+    steps_taken: u8,
+    /// Whether [`Rare::next`] or [`Rare::stored`] may exist. A grant reads nothing outside the entry otherwise.
+    has_more_meters: bool,
+    shared: Option<Box<Shared>>,
+}
+
+const _: () = assert!(size_of::<Entry>() <= 128);
+
+/// State of a key that only nodes with peers or with a central store need.
+#[derive(Clone, Debug, Default)]
+struct Shared {
+    counter: Counter,
+    /// Granted tokens in reports that some peer may not have received, and when the last of them was sent.
+    unheard: (u32, Instant),
+    /// Whether the shard's list of borrowed keys contains it.
+    has_surplus: bool,
+    search: Option<Box<Search>>,
+    rare: Option<Box<Rare>>,
+}
+
+/// State that few keys need.
+#[derive(Clone, Debug, Default)]
+struct Rare {
+    /// Counts of this node that are neither reported nor in [`Entry::unreported`].
+    pending: Vec<Pending>,
+    /// Tokens refunded here since the entry was made.
+    refunded: u64,
+    reset: Option<Reset>,
+    /// The number of a recount, and the level that this node will take its part of. Unlike [`Entry::level`], it leaves
+    /// out what peers have granted since they closed. What this node has granted since it closed counts once for each
+    /// member, so that its part pays for all of it.
+    next: Option<(u32, Meter)>,
+    /// For a bucket, refunds that have arrived before their grants, and when.
+    credit: (Amount, Instant),
+    /// What a central store has counted.
+    account: Option<Account>,
+    /// What is left of the whole limit according to a central store, if that is more recent than the peers' counts.
+    stored: Option<Meter>,
+}
+
+/// An increase of one of this node's slots.
+#[derive(Clone, Copy, Debug)]
+struct Pending {
+    part: u64,
+    counted: Counted,
+    is_restored: bool,
+}
+
+/// The tokens left under a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Levels {
+    /// What this node may grant.
+    pub own: Amount,
+    /// What is left of the whole limit, as far as this node knows.
+    pub total: Amount,
+}
+
+impl Levels {
+    /// Whole tokens left of the whole limit; 0 if in debt.
+    pub fn remaining(self) -> u64 {
+        u64::try_from(self.total.floor()).unwrap_or(0)
+    }
+}
+
+impl Entry {
+    /// The state of a key without an entry: it is full. `share` is what the last division has left this node of it.
+    pub fn new(key: KeyId, rule: Arc<Rule>, share: Share, steps: &Steps, now: Now) -> Self {
+        let begun = if steps.closed().is_some() { steps.division().at } else { now };
+        let mut entry = Self {
+            level: Meter::full(&rule, rule.whole(), now),
+            slice: Slice::full(&rule, share, begun),
+            key,
+            rule,
+            text: None,
+            granted: 0,
+            denied: 0,
+            last_denial: None,
+            unreported: 0,
+            tally: 0,
+            steps_taken: steps.taken(),
+            has_more_meters: false,
+            shared: None,
+        };
+        steps.since_division().iter().for_each(|step| entry.take_step(step));
+        entry
+    }
+
+    /// Makes room for the state that a node with peers needs.
+    pub fn make_shared(&mut self) {
+        self.shared.get_or_insert_default();
+    }
+
+    fn rare(&self) -> Option<&Rare> {
+        self.shared.as_ref()?.rare.as_deref()
+    }
+
+    fn rare_mut(&mut self) -> &mut Rare {
+        self.shared.get_or_insert_default().rare.get_or_insert_default()
+    }
+
+    /// The search for tokens at peers.
+    pub fn search(&self) -> &Search {
+        static NONE: LazyLock<Search> = LazyLock::new(Search::default);
+        self.shared.as_ref().and_then(|shared| shared.search.as_deref()).unwrap_or(&NONE)
+    }
+
+    pub fn search_mut(&mut self) -> &mut Search {
+        self.shared.get_or_insert_default().search.get_or_insert_default()
+    }
+
+    /// Sets whether the shard's list of borrowed keys contains the key, and returns whether it did.
+    pub fn set_has_surplus(&mut self, has_surplus: bool) -> bool {
+        std::mem::replace(&mut self.shared.get_or_insert_default().has_surplus, has_surplus)
+    }
+
+    /// The capacity that this node grants from.
+    #[inline]
+    pub fn capacity(&self) -> Amount {
+        if self.rule.is_sliced() { self.slice.capacity(&self.rule) } else { self.rule.whole() }
+    }
+
+    #[inline(always)]
+    pub fn levels(&self, now: Now) -> Levels {
+        let total = self.known().level(&self.rule, self.rule.whole(), now);
+        Levels { own: if self.rule.is_sliced() { self.slice.level(&self.rule, now) } else { total }, total }
+    }
+
+    /// The time until this node may grant `amount` without asking.
+    pub fn wait_for(&self, amount: Amount, now: Now) -> Nanos {
+        match self.rule.is_sliced() {
+            true => self.slice.wait_for(&self.rule, now, amount),
+            false => self.known().wait_for(&self.rule, self.rule.whole(), now, amount),
+        }
+    }
+
+    /// The meter that best describes the whole limit.
+    #[inline]
+    pub fn known(&self) -> &Meter {
+        if self.has_more_meters { self.stored().unwrap_or(&self.level) } else { &self.level }
+    }
+
+    /// The tokens that this node must hold to grant `need`: it must leave its part of the reserve, and the queue of a
+    /// leaky bucket must stay within `max_delay`.
+    #[inline]
+    pub fn needed(&self, need: Amount, reserved: u64) -> Amount {
+        let held = match Amount::tokens(reserved) {
+            all if reserved == 0 || !self.rule.is_sliced() => all,
+            all => part_of(all, self.slice.share()),
+        };
+        let Some(most) = self.rule.spec().max_delay else { return need + held };
+        let capacity = self.capacity();
+        (need + held).max(capacity - self.rule.fill().refilled(capacity, most.min(self.rule.window())))
+    }
+
+    /// Applies another rule. The number of used tokens and the share stay the same.
+    pub fn set_rule(&mut self, rule: Arc<Rule>, now: Now) {
+        // entries are never used under a blocked or unlimited rule
+        if rule.rate().is_fixed() {
+            return;
+        }
+        let before = std::mem::replace(&mut self.rule, rule);
+        if *before == *self.rule {
+            return;
+        }
+        self.convert_counts(&before, now);
+        if before.is_sliced() {
+            self.slice.convert(&before, &self.rule, now);
+        } else {
+            self.slice.divide(&self.rule, now, self.slice.share(), self.level.clone());
+        }
+    }
+
+    /// Whether all tokens are there, at this node and in the whole limit.
+    pub fn is_full(&self, now: Now) -> bool {
+        let (levels, whole) = (self.levels(now), self.rule.whole());
+        levels.own.covers(self.capacity())
+            && levels.total.covers(whole)
+            && (!self.has_more_meters || self.level.level(&self.rule, whole, now).covers(whole))
+    }
+
+    /// Whether neither a search nor a query to a central store is waiting for a response.
+    pub fn is_answered(&self) -> bool {
+        let account = self.rare().and_then(|rare| rare.account.as_ref());
+        self.search().is_idle() && account.is_none_or(|account| account.questions == 0)
+    }
+}

@@ -1,0 +1,80 @@
+//! Brings an entry up to date when it is touched: with the steps of recounts, and with the wall clock.
+
+use super::Entry;
+use super::level::{DELAY_MAX, Use};
+use crate::amount::Amount;
+use crate::slice::share::part_of;
+use crate::slice::{Change, Step, Steps};
+use crate::time::Now;
+
+impl Entry {
+    /// Must be called before the entry is read or changed.
+    #[inline(always)]
+    pub fn touch(&mut self, steps: &Steps, now: Now) {
+        if self.steps_taken != steps.taken() || !self.level.is_current(&self.rule, now) {
+            self.catch_up(steps, now);
+        }
+    }
+
+    #[inline(never)]
+    fn catch_up(&mut self, steps: &Steps, now: Now) {
+        steps.missed(self.steps_taken).for_each(|step| self.take_step(step));
+        self.steps_taken = steps.taken();
+        self.roll(now);
+    }
+
+    pub(super) fn take_step(&mut self, step: &Step) {
+        match step.change {
+            Change::Close => self.slice.close(&self.rule, step.at, step.share),
+            Change::Widen => self.slice.widen(&self.rule, step.at, step.share),
+            Change::Divide => self.divide(step),
+        }
+    }
+
+    fn divide(&mut self, &Step { share, recount, at, .. }: &Step) {
+        self.roll(at);
+        let debt = -self.slice.level(&self.rule, at).min(Amount::ZERO);
+        let next = self.shared.as_mut().and_then(|shared| shared.rare.as_mut()?.next.take());
+        let whole = next.filter(|(of, _)| *of == recount).map_or_else(|| self.level.clone(), |(_, meter)| meter);
+        self.slice.divide(&self.rule, at, share, whole);
+        self.has_more_meters = self.stored().is_some();
+        if debt > Amount::SLACK && !self.rule.algorithm().windowed() && !self.rule.is_slow() {
+            // the level of a bucket may have taken a part of the debt for an error of late counts
+            let overdraft = crate::slice::policy::overdraft(&self.rule, 1);
+            let refill = part_of(self.rule.fill().refilled(self.rule.whole(), DELAY_MAX), share);
+            let level = self.slice.level(&self.rule, at);
+            self.slice.spend(&self.rule, at, level, debt.min(overdraft).min(refill));
+        }
+        if let Some(search) = self.shared.as_mut().and_then(|shared| shared.search.as_mut()) {
+            search.forget_results();
+        }
+    }
+
+    /// Moves a window to the part that the wall clock is in.
+    pub fn roll(&mut self, now: Now) {
+        if self.level.is_current(&self.rule, now) {
+            return;
+        }
+        let before = self.part();
+        self.level.roll(&self.rule, now);
+        self.slice.roll(&self.rule, now);
+        let (present, parts) = (self.part(), self.level.uses().1.len() as u64);
+        if present == before || self.shared.is_none() {
+            return;
+        }
+        self.set_unreported_aside(before);
+        // the slots of peers whose clocks are ahead have waited for their part
+        let has_begun = |part: u64| before < part && part <= present;
+        let due: Vec<_> = self.slots().iter().filter(|slot| has_begun(slot.part)).copied().collect();
+        for slot in due {
+            let amount = if slot.is_restored { self.beyond_base(&slot, now) } else { slot.counted.net() };
+            self.take(Use { part: slot.part, amount, floor: None }, super::Timing::Open, now);
+        }
+        // after the clock was set back, the level keeps what the slots say
+        let counts = |part: u64| present > before && part.saturating_add(parts) > present;
+        if let Some(shared) = &mut self.shared {
+            shared.counter.retain(|slot| counts(slot.part));
+            shared.rare.iter_mut().for_each(|rare| rare.pending.retain(|pending| counts(pending.part)));
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! What a key's entry exchanges with a central store.
+
+use std::sync::Arc;
+
+use super::{Entry, Levels};
+use crate::algorithm::Meter;
+use crate::amount::Amount;
+use crate::store::{Account, StoreQuery, StoreUsage};
+use crate::time::{Instant, Now};
+
+impl Entry {
+    /// The query that a central store needs to decide on this key. Its `owed` tokens count as reported from now on.
+    /// `episode` changes each time the store begins to decide. `heard` is when the peer that has been silent the
+    /// longest sent its last message.
+    pub fn query(&mut self, now: Now, reserved: u64, episode: u32, heard: Instant) -> StoreQuery {
+        let Levels { own, total } = self.levels(now);
+        let net = self.granted.wrapping_sub(self.rare_mut().refunded).cast_signed();
+        // tokens that have been refilled since are not owed; a part of a token counts as a whole one, so that the store
+        // never grants too much
+        let missing = (self.capacity() - own).ceil().cast_signed();
+        let unheard = self.shared.as_ref().map(|shared| shared.unheard).filter(|(_, sent)| *sent >= heard);
+        let unheard = self.unreported().granted.saturating_add(unheard.unwrap_or_default().0.into());
+        let last = self.rare_mut().account;
+        // nor are tokens that the store counted when it last decided
+        let newer = last.map_or(i64::MAX, |account| net.wrapping_sub(account.counted).max(0));
+        let unreported = i64::try_from(unheard).unwrap_or(i64::MAX).min(missing).min(newer);
+        // grants that the peers know of are in every node's `known`, so only the others are owed
+        let new = Account { episode, heard: false, counted: net.wrapping_sub(unreported), under_way: 0, questions: 0 };
+        let mut account = last.filter(|account| account.episode == episode).unwrap_or(new);
+        let uncounted = net.wrapping_sub(account.counted);
+        let owed = uncounted.wrapping_sub(account.under_way);
+        account.under_way = uncounted;
+        account.questions += 1;
+        self.rare_mut().account = Some(account);
+        let known = StoreUsage::of(&self.rule, total, now).less(uncounted);
+        let rule = Arc::clone(&self.rule);
+        StoreQuery { key: self.key, rule, reserved, known, first: !account.heard, owed, episode }
+    }
+
+    fn account(&mut self) -> Option<&mut Account> {
+        self.shared.as_mut()?.rare.as_mut()?.account.as_mut()
+    }
+
+    fn account_of(&mut self, query: &StoreQuery) -> Option<&mut Account> {
+        self.account().filter(|account| account.episode == query.episode)
+    }
+
+    /// The store may not have received `query`, so its tokens are owed again.
+    pub fn undo_query(&mut self, query: &StoreQuery) {
+        if let Some(account) = self.account_of(query) {
+            account.under_way = account.under_way.wrapping_sub(query.owed);
+            account.questions = account.questions.saturating_sub(1);
+        }
+    }
+
+    /// The store has received `query` and has counted a grant of `cost` tokens, whether or not this node grants them
+    /// too.
+    pub fn note_counted(&mut self, query: &StoreQuery, cost: u64) {
+        if let Some(account) = self.account_of(query) {
+            account.under_way = account.under_way.wrapping_sub(query.owed);
+            account.counted = account.counted.wrapping_add(query.owed).wrapping_add_unsigned(cost);
+            account.heard = true;
+            account.questions = account.questions.saturating_sub(1);
+        }
+    }
+
+    /// A reset has returned that many tokens. The store learns of it as a refund.
+    pub fn note_reset(&mut self, tokens: u64) {
+        if let Some(account) = self.account() {
+            account.counted = account.counted.wrapping_add_unsigned(tokens);
+        }
+    }
+
+    /// Adopts the store's view of what is left of the whole limit. Only valid while the store is the only source of
+    /// information about the peers. The level stays as it is, because the peers will report the same grants.
+    ///
+    /// If the store has granted more than this slice held, the slice goes into debt. The debt is at most what the
+    /// peers' slices can hold, because refilled tokens need no repayment.
+    pub fn align(&mut self, now: Now, used: StoreUsage) {
+        let (level, whole) = (used.level(&self.rule), self.rule.whole());
+        let rest = whole - self.slice.capacity(&self.rule);
+        if rest == Amount::ZERO || self.slice.level(&self.rule, now) < level - rest {
+            self.slice.set_level(&self.rule, now, level - rest);
+        }
+        let stored = &mut self.shared.get_or_insert_default().rare.get_or_insert_default().stored;
+        stored.get_or_insert_with(|| Meter::full(&self.rule, whole, now)).set(&self.rule, whole, now, level);
+        self.has_more_meters = true;
+    }
+
+    /// What is left of the whole limit according to a central store. Other nodes may then have spent tokens that this
+    /// node's slice still holds.
+    pub fn stored(&self) -> Option<&Meter> {
+        self.rare().filter(|_| self.has_more_meters)?.stored.as_ref()
+    }
+
+    /// Lets the counts decide again.
+    pub(super) fn forget_stored(&mut self) {
+        if self.has_more_meters {
+            self.rare_mut().stored = None;
+            self.has_more_meters = self.rare_mut().next.is_some();
+        }
+    }
+}

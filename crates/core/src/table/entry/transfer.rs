@@ -1,0 +1,109 @@
+//! Moves a key's counts from one table to another: in the copy for a node that joins, from the table that such a node
+//! had before, and from a snapshot.
+
+use bincode::{Decode, Encode};
+use crdts::CvRDT as _;
+
+use super::level::Use;
+use super::reset::Reset;
+use super::{Entry, Timing};
+use crate::algorithm::Meter;
+use crate::algorithm::usage::Reading;
+use crate::amount::Amount;
+use crate::counts::{Count, Counted, Slot};
+use crate::limit::Rule;
+use crate::time::{Nanos, Now};
+
+/// A key's counts, for a node that joins.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Copied {
+    /// The key's level.
+    pub level: Reading,
+    /// The mark of a recent reset, and the milliseconds until the node may drop the entry.
+    pub reset: Option<(u64, u64)>,
+    /// The slots that the level includes.
+    pub slots: Vec<Slot>,
+}
+
+impl Entry {
+    /// The key's counts. This node's own must all be reported.
+    pub fn copy(&self, now: Now) -> Copied {
+        debug_assert!(self.pending().next().is_none());
+        let left = |reset: &Reset| reset.fades.plus(reset.stage.times(3)).since(now.at).as_millis_ceil();
+        Copied {
+            level: Reading::of(&self.level, &self.rule, now),
+            reset: self.reset_within(3, now).map(|reset| (reset.mark, left(&reset))),
+            slots: self.slots().iter().map(|slot| Slot { changed: 0, ..*slot }).collect(),
+        }
+    }
+
+    /// Takes over the counts of a member, which has the same rule. What this node has counted meanwhile is added.
+    pub fn install(&mut self, copied: &Copied, stage: Nanos, now: Now) {
+        let own: Vec<_> = self.pending().collect();
+        self.set_unreported_aside(self.part());
+        self.level = copied.level.meter(&self.rule, now);
+        let slots = copied.slots.iter().map(|slot| slot.changed(now.at)).collect();
+        self.shared.get_or_insert_default().counter.merge(slots);
+        if let Some((mark, left)) = copied.reset {
+            let fades = now.at.plus(Nanos::from_millis(left)).minus(stage.times(3));
+            self.rare_mut().reset = Some(Reset { mark, fades, stage });
+        }
+        self.roll(now);
+        for own in own {
+            self.take(Use { part: own.part, amount: own.counted.net(), floor: None }, Timing::Open, now);
+        }
+    }
+
+    /// Sets the level to that of a snapshot. The slice gets its part.
+    pub fn restore(&mut self, level: Meter, now: Now) {
+        self.slice.divide(&self.rule, now, self.slice.share(), level.clone());
+        self.level = level;
+    }
+
+    /// The slots for which `is_new` returns true, as counts. Those of a bucket together claim no more than is missing.
+    pub fn counts(&self, is_new: impl Fn(&Slot) -> bool, now: Now) -> Vec<Count> {
+        let mut missing = self.missing_before_refunds(now);
+        let mut slots: Vec<&Slot> = self.slots().iter().filter(|slot| is_new(slot)).collect();
+        slots.sort_by_key(|slot| slot.counted.net());
+        let count = |slot: &Slot| {
+            let count = Count { missing, ..self.count_of(slot, now) };
+            missing = (missing - slot.counted.net()).max(Amount::ZERO);
+            count
+        };
+        slots.into_iter().map(count).collect()
+    }
+
+    /// Drops all slots. Their counts stay in the level.
+    pub fn fold_all(&mut self) {
+        if let Some(shared) = &mut self.shared {
+            shared.counter.retain(|_| false);
+        }
+    }
+
+    /// The usage that is in no slot: the number of each part with such usage, and its tokens.
+    pub fn bases(&mut self, now: Now) -> Vec<(u64, u64)> {
+        let (present, parts) = (self.part(), self.level.uses().1.len().max(1) as u64);
+        let parts = (0..parts).filter_map(|ago| present.checked_sub(ago));
+        parts.map(|part| (part, self.base(part, now).ceil())).filter(|(_, tokens)| *tokens > 0).collect()
+    }
+
+    /// Raises the usage that is in no slot to `tokens` in that part of the rule `of`, for all members.
+    pub fn raise_base(&mut self, of: &Rule, part: u64, tokens: u64, now: Now) {
+        let part = if self.rule.has_same_parts(of) { part.min(self.part()) } else { self.part() };
+        let slot = Slot { part, counted: Counted::grant(tokens), ..Slot::default() };
+        let amount = self.beyond_base(&slot, now);
+        if amount > Amount::ZERO {
+            self.take(Use { part, amount, floor: None }, Timing::Open, now);
+            self.add_pending(part, slot.counted, true);
+        }
+    }
+
+    /// Counts again what this node had counted in `earlier` and not reported.
+    pub fn take_unreported(&mut self, earlier: &Self, now: Now) {
+        for own in earlier.pending().filter(|own| !own.is_restored) {
+            let part = if self.rule.has_same_parts(&earlier.rule) { own.part } else { self.part() };
+            self.take(Use { part, amount: own.counted.net(), floor: None }, Timing::Open, now);
+            self.add_pending(part, own.counted, false);
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! `forgotten`: a node takes only its last grants along when it dies.
+
+use std::collections::BTreeMap;
+
+use spillgate_core::time::Nanos;
+
+use super::ground::{ClusterState, named};
+use super::{Checker, Finding};
+use crate::observe::{Decided, Observation};
+use crate::scenario::{Endpoint, KeyIndex, LimitIndex, Scenario};
+use crate::stage::Stage;
+
+/// When, where and how many tokens were granted.
+type Grant = (Nanos, Endpoint, u64);
+
+/// The core itself says which counts die with a node, and `promise` allows that much more. This checker keeps the core
+/// from excusing itself.
+///
+/// A grant is safe once its report has had time to arrive in a calm cluster (see [`ClusterState::reported_until`]). A
+/// dying node can take along only later grants: its own, and those of processes that have ended before. Only the last
+/// node with a share takes all grants along.
+pub(super) struct Forgotten<'s> {
+    ground: ClusterState<'s>,
+    /// The grants under each key. Safe ones are dropped.
+    recent: BTreeMap<(LimitIndex, KeyIndex), Vec<Grant>>,
+    /// When each node's last process ended.
+    ended: BTreeMap<Endpoint, Nanos>,
+    found: Option<Finding>,
+}
+
+impl<'s> Forgotten<'s> {
+    pub fn new(scenario: &'s Scenario) -> Self {
+        Self { ground: ClusterState::new(scenario), recent: BTreeMap::new(), ended: BTreeMap::new(), found: None }
+    }
+
+    fn granted(&mut self, Decided { at, request, .. }: &Decided) {
+        let safe = self.ground.reported_until(self.ground.scenario.rule(request.limit, request.key));
+        let recent = self.recent.entry((request.limit, request.key)).or_default();
+        if recent.len() == recent.capacity() {
+            recent.retain(|(at, ..)| *at >= safe);
+        }
+        recent.push((*at, request.node, request.cost));
+    }
+
+    fn forgotten(&mut self, at: Nanos, node: Endpoint, (limit, key): (LimitIndex, KeyIndex), tokens: u64) {
+        let scenario = self.ground.scenario;
+        let safe = self.ground.reported_until(scenario.rule(limit, key));
+        let recent = self.recent.get(&(limit, key)).into_iter().flatten();
+        let has_ended = |by, at| self.ended.get(by).is_some_and(|ended| at <= ended);
+        let allowed: u64 = recent.filter(|(at, by, _)| *at >= safe && has_ended(by, at)).map(|(.., cost)| cost).sum();
+        if tokens > allowed && self.ground.with_share() > 0 {
+            let name = scenario.nodes.name(node);
+            let what = format!("{tokens} tokens died with {name}, but only {allowed} were granted since {safe}");
+            self.found.get_or_insert(Finding { at, key: Some(named(scenario, limit, key)), what });
+        }
+    }
+}
+
+impl Checker for Forgotten<'_> {
+    fn name(&self) -> &'static str {
+        "forgotten"
+    }
+
+    fn observe(&mut self, seen: &Observation<'_>) {
+        use crate::observe::Fault::{Crashed, Gone};
+        self.ground.note(seen);
+        match *seen {
+            Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {
+                self.granted(decided);
+            }
+            Observation::Fault { at, fault: Crashed(node) | Gone(node) } => _ = self.ended.insert(node, at),
+            Observation::Forgotten { at, node, limit, key, tokens } => self.forgotten(at, node, (limit, key), tokens),
+            _ => {}
+        }
+    }
+
+    fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {
+        self.found.take()
+    }
+}

@@ -1,0 +1,46 @@
+use spillgate_core::decision::Reason;
+use spillgate_core::gossip::Pace;
+use spillgate_core::limit::{Algorithm, Limit, RuleSpec};
+
+use super::*;
+
+/// A store that counts its calls, and always returns these decisions.
+struct Fixed(AtomicU64, Vec<Option<Decision>>);
+
+impl CentralStore for Fixed {
+    fn is_active(&self) -> bool {
+        true
+    }
+
+    fn decide<'a>(
+        &'a self,
+        _: &'a [Check<'a>],
+        _: &'a [Attempt],
+        _: bool,
+    ) -> Pin<Box<dyn Future<Output = StoreDecisions> + Send + 'a>> {
+        self.0.fetch_add(1, Relaxed);
+        Box::pin(async { Ok(self.1.clone()) })
+    }
+
+    fn note_refund(&self, _: LimitRef<'_>, _: &str) {}
+}
+
+#[tokio::test]
+async fn a_granted_batch_is_not_charged_again_while_its_dry_run_waits() {
+    let spec = |enforce| RuleSpec { enforce, ..RuleSpec::new(Algorithm::TokenBucket, "100/d".parse().unwrap()) };
+    let limits = [("api", true), ("dry", false)].map(|(name, enforce)| Limit::new(name, spec(enforce), &[]).unwrap());
+    let pace = Pace { interval: Nanos::SECOND, stale_after: Nanos::SECOND, forget_after: Nanos::SECOND };
+    let replica = ReplicaId { node: "a".into(), incarnation: 1 };
+    let config = NodeConfig { replica, hash_key: [1; 16], max_keys: 10, shards_max: 1, clustered: false, pace };
+    let driver = Driver::new(config, Limits::new(limits).unwrap());
+    let check = |name, cost| Check { limit: LimitRef::Named(name), key: "k", cost, priority: "normal" };
+    let granted = driver.check(&check("api", 1)).unwrap();
+    let open = Decision { reason: Some(Reason::Unconfirmed), confirm_wait: Nanos::SECOND, ..granted };
+    let store = Arc::new(Fixed(AtomicU64::new(0), vec![Some(granted), Some(open)]));
+    driver.set_central_store(store.clone());
+
+    let decisions = driver.check_all(&[check("api", 1), check("dry", 1)], Nanos::ZERO).await.unwrap();
+    assert!(decisions.iter().all(|decision| decision.allowed && decision.reason.is_none()), "{decisions:?}");
+    assert_eq!(store.0.load(Relaxed), 1);
+    assert_eq!(driver.check(&check("api", 0)).unwrap().remaining, granted.remaining);
+}

@@ -1,0 +1,71 @@
+//! The line of JSON at the start of a snapshot.
+
+use serde::{Deserialize, Serialize};
+use spillgate_core::counts::Lineage;
+use spillgate_core::node::Origin;
+
+use super::key::{KeptKey, Keyring, fingerprint, hex, parse_key};
+
+/// Identifies the node that wrote a snapshot, and the table in it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    /// The node's id.
+    pub node: String,
+    /// The cluster's name, or `None` for a single node.
+    pub cluster: Option<String>,
+    /// The run of the node that wrote the snapshot.
+    pub incarnation: u64,
+    /// Shows whether this node still hashes keys in the same way. In a cluster, it is a fingerprint, because the key of
+    /// the hash is secret. For a single node, it is the key itself, which is random and used nowhere else.
+    pub(super) key: String,
+    /// A cluster's key of the hash.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    hash_key: Option<KeptKey>,
+    /// [`Lineage::cluster`] and [`Lineage::ancestors`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lineage: Option<(u64, Vec<(u64, u64)>)>,
+    /// The wall clock when the snapshot was begun, in nanoseconds since the epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    saved: Option<u64>,
+}
+
+impl Identity {
+    /// Identifies this node. `hash_key` is the key with which it hashes the keys of its limits.
+    #[must_use]
+    pub fn new(node: &str, cluster: Option<&str>, incarnation: u64, hash_key: &[u8; 16]) -> Self {
+        let key = if cluster.is_some() { fingerprint(hash_key) } else { hex(hash_key) };
+        let (node, cluster) = (node.to_owned(), cluster.map(ToOwned::to_owned));
+        Self { node, cluster, incarnation, key, hash_key: None, lineage: None, saved: None }
+    }
+
+    /// The head of this node's snapshot of a table of that origin, begun when the wall clock showed `saved`.
+    #[must_use]
+    pub fn with_origin(&self, origin: &Origin, saved: u64, keyring: &Keyring) -> Self {
+        Self {
+            hash_key: self.cluster.as_ref().and_then(|_| keyring.keep(&origin.hash_key)),
+            lineage: Some((origin.lineage.cluster, origin.lineage.ancestors.clone())),
+            saved: Some(saved),
+            ..Self::new(&self.node, self.cluster.as_deref(), self.incarnation, &origin.hash_key)
+        }
+    }
+
+    /// The table's lineage and the time when it was saved, if the snapshot has them.
+    #[must_use]
+    pub fn lineage(&self) -> Option<(Lineage, u64)> {
+        let (cluster, ancestors) = self.lineage.clone()?;
+        Some((Lineage { cluster, ancestors }, self.saved?))
+    }
+
+    /// The key with which the snapshot's keys are hashed, unless that needs a secret which the node lacks.
+    #[must_use]
+    pub fn hash_key(&self, keyring: &Keyring) -> Option<[u8; 16]> {
+        match self.cluster {
+            Some(_) => keyring.find(self.hash_key.as_ref(), &self.key),
+            None => parse_key(&self.key),
+        }
+    }
+
+    pub(super) fn is_of(&self, node: &str, cluster: Option<&str>) -> bool {
+        self.node == node && self.cluster.as_deref() == cluster
+    }
+}
