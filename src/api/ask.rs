@@ -7,9 +7,9 @@ use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason};
 use spillgate_core::time::Nanos;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::cork::Eof;
 use super::problem::{Kind, Problem};
 use super::request::{CheckRequest, Mode};
+use super::server::cork::Eof;
 use super::{Api, Readiness};
 use crate::driver::{BatchError, Held, worth_holding};
 

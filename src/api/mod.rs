@@ -1,33 +1,14 @@
 //! The HTTP API and the Redis protocol: reads requests, asks the driver for decisions, and writes responses.
 
-mod allow;
 mod answer;
 mod ask;
-mod body;
-mod calls;
-mod checks;
-mod cluster;
-mod connection;
-mod cork;
-mod dashboard;
 mod envoy;
-mod grpc;
 mod health;
-mod history;
-mod host;
 mod http;
-mod limits;
-mod listen;
-mod openapi;
-mod parameters;
-mod plain;
 mod problem;
 mod request;
 mod resp;
-mod timeouts;
-mod token;
-mod view;
-mod wire;
+mod server;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,15 +21,14 @@ use tokio::sync::Semaphore;
 
 use crate::driver::Driver;
 use crate::gateways::Gateways;
-use crate::history::History;
+use crate::telemetry::history::History;
 
 pub use self::health::{CertificateHealth, Health, SeedHealth};
-pub use self::http::Http;
-pub use self::listen::{CONNECTIONS_MAX, Protocol, bind_unix, raise_file_limit, serve_tcp, serve_unix};
-pub use self::plain::Reader;
+pub use self::http::{Http, Reader};
 pub use self::resp::{Resp, RespCounts};
-pub use self::timeouts::Timeouts;
-pub use self::token::{Token, TokenError, read_text as read_token};
+pub use self::server::listen::{CONNECTIONS_MAX, Protocol, bind_unix, raise_file_limit, serve_tcp, serve_unix};
+pub use self::server::timeouts::Timeouts;
+pub use self::server::token::{Token, TokenError, read_text as read_token};
 
 /// Whether this node should get traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

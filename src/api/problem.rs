@@ -11,7 +11,7 @@ use serde::Serialize;
 use spillgate_core::decision::CheckError;
 use spillgate_core::limit::Limits;
 
-use crate::gateways::Rule;
+use crate::gateways::GatewayRule;
 
 /// The most known names that an error for an unknown name lists.
 const NAMES_SHOWN: usize = 10;
@@ -137,7 +137,7 @@ impl Problem {
     }
 
     /// The error for a rule `name` that is not in `rules`.
-    pub fn unknown_rule(name: &str, rules: &BTreeMap<String, Rule>) -> Self {
+    pub fn unknown_rule(name: &str, rules: &BTreeMap<String, GatewayRule>) -> Self {
         let name: String = name.chars().take(128).collect();
         let known: Vec<&str> = rules.keys().map(String::as_str).take(NAMES_SHOWN).collect();
         let known = if known.is_empty() {

@@ -1,15 +1,19 @@
 //! The command line: its commands, and the text of errors.
 
 mod check;
+pub mod client;
 mod completions;
 mod config;
-mod demo;
+pub mod demo;
 mod doctor;
+mod exit;
 mod limit;
+mod output;
 mod secret;
 mod serve;
 mod simulate;
 mod status;
+mod terminal_text;
 mod top;
 
 use std::io;
@@ -18,18 +22,18 @@ use clap::{Parser, Subcommand};
 use spillgate_core::rate::{RateError, parse_duration};
 use spillgate_core::time::Nanos;
 
-pub use check::{CheckArgs, ClientArgs, PeekArgs, RefundArgs, ResetArgs};
+pub use check::args::{CheckArgs, ClientArgs, PeekArgs, RefundArgs, ResetArgs};
 pub use completions::CompletionsArgs;
 pub use config::{ConfigArgs, ConfigCommand};
-pub use demo::{AccuracyName, DemoArgs};
-pub use doctor::DoctorArgs;
-pub use limit::{LimitArgs, LimitCommand};
+pub use demo::args::{AccuracyName, DemoArgs};
+pub use doctor::args::DoctorArgs;
+pub use limit::args::{LimitArgs, LimitCommand};
 pub use serve::ServeArgs;
 pub use simulate::SimulateArgs;
-pub use status::StatusArgs;
-pub use top::TopArgs;
+pub use status::args::StatusArgs;
+pub use top::args::TopArgs;
 
-pub use crate::exit::{CouldNotStart, Exit};
+pub use exit::Exit;
 
 /// A distributed rate limiter: every node decides by itself, and the nodes share each limit.
 #[derive(Debug, Parser)]
@@ -94,15 +98,15 @@ pub enum Command {
 pub fn run(cli: Cli) -> anyhow::Result<Exit> {
     match cli.command {
         Command::Serve(args) => serve::run(args),
-        Command::Demo(args) => demo::run(&args),
-        Command::Check(args) => check::check(&args),
-        Command::Peek(args) => check::peek(&args),
-        Command::Refund(args) => check::refund(&args),
-        Command::Reset(args) => check::reset(&args),
-        Command::Limit(args) => limit::run(&args),
-        Command::Status(args) => status::run(&args),
-        Command::Top(args) => top::run(&args),
-        Command::Doctor(args) => doctor::run(&args),
+        Command::Demo(args) => demo::args::run(&args),
+        Command::Check(args) => check::args::check(&args),
+        Command::Peek(args) => check::args::peek(&args),
+        Command::Refund(args) => check::args::refund(&args),
+        Command::Reset(args) => check::args::reset(&args),
+        Command::Limit(args) => limit::args::run(&args),
+        Command::Status(args) => status::args::run(&args),
+        Command::Top(args) => top::args::run(&args),
+        Command::Doctor(args) => doctor::args::run(&args),
         Command::Simulate(args) => simulate::run(&args, &mut io::stdout().lock()),
         Command::Config(args) => config::run(&args, &mut io::stdout().lock()),
         Command::Secret => secret::run(&mut io::stdout().lock()),
@@ -164,7 +168,7 @@ mod tests {
     #[test]
     fn a_failed_start_exits_with_3_and_other_errors_with_2() {
         let taken = || anyhow::anyhow!("address 127.0.0.1:8470 is in use");
-        let late = Err::<(), _>(taken()).context("http").context(CouldNotStart).unwrap_err();
+        let late = Err::<(), _>(taken()).context("http").context(crate::daemon::CouldNotStart).unwrap_err();
         assert_eq!(Exit::after(&late).code(), 3);
         assert_eq!(explain(&late), "spillgate: could not start: http: address 127.0.0.1:8470 is in use\n");
         assert_eq!(Exit::after(&taken()).code(), 2);

@@ -8,11 +8,12 @@ use anyhow::Context as _;
 use clap::Args;
 use spillgate_core::limit::Limit;
 
-use super::{CouldNotStart, Exit};
+use super::Exit;
 use crate::config::{Config, ConfigError, Overrides, parse_limits};
+use crate::daemon::CouldNotStart;
 use crate::daemon::Daemon;
-use crate::logs;
 use crate::private_file::warn_if_public;
+use crate::telemetry::logs;
 
 const EXAMPLES: &str = "\
 Examples:

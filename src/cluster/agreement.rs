@@ -22,7 +22,7 @@ const TEXT: u64 = 0xff_ffff;
 
 /// The rules of this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rules {
+pub struct Definitions {
     digests: Digests,
     /// `names[i]` is the name of the rule with the digest `digests.each[i]`.
     names: Vec<String>,
@@ -36,7 +36,7 @@ struct Digests {
     each: Vec<u64>,
 }
 
-impl Rules {
+impl Definitions {
     /// Creates the digests of `rules`. Each rule consists of a unique name and a text that is equal for equal rules.
     pub fn new(rules: impl IntoIterator<Item = (String, String)>) -> Self {
         let digested = |(name, text): (String, String)| ((digest([&name]) & !TEXT) | (digest([&text]) & TEXT), name);
@@ -100,7 +100,7 @@ pub(super) struct Agreement {
 
 #[derive(Default)]
 struct State {
-    own: Rules,
+    own: Definitions,
     /// The last text of each peer, not decoded.
     said: BTreeMap<ReplicaId, String>,
     peers: BTreeMap<ReplicaId, Digests>,
@@ -109,7 +109,7 @@ struct State {
 }
 
 impl Agreement {
-    pub(super) fn set(&self, own: Rules) {
+    pub(super) fn set(&self, own: Definitions) {
         let mut state = self.state.lock();
         state.own = own;
         state.compare();
@@ -166,11 +166,11 @@ impl State {
 mod tests {
     use super::*;
 
-    fn rules(rules: &[(&str, &str)]) -> Rules {
-        Rules::new(rules.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())))
+    fn rules(rules: &[(&str, &str)]) -> Definitions {
+        Definitions::new(rules.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())))
     }
 
-    fn told(rules: &Rules) -> Digests {
+    fn told(rules: &Definitions) -> Digests {
         Digests::decode(&rules.digests.encode()).unwrap()
     }
 
@@ -190,7 +190,7 @@ mod tests {
     fn of_very_many_it_is_noticed_that_one_differs() {
         let many = |changed: usize| {
             let rule = |i: usize| (format!("limit-{i}"), if i == changed { "2/s" } else { "1/s" }.to_owned());
-            Rules::new((0..20 * EACH_MAX).map(rule))
+            Definitions::new((0..20 * EACH_MAX).map(rule))
         };
         let own = many(usize::MAX);
         assert!(own.digests.encode().len() < 20_000);

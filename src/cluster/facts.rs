@@ -21,7 +21,7 @@ pub fn check_credentials(credentials: &Credentials, name: &str, node: &str) -> R
 impl Cluster {
     /// Returns, for each live peer, the names of the rules that both nodes have with different settings.
     #[must_use]
-    pub fn differing_rules(&self) -> BTreeMap<ReplicaId, Vec<String>> {
+    pub fn differing_limits(&self) -> BTreeMap<ReplicaId, Vec<String>> {
         self.shared.agreement.differing()
     }
 

@@ -19,10 +19,10 @@ use tokio::sync::mpsc;
 
 use super::agreement::Agreement;
 use super::error::ClusterError;
-use super::link::{LinkEvent, MembershipMessage};
 use super::mesh::Mesh;
 use super::notice::Notices;
 use super::roster::{Change, Roster};
+use super::session::{MembershipMessage, SessionEvent};
 use super::{Inbox, code};
 
 /// After a silence of this many mean heartbeat intervals, a node counts as dead. With [`SAMPLES`] and a round every 100
@@ -57,7 +57,7 @@ impl Membership {
     pub(super) async fn run(
         self,
         inbound: mpsc::Receiver<MembershipMessage>,
-        mut events: mpsc::Receiver<LinkEvent>,
+        mut events: mpsc::Receiver<SessionEvent>,
     ) -> ClusterError {
         let transport = MeshTransport { mesh: self.mesh.clone(), inbound: Mutex::new(Some(inbound)) };
         let chitchat = match spawn_chitchat(self.config(), Vec::new(), &transport).await {
@@ -75,7 +75,7 @@ impl Membership {
                     let reason = result.err().map_or_else(|| "it ended".into(), |error| error.to_string());
                     return ClusterError::MembershipStopped { reason };
                 }
-                Some(event) = events.recv() => self.on_link(event, &chitchat),
+                Some(event) = events.recv() => self.on_session(event, &chitchat),
                 Ok(()) = live.changed() => {
                     let alive = self.read_published(&live.borrow_and_update());
                     self.on_alive(alive);
@@ -118,22 +118,22 @@ impl Membership {
         }
     }
 
-    fn on_link(&self, event: LinkEvent, chitchat: &ChitchatHandle) {
+    fn on_session(&self, event: SessionEvent, chitchat: &ChitchatHandle) {
         let now = Instant::now();
         let changes = match event {
-            LinkEvent::Linked(replica, address) => {
-                let changes = self.roster.lock().linked(&replica, address, now);
+            SessionEvent::Connected(replica, address) => {
+                let changes = self.roster.lock().connected(&replica, address, now);
                 // exchanges membership with the new peer at once; if chitchat has stopped, `run` notices
                 let _ = chitchat.gossip(address);
                 changes
             }
-            LinkEvent::Unlinked(replica) => {
-                if self.mesh.registry.link(&replica).is_none() {
-                    self.roster.lock().unlinked(&replica, now);
+            SessionEvent::Disconnected(replica) => {
+                if self.mesh.registry.session(&replica).is_none() {
+                    self.roster.lock().disconnected(&replica, now);
                 }
                 Vec::new()
             }
-            LinkEvent::Goodbye(replica) => self.roster.lock().goodbye(&replica, now),
+            SessionEvent::Goodbye(replica) => self.roster.lock().goodbye(&replica, now),
         };
         self.carry_out(changes);
     }

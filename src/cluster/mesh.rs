@@ -15,12 +15,12 @@ use tokio::time::timeout;
 
 use super::dials::Dials;
 use super::hello::{HELLO_BYTES_MAX, Hello, is_reachable};
-use super::link::{self, Link, LinkEvent, MembershipMessage, Receivers, Tag};
 use super::log_throttle::LogThrottle;
 use super::names::{Names, SERVER_NAME};
 use super::refusal::{HANDSHAKE_TIMEOUT, Refusal, Unreached};
 use super::registry::{Added, Registry};
 use super::roster::Roster;
+use super::session::{self, MembershipMessage, Receivers, Session, SessionEvent, Tag};
 use super::tls::Tls;
 use super::{Ended, Inbox, code, endpoint};
 
@@ -43,7 +43,7 @@ pub(super) struct Mesh {
     pub(super) inbox: OnceLock<Arc<dyn Inbox>>,
     message_bytes_max: usize,
     membership: mpsc::Sender<MembershipMessage>,
-    events: mpsc::Sender<LinkEvent>,
+    events: mpsc::Sender<SessionEvent>,
     pub(super) tls: Tls,
     roster: Arc<Mutex<Roster>>,
     pub(super) dials: Dials,
@@ -66,7 +66,7 @@ impl Mesh {
         tls: Tls,
         message_bytes_max: usize,
         membership: mpsc::Sender<MembershipMessage>,
-        events: mpsc::Sender<LinkEvent>,
+        events: mpsc::Sender<SessionEvent>,
         roster: Arc<Mutex<Roster>>,
     ) -> Self {
         Self {
@@ -108,9 +108,9 @@ impl Mesh {
                 let outcome = within(HANDSHAKE_TIMEOUT, mesh.welcome(incoming)).await;
                 drop(slot);
                 match outcome {
-                    Ok(link) => {
-                        if let Some(gate) = mesh.join(&link).await {
-                            mesh.serve(link, gate).await;
+                    Ok(session) => {
+                        if let Some(gate) = mesh.join(&session).await {
+                            mesh.serve(session, gate).await;
                         }
                     }
                     Err(refusal) => mesh.report(address, &refusal, false),
@@ -126,7 +126,8 @@ impl Mesh {
         if address == self.hello.address {
             return;
         }
-        if self.registry.link_at(address).is_some_and(|link| wanted.is_none_or(|wanted| link.peer == *wanted)) {
+        if self.registry.session_at(address).is_some_and(|session| wanted.is_none_or(|wanted| session.peer == *wanted))
+        {
             return;
         }
         if !self.dials.begin(address, Instant::now()) {
@@ -136,12 +137,12 @@ impl Mesh {
         tokio::spawn(async move {
             let outcome = within(HANDSHAKE_TIMEOUT, mesh.call(address)).await;
             match outcome {
-                Ok(link) => {
-                    let gate = mesh.join(&link).await;
+                Ok(session) => {
+                    let gate = mesh.join(&session).await;
                     // only after the connection is registered, so that there is always either a dial or a connection
                     mesh.dials.end(address, None, Instant::now());
                     if let Some(gate) = gate {
-                        mesh.serve(link, gate).await;
+                        mesh.serve(session, gate).await;
                     }
                 }
                 Err(refusal) => {
@@ -157,25 +158,25 @@ impl Mesh {
         if address == self.hello.address {
             return Some(Unreached::Myself);
         }
-        if self.registry.link_at(address).is_some() {
+        if self.registry.session_at(address).is_some() {
             return None;
         }
         self.dials.last_failure(address)
     }
 
-    async fn welcome(&self, incoming: Incoming) -> Result<Link, Refusal> {
+    async fn welcome(&self, incoming: Incoming) -> Result<Session, Refusal> {
         let connection = incoming.accept_with(Arc::new(endpoint::as_server(&self.tls)))?.await?;
         self.exchange_hellos(connection, false).await
     }
 
-    pub(super) async fn call(&self, address: SocketAddr) -> Result<Link, Refusal> {
+    pub(super) async fn call(&self, address: SocketAddr) -> Result<Session, Refusal> {
         let connection = self.endpoint.connect_with(endpoint::as_client(&self.tls), address, SERVER_NAME)?.await?;
         self.exchange_hellos(connection, true).await
     }
 
     /// Exchanges hellos with the peer. The end that dialed learns only from the peer's hello that its own certificate
     /// was accepted.
-    async fn exchange_hellos(&self, connection: Connection, dialed: bool) -> Result<Link, Refusal> {
+    async fn exchange_hellos(&self, connection: Connection, dialed: bool) -> Result<Session, Refusal> {
         let broken = |error: &dyn std::fmt::Display| match connection.close_reason() {
             Some(reason) => reason.into(),
             None => Refusal::Stream(error.to_string()),
@@ -191,8 +192,8 @@ impl Mesh {
         match checked {
             Ok(hello) => {
                 let (talk, messages) = mpsc::unbounded_channel();
-                tokio::spawn(link::talk(connection.clone(), messages));
-                Ok(Link { peer: hello.replica(), address: hello.address, connection, dialed, talk })
+                tokio::spawn(session::talk(connection.clone(), messages));
+                Ok(Session { peer: hello.replica(), address: hello.address, connection, dialed, talk })
             }
             Err(refusal) => {
                 match refusal {
@@ -256,15 +257,15 @@ impl Mesh {
     }
 
     /// Registers the connection and reports it to membership. Returns `None` if there are too many connections.
-    pub(super) async fn join(self: &Arc<Self>, link: &Link) -> Option<watch::Receiver<bool>> {
-        let Added::Linked(gate) = self.registry.add(link.clone()) else {
-            self.report(link.connection.remote_address(), &Refusal::Full, link.dialed);
-            link.connection.close(code::REFUSED, b"too many connections");
+    pub(super) async fn join(self: &Arc<Self>, session: &Session) -> Option<watch::Receiver<bool>> {
+        let Added::Connected(gate) = self.registry.add(session.clone()) else {
+            self.report(session.connection.remote_address(), &Refusal::Full, session.dialed);
+            session.connection.close(code::REFUSED, b"too many connections");
             return None;
         };
-        tracing::debug!(peer = %link.peer, address = %link.address, dialed = link.dialed, "connected");
-        let _ = self.events.send(LinkEvent::Linked(link.peer.clone(), link.address)).await;
-        for spare in self.registry.spares(&link.peer) {
+        tracing::debug!(peer = %session.peer, address = %session.address, dialed = session.dialed, "connected");
+        let _ = self.events.send(SessionEvent::Connected(session.peer.clone(), session.address)).await;
+        for spare in self.registry.spares(&session.peer) {
             self.clone().close_spare(spare);
         }
         Some(gate)
@@ -272,60 +273,60 @@ impl Mesh {
 
     /// Closes a redundant connection. Of two connections to a peer, both ends keep the same one. The end that dialed
     /// the other one closes it, after the data in transit has arrived.
-    fn close_spare(self: Arc<Self>, link: Link) {
+    fn close_spare(self: Arc<Self>, session: Session) {
         tokio::spawn(async move {
-            let ended = timeout(LINGER, link.connection.closed()).await.is_ok();
-            let still_spare = || self.registry.spares(&link.peer).iter().any(|spare| spare.is(&link));
+            let ended = timeout(LINGER, session.connection.closed()).await.is_ok();
+            let still_spare = || self.registry.spares(&session.peer).iter().any(|spare| spare.is(&session));
             if !ended && still_spare() {
-                link.connection.close(code::REDUNDANT, b"another connection is kept");
+                session.connection.close(code::REDUNDANT, b"another connection is kept");
             }
         });
     }
 
     /// Reads the connection until it ends.
-    pub(super) async fn serve(self: Arc<Self>, link: Link, gate: watch::Receiver<bool>) {
+    pub(super) async fn serve(self: Arc<Self>, session: Session, gate: watch::Receiver<bool>) {
         let Some(inbox) = self.inbox.get().cloned() else { return };
         let (membership, events) = (self.membership.clone(), self.events.clone());
         let receivers = Receivers { inbox, message_bytes_max: self.message_bytes_max, membership, events };
-        let reason = link::read(&link, &gate, receivers).await;
-        self.disconnect(&link, &reason).await;
+        let reason = session::read(&session, &gate, receivers).await;
+        self.disconnect(&session, &reason).await;
     }
 
     /// Removes the connection and reports the loss to membership.
-    async fn disconnect(self: &Arc<Self>, link: &Link, reason: &ConnectionError) {
-        tracing::debug!(peer = %link.peer, address = %link.address, %reason, "connection ended");
-        self.report_if_duplicate(link.connection.remote_address(), reason);
-        if self.registry.remove(link) {
-            let _ = self.events.send(LinkEvent::Unlinked(link.peer.clone())).await;
+    async fn disconnect(self: &Arc<Self>, session: &Session, reason: &ConnectionError) {
+        tracing::debug!(peer = %session.peer, address = %session.address, %reason, "connection ended");
+        self.report_if_duplicate(session.connection.remote_address(), reason);
+        if self.registry.remove(session) {
+            let _ = self.events.send(SessionEvent::Disconnected(session.peer.clone())).await;
         }
     }
 
     /// Queues a message for a peer. Never waits. Without a connection, the message is dropped.
     pub(super) fn send(&self, to: &ReplicaId, bytes: Vec<u8>) {
-        if let Some(link) = self.registry.link(to) {
+        if let Some(session) = self.registry.session(to) {
             // at worst, the message is lost with the connection
-            let _ = link.talk.send(bytes);
+            let _ = session.talk.send(bytes);
         }
     }
 
     /// Sends a membership message. Never waits. Without a connection to the address, the message is dropped and the
     /// address is dialed, so that the next message can be sent.
     pub(super) fn send_membership(self: &Arc<Self>, to: SocketAddr, mut bytes: Vec<u8>) {
-        let Some(link) = self.registry.link_at(to) else {
+        let Some(session) = self.registry.session_at(to) else {
             self.dial(to, None);
             return;
         };
-        if link.connection.max_datagram_size().is_some_and(|room| bytes.len() < room) {
+        if session.connection.max_datagram_size().is_some_and(|room| bytes.len() < room) {
             bytes.push(Tag::Membership as u8);
             // at worst, the message is lost with the connection
-            let _ = link.connection.send_datagram(bytes.into());
+            let _ = session.connection.send_datagram(bytes.into());
             return;
         }
         let Ok(slot) = self.membership_streams.clone().try_acquire_owned() else { return };
         tokio::spawn(async move {
-            let sent = timeout(Duration::from_secs(1), link::send(&link, Tag::Membership, &bytes)).await;
+            let sent = timeout(Duration::from_secs(1), session::send(&session, Tag::Membership, &bytes)).await;
             if !matches!(sent, Ok(Ok(()))) {
-                tracing::debug!(peer = %link.peer, bytes = bytes.len(), "membership message dropped");
+                tracing::debug!(peer = %session.peer, bytes = bytes.len(), "membership message dropped");
             }
             drop(slot);
         });
@@ -334,8 +335,10 @@ impl Mesh {
     /// Tells all peers that this node leaves. Waits until they have received it, but at most a second.
     pub(super) async fn say_goodbye(&self) {
         let mut goodbyes = tokio::task::JoinSet::new();
-        for link in self.registry.links() {
-            goodbyes.spawn(async move { timeout(Duration::from_secs(1), link::send(&link, Tag::Goodbye, &[])).await });
+        for session in self.registry.sessions() {
+            goodbyes.spawn(
+                async move { timeout(Duration::from_secs(1), session::send(&session, Tag::Goodbye, &[])).await },
+            );
         }
         goodbyes.join_all().await;
     }

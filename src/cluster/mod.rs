@@ -4,7 +4,7 @@
 //! ```text
 //! Cluster ── membership (chitchat) ── roster: who is up, dead, gone ──> Inbox: peer_up, peer_dead, peer_left, peer_lost
 //!    │            │ dial, admit, bar
-//!    └──────── mesh (dials, registry, link) ──────────────────────────> Inbox: message
+//!    └──────── mesh (dials, registry, session) ───────────────────────> Inbox: message
 //!                 │ endpoint, tls, secret                    seeds ── dial
 //! ```
 
@@ -18,7 +18,6 @@ mod endpoint;
 mod error;
 mod facts;
 mod hello;
-mod link;
 mod log_throttle;
 mod membership;
 mod mesh;
@@ -32,6 +31,7 @@ mod renewal;
 mod roster;
 mod secret;
 mod seeds;
+mod session;
 mod settings;
 mod socket;
 #[cfg(test)]
@@ -50,7 +50,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-pub use agreement::Rules;
+pub use agreement::Definitions;
 pub use certificate::Validity;
 pub use config::{ClusterConfig, Credentials};
 pub use error::ClusterError;
@@ -62,7 +62,6 @@ pub use seeds::Seed;
 
 use agreement::Agreement;
 use hello::{Hello, is_node_id};
-use link::{LinkEvent, MembershipMessage};
 use membership::Membership;
 use mesh::Mesh;
 use notice::Notices;
@@ -70,6 +69,7 @@ use port::Port;
 use reach::Reach;
 use roster::Roster;
 use seeds::Resolved;
+use session::{MembershipMessage, SessionEvent};
 use tls::Tls;
 
 /// The shortest and the longest time between rounds of membership, whatever the gossip interval is.
@@ -184,7 +184,7 @@ enum Ended {
 /// What the tasks take over when they start.
 struct Waiting {
     membership: mpsc::Receiver<MembershipMessage>,
-    events: mpsc::Receiver<LinkEvent>,
+    events: mpsc::Receiver<SessionEvent>,
 }
 
 impl Cluster {
@@ -295,7 +295,7 @@ impl Cluster {
     }
 
     /// Publishes this node's rules, so that nodes notice differences.
-    pub fn set_rules(&self, rules: Rules) {
+    pub fn set_definitions(&self, rules: Definitions) {
         self.shared.agreement.set(rules);
     }
 
@@ -325,8 +325,8 @@ impl Cluster {
         if renewed {
             let mut tasks = tasks.lock();
             while tasks.try_join_next().is_some() {}
-            for link in mesh.registry.links() {
-                tasks.spawn_on(renewal::replace(mesh.clone(), link), runtime);
+            for session in mesh.registry.sessions() {
+                tasks.spawn_on(renewal::replace(mesh.clone(), session), runtime);
             }
         }
         Ok(renewed)

@@ -35,23 +35,23 @@ impl Reach {
         mesh: &Arc<Mesh>,
         runtime: &Handle,
     ) -> BTreeMap<ReplicaId, Result<(), String>> {
-        let links = mesh.registry.links();
+        let sessions = mesh.registry.sessions();
         let mut tries = self.0.lock();
-        tries.retain(|peer, _| links.iter().any(|link| link.peer == *peer));
-        for link in links {
+        tries.retain(|peer, _| sessions.iter().any(|session| session.peer == *peer));
+        for session in sessions {
             let is_due = tries
-                .get(&link.peer)
+                .get(&session.peer)
                 .is_none_or(|last| matches!(last.outcome, Some(Err(_))) && last.since.elapsed() >= RETRY_AFTER);
             if !is_due {
                 continue;
             }
-            let is_proof = link.dialed && is_same(link.connection.remote_address(), link.address);
-            tries.insert(link.peer.clone(), Attempt { since: Instant::now(), outcome: is_proof.then_some(Ok(())) });
+            let is_proof = session.dialed && is_same(session.connection.remote_address(), session.address);
+            tries.insert(session.peer.clone(), Attempt { since: Instant::now(), outcome: is_proof.then_some(Ok(())) });
             if !is_proof {
                 let (reach, mesh) = (self.clone(), mesh.clone());
                 runtime.spawn(async move {
-                    let outcome = connect(&mesh, link.address).await;
-                    if let Some(last) = reach.0.lock().get_mut(&link.peer) {
+                    let outcome = connect(&mesh, session.address).await;
+                    if let Some(last) = reach.0.lock().get_mut(&session.peer) {
                         last.outcome = Some(outcome);
                     }
                 });

@@ -10,11 +10,11 @@ use quinn::VarInt;
 use spillgate_core::view::ReplicaId;
 use tokio::sync::watch;
 
-use super::link::Link;
+use super::session::Session;
 
 /// How many connections a peer may have. Two are normal for a moment, when both ends dial at once. More mean that one
 /// end doesn't notice when it loses connections.
-const LINKS_MAX: usize = 4;
+const SESSIONS_MAX: usize = 4;
 /// How many replicas may be connected. This is ten times the number for which a full mesh is suitable.
 const PEERS_MAX: usize = 1024;
 
@@ -39,13 +39,13 @@ struct Peer {
     /// that lock.
     is_heard: bool,
     /// Messages are sent on the last of them that is open.
-    links: Vec<Link>,
+    sessions: Vec<Session>,
 }
 
 /// The result of [`Registry::add`].
 pub(super) enum Added {
     /// The connection is in use, possibly besides others.
-    Linked(watch::Receiver<bool>),
+    Connected(watch::Receiver<bool>),
     /// There are too many peers, or too many connections to this peer.
     Full,
 }
@@ -55,39 +55,39 @@ impl Registry {
         Self { me, peers: RwLock::default() }
     }
 
-    pub(super) fn add(&self, link: Link) -> Added {
+    pub(super) fn add(&self, session: Session) -> Added {
         let mut peers = self.peers.write();
-        if peers.by_replica.len() >= PEERS_MAX && !peers.by_replica.contains_key(&link.peer) {
+        if peers.by_replica.len() >= PEERS_MAX && !peers.by_replica.contains_key(&session.peer) {
             return Added::Full;
         }
-        if let Some(other) = peers.by_address.get(&link.address).filter(|other| other.node != link.peer.node) {
-            tracing::warn!(address = %link.address, peer = %link.peer, %other,
+        if let Some(other) = peers.by_address.get(&session.address).filter(|other| other.node != session.peer.node) {
+            tracing::warn!(address = %session.address, peer = %session.peer, %other,
                 "two nodes advertise the same address; set cluster.advertise of each to its own");
         }
-        peers.by_address.insert(link.address, link.peer.clone());
-        let peer = peers.by_replica.entry(link.peer.clone()).or_insert_with(Peer::new);
-        if peer.links.len() >= LINKS_MAX {
+        peers.by_address.insert(session.address, session.peer.clone());
+        let peer = peers.by_replica.entry(session.peer.clone()).or_insert_with(Peer::new);
+        if peer.sessions.len() >= SESSIONS_MAX {
             return Added::Full;
         }
         let gate = peer.gate.subscribe();
-        peer.links.push(link);
+        peer.sessions.push(session);
         // both ends prefer the same connection: one that the lesser replica dialed, and the newest of these
         let me = &self.me;
-        peer.links.sort_by_key(|link| link.dialed == (*me < link.peer));
-        Added::Linked(gate)
+        peer.sessions.sort_by_key(|session| session.dialed == (*me < session.peer));
+        Added::Connected(gate)
     }
 
     /// Removes the connection. Returns true if it was the replica's last one.
-    pub(super) fn remove(&self, link: &Link) -> bool {
+    pub(super) fn remove(&self, session: &Session) -> bool {
         let mut peers = self.peers.write();
-        let Some(peer) = peers.by_replica.get_mut(&link.peer) else { return false };
-        peer.links.retain(|other| !other.is(link));
-        if !peer.links.is_empty() {
+        let Some(peer) = peers.by_replica.get_mut(&session.peer) else { return false };
+        peer.sessions.retain(|other| !other.is(session));
+        if !peer.sessions.is_empty() {
             return false;
         }
-        peers.drop_if_unused(&link.peer);
-        if peers.by_address.get(&link.address) == Some(&link.peer) {
-            peers.by_address.remove(&link.address);
+        peers.drop_if_unused(&session.peer);
+        if peers.by_address.get(&session.address) == Some(&session.peer) {
+            peers.by_address.remove(&session.address);
         }
         true
     }
@@ -122,17 +122,17 @@ impl Registry {
     }
 
     /// Returns the connection on which to send to the replica.
-    pub(super) fn link(&self, replica: &ReplicaId) -> Option<Link> {
+    pub(super) fn session(&self, replica: &ReplicaId) -> Option<Session> {
         self.read(|peers| peers.by_replica.get(replica)?.best().cloned())
     }
 
     /// Returns the connection to the node that advertises the address.
-    pub(super) fn link_at(&self, address: SocketAddr) -> Option<Link> {
+    pub(super) fn session_at(&self, address: SocketAddr) -> Option<Session> {
         self.read(|peers| peers.by_replica.get(peers.by_address.get(&address)?)?.best().cloned())
     }
 
     /// Returns the connection on which to send, for each peer.
-    pub(super) fn links(&self) -> Vec<Link> {
+    pub(super) fn sessions(&self) -> Vec<Session> {
         self.read(|peers| peers.by_replica.values().filter_map(|peer| peer.best().cloned()).collect())
     }
 
@@ -144,18 +144,18 @@ impl Registry {
 
     pub(super) fn close(&self, replica: &ReplicaId, code: VarInt, reason: &[u8]) {
         self.read(|peers| {
-            for link in peers.by_replica.get(replica).iter().flat_map(|peer| &peer.links) {
-                link.connection.close(code, reason);
+            for session in peers.by_replica.get(replica).iter().flat_map(|peer| &peer.sessions) {
+                session.connection.close(code, reason);
             }
         });
     }
 
     /// Returns the connections to the replica that this node dialed but doesn't send on.
-    pub(super) fn spares(&self, replica: &ReplicaId) -> Vec<Link> {
+    pub(super) fn spares(&self, replica: &ReplicaId) -> Vec<Session> {
         self.read(|peers| {
             let Some(peer) = peers.by_replica.get(replica) else { return Vec::new() };
             let Some(best) = peer.best() else { return Vec::new() };
-            peer.links.iter().filter(|link| link.dialed && !link.is(best)).cloned().collect()
+            peer.sessions.iter().filter(|session| session.dialed && !session.is(best)).cloned().collect()
         })
     }
 
@@ -166,7 +166,7 @@ impl Registry {
 
 impl Peers {
     fn drop_if_unused(&mut self, replica: &ReplicaId) {
-        if self.by_replica.get(replica).is_some_and(|peer| peer.links.is_empty() && !peer.is_heard) {
+        if self.by_replica.get(replica).is_some_and(|peer| peer.sessions.is_empty() && !peer.is_heard) {
             self.by_replica.remove(replica);
         }
     }
@@ -174,10 +174,10 @@ impl Peers {
 
 impl Peer {
     fn new() -> Self {
-        Self { gate: Arc::new(watch::Sender::new(false)), is_heard: false, links: Vec::new() }
+        Self { gate: Arc::new(watch::Sender::new(false)), is_heard: false, sessions: Vec::new() }
     }
 
-    fn best(&self) -> Option<&Link> {
-        self.links.iter().rev().find(|link| link.connection.close_reason().is_none())
+    fn best(&self) -> Option<&Session> {
+        self.sessions.iter().rev().find(|session| session.connection.close_reason().is_none())
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::code;
-use super::link::Link;
 use super::mesh::{Mesh, within};
 use super::refusal::HANDSHAKE_TIMEOUT;
+use super::session::Session;
 
 /// The first attempt starts at a random time within this period, so that nodes that renew their certificates together
 /// don't all dial at once. The period doubles after each failure, up to `ATTEMPT_WITHIN_MAX`, because peers may not
@@ -19,7 +19,7 @@ const ATTEMPT_WITHIN_MAX: Duration = Duration::from_secs(60);
 const BOTH_OPEN: Duration = Duration::from_secs(1);
 
 /// Dials the peer of `old` again, and closes `old` when the new connection is established.
-pub(super) async fn replace(mesh: Arc<Mesh>, old: Link) {
+pub(super) async fn replace(mesh: Arc<Mesh>, old: Session) {
     let mut attempt_within = ATTEMPT_WITHIN;
     loop {
         sleep(attempt_within.mul_f64(rand::random())).await;
@@ -34,7 +34,7 @@ pub(super) async fn replace(mesh: Arc<Mesh>, old: Link) {
     }
 }
 
-async fn take_over(mesh: Arc<Mesh>, old: Link, new: Link) {
+async fn take_over(mesh: Arc<Mesh>, old: Session, new: Session) {
     let Some(gate) = mesh.join(&new).await else { return };
     tokio::spawn(mesh.serve(new, gate));
     // If this node dialed both connections, the mesh closes the older one. If each end dialed one, the mesh would keep

@@ -42,7 +42,7 @@ pub(super) struct Roster {
 struct Entry {
     replica: ReplicaId,
     address: SocketAddr,
-    linked: bool,
+    connected: bool,
     phase: Phase,
     /// Earlier runs of the node. Their connections are refused.
     past: Vec<u64>,
@@ -65,7 +65,7 @@ impl Roster {
     }
 
     /// Handles a new connection that has proved to belong to the replica.
-    pub(super) fn linked(&mut self, replica: &ReplicaId, address: SocketAddr, now: Instant) -> Vec<Change> {
+    pub(super) fn connected(&mut self, replica: &ReplicaId, address: SocketAddr, now: Instant) -> Vec<Change> {
         let mut changes = Vec::new();
         match self.proved.get(&replica.node) {
             _ if self.is_superseded(replica) => return vec![Change::Supersede(replica.clone())],
@@ -75,8 +75,14 @@ impl Roster {
             Some(known) if known.replica == *replica => {}
             _ => {
                 let past = Vec::new();
-                let entry =
-                    Entry { replica: replica.clone(), address, linked: true, phase: Phase::Nothing, past, since: now };
+                let entry = Entry {
+                    replica: replica.clone(),
+                    address,
+                    connected: true,
+                    phase: Phase::Nothing,
+                    past,
+                    since: now,
+                };
                 if let Some(mut old) = self.proved.insert(replica.node.clone(), entry) {
                     if let Some(entry) = self.proved.get_mut(&replica.node) {
                         entry.past = std::mem::take(&mut old.past);
@@ -92,16 +98,16 @@ impl Roster {
             }
         }
         if let Some(entry) = self.proved.get_mut(&replica.node) {
-            (entry.linked, entry.address, entry.since) = (true, address, now);
+            (entry.connected, entry.address, entry.since) = (true, address, now);
             changes.extend(entry.settle(self.alive.contains_key(replica), now));
         }
         changes
     }
 
     /// Handles the loss of the replica's last connection.
-    pub(super) fn unlinked(&mut self, replica: &ReplicaId, now: Instant) {
+    pub(super) fn disconnected(&mut self, replica: &ReplicaId, now: Instant) {
         if let Some(entry) = self.proved.get_mut(&replica.node).filter(|entry| entry.replica == *replica) {
-            (entry.linked, entry.since) = (false, now);
+            (entry.connected, entry.since) = (false, now);
         }
     }
 
@@ -134,7 +140,7 @@ impl Roster {
         };
         let wanted = |replica: &ReplicaId| match self.proved.get(&replica.node) {
             None => true,
-            Some(entry) if entry.replica == *replica => !entry.linked && entry.phase != Phase::Left,
+            Some(entry) if entry.replica == *replica => !entry.connected && entry.phase != Phase::Left,
             Some(entry) => entry.replica.incarnation < replica.incarnation,
         };
         self.alive
@@ -148,7 +154,7 @@ impl Roster {
     pub(super) fn forget(&mut self, now: Instant) -> Vec<ReplicaId> {
         let alive = &self.alive;
         let gone = |entry: &Entry| {
-            !entry.linked
+            !entry.connected
                 && entry.phase != Phase::Up
                 && !alive.contains_key(&entry.replica)
                 && now.saturating_duration_since(entry.since) >= REMEMBERED
@@ -172,7 +178,8 @@ impl Roster {
     pub(super) fn conflict(&self, replica: &ReplicaId, address: SocketAddr) -> Option<(SocketAddr, bool)> {
         let known = self.proved.get(&replica.node)?;
         let superseded = self.is_superseded(replica);
-        let in_use = known.replica != *replica && known.phase == Phase::Up && known.linked && known.address != address;
+        let in_use =
+            known.replica != *replica && known.phase == Phase::Up && known.connected && known.address != address;
         (superseded || in_use).then_some((known.address, superseded))
     }
 
@@ -202,12 +209,12 @@ impl Roster {
 
 impl Entry {
     const fn is_gone(&self) -> bool {
-        matches!(self.phase, Phase::Dead | Phase::Left) && !self.linked
+        matches!(self.phase, Phase::Dead | Phase::Left) && !self.connected
     }
 
     fn settle(&mut self, alive: bool, now: Instant) -> Option<Change> {
         let (phase, change) = match self.phase {
-            Phase::Nothing | Phase::Dead if alive && self.linked => {
+            Phase::Nothing | Phase::Dead if alive && self.connected => {
                 (Phase::Up, Change::Up(self.replica.clone(), self.address))
             }
             Phase::Up if !alive => (Phase::Dead, Change::Dead(self.replica.clone())),
@@ -222,7 +229,7 @@ impl Entry {
             Phase::Up => MemberState::Alive,
             Phase::Left => MemberState::Left,
             _ if alive.contains_key(&self.replica) => MemberState::Connecting,
-            Phase::Nothing if self.linked => MemberState::Connecting,
+            Phase::Nothing if self.connected => MemberState::Connecting,
             _ => MemberState::Dead,
         };
         Member { replica: self.replica.clone(), address: self.address, state }
@@ -253,12 +260,12 @@ mod tests {
     fn up_needs_both_life_and_a_connection_in_either_order() {
         let (b, c) = (replica("b", 1), replica("c", 1));
         let (mut roster, now) = roster();
-        assert_eq!(roster.linked(&b, at(2), now), vec![]);
+        assert_eq!(roster.connected(&b, at(2), now), vec![]);
         assert!(roster.is_alone());
         assert_eq!(roster.set_alive(alive(&[(&b, 2), (&c, 3)]), now), vec![Change::Up(b.clone(), at(2))]);
         assert_eq!(roster.missing(), vec![(c.clone(), at(3))]);
-        assert_eq!(roster.linked(&c, at(3), now), vec![Change::Up(c, at(3))]);
-        assert_eq!(roster.linked(&b, at(2), now), vec![], "a second connection is no news");
+        assert_eq!(roster.connected(&c, at(3), now), vec![Change::Up(c, at(3))]);
+        assert_eq!(roster.connected(&b, at(2), now), vec![], "a second connection is no news");
         assert!(roster.missing().is_empty() && !roster.is_alone());
     }
 
@@ -267,10 +274,10 @@ mod tests {
         let b = replica("b", 1);
         let (mut roster, now) = roster();
         roster.set_alive(alive(&[(&b, 2)]), now);
-        roster.linked(&b, at(2), now);
-        roster.unlinked(&b, now);
+        roster.connected(&b, at(2), now);
+        roster.disconnected(&b, now);
         assert_eq!(roster.missing(), vec![(b.clone(), at(2))]);
-        assert_eq!(roster.linked(&b, at(2), now), vec![]);
+        assert_eq!(roster.connected(&b, at(2), now), vec![]);
         assert_eq!(roster.set_alive(alive(&[]), now), vec![Change::Dead(b.clone())]);
         assert_eq!(roster.members()[0].state, MemberState::Dead, "though its connection has not timed out");
         assert_eq!(roster.set_alive(alive(&[(&b, 2)]), now), vec![Change::Up(b, at(2))]);
@@ -281,11 +288,11 @@ mod tests {
         let (old, new) = (replica("b", 1), replica("b", 2));
         let (mut roster, now) = roster();
         roster.set_alive(alive(&[(&old, 2)]), now);
-        roster.linked(&old, at(2), now);
-        assert_eq!(roster.linked(&new, at(3), now), vec![Change::Lost(old.clone()), Change::Supersede(old.clone())]);
-        roster.unlinked(&old, now);
+        roster.connected(&old, at(2), now);
+        assert_eq!(roster.connected(&new, at(3), now), vec![Change::Lost(old.clone()), Change::Supersede(old.clone())]);
+        roster.disconnected(&old, now);
         assert_eq!(roster.set_alive(alive(&[(&old, 2), (&new, 3)]), now), vec![Change::Up(new.clone(), at(3))]);
-        assert_eq!(roster.linked(&old, at(2), now), vec![Change::Supersede(old)]);
+        assert_eq!(roster.connected(&old, at(2), now), vec![Change::Supersede(old)]);
         assert_eq!(roster.members().len(), 1);
         assert_eq!(roster.members()[0].replica, new);
     }
@@ -295,7 +302,7 @@ mod tests {
         let (old, new) = (replica("b", 1), replica("b", u64::MAX));
         let (mut roster, now) = roster();
         roster.set_alive(alive(&[(&old, 2)]), now);
-        roster.linked(&old, at(2), now);
+        roster.connected(&old, at(2), now);
         assert_eq!(roster.set_alive(alive(&[(&old, 2), (&new, 3)]), now), vec![]);
         assert_eq!(roster.missing(), vec![(new, at(3))]);
         assert_eq!(roster.members()[0].state, MemberState::Alive);
@@ -306,12 +313,12 @@ mod tests {
         let b = replica("b", 1);
         let (mut roster, now) = roster();
         roster.set_alive(alive(&[(&b, 2)]), now);
-        roster.linked(&b, at(2), now);
+        roster.connected(&b, at(2), now);
         assert_eq!(roster.goodbye(&b, now), vec![Change::Left(b.clone()), Change::Close(b.clone())]);
         assert_eq!(roster.goodbye(&b, now), vec![]);
-        roster.unlinked(&b, now);
+        roster.disconnected(&b, now);
         assert!(roster.missing().is_empty(), "membership still calls it alive, but it is not wanted");
-        assert_eq!(roster.linked(&b, at(2), now), vec![Change::Close(b.clone())]);
+        assert_eq!(roster.connected(&b, at(2), now), vec![Change::Close(b.clone())]);
         assert_eq!(roster.members()[0].state, MemberState::Left);
         assert_eq!(roster.set_alive(alive(&[]), now), vec![]);
         assert!(roster.forget(now + REMEMBERED - Duration::from_nanos(1)).is_empty());
@@ -324,9 +331,9 @@ mod tests {
         let (b, c) = (replica("b", 1), replica("c", 1));
         let (mut roster, now) = roster();
         roster.set_alive(alive(&[(&b, 2)]), now);
-        roster.linked(&b, at(2), now);
-        roster.linked(&c, at(3), now);
-        roster.unlinked(&b, now);
+        roster.connected(&b, at(2), now);
+        roster.connected(&c, at(3), now);
+        roster.disconnected(&b, now);
         assert!(roster.forget(now + 2 * REMEMBERED).is_empty());
     }
 

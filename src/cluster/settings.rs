@@ -8,7 +8,7 @@ use spillgate_core::view::ReplicaId;
 use tokio::time::timeout;
 
 use super::Cluster;
-use super::link::{self, Link, Tag};
+use super::session::{self, Session, Tag};
 
 /// How long the transfer of settings may take.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,18 +18,18 @@ impl Cluster {
     /// order.
     pub fn send_settings(&self, to: Option<&ReplicaId>, bytes: Vec<u8>) {
         let registry = &self.shared.mesh.registry;
-        let links = to.map_or_else(|| registry.links(), |peer| registry.link(peer).into_iter().collect());
+        let sessions = to.map_or_else(|| registry.sessions(), |peer| registry.session(peer).into_iter().collect());
         let bytes: Arc<[u8]> = bytes.into();
-        for link in links {
-            self.shared.runtime.spawn(send(link, bytes.clone()));
+        for session in sessions {
+            self.shared.runtime.spawn(send(session, bytes.clone()));
         }
     }
 }
 
-async fn send(link: Link, bytes: Arc<[u8]>) {
-    let sent = timeout(SEND_TIMEOUT, link::send(&link, Tag::Settings, &bytes)).await;
+async fn send(session: Session, bytes: Arc<[u8]>) {
+    let sent = timeout(SEND_TIMEOUT, session::send(&session, Tag::Settings, &bytes)).await;
     let reason = sent.unwrap_or_else(|_| Err(format!("the peer did not receive them within {SEND_TIMEOUT:?}")));
     if let Err(reason) = reason {
-        tracing::debug!(peer = %link.peer, reason, "settings dropped");
+        tracing::debug!(peer = %session.peer, reason, "settings dropped");
     }
 }

@@ -132,7 +132,7 @@ fn a_crash_is_noticed_and_a_new_run_takes_the_place_of_the_old() {
         one.meets(other);
     }
     let (old, port) = (a.id(), a.cluster().local_addr());
-    let to_old = b.cluster().shared.mesh.registry.link(&old).unwrap().connection;
+    let to_old = b.cluster().shared.mesh.registry.session(&old).unwrap().connection;
     a.crash();
     for node in [&b, &c] {
         node.sees(&Event::Dead(old.clone()));
@@ -199,7 +199,7 @@ fn a_lost_connection_is_no_event_and_comes_back() {
     let a = Setup::new("a").start();
     let b = Setup::new("b").seed(&a).start();
     a.meets(&b);
-    let lost = a.cluster().shared.mesh.registry.link(&b.id()).unwrap().connection;
+    let lost = a.cluster().shared.mesh.registry.session(&b.id()).unwrap().connection;
     lost.close(super::code::LEFT, b"test");
     until("another connection carries messages", || {
         a.send(&b, b"again".to_vec());
@@ -279,7 +279,7 @@ fn stay_apart(a: &Node, b: &Node) {
         a.runtime().block_on(async { mesh.dial(to_b, None) });
         refused(a).outgoing_handshakes >= 2 && refused(b).outgoing_handshakes >= 2
     });
-    until("no handshake is under way", || a.cluster().shared.mesh.registry.link_at(to_b).is_none());
+    until("no handshake is under way", || a.cluster().shared.mesh.registry.session_at(to_b).is_none());
     assert!(states(b).is_empty() && b.inbox.events().is_empty(), "{:?} {:?}", states(b), b.inbox.events());
     assert!(!states(a).iter().any(|(replica, _)| *replica == b.id()), "{:?}", states(a));
     b.send(a, vec![1]);

@@ -9,10 +9,10 @@ use toml::de::DeValue;
 use super::limits::report_repeated;
 use super::placed::Placed;
 use super::section::Section;
-use crate::gateways::{Key, PARTS, Part, Pattern, Rule, RuleLimit, Unavailable};
+use crate::gateways::{GatewayRule, Key, PARTS, Part, Pattern, RuleLimit, Unavailable};
 
 /// Reads all rules. The limits that they name may be missing, because callers can set limits while the node runs.
-pub(super) fn read_rules(root: &Section<'_>, limits: &Limits) -> BTreeMap<String, Rule> {
+pub(super) fn read_rules(root: &Section<'_>, limits: &Limits) -> BTreeMap<String, GatewayRule> {
     let sections = root.tables("rule", "name");
     let names: Vec<_> = sections.iter().map(|s| s.text("name")).collect();
     report_repeated(&sections, &names, "name");
@@ -32,14 +32,14 @@ fn check_name(section: &Section<'_>, name: &Placed<&str>) {
     }
 }
 
-fn read_rule(section: &Section<'_>, limits: &Limits) -> Rule {
+fn read_rule(section: &Section<'_>, limits: &Limits) -> GatewayRule {
     let counted = section.tables("limits", "limit");
     if section.is_empty("limits") {
         section.report(section.place("limits"), "limits is empty: name one limit at least");
     }
     let count = |key: &str, default: u64| section.count(key).map_or(default, |n| n.value);
     let unavailable = section.choice("unavailable").map(|word| word.value);
-    Rule {
+    GatewayRule {
         limits: counted.iter().filter_map(|section| read_counted(section, limits)).collect(),
         trusted_hops: usize::try_from(count("trusted_hops", 1)).unwrap_or(1),
         deny_status: u16::try_from(count("deny_status", 429)).unwrap_or(429),

@@ -20,10 +20,10 @@ use crate::cluster::{Cluster, MemberState, Validity};
 use crate::config::{Config, CredentialFiles};
 use crate::driver::Driver;
 use crate::gateways::Gateways;
-use crate::history::History;
-use crate::metrics::{Metrics, Sample};
 use crate::redis::{Central, Mode};
-use crate::snapshot::SnapshotFile;
+use crate::storage::snapshot::SnapshotFile;
+use crate::telemetry::history::History;
+use crate::telemetry::metrics::{Metrics, Sample};
 use spillgate_core::view::{PeerState, ReplicaId};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -170,7 +170,7 @@ impl Control for DaemonControl {
             snapshots: self.snapshots.as_ref().map(|s| s.written()),
             resp: (self.resp.open(), self.resp.commands().collect(), self.resp.errors()),
             limits_differing: self.cluster.as_ref().map(|c| {
-                let differing = c.differing_rules();
+                let differing = c.differing_limits();
                 differing.values().flatten().collect::<BTreeSet<_>>().len()
             }),
             certificate: self.certificate_validity(),
@@ -240,7 +240,7 @@ impl Control for DaemonControl {
 
     fn members(&self) -> Vec<MemberView> {
         let members = self.cluster.as_ref().map(Cluster::members).unwrap_or_default();
-        let mut differing = self.cluster.as_ref().map(Cluster::differing_rules).unwrap_or_default();
+        let mut differing = self.cluster.as_ref().map(Cluster::differing_limits).unwrap_or_default();
         let address = |peer: &ReplicaId| members.iter().find(|m| m.replica == *peer).map(|m| m.address);
         let mut views: Vec<MemberView> = self
             .driver

@@ -15,20 +15,20 @@ use spillgate_core::gossip::Pace;
 use spillgate_core::node::NodeConfig;
 use spillgate_core::view::ReplicaId;
 
+use super::CouldNotStart;
 use super::gossip::Traffic;
 use super::limits::LiveLimits;
 use super::runtime_thread::RuntimeThread;
 use super::snapshots::Snapshots;
-use crate::changed_limits;
 use crate::cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials};
 use crate::config::{
     CLUSTER_NAME_DEFAULT, ClusterSection, Config, CredentialFiles, FORGET_AFTER_DEFAULT, GOSSIP_INTERVAL_DEFAULT,
     JOIN_TIMEOUT_DEFAULT, RedisMode, RedisSection, STALE_AFTER_DEFAULT,
 };
 use crate::driver::Driver;
-use crate::exit::CouldNotStart;
 use crate::redis::{self, Central, When};
-use crate::snapshot::{self, Identity, Keyring, SnapshotFile};
+use crate::storage::changed_limits;
+use crate::storage::snapshot::{self, Identity, Keyring, SnapshotFile};
 
 /// The number of shards of the table for each core, and the most in all. With this many, two threads seldom need the
 /// same shard, and what a check reads of a shard stays in the core's cache. 256 shards on two cores made a check about

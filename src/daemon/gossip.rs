@@ -13,8 +13,8 @@ use tokio::time::{Instant, MissedTickBehavior, sleep};
 
 use crate::cluster::{Cluster, Inbox};
 use crate::driver::{Driver, Transport};
-use crate::history::{History, Report};
 use crate::shutdown::wait_for_shutdown;
+use crate::telemetry::history::{History, Report};
 
 /// The interval for a node without a cluster, which only has to drop unused keys.
 const ALONE_EVERY: Nanos = Nanos::from_millis(100);

@@ -11,13 +11,13 @@ use spillgate_core::limit::Limits;
 use spillgate_core::view::ReplicaId;
 use tokio::sync::{mpsc, watch};
 
+use super::definitions::definitions;
 use super::gossip::{News, Traffic};
-use super::rules::rules;
 use crate::api::ChangeView;
-use crate::changed_limits::{Author, Change, ChangedLimits, File, Refused};
 use crate::cluster::Cluster;
 use crate::driver::Driver;
 use crate::shutdown::wait_for_shutdown;
+use crate::storage::changed_limits::{Author, Change, ChangedLimits, File, Refused};
 
 /// How often nodes compare which changes they know. Each change is also sent at once, so this finds those that were
 /// lost.
@@ -123,7 +123,7 @@ impl LiveLimits {
         }
         if let Some(cluster) = &self.cluster {
             // limits that callers have set are not compared, because they differ while a change is on its way
-            cluster.set_rules(rules(&state.changed.unchanged(&state.configured)));
+            cluster.set_definitions(definitions(&state.changed.unchanged(&state.configured)));
         }
     }
 

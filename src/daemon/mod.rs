@@ -3,6 +3,8 @@
 
 mod certificate;
 mod control;
+mod could_not_start;
+mod definitions;
 mod file_reader;
 mod file_watcher;
 mod from_config;
@@ -12,7 +14,6 @@ mod join;
 mod limits;
 mod live_config;
 mod reload;
-mod rules;
 mod runtime_thread;
 mod sampling;
 mod snapshots;
@@ -34,11 +35,10 @@ use crate::api::{self, Api, Control as _, Http, Resp, Token};
 use crate::cluster::Cluster;
 use crate::config::{Config, ConfigError};
 use crate::driver::Driver;
-use crate::exit::CouldNotStart;
-use crate::metrics::Metrics;
 use crate::redis::Central;
 use crate::shutdown::wait_for_shutdown;
-use crate::snapshot;
+use crate::storage::snapshot;
+use crate::telemetry::metrics::Metrics;
 
 use control::{DaemonControl, Parts};
 use from_config::{
@@ -47,6 +47,7 @@ use from_config::{
 use runtime_thread::RuntimeThread;
 use snapshots::Snapshots;
 
+pub use could_not_start::CouldNotStart;
 pub use from_config::credentials;
 
 /// The most messages about limits changed by callers that wait to be handled.

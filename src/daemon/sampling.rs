@@ -10,8 +10,8 @@ use tokio::time::sleep;
 
 use crate::cluster::{Cluster, NOTICE_BYTES_MAX};
 use crate::driver::Driver;
-use crate::history::{History, INTERVAL, Rates, Report};
 use crate::shutdown::wait_for_shutdown;
+use crate::telemetry::history::{History, INTERVAL, Rates, Report};
 
 /// Reports each interval after its end, until stopped.
 pub(super) async fn run(

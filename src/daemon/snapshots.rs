@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::driver::Driver;
 use crate::shutdown::wait_for_shutdown;
-use crate::snapshot::{Keyring, SnapshotFile};
+use crate::storage::snapshot::{Keyring, SnapshotFile};
 
 /// The node's snapshots on disk. No other process can use their directory meanwhile.
 pub(super) struct Snapshots {

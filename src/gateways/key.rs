@@ -8,7 +8,7 @@ use axum::http::HeaderName;
 use ring::digest;
 use spillgate_core::limit::KEY_BYTES_MAX;
 
-use super::client::Client;
+use super::forwarded::Forwarded;
 
 /// A part of a key, taken from the client's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,9 +61,9 @@ pub struct Key(pub Vec<Vec<Part>>);
 impl Key {
     /// The key of the client's request, 1 to [`KEY_BYTES_MAX`] bytes.
     #[must_use]
-    pub fn of(&self, client: &Client<'_>) -> String {
-        let found = self.0.iter().find_map(|parts| parts.iter().map(|part| value(part, client)).collect());
-        join(found.unwrap_or_else(|| vec![address(client)]))
+    pub fn of(&self, forwarded: &Forwarded<'_>) -> String {
+        let found = self.0.iter().find_map(|parts| parts.iter().map(|part| value(part, forwarded)).collect());
+        join(found.unwrap_or_else(|| vec![address(forwarded)]))
     }
 }
 
@@ -74,20 +74,20 @@ struct Value<'a> {
     is_address: bool,
 }
 
-fn value<'a>(part: &'a Part, client: &Client<'a>) -> Option<Value<'a>> {
+fn value<'a>(part: &'a Part, forwarded: &Forwarded<'a>) -> Option<Value<'a>> {
     let text = match part {
-        Part::Header(name) => client.header(name)?,
-        Part::Address => return client.address().map(|_| address(client)),
-        Part::Path => client.path().into(),
-        Part::Method => client.method().into(),
-        Part::Host => client.host()?.into(),
+        Part::Header(name) => forwarded.header(name)?,
+        Part::Address => return forwarded.address().map(|_| address(forwarded)),
+        Part::Path => forwarded.path().into(),
+        Part::Method => forwarded.method().into(),
+        Part::Host => forwarded.host()?.into(),
         Part::Text(text) => text.into(),
     };
     Some(Value { text, is_address: false })
 }
 
-fn address<'a>(client: &Client<'_>) -> Value<'a> {
-    let text = match client.address() {
+fn address<'a>(forwarded: &Forwarded<'_>) -> Value<'a> {
+    let text = match forwarded.address() {
         Some(IpAddr::V4(address)) => address.to_string(),
         Some(IpAddr::V6(address)) => {
             let [a, b, c, d, ..] = address.segments();
@@ -151,7 +151,7 @@ mod tests {
             .iter()
             .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_bytes(value.as_bytes()).unwrap()))
             .collect();
-        key.of(&Client::new(&Method::GET, &headers, None, "/files/a", 1))
+        key.of(&Forwarded::new(&Method::GET, &headers, None, "/files/a", 1))
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The rules that gateways refer to by name, and how they apply to a client's request.
 
-mod client;
+mod forwarded;
 mod key;
 mod pattern;
 pub mod ratelimit;
@@ -11,16 +11,16 @@ use std::path::PathBuf;
 
 use spillgate_core::limit::Limits;
 
-pub use client::Client;
+pub use forwarded::Forwarded;
 pub use key::{Key, PARTS, Part, PartError, key_of};
 pub use pattern::Pattern;
-pub use rule::{Rule, RuleLimit, Unavailable};
+pub use rule::{GatewayRule, RuleLimit, Unavailable};
 
 /// All rules for gateways.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Gateways {
     /// The `[[rule]]` sections by name.
-    pub rules: BTreeMap<String, Rule>,
+    pub rules: BTreeMap<String, GatewayRule>,
     /// The files with rules of envoyproxy/ratelimit. `*` in a file's name matches anything.
     pub files: Vec<PathBuf>,
     /// The rules in these files.

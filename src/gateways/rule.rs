@@ -1,12 +1,12 @@
 //! A rule: what it counts for a gateway, and how spillgate responds.
 
-use super::client::Client;
+use super::forwarded::Forwarded;
 use super::key::Key;
 use super::pattern::Pattern;
 
 /// One `[[rule]]` of the configuration.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Rule {
+pub struct GatewayRule {
     /// The limits of the rule. A request takes tokens from all that apply to it, or from none.
     pub limits: Vec<RuleLimit>,
     /// How many entries at the end of `X-Forwarded-For` come from the user's own proxies; at least 1.
@@ -61,9 +61,9 @@ pub struct RuleLimit {
 impl RuleLimit {
     /// Whether the limit counts the client's request.
     #[must_use]
-    pub fn applies(&self, client: &Client<'_>) -> bool {
-        let method = client.method();
+    pub fn applies(&self, forwarded: &Forwarded<'_>) -> bool {
+        let method = forwarded.method();
         (self.methods.is_empty() || self.methods.iter().any(|m| m.eq_ignore_ascii_case(method)))
-            && self.path.as_ref().is_none_or(|path| path.matches(&client.path()))
+            && self.path.as_ref().is_none_or(|path| path.matches(&forwarded.path()))
     }
 }

@@ -57,7 +57,7 @@ impl Central {
                 }
             }
         }
-        let apart = self.link().is_some_and(|l| l.is_cluster()) && checks.iter().any(|c| c.key != checks[0].key);
+        let apart = self.connection().is_some_and(|c| c.is_cluster()) && checks.iter().any(|c| c.key != checks[0].key);
         let words = if apart {
             self.all_apart(checks, &mut queries, deadline).await
         } else {
@@ -170,16 +170,16 @@ impl Central {
     /// Sends a request and returns its future reply. Returns `None` if Redis counts as down. If Redis can be reached,
     /// it is still told what this node has granted.
     fn start(&self, job: Job) -> Option<Waiting> {
-        let link = self.link();
-        let Some(link) = link.clone().filter(|_| self.0.health.is_up()) else {
+        let connection = self.connection();
+        let Some(connection) = connection.clone().filter(|_| self.0.health.is_up()) else {
             self.0.health.count(Outcome::Skipped);
-            match link.filter(|_| self.0.health.is_reachable()) {
-                Some(link) => job.tell(link),
+            match connection.filter(|_| self.0.health.is_reachable()) {
+                Some(connection) => job.tell(connection),
                 None => job.undo_query(),
             }
             return None;
         };
-        Some(job.start(link))
+        Some(job.start(connection))
     }
 
     /// Waits for the reply until `deadline`. Returns `None` if the reply is late or an error.

@@ -9,7 +9,7 @@ use spillgate_core::view::PeerState;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::link::Link;
+use super::connection::Connection;
 use super::switch::{Decider, PRESENCE_BELIEVED, goes_on_without_store, is_cut_off};
 use super::{Central, RedisError, When, script};
 use crate::shutdown::wait_for_shutdown;
@@ -49,11 +49,15 @@ impl Central {
         let shared = &self.0;
         let mut lost = 0;
         loop {
-            let Some(link) = self.link() else {
-                match Link::open(&shared.target).await {
-                    Ok(link) => {
-                        tracing::info!(address = shared.address, cluster = link.is_cluster(), "connected to Redis");
-                        *shared.link.lock() = Some(link);
+            let Some(connection) = self.connection() else {
+                match Connection::open(&shared.target).await {
+                    Ok(connection) => {
+                        tracing::info!(
+                            address = shared.address,
+                            cluster = connection.is_cluster(),
+                            "connected to Redis"
+                        );
+                        *shared.connection.lock() = Some(connection);
                         lost = 0;
                     }
                     Err(error) => {
@@ -67,7 +71,7 @@ impl Central {
             // when Redis has just come back, the next heartbeat follows soon and tells the others that this node asks
             // Redis
             let was_up = shared.health.is_up();
-            match self.beat_once(&link).await {
+            match self.beat_once(&connection).await {
                 Ok(presences) => {
                     lost = 0;
                     if !was_up && !shared.health.is_reachable() {
@@ -87,7 +91,7 @@ impl Central {
                     }
                     shared.health.failed(&error);
                     if lost >= BEATS_LOST_MAX {
-                        *shared.link.lock() = None;
+                        *shared.connection.lock() = None;
                     }
                 }
             }
@@ -108,10 +112,10 @@ impl Central {
         }
     }
 
-    async fn beat_once(&self, link: &Link) -> Result<Presences, RedisError> {
+    async fn beat_once(&self, connection: &Connection) -> Result<Presences, RedisError> {
         let shared = &self.0;
         let timeout = shared.target.timeout;
-        let run = async |script, call| match tokio::time::timeout(timeout, link.run(script, &call)).await {
+        let run = async |script, call| match tokio::time::timeout(timeout, connection.run(script, &call)).await {
             Ok(reply) => reply,
             Err(_) => Err(RedisError::Timeout(timeout)),
         };

@@ -3,7 +3,7 @@
 use spillgate_core::store::{StoreQuery, StoreReply};
 use tokio::sync::oneshot;
 
-use super::link::Link;
+use super::connection::Connection;
 use super::script::{self, Call};
 use super::{Central, Outcome, RedisError};
 
@@ -20,10 +20,10 @@ pub(super) type Reply = Result<Vec<StoreReply>, RedisError>;
 
 impl Job {
     /// Sends the request.
-    pub(super) fn start(self, link: Link) -> Waiting {
+    pub(super) fn start(self, connection: Connection) -> Waiting {
         let (sender, receiver) = oneshot::channel();
         tokio::spawn(async move {
-            let reply = self.run(&link).await;
+            let reply = self.run(&connection).await;
             // the caller has another answer already, or has disconnected
             if let Err((job, reply)) = sender.send((self, reply)) {
                 job.come_late(reply);
@@ -33,19 +33,19 @@ impl Job {
     }
 
     /// Tells Redis what this node has granted, without asking for tokens.
-    pub(super) fn tell(mut self, link: Link) {
+    pub(super) fn tell(mut self, connection: Connection) {
         self.call = self.call.of_nothing();
         tokio::spawn(async move {
-            match self.run(&link).await {
+            match self.run(&connection).await {
                 Ok(_) => self.queries.iter().for_each(|query| self.central.0.driver.node().note_counted(query, 0)),
                 Err(_) => self.undo_query(),
             }
         });
     }
 
-    pub(super) async fn run(&self, link: &Link) -> Reply {
+    pub(super) async fn run(&self, connection: &Connection) -> Reply {
         let script = self.central.0.scripts.of(&self.queries);
-        let reply = link.run(script, &self.call).await?;
+        let reply = connection.run(script, &self.call).await?;
         script::words(&self.queries, reply).ok_or(RedisError::Reply)
     }
 

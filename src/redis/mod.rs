@@ -5,10 +5,10 @@
 
 mod ask;
 mod beat;
+mod connection;
 mod error;
 mod health;
 mod job;
-mod link;
 mod script;
 mod switch;
 
@@ -29,14 +29,14 @@ use spillgate_core::time::Nanos;
 use crate::driver::{CentralStore, Driver, StoreDecisions};
 use crate::private_file::warn_if_public;
 
+pub use connection::Target;
 pub use error::RedisError;
 pub use health::Outcome;
-pub use link::Target;
 pub use switch::{BACK_AFTER, CUT_OFF_AFTER};
 
+use connection::Connection;
 use health::Health;
 use job::Job;
-use link::Link;
 use script::Scripts;
 use switch::{Decider, Switch};
 
@@ -150,7 +150,7 @@ struct Shared {
     address: String,
     when: When,
     scripts: Scripts,
-    link: Mutex<Option<Link>>,
+    connection: Mutex<Option<Connection>>,
     health: Health,
     /// Who decides. Every check reads the result in `decides` instead, which needs no lock.
     switch: Mutex<Switch>,
@@ -186,7 +186,7 @@ impl Central {
             address,
             when,
             scripts: Scripts::new(),
-            link: Mutex::new(None),
+            connection: Mutex::new(None),
             health: Health::default(),
             switch: Mutex::new(Switch::new(decider)),
             decides: AtomicBool::new(decider == Decider::Redis),
@@ -213,7 +213,7 @@ impl Central {
             },
             address: shared.address.clone(),
             is_up,
-            is_cluster: self.link().map(|l| l.is_cluster()),
+            is_cluster: self.connection().map(|c| c.is_cluster()),
             shares: shared.shares.load(Relaxed),
             switches: (shared.switches[0].load(Relaxed), shared.switches[1].load(Relaxed)),
             last_error: shared.health.last_error(),
@@ -228,8 +228,8 @@ impl Central {
         self.0.awaited.load(Relaxed)
     }
 
-    fn link(&self) -> Option<Link> {
-        self.0.link.lock().clone()
+    fn connection(&self) -> Option<Connection> {
+        self.0.connection.lock().clone()
     }
 
     fn job(&self, checks: &[Check<'_>], queries: Vec<StoreQuery>, all: bool) -> Job {
@@ -246,8 +246,8 @@ impl Central {
     fn settle(&self, limit: LimitRef<'_>, key: &str) {
         let check = Check { limit, key, cost: 0, priority: "normal" };
         let Ok(Some(query)) = self.query(&check) else { return };
-        if let (Some(link), true) = (self.link(), self.0.health.is_up()) {
-            self.job(&[check], vec![query], false).tell(link);
+        if let (Some(connection), true) = (self.connection(), self.0.health.is_up()) {
+            self.job(&[check], vec![query], false).tell(connection);
         } else {
             self.0.driver.node().undo_query(&query);
         }

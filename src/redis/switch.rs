@@ -1,7 +1,7 @@
 //! Switches between Redis and the nodes in fallback mode.
 //!
 //! The store decides once the node has been cut off for [`CUT_OFF_AFTER`], and until the cluster has been back for
-//! [`BACK_AFTER`]. A link that flaps switches nothing.
+//! [`BACK_AFTER`]. A connection that flaps switches nothing.
 
 use spillgate_core::time::Nanos;
 use spillgate_core::view::PeerState;

@@ -12,9 +12,9 @@ use axum::http::{Request, StatusCode, Version, header};
 use spillgate::api::{
     Api, Control, DeciderView, Http, MemberView, NodeView, Protocol as _, Reader, Readiness, Resp, Timeouts,
 };
-use spillgate::changed_limits::{Change, ChangedLimits};
 use spillgate::config::{Config, ConfigError, Overrides};
 use spillgate::driver::Driver;
+use spillgate::storage::changed_limits::{Change, ChangedLimits};
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};

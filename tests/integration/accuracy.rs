@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use spillgate::demo::Plan;
-use spillgate::demo::load::Load;
-use spillgate::demo::measure::{Answer, Measure};
+use spillgate::cli::demo::Plan;
+use spillgate::cli::demo::load::Load;
+use spillgate::cli::demo::measure::{Answer, Measure};
 use tokio::time::Instant;
 
 use crate::daemon::{Daemon, start_cluster, until};

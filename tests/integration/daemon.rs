@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use spillgate::client::{Address, Client, ClientError};
+use spillgate::cli::client::{Address, Client, ClientError};
 use spillgate::cluster::ClusterSecret;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};

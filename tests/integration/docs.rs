@@ -196,7 +196,7 @@ fn links_between_the_pages_lead_somewhere() {
 
 #[test]
 fn every_metric_is_explained() {
-    let source = fs::read_to_string(root().join("src/metrics.rs")).unwrap();
+    let source = fs::read_to_string(root().join("src/telemetry/metrics.rs")).unwrap();
     let page = fs::read_to_string(root().join("docs/metrics.md")).unwrap();
     let names = source.split('"').filter(|text| text.starts_with("spillgate_"));
     let missing: Vec<&str> = names.filter(|name| !page.contains(&format!("`{name}`"))).collect();

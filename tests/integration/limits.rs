@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use spillgate::client::Client;
+use spillgate::cli::client::Client;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 

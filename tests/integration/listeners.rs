@@ -10,7 +10,7 @@ use hyper::client::conn::http2;
 use hyper::{Request, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
-use spillgate::client::{Address, Client};
+use spillgate::cli::client::{Address, Client};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::time::timeout;

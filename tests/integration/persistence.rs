@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
 use spillgate::cluster::ClusterSecret;
-use spillgate::snapshot::{Identity, SnapshotFile};
+use spillgate::storage::snapshot::{Identity, SnapshotFile};
 use spillgate_core::decision::LimitRef;
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::Limits;

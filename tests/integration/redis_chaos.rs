@@ -10,7 +10,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
-use spillgate::demo::measure::Answer;
+use spillgate::cli::demo::measure::Answer;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -55,7 +55,7 @@ struct Granted {
 }
 
 /// Requests single tokens from a daemon, most of them under the tight limit.
-async fn load(daemon: spillgate::client::Client, begun: Instant, granted: Arc<Granted>) {
+async fn load(daemon: spillgate::cli::client::Client, begun: Instant, granted: Arc<Granted>) {
     while !granted.stopped.load(Relaxed) {
         granted.asking.fetch_add(1, Relaxed);
         // checks `resting` after it has added itself to `asking`, so that a wait for the end of all requests includes

@@ -11,7 +11,7 @@ use spillgate_core::time::Nanos;
 
 use super::message::{Descriptor, Override, RateLimitRequest, seconds_of};
 use crate::api::Api;
-use crate::api::grpc::{Code, Failure};
+use crate::api::envoy::grpc::{Code, Failure};
 use crate::api::request::Limit;
 use crate::gateways::key_of;
 use crate::gateways::ratelimit::{Amount, Domains, Grant, limit_name};

@@ -1,6 +1,8 @@
 //! Envoy's rate limit service: takes descriptors, and returns one verdict and a status for each descriptor.
 
+pub mod calls;
 mod find;
+pub mod grpc;
 mod message;
 
 use std::collections::BTreeMap;
@@ -12,12 +14,12 @@ use spillgate_core::limit::COST_MAX;
 use spillgate_core::time::Nanos;
 
 use self::find::{MatchedDescriptor, MatchedRule, find};
+use self::grpc::{Code, Failure, of_problem};
 use self::message::{
     CurrentLimit, DescriptorStatus, Duration, Header, OK, OVER_LIMIT, RateLimitRequest, RateLimitResponse, unit_of,
 };
 use super::Api;
 use super::answer::{self, Answer};
-use super::grpc::{Code, Failure, of_problem};
 use super::request::{CHECKS_MAX, Mode};
 
 /// Decides a request with all its descriptors. If one of them refuses it, the others are not charged.

@@ -22,7 +22,7 @@ use super::reply::Reply;
 use super::session::{Session, Then, Waiting};
 use super::wire::{Args, COMMAND_BYTES_MAX};
 use crate::api::ask::draining;
-use crate::api::timeouts::Timeouts;
+use crate::api::server::timeouts::Timeouts;
 use crate::driver::Held;
 use crate::shutdown::wait_for_shutdown;
 

@@ -17,8 +17,8 @@ use tokio::sync::watch;
 
 use self::check::Rules;
 use super::Api;
-use super::listen::Protocol;
-use super::timeouts::Timeouts;
+use super::server::listen::Protocol;
+use super::server::timeouts::Timeouts;
 
 pub use self::counts::RespCounts;
 

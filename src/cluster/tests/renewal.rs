@@ -3,11 +3,11 @@
 use rustls::pki_types::CertificateDer;
 
 use super::nodes::{Authority, Event, Node, Setup, until};
-use crate::cluster::Rules;
+use crate::cluster::Definitions;
 
 /// The certificate that `to` shows to `from` on the connection that `from` sends on.
 fn shown(from: &Node, to: &Node) -> Option<CertificateDer<'static>> {
-    let identity = from.cluster().shared.mesh.registry.link(&to.id())?.connection.peer_identity()?;
+    let identity = from.cluster().shared.mesh.registry.session(&to.id())?.connection.peer_identity()?;
     identity.downcast::<Vec<CertificateDer<'static>>>().ok()?.first().cloned()
 }
 
@@ -61,14 +61,14 @@ fn a_connection_that_can_not_be_replaced_yet_stays() {
 
 #[test]
 fn rules_that_differ_are_noticed_and_forgotten_when_they_are_the_same() {
-    let rules = |rule: &str| Rules::new([("api".to_owned(), rule.to_owned()), ("same".into(), "1".into())]);
+    let rules = |rule: &str| Definitions::new([("api".to_owned(), rule.to_owned()), ("same".into(), "1".into())]);
     let a = Setup::new("a").start();
     let b = Setup::new("b").seed(&a).start();
-    a.cluster().set_rules(rules("10/s"));
-    b.cluster().set_rules(rules("20/s"));
+    a.cluster().set_definitions(rules("10/s"));
+    b.cluster().set_definitions(rules("20/s"));
     a.meets(&b);
-    let differing = |node: &Node| node.cluster().differing_rules().into_values().flatten().collect::<Vec<_>>();
+    let differing = |node: &Node| node.cluster().differing_limits().into_values().flatten().collect::<Vec<_>>();
     until("both notice", || [&a, &b].iter().all(|node| differing(node) == ["api"]));
-    a.cluster().set_rules(rules("20/s"));
+    a.cluster().set_definitions(rules("20/s"));
     until("both notice", || [&a, &b].iter().all(|node| differing(node).is_empty()));
 }

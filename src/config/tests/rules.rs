@@ -2,7 +2,7 @@
 
 use super::read;
 use super::refused::refused;
-use crate::gateways::{Key, Part, Pattern, Rule, RuleLimit, Unavailable};
+use crate::gateways::{GatewayRule, Key, Part, Pattern, RuleLimit, Unavailable};
 
 /// Returns a file with a rule on lines 4 to 6. Line 6 contains `counted`, and `more` starts on line 7.
 fn rule(counted: &str, more: &str) -> String {
@@ -19,7 +19,7 @@ fn a_rule_has_its_defaults() {
         methods: Vec::new(),
         path: None,
     };
-    let expected = Rule {
+    let expected = GatewayRule {
         limits: vec![counted],
         trusted_hops: 1,
         deny_status: 429,

@@ -1,6 +1,6 @@
 //! The limits that get requests during the faults, and what each of them promises.
 
-use spillgate::demo::measure::Answer;
+use spillgate::cli::demo::measure::Answer;
 
 use super::load::Grant;
 use crate::accuracy::certain_overshoot;

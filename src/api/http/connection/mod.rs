@@ -1,0 +1,168 @@
+//! Serves one HTTP connection, from its first byte to its end.
+
+mod plain;
+mod wire;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::BoxError;
+use axum::Router;
+use axum::body::Body;
+use axum::http::{Request, Response, Version};
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tower::ServiceExt;
+use tracing::debug;
+
+use self::plain::Stopping;
+use crate::api::Api;
+use crate::api::server::cork::{Cork, Corked, cork};
+use crate::api::server::listen::Protocol;
+use crate::api::server::timeouts::{Activity, ResponseInProgress, Timeouts, Watched};
+use crate::shutdown::wait_for_shutdown;
+
+pub use self::plain::Reader;
+
+/// The most bytes in a request's head: enough for a key of 1024 escaped bytes, and few enough for 20,000 connections at
+/// once.
+const HEAD_BYTES_MAX: usize = 32 << 10;
+/// The most requests that one HTTP/2 connection may have open at once.
+const STREAMS_MAX: u32 = 256;
+/// How often the server pings an HTTP/2 client.
+const PING_EVERY: Duration = Duration::from_secs(20);
+
+impl Protocol for Router {
+    async fn serve<S>(self, stream: S, shutdown: watch::Receiver<bool>, timeouts: Timeouts)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let answer = move |request: Request<Incoming>| {
+            let answer = self.clone().oneshot(request.map(Body::new));
+            async move { answer.await.unwrap_or_else(|never| match never {}) }
+        };
+        serve(answer, None, stream, shutdown, timeouts).await;
+    }
+}
+
+/// Serves one connection. If `api` is given, it answers [plain] requests up to the first one that is not plain.
+/// `answer` answers all others.
+pub async fn serve<S, A, F, B>(
+    answer: A,
+    api: Option<&Api>,
+    stream: S,
+    mut shutdown: watch::Receiver<bool>,
+    timeouts: Timeouts,
+) where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    A: Fn(Request<Incoming>) -> F,
+    F: Future<Output = Response<B>> + Send + 'static,
+    B: hyper::body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
+    let activity = Arc::new(Activity::default());
+    let (mut corked, cork) = cork(Watched::new(stream, activity.clone()));
+    // boxed separately: a task is as large as everything that it may hold at once, and 20,000 connections may be idle
+    if let Some(api) = api
+        && !Box::pin(serve_plain(api, &mut corked, &cork, &activity, &mut shutdown, timeouts)).await
+    {
+        return;
+    }
+    let (counted, eof) = (activity.clone(), corked.eof());
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        let answering = ResponseInProgress::new(counted.clone(), request.version());
+        // with HTTP/2, hyper reads meanwhile, and drops the response future if the client cancels the request
+        if request.version() < Version::HTTP_2 {
+            request.extensions_mut().insert(eof.clone());
+        }
+        let answer = answer(request);
+        async move {
+            let _answering = answering;
+            Ok::<_, Infallible>(answer.await)
+        }
+    });
+    let builder = builder();
+    let mut served = Box::pin(builder.serve_connection(TokioIo::new(corked), service));
+    let ended = tokio::select! {
+        // if the whole process was paused, it reads what has arrived meanwhile before it closes a connection as idle
+        biased;
+        () = wait_for_shutdown(&mut shutdown) => None,
+        ended = cork.run(served.as_mut()) => Some(ended),
+        why = activity.watch(timeouts) => {
+            debug!("closing a connection: {why}");
+            return;
+        }
+    };
+    let ended = match ended {
+        Some(ended) => ended,
+        None => {
+            served.as_mut().graceful_shutdown();
+            timeout(timeouts.grace, cork.run(served)).await.unwrap_or(Ok(()))
+        }
+    };
+    if let Err(e) = ended {
+        debug!("a connection ended with an error: {e}");
+    }
+}
+
+/// Answers plain requests. Returns whether the connection goes on with other requests, which are then read from
+/// `corked`.
+async fn serve_plain<S>(
+    api: &Api,
+    corked: &mut Corked<Watched<S>>,
+    cork: &Cork<Watched<S>>,
+    activity: &Activity,
+    shutdown: &mut watch::Receiver<bool>,
+    timeouts: Timeouts,
+) -> bool
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let stopping = Stopping::default();
+    let grace_is_over = async {
+        wait_for_shutdown(shutdown).await;
+        stopping.begin();
+        sleep(timeouts.grace).await;
+    };
+    let ended = tokio::select! {
+        // in this order for the same reason as above, and so that `plain::serve` notices a shutdown at once
+        biased;
+        () = grace_is_over => return false,
+        ended = cork.run(plain::serve(api, corked, activity, &stopping)) => ended,
+        why = activity.watch(timeouts) => {
+            debug!("closing a connection: {why}");
+            return false;
+        }
+    };
+    match ended {
+        Ok(Some(bytes)) => {
+            corked.unread(bytes);
+            true
+        }
+        Ok(None) => false,
+        Err(e) => {
+            debug!("a connection ended with an error: {e}");
+            false
+        }
+    }
+}
+
+fn builder() -> Builder<TokioExecutor> {
+    let mut builder = Builder::new(TokioExecutor::new());
+    // a client that has closed its sending half may still read
+    builder.http1().max_buf_size(HEAD_BYTES_MAX).half_close(true);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(PING_EVERY)
+        .keep_alive_timeout(Duration::from_secs(10))
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(HEAD_BYTES_MAX as u32);
+    builder
+}

@@ -1,0 +1,185 @@
+//! Answers plain check requests directly from the read buffer.
+//!
+//! hyper supports any method, header and body, and needs several times as long as a check to parse a request and build
+//! a response. Clients that send many checks use plain requests: HTTP/1.1 with keep-alive, a `Content-Length` and JSON.
+//! The responses to pipelined requests are sent with one write.
+
+mod reader;
+
+use std::future::poll_fn;
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::task::Poll;
+use std::time::Duration;
+
+use axum::http::Version;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::task::yield_now;
+use tokio::time::timeout;
+
+use super::wire::Writer;
+use crate::api::Api;
+use crate::api::answer::Answer;
+use crate::api::http::checks;
+use crate::api::problem::Problem;
+use crate::api::server::cork::{Corked, Eof};
+use crate::api::server::timeouts::{Activity, ResponseInProgress};
+
+pub use reader::Reader;
+use reader::{Front, Kind, Plain};
+
+/// The initial and the largest size of the read buffer. A larger request is not plain.
+const INPUT_BYTES: usize = 4 << 10;
+const INPUT_BYTES_MAX: usize = 32 << 10;
+/// How long the rest of a request may take to arrive. A slower request is not plain, and has its timeouts elsewhere.
+const REST_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Whether the daemon is shutting down, as a flag within one connection's task. Waiting on the shutdown channel takes a
+/// lock, which this flag saves for every request.
+#[derive(Debug, Default)]
+pub struct Stopping(AtomicBool);
+
+impl Stopping {
+    /// Records that the shutdown has begun.
+    pub fn begin(&self) {
+        self.0.store(true, Relaxed);
+    }
+
+    /// Resolves once the shutdown has begun. It registers no waker, so the task must call [`Self::begin`] before it
+    /// polls this.
+    async fn seen(&self) {
+        poll_fn(|_| if self.0.load(Relaxed) { Poll::Ready(()) } else { Poll::Pending }).await;
+    }
+}
+
+/// Answers plain requests up to the first one that is not plain. Returns the bytes that it has read but not answered,
+/// for hyper to begin with. Returns `None` if the client has closed the connection or the daemon is shutting down.
+///
+/// # Errors
+/// The errors of the stream.
+pub async fn serve<S>(
+    api: &Api,
+    stream: &mut Corked<S>,
+    activity: &Activity,
+    stopping: &Stopping,
+) -> io::Result<Option<Vec<u8>>>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let eof = stream.eof();
+    let (mut input, mut read) = (vec![0; INPUT_BYTES], 0..0);
+    let (mut reader, mut writer, mut output) = (Reader::default(), Writer::default(), Vec::new());
+    loop {
+        let plain = loop {
+            match reader.front(&input[read.clone()]) {
+                Front::Request(request) if api.token.as_ref().is_none_or(|t| t.is_bearer(request.authorization)) => {
+                    output.clear();
+                    let answering = ResponseInProgress::new(activity, Version::HTTP_11);
+                    answer(api, &request, &eof, &mut writer, &mut output).await;
+                    // a client that doesn't read its response counts as idle
+                    drop(answering);
+                    stream.write_all(&output).await?;
+                    read.start += request.bytes;
+                }
+                Front::Partial => break reserve_space(&mut input, &mut read),
+                Front::Request(_) | Front::Other => break false,
+            }
+        };
+        if !plain {
+            return Ok(Some(input[read].to_vec()));
+        }
+        let reading = stream.read(&mut input[read.end..]);
+        let n = if read.is_empty() {
+            tokio::select! {
+                biased;
+                n = reading => n?,
+                () = stopping.seen() => 0,
+            }
+        } else if let Ok(n) = timeout(REST_TIMEOUT, reading).await {
+            n?
+        } else {
+            return Ok(Some(input[read].to_vec()));
+        };
+        if n == 0 {
+            stream.shutdown().await?;
+            return Ok(None);
+        }
+        read.end += n;
+        // a connection with more pipelined requests than fit in the buffer yields to the others
+        if read.end == input.len() {
+            yield_now().await;
+        }
+    }
+}
+
+async fn answer(api: &Api, request: &Plain<'_>, eof: &Eof, writer: &mut Writer, output: &mut Vec<u8>) {
+    let answered = match request.kind {
+        Kind::One => match checks::decide(api, request.body, Some(eof)).await {
+            Ok((wanted, decision)) => {
+                let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
+                return writer.one(answer, |limit| api.is_windowed(limit), output);
+            }
+            Err(problem) => Err(problem),
+        },
+        Kind::Many => checks::many(api, request.body, Some(eof)).await,
+    };
+    writer.whole(&answered.unwrap_or_else(Problem::whole), output);
+}
+
+/// Makes space for more input. Returns `false` if the buffer is full and can't grow.
+fn reserve_space(input: &mut Vec<u8>, read: &mut Range<usize>) -> bool {
+    if read.start == read.end {
+        *read = 0..0;
+    } else if read.end == input.len() && read.start > 0 {
+        input.copy_within(read.clone(), 0);
+        *read = 0..read.len();
+    }
+    if read.end == input.len() {
+        if input.len() >= INPUT_BYTES_MAX {
+            return false;
+        }
+        input.resize(input.len() * 2, 0);
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::duplex;
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::api::resp::tests::api;
+    use crate::api::server::listen::Protocol as _;
+    use crate::api::{HELD_MAX, Http, Readiness, Timeouts};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_reads_no_responses_is_disconnected() {
+        let api = api(Readiness::Ready, None, HELD_MAX);
+        let (mut client, stream) = duplex(1 << 20);
+        let (_running, stop) = watch::channel(false);
+        let served = tokio::spawn(Http::new(api).serve(stream, stop, Timeouts::default()));
+        let body = r#"{"limit":"api","key":"k","cost":0}"#;
+        let length = body.len();
+        let request = format!("POST /v1/check HTTP/1.1\r\nHost: x\r\ncontent-length: {length}\r\n\r\n{body}");
+        client.write_all(request.repeat(5000).as_bytes()).await.unwrap();
+        timeout(Duration::from_secs(100), served).await.expect("it is idle for longer than anybody may be").unwrap();
+    }
+
+    #[test]
+    fn the_buffer_grows_up_to_its_maximum() {
+        let (mut input, mut read) = (vec![0; INPUT_BYTES], 0..0);
+        while reserve_space(&mut input, &mut read) {
+            assert!(read.end < input.len());
+            read.end = input.len();
+        }
+        assert_eq!(input.len(), INPUT_BYTES_MAX);
+        read.start = 10;
+        assert!(reserve_space(&mut input, &mut read));
+        assert_eq!(read, 0..INPUT_BYTES_MAX - 10);
+        read.start = read.end;
+        assert!(reserve_space(&mut input, &mut read));
+        assert_eq!(read, 0..0);
+    }
+}

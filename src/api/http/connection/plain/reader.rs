@@ -1,0 +1,263 @@
+//! Recognizes plain requests in the read buffer, and finds their bodies.
+
+use std::mem::MaybeUninit;
+use std::ops::Range;
+
+use httparse::{Header, Status};
+
+use super::INPUT_BYTES_MAX;
+use crate::api::server::host;
+
+/// The first bytes of every plain request.
+const BEGIN: &[u8] = b"POST /v1/check";
+/// The longest head that a connection keeps to recognize the next one. Up to 20,000 connections may each keep one.
+const HEAD_BYTES_KEPT: usize = 1 << 10;
+/// A request with more headers is not plain.
+const HEADERS_MAX: usize = 32;
+
+/// Reads one request after another. A client's requests often have the same head except for the length of the body.
+/// Such a head is compared with the last one instead of parsed.
+#[derive(Debug, Default)]
+pub struct Reader {
+    /// The last head. It is empty if that head was too long or had a token: the time that a comparison takes would
+    /// reveal how many bytes of a guessed token are right.
+    head: Vec<u8>,
+    /// The position of the body's length in `head`.
+    length: Range<usize>,
+    kind: Kind,
+}
+
+impl Reader {
+    pub(super) fn front<'b>(&mut self, bytes: &'b [u8]) -> Front<'b> {
+        if let Some((head, length, body)) = self.known(bytes) {
+            return with_body(self.kind, None, bytes, (head, length), body);
+        }
+        let front = front(bytes);
+        if let Front::Request(Plain { kind, authorization, body, bytes: whole, length }) = &front {
+            let head = &bytes[..whole - body.len()];
+            self.head.clear();
+            if authorization.is_none() && head.len() <= HEAD_BYTES_KEPT {
+                self.head.extend_from_slice(head);
+                (self.length, self.kind) = (length.clone(), *kind);
+            }
+        }
+        front
+    }
+
+    /// Compares the head with the last one. If only the body's length differs, returns the length of the head, the
+    /// position of the body's length in it, and the body's length.
+    fn known(&self, bytes: &[u8]) -> Option<(usize, Range<usize>, usize)> {
+        let (before, after) = (self.head.get(..self.length.start)?, self.head.get(self.length.end..)?);
+        let rest = bytes.strip_prefix(before)?;
+        let digits = rest.iter().take_while(|b| b.is_ascii_digit()).count();
+        let (length, rest) = rest.split_at(digits);
+        if after.is_empty() || !rest.starts_with(after) {
+            return None;
+        }
+        let end = before.len() + digits;
+        Some((end + after.len(), before.len()..end, body_length(length)?))
+    }
+
+    /// Reads the request at the start of `bytes`: its total length, its path and its body. Returns `None` if there is
+    /// no complete plain request. This is for comparisons with another parser.
+    pub fn read<'b>(&mut self, bytes: &'b [u8]) -> Option<(usize, &'static str, &'b [u8])> {
+        let Front::Request(request) = self.front(bytes) else { return None };
+        let path = match request.kind {
+            Kind::One => "/v1/check",
+            Kind::Many => "/v1/checks",
+        };
+        Some((request.bytes, path, request.body))
+    }
+}
+
+/// What the buffer begins with.
+#[derive(Debug, PartialEq)]
+pub(super) enum Front<'b> {
+    Request(Plain<'b>),
+    /// The beginning of what may be a plain request.
+    Partial,
+    /// Anything else.
+    Other,
+}
+
+/// Whether a request has one check, or a batch of checks.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) enum Kind {
+    #[default]
+    One,
+    Many,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) struct Plain<'b> {
+    pub(super) kind: Kind,
+    pub(super) authorization: Option<&'b [u8]>,
+    pub(super) body: &'b [u8],
+    /// The length of head and body together.
+    pub(super) bytes: usize,
+    /// The position of the body's length.
+    length: Range<usize>,
+}
+
+fn front(bytes: &[u8]) -> Front<'_> {
+    if !bytes.starts_with(BEGIN) {
+        return if BEGIN.starts_with(bytes) { Front::Partial } else { Front::Other };
+    }
+    let mut headers = [const { MaybeUninit::<Header<'_>>::uninit() }; HEADERS_MAX];
+    let mut head = httparse::Request::new(&mut []);
+    let length = match head.parse_with_uninit_headers(bytes, &mut headers) {
+        Ok(Status::Complete(length)) => length,
+        Ok(Status::Partial) => return Front::Partial,
+        Err(_) => return Front::Other,
+    };
+    let kind = match head.path {
+        Some("/v1/check") => Kind::One,
+        Some("/v1/checks") => Kind::Many,
+        _ => return Front::Other,
+    };
+    if head.method != Some("POST") || head.version != Some(1) {
+        return Front::Other;
+    }
+    let Some((digits, authorization)) = read_headers(head.headers) else { return Front::Other };
+    let Some(body) = body_length(digits) else { return Front::Other };
+    let at = digits.as_ptr().addr() - bytes.as_ptr().addr();
+    with_body(kind, authorization, bytes, (length, at..at + digits.len()), body)
+}
+
+/// Returns the request if its whole body has arrived. `head` is the length of the head, and `length` the position of
+/// the body's length in it.
+fn with_body<'b>(
+    kind: Kind,
+    authorization: Option<&'b [u8]>,
+    bytes: &'b [u8],
+    (head, length): (usize, Range<usize>),
+    body: usize,
+) -> Front<'b> {
+    match bytes.get(head..head + body) {
+        Some(body) => Front::Request(Plain { kind, authorization, body, bytes: head + body.len(), length }),
+        None => Front::Partial,
+    }
+}
+
+/// Parses the length of a body. Returns `None` if it is no number, or too large for a plain request.
+fn body_length(digits: &[u8]) -> Option<usize> {
+    if digits.is_empty() || digits.len() > 9 || !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    let length = digits.iter().fold(0, |n, digit| n * 10 + usize::from(digit - b'0'));
+    (length <= INPUT_BYTES_MAX).then_some(length)
+}
+
+/// Returns the digits of the body's length and the `Authorization` header. Returns `None` if a header is missing or
+/// invalid, or asks for something that plain requests don't have.
+fn read_headers<'b>(headers: &[Header<'b>]) -> Option<(&'b [u8], Option<&'b [u8]>)> {
+    let (mut length, mut authorization, mut host) = (None, None, false);
+    for Header { name, value } in headers {
+        let is = |other: &str| name.eq_ignore_ascii_case(other);
+        if is("content-length") {
+            if length.is_some() {
+                return None;
+            }
+            length = Some(*value);
+        } else if is("host") {
+            if host || !host::is_valid(value) {
+                return None;
+            }
+            host = true;
+        } else if is("authorization") {
+            authorization = authorization.or(Some(*value));
+        } else if (is("content-type") && *value != b"application/json")
+            || (is("connection") && !value.eq_ignore_ascii_case(b"keep-alive"))
+            || is("transfer-encoding")
+            || is("expect")
+            || is("upgrade")
+        {
+            return None;
+        }
+    }
+    host.then_some((length?, authorization))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEAD: &str = "POST /v1/check HTTP/1.1\r\nHost: x\r\n";
+
+    fn with(headers: &str, body: &str) -> String {
+        format!("{HEAD}{headers}content-length: {}\r\n\r\n{body}", body.len())
+    }
+
+    #[test]
+    fn a_whole_request_is_told_from_its_parts_and_from_what_follows() {
+        let one = with("Content-Type: application/json\r\nAuthorization: Bearer x\r\n", "{\"a\":1}");
+        let two = format!("{one}POST /v1/checks");
+        for end in 0..one.len() {
+            assert_eq!(front(&one.as_bytes()[..end]), Front::Partial, "{end}");
+        }
+        let length = one.len() - 12..one.len() - 11;
+        let whole =
+            Plain { kind: Kind::One, authorization: Some(b"Bearer x"), body: b"{\"a\":1}", bytes: one.len(), length };
+        assert_eq!(front(two.as_bytes()), Front::Request(whole));
+        let batch = two.replace("/v1/check ", "/v1/checks ");
+        assert!(matches!(front(batch.as_bytes()), Front::Request(Plain { kind: Kind::Many, .. })));
+    }
+
+    /// Requests that hyper reads or answers in another way.
+    #[test]
+    fn what_asks_for_more_than_an_answer_is_not_plain() {
+        for headers in [
+            "Connection: close\r\n",
+            "Connection: keep-alive, upgrade\r\n",
+            "Content-Type: text/plain\r\n",
+            "Content-Type: application/json; charset=utf-8\r\n",
+            "Transfer-Encoding: chunked\r\n",
+            "Expect: 100-continue\r\n",
+            "Upgrade: h2c\r\n",
+            "Content-Length: 2\r\n",
+            "Host: y\r\n",
+            "bad header\r\n",
+        ] {
+            assert_eq!(front(with(headers, "{}").as_bytes()), Front::Other, "{headers}");
+        }
+        for length in ["-1", "+2", "2,2", "0x2", "", "9999999999", "40000"] {
+            assert_eq!(
+                front(format!("{HEAD}content-length: {length}\r\n\r\n{{}}").as_bytes()),
+                Front::Other,
+                "{length}"
+            );
+        }
+        assert_eq!(front(format!("{HEAD}\r\n").as_bytes()), Front::Other, "no length");
+        for host in ["", "Host: a b\r\n"] {
+            assert_eq!(front(with("", "{}").replacen("Host: x\r\n", host, 1).as_bytes()), Front::Other, "{host}");
+        }
+        for other in
+            ["GET /v1/check", "POST /v1/refund", "POST /v1/check/", "POST /v1/check?x", "PRI * HTTP/2.0", "\r\n", "x"]
+        {
+            let whole = with("", "{}").replacen("POST /v1/check", other, 1);
+            assert_eq!(front(whole.as_bytes()), Front::Other, "{other}");
+        }
+        assert_eq!(front(with("", "{}").replacen("HTTP/1.1", "HTTP/1.0", 1).as_bytes()), Front::Other);
+        let many: String = (0..HEADERS_MAX).map(|i| format!("x-{i}: y\r\n")).collect();
+        assert_eq!(front(with(&many, "{}").as_bytes()), Front::Other);
+        assert!(matches!(front(with("cOnNeCtIoN: Keep-Alive\r\nX: y\r\n", "{}").as_bytes()), Front::Request(_)));
+    }
+
+    #[test]
+    fn a_head_that_is_known_changes_nothing() {
+        let (digits, long) = ("1".repeat(120), format!("X: {}\r\n", "y".repeat(HEAD_BYTES_KEPT)));
+        let bodies = ["{}", &digits, "", "{\"a\":1}"];
+        let token = "Authorization: Bearer x\r\n";
+        let heads = ["", token, "", "X: y\r\n", "X: yy\r\n", &long, "X: y\r\n", "Connection: close\r\n", "X: y\r\n"];
+        let mut reader = Reader::default();
+        for (headers, body) in heads.iter().flat_map(|headers| bodies.map(|body| (headers, body))) {
+            for whole in [with(headers, body), with(headers, body).replacen("check", "checks", 1)] {
+                for end in 0..=whole.len() {
+                    let bytes = &whole.as_bytes()[..end];
+                    assert_eq!(reader.front(bytes), front(bytes), "{}", bytes.escape_ascii());
+                }
+                assert_eq!(reader.head.is_empty(), [token, &long].contains(headers), "{headers}");
+            }
+        }
+    }
+}

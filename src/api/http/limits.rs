@@ -1,0 +1,202 @@
+//! `PUT` and `DELETE /v1/limits/{name}`: change limits while the cluster runs.
+
+use std::fmt;
+
+use axum::body::Body;
+use axum::http::Response;
+use serde::de::{self, Deserializer, MapAccess, Visitor};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::view::{self, LimitJson};
+use crate::api::Api;
+use crate::api::answer;
+use crate::api::problem::{Kind, Problem};
+
+/// Members that `GET /v1/limits` returns but that don't define a limit. `PUT` ignores them, so that a client can send
+/// back what it got.
+const READ_ONLY: [&str; 5] = ["capacity", "window_ms", "source", "changed_at", "changed_by"];
+
+#[derive(Serialize)]
+struct SetJson<'a> {
+    /// `None` if another caller has deleted the limit meanwhile.
+    #[serde(flatten)]
+    limit: Option<LimitJson<'a>>,
+    /// Whether the limit is saved on this node's disk.
+    persistent: bool,
+}
+
+#[derive(Serialize)]
+struct DeletedJson<'a> {
+    deleted: &'a str,
+    /// The limit of the configuration file, which is in force again.
+    limit: Option<LimitJson<'a>>,
+}
+
+/// Sets a limit on all nodes.
+///
+/// # Errors
+/// A [`Problem`] that names the member and the value.
+pub fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<Response<Body>, Problem> {
+    api.refuse_if_draining()?;
+    let limit = read(name, body)?;
+    let persistent = api.control.set_limit(name, &limit, by).map_err(|e| Problem::new(Kind::InvalidValue, e))?;
+    let (limits, changes) = (api.driver.limits(), api.control.changes());
+    let limit = limits.find(name).map(|limit| view::limit(name, limit, changes.get(name)));
+    Ok(answer::json(&SetJson { limit, persistent }))
+}
+
+/// Deletes a limit that was set through the API, on all nodes.
+///
+/// # Errors
+/// A [`Problem`] if no such limit was set.
+pub fn delete(api: &Api, name: &str, by: Option<&str>) -> Result<Response<Body>, Problem> {
+    api.refuse_if_draining()?;
+    let deleted = api.control.delete_limit(name, by);
+    let limits = api.driver.limits();
+    let limit = limits.find(name).map(|limit| view::limit(name, limit, None));
+    match limit {
+        limit if deleted => Ok(answer::json(&DeletedJson { deleted: name, limit })),
+        Some(_) => {
+            let detail = format!("limit {name:?} was not set over the API: delete it from the configuration file");
+            Err(Problem::new(Kind::UnknownLimit, detail))
+        }
+        None => Err(Problem::unknown_limit(name, &limits)),
+    }
+}
+
+/// Reads a limit, and returns it with the keys of the configuration file.
+fn read(name: &str, body: &[u8]) -> Result<Map<String, Value>, Problem> {
+    let Members(members) = serde_json::from_slice(body).map_err(|e| {
+        let example = r#"{"rate":"100/s","burst":200}"#;
+        Problem::new(Kind::Malformed, format!("the body can't be read: {e}; send for example {example}"))
+    })?;
+    let invalid = |detail: String| Problem::new(Kind::InvalidValue, detail);
+    let mut limit = Map::new();
+    for (member, value) in members {
+        match (member.as_str(), value) {
+            ("name", given) if given == name => {}
+            ("name", given) => return Err(invalid(format!("name {given} must be {name:?}, as in the path"))),
+            (member, _) if READ_ONLY.contains(&member) => {}
+            ("confirm_wait_ms" | "max_delay_ms", Value::Number(ms)) => {
+                limit.insert(member.trim_end_matches("_ms").to_owned(), format!("{ms}ms").into());
+            }
+            ("confirm_wait_ms" | "max_delay_ms", Value::Null) => {}
+            ("override" | "overrides", Value::Array(overrides)) if overrides.iter().all(Value::is_object) => {
+                limit.insert("override".to_owned(), overrides.into_iter().map(without_read_only).collect());
+            }
+            ("override" | "overrides", given) if !given.is_null() => {
+                let example = r#"[{"key":"premium:*","rate":"1000/s"}]"#;
+                return Err(invalid(format!("{member} must be a list like {example}")));
+            }
+            (_, value) => _ = limit.insert(member, value),
+        }
+    }
+    Ok(limit)
+}
+
+fn without_read_only(mut one: Value) -> Value {
+    if let Some(members) = one.as_object_mut() {
+        members.retain(|member, _| !READ_ONLY.contains(&member.as_str()));
+    }
+    one
+}
+
+/// The members of a JSON object, which must not have a name twice.
+struct Members(Map<String, Value>);
+
+impl<'de> Deserialize<'de> for Members {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Each;
+        impl<'de> Visitor<'de> for Each {
+            type Value = Members;
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object")
+            }
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Members, A::Error> {
+                let mut members = Map::new();
+                while let Some((member, value)) = map.next_entry::<String, Value>()? {
+                    if members.contains_key(&member) {
+                        return Err(de::Error::custom(format!("{member:?} is given twice")));
+                    }
+                    members.insert(member, value);
+                }
+                Ok(Members(members))
+            }
+        }
+        deserializer.deserialize_map(Each)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use serde_json::json;
+    use spillgate_core::limit::Limits;
+
+    use super::*;
+    use crate::config::{Config, Overrides, limit_of_json};
+
+    fn refused(body: &str) -> Problem {
+        super::read("api", body.as_bytes()).unwrap_err()
+    }
+
+    #[test]
+    fn what_the_node_tells_of_a_limit_can_be_sent_back() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("a.toml");
+        let text = r#"
+            [[limit]]
+            name = "all"
+            algorithm = "leaky-bucket"
+            rate = "100/s"
+            burst = 300
+            max_overshoot = "7%"
+            confirm_wait = "1500us"
+            max_delay = "2s"
+            on_partition = "continue"
+            enforce = false
+            reserve = { low = 0.2 }
+            [[limit.override]]
+            key = "vip:*"
+            burst = 400
+            [[limit.override]]
+            key = "none"
+            rate = "0/s"
+            [[limit]]
+            name = "blocked"
+            rate = "0/s"
+            [[limit]]
+            name = "window"
+            algorithm = "fixed-window"
+            rate = "unlimited"
+            accuracy = "strict"
+        "#;
+        std::fs::write(&file, text).unwrap();
+        let limits = Config::load(Some(&file), &Overrides::default()).unwrap().limits;
+        let told = serde_json::to_value(view::limits(&limits, &BTreeMap::new())).unwrap();
+        let sent_back = told["limits"].as_array().unwrap().iter().map(|limit| {
+            let name = limit["name"].as_str().unwrap();
+            limit_of_json(name, &super::read(name, limit.to_string().as_bytes()).unwrap()).unwrap()
+        });
+        let again = Limits::new(sent_back).unwrap();
+        assert_eq!(serde_json::to_value(view::limits(&again, &BTreeMap::new())).unwrap(), told);
+    }
+
+    #[test]
+    fn a_body_that_is_no_limit_is_refused_with_the_member() {
+        for (body, kind, part) in [
+            ("", Kind::Malformed, "send for example"),
+            ("[]", Kind::Malformed, "an object"),
+            (r#"{"rate":"5/s","rate":"6/s"}"#, Kind::Malformed, "\"rate\" is given twice"),
+            (r#"{"rate":"5/s","name":"other"}"#, Kind::InvalidValue, "name \"other\" must be \"api\""),
+            (r#"{"rate":"5/s","overrides":{"key":"vip"}}"#, Kind::InvalidValue, "overrides must be a list"),
+        ] {
+            let problem = refused(body);
+            assert!(problem.kind == kind && problem.detail.contains(part), "{body}: {problem:?}");
+        }
+        let read = super::read("api", br#"{"name":"api","rate":"5/s","burst":null}"#).unwrap();
+        assert_eq!(Value::Object(read), json!({"rate": "5/s", "burst": null}));
+    }
+}

@@ -1,0 +1,402 @@
+//! The HTTP routes and their handlers.
+
+mod allow;
+mod checks;
+mod cluster;
+mod connection;
+mod dashboard;
+mod history;
+mod limits;
+mod openapi;
+mod parameters;
+mod view;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::header::{CONNECTION, CONTENT_TYPE, ORIGIN};
+use axum::http::{HeaderValue, Method, Request, Response, Uri, Version};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::response::IntoResponse;
+use axum::routing::{get, post, put};
+use axum::{BoxError, Router};
+use bytes::Bytes;
+use http_body_util::{Either, Full};
+use serde::Serialize;
+use spillgate_core::decision::LimitRef;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
+use tower::ServiceExt;
+
+use self::parameters::PathResult;
+use super::answer::{self, Answer};
+use super::ask::draining;
+use super::envoy::calls;
+use super::envoy::grpc;
+use super::problem::{Kind, Problem};
+use super::request::{self, Target};
+use super::server::body;
+use super::server::cork::Eof;
+use super::server::host;
+use super::server::listen::Protocol;
+use super::server::timeouts::Timeouts;
+use super::server::token::{self, Token};
+use super::{Api, Readiness};
+
+pub use self::connection::Reader;
+
+type Shared = State<Arc<Api>>;
+type Answered = Result<Response<Body>, Problem>;
+
+/// The HTTP API: a router, and faster paths for the most frequent requests.
+pub struct Http {
+    api: Arc<Api>,
+    router: Router,
+}
+
+impl Http {
+    /// Creates the HTTP API of `api`.
+    pub fn new(api: Arc<Api>) -> Arc<Self> {
+        Arc::new(Self { router: router(api.clone()), api })
+    }
+
+    /// Answers one request that is not plain (see `plain.rs`). Routing and middleware cost as much as a whole check, so
+    /// this method recognizes the two check requests by their path. The router gets them only if the method or the
+    /// token is wrong. Responses to checks are not streamed.
+    pub async fn answer<B>(self: Arc<Self>, request: Request<B>) -> Response<Either<Full<Bytes>, Body>>
+    where
+        B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
+        B::Error: Into<BoxError>,
+    {
+        if let Err(problem) = host::check(request.version(), request.headers()) {
+            let (parts, body) = request.into_parts();
+            body::discard_body(&parts.headers, body).await;
+            return problem.whole().map(|body| Either::Left(Full::new(body)));
+        }
+        if let Some(asked) = request.uri().path().strip_prefix(allow::PATH) {
+            let answer = allow::answer(&self.api, &request, asked).await;
+            let mut answer = answer.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)));
+            if !request.body().is_end_stream() {
+                discard_beside(request, &mut answer);
+            }
+            return answer;
+        }
+        if grpc::is_spoken(&request) {
+            return calls::answer(&self.api, request).await.map(Either::Right);
+        }
+        let known = self.api.token.as_ref().is_none_or(|token| token.is_in(request.headers()));
+        let many = match request.uri().path() {
+            "/v1/check" if known && request.method() == Method::POST => false,
+            "/v1/checks" if known && request.method() == Method::POST => true,
+            _ => {
+                let answer = self.router.clone().oneshot(request.map(Body::new)).await;
+                return answer.unwrap_or_else(|never| match never {}).map(Either::Right);
+            }
+        };
+        let eof = request.extensions().get::<Eof>().cloned();
+        let answered = match body::read(request).await {
+            Ok(body) if many => checks::many(&self.api, &body, eof.as_ref()).await,
+            Ok(body) => checks::one(&self.api, &body, eof.as_ref()).await,
+            Err(problem) => Err(problem),
+        };
+        answered.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)))
+    }
+}
+
+/// Discards a request's body while the response is on its way. The body may never arrive: some gateways forward the
+/// `Content-Length` of a body that they keep. The server could then not tell the next request from the body, so it
+/// closes the connection after the response.
+fn discard_beside<B, A>(request: Request<B>, answer: &mut Response<A>)
+where
+    B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
+{
+    if request.version() < Version::HTTP_2 {
+        answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    let (parts, body) = request.into_parts();
+    tokio::spawn(async move { body::discard_body(&parts.headers, body).await });
+}
+
+impl Protocol for Arc<Http> {
+    async fn serve<S>(self, stream: S, shutdown: watch::Receiver<bool>, timeouts: Timeouts)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let api = self.api.clone();
+        connection::serve(move |request| self.clone().answer(request), Some(&api), stream, shutdown, timeouts).await;
+    }
+}
+
+/// All routes of the API. If a token is set, only the dashboard, the health checks and `/openapi.json` work without it.
+fn router(api: Arc<Api>) -> Router {
+    let token = api.token.clone();
+    let control = Router::new()
+        .route("/v1/charge", post(charge))
+        .route("/v1/refund", post(refund))
+        .route("/v1/reset", post(reset))
+        .route("/v1/reload", post(reload))
+        .route("/v1/drain", post(drain))
+        .route("/v1/limits/{name}", put(set_limit).delete(delete_limit))
+        .route_layer(from_fn(no_web_page));
+    let guarded = Router::new()
+        .route("/v1/check", post(check_by_route))
+        .route("/v1/checks", post(checks_by_route))
+        .merge(control)
+        .route("/v1/limits", get(every_limit))
+        .route("/v1/keys/{limit}/{*key}", get(key))
+        .route("/v1/top", get(top))
+        .route("/v1/cluster", get(cluster))
+        .route("/v1/history", get(get_history))
+        .route("/metrics", get(metrics))
+        .with_state(api.clone());
+    let open = Router::new()
+        .route("/", get(dashboard::page))
+        .route("/dashboard/{file}", get(dashboard::file))
+        .route("/healthz", get(healthz))
+        .route("/readyz", get(readyz))
+        .route("/openapi.json", get(async || answer::json(openapi::document())))
+        .with_state(api);
+    assemble(guarded, open, token)
+}
+
+/// Adds the token check to the guarded routes, and the errors for unknown routes and methods.
+fn assemble(guarded: Router, open: Router, token: Option<Arc<Token>>) -> Router {
+    let guarded = match token {
+        Some(token) => guarded.route_layer(from_fn_with_state(token, token::guard)),
+        None => guarded,
+    };
+    guarded.merge(open).fallback(no_route).method_not_allowed_fallback(no_method)
+}
+
+/// Refuses requests from web pages. A browser on this machine also sends a page's requests to loopback, with an
+/// `Origin` header.
+async fn no_web_page(request: Request<Body>, next: Next) -> Response<Body> {
+    if !request.headers().contains_key(ORIGIN) {
+        return next.run(request).await;
+    }
+    discard_body(request).await;
+    Problem::new(Kind::Forbidden, "not allowed for web pages; send it without an Origin header").into_response()
+}
+
+/// The response if no route matches.
+async fn no_route(request: Request<Body>) -> Problem {
+    let (method, path) = discard_body(request).await;
+    Problem::new(Kind::NotFound, format!("no route matches {method} {path}; checks go to POST /v1/check"))
+}
+
+/// The response if a route doesn't support the method. The router adds the `Allow` header.
+async fn no_method(request: Request<Body>) -> Problem {
+    let (method, path) = discard_body(request).await;
+    Problem::new(Kind::MethodNotAllowed, format!("{path} does not take {method}; the Allow header lists its methods"))
+}
+
+/// Discards the request's body, and returns the method and the path, shortened for an error.
+async fn discard_body(request: Request<Body>) -> (Method, String) {
+    let (parts, body) = request.into_parts();
+    body::discard_body(&parts.headers, body).await;
+    (parts.method, parts.uri.path().chars().take(256).collect())
+}
+
+async fn check_by_route(State(api): Shared, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    checks::one(&api, &body, None).await.map(|r| r.map(Body::from))
+}
+
+async fn checks_by_route(State(api): Shared, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    checks::many(&api, &body, None).await.map(|r| r.map(Body::from))
+}
+
+async fn charge(State(api): Shared, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    let Target { limit, key, cost } = request::charge(&body)?;
+    let (decision, left) = api.driver.charge(limit.as_ref(), &key, cost).map_err(|e| api.problem(&e))?;
+    let answer = Answer { limit: limit.as_ref(), key: &key, decision: &decision };
+    Ok(answer::charged(answer, left, |limit| api.is_windowed(limit)).map(Body::from))
+}
+
+async fn refund(State(api): Shared, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    let Target { limit, key, cost } = request::refund(&body)?;
+    let refunded = api.driver.refund(limit.as_ref(), &key, cost).map_err(|e| api.problem(&e))?;
+    Ok(answer::refunded(limit.as_ref().name(), &key, refunded))
+}
+
+async fn reset(State(api): Shared, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    let Target { limit, key, .. } = request::reset(&body)?;
+    let refunded = api.driver.reset(limit.as_ref(), &key).map_err(|e| api.problem(&e))?;
+    Ok(answer::refunded(limit.as_ref().name(), &key, refunded))
+}
+
+async fn every_limit(State(api): Shared) -> Response<Body> {
+    answer::json(&view::limits(&api.driver.limits(), &api.control.changes()))
+}
+
+async fn set_limit(State(api): Shared, name: PathResult<String>, request: Request<Body>) -> Answered {
+    let uri = request.uri().clone();
+    let body = body::read(request).await?;
+    let (name, by) = (parameters::limit(name)?, parameters::author(&uri)?);
+    run_blocking(move || limits::set(&api, &name, &body, by.as_deref())).await?
+}
+
+async fn delete_limit(State(api): Shared, name: PathResult<String>, uri: Uri) -> Answered {
+    let (name, by) = (parameters::limit(name)?, parameters::author(&uri)?);
+    run_blocking(move || limits::delete(&api, &name, by.as_deref())).await?
+}
+
+async fn key(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
+    let (limit, key) = parameters::limit_and_key(path)?;
+    let explanation = api.driver.explain(LimitRef::Named(&limit), &key).map_err(|e| api.problem(&e))?;
+    if let Some(explanation) = explanation {
+        return Ok(answer::json(&view::key(&limit, &key, &explanation)));
+    }
+    let limits = api.driver.limits();
+    let known = limits.find(&limit).ok_or_else(|| Problem::unknown_limit(&limit, &limits))?;
+    Ok(answer::json(&view::unknown_key(&limit, &key, known.rule_for(&key))))
+}
+
+async fn top(State(api): Shared, uri: Uri) -> Answered {
+    let (by, n) = parameters::top(&uri)?;
+    let keys = run_blocking(move || api.driver.top(by, n)).await?;
+    Ok(answer::json(&view::top(by, keys)))
+}
+
+async fn get_history(State(api): Shared, uri: Uri) -> Answered {
+    let intervals = api.control.history().last(parameters::history(&uri)?);
+    let tallies = run_blocking(move || api.driver.node().tallies()).await?;
+    let keys = tallies.into_iter().map(|(name, tally, _)| (name, tally.keys)).collect();
+    Ok(answer::json(&history::history(&intervals, &keys)))
+}
+
+async fn cluster(State(api): Shared) -> Response<Body> {
+    let control = &api.control;
+    let (identity, readiness, decider) = (control.identity(), control.readiness(), control.decider());
+    answer::json(&cluster::cluster(identity, readiness, decider, control.health(), control.members()))
+}
+
+#[derive(Serialize)]
+struct Reloaded {
+    reloaded: bool,
+    changes: String,
+}
+
+async fn reload(State(api): Shared) -> Answered {
+    let changes = run_blocking(move || api.control.reload()).await?;
+    let changes = changes.map_err(|e| Problem::new(Kind::ReloadRefused, format!("nothing was changed: {e}")))?;
+    Ok(answer::json(&Reloaded { reloaded: true, changes }))
+}
+
+#[derive(Serialize)]
+struct Status {
+    status: &'static str,
+}
+
+async fn drain(State(api): Shared) -> Response<Body> {
+    api.control.drain();
+    answer::json(&Status { status: api.control.readiness().as_str() })
+}
+
+async fn healthz() -> Response<Body> {
+    answer::json(&Status { status: "ok" })
+}
+
+async fn readyz(State(api): Shared) -> Answered {
+    match api.control.readiness() {
+        Readiness::Ready => Ok(answer::json(&Status { status: Readiness::Ready.as_str() })),
+        Readiness::Joining => {
+            Err(Problem::new(Kind::Joining, "this node is still joining its cluster, or waiting for Redis"))
+        }
+        Readiness::Draining => Err(draining()),
+    }
+}
+
+async fn metrics(State(api): Shared) -> Answered {
+    let text = run_blocking(move || api.control.metrics()).await?;
+    let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+    Ok(([(CONTENT_TYPE, kind)], text).into_response())
+}
+
+/// Runs work that takes milliseconds on a blocking thread, so that it doesn't delay checks.
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|e| Problem::new(Kind::Unavailable, format!("the daemon could not finish this: {e}; try again")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::http::StatusCode;
+    use axum::http::header::{ALLOW, AUTHORIZATION, WWW_AUTHENTICATE};
+    use http_body_util::BodyExt;
+    use serde_json::Value;
+
+    async fn ask(router: &Router, method: &str, uri: &str, token: Option<&str>) -> (Response<Body>, Value) {
+        let mut request = Request::builder().method(method).uri(uri);
+        if let Some(token) = token {
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        }
+        let response = router.clone().oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
+        let (parts, body) = response.into_parts();
+        let bytes = body.collect().await.unwrap().to_bytes();
+        (Response::from_parts(parts, Body::empty()), serde_json::from_slice(&bytes).unwrap_or(Value::Null))
+    }
+
+    fn assembled(token: Option<&str>) -> Router {
+        let guarded = Router::new().route("/guarded", get(healthz).post(healthz));
+        let open = Router::new().route("/open", get(healthz));
+        assemble(guarded, open, token.map(|t| Arc::new(Token::new(t).unwrap())))
+    }
+
+    #[tokio::test]
+    async fn what_matches_no_route_or_method_is_a_problem() {
+        let router = assembled(None);
+        let (response, body) = ask(&router, "GET", "/nowhere", None).await;
+        assert_eq!(response.status(), StatusCode::NOT_FOUND);
+        assert_eq!(response.headers()[CONTENT_TYPE], "application/problem+json");
+        assert_eq!(body["type"], "urn:spillgate:problem:not-found");
+        assert!(body["detail"].as_str().unwrap().contains("GET /nowhere"), "{body}");
+        let (response, body) = ask(&router, "DELETE", "/guarded", None).await;
+        assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED);
+        assert_eq!(response.headers()[ALLOW], "GET,HEAD,POST");
+        assert_eq!(body["type"], "urn:spillgate:problem:method-not-allowed");
+        assert_eq!(ask(&router, "GET", "/guarded", None).await.0.status(), StatusCode::OK);
+    }
+
+    #[tokio::test]
+    async fn the_token_guards_all_but_the_open_routes() {
+        let router = assembled(Some("s3cret"));
+        assert_eq!(ask(&router, "GET", "/open", None).await.0.status(), StatusCode::OK);
+        assert_eq!(ask(&router, "GET", "/guarded", Some("s3cret")).await.0.status(), StatusCode::OK);
+        for (given, part) in [(None, "is missing"), (Some("other"), "is wrong")] {
+            let (response, body) = ask(&router, "GET", "/guarded", given).await;
+            assert_eq!(response.status(), StatusCode::UNAUTHORIZED);
+            assert!(response.headers()[WWW_AUTHENTICATE].to_str().unwrap().starts_with("Bearer"));
+            assert!(body["detail"].as_str().unwrap().contains(part), "{body}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_key_in_the_path_is_decoded_and_may_hold_slashes() {
+        let echo = |path: PathResult<(String, String)>| async {
+            parameters::limit_and_key(path).map(|(limit, key)| answer::json(&[limit, key]))
+        };
+        let router = Router::new().route("/v1/keys/{limit}/{*key}", get(echo)).fallback(no_route);
+        for (uri, key) in [
+            ("/v1/keys/api/user:42", "user:42"),
+            ("/v1/keys/api/a%2Fb", "a/b"),
+            ("/v1/keys/api/a/b/", "a/b/"),
+            ("/v1/keys/api//x", "/x"),
+            ("/v1/keys/api/%C3%BC%20%25", "ü %"),
+        ] {
+            let (_, body) = ask(&router, "GET", uri, None).await;
+            assert_eq!(body, serde_json::json!(["api", key]), "{uri}");
+        }
+        let long = format!("/v1/keys/api/{}", "k".repeat(1025));
+        for (uri, status) in [("/v1/keys/api/%ff", 400), ("/v1/keys/api/", 404), (long.as_str(), 422)] {
+            assert_eq!(ask(&router, "GET", uri, None).await.0.status().as_u16(), status, "{uri}");
+        }
+    }
+}

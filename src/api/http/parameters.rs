@@ -1,0 +1,142 @@
+//! Reads the parameters in the paths and query strings of requests.
+
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, Query};
+use axum::http::Uri;
+use serde::Deserialize;
+use spillgate_core::view::TopBy;
+
+use super::view::TOP_MAX;
+use crate::api::problem::{Kind, Problem};
+use crate::api::request::{checked_key, shorten};
+use crate::storage::changed_limits::BY_BYTES_MAX;
+use crate::telemetry::history::INTERVALS_MAX;
+
+const TOP_DEFAULT: usize = 20;
+
+/// The parameters of a path, as the router passes them.
+pub type PathResult<T> = Result<Path<T>, PathRejection>;
+
+/// The name of a limit in a path.
+///
+/// # Errors
+/// A [`Problem`] if the path can't be decoded.
+pub fn limit(path: PathResult<String>) -> Result<String, Problem> {
+    path.map(|Path(name)| name).map_err(|e| unreadable(&e))
+}
+
+/// The name of a limit and a key in a path.
+///
+/// # Errors
+/// A [`Problem`] if the path can't be decoded, or if the key's length is out of range.
+pub fn limit_and_key(path: PathResult<(String, String)>) -> Result<(String, String), Problem> {
+    let Path((limit, key)) = path.map_err(|e| unreadable(&e))?;
+    Ok((limit, checked_key(key.into())?.into_owned()))
+}
+
+fn unreadable(path: &PathRejection) -> Problem {
+    let remedy = "percent-encode the name's bytes as UTF-8";
+    Problem::new(Kind::Malformed, format!("the path can't be read: {}; {remedy}", path.body_text()))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ByQuery {
+    by: Option<String>,
+}
+
+/// The author of a change, if the query has one: `?by=NAME`.
+///
+/// # Errors
+/// A [`Problem`] that says what is valid.
+pub fn author(uri: &Uri) -> Result<Option<String>, Problem> {
+    let Query(ByQuery { by }) = Query::try_from_uri(uri)
+        .map_err(|e| Problem::new(Kind::Malformed, format!("{}; send for example ?by=alice", e.body_text())))?;
+    match by {
+        Some(by) if !(1..=BY_BYTES_MAX).contains(&by.len()) => {
+            let detail = format!("by has {} bytes, it must have 1 to {BY_BYTES_MAX}", by.len());
+            Err(Problem::new(Kind::InvalidValue, detail))
+        }
+        by => Ok(by),
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TopQuery {
+    by: Option<String>,
+    n: Option<String>,
+}
+
+/// Parses a whole number from 1 to `max`.
+fn number(n: &str, max: usize) -> Result<usize, Problem> {
+    let within = n.parse().ok().filter(|n| (1..=max).contains(n));
+    let detail = || format!("n={:?} must be a whole number from 1 to {max}", shorten(n));
+    within.ok_or_else(|| Problem::new(Kind::InvalidValue, detail()))
+}
+
+/// The order of `GET /v1/top`, and how many keys it lists: `?by=granted&n=20`.
+///
+/// # Errors
+/// A [`Problem`] that says what is valid.
+pub fn top(uri: &Uri) -> Result<(TopBy, usize), Problem> {
+    let Query(query) = Query::<TopQuery>::try_from_uri(uri).map_err(|e| {
+        Problem::new(Kind::Malformed, format!("{}; send for example ?by=granted&n={TOP_DEFAULT}", e.body_text()))
+    })?;
+    let by = match query.by.as_deref() {
+        None | Some("granted") => TopBy::Granted,
+        Some("denied") => TopBy::Denied,
+        Some("demand") => TopBy::Demand,
+        Some(other) => {
+            let detail = format!("by={:?} must be \"granted\", \"denied\" or \"demand\"", shorten(other));
+            return Err(Problem::new(Kind::InvalidValue, detail));
+        }
+    };
+    Ok((by, query.n.as_deref().map_or(Ok(TOP_DEFAULT), |n| number(n, TOP_MAX))?))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HistoryQuery {
+    n: Option<String>,
+}
+
+/// How many intervals `GET /v1/history` returns: `?n=30`. The default is all.
+///
+/// # Errors
+/// A [`Problem`] that says what is valid.
+pub fn history(uri: &Uri) -> Result<usize, Problem> {
+    let Query(query) = Query::<HistoryQuery>::try_from_uri(uri)
+        .map_err(|e| Problem::new(Kind::Malformed, format!("{}; send for example ?n=30", e.body_text())))?;
+    query.n.as_deref().map_or(Ok(INTERVALS_MAX), |n| number(n, INTERVALS_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_query_of_top_has_defaults_and_bounds() {
+        let query = |text: &str| top(&text.parse().unwrap());
+        assert_eq!(query("/v1/top").unwrap(), (TopBy::Granted, 20));
+        assert_eq!(query("/v1/top?by=denied&n=1000").unwrap(), (TopBy::Denied, 1000));
+        for (text, kind) in [
+            ("/v1/top?by=cost", Kind::InvalidValue),
+            ("/v1/top?n=0", Kind::InvalidValue),
+            ("/v1/top?n=1001", Kind::InvalidValue),
+            ("/v1/top?n=many", Kind::InvalidValue),
+            ("/v1/top?limit=5", Kind::Malformed),
+        ] {
+            assert_eq!(query(text).unwrap_err().kind, kind, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_author_of_a_change_is_optional() {
+        let author = |query: &str| author(&format!("/v1/limits/api{query}").parse().unwrap());
+        assert_eq!(author(""), Ok(None));
+        assert_eq!(author("?by=alice%20b"), Ok(Some("alice b".to_owned())));
+        assert_eq!(author("?who=alice").unwrap_err().kind, Kind::Malformed);
+        assert_eq!(author("?by=").unwrap_err().kind, Kind::InvalidValue);
+    }
+}

@@ -1,0 +1,309 @@
+//! The responses about limits and keys: `GET /v1/limits`, `/v1/keys/{limit}/{key}` and `/v1/top`.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use spillgate_core::decision::Reason;
+use spillgate_core::limit::{Accuracy, Limit, Limits, Rule};
+use spillgate_core::time::Nanos;
+use spillgate_core::view::{Explanation, ReplicaCount, TopBy, TopKey};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use crate::api::ChangeView;
+
+/// The response to `GET /v1/limits`.
+#[derive(Serialize)]
+pub struct LimitsJson<'a> {
+    limits: Vec<LimitJson<'a>>,
+}
+
+#[derive(Serialize)]
+pub struct LimitJson<'a> {
+    name: &'a str,
+    algorithm: &'static str,
+    rate: String,
+    /// Only for buckets that refill.
+    burst: Option<u64>,
+    capacity: u64,
+    window_ms: u64,
+    accuracy: &'static str,
+    /// Only for `bounded`: a fraction of the capacity.
+    max_overshoot: Option<f64>,
+    confirm_wait_ms: f64,
+    on_partition: &'static str,
+    enforce: bool,
+    max_delay_ms: Option<u64>,
+    reserve: BTreeMap<&'a str, f64>,
+    overrides: Vec<OverrideJson>,
+    /// `api` if the limit was set through the API, else `file`.
+    source: &'static str,
+    /// Only for limits that were set through the API.
+    changed_at: Option<String>,
+    changed_by: Option<&'a str>,
+}
+
+#[derive(Serialize)]
+struct OverrideJson {
+    key: String,
+    rate: String,
+    burst: Option<u64>,
+    capacity: u64,
+    window_ms: u64,
+}
+
+/// All limits. `changes` has those that were set through the API.
+pub fn limits<'a>(limits: &'a Limits, changes: &'a BTreeMap<String, ChangeView>) -> LimitsJson<'a> {
+    LimitsJson { limits: limits.iter().map(|(name, l)| limit(name, l, changes.get(name))).collect() }
+}
+
+fn burst(rule: &Rule) -> Option<u64> {
+    (!rule.algorithm().windowed() && !rule.rate().is_fixed()).then(|| rule.capacity())
+}
+
+/// One limit. `change` is present if it was set through the API.
+pub fn limit<'a>(name: &'a str, limit: &'a Limit, change: Option<&'a ChangeView>) -> LimitJson<'a> {
+    let rule = limit.rule();
+    let spec = rule.spec();
+    let overrides = limit.overrides().into_iter().map(|(key, rule)| OverrideJson {
+        key,
+        rate: rule.rate().to_string(),
+        burst: burst(rule),
+        capacity: rule.capacity(),
+        window_ms: rule.window().as_millis_ceil(),
+    });
+    LimitJson {
+        name,
+        algorithm: spec.algorithm.as_str(),
+        rate: spec.rate.to_string(),
+        burst: burst(rule),
+        capacity: rule.capacity(),
+        window_ms: rule.window().as_millis_ceil(),
+        accuracy: spec.accuracy.as_str(),
+        max_overshoot: match spec.accuracy {
+            Accuracy::Bounded { max_overshoot } => Some(max_overshoot),
+            Accuracy::Strict | Accuracy::Gossip => None,
+        },
+        confirm_wait_ms: millis(spec.confirm_wait),
+        on_partition: spec.on_partition.as_str(),
+        enforce: spec.enforce,
+        max_delay_ms: spec.max_delay.map(Nanos::as_millis_ceil),
+        reserve: spec.reserve.iter().map(|r| (r.priority.as_str(), r.fraction)).collect(),
+        overrides: overrides.collect(),
+        source: if change.is_some() { "api" } else { "file" },
+        changed_at: change.and_then(|change| OffsetDateTime::from(change.at).format(&Rfc3339).ok()),
+        changed_by: change.map(|change| change.by.as_str()),
+    }
+}
+
+/// The response to `GET /v1/keys/{limit}/{key}`. `null` means unknown, or unbounded.
+#[derive(Serialize)]
+pub struct KeyJson<'a> {
+    limit: &'a str,
+    key: &'a str,
+    algorithm: &'static str,
+    accuracy: &'static str,
+    rate: String,
+    capacity: u64,
+    level: f64,
+    unacked: f64,
+    allowance: Option<f64>,
+    weight: Option<f64>,
+    demand: f64,
+    bound: Option<f64>,
+    window: Option<u64>,
+    /// Why this node last denied a request.
+    last_denied: Option<&'static str>,
+    /// How long ago that was, to the second.
+    last_denied_age_ms: Option<u64>,
+    replicas: Vec<ReplicaJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct ReplicaJson<'a> {
+    node: &'a str,
+    incarnation: u64,
+    granted: u64,
+    refunded: u64,
+    /// Tokens granted since the key came into the node's table.
+    recent: u32,
+    demand: f64,
+    age_ms: f64,
+}
+
+/// A key that this node knows.
+pub fn key<'a>(limit: &'a str, key: &'a str, e: &'a Explanation) -> KeyJson<'a> {
+    let replica = |r: &'a ReplicaCount| ReplicaJson {
+        node: &r.replica.node,
+        incarnation: r.replica.incarnation,
+        granted: r.granted,
+        refunded: r.refunded,
+        recent: r.recent,
+        demand: r.demand,
+        age_ms: millis(r.age),
+    };
+    KeyJson {
+        limit,
+        key,
+        algorithm: e.algorithm,
+        accuracy: e.accuracy,
+        rate: e.rate.to_string(),
+        capacity: e.capacity,
+        level: e.level,
+        unacked: e.unacked,
+        allowance: finite(e.allowance),
+        weight: finite(e.weight),
+        demand: e.demand,
+        bound: finite(e.bound),
+        window: e.window,
+        last_denied: e.denied.map(Reason::as_str),
+        last_denied_age_ms: e.denied.map(|_| e.denied_age.as_secs_ceil() * 1000),
+        replicas: e.replicas.iter().map(replica).collect(),
+    }
+}
+
+/// A key that this node doesn't know, so that it has all its tokens.
+pub fn unknown_key<'a>(limit: &'a str, key: &'a str, rule: &Rule) -> KeyJson<'a> {
+    KeyJson {
+        limit,
+        key,
+        algorithm: rule.algorithm().as_str(),
+        accuracy: rule.spec().accuracy.as_str(),
+        rate: rule.rate().to_string(),
+        capacity: rule.capacity(),
+        level: rule.capacity() as f64,
+        unacked: 0.0,
+        allowance: None,
+        weight: None,
+        demand: 0.0,
+        bound: None,
+        window: None,
+        last_denied: None,
+        last_denied_age_ms: None,
+        replicas: Vec::new(),
+    }
+}
+
+/// The most keys that `GET /v1/top` lists.
+pub const TOP_MAX: usize = 1000;
+
+/// The response to `GET /v1/top`.
+#[derive(Serialize)]
+pub struct TopJson {
+    by: &'static str,
+    keys: Vec<TopKeyJson>,
+}
+
+#[derive(Serialize)]
+struct TopKeyJson {
+    limit: String,
+    key: String,
+    granted: u64,
+    denied: u64,
+    /// Only if the list is sorted by it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    demand: Option<f64>,
+}
+
+/// The busiest keys, busiest first.
+pub fn top(by: TopBy, keys: Vec<TopKey>) -> TopJson {
+    let by = match by {
+        TopBy::Granted => "granted",
+        TopBy::Denied => "denied",
+        TopBy::Demand => "demand",
+    };
+    let json = |k: TopKey| TopKeyJson {
+        limit: k.limit,
+        key: k.key,
+        granted: k.granted,
+        denied: k.denied,
+        demand: (by == "demand").then_some(k.demand),
+    };
+    TopJson { by, keys: keys.into_iter().map(json).collect() }
+}
+
+/// Milliseconds with three decimals, since times between nodes are often shorter than one millisecond.
+pub(super) fn millis(time: Nanos) -> f64 {
+    (time.0 / 1_000) as f64 / 1e3
+}
+
+/// `None` for infinity, which JSON doesn't have.
+fn finite(value: f64) -> Option<f64> {
+    value.is_finite().then_some(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use super::*;
+    use serde_json::{Value, json};
+    use spillgate_core::limit::{Algorithm, OverrideSpec, Reserve, RuleSpec};
+    use spillgate_core::view::ReplicaId;
+
+    fn value(of: &impl Serialize) -> Value {
+        serde_json::to_value(of).unwrap()
+    }
+
+    #[test]
+    fn limits_say_all_that_was_configured() {
+        let mut spec = RuleSpec::new(Algorithm::TokenBucket, "100/s".parse().unwrap());
+        spec.burst = Some(200);
+        spec.reserve = vec![Reserve { priority: "low".into(), fraction: 0.2 }];
+        let premium = OverrideSpec { key: "premium-*".into(), rate: Some("1000/s".parse().unwrap()), burst: None };
+        let api = Limit::new("api", spec, &[premium]).unwrap();
+        let daily = RuleSpec::new(Algorithm::FixedWindow, "1M/d".parse().unwrap());
+        let daily = Limit::new("daily", daily, &[]).unwrap();
+        let change = ChangeView { at: UNIX_EPOCH + Duration::from_millis(1500), by: "alice".into() };
+        let json = value(&limits(&Limits::new([api, daily]).unwrap(), &BTreeMap::from([("daily".into(), change)])));
+        let expected = json!({
+            "name": "api", "algorithm": "token-bucket", "rate": "100/s", "burst": 200, "capacity": 200,
+            "window_ms": 2000, "accuracy": "bounded", "max_overshoot": 0.05, "confirm_wait_ms": 20.0,
+            "on_partition": "share", "enforce": true, "max_delay_ms": null, "reserve": {"low": 0.2},
+            "overrides": [{"key": "premium-*", "rate": "1000/s", "burst": 1000, "capacity": 1000, "window_ms": 1000}],
+            "source": "file", "changed_at": null, "changed_by": null,
+        });
+        assert_eq!(json["limits"][0], expected);
+        assert_eq!(json["limits"][1]["burst"], Value::Null);
+        let changed = ["source", "changed_at", "changed_by"].map(|member| json["limits"][1][member].clone());
+        assert_eq!(changed, ["api", "1970-01-01T00:00:01.5Z", "alice"]);
+        assert_eq!(json["limits"][1]["window_ms"], 86_400_000);
+    }
+
+    #[test]
+    fn a_key_is_explained_and_infinity_is_null() {
+        let explanation = Explanation {
+            algorithm: "token-bucket",
+            accuracy: "gossip",
+            rate: "10/s".parse().unwrap(),
+            capacity: 10,
+            level: -1.5,
+            unacked: 0.25,
+            allowance: f64::INFINITY,
+            weight: 0.5,
+            demand: 3.0,
+            bound: f64::INFINITY,
+            window: None,
+            denied: Some(Reason::Partition),
+            denied_age: Nanos(2_000_000_001),
+            replicas: vec![ReplicaCount {
+                replica: ReplicaId { node: "a".into(), incarnation: 7 },
+                granted: 12,
+                refunded: 1,
+                recent: 5,
+                demand: 3.0,
+                age: Nanos(1_234_567),
+            }],
+        };
+        let json = value(&key("api", "k", &explanation));
+        assert_eq!((&json["level"], &json["allowance"], &json["bound"]), (&json!(-1.5), &Value::Null, &Value::Null));
+        assert_eq!((&json["last_denied"], &json["last_denied_age_ms"]), (&json!("partition"), &json!(3000)));
+        let replica = json!({
+            "node": "a", "incarnation": 7, "granted": 12, "refunded": 1, "recent": 5, "demand": 3.0, "age_ms": 1.234,
+        });
+        assert_eq!(json["replicas"], json!([replica]));
+        let rule = Limit::new("api", RuleSpec::new(Algorithm::TokenBucket, explanation.rate), &[]).unwrap();
+        let json = value(&unknown_key("api", "k", rule.rule()));
+        assert_eq!((&json["level"], &json["replicas"]), (&json!(10.0), &json!([])));
+    }
+}

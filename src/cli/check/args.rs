@@ -1,0 +1,176 @@
+//! The arguments of `spillgate check`, `peek`, `refund` and `reset`, and of the connection to a node.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use spillgate_core::limit::COST_MAX;
+use spillgate_core::time::Nanos;
+
+use crate::cli::client::{Client, ClientError};
+use crate::cli::output::Output;
+use crate::cli::{Exit, duration};
+
+const CHECK_EXAMPLES: &str = "\
+Examples:
+  spillgate check api user:42                  one token
+  spillgate check api user:42 --cost 10        ten, all or none
+  spillgate check api user:42 --wait 200ms     waits up to 200 ms for missing tokens
+  spillgate check api user:42 && ./send        runs ./send only if allowed
+
+Exits with 0 if allowed, 1 if denied, and 2 if the node can't be reached, refuses the request,
+or can never grant so many tokens.";
+const PEEK_EXAMPLES: &str = "Example:\n  spillgate peek api user:42";
+const REFUND_EXAMPLES: &str = "Example:\n  spillgate refund api user:42 --cost 10    the request was never made";
+const RESET_EXAMPLES: &str = "Example:\n  spillgate reset api user:42    as if nothing had ever been taken";
+
+/// How to reach and query the node.
+#[derive(Args, Clone, Debug)]
+pub struct ClientArgs {
+    /// Address of the node's HTTP API.
+    #[arg(long, value_name = "URL", env = "SPILLGATE_ADDR", default_value = "http://127.0.0.1:8470")]
+    pub addr: String,
+    /// File with the bearer token, if the node requires one.
+    #[arg(long, value_name = "FILE", env = "SPILLGATE_TOKEN_FILE")]
+    pub token_file: Option<PathBuf>,
+    /// Print the node's JSON response unchanged.
+    #[arg(long)]
+    pub json: bool,
+}
+
+impl ClientArgs {
+    /// Creates a client and runs `ask`, which sends the requests and prints the responses.
+    pub(in crate::cli) fn ask(
+        &self,
+        ask: impl AsyncFnOnce(&Client, &mut Output<'_>) -> Result<Exit, ClientError>,
+    ) -> anyhow::Result<Exit> {
+        let client = Client::new(self.addr.parse()?, self.token_file.as_deref())?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let mut output = Output { to: &mut std::io::stdout().lock(), json: self.json };
+        Ok(runtime.block_on(ask(&client, &mut output))?)
+    }
+}
+
+/// Arguments of `spillgate check`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = CHECK_EXAMPLES)]
+pub struct CheckArgs {
+    /// The limit's name.
+    pub limit: String,
+    /// The key that is counted, for example a user or an address.
+    pub key: String,
+    /// Tokens to take; 0 takes none, like peek.
+    #[arg(long, value_name = "TOKENS", default_value_t = 1, value_parser = cost(0))]
+    pub cost: u64,
+    /// How long to wait for missing tokens before the check is denied, like 50ms [default: no wait].
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub wait: Option<Nanos>,
+    /// The request's priority, for limits that reserve tokens by priority [default: normal].
+    #[arg(long, value_name = "NAME")]
+    pub priority: Option<String>,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// Arguments of `spillgate peek`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = PEEK_EXAMPLES)]
+pub struct PeekArgs {
+    /// The limit's name.
+    pub limit: String,
+    /// The key that is counted, for example a user or an address.
+    pub key: String,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// Arguments of `spillgate refund`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = REFUND_EXAMPLES)]
+pub struct RefundArgs {
+    /// The limit's name.
+    pub limit: String,
+    /// The key that is counted, for example a user or an address.
+    pub key: String,
+    /// Tokens to give back. Tokens above the bucket's capacity are dropped.
+    #[arg(long, value_name = "TOKENS", default_value_t = 1, value_parser = cost(1))]
+    pub cost: u64,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// Arguments of `spillgate reset`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = RESET_EXAMPLES)]
+pub struct ResetArgs {
+    /// The limit's name.
+    pub limit: String,
+    /// The key that is counted, for example a user or an address.
+    pub key: String,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+pub(in crate::cli) fn check(args: &CheckArgs) -> anyhow::Result<Exit> {
+    let wait = args.wait.unwrap_or(Nanos::ZERO).into();
+    let priority = args.priority.as_deref();
+    args.client.ask(async |client, output| {
+        super::check(client, &args.limit, &args.key, args.cost, wait, priority, output).await
+    })
+}
+
+pub(in crate::cli) fn peek(args: &PeekArgs) -> anyhow::Result<Exit> {
+    args.client.ask(async |client, output| super::peek(client, &args.limit, &args.key, output).await)
+}
+
+pub(in crate::cli) fn refund(args: &RefundArgs) -> anyhow::Result<Exit> {
+    args.client.ask(async |client, output| super::refund(client, &args.limit, &args.key, args.cost, output).await)
+}
+
+pub(in crate::cli) fn reset(args: &ResetArgs) -> anyhow::Result<Exit> {
+    args.client.ask(async |client, output| super::reset(client, &args.limit, &args.key, output).await)
+}
+
+fn cost(least: u64) -> clap::builder::RangedU64ValueParser {
+    clap::value_parser!(u64).range(least..=COST_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::cli::{Cli, Command};
+
+    #[test]
+    fn a_check_takes_one_token_and_waits_for_none() {
+        let Command::Check(args) = Cli::try_parse_from(["spillgate", "check", "api", "user:42"]).unwrap().command
+        else {
+            panic!("not a check");
+        };
+        assert_eq!((args.limit.as_str(), args.key.as_str(), args.cost, args.wait), ("api", "user:42", 1, None));
+        assert_eq!(args.client.addr, "http://127.0.0.1:8470");
+    }
+
+    #[test]
+    fn flags_of_a_check_are_read() {
+        let args = ["spillgate", "check", "api", "k", "--cost=10", "--wait", "50ms", "--addr", "http://h:1"];
+        let Command::Check(args) = Cli::try_parse_from(args).unwrap().command else { panic!("not a check") };
+        assert_eq!((args.cost, args.wait), (10, Some(Nanos::from_millis(50))));
+        assert_eq!(args.client.addr, "http://h:1");
+    }
+
+    #[test]
+    fn a_cost_out_of_range_is_refused() {
+        for args in [
+            ["spillgate", "check", "api", "k", "--cost=1000000001"],
+            ["spillgate", "check", "api", "k", "--cost=-1"],
+            ["spillgate", "refund", "api", "k", "--cost=0"],
+        ] {
+            assert_eq!(Cli::try_parse_from(args).unwrap_err().exit_code(), 2, "{args:?}");
+        }
+    }
+}

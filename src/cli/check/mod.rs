@@ -1,0 +1,156 @@
+//! The commands `check`, `peek`, `refund` and `reset`: their requests to the daemon, and how they print the
+//! responses.
+//!
+//! Every error leads to exit code 2. A denied check is no error and leads to exit code 1.
+
+pub(super) mod args;
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::cli::client::{Client, ClientError};
+use crate::cli::exit::Exit;
+use crate::cli::output::Output;
+use crate::cli::terminal_text::format_millis;
+
+/// Requests `cost` tokens and waits up to `wait` for them. Exits with 0 if the check is allowed, and with 1 if denied.
+///
+/// # Errors
+/// [`ClientError`], with exit code 2.
+pub async fn check(
+    client: &Client,
+    limit: &str,
+    key: &str,
+    cost: u64,
+    wait: Duration,
+    priority: Option<&str>,
+    output: &mut Output<'_>,
+) -> Result<Exit, ClientError> {
+    let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+    let body = json!({"limit": limit, "key": key, "cost": cost, "wait_ms": wait_ms, "priority": priority});
+    // the daemon refuses a `wait_ms` above 60 s at once
+    let answer = client.post("/v1/check", &body, wait.min(Duration::from_secs(60))).await?;
+    output.print(&answer, check_text)?;
+    Ok(if answer["allowed"] == true { Exit::Ok } else { Exit::Negative })
+}
+
+/// Shows how many tokens are left without taking any. Exits with 0.
+///
+/// # Errors
+/// [`ClientError`], with exit code 2.
+pub async fn peek(client: &Client, limit: &str, key: &str, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    let body = json!({"limit": limit, "key": key, "cost": 0});
+    let answer = client.post("/v1/check", &body, Duration::ZERO).await?;
+    output.print(&answer, left_text)?;
+    Ok(Exit::Ok)
+}
+
+/// Gives `cost` tokens back. Exits with 0.
+///
+/// # Errors
+/// [`ClientError`], with exit code 2.
+pub async fn refund(
+    client: &Client,
+    limit: &str,
+    key: &str,
+    cost: u64,
+    output: &mut Output<'_>,
+) -> Result<Exit, ClientError> {
+    let body = json!({"limit": limit, "key": key, "cost": cost});
+    let answer = client.post("/v1/refund", &body, Duration::ZERO).await?;
+    output.print(&answer, refund_text)?;
+    Ok(Exit::Ok)
+}
+
+/// Gives a key its whole capacity back. Exits with 0.
+///
+/// # Errors
+/// [`ClientError`], with exit code 2.
+pub async fn reset(client: &Client, limit: &str, key: &str, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    let answer = client.post("/v1/reset", &json!({"limit": limit, "key": key}), Duration::ZERO).await?;
+    output.print(&answer, refund_text)?;
+    Ok(Exit::Ok)
+}
+
+fn check_text(answer: &Value) -> String {
+    let left = left_text(answer);
+    let reason = answer["reason"].as_str();
+    if answer["allowed"] == true {
+        let delay = Some(&answer["delay_ms"]).filter(|d| d.as_f64() > Some(0.0));
+        let delay = delay.map(|d| format!(", go on in {}", format_millis(d))).unwrap_or_default();
+        let dry_run = reason.map(|r| format!(" (dry run, else denied: {r})")).unwrap_or_default();
+        return format!("allowed{dry_run}{delay}: {left}");
+    }
+    let retry = match &answer["retry_after_ms"] {
+        Value::Null => "never granted".to_owned(),
+        wait => format!("retry in {}", format_millis(wait)),
+    };
+    format!("denied ({}), {retry}: {left}", reason.unwrap_or("another check refused"))
+}
+
+fn left_text(answer: &Value) -> String {
+    let full = format_millis(&answer["reset_after_ms"]);
+    format!("{} of {} left, all of it again in {full}", answer["remaining"], answer["capacity"])
+}
+
+fn refund_text(answer: &Value) -> String {
+    format!("gave back {}: {} of {} left", answer["refunded"], answer["remaining"], answer["capacity"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::Router;
+    use axum::routing::post;
+    use tokio::net::TcpListener;
+    use tokio::sync::watch;
+
+    use crate::api::serve_tcp;
+
+    fn answer(allowed: bool, reason: Value) -> Value {
+        json!({"allowed": allowed, "remaining": 157, "capacity": 200, "retry_after_ms": 1500, "reset_after_ms": 430,
+            "delay_ms": 0, "reason": reason})
+    }
+
+    #[test]
+    fn an_answer_is_one_line_for_people() {
+        assert_eq!(check_text(&answer(true, Value::Null)), "allowed: 157 of 200 left, all of it again in 430 ms");
+        let denied = check_text(&answer(false, json!("unconfirmed")));
+        assert_eq!(denied, "denied (unconfirmed), retry in 1.5 s: 157 of 200 left, all of it again in 430 ms");
+        let mut never = answer(false, json!("too_large"));
+        never["retry_after_ms"] = Value::Null;
+        assert!(check_text(&never).starts_with("denied (too_large), never granted: 157"));
+        let dry_run = check_text(&answer(true, json!("over_limit")));
+        assert!(dry_run.starts_with("allowed (dry run, else denied: over_limit): 157"), "{dry_run}");
+        let mut delayed = answer(true, Value::Null);
+        delayed["delay_ms"] = json!(20);
+        assert!(check_text(&delayed).starts_with("allowed, go on in 20 ms: "));
+    }
+
+    #[tokio::test]
+    async fn the_exit_code_is_the_decision() {
+        let decide = async |body: String| {
+            let asked: Value = serde_json::from_str(&body).unwrap();
+            answer(asked["cost"].as_u64() <= Some(157), Value::Null).to_string()
+        };
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (shutdown, seen) = watch::channel(false);
+        let served = tokio::spawn(serve_tcp(listener, Router::new().route("/v1/check", post(decide)), seen));
+        let client = Client::new(format!("http://{address}").parse().unwrap(), None).unwrap();
+        for (cost, code) in [(1, Exit::Ok), (158, Exit::Negative)] {
+            let mut printed = Vec::new();
+            let mut output = Output { to: &mut printed, json: true };
+            let exit = check(&client, "api", "k", cost, Duration::ZERO, None, &mut output).await.unwrap();
+            assert_eq!(format!("{exit:?}"), format!("{code:?}"));
+            let printed: Value = serde_json::from_slice(&printed).unwrap();
+            assert_eq!(printed["allowed"], cost == 1);
+        }
+        let mut output = Output { to: &mut Vec::new(), json: false };
+        let gone = reset(&client, "api", "k", &mut output).await.unwrap_err();
+        assert!(matches!(gone, ClientError::Exchange { .. }), "{gone}");
+        shutdown.send(true).unwrap();
+        served.await.unwrap();
+    }
+}

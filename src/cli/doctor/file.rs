@@ -1,0 +1,112 @@
+//! Checks of the configuration file, beyond those that the daemon makes when it reads the file.
+
+use std::path::Path;
+
+use anyhow::Result;
+use serde_json::Value;
+use spillgate_core::limit::Limit;
+
+use super::{Check, Facts, Finding, members};
+use crate::cli::terminal_text::format_value;
+use crate::cluster::check_credentials;
+use crate::config::{Config, ConfigError, CredentialFiles};
+use crate::daemon::credentials;
+use crate::private_file::is_public;
+
+/// The checks that need no running node.
+pub(super) fn checks(path: &Path, config: &Result<Config, ConfigError>) -> Vec<Check> {
+    let config = match config {
+        Ok(config) => config,
+        Err(error) => {
+            let remedy =
+                "Correct it. Until then a new node does not start, and a running one keeps the configuration it has.";
+            let findings = error.to_string().lines().map(|line| Finding::new(line, remedy)).collect::<Vec<_>>();
+            return vec![Check::new("file", "", findings)];
+        }
+    };
+    let mut checks = vec![rules(path, config), secrets(path, config)];
+    checks.extend(config.cluster.is_some().then(|| proofs(config)));
+    checks
+}
+
+/// Finds rules that name limits which don't exist.
+fn rules(path: &Path, config: &Config) -> Check {
+    let finding = |(rule, limit): (&str, &str)| {
+        Finding::new(
+            format!(
+                "the rule {rule} names the limit {limit}, which does not exist: gateways get its `unavailable` answer"
+            ),
+            "Correct the name, or add the limit.",
+        )
+    };
+    let findings = config.gateways.missing_limits(&config.limits).map(finding);
+    Check::new("file", format!("{} has no mistake", path.display()), findings)
+}
+
+/// Finds files with secrets that every user of the machine may read.
+fn secrets(path: &Path, config: &Config) -> Check {
+    let of_cluster = config.cluster.as_ref().map(|cluster| match &cluster.credentials {
+        CredentialFiles::Secret(secret) => secret,
+        CredentialFiles::Tls { key, .. } => key,
+    });
+    let redis = config.redis.as_ref();
+    let with_password = redis.filter(|redis| redis.url.has_password()).map(|_| path);
+    let password = redis.and_then(|redis| redis.password_file.as_deref());
+    let files = [of_cluster.map(|file| &**file), config.http.token_file.as_deref(), password, with_password];
+    let finding = |file: &Path| {
+        let file = file.display();
+        Finding::new(format!("every user of this machine may read the secret in {file}"), format!("chmod o= {file}"))
+    };
+    let findings = files.into_iter().flatten().filter(|file| is_public(file)).map(finding);
+    Check::new("secrets", "private", findings)
+}
+
+/// Checks whether peers would accept the node's credentials.
+fn proofs(config: &Config) -> Check {
+    let checked = config.cluster.as_ref().map(|cluster| {
+        let (credentials, _) = credentials(&cluster.credentials)?;
+        Ok(check_credentials(&credentials, &cluster.name, &config.node.id)?)
+    });
+    let finding = checked.and_then(Result::err).map(|error: anyhow::Error| {
+        let remedy = "Correct the file. Until then the node can't start.";
+        Finding::new(format!("{error:#}"), remedy)
+    });
+    Check::new("credentials", "peers would accept them", finding)
+}
+
+/// Checks whether the node runs with this file.
+pub(super) fn is_in_force(path: &Path, config: &Config, facts: &Facts) -> Check {
+    let node = format_value(&facts.cluster["node"]);
+    let path = path.display();
+    // the host name is the default, which `--node-id` may have replaced
+    let is_named = *gethostname::gethostname() != *config.node.id;
+    if is_named && *node != *config.node.id {
+        let cause = format!("the node that answers is {node}, but {path} is of {}", config.node.id);
+        let remedy = "Name the address of the right node with --addr, or the right file with --config.";
+        return Check::new("limits in force", "", [Finding::new(cause, remedy)]);
+    }
+    let running = |name: &str| members(&facts.limits["limits"]).find(|limit| limit["name"] == name);
+    let differs = |(name, limit): &(&str, &Limit)| match running(name) {
+        // a limit that was set while the cluster runs overrides the file's
+        Some(running) => running["source"] != "api" && !is_same(running, limit),
+        None => true,
+    };
+    let differing: Vec<&str> = config.limits.iter().filter(differs).map(|(name, _)| name).collect();
+    let finding = (!differing.is_empty()).then(|| {
+        Finding::new(
+            format!("the node does not have the limits of {path}: {}", differing.join(", ")),
+            "Send it SIGHUP or `POST /v1/reload`. If that changes nothing, it was started with another file or with --limit.",
+        )
+    });
+    Check::new("limits in force", format!("those of {path}"), finding)
+}
+
+fn is_same(running: &Value, limit: &Limit) -> bool {
+    let rule = limit.rule();
+    let spec = rule.spec();
+    running["rate"] == spec.rate.to_string()
+        && running["capacity"] == rule.capacity()
+        && running["algorithm"] == spec.algorithm.as_str()
+        && running["accuracy"] == spec.accuracy.as_str()
+        && running["enforce"] == spec.enforce
+}

@@ -1,0 +1,153 @@
+//! Checks of the node itself and of its machine.
+
+use serde_json::Value;
+
+use super::{Check, Facts, Finding, one_line};
+use crate::cli::terminal_text::{format_millis, format_value};
+
+/// The size of the receive buffer that the node requests from the system, in bytes.
+const PACKET_BUFFER_BYTES: u64 = 4 << 20;
+/// The fewest files that a node should be allowed to open. Each client connection needs one, and with fewer, clients
+/// soon have to wait.
+const OPEN_FILES_MIN: u64 = 4096;
+
+/// All checks of this module.
+pub(super) fn checks(facts: &Facts) -> Vec<Check> {
+    let (cluster, health) = (&facts.cluster, facts.health());
+    let mut checks = vec![readiness(cluster)];
+    checks.extend((!cluster["redis"].is_null()).then(|| redis(&cluster["redis"])));
+    // a node of an earlier version doesn't report the rest
+    if !health.is_null() {
+        checks.extend([configuration(health), open_files(health), memory(health), tokens(), snapshots(health)]);
+        checks.extend((!health["certificate"].is_null()).then(|| certificate(&health["certificate"])));
+        checks.extend((!health["packets_dropped"].is_null()).then(|| packets(health)));
+    }
+    checks
+}
+
+fn readiness(cluster: &Value) -> Check {
+    let finding = match cluster["state"].as_str() {
+        Some("joining") => Some(Finding::new(
+            "the node is not ready yet: it waits for its cluster, or for Redis",
+            "Look again after `join_timeout` (5 s by default). If it still waits, the node's log says why.",
+        )),
+        Some("draining") => Some(Finding::new(
+            "the node refuses all checks, because it was drained or is being stopped",
+            "Restart it if it should get traffic again.",
+        )),
+        _ => None,
+    };
+    Check::new(
+        "node",
+        format!("{} is ready, version {}", format_value(&cluster["node"]), format_value(&cluster["version"])),
+        finding,
+    )
+}
+
+fn redis(redis: &Value) -> Check {
+    let address = format_value(&redis["address"]);
+    let finding = (redis["state"] == "down").then(|| {
+        let reason =
+            redis["last_error"].as_str().map(|_| format!(": {}", one_line(&redis["last_error"]))).unwrap_or_default();
+        Finding::new(
+            format!("Redis at {address} does not answer{reason}"),
+            "Repair Redis or its [redis] section. Until then the nodes decide by themselves.",
+        )
+    });
+    Check::new("redis", format!("{address} answers"), finding)
+}
+
+fn configuration(health: &Value) -> Check {
+    let error = health["configuration_error"].as_str().map(|_| {
+        Finding::new(
+            format!(
+                "the configuration has a mistake, so an earlier one stays in force: {}",
+                one_line(&health["configuration_error"])
+            ),
+            "Correct the file. The node reads it again when it changes.",
+        )
+    });
+    let restart = (health["restart_needed"] == true).then(|| {
+        Finding::new(
+            "[node], [http], [resp], [cluster] or [redis] has changed since the node was started",
+            "Restart the node: only limits and rules are taken over while it runs.",
+        )
+    });
+    Check::new("configuration", "the latest version is in force", error.into_iter().chain(restart))
+}
+
+fn certificate(certificate: &Value) -> Check {
+    let left = certificate["expires_in_ms"].as_f64().unwrap_or_default();
+    let remedy = "Replace the files of [cluster.tls]. The node notices the new ones.";
+    let finding = match left {
+        _ if left <= 0.0 => {
+            let past = format_millis(&(-left).into());
+            Some(Finding::new(
+                format!("the node's certificate expired {past} ago: peers refuse new connections"),
+                remedy,
+            ))
+        }
+        _ if certificate["expires_soon"] == true => {
+            let left = format_millis(&left.into());
+            Some(Finding::new(format!("the node's certificate expires in {left}: then peers refuse it"), remedy))
+        }
+        _ => None,
+    };
+    Check::new("certificate", format!("valid for {}", format_millis(&left.into())), finding)
+}
+
+fn packets(health: &Value) -> Check {
+    let dropped = health["packets_dropped"].as_u64().unwrap_or_default();
+    let room = health["packet_buffer_bytes"].as_u64().unwrap_or_default();
+    let remedy = if room < PACKET_BUFFER_BYTES {
+        format!("Allow a larger one with `sysctl -w net.core.rmem_max={PACKET_BUFFER_BYTES}`, and restart the node.")
+    } else {
+        "The process gets too little CPU time. Give it more, or move other work away.".to_owned()
+    };
+    let finding = (dropped > 0).then(|| {
+        let cause = format!(
+            "the system dropped {dropped} packets of peers: the socket's buffer of {} KiB was full",
+            room / 1024
+        );
+        Finding::new(cause, remedy)
+    });
+    Check::new("packets", format!("none dropped, the socket's buffer has {} KiB", room / 1024), finding)
+}
+
+fn open_files(health: &Value) -> Check {
+    let most = health["open_files_max"].as_u64().unwrap_or(u64::MAX);
+    let finding = (most < OPEN_FILES_MIN).then(|| {
+        Finding::new(
+            format!("the node may open only {most} files, and each connection of a client is one: further clients wait"),
+            "Raise the hard limit: `LimitNOFILE=` in the systemd unit, `ulimit -Hn` in a shell, `--ulimit nofile=` in Docker.",
+        )
+    });
+    let fine = if most == u64::MAX { "no limit".to_owned() } else { format!("up to {most}") };
+    Check::new("open files", fine, finding)
+}
+
+fn memory(health: &Value) -> Check {
+    let evicted = health["keys_evicted"].as_u64().unwrap_or_default();
+    let finding = (evicted > 0).then(|| {
+        Finding::new(
+            format!("{evicted} keys in use were forgotten since the node started, and began again with all their tokens"),
+            "Raise `max_keys` in [node] if there is memory. `spillgate status` shows whether one client invents new keys.",
+        )
+    });
+    Check::new("keys", "none in use was forgotten", finding)
+}
+
+/// Always passes, because slices are made anew from the counts after a crash. Scripts may rely on the check's name.
+fn tokens() -> Check {
+    Check::new("tokens", "none is missing after a crash", None)
+}
+
+fn snapshots(health: &Value) -> Check {
+    let finding = (health["snapshots_fail"] == true).then(|| {
+        Finding::new(
+            "the last snapshot could not be written: if all nodes stop, the counts since the one before are lost",
+            "The node's log says why. Usually the disk is full, or `data_dir` belongs to another user.",
+        )
+    });
+    Check::new("snapshots", "none failed", finding)
+}

@@ -1,0 +1,204 @@
+//! Checks of the node's cluster: peers that can't be reached, and what keeps the nodes from enforcing limits together.
+
+use std::net::SocketAddr;
+
+use serde_json::Value;
+
+use super::{Check, Facts, Finding, members, one_line};
+use crate::cli::terminal_text::{format_millis, format_value};
+
+/// How long a peer must be silent to be reported, in milliseconds. Before that, it may just be busy.
+const SILENT_MS: f64 = 1000.0;
+/// The largest difference between two clocks that is not reported, in milliseconds. With larger ones, windows begin at
+/// different times.
+const CLOCKS_MS: f64 = 1000.0;
+/// The largest part of a limit's requests that may be refused only because peers answer late, without a finding.
+const UNCONFIRMED_PART: f64 = 0.01;
+/// Fewer such refusals are never reported.
+const UNCONFIRMED_MIN: f64 = 10.0;
+/// How long a node may take to join after its start, in milliseconds.
+const JOINING_MS: f64 = 10_000.0;
+
+/// All checks of this module; none for a single node.
+pub(super) fn checks(facts: &Facts) -> Vec<Check> {
+    if facts.cluster["cluster"].is_null() {
+        return Vec::new();
+    }
+    vec![reach(facts), seeds(facts), addresses(facts), clocks(facts), agreement(facts), confirmations(facts)]
+}
+
+fn slowest(facts: &Facts) -> f64 {
+    facts.peers().filter_map(|peer| peer["round_trip_ms"].as_f64()).fold(0.0, f64::max)
+}
+
+fn reach(facts: &Facts) -> Check {
+    let finding = |peer: &Value| {
+        let (node, address) = (format_value(&peer["node"]), format_value(&peer["address"]));
+        let reason =
+            peer["unreached"].as_str().map(|_| format!(" ({})", one_line(&peer["unreached"]))).unwrap_or_default();
+        let port = address.rsplit_once(':').map_or("-", |(_, port)| port);
+        if peer["state"] == "silent" && peer["news_age_ms"].as_f64() > Some(SILENT_MS) {
+            let cause =
+                format!("{node} at {address} has been silent for {}{reason}", format_millis(&peer["news_age_ms"]));
+            let remedy = format!(
+                "Start it, or let UDP port {port} through between the nodes. Its share of every limit is unused until it is \
+                 back or forgotten."
+            );
+            return Some(Finding::new(cause, remedy));
+        }
+        (peer["state"] != "silent" && peer["reachable"] == false).then(|| {
+            let cause = format!("{node} can't be reached at {address}, the address that it advertises{reason}");
+            let remedy = format!(
+                "Set `advertise` in its [cluster] section to an address that this node can reach, and let UDP port {port} \
+                 through between the nodes."
+            );
+            Finding::new(cause, remedy)
+        })
+    };
+    let fine = format!("{} answer, the slowest in {}", facts.peers().count(), format_millis(&slowest(facts).into()));
+    Check::new("peers", fine, facts.peers().filter_map(finding))
+}
+
+fn seeds(facts: &Facts) -> Check {
+    let seeds: Vec<&Value> = members(&facts.health()["seeds"]).collect();
+    let finding = |seed: &&Value| {
+        let (name, reason) = (format_value(&seed["seed"]), one_line(&seed["reason"]));
+        match seed["state"].as_str()? {
+            "silent" => Some(Finding::new(
+                format!("no node answers at the seed {name} ({reason})"),
+                "Start the node there, let its UDP port through, or correct `seeds` in [cluster].",
+            )),
+            "refused" => Some(Finding::new(
+                format!("this node and the one at the seed {name} refuse each other: {reason}"),
+                "Give both the same cluster name, the same secret or authority, and the same version of spillgate. Until then \
+                 each grants the whole limit.",
+            )),
+            _ => None,
+        }
+    };
+    let mut findings: Vec<Finding> = seeds.iter().filter_map(finding).collect();
+    let is_alone = facts.peers().next().is_none();
+    if is_alone && !facts.health().is_null() && seeds.iter().all(|seed| seed["state"] == "self") {
+        findings.push(Finding::new(
+            "this node knows no other node and has no seed but itself, so it grants the whole limit by itself",
+            "Name another node in `seeds` of its [cluster] section, or this node in theirs.",
+        ));
+    }
+    let fine = if seeds.is_empty() { "none are configured, and other nodes are known" } else { "none has failed" };
+    Check::new("seeds", fine, findings)
+}
+
+fn addresses(facts: &Facts) -> Check {
+    let parsed = |address: &Value| address.as_str().and_then(|a| a.parse::<SocketAddr>().ok());
+    let all: Vec<(&Value, SocketAddr)> = members(&facts.cluster["members"])
+        .filter_map(|member| Some((&member["node"], parsed(&member["address"])?)))
+        .collect();
+    let mut findings = Vec::new();
+    let seeds = members(&facts.health()["seeds"]).filter_map(|seed| parsed(&seed["seed"]));
+    let others = facts.peers().filter_map(|peer| parsed(&peer["address"])).chain(seeds);
+    let is_local = |address: SocketAddr| address.ip().to_canonical().is_loopback();
+    if let Some(own) = parsed(&facts.cluster["members"][0]["address"]).filter(|own| is_local(*own))
+        && let Some(other) = others.into_iter().find(|other| !is_local(*other))
+    {
+        findings.push(Finding::new(
+            format!("this node advertises {own}, which nodes on other machines like {other} can't reach"),
+            "Set `advertise` in [cluster] to this machine's address on the network.",
+        ));
+    }
+    for (i, (node, address)) in all.iter().enumerate() {
+        if let Some((other, _)) = all[..i].iter().find(|(_, other)| other == address) {
+            findings.push(Finding::new(
+                format!("{} and {} both advertise {address}", format_value(other), format_value(node)),
+                "Set `advertise` in the [cluster] section of each to its own address.",
+            ));
+        }
+    }
+    Check::new(
+        "addresses",
+        format!("this node advertises {}", format_value(&facts.cluster["members"][0]["address"])),
+        findings,
+    )
+}
+
+fn clocks(facts: &Facts) -> Check {
+    let offsets: Vec<(&Value, f64)> =
+        facts.peers().filter_map(|peer| Some((&peer["node"], peer["clock_offset_ms"].as_f64()?))).collect();
+    let apart: Vec<&(&Value, f64)> = offsets.iter().filter(|(_, offset)| offset.abs() > CLOCKS_MS).collect();
+    let side = |offset: f64| if offset > 0.0 { "ahead of" } else { "behind" };
+    // if most peers differ from this node, this node's clock is wrong
+    let remedy = if apart.len() > 1 && 2 * apart.len() > offsets.len() {
+        "Repair the time synchronisation (chrony, NTP) of this node"
+    } else {
+        "Repair the time synchronisation (chrony, NTP) of whichever node is wrong"
+    };
+    let finding = |(node, offset): &&(&Value, f64)| {
+        let cause = format!(
+            "the clock of {} is {} {} this node's",
+            format_value(node),
+            format_millis(&offset.abs().into()),
+            side(*offset)
+        );
+        Finding::new(cause, format!("{remedy}. Until then, windows begin and end at different times."))
+    };
+    let widest = offsets.iter().map(|(_, offset)| offset.abs()).fold(0.0, f64::max);
+    Check::new("clocks", format!("at most {} apart", format_millis(&widest.into())), apart.iter().map(finding))
+}
+
+fn agreement(facts: &Facts) -> Check {
+    let finding = |peer: &Value| {
+        let node = format_value(&peer["node"]);
+        let limits: Vec<String> = members(&peer["differing_limits"]).map(format_value).collect();
+        (!limits.is_empty()).then(|| {
+            Finding::new(
+                format!(
+                    "{node} has other settings for {}: the cluster may grant up to the larger limit",
+                    limits.join(", ")
+                ),
+                "Give both nodes the same limits. A node that refuses a new file says why in its log.",
+            )
+        })
+    };
+    Check::new("limits", "the same on all nodes", facts.peers().filter_map(finding))
+}
+
+fn confirmations(facts: &Facts) -> Check {
+    if facts.peers().any(|peer| peer["state"] == "silent") {
+        // the silent peer is the cause, and is reported already
+        return Check::new("confirmations", "not checked while a peer is silent", []);
+    }
+    let interval_ms = facts.history["interval_ms"].as_f64().unwrap_or(1000.0);
+    // leave out the time of joining, when a node refuses requests until it has its share
+    let since_joined = (facts.cluster["uptime_ms"].as_f64().unwrap_or(f64::MAX) - JOINING_MS) / interval_ms;
+    let total = |rates: &Value| {
+        let rates: Vec<f64> = members(rates).filter_map(Value::as_f64).collect();
+        rates.iter().rev().take(since_joined as usize).sum::<f64>() * interval_ms / 1000.0
+    };
+    let finding = |limit: &Value| {
+        let (rates, name) = (&limit["node"], format_value(&limit["name"]));
+        let unconfirmed = total(&rates["denied"]["unconfirmed"]);
+        let denied: f64 = rates["denied"].as_object().into_iter().flat_map(|all| all.values()).map(total).sum();
+        let part = unconfirmed / (total(&rates["allowed"]) + total(&rates["would_deny"]) + denied).max(1.0);
+        (unconfirmed >= UNCONFIRMED_MIN && part > UNCONFIRMED_PART).then(|| {
+            let limit = members(&facts.limits["limits"]).find(|l| l["name"] == limit["name"]);
+            let wait_ms = limit.and_then(|limit| limit["confirm_wait_ms"].as_f64()).unwrap_or_default();
+            let (wait, slowest_ms) = (format_millis(&wait_ms.into()), slowest(facts));
+            let trip = format_millis(&slowest_ms.into());
+            let cause =
+                format!("{:.0} % of the recent requests of {name} were refused because peers answered late", part * 100.0);
+            let remedy = if 2.0 * slowest_ms < wait_ms {
+                format!(
+                    "`confirm_wait` is {wait}, enough for the longest round trip between idle nodes ({trip}). Look for a \
+                     machine that is too busy, or a node that was away for a moment. Callers can also wait with `wait_ms`."
+                )
+            } else {
+                format!(
+                    "Raise the limit's `confirm_wait`, or let callers wait with `wait_ms`. It is {wait} now, and the longest \
+                     round trip between idle nodes {trip}."
+                )
+            };
+            Finding::new(cause, remedy)
+        })
+    };
+    let findings = members(&facts.history["limits"]).filter_map(finding);
+    Check::new("confirmations", "peers answer requests for tokens in time", findings)
+}

@@ -1,0 +1,96 @@
+//! The arguments of `spillgate limit`.
+
+use clap::builder::PossibleValuesParser;
+use clap::{Args, Subcommand};
+use spillgate_core::limit::Algorithm;
+
+use crate::cli::{AccuracyName, ClientArgs, Exit};
+
+const EXAMPLES: &str = "\
+Examples:
+  spillgate limit set api 50/s                 all nodes apply it within a second
+  spillgate limit set api 50/s:200 --accuracy strict
+  spillgate limit delete api                   the configuration file's limit applies again
+  spillgate limit list                         what is in force, and who set it";
+
+/// Arguments of `spillgate limit`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct LimitArgs {
+    /// What to do.
+    #[command(subcommand)]
+    pub command: LimitCommand,
+}
+
+/// The subcommands of `spillgate limit`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum LimitCommand {
+    /// Set a limit on all nodes. It overrides the configuration file's limit until it is deleted.
+    Set(SetArgs),
+    /// Delete a limit that was set. If the configuration file has a limit of that name, it applies again.
+    Delete(DeleteArgs),
+    /// Show the limits that are in force, and where each comes from.
+    List(ClientArgs),
+}
+
+/// Arguments of `spillgate limit set`.
+#[derive(Args, Clone, Debug)]
+pub struct SetArgs {
+    /// The limit's name.
+    pub name: String,
+    /// Tokens per period, and optionally the capacity of a full bucket, like 100/s or 100/s:200.
+    #[arg(value_name = "RATE[:BURST]")]
+    pub rate: String,
+    /// Capacity of a full bucket in tokens, instead of :BURST.
+    #[arg(long, value_name = "TOKENS")]
+    pub burst: Option<u64>,
+    /// How exactly the nodes enforce the limit [default: unchanged, bounded for a new limit].
+    #[arg(long, value_enum)]
+    pub accuracy: Option<AccuracyName>,
+    /// How tokens are counted [default: unchanged, token-bucket for a new limit].
+    #[arg(long, value_parser = PossibleValuesParser::new(Algorithm::ALL.map(Algorithm::as_str)))]
+    pub algorithm: Option<String>,
+    /// Who changes the limit, and on which node.
+    #[command(flatten)]
+    pub common: CommonArgs,
+}
+
+/// Arguments of `spillgate limit delete`.
+#[derive(Args, Clone, Debug)]
+pub struct DeleteArgs {
+    /// The limit's name.
+    pub name: String,
+    /// Who changes the limit, and on which node.
+    #[command(flatten)]
+    pub common: CommonArgs,
+}
+
+/// The arguments that `limit set` and `limit delete` share.
+#[derive(Args, Clone, Debug)]
+pub struct CommonArgs {
+    /// Name of the user who changes the limit, for `changed_by` in GET /v1/limits [default: the node's name].
+    #[arg(long, value_name = "NAME", env = "USER")]
+    pub by: Option<String>,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+pub(in crate::cli) fn run(args: &LimitArgs) -> anyhow::Result<Exit> {
+    match &args.command {
+        LimitCommand::Set(SetArgs { name, rate, burst, accuracy, algorithm, common }) => {
+            let (rate, said) = rate.split_once(':').map_or((rate.as_str(), None), |(rate, burst)| (rate, Some(burst)));
+            anyhow::ensure!(said.is_none() || burst.is_none(), "the burst is given twice: in the rate and as --burst");
+            let burst = burst.map(|burst| burst.to_string());
+            let (accuracy, algorithm) = (accuracy.map(AccuracyName::as_str), algorithm.as_deref());
+            let change = super::LimitChange { name, rate, burst: burst.as_deref().or(said), accuracy, algorithm };
+            common
+                .client
+                .ask(async |client, output| super::set_limit(client, change, common.by.as_deref(), output).await)
+        }
+        LimitCommand::Delete(DeleteArgs { name, common }) => common
+            .client
+            .ask(async |client, output| super::delete_limit(client, name, common.by.as_deref(), output).await),
+        LimitCommand::List(client) => client.ask(async |client, output| super::list_limits(client, output).await),
+    }
+}

@@ -1,0 +1,157 @@
+//! The subcommands of `limit`: their requests to the daemon, and how they print the responses.
+
+pub(super) mod args;
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Map, Value, json};
+use spillgate_core::limit::Algorithm;
+
+use crate::cli::client::{Client, ClientError};
+use crate::cli::exit::Exit;
+use crate::cli::output::Output;
+use crate::cli::terminal_text::{format_value, printable, rows, table};
+
+/// A change to a limit.
+#[derive(Clone, Copy, Debug)]
+pub struct LimitChange<'a> {
+    /// The limit's name.
+    pub name: &'a str,
+    /// Tokens per period, like `100/s`.
+    pub rate: &'a str,
+    /// The capacity of a full bucket; `None` takes it from the rate.
+    pub burst: Option<&'a str>,
+    /// The new accuracy; `None` keeps the current one.
+    pub accuracy: Option<&'a str>,
+    /// The new algorithm; `None` keeps the current one.
+    pub algorithm: Option<&'a str>,
+}
+
+/// Sets a limit on all nodes. Settings that `change` does not contain stay as they are. Exits with 0.
+///
+/// # Errors
+/// [`ClientError`], with exit code 2.
+pub async fn set_limit(
+    client: &Client,
+    change: LimitChange<'_>,
+    by: Option<&str>,
+    output: &mut Output<'_>,
+) -> Result<Exit, ClientError> {
+    let mut limits = client.get("/v1/limits").await?;
+    let known = limits["limits"].as_array_mut().and_then(|all| all.iter_mut().find(|l| l["name"] == change.name));
+    let is_new = known.is_none();
+    let limit = changed(known.map(Value::take), change);
+    let answer = client.put(&path(change.name, by), &limit).await?;
+    output.print(&answer, |answer| set_text(answer, is_new))?;
+    Ok(Exit::Ok)
+}
+
+/// Deletes a limit that was set while the cluster runs, on all nodes. Exits with 0.
+///
+/// # Errors
+/// [`ClientError`], with exit code 2.
+pub async fn delete_limit(
+    client: &Client,
+    name: &str,
+    by: Option<&str>,
+    output: &mut Output<'_>,
+) -> Result<Exit, ClientError> {
+    let answer = client.delete(&path(name, by)).await?;
+    output.print(&answer, deleted_text)?;
+    Ok(Exit::Ok)
+}
+
+/// Shows all limits. Exits with 0.
+///
+/// # Errors
+/// [`ClientError`], with exit code 2.
+pub async fn list_limits(client: &Client, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    let answer = client.get("/v1/limits").await?;
+    output.print(&answer, |answer| limits_text(&answer["limits"]))?;
+    Ok(Exit::Ok)
+}
+
+/// Formats the limits of `GET /v1/limits` as a table.
+pub(super) fn limits_text(limits: &Value) -> String {
+    let header = ["LIMIT", "ALGORITHM", "RATE", "CAPACITY", "ACCURACY", "OVERRIDES", "SOURCE"];
+    let row = |l: &Value| {
+        let enforced = if l["enforce"] == false { " (dry run)" } else { "" };
+        let accuracy = match l["max_overshoot"].as_f64() {
+            Some(f) => format!("{} {}%", format_value(&l["accuracy"]), (f * 1e6).round() / 1e4),
+            None => format_value(&l["accuracy"]),
+        };
+        let overrides = l["overrides"].as_array().map_or(0, Vec::len).to_string();
+        let name = format_value(&l["name"]) + enforced;
+        let source = match l["changed_by"].as_str() {
+            Some(by) => format!("{}, by {}", format_value(&l["source"]), printable(by)),
+            None => format_value(&l["source"]),
+        };
+        vec![
+            name,
+            format_value(&l["algorithm"]),
+            format_value(&l["rate"]),
+            format_value(&l["capacity"]),
+            accuracy,
+            overrides,
+            source,
+        ]
+    };
+    table(&header, rows(limits, row))
+}
+
+fn path(name: &str, by: Option<&str>) -> String {
+    let escape = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
+    let by = by.filter(|by| !by.is_empty()).map_or_else(String::new, |by| format!("?by={}", escape(by)));
+    format!("/v1/limits/{}{by}", escape(name))
+}
+
+/// Applies `change` to the limit that the daemon has, if any.
+fn changed(known: Option<Value>, change: LimitChange<'_>) -> Value {
+    let mut limit = match known {
+        Some(Value::Object(members)) => members,
+        _ => Map::new(),
+    };
+    limit.insert("rate".to_owned(), change.rate.into());
+    limit.insert("burst".to_owned(), change.burst.into());
+    if let Some(accuracy) = change.accuracy {
+        limit.insert("accuracy".to_owned(), accuracy.into());
+        limit.remove("max_overshoot");
+    }
+    if let Some(algorithm) = change.algorithm {
+        limit.insert("algorithm".to_owned(), algorithm.into());
+        // a window has no burst of its own: its capacity is that of the rate
+        let windowed = Algorithm::ALL.iter().any(|known| known.as_str() == algorithm && known.windowed());
+        let overrides = limit.get_mut("overrides").and_then(Value::as_array_mut).filter(|_| windowed);
+        overrides.into_iter().flatten().for_each(|one| one["burst"] = Value::Null);
+    }
+    json!(limit)
+}
+
+fn set_text(answer: &Value, is_new: bool) -> String {
+    // point out a new limit, because its name may be misspelled
+    let is = if is_new { "is a new limit:" } else { "is now" };
+    let kept = if answer["persistent"] == true {
+        ""
+    } else {
+        "\nit is kept in memory only: set data_dir to have it survive a restart of all nodes"
+    };
+    format!("{} {is} {}{kept}", format_value(&answer["name"]), limit_text(answer))
+}
+
+fn deleted_text(answer: &Value) -> String {
+    let name = format_value(&answer["deleted"]);
+    match &answer["limit"] {
+        Value::Null => format!("{name} is deleted"),
+        limit => format!("{name} is as configured again: {}", limit_text(limit)),
+    }
+}
+
+fn limit_text(limit: &Value) -> String {
+    let [rate, capacity, algorithm, accuracy] =
+        ["rate", "capacity", "algorithm", "accuracy"].map(|member| format_value(&limit[member]));
+    let overrides = match limit["overrides"].as_array().map_or(0, Vec::len) {
+        0 => String::new(),
+        1 => ", 1 override".to_owned(),
+        n => format!(", {n} overrides"),
+    };
+    format!("{rate}, capacity {capacity}, {algorithm}, {accuracy}{overrides}")
+}

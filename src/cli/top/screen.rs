@@ -1,0 +1,172 @@
+//! The content of the screen, and how key presses change it.
+
+use std::time::Instant;
+
+use ratatui::Frame;
+use ratatui::crossterm::event::KeyCode;
+use ratatui::layout::{Constraint, Layout, Rect};
+use ratatui::style::{Color, Style};
+use ratatui::text::Line;
+use serde_json::Value;
+
+use super::busy::Busy;
+use super::detail::Detail;
+use super::lists::Kind;
+use super::seen::{Key, NodeState};
+use crate::cli::client::ClientError;
+use crate::cli::terminal_text::{escaped, format_millis, format_value};
+
+/// The smallest window, in columns and rows, that shows the lists in a grid.
+const GRID: (u16, u16) = (150, 16);
+/// The smallest height that shows all lists below each other. A smaller window shows only the one with the focus.
+const STACK_HEIGHT: u16 = 24;
+
+pub(super) struct Screen {
+    seen: NodeState,
+    busy: Busy,
+    /// Why the last query failed, if it did.
+    away: Option<String>,
+    /// The index in [`Kind::ALL`] of the list that has the focus.
+    focus: usize,
+    /// The selected row of each list.
+    chosen: [usize; Kind::ALL.len()],
+    detail: Option<Detail>,
+    has_colors: bool,
+}
+
+impl Screen {
+    pub(super) fn new(mut seen: NodeState, has_colors: bool) -> Self {
+        let mut busy = Busy::default();
+        seen.busy = busy.add(&seen.busy);
+        Self { seen, busy, away: None, focus: 0, chosen: [0; Kind::ALL.len()], detail: None, has_colors }
+    }
+
+    /// Updates the screen with the result of a query. If the query failed, the figures before it stay.
+    pub(super) fn see(&mut self, seen: Result<NodeState, ClientError>) {
+        let mut seen = match seen {
+            Ok(seen) => seen,
+            Err(error) => {
+                self.away = Some(escaped(&error.to_string()));
+                return;
+            }
+        };
+        if let (Some(detail), Some((key, known))) = (&mut self.detail, seen.opened.take())
+            && detail.key == key
+        {
+            detail.see(known);
+        }
+        seen.busy = self.busy.add(&seen.busy);
+        for (i, (kind, chosen)) in Kind::ALL.iter().zip(&mut self.chosen).enumerate() {
+            let rows = kind.rows(&seen).len();
+            // the selected key stays selected if it has moved to another row
+            let key = kind.key(&self.seen, *chosen).filter(|_| i == self.focus);
+            let moved = key.and_then(|key| (0..rows).find(|row| kind.key(&seen, *row).as_ref() == Some(&key)));
+            *chosen = moved.unwrap_or(*chosen).min(rows.saturating_sub(1));
+        }
+        (self.seen, self.away) = (seen, None);
+    }
+
+    /// The key that the user has opened.
+    pub(super) fn opened(&self) -> Option<Key> {
+        self.detail.as_ref().map(|detail| detail.key.clone())
+    }
+
+    pub(super) fn press(&mut self, key: KeyCode) {
+        let kind = Kind::ALL[self.focus];
+        let last = kind.rows(&self.seen).len().saturating_sub(1);
+        let (lists, row) = (Kind::ALL.len(), &mut self.chosen[self.focus]);
+        match key {
+            KeyCode::Esc | KeyCode::Enter | KeyCode::Backspace if self.detail.is_some() => self.detail = None,
+            _ if self.detail.is_some() => {}
+            KeyCode::Enter => self.detail = kind.key(&self.seen, *row).map(Detail::new),
+            KeyCode::Up | KeyCode::Char('k') => *row = row.saturating_sub(1),
+            KeyCode::Down | KeyCode::Char('j') => *row = (*row + 1).min(last),
+            KeyCode::Home => *row = 0,
+            KeyCode::End => *row = last,
+            KeyCode::Tab | KeyCode::Right | KeyCode::Char('l') => self.focus = (self.focus + 1) % lists,
+            KeyCode::BackTab | KeyCode::Left | KeyCode::Char('h') => self.focus = (self.focus + lists - 1) % lists,
+            _ => {}
+        }
+    }
+
+    pub(super) fn draw(&mut self, frame: &mut Frame<'_>) {
+        let notes = self.notes();
+        let rows =
+            [Constraint::Length(1), Constraint::Length(notes.len() as u16), Constraint::Min(0), Constraint::Length(1)];
+        let parts = Layout::vertical(rows).split(frame.area());
+        frame.render_widget(Line::styled(self.head(), Style::new().bold()), parts[0]);
+        for (note, row) in notes.into_iter().zip(parts[1].rows()) {
+            frame.render_widget(Line::styled(note, self.colored(Color::Red).bold()), row);
+        }
+        match &self.detail {
+            Some(detail) => detail.draw(frame, parts[2], self.title()),
+            None => self.draw_lists(frame, parts[2]),
+        }
+        frame.render_widget(Line::raw(self.help(frame.area().width)), parts[3]);
+    }
+
+    fn draw_lists(&self, frame: &mut Frame<'_>, area: Rect) {
+        let window = frame.area();
+        let areas: Vec<(usize, Rect)> = if window.width >= GRID.0 && window.height >= GRID.1 {
+            let halves = Layout::vertical([Constraint::Fill(1); 2]).split(area);
+            let quarters = halves
+                .iter()
+                .flat_map(|half| Layout::horizontal([Constraint::Fill(1); 2]).spacing(2).split(*half).to_vec());
+            quarters.enumerate().collect()
+        } else if window.height >= STACK_HEIGHT {
+            Layout::vertical([Constraint::Fill(1); Kind::ALL.len()]).split(area).iter().copied().enumerate().collect()
+        } else {
+            vec![(self.focus, area)]
+        };
+        for (i, area) in areas {
+            let chosen = (i == self.focus).then_some(self.chosen[i]);
+            Kind::ALL[i].draw(frame, area, &self.seen, chosen, self.title());
+        }
+    }
+
+    /// The first line: the node's name and state, whether Redis decides, the cluster and the uptime.
+    fn head(&self) -> String {
+        let cluster = &self.seen.cluster;
+        let decides = match cluster["mode"].as_str() {
+            Some("redis") => "Redis decides",
+            Some("degraded") => "decides itself, Redis is down",
+            _ => "decides itself",
+        };
+        let name = cluster["cluster"]
+            .as_str()
+            .map(|_| format!(", cluster {}", format_value(&cluster["cluster"])))
+            .unwrap_or_default();
+        let (node, state, uptime) =
+            (format_value(&cluster["node"]), format_value(&cluster["state"]), format_millis(&cluster["uptime_ms"]));
+        format!("{node}: {state}, {decides}{name}, up {uptime}")
+    }
+
+    /// Warnings: the figures are old, or some nodes are silent.
+    fn notes(&self) -> Vec<String> {
+        let age = || format_millis(&(Instant::now().duration_since(self.seen.at).as_millis() as u64).into());
+        let away = self.away.as_ref().map(|reason| format!("No answer, figures are {} old: {reason}", age()));
+        let is_silent = |member: &&Value| member["state"] == "silent";
+        let silent: Vec<String> = super::lists::items(&self.seen.cluster["members"])
+            .filter(is_silent)
+            .map(|member| format_value(&member["node"]))
+            .collect();
+        let silent = (!silent.is_empty()).then(|| format!("Silent: {}", silent.join(", ")));
+        away.into_iter().chain(silent).collect()
+    }
+
+    fn help(&self, width: u16) -> &'static str {
+        match (&self.detail, width >= 70) {
+            (Some(_), _) => "Esc back  q quit",
+            (None, true) => "Tab next list  Up/Down choose  Enter why a key was denied  q quit",
+            (None, false) => "Tab list  Enter why denied  q quit",
+        }
+    }
+
+    fn title(&self) -> Style {
+        self.colored(Color::Cyan).bold()
+    }
+
+    fn colored(&self, color: Color) -> Style {
+        if self.has_colors { Style::new().fg(color) } else { Style::new() }
+    }
+}

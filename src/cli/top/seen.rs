@@ -1,0 +1,79 @@
+//! The result of one query of the node.
+
+use std::fmt::Write as _;
+use std::time::Instant;
+
+use serde_json::Value;
+
+use crate::cli::client::{Client, ClientError};
+use crate::telemetry::history::INTERVAL;
+
+/// How many keys each list has.
+const KEYS: usize = 100;
+/// Intervals of the node's history: a minute, which counts for slow limits.
+const INTERVALS: u64 = 60 / INTERVAL.as_secs();
+
+/// A key under a limit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Key {
+    pub(super) limit: String,
+    pub(super) key: String,
+}
+
+/// The node's responses; `null` where the node has no data.
+#[derive(Clone, Debug)]
+pub(super) struct NodeState {
+    pub(super) at: Instant,
+    pub(super) cluster: Value,
+    pub(super) limits: Value,
+    pub(super) history: Value,
+    /// The keys with the most demand.
+    pub(super) busy: Value,
+    pub(super) denied: Value,
+    /// The key that the user has opened, and its state.
+    pub(super) opened: Option<(Key, Value)>,
+}
+
+impl NodeState {
+    /// # Errors
+    /// [`ClientError`], if the node can't be reached or refuses a request.
+    pub(super) async fn ask(client: &Client, opened: Option<Key>) -> Result<Self, ClientError> {
+        let top = async |by: &str| {
+            Ok::<_, ClientError>(client.get(&format!("/v1/top?by={by}&n={KEYS}")).await?["keys"].take())
+        };
+        let known = match &opened {
+            Some(Key { limit, key }) => client.find(&format!("/v1/keys/{}/{}", encoded(limit), encoded(key))).await?,
+            None => Value::Null,
+        };
+        Ok(Self {
+            cluster: client.get("/v1/cluster").await?,
+            limits: client.get("/v1/limits").await?["limits"].take(),
+            history: client.find(&format!("/v1/history?n={INTERVALS}")).await?,
+            busy: top("demand").await?,
+            denied: top("denied").await?,
+            opened: opened.map(|key| (key, known)),
+            at: Instant::now(),
+        })
+    }
+}
+
+/// Percent-encodes text for the path of a URL.
+fn encoded(text: &str) -> String {
+    text.bytes().fold(String::new(), |mut path, byte| {
+        match byte {
+            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'~' => path.push(byte.into()),
+            _ => write!(path, "%{byte:02X}").expect("writing to a String cannot fail"),
+        }
+        path
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_key_fits_a_path() {
+        assert_eq!(encoded("a-Z/ü %.\u{1b}"), "a-Z%2F%C3%BC%20%25%2E%1B");
+    }
+}

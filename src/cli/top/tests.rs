@@ -1,0 +1,131 @@
+//! What the screen shows in windows of any size.
+
+use std::time::Instant;
+
+use ratatui::Terminal;
+use ratatui::backend::TestBackend;
+use ratatui::crossterm::event::KeyCode;
+use ratatui::style::Color;
+use serde_json::{Value, json};
+
+use super::screen::Screen;
+use super::seen::NodeState;
+use crate::cli::client::ClientError;
+
+fn seen(keys: &[(&str, u64, u64)]) -> NodeState {
+    let keys: Vec<Value> = keys
+        .iter()
+        .map(|(key, granted, denied)| json!({"limit": "api", "key": key, "granted": granted, "denied": denied, "demand": granted}))
+        .collect();
+    NodeState {
+        at: Instant::now(),
+        cluster: json!({"cluster": "prod", "node": "a", "state": "ready", "uptime_ms": 5000, "mode": "local", "members": [
+            {"node": "a", "self": true, "state": "alive", "address": "10.0.0.1:8471"},
+            {"node": "b", "self": false, "state": "silent", "address": "10.0.0.2:8471", "round_trip_ms": 1.5}]}),
+        limits: json!([{"name": "api", "rate": "100/s"}, {"name": "idle", "rate": "5/m"}]),
+        history: json!({
+            "interval_ms": 5000,
+            "nodes": [{"node": "a", "granted": 98.5, "denied": 3.2}],
+            "limits": [{"name": "api", "keys": 12, "cluster": {"granted": [98.5], "denied":
+                {"over_limit": [3.0], "unconfirmed": [0.2], "partition": []}}},
+                {"name": "idle", "keys": 1, "cluster": {"granted": [0.6, 0.2, 0.0], "denied": {"over_limit": [0.4, 0.0, 0.0]}}}]}),
+        busy: json!(keys),
+        denied: json!(keys),
+        opened: None,
+    }
+}
+
+/// The screen's lines, and whether any has a colour.
+fn drawn(screen: &mut Screen, (columns, rows): (u16, u16)) -> (String, bool) {
+    let mut terminal = Terminal::new(TestBackend::new(columns, rows)).unwrap();
+    terminal.draw(|frame| screen.draw(frame)).unwrap();
+    let buffer = terminal.backend().buffer();
+    let line = |cells: &[ratatui::buffer::Cell]| {
+        cells.iter().map(|cell| cell.symbol()).collect::<String>().trim_end().to_owned()
+    };
+    let lines: Vec<String> = buffer.content().chunks(columns.max(1).into()).map(line).collect();
+    (lines.join("\n"), buffer.content().iter().any(|cell| (cell.fg, cell.bg) != (Color::Reset, Color::Reset)))
+}
+
+#[test]
+fn rates_stand_beside_their_limits_with_the_reasons_of_refusals() {
+    let mut screen = Screen::new(seen(&[("user:1", 7, 0)]), true);
+    let (shown, has_colors) = drawn(&mut screen, (120, 30));
+    assert!(has_colors);
+    let words: Vec<String> = shown.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+    for part in [
+        "a: ready, decides itself, cluster prod, up 5.0 s",
+        "Silent: b",
+        "api 98/s 100/s 3.2/s 12 3.0 over_limit, 0.2 unconfirmed",
+        "idle 4.0/m 5/m 2.0/m 1 2.0 over_limit",
+        "user:1 7.0/s 0 api",
+        "a alive this 98/s 3.2/s",
+        "b silent 1.5 ms - -",
+    ] {
+        assert!(words.iter().any(|line| line.contains(part)), "{part}:\n{shown}");
+    }
+}
+
+#[test]
+fn windows_of_any_size_are_drawn_and_keys_are_escaped() {
+    for has_colors in [false, true] {
+        let mut screen = Screen::new(seen(&[("\u{1b}[2J\u{202e}\r\nü漢字", 7, 3), ("", 1, 0)]), has_colors);
+        for size in [(0, 0), (1, 1), (40, 10), (80, 24), (110, 14), (300, 100)] {
+            for key in [KeyCode::Tab, KeyCode::Enter, KeyCode::Down, KeyCode::Esc, KeyCode::End] {
+                screen.press(key);
+                let (shown, colored) = drawn(&mut screen, size);
+                assert!(!shown.contains(|c: char| c != '\n' && c.is_control() || c == '\u{202e}'), "{shown}");
+                assert!(has_colors || !colored);
+            }
+        }
+    }
+}
+
+#[test]
+fn the_chosen_key_stays_chosen_when_it_has_moved() {
+    let mut screen = Screen::new(seen(&[("x", 9, 0), ("y", 8, 0), ("z", 7, 0)]), false);
+    [KeyCode::Tab, KeyCode::Down].into_iter().for_each(|key| screen.press(key));
+    screen.see(Ok(seen(&[("y", 20, 0), ("x", 9, 0)])));
+    screen.press(KeyCode::Enter);
+    assert_eq!(screen.opened().unwrap().key, "y");
+    screen.press(KeyCode::Esc);
+    assert_eq!(screen.opened(), None);
+    // a list that had no focus has its first row selected
+    let mut screen = Screen::new(seen(&[("x", 9, 0), ("y", 8, 0)]), false);
+    screen.see(Ok(seen(&[("y", 20, 0), ("x", 9, 0)])));
+    [KeyCode::Tab, KeyCode::Enter].into_iter().for_each(|key| screen.press(key));
+    assert_eq!(screen.opened().unwrap().key, "y");
+    let mut screen = Screen::new(seen(&[]), false);
+    [KeyCode::Tab, KeyCode::Enter].into_iter().for_each(|key| screen.press(key));
+    assert_eq!(screen.opened(), None);
+}
+
+#[test]
+fn an_opened_key_shows_why_it_was_denied_and_which_nodes_grant_it() {
+    let mut screen = Screen::new(seen(&[("x", 9, 2)]), false);
+    [KeyCode::Tab, KeyCode::Enter].into_iter().for_each(|key| screen.press(key));
+    let key = screen.opened().unwrap();
+    for granted in [(1000, 5000), (1030, 5010)] {
+        let known = json!({"accuracy": "bounded", "capacity": 200, "level": 3.2, "weight": 0.25, "last_denied": "unconfirmed", "last_denied_age_ms": 3000,
+            "replicas": [{"node": "a", "incarnation": 1, "granted": granted.0}, {"node": "b", "incarnation": 2, "granted": granted.1}]});
+        screen.see(Ok(NodeState { opened: Some((key.clone(), known)), ..seen(&[("x", 9, 2)]) }));
+    }
+    let (shown, _) = drawn(&mut screen, (40, 14));
+    for part in
+        ["x under api", "Last denied 3.0 s ago:", "Left: 3 of 200 on", "share of the limit: 25 %,\nthe others': 75 %."]
+    {
+        assert!(shown.contains(part), "{part}:\n{shown}");
+    }
+    let words: Vec<String> = shown.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+    assert!(words.contains(&"a 30 75 %".to_owned()) && words.contains(&"b 10 25 %".to_owned()), "{shown}");
+}
+
+#[test]
+fn the_last_figures_stay_while_the_node_does_not_answer() {
+    let mut screen = Screen::new(seen(&[]), false);
+    screen.see(Err(ClientError::Address("\u{1b}x".to_owned())));
+    let (shown, _) = drawn(&mut screen, (80, 24));
+    assert!(shown.contains("No answer, figures are 0") && shown.contains("api"), "{shown}");
+    screen.see(Ok(seen(&[])));
+    assert!(!drawn(&mut screen, (80, 24)).0.contains("No answer"));
+}

@@ -1,0 +1,83 @@
+//! Describes what must be the same for a limit on all nodes, so that they can compare it.
+
+use std::fmt::Write as _;
+
+use spillgate_core::limit::{Accuracy, Limit, Limits, Rule};
+
+use crate::cluster::Definitions;
+
+/// This node's limits, as it describes them to its peers.
+pub(super) fn definitions(limits: &Limits) -> Definitions {
+    Definitions::new(limits.iter().map(|(name, limit)| (name.to_owned(), text(limit))))
+}
+
+/// Nodes of different versions compare this text. If a later version adds a setting, the text may contain it only where
+/// it is not the default.
+fn text(limit: &Limit) -> String {
+    let mut text = rule(limit.rule());
+    for (key, own) in limit.overrides() {
+        write!(text, "\n{key:?} {}", rule(own)).expect("writing to a String cannot fail");
+    }
+    text
+}
+
+/// Leaves out `confirm_wait`, which only concerns this node's own answers.
+fn rule(rule: &Rule) -> String {
+    let (spec, rate) = (rule.spec(), rule.rate());
+    let over = match spec.accuracy {
+        Accuracy::Bounded { max_overshoot } => max_overshoot,
+        Accuracy::Strict | Accuracy::Gossip => 0.0,
+    };
+    let mut reserve: Vec<_> = spec.reserve.iter().map(|r| format!("{}={}", r.priority, r.fraction)).collect();
+    reserve.sort_unstable();
+    format!(
+        "{} {}/{} {} {} {over} {} {} {} {}",
+        rule.algorithm().as_str(),
+        rate.tokens(),
+        rate.period().0,
+        rule.capacity(),
+        spec.accuracy.as_str(),
+        spec.on_partition.as_str(),
+        spec.enforce,
+        spec.max_delay.map_or(0, |time| time.0),
+        reserve.join(","),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use spillgate_core::limit::{Algorithm, OnPartition, OverrideSpec, Reserve, RuleSpec};
+    use spillgate_core::time::Nanos;
+
+    use super::*;
+
+    fn of(change: impl FnOnce(&mut RuleSpec), overrides: &[OverrideSpec]) -> String {
+        let mut spec = RuleSpec::new(Algorithm::LeakyBucket, "10/s".parse().unwrap());
+        change(&mut spec);
+        text(&Limit::new("api", spec, overrides).unwrap())
+    }
+
+    #[test]
+    fn every_setting_that_changes_what_is_granted_changes_the_text() {
+        let own = of(|_| {}, &[]);
+        assert_eq!(own, of(|spec| spec.confirm_wait = Nanos::SECOND, &[]));
+        assert_eq!(own, of(|spec| spec.burst = Some(10), &[]), "the same as by default");
+        let vip = |burst| OverrideSpec { key: "vip".into(), rate: None, burst: Some(burst) };
+        let others = [
+            of(|spec| spec.algorithm = Algorithm::TokenBucket, &[]),
+            of(|spec| spec.rate = "11/s".parse().unwrap(), &[]),
+            of(|spec| spec.burst = Some(11), &[]),
+            of(|spec| spec.accuracy = Accuracy::Strict, &[]),
+            of(|spec| spec.accuracy = Accuracy::Bounded { max_overshoot: 0.1 }, &[]),
+            of(|spec| spec.on_partition = OnPartition::Deny, &[]),
+            of(|spec| spec.enforce = false, &[]),
+            of(|spec| spec.max_delay = Some(Nanos::SECOND), &[]),
+            of(|spec| spec.reserve = vec![Reserve { priority: "low".into(), fraction: 0.5 }], &[]),
+            of(|_| {}, &[vip(20)]),
+            of(|_| {}, &[vip(30)]),
+        ];
+        for (place, other) in others.iter().enumerate() {
+            assert!(*other != own && !others[..place].contains(other), "{other}");
+        }
+    }
+}

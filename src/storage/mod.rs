@@ -1,0 +1,4 @@
+//! What a node keeps in its data directory.
+
+pub mod changed_limits;
+pub mod snapshot;

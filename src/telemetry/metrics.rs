@@ -1,0 +1,277 @@
+//! All metrics with their names and help texts.
+//!
+//! The histogram of convergence times lives as long as the process, and the driver counts how long decisions take.
+//! Everything else is read from the node for each scrape and rendered by a new recorder, so that removed limits and
+//! peers disappear from the output.
+
+use std::fmt::Write as _;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use metrics::{
+    Histogram, Label, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
+    with_local_recorder,
+};
+use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use metrics_process::Collector;
+use spillgate_core::decision::Reason;
+use spillgate_core::node::Tally;
+use spillgate_core::view::{PeerState, PeerView};
+
+use crate::cluster::Validity;
+use crate::driver::Durations;
+use crate::redis::{self, Mode};
+use crate::storage::snapshot::Written;
+
+const CONVERGENCE: &str = "spillgate_gossip_convergence_seconds";
+const CONVERGENCE_BUCKETS: [f64; 13] = [0.001, 0.002_5, 0.005, 0.01, 0.015, 0.02, 0.03, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0];
+
+/// The values that are read from the daemon for each scrape.
+#[derive(Debug)]
+pub struct Sample<'a> {
+    /// How long decisions took.
+    pub durations: &'a Durations,
+    /// For each limit: its name, its counts, and the most tokens that the cluster may grant beyond it. The last is NaN
+    /// if the limit is not configured.
+    pub tallies: Vec<(String, Tally, f64)>,
+    /// The peers.
+    pub peers: Vec<PeerView>,
+    /// Keys evicted although some of their tokens were used.
+    pub evictions: u64,
+    /// Bytes of frames sent and received.
+    pub bytes: (u64, u64),
+    /// How the node decides at the moment.
+    pub mode: Mode,
+    /// The central Redis, if one is configured.
+    pub redis: Option<redis::View>,
+    /// Frames dropped because they could not be decoded or did not come from a peer.
+    pub frames_refused: u64,
+    /// The snapshots written to `data_dir`; `None` if it is not set.
+    pub snapshots: Option<Written>,
+    /// For the Redis protocol: open connections, commands by name, and errors.
+    pub resp: (u64, Vec<(&'static str, u64)>, u64),
+    /// How many limits a peer has as well but does not enforce together with this node; `None` without a cluster.
+    pub limits_differing: Option<usize>,
+    /// The validity of this node's certificate; `None` if it has none that expires.
+    pub certificate: Option<Validity>,
+    /// The version that `build_info` shows.
+    pub version: &'static str,
+}
+
+/// The daemon's metrics.
+pub struct Metrics {
+    handle: PrometheusHandle,
+    convergence: Histogram,
+}
+
+impl Default for Metrics {
+    fn default() -> Self {
+        let builder = PrometheusBuilder::new()
+            .set_buckets_for_metric(Matcher::Full(CONVERGENCE.to_owned()), &CONVERGENCE_BUCKETS)
+            .expect("the list of buckets is not empty");
+        let lasting = builder.build_recorder();
+        let handle = lasting.handle();
+        let convergence = with_local_recorder(&lasting, || {
+            describe_histogram!(CONVERGENCE, "Time until all peers have confirmed what this node granted");
+            histogram!(CONVERGENCE)
+        });
+        Self { handle, convergence }
+    }
+}
+
+impl Metrics {
+    /// The histogram of convergence times: how many seconds pass from telling the peers of new grants until all have
+    /// confirmed them.
+    pub const fn convergence(&self) -> &Histogram {
+        &self.convergence
+    }
+
+    /// Merges new samples into the histograms. Call this every few seconds.
+    pub fn upkeep(&self) {
+        self.handle.run_upkeep();
+    }
+
+    /// Renders all metrics in the text format of Prometheus.
+    #[must_use]
+    pub fn render(&self, sample: &Sample<'_>) -> String {
+        let now = PrometheusBuilder::new().build_recorder();
+        with_local_recorder(&now, || {
+            limits(sample);
+            gossip(sample);
+            deciding(sample);
+            snapshots(sample);
+            resp(sample);
+            certificate(sample);
+            process(sample);
+        });
+        let mut text = now.handle().render();
+        text.push_str(&self.handle.render());
+        durations(sample.durations, &mut text);
+        text
+    }
+}
+
+/// Writes the histogram of decision times. The driver fills it, and a recorder can't import a finished histogram.
+fn durations(durations: &Durations, text: &mut String) {
+    const NAME: &str = "spillgate_check_duration_seconds";
+    let (within, all) = durations.within();
+    let steps = within.iter().map(|(longest, n)| (longest.as_secs_f64().to_string(), *n));
+    let _ = writeln!(text, "# HELP {NAME} Time to decide a check, not counting waits and the network");
+    let _ = writeln!(text, "# TYPE {NAME} histogram");
+    for (longest, n) in steps.chain([("+Inf".to_owned(), all)]) {
+        let _ = writeln!(text, "{NAME}_bucket{{le=\"{longest}\"}} {n}");
+    }
+    let _ = writeln!(text, "{NAME}_sum {}\n{NAME}_count {all}\n", durations.total().as_secs_f64());
+}
+
+fn limits(sample: &Sample<'_>) {
+    describe_counter!(
+        "spillgate_checks_total",
+        "Checks by outcome: allowed, would_deny (a dry run), or the refusal reason"
+    );
+    describe_counter!("spillgate_unconfirmed_denials_total", "Checks denied only because peers did not answer in time");
+    describe_gauge!(
+        "spillgate_overshoot_tokens",
+        "The most tokens granted beyond the limit for any key, as far as this node knows"
+    );
+    describe_gauge!(
+        "spillgate_overshoot_bound_tokens",
+        "The most tokens that the cluster may grant beyond the limit while no peer is silent"
+    );
+    describe_gauge!("spillgate_keys", "Keys in the table");
+    describe_counter!(
+        "spillgate_evictions_total",
+        "Keys removed to stay below max_keys although some of their tokens were used"
+    );
+    for (limit, tally, bound) in &sample.tallies {
+        let outcome = |outcome: &'static str, n: u64| {
+            counter!("spillgate_checks_total", "limit" => limit.clone(), "outcome" => outcome).absolute(n);
+        };
+        outcome("allowed", tally.allowed);
+        outcome("would_deny", tally.would_deny);
+        for reason in Reason::ALL {
+            outcome(reason.as_str(), tally.denied[reason as usize]);
+        }
+        let labels = || vec![Label::new("limit", limit.clone())];
+        let unconfirmed = tally.denied[Reason::Unconfirmed as usize];
+        counter!("spillgate_unconfirmed_denials_total", labels()).absolute(unconfirmed);
+        gauge!("spillgate_overshoot_tokens", labels()).set(tally.overshoot);
+        // NaN: limits that callers define have no common bound
+        if !bound.is_nan() {
+            gauge!("spillgate_overshoot_bound_tokens", labels()).set(*bound);
+        }
+        gauge!("spillgate_keys", labels()).set(tally.keys as f64);
+    }
+    counter!("spillgate_evictions_total").absolute(sample.evictions);
+    if let Some(differing) = sample.limits_differing {
+        describe_gauge!(
+            "spillgate_limits_differing",
+            "Limits that this node and a peer have but do not enforce together"
+        );
+        gauge!("spillgate_limits_differing").set(differing as f64);
+    }
+}
+
+fn gossip(sample: &Sample<'_>) {
+    describe_counter!("spillgate_gossip_frames_total", "Frames by peer and direction");
+    describe_counter!("spillgate_gossip_bytes_total", "Bytes of frames by direction");
+    describe_counter!(
+        "spillgate_gossip_lost_frames_total",
+        "Frames sent again because the peer had not confirmed them"
+    );
+    describe_counter!(
+        "spillgate_gossip_refused_frames_total",
+        "Frames dropped because they can't be decoded or do not come from a peer"
+    );
+    describe_gauge!("spillgate_gossip_news_age_seconds", "Time since the peer's last frame");
+    describe_gauge!("spillgate_gossip_round_trip_seconds", "Smoothed round trip to the peer");
+    describe_gauge!("spillgate_clock_offset_seconds", "The peer's wall clock minus this node's, estimated");
+    describe_gauge!("spillgate_members", "Peers by state, without this node");
+    for peer in &sample.peers {
+        let name = peer.replica.node.to_string();
+        let frames = |direction: &'static str, n: u64| {
+            counter!("spillgate_gossip_frames_total", "peer" => name.clone(), "direction" => direction).absolute(n);
+        };
+        frames("sent", peer.frames_sent);
+        frames("received", peer.frames_received);
+        let labels = || vec![Label::new("peer", name.clone())];
+        counter!("spillgate_gossip_lost_frames_total", labels()).absolute(peer.frames_lost);
+        if let Some(age) = peer.news_age {
+            gauge!("spillgate_gossip_news_age_seconds", labels()).set(age.as_secs_f64());
+        }
+        if let Some(round_trip) = peer.round_trip {
+            gauge!("spillgate_gossip_round_trip_seconds", labels()).set(round_trip.as_secs_f64());
+        }
+        if let Some(offset) = peer.clock_offset {
+            gauge!("spillgate_clock_offset_seconds", labels()).set(offset);
+        }
+    }
+    counter!("spillgate_gossip_bytes_total", "direction" => "sent").absolute(sample.bytes.0);
+    counter!("spillgate_gossip_bytes_total", "direction" => "received").absolute(sample.bytes.1);
+    counter!("spillgate_gossip_refused_frames_total").absolute(sample.frames_refused);
+    for state in PeerState::ALL {
+        let count = sample.peers.iter().filter(|p| p.state == state).count();
+        gauge!("spillgate_members", "state" => state.as_str()).set(count as f64);
+    }
+}
+
+fn deciding(sample: &Sample<'_>) {
+    describe_gauge!("spillgate_mode", "1 for the current mode: local, redis or degraded");
+    for mode in Mode::ALL {
+        gauge!("spillgate_mode", "mode" => mode.as_str()).set(f64::from(u8::from(mode == sample.mode)));
+    }
+    let Some(redis) = &sample.redis else { return };
+    describe_counter!("spillgate_redis_requests_total", "Requests to Redis by outcome");
+    describe_counter!("spillgate_redis_switches_total", "Switches to Redis, and back to the nodes");
+    describe_gauge!("spillgate_redis_up", "Whether Redis answers");
+    for (outcome, n) in redis.outcomes {
+        counter!("spillgate_redis_requests_total", "outcome" => outcome.as_str()).absolute(n);
+    }
+    counter!("spillgate_redis_switches_total", "to" => "redis").absolute(redis.switches.0);
+    counter!("spillgate_redis_switches_total", "to" => "local").absolute(redis.switches.1);
+    gauge!("spillgate_redis_up").set(f64::from(u8::from(redis.is_up)));
+}
+
+fn snapshots(sample: &Sample<'_>) {
+    let Some(Written { written, failed, bytes }) = sample.snapshots else { return };
+    describe_counter!("spillgate_snapshots_total", "Snapshots of the table by outcome: written, failed");
+    describe_gauge!("spillgate_snapshot_bytes", "Size of the last snapshot written");
+    for (outcome, n) in [("written", written), ("failed", failed)] {
+        counter!("spillgate_snapshots_total", "outcome" => outcome).absolute(n);
+    }
+    gauge!("spillgate_snapshot_bytes").set(bytes as f64);
+}
+
+fn resp(sample: &Sample<'_>) {
+    describe_gauge!("spillgate_resp_connections", "Open connections of the Redis protocol");
+    describe_counter!("spillgate_resp_commands_total", "Commands of the Redis protocol");
+    describe_counter!("spillgate_resp_errors_total", "Commands of the Redis protocol answered with an error");
+    let (connections, commands, errors) = &sample.resp;
+    gauge!("spillgate_resp_connections").set(*connections as f64);
+    for (command, n) in commands {
+        counter!("spillgate_resp_commands_total", "command" => *command).absolute(*n);
+    }
+    counter!("spillgate_resp_errors_total").absolute(*errors);
+}
+
+fn certificate(sample: &Sample<'_>) {
+    let Some(validity) = sample.certificate else { return };
+    describe_gauge!(
+        "spillgate_certificate_expiry_timestamp_seconds",
+        "When this node's certificate expires, as Unix time"
+    );
+    describe_gauge!(
+        "spillgate_certificate_renewal_due_timestamp_seconds",
+        "When this node's certificate should have been renewed, as Unix time"
+    );
+    let unix = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+    gauge!("spillgate_certificate_expiry_timestamp_seconds").set(unix(validity.end));
+    gauge!("spillgate_certificate_renewal_due_timestamp_seconds").set(unix(validity.renewal_due()));
+}
+
+fn process(sample: &Sample<'_>) {
+    describe_gauge!("spillgate_build_info", "Always 1; the version is the label");
+    gauge!("spillgate_build_info", "version" => sample.version).set(1.0);
+    let collector = Collector::default();
+    collector.describe();
+    collector.collect();
+}
