@@ -78,7 +78,7 @@ mod tests {
         let (mut pty, pts) = pty_process::blocking::open().unwrap();
         pty.resize(pty_process::Size::new(100, 200)).unwrap();
         let command = pty_process::blocking::Command::new(std::env::current_exe().unwrap());
-        let arguments = ["--exact", "--ignored", "--nocapture", "top::terminal::tests::in_a_process_that_panics"];
+        let arguments = ["--exact", "--ignored", "--nocapture", "cli::top::terminal::tests::in_a_process_that_panics"];
         let mut child = command.args(arguments).spawn(pts).unwrap();
         let [rows, columns] = [100, 200].map(|n| NonZeroU16::new(n).unwrap());
         let mut parser = vt100::Parser::new(rows, columns, 0);
