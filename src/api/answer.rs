@@ -63,6 +63,18 @@ pub fn charged(answer: Answer<'_>, left: i64, windowed: impl Fn(LimitRef<'_>) ->
     response
 }
 
+/// The response to a count, after which the key has `used` that many tokens.
+pub fn counted(answer: Answer<'_>, used: u64, windowed: impl Fn(LimitRef<'_>) -> bool) -> axum::http::Response<Bytes> {
+    let mut text = Vec::with_capacity(256);
+    answer.json(&mut text);
+    text.pop();
+    numbered(br#","used":"#, used, &mut text);
+    text.push(b'}');
+    let mut response = of_json(text);
+    describe(response.headers_mut(), &[answer], answer.retry_after(), windowed);
+    response
+}
+
 /// The response to several checks, in their order. `windowed` returns whether a limit uses windows.
 pub fn many(
     answers: &[Answer<'_>],

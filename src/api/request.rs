@@ -137,7 +137,7 @@ pub fn batch(body: &[u8]) -> Result<Batch<'_>, Problem> {
     Ok(Batch { checks, mode })
 }
 
-/// Reads the body of `POST /v1/charge`.
+/// Reads the body of `POST /v1/charge` or `POST /v1/count`.
 ///
 /// # Errors
 /// A [`Problem`] that names the member and the value.
@@ -273,9 +273,8 @@ impl RuleBody {
 }
 
 fn algorithm(given: Option<&str>) -> Result<Algorithm, Problem> {
-    use Algorithm::{FixedWindow, LeakyBucket, SlidingWindow, TokenBucket};
-    let all = [TokenBucket, LeakyBucket, FixedWindow, SlidingWindow];
-    let Some(given) = given else { return Ok(TokenBucket) };
+    let all = Algorithm::ALL;
+    let Some(given) = given else { return Ok(Algorithm::TokenBucket) };
     all.into_iter().find(|a| a.as_str() == given).ok_or_else(|| {
         let known = all.map(Algorithm::as_str).join(", ");
         invalid(format!("algorithm {:?} must be one of {known}", shorten(given)))

@@ -66,7 +66,7 @@ pub struct ServeArgs {
     #[arg(long, value_name = "FILE", env = "SPILLGATE_SECRET_FILE")]
     pub secret_file: Option<PathBuf>,
     /// A limit; repeatable. It replaces the configuration file's limit of that name. Keys: algorithm (token-bucket,
-    /// leaky-bucket, fixed-window, sliding-window) and accuracy (strict, bounded, gossip).
+    /// leaky-bucket, fixed-window, sliding-window, expiring-counter) and accuracy (strict, bounded, gossip).
     #[arg(
         long,
         value_name = "NAME=RATE[:BURST][,KEY=VALUE]",

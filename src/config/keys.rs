@@ -202,10 +202,12 @@ static LIMIT: &[Key] = &[
             Algorithm::LeakyBucket.as_str(),
             Algorithm::FixedWindow.as_str(),
             Algorithm::SlidingWindow.as_str(),
+            Algorithm::ExpiringCounter.as_str(),
         ]),
         "How tokens are counted. token-bucket: bursts, then the rate. leaky-bucket: an even flow, for which requests \
          may have to wait. fixed-window: a number of tokens per window of the clock. sliding-window: the same, but \
-         without a jump at the window's edge.",
+         without a jump at the window's edge. expiring-counter: a number of tokens in a window that begins with \
+         a key's first request.",
     )
     .defaults_to("\"token-bucket\""),
     key(

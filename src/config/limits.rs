@@ -73,7 +73,7 @@ fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>) -> Option<Limi
 }
 
 fn read_rule(section: &Section<'_>) -> Option<RuleSpec> {
-    let algorithm = word(section, "algorithm", ALGORITHMS, Algorithm::as_str).unwrap_or(Algorithm::TokenBucket);
+    let algorithm = word(section, "algorithm", Algorithm::ALL, Algorithm::as_str).unwrap_or(Algorithm::TokenBucket);
     let rate = section.rate("rate");
     let burst = section.count("burst");
     let accuracy = read_accuracy(section);
@@ -94,8 +94,6 @@ fn read_rule(section: &Section<'_>) -> Option<RuleSpec> {
     Some(spec)
 }
 
-const ALGORITHMS: [Algorithm; 4] =
-    [Algorithm::TokenBucket, Algorithm::LeakyBucket, Algorithm::FixedWindow, Algorithm::SlidingWindow];
 const ON_PARTITIONS: [OnPartition; 3] = [OnPartition::Share, OnPartition::Continue, OnPartition::Deny];
 
 /// Returns the element of `all` whose name in the core is the value of `key`.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use spillgate_core::limit::{Accuracy, Limit};
+use spillgate_core::limit::{Accuracy, Algorithm, Limit};
 use spillgate_core::time::Nanos;
 
 use super::{ClusterSection, Config, CredentialFiles, HttpConfig, RedisSection};
@@ -105,6 +105,7 @@ impl fmt::Display for LimitLine<'_> {
         write!(f, "{} {}", spec.algorithm.as_str(), spec.rate)?;
         match spec.algorithm.windowed() {
             false => write!(f, ", burst {}", rule.capacity())?,
+            true if spec.algorithm == Algorithm::ExpiringCounter => {}
             true if DAY.0.is_multiple_of(spec.rate.period().0) => f.write_str(", windows aligned to UTC")?,
             true => f.write_str(", windows counted from Thursday 1970-01-01 00:00 UTC")?,
         }

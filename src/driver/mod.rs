@@ -194,6 +194,16 @@ impl Driver {
         charged
     }
 
+    /// Takes the cost of a check that was `refused`, as [`Driver::charge`] does.
+    ///
+    /// # Errors
+    /// [`CheckError`]. Nothing was changed then.
+    pub fn count_refused(&self, check: &Check<'_>, refused: &Decision) -> Result<(Decision, i64), CheckError> {
+        let counted = self.0.node.count_refused(check, refused, self.now());
+        self.hurry();
+        counted
+    }
+
     /// Gives tokens back.
     ///
     /// # Errors

@@ -57,6 +57,7 @@ pub(super) struct Scripts {
     leaky_bucket: Script,
     fixed_window: Script,
     sliding_window: Script,
+    expiring_counter: Script,
     /// All algorithms in one script, for several limits at once.
     several: Script,
     pub(super) presence: Script,
@@ -79,7 +80,8 @@ impl Scripts {
             leaky_bucket: script!("leaky_bucket"),
             fixed_window: script!("fixed_window"),
             sliding_window: script!("sliding_window"),
-            several: script!("token_bucket", "leaky_bucket", "fixed_window", "sliding_window"),
+            expiring_counter: script!("expiring_counter"),
+            several: script!("token_bucket", "leaky_bucket", "fixed_window", "sliding_window", "expiring_counter"),
             presence: Script::new(include_str!("scripts/presence.lua")),
         }
     }
@@ -92,6 +94,7 @@ impl Scripts {
                 Algorithm::LeakyBucket => &self.leaky_bucket,
                 Algorithm::FixedWindow => &self.fixed_window,
                 Algorithm::SlidingWindow => &self.sliding_window,
+                Algorithm::ExpiringCounter => &self.expiring_counter,
             },
             _ => &self.several,
         }

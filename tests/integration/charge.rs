@@ -26,3 +26,27 @@ async fn a_charge_is_taken_in_full_and_a_peek_is_refused_until_it_is_paid_for() 
     let answer = daemon.connect().await.ask("POST", "/v1/charge", &from_a_page, br#"{"limit":"api","key":"k"}"#).await;
     answer.assert_problem(403, "forbidden", &[]);
 }
+
+#[tokio::test]
+async fn a_count_includes_denied_requests_and_keeps_its_window_until_a_reset() {
+    let daemon = start().await;
+    let limit = json!({"name": "login", "rate": "2/h", "algorithm": "expiring-counter"});
+    let post =
+        async |path, cost: u64| daemon.post(path, json!({"limit": limit, "key": "k", "cost": cost})).await.unwrap();
+    let count = async |cost| {
+        let answer = post("/v1/count", cost).await;
+        let number = |name: &str| answer[name].as_u64().unwrap();
+        (answer["allowed"] == true, number("used"), number("reset_after_ms"))
+    };
+    assert_eq!(count(0).await, (true, 0, 0));
+    assert_eq!(count(1).await, (true, 1, 3_600_000));
+    for (cost, allowed, used) in [(1, true, 2), (1, false, 3), (5, false, 8), (0, false, 8)] {
+        let answer = count(cost).await;
+        assert_eq!((answer.0, answer.1), (allowed, used));
+    }
+    assert_eq!(post("/v1/refund", 9).await["refunded"], 8);
+    assert!(matches!(count(0).await, (true, 0, 3_000_000..=3_600_000)));
+    daemon.post("/v1/reset", json!({"limit": limit, "key": "k"})).await.unwrap();
+    assert_eq!(count(0).await, (true, 0, 0));
+    assert_eq!(count(3).await, (false, 3, 3_600_000));
+}

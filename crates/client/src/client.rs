@@ -11,7 +11,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 
 use crate::message::fitting;
-use crate::{Check, Decision, Decisions, Limit, Mode, Refund};
+use crate::{Check, Counted, Decision, Decisions, Limit, Mode, Refund};
 
 /// What a check returns if no daemon responds in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -124,6 +124,11 @@ impl Client {
     /// become negative.
     pub async fn charge(&self, limit: impl Into<Limit>, key: &str, cost: u64) -> Result<Decision, Error> {
         Ok(self.post("/v1/charge", &json!({ "limit": limit.into(), "key": fitting(key), "cost": cost }), 0).await?.0)
+    }
+
+    /// Checks whether a request is allowed, and takes its tokens even if it is not.
+    pub async fn count(&self, limit: impl Into<Limit>, key: &str, cost: u64) -> Result<Counted, Error> {
+        Ok(self.post("/v1/count", &json!({ "limit": limit.into(), "key": fitting(key), "cost": cost }), 0).await?.0)
     }
 
     /// Gives tokens back.

@@ -16,4 +16,4 @@ mod message;
 
 pub use client::{Client, Error, Unavailable};
 pub use layer::{RateLimit, RateLimited, address_key};
-pub use message::{Check, Decision, Decisions, Limit, Mode, Refund, Rule};
+pub use message::{Check, Counted, Decision, Decisions, Limit, Mode, Refund, Rule};

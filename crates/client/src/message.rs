@@ -138,6 +138,16 @@ pub struct Decision {
     pub reason: Option<String>,
 }
 
+/// The answer to a count.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Counted {
+    /// Whether the request was within the limit.
+    #[serde(flatten)]
+    pub decision: Decision,
+    /// The key's count, with this request. It can exceed the capacity.
+    pub used: u64,
+}
+
 /// Whether each of several checks is granted by itself, or either all or none.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]

@@ -120,7 +120,8 @@ pub struct Decision {
     /// How long to wait before a retry; [`Nanos::MAX`] if no retry can succeed. Zero if allowed, except for a request
     /// of cost 0 that found no tokens: then it is the time until the next one.
     pub retry_after: Nanos,
-    /// The time until the whole capacity is available if no tokens are taken.
+    /// The time until the whole capacity is available if no tokens are taken. For an expiring counter, the time until
+    /// its window ends, even if all tokens were refunded.
     pub reset_after: Nanos,
     /// How long the caller should delay the request, under a leaky bucket.
     pub delay: Nanos,

@@ -1,4 +1,4 @@
-//! Handles the two check requests, from the body to the response.
+//! Handles the requests that check, from the body to the response.
 
 use axum::http::Response;
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use crate::api::Api;
 use crate::api::answer::{self, Answer};
 use crate::api::ask::refuse_mistake;
 use crate::api::problem::Problem;
-use crate::api::request::{self, CheckRequest};
+use crate::api::request::{self, CheckRequest, Target};
 use crate::api::server::cork::Eof;
 
 /// Answers the check in `body`. At `eof` the client may have disconnected, and the wait that it asked for ends.
@@ -25,6 +25,19 @@ pub async fn decide<'b>(api: &Api, body: &'b [u8], eof: Option<&Eof>) -> Result<
     let decision = api.check(&wanted, eof).await?;
     refuse_mistake(wanted.limit.as_ref().name(), &decision)?;
     Ok((wanted, decision))
+}
+
+/// Answers the check in `body`, and counts its cost even if it is denied.
+pub async fn count(api: &Api, body: &[u8]) -> Result<Response<Bytes>, Problem> {
+    let Target { limit, key, cost } = request::charge(body)?;
+    let wanted = CheckRequest { limit, key, cost, wait: Nanos::ZERO, priority: "normal".into() };
+    let decision = api.check(&wanted, None).await?;
+    let (decision, left) = match decision.reason {
+        None => (decision, decision.remaining.cast_signed()),
+        Some(_) => api.driver.count_refused(&wanted.check(), &decision).map_err(|e| api.problem(&e))?,
+    };
+    let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
+    Ok(answer::counted(answer, decision.capacity.saturating_sub_signed(left), |limit| api.is_windowed(limit)))
 }
 
 /// Answers the batch of checks in `body`; `eof` works as in [`one`].

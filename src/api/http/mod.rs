@@ -133,6 +133,7 @@ fn router(api: Arc<Api>) -> Router {
     let token = api.token.clone();
     let control = Router::new()
         .route("/v1/charge", post(charge))
+        .route("/v1/count", post(count))
         .route("/v1/refund", post(refund))
         .route("/v1/reset", post(reset))
         .route("/v1/reload", post(reload))
@@ -214,6 +215,11 @@ async fn charge(State(api): Shared, request: Request<Body>) -> Answered {
     let (decision, left) = api.driver.charge(limit.as_ref(), &key, cost).map_err(|e| api.problem(&e))?;
     let answer = Answer { limit: limit.as_ref(), key: &key, decision: &decision };
     Ok(answer::charged(answer, left, |limit| api.is_windowed(limit)).map(Body::from))
+}
+
+async fn count(State(api): Shared, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    checks::count(&api, &body).await.map(|r| r.map(Body::from))
 }
 
 async fn refund(State(api): Shared, request: Request<Body>) -> Answered {

@@ -31,7 +31,7 @@ for i, key in ipairs(KEYS) do
     if a.first == 1 or not known then
       algorithm.know(s, a)
     end
-    s.dirty = (known and a.first == 1) or s.used > 0 and not known
+    s.dirty = s.moved or (known and a.first == 1) or s.used > 0 and not known
     states[key] = s
   end
   if a.owed ~= 0 then

@@ -1,16 +1,18 @@
-//! The four algorithms.
+//! The five algorithms.
 //!
 //! A [`Meter`] counts the tokens of one key, in the whole limit or in a node's slice of it. The capacity is passed with
 //! every call, because it changes when shares move between nodes. However a limit is divided, the meters of its slices
 //! together never grant more than one meter for the whole limit.
 
 mod bucket;
+mod counter;
 #[cfg(test)]
 mod tests;
 pub mod usage;
 mod window;
 
 pub use bucket::Bucket;
+pub use counter::{Expiring, Span};
 pub use window::{CLOCK_TOLERANCE, Parts, Window};
 
 use crate::amount::Amount;
@@ -29,6 +31,8 @@ pub enum Meter {
     Fixed(Window<[Amount; 1]>),
     /// Sliding window: the current tenth of it and the ten before.
     Sliding(Window<Parts>),
+    /// Expiring counter: one part, whose number is a [`Span`].
+    Expiring(Expiring),
 }
 
 impl Meter {
@@ -39,6 +43,7 @@ impl Meter {
             Algorithm::TokenBucket | Algorithm::LeakyBucket => Self::Bucket(Bucket::new(capacity, now.at)),
             Algorithm::FixedWindow => Self::Fixed(Window::new([Amount::ZERO], now.wall / rule.part())),
             Algorithm::SlidingWindow => Self::Sliding(Window::new(Parts::default(), now.wall / rule.part())),
+            Algorithm::ExpiringCounter => Self::Expiring(Expiring::default()),
         }
     }
 
@@ -50,6 +55,7 @@ impl Meter {
             Self::Bucket(m) => m.level(rule.fill(), capacity, now.at),
             Self::Fixed(m) => capacity - m.used(rule, now),
             Self::Sliding(m) => capacity - m.used(rule, now),
+            Self::Expiring(m) => capacity - m.used(now),
         };
         level.max(-DEBT_MAX)
     }
@@ -61,6 +67,7 @@ impl Meter {
             Self::Bucket(_) => {}
             Self::Fixed(m) => m.roll(rule, now),
             Self::Sliding(m) => m.roll(rule, now),
+            Self::Expiring(m) => m.roll(rule, now),
         }
     }
 
@@ -71,6 +78,7 @@ impl Meter {
             Self::Bucket(m) => m.spend(rule.fill(), capacity, now.at, level, amount),
             Self::Fixed(m) => m.spend(rule, now, amount),
             Self::Sliding(m) => m.spend(rule, now, amount),
+            Self::Expiring(m) => m.spend(rule, now, amount),
         }
     }
 
@@ -83,13 +91,14 @@ impl Meter {
     }
 
     /// Sets the level, at most to the capacity. In a window, a lower level counts as tokens taken now, and a higher one
-    /// cancels the newest uses first.
+    /// cancels the newest uses first. An expiring counter stays full unless its window is running.
     pub fn set(&mut self, rule: &Rule, capacity: Amount, now: Now, level: Amount) {
         let level = level.min(capacity);
         match self {
             Self::Bucket(m) => m.set(level, now.at),
             Self::Fixed(m) => m.set(rule, now, capacity - level),
             Self::Sliding(m) => m.set(rule, now, capacity - level),
+            Self::Expiring(m) => m.set(rule, now, capacity - level),
         }
     }
 
@@ -107,6 +116,9 @@ impl Meter {
         }
         let used = capacities.0 - self.level(from, capacities.0, now);
         *self = Self::full(to, capacities.1, now);
+        if used > Amount::SLACK {
+            self.set_span(Span::default().begun(to, now));
+        }
         self.set(to, capacities.1, now, capacities.1 - used);
     }
 
@@ -120,13 +132,14 @@ impl Meter {
             Self::Bucket(m) => m.wait_for(rule.fill(), capacity, now.at, amount),
             Self::Fixed(m) => m.wait_for(rule, now, capacity - amount),
             Self::Sliding(m) => m.wait_for(rule, now, capacity - amount),
+            Self::Expiring(m) => m.wait_for(rule, now, capacity - amount),
         }
     }
 
-    /// The number of the window, counted from the Unix epoch; `None` for a bucket.
+    /// The number of the window, counted from the Unix epoch; `None` for a bucket and for an expiring counter.
     #[must_use]
     pub fn window(&self, rule: &Rule, now: Now) -> Option<u64> {
-        let windowed = !matches!(self, Self::Bucket(_));
+        let windowed = matches!(self, Self::Fixed(_) | Self::Sliding(_));
         windowed.then(|| self.stamp(rule, now).saturating_mul(rule.part()) / rule.rate().period().0)
     }
 
@@ -138,6 +151,21 @@ impl Meter {
             Self::Bucket(_) => 0,
             Self::Fixed(m) => m.present(rule, now),
             Self::Sliding(m) => m.present(rule, now),
+            Self::Expiring(m) => m.span.at(rule, now).0,
+        }
+    }
+
+    /// The window of an expiring counter, as it was at the last change. `None` for other algorithms.
+    #[must_use]
+    #[inline(always)]
+    pub const fn span(&self) -> Option<Span> {
+        if let Self::Expiring(m) = self { Some(m.span) } else { None }
+    }
+
+    /// Replaces the window of an expiring counter. Used tokens stay used if the new one is running.
+    pub fn set_span(&mut self, span: Span) {
+        if let Self::Expiring(m) = self {
+            *m = Expiring::new(span, m.used);
         }
     }
 
@@ -149,6 +177,7 @@ impl Meter {
             Self::Bucket(_) => true,
             Self::Fixed(m) => m.is_current(rule, now),
             Self::Sliding(m) => m.is_current(rule, now),
+            Self::Expiring(m) => m.span.at(rule, now) == m.span,
         }
     }
 
@@ -160,6 +189,7 @@ impl Meter {
             Self::Bucket(_) => (0, &[]),
             Self::Fixed(m) => m.uses(),
             Self::Sliding(m) => m.uses(),
+            Self::Expiring(m) => (m.span.0, std::slice::from_ref(&m.used)),
         }
     }
 
@@ -168,6 +198,7 @@ impl Meter {
             Self::Bucket(_) => (0, &mut []),
             Self::Fixed(m) => m.uses_mut(),
             Self::Sliding(m) => m.uses_mut(),
+            Self::Expiring(m) => (m.span.0, std::slice::from_mut(&mut m.used)),
         }
     }
 
@@ -190,7 +221,7 @@ impl Meter {
     /// begun by this node's clock. The tokens count as used until then.
     pub fn keep_for(&mut self, rule: &Rule, now: Now, stamp: u64, amount: Amount) {
         match self {
-            Self::Bucket(_) => {}
+            Self::Bucket(_) | Self::Expiring(_) => {}
             Self::Fixed(m) => m.keep_for(rule, now, stamp, amount),
             Self::Sliding(m) => m.keep_for(rule, now, stamp, amount),
         }

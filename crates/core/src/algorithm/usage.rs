@@ -2,9 +2,9 @@
 
 use bincode::{Decode, Encode};
 
-use super::{Bucket, Meter};
+use super::{Bucket, Expiring, Meter, Span};
 use crate::amount::Amount;
-use crate::limit::Rule;
+use crate::limit::{Algorithm, Rule};
 use crate::time::{Nanos, Now};
 
 /// The exact state of a meter for a whole limit.
@@ -32,6 +32,9 @@ impl Reading {
         if !rule.algorithm().windowed() {
             return Meter::Bucket(Bucket::new(self.level.min(rule.whole()), now.at));
         }
+        if rule.algorithm() == Algorithm::ExpiringCounter {
+            return Meter::Expiring(Expiring::new(Span(self.part), self.uses.first().copied().unwrap_or_default()));
+        }
         let mut meter = Meter::full(rule, rule.whole(), Now { wall: self.part.saturating_mul(rule.part()), ..now });
         meter.uses_mut().1.iter_mut().zip(&self.uses).for_each(|(used, read)| *used = *read);
         meter
@@ -43,7 +46,8 @@ impl Reading {
 pub enum Used {
     /// For a bucket, the nanoseconds until it is full again. Whole tokens would be less exact.
     Bucket(u64),
-    /// For a window, its number, the tokens used in it, and those used in the window before.
+    /// For a window, its number, the tokens used in it, and those used in the window before. The number of
+    /// an expiring counter's window is its [`Span`].
     Window(u64, u64, u64),
 }
 
@@ -56,6 +60,7 @@ pub fn used(meter: &Meter, rule: &Rule, now: Now, level: Amount) -> Used {
     match meter {
         Meter::Bucket(_) => Used::Bucket(rule.fill().time_for(rule.whole(), missing).0),
         Meter::Fixed(_) => Used::Window(number, missing.ceil(), 0),
+        Meter::Expiring(m) => Used::Window(m.span.0, missing.ceil(), 0),
         Meter::Sliding(m) => {
             let first = (number * period).div_ceil(rule.part());
             let present = m.used_from(rule, now, first).min(missing);
@@ -75,6 +80,9 @@ pub fn meter_for(rule: &Rule, now: Now, used: Used) -> Option<Meter> {
         }
         (Meter::Fixed(m), Used::Window(number, used, previous)) => m.restore(rule, number, used, previous),
         (Meter::Sliding(m), Used::Window(number, used, previous)) => m.restore(rule, number, used, previous),
+        (Meter::Expiring(m), Used::Window(span, used, _)) => {
+            *m = Expiring::new(Span(span).at(rule, now), Amount::tokens(used));
+        }
         _ => return None,
     }
     Some(meter)
@@ -85,7 +93,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::limit::{Algorithm, Origin, RuleSpec};
+    use crate::limit::{Origin, RuleSpec};
     use crate::time::Instant;
 
     const NOON: u64 = 20_000 * 86_400_000_000_000 + 43_200_000_000_000;
@@ -95,7 +103,7 @@ mod tests {
         /// monotonic clock does not matter.
         #[test]
         fn a_restart_adds_no_tokens(
-            which in 0..4usize, spent in 0..3000u64, down in 0..200_000_000_000_000u64, up in 0..86_400_000_000_000u64,
+            which in 0..Algorithm::ALL.len(), spent in 0..3000u64, down in 0..200_000_000_000_000u64, up in 0..86_400_000_000_000u64,
         ) {
             let algorithm = Algorithm::ALL[which];
             let mut spec = RuleSpec::new(algorithm, "1000/d".parse().expect("a rate"));

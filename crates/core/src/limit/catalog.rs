@@ -25,7 +25,7 @@ pub struct Describe {
     pub limit: String,
     /// Whether the rule came with a request.
     pub inline: bool,
-    /// 0 token bucket, 1 leaky bucket, 2 fixed window, 3 sliding window.
+    /// 0 token bucket, 1 leaky bucket, 2 fixed window, 3 sliding window, 4 expiring counter.
     pub algorithm: u8,
     /// Tokens a period.
     pub tokens: u64,
@@ -98,6 +98,7 @@ impl Catalog {
             1 => Algorithm::LeakyBucket,
             2 => Algorithm::FixedWindow,
             3 => Algorithm::SlidingWindow,
+            4 => Algorithm::ExpiringCounter,
             _ => return None,
         };
         let rate = Rate::new(describe.tokens, Nanos(describe.period)).ok()?;
@@ -140,6 +141,7 @@ pub fn describe(rule: &Rule) -> Describe {
             Algorithm::LeakyBucket => 1,
             Algorithm::FixedWindow => 2,
             Algorithm::SlidingWindow => 3,
+            Algorithm::ExpiringCounter => 4,
         },
         tokens: rule.rate().tokens(),
         period: rule.rate().period().0,

@@ -29,16 +29,19 @@ pub enum Algorithm {
     FixedWindow,
     /// At most `rate` tokens in any span as long as the window, counted in tenths of it.
     SlidingWindow,
+    /// At most `rate` tokens in a window that begins with a key's first request.
+    ExpiringCounter,
 }
 
 impl Algorithm {
     /// Every algorithm.
-    pub const ALL: [Self; 4] = [Self::TokenBucket, Self::LeakyBucket, Self::FixedWindow, Self::SlidingWindow];
+    pub const ALL: [Self; 5] =
+        [Self::TokenBucket, Self::LeakyBucket, Self::FixedWindow, Self::SlidingWindow, Self::ExpiringCounter];
 
     /// Whether it counts by windows of wall time rather than by a refilling bucket.
     #[must_use]
     pub const fn windowed(self) -> bool {
-        matches!(self, Self::FixedWindow | Self::SlidingWindow)
+        matches!(self, Self::FixedWindow | Self::SlidingWindow | Self::ExpiringCounter)
     }
 
     /// The name in configuration and answers.
@@ -49,6 +52,7 @@ impl Algorithm {
             Self::LeakyBucket => "leaky-bucket",
             Self::FixedWindow => "fixed-window",
             Self::SlidingWindow => "sliding-window",
+            Self::ExpiringCounter => "expiring-counter",
         }
     }
 }
@@ -319,11 +323,13 @@ impl Rule {
         self.part
     }
 
-    /// Whether both rules count in the same way over time: as buckets, or in the same parts of the same window.
+    /// Whether both rules count in the same way over time: as buckets, as expiring counters, or in the same parts of
+    /// the same window.
     #[must_use]
     pub fn has_same_parts(&self, other: &Self) -> bool {
         match (self.algorithm().windowed(), other.algorithm().windowed()) {
             (false, false) => true,
+            _ if self.algorithm() == Algorithm::ExpiringCounter => other.algorithm() == Algorithm::ExpiringCounter,
             _ => (self.algorithm(), self.part) == (other.algorithm(), other.part),
         }
     }

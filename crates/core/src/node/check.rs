@@ -149,24 +149,54 @@ impl Node {
     /// # Errors
     /// [`CheckError`]; nothing was changed then.
     pub fn charge(&self, limit: LimitRef<'_>, key: &str, cost: u64, now: Now) -> Result<(Decision, i64), CheckError> {
+        self.take_in_full(limit, key, cost, None, now)
+    }
+
+    /// Takes the cost of a check that was `refused`, as [`Self::charge`] does. Returns the refusal as it stands then,
+    /// and what is left.
+    ///
+    /// # Errors
+    /// [`CheckError`]; nothing was changed then.
+    pub fn count_refused(
+        &self,
+        check: &Check<'_>,
+        refused: &Decision,
+        now: Now,
+    ) -> Result<(Decision, i64), CheckError> {
+        self.take_in_full(check.limit, check.key, check.cost, Some(refused), now)
+    }
+
+    fn take_in_full(
+        &self,
+        limit: LimitRef<'_>,
+        key: &str,
+        cost: u64,
+        refused: Option<&Decision>,
+        now: Now,
+    ) -> Result<(Decision, i64), CheckError> {
         validate(key, cost)?;
         let id = self.key_id(limit, key);
         let mut shard = self.shard(id).lock();
         let rule = limit.rule(&shard.catalog, key)?;
         if rule.rate().is_fixed() {
-            let decision = Decision { allowed: true, reason: None, ..fixed(rule, cost) };
+            let decision = refused.copied().unwrap_or(Decision { allowed: true, reason: None, ..fixed(rule, cost) });
             return Ok((decision, decision.remaining.cast_signed()));
         }
         let place = shard.locate(id, limit, key, now)?;
         let levels = shard.at(place, now).levels(now);
         shard.grant(place, cost, Amount::tokens(cost), levels, now);
         let entry = shard.at(place, now);
-        entry.slice.demand.add(now.at, cost);
+        if refused.is_none() {
+            entry.slice.demand.add(now.at, cost);
+        }
         self.cover_debt(entry, now);
-        let (levels, outcome) = (entry.levels(now), Outcome { cost, reserved: 0, reason: None });
+        let (levels, outcome) =
+            (entry.levels(now), Outcome { cost, reserved: 0, reason: refused.and_then(|d| d.reason) });
         let decision = self.decided(entry, levels, outcome, now, self.standing_at(now));
         let (tally, enforced) = (entry.tally, entry.rule.spec().enforce);
-        count(&mut shard, tally, &decision, Attempt::First, enforced);
+        if refused.is_none() {
+            count(&mut shard, tally, &decision, Attempt::First, enforced);
+        }
         Ok((decision, levels.total.floor()))
     }
 }

@@ -148,6 +148,9 @@ impl Node {
                     let entry = shard.entry_for(key, rule, now);
                     let is_current = entry.follow_reset(piece.reset, stage, now);
                     take_piece(entry, &piece, rule, is_current, now);
+                    if entry.has_announcement() {
+                        shard.note_urgent(key);
+                    }
                     shard.note_surplus(key, now);
                 }
                 if let (Some(entry), Some(left)) = (shard.find(key, now), piece.left) {
@@ -218,8 +221,12 @@ impl Node {
         // a peer that is back may pay a debt that a central store has left
         self.cover_debt(entry, now);
         let (level, tally) = (entry.levels(now).total, entry.tally);
+        let has_announcement = entry.has_announcement();
         if !entry.rule.is_sliced() && level < before {
             shard.tallies.note_debt(tally, -level);
+        }
+        if has_announcement {
+            shard.note_urgent(key);
         }
         level > before
     }

@@ -57,6 +57,7 @@ impl Node {
             _ => Nanos::ZERO,
         };
         let mut reset_after = entry.known().wait_for(rule, rule.whole(), now, rule.whole());
+        reset_after = reset_after.max(entry.window_left(now));
         if reset_after == Nanos::ZERO && remaining < rule.capacity() {
             reset_after = entry.wait_for(entry.capacity(), now);
         }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::cluster::Cluster;
 use super::{Node, Outbox};
+use crate::algorithm::Span;
 use crate::amount::Amount;
 use crate::limit::Rule;
 use crate::link::Link;
@@ -186,5 +187,8 @@ pub(super) fn take_piece(entry: &mut Entry, piece: &Piece, of: &Rule, is_current
     // while a limit is being changed, the sender may have another capacity, and used tokens must stay used
     let used = if is_current { (part_of(of.whole(), share) - piece.amount).max(Amount::ZERO) } else { Amount::ZERO };
     let stamp = if entry.rule.has_same_parts(of) { piece.stamp } else { 0 };
+    if is_current {
+        entry.merge_window(Span(stamp), now);
+    }
     entry.slice.add(&entry.rule, now, share, part_of(entry.rule.whole(), share) - used, stamp);
 }

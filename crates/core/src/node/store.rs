@@ -109,6 +109,7 @@ impl Node {
             return Ok(decision);
         }
         let place = shard.locate(id, check.limit, check.key, now)?;
+        shard.at(place, now).follow_store(now, reply.used);
         let levels = shard.at(place, now).levels(now);
         if granted > 0 {
             shard.grant(place, granted, Amount::tokens(granted), levels, now);
@@ -139,6 +140,7 @@ impl Node {
     ) -> Decision {
         let (rule, now) = (&query.rule, Now { wall: reply.wall, ..now });
         let mut entry = Entry::new(query.key, Arc::clone(rule), WHOLE, &Steps::new(WHOLE), now);
+        entry.follow_store(now, reply.used);
         entry.align(now, reply.used);
         let (levels, reason) = (entry.levels(now), (!reply.granted).then_some(Reason::OverLimit));
         let outcome = Outcome { cost: check.cost, reserved: query.reserved, reason };

@@ -13,7 +13,7 @@ pub use self::demand::Demand;
 pub use self::search::Search;
 use self::share::{Share, WHOLE, part_of};
 pub(crate) use self::steps::{Change, Step, Steps};
-use crate::algorithm::Meter;
+use crate::algorithm::{Meter, Span};
 use crate::amount::Amount;
 use crate::limit::Rule;
 use crate::time::{Nanos, Now};
@@ -70,6 +70,11 @@ impl Slice {
     /// See [`Meter::roll`].
     pub fn roll(&mut self, rule: &Rule, now: Now) {
         self.meter.roll(rule, now);
+    }
+
+    /// See [`Meter::set_span`].
+    pub fn set_span(&mut self, span: Span) {
+        self.meter.set_span(span);
     }
 
     /// Cuts off a piece, and returns the part of the window that its tokens belong to.

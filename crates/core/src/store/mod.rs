@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::amount::Amount;
 use crate::key::KeyId;
-use crate::limit::Rule;
+use crate::limit::{Algorithm, Rule};
 use crate::time::Now;
 
 /// The usage of a limit.
@@ -19,7 +19,8 @@ pub enum StoreUsage {
     Bucket(f64),
     /// For a window.
     Window {
-        /// Its number, counted from the Unix epoch. For a sliding window, the number of its current tenth.
+        /// Its number, counted from the Unix epoch. For a sliding window, the number of its current tenth. For an
+        /// expiring counter, the milliseconds until it ends, or 0 if none is running.
         number: u64,
         /// The tokens used in it. For a sliding window, all that still count.
         current: u64,
@@ -73,12 +74,13 @@ pub struct Account {
 }
 
 impl StoreUsage {
-    /// The usage of a limit that has `level` left.
+    /// The usage of a limit that has `level` left. An expiring counter has no running window.
     #[must_use]
     pub fn of(rule: &Rule, level: Amount, now: Now) -> Self {
         let missing = (rule.whole() - level).max(Amount::ZERO);
         if rule.algorithm().windowed() {
-            return Self::Window { number: now.wall / rule.part(), current: missing.ceil() };
+            let number = if rule.algorithm() == Algorithm::ExpiringCounter { 0 } else { now.wall / rule.part() };
+            return Self::Window { number, current: missing.ceil() };
         }
         Self::Bucket(missing.as_f64())
     }

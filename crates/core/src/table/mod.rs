@@ -213,6 +213,10 @@ impl Shard {
     pub fn grant(&mut self, place: usize, cost: u64, paid: Amount, levels: Levels, now: Now) {
         let timing = self.timing();
         let entry = &mut self.entries[place];
+        if cost > 0 && entry.begin_window(now) && self.clustered {
+            // the peers should not begin windows of their own
+            self.news.add(entry.key, Urgency::Urgent);
+        }
         let before = entry.grant(cost, paid, levels, timing, now);
         if self.clustered {
             self.news.note_grant(entry.key, &entry.rule, before, cost);

@@ -6,7 +6,7 @@ use crate::limit::Rule;
 /// How soon counts are reported. Each kind of report includes the kinds before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// With the next tick: refunds, resets, and grants of more than a twentieth of the capacity.
+    /// With the next tick: refunds, resets, the first grant of an expiring counter, and grants of more than a twentieth of the capacity.
     Urgent,
     /// Grants under slow limits, where a crash would let them be granted again for a long time.
     Soon,

@@ -18,6 +18,7 @@ impl Grants {
                 let period = rule.rate().period().0;
                 self.most(|first, at| first / period == at / period) - rule.capacity() as f64
             }
+            Algorithm::ExpiringCounter => self.over_counter(rule),
             Algorithm::SlidingWindow => {
                 let period = rule.rate().period().0;
                 self.most(|first, at| at - first < period) - rule.capacity() as f64
@@ -35,6 +36,19 @@ impl Grants {
             over = over.max(-level);
         }
         over
+    }
+
+    /// A window begins in the millisecond of the first grant after the last window.
+    fn over_counter(&self, rule: &Rule) -> f64 {
+        let (mut end, mut used, mut most) = (0, 0, 0);
+        for (at, tokens) in self.0.iter().filter(|(_, tokens)| *tokens > 0) {
+            if *at >= end {
+                (end, used) = (at - at % 1_000_000 + rule.window().0, 0);
+            }
+            used += tokens;
+            most = most.max(used);
+        }
+        most as f64 - rule.capacity() as f64
     }
 
     /// The most tokens in a sequence of grants. `counts` says whether a sequence may span from one time to another.

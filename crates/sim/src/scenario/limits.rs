@@ -73,8 +73,6 @@ pub fn limits_with(limits: &[ScenarioLimit], choose: impl Fn(&ScenarioLimit) -> 
     Limits::new(chosen).expect("names were checked to differ when they were read")
 }
 
-const ALGORITHMS: [Algorithm; 4] = Algorithm::ALL;
-
 pub(super) fn read_limits(root: &Table<'_>) -> Vec<ScenarioLimit> {
     let mut limits: Vec<ScenarioLimit> = Vec::new();
     root.require("limit", "tables under headers [[limit]]");
@@ -92,8 +90,8 @@ pub(super) fn read_limits(root: &Table<'_>) -> Vec<ScenarioLimit> {
 fn read_limit(table: &Table<'_>) -> Option<ScenarioLimit> {
     table.require("rate", "tokens a period, like \"1000/s\"");
     let name = table.text("name").unwrap_or("api");
-    let words: Vec<&str> = ALGORITHMS.iter().map(|a| a.as_str()).collect();
-    let algorithm = table.choice("algorithm", &words).map_or(Algorithm::TokenBucket, |i| ALGORITHMS[i]);
+    let words: Vec<&str> = Algorithm::ALL.iter().map(|a| a.as_str()).collect();
+    let algorithm = table.choice("algorithm", &words).map_or(Algorithm::TokenBucket, |i| Algorithm::ALL[i]);
     let rate = table.rate("rate");
     let burst = table.count("burst", 1, CAPACITY_MAX);
     let max_overshoot = table.fraction("max_overshoot").unwrap_or(MAX_OVERSHOOT_DEFAULT);

@@ -55,6 +55,7 @@ fn of_the_api() -> Value {
         "/v1/check": with_body("Decides one check.", "Check", "Decision", &checked),
         "/v1/checks": with_body("Decides several checks.", "Batch", "Decisions", &checked),
         "/v1/charge": with_body("Charges a cost that is known only now, in full.", "Refund", "Decision", &changed),
+        "/v1/count": with_body("Decides a check, and counts its cost even if it is denied.", "Refund", "DecisionAndCount", &[&changed[..], &[503]].concat()),
         "/v1/refund": with_body("Gives tokens back to a key.", "Refund", "Refunded", &changed),
         "/v1/reset": with_body("Gives a key its whole capacity back.", "Reset", "Refunded", &changed),
         "/v1/reload": { "post": without("Reads the configuration again.", "Reloaded", &[401, 403, 422, 503]) },

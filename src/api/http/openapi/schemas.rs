@@ -91,6 +91,9 @@ fn of_answers() -> Value {
             "delay_ms": whole_number,
             "reason": or_null(&Reason::ALL.map(Reason::as_str)),
         })),
+        "DecisionAndCount": { "allOf": [to("Decision"), whole(&json!({
+            "used": { "type": "integer", "minimum": 0, "description": "The key's count. It can exceed the capacity." },
+        }))] },
         "Decisions": whole(&json!({
             "allowed": { "type": "boolean" },
             "results": { "type": "array", "items": to("Decision") },

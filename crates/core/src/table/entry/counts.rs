@@ -112,8 +112,8 @@ impl Entry {
     /// Takes in a count of another run, which its sender has under the rule `of`. This node has all reports of that run
     /// up to `complete`.
     pub fn count(&mut self, count: &Count, of: &Rule, complete: u64, timing: Timing, now: Now) {
+        let Some(part) = self.part_for(count.slot.part, of, count.slot.counted, now) else { return };
         let (present, is_bucket) = (self.part(), !self.rule.algorithm().windowed());
-        let part = if self.rule.has_same_parts(of) && !is_bucket { count.slot.part } else { present };
         let has_expired = part <= present && !is_bucket && self.level.used_in(part).is_none();
         if has_expired || part > present.saturating_add(PARTS_AHEAD_MAX) {
             return;
@@ -218,10 +218,12 @@ impl Entry {
         // without the slots, a count that repeats a refunded grant could not be told from a new one
         let is_recent = |slot: &Slot| self.rule.is_slow() && now.at.since(slot.changed_at()) < self.rule.window();
         let is_done = |slot: &Slot| {
-            runs.is_stable(slot) && !self.rule.algorithm().windowed() && !(slot.counted.refunded > 0 && is_recent(slot))
+            let may_go = !self.rule.algorithm().windowed() || self.level.span().is_some();
+            runs.is_stable(slot) && may_go && !(slot.counted.refunded > 0 && is_recent(slot))
         };
         self.pending().next().is_none()
             && !self.was_reset(now)
+            && self.level.span().is_none_or(|span| span.is_past(&self.rule, now))
             && self.credit(now) == Amount::ZERO
             && self.slots().iter().all(is_done)
     }

@@ -7,6 +7,7 @@ mod recount;
 mod reset;
 mod store;
 mod transfer;
+mod window;
 
 use std::sync::{Arc, LazyLock};
 
@@ -220,13 +221,15 @@ impl Entry {
         } else {
             self.slice.divide(&self.rule, now, self.slice.share(), self.level.clone());
         }
+        self.share_window();
     }
 
-    /// Whether all tokens are there, at this node and in the whole limit.
+    /// Whether all tokens are there, at this node and in the whole limit, and no expiring counter is running.
     pub fn is_full(&self, now: Now) -> bool {
         let (levels, whole) = (self.levels(now), self.rule.whole());
         levels.own.covers(self.capacity())
             && levels.total.covers(whole)
+            && self.window_left(now) == Nanos::ZERO
             && (!self.has_more_meters || self.level.level(&self.rule, whole, now).covers(whole))
     }
 

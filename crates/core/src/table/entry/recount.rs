@@ -55,6 +55,9 @@ impl Entry {
         if self.level.is_current(&self.rule, now) {
             return;
         }
+        if let Some(span) = self.level.span() {
+            return self.set_window(span.at(&self.rule, now));
+        }
         let before = self.part();
         self.level.roll(&self.rule, now);
         self.slice.roll(&self.rule, now);

@@ -58,6 +58,7 @@ impl Entry {
     pub fn fill(&mut self, now: Now) {
         self.level = Meter::full(&self.rule, self.rule.whole(), now);
         self.slice.set_level(&self.rule, now, Amount::MAX);
+        self.share_window();
         (self.unreported, self.has_more_meters) = (0, false);
         let Some(shared) = &mut self.shared else { return };
         shared.counter = Counter::default();

@@ -32,7 +32,10 @@ impl Entry {
         account.under_way = uncounted;
         account.questions += 1;
         self.rare_mut().account = Some(account);
-        let known = StoreUsage::of(&self.rule, total, now).less(uncounted);
+        let mut known = StoreUsage::of(&self.rule, total, now).less(uncounted);
+        if let (StoreUsage::Window { number, .. }, Some(span)) = (&mut known, self.level.span()) {
+            *number = span.left(now).as_millis_ceil();
+        }
         let rule = Arc::clone(&self.rule);
         StoreQuery { key: self.key, rule, reserved, known, first: !account.heard, owed, episode }
     }
@@ -71,6 +74,13 @@ impl Entry {
         }
     }
 
+    /// Lets an expiring counter end when the store's does.
+    pub fn follow_store(&mut self, now: Now, used: StoreUsage) {
+        if let StoreUsage::Window { number, .. } = used {
+            self.adopt_window(number, now);
+        }
+    }
+
     /// Adopts the store's view of what is left of the whole limit. Only valid while the store is the only source of
     /// information about the peers. The level stays as it is, because the peers will report the same grants.
     ///
@@ -83,7 +93,9 @@ impl Entry {
             self.slice.set_level(&self.rule, now, level - rest);
         }
         let stored = &mut self.shared.get_or_insert_default().rare.get_or_insert_default().stored;
-        stored.get_or_insert_with(|| Meter::full(&self.rule, whole, now)).set(&self.rule, whole, now, level);
+        let stored = stored.get_or_insert_with(|| Meter::full(&self.rule, whole, now));
+        stored.set_span(self.level.span().unwrap_or_default());
+        stored.set(&self.rule, whole, now, level);
         self.has_more_meters = true;
     }
 

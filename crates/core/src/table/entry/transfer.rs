@@ -1,12 +1,14 @@
 //! Moves a key's counts from one table to another: in the copy for a node that joins, from the table that such a node
 //! had before, and from a snapshot.
 
+use std::sync::Arc;
+
 use bincode::{Decode, Encode};
 use crdts::CvRDT as _;
 
 use super::level::Use;
 use super::reset::Reset;
-use super::{Entry, Timing};
+use super::{Entry, Pending, Timing};
 use crate::algorithm::Meter;
 use crate::algorithm::usage::Reading;
 use crate::amount::Amount;
@@ -40,8 +42,10 @@ impl Entry {
     /// Takes over the counts of a member, which has the same rule. What this node has counted meanwhile is added.
     pub fn install(&mut self, copied: &Copied, stage: Nanos, now: Now) {
         let own: Vec<_> = self.pending().collect();
-        self.set_unreported_aside(self.part());
+        self.unreported = 0;
+        self.shared.iter_mut().flat_map(|shared| &mut shared.rare).for_each(|rare| rare.pending.clear());
         self.level = copied.level.meter(&self.rule, now);
+        self.share_window();
         let slots = copied.slots.iter().map(|slot| slot.changed(now.at)).collect();
         self.shared.get_or_insert_default().counter.merge(slots);
         if let Some((mark, left)) = copied.reset {
@@ -49,9 +53,8 @@ impl Entry {
             self.rare_mut().reset = Some(Reset { mark, fades, stage });
         }
         self.roll(now);
-        for own in own {
-            self.take(Use { part: own.part, amount: own.counted.net(), floor: None }, Timing::Open, now);
-        }
+        let rule = Arc::clone(&self.rule);
+        own.into_iter().for_each(|own| self.count_again(own, &rule, now));
     }
 
     /// Sets the level to that of a snapshot. The slice gets its part.
@@ -89,7 +92,8 @@ impl Entry {
 
     /// Raises the usage that is in no slot to `tokens` in that part of the rule `of`, for all members.
     pub fn raise_base(&mut self, of: &Rule, part: u64, tokens: u64, now: Now) {
-        let part = if self.rule.has_same_parts(of) { part.min(self.part()) } else { self.part() };
+        let Some(part) = self.part_for(part, of, Counted::grant(tokens), now) else { return };
+        let part = part.min(self.part());
         let slot = Slot { part, counted: Counted::grant(tokens), ..Slot::default() };
         let amount = self.beyond_base(&slot, now);
         if amount > Amount::ZERO {
@@ -101,9 +105,15 @@ impl Entry {
     /// Counts again what this node had counted in `earlier` and not reported.
     pub fn take_unreported(&mut self, earlier: &Self, now: Now) {
         for own in earlier.pending().filter(|own| !own.is_restored) {
-            let part = if self.rule.has_same_parts(&earlier.rule) { own.part } else { self.part() };
+            self.count_again(own, &earlier.rule, now);
+        }
+    }
+
+    /// Adds a count that this node has made under the rule `of` to the level, and to what it will report.
+    fn count_again(&mut self, own: Pending, of: &Rule, now: Now) {
+        if let Some(part) = self.part_for(own.part, of, own.counted, now) {
             self.take(Use { part, amount: own.counted.net(), floor: None }, Timing::Open, now);
-            self.add_pending(part, own.counted, false);
+            self.add_pending(part, own.counted, own.is_restored);
         }
     }
 }

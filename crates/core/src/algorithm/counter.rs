@@ -1,0 +1,171 @@
+//! The expiring counter: a window that begins with the first token taken, and ends one period later.
+//!
+//! Nodes may begin windows before they hear of each other. Such windows are merged, and the earlier end counts. But a
+//! window never moves so far that it overlaps one that has ended at any of these nodes. So each share of the limit is
+//! granted at most once in each of a series of periods that don't overlap.
+
+use super::CLOCK_TOLERANCE;
+use crate::amount::Amount;
+use crate::limit::Rule;
+use crate::time::{Nanos, Now};
+
+const MILLISECOND: u64 = 1_000_000;
+/// A window moves to an earlier end by at most this many milliseconds. So a node that has been idle for that long may
+/// forget when the last window ended.
+const LEEWAY_MAX: u64 = 60_000;
+const LEEWAY_BITS: u32 = 16;
+const END_MAX: u64 = (1 << 45) - 1;
+
+/// The window that is running, or else the end of the last one. Times are whole milliseconds of the wall clock.
+///
+/// Messages and snapshots carry it as the number of a window's part. From the highest bit to the lowest, that has the
+/// end, by how much the end may move back, and whether the window is running.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Span(pub u64);
+
+const fn millis(now: Now) -> u64 {
+    now.wall / MILLISECOND
+}
+
+const fn period(rule: &Rule) -> u64 {
+    rule.window().as_millis_ceil()
+}
+
+impl Span {
+    fn running(end: u64, earliest: u64) -> Self {
+        let end = end.max(earliest);
+        Self((end.min(END_MAX) << LEEWAY_BITS | (end - earliest).min(LEEWAY_MAX)) << 1 | 1)
+    }
+
+    const fn ended(end: u64) -> Self {
+        Self(end << (LEEWAY_BITS + 1))
+    }
+
+    /// A window that ends in that many milliseconds.
+    #[must_use]
+    pub fn ending_in(left: u64, now: Now) -> Self {
+        Self::running(millis(now).saturating_add(left), 0)
+    }
+
+    /// Whether the window is running.
+    #[must_use]
+    #[inline]
+    pub const fn is_running(self) -> bool {
+        self.0 & 1 == 1
+    }
+
+    /// The end, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub const fn end(self) -> u64 {
+        self.0 >> (LEEWAY_BITS + 1)
+    }
+
+    /// The earliest end of the running window, or else of the next one.
+    const fn earliest(self, rule: &Rule) -> u64 {
+        let leeway = (self.0 >> 1) % (1 << LEEWAY_BITS);
+        if self.is_running() { self.end().saturating_sub(leeway) } else { self.end() + period(rule) }
+    }
+
+    /// The time until the window ends. Zero if none is running.
+    #[must_use]
+    pub const fn left(self, now: Now) -> Nanos {
+        if self.is_running() { Nanos::from_millis(self.end()).since(Nanos(now.wall)) } else { Nanos::ZERO }
+    }
+
+    /// Whether it lies too far ahead: a clock is wrong or was set back, or the period has become much shorter.
+    #[must_use]
+    #[inline]
+    pub fn is_too_far(self, rule: &Rule, now: Now) -> bool {
+        let ahead = period(rule).max(CLOCK_TOLERANCE.as_millis_ceil());
+        self.end() > millis(now) + ahead + if self.is_running() { period(rule) } else { 0 }
+    }
+
+    /// What has become of it by now. A window that lies too far ahead ends one period from now.
+    #[must_use]
+    #[inline]
+    pub fn at(self, rule: &Rule, now: Now) -> Self {
+        match (self.is_running(), self.is_too_far(rule, now)) {
+            (true, true) => Self::ending_in(period(rule), now),
+            (false, true) => Self::default(),
+            (true, false) if self.end() <= millis(now) => Self::ended(self.end()),
+            _ => self,
+        }
+    }
+
+    /// The running window, or else one that begins now.
+    #[must_use]
+    pub fn begun(self, rule: &Rule, now: Now) -> Self {
+        if self.is_running() { self } else { Self::running(millis(now) + period(rule), self.earliest(rule)) }
+    }
+
+    /// The same window, ended.
+    #[must_use]
+    pub const fn to_ended(self) -> Self {
+        Self::ended(self.end())
+    }
+
+    /// Whether the node that has `other` is past this window. Its clock may be ahead.
+    #[must_use]
+    pub const fn precedes(self, other: Self, rule: &Rule) -> bool {
+        self.end() + if other.is_running() { period(rule) } else { 0 } <= other.end()
+    }
+
+    /// What two nodes agree on. Neither may have a running window that [`Self::precedes`] the other's.
+    #[must_use]
+    pub fn merge(self, other: Self, rule: &Rule) -> Self {
+        match [self, other].into_iter().filter(|span| span.is_running()).map(Self::end).min() {
+            Some(end) => Self::running(end, self.earliest(rule).max(other.earliest(rule))),
+            None => Self::ended(self.end().max(other.end())),
+        }
+    }
+
+    /// Whether it no longer restricts the next window.
+    #[must_use]
+    pub fn is_past(self, rule: &Rule, now: Now) -> bool {
+        !self.is_running() && self.end() + period(rule).min(LEEWAY_MAX) <= millis(now)
+    }
+}
+
+/// The tokens used in the running window.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Expiring {
+    pub(super) span: Span,
+    /// Zero unless a window is running.
+    pub(super) used: Amount,
+}
+
+impl Expiring {
+    pub(super) fn new(span: Span, used: Amount) -> Self {
+        Self { span, used: if span.is_running() { used } else { Amount::ZERO } }
+    }
+
+    #[inline]
+    pub(super) fn used(self, now: Now) -> Amount {
+        // a refund may arrive before its grant
+        if millis(now) < self.span.end() { self.used.max(Amount::ZERO) } else { Amount::ZERO }
+    }
+
+    #[inline]
+    pub(super) fn roll(&mut self, rule: &Rule, now: Now) {
+        *self = Self::new(self.span.at(rule, now), self.used);
+    }
+
+    #[inline]
+    pub(super) fn spend(&mut self, rule: &Rule, now: Now, amount: Amount) {
+        self.roll(rule, now);
+        if amount > Amount::ZERO {
+            self.span = self.span.begun(rule, now);
+        }
+        *self = Self::new(self.span, self.used + amount);
+    }
+
+    /// Begins no window.
+    pub(super) fn set(&mut self, rule: &Rule, now: Now, used: Amount) {
+        *self = Self::new(self.span.at(rule, now), used);
+    }
+
+    /// The time until at most `room` counts as used.
+    pub(super) fn wait_for(self, rule: &Rule, now: Now, room: Amount) -> Nanos {
+        if self.used(now) <= room { Nanos::ZERO } else { self.span.at(rule, now).left(now) }
+    }
+}

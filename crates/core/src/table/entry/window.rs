@@ -1,0 +1,112 @@
+//! The window of an expiring counter. All meters and counts of an entry belong to the same one.
+
+use super::Entry;
+use crate::algorithm::Span;
+use crate::counts::Counted;
+use crate::limit::Rule;
+use crate::time::{Nanos, Now};
+
+impl Entry {
+    /// Begins a window if the key has an expiring counter and none is running. Returns whether it did.
+    #[inline(always)]
+    pub fn begin_window(&mut self, now: Now) -> bool {
+        let Some(span) = self.level.span().filter(|span| !span.is_running()) else { return false };
+        self.set_window(span.begun(&self.rule, now));
+        true
+    }
+
+    /// The time until the window of an expiring counter ends. Zero if none is running.
+    #[inline]
+    pub fn window_left(&self, now: Now) -> Nanos {
+        self.level.span().map_or(Nanos::ZERO, |span| span.left(now))
+    }
+
+    /// Begins, moves or ends the window. The counts move with it.
+    #[inline(never)]
+    pub(super) fn set_window(&mut self, span: Span) {
+        let was_running = self.level.span().is_some_and(Span::is_running);
+        self.level.set_span(span);
+        self.share_window();
+        if !span.is_running() {
+            self.unreported = 0;
+        }
+        let Some(shared) = &mut self.shared else { return };
+        shared.counter.retain(|_| was_running && span.is_running());
+        shared.counter.move_to(span.0);
+        if let Some(rare) = &mut shared.rare {
+            // an empty count announces a reset
+            rare.pending.retain(|pending| span.is_running() || pending.counted == Counted::default());
+            rare.pending.iter_mut().for_each(|pending| pending.part = span.0);
+        }
+        if !span.is_running() {
+            shared.search.iter_mut().for_each(|search| search.forget_results());
+        }
+    }
+
+    /// Gives the level's window to the other meters.
+    pub(super) fn share_window(&mut self) {
+        let Some(span) = self.level.span() else { return };
+        self.slice.set_span(span);
+        if let Some(rare) = self.shared.as_mut().and_then(|shared| shared.rare.as_mut()) {
+            let next = rare.next.iter_mut().map(|(_, next)| next);
+            next.chain(&mut rare.stored).for_each(|meter| meter.set_span(span));
+        }
+    }
+
+    /// Merges the window with that of a peer. Returns whether the peer's is the one that is running now.
+    pub fn merge_window(&mut self, theirs: Span, now: Now) -> bool {
+        self.roll(now);
+        let Some(mut own) = self.level.span().filter(|_| !theirs.is_too_far(&self.rule, now)) else { return false };
+        let mut theirs = theirs.at(&self.rule, now);
+        if own.is_running() && own.precedes(theirs, &self.rule) {
+            own = own.to_ended();
+            self.set_window(own);
+        } else if theirs.precedes(own, &self.rule) {
+            theirs = theirs.to_ended();
+        }
+        let merged = own.merge(theirs, &self.rule);
+        if merged != own {
+            self.set_window(merged);
+        }
+        let is_extended = |span: Span| span.is_running() && span.end() < merged.end();
+        if is_extended(theirs) || is_extended(own) && !theirs.is_running() {
+            // no other message may tell the peers of the later end
+            self.add_pending(merged.0, Counted::default(), false);
+        }
+        theirs.is_running()
+    }
+
+    /// Whether [`Self::merge_window`] has left an empty count to report.
+    pub fn has_announcement(&self) -> bool {
+        self.rare().is_some_and(|rare| rare.pending.iter().any(|pending| pending.counted == Counted::default()))
+    }
+
+    /// The part of this entry's window for tokens that were `counted` in that part of the rule `of`. `None` if an
+    /// expiring counter has no running window for them.
+    pub(super) fn part_for(&mut self, part: u64, of: &Rule, counted: Counted, now: Now) -> Option<u64> {
+        let is_same = self.rule.has_same_parts(of) && of.algorithm().windowed();
+        if self.level.span().is_none() {
+            return Some(if is_same { part } else { self.part() });
+        }
+        let theirs = Span(part);
+        if is_same && !(theirs.is_running() && theirs.is_too_far(&self.rule, now)) {
+            return (theirs.is_running() && self.merge_window(theirs, now)).then(|| self.part());
+        }
+        // their window means nothing here, so the tokens count as taken now
+        self.roll(now);
+        if counted.granted > counted.refunded {
+            self.begin_window(now);
+        }
+        Some(self.part()).filter(|part| Span(*part).is_running())
+    }
+
+    /// Adopts the window of a central store, which ends in that many milliseconds.
+    pub(super) fn adopt_window(&mut self, left: u64, now: Now) {
+        let Some(own) = self.level.span().filter(|_| left > 0) else { return };
+        // the store's response is late by a varying time, so the same window never has exactly the same end
+        if Nanos::from_millis(left).since(own.left(now)).times(2) >= self.rule.window() {
+            self.set_window(own.to_ended());
+        }
+        self.set_window(Span::ending_in(left, now));
+    }
+}
