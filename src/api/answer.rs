@@ -63,12 +63,12 @@ pub fn charged(answer: Answer<'_>, left: i64, windowed: impl Fn(LimitRef<'_>) ->
     response
 }
 
-/// The response to a count, after which the key has `used` that many tokens.
-pub fn counted(answer: Answer<'_>, used: u64, windowed: impl Fn(LimitRef<'_>) -> bool) -> axum::http::Response<Bytes> {
+/// The response to a count.
+pub fn counted(answer: Answer<'_>, windowed: impl Fn(LimitRef<'_>) -> bool) -> axum::http::Response<Bytes> {
     let mut text = Vec::with_capacity(256);
     answer.json(&mut text);
     text.pop();
-    numbered(br#","used":"#, used, &mut text);
+    numbered(br#","used":"#, answer.decision.used, &mut text);
     text.push(b'}');
     let mut response = of_json(text);
     describe(response.headers_mut(), &[answer], answer.retry_after(), windowed);

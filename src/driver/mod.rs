@@ -198,7 +198,7 @@ impl Driver {
     ///
     /// # Errors
     /// [`CheckError`]. Nothing was changed then.
-    pub fn count_refused(&self, check: &Check<'_>, refused: &Decision) -> Result<(Decision, i64), CheckError> {
+    pub fn count_refused(&self, check: &Check<'_>, refused: &Decision) -> Result<Decision, CheckError> {
         let counted = self.0.node.count_refused(check, refused, self.now());
         self.hurry();
         counted

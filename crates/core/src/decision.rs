@@ -117,6 +117,8 @@ pub struct Decision {
     pub window: Nanos,
     /// Whole tokens left after this decision.
     pub remaining: u64,
+    /// Whole tokens that count as used after this decision. More than the capacity if the key is in debt.
+    pub used: u64,
     /// How long to wait before a retry; [`Nanos::MAX`] if no retry can succeed. Zero if allowed, except for a request
     /// of cost 0 that found no tokens: then it is the time until the next one.
     pub retry_after: Nanos,

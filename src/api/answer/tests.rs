@@ -14,6 +14,7 @@ pub fn decision() -> Decision {
         capacity: 200,
         window: Nanos::from_secs(2),
         remaining: 157,
+        used: 43,
         retry_after: Nanos::ZERO,
         reset_after: Nanos::from_millis(430),
         delay: Nanos::ZERO,

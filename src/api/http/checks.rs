@@ -31,13 +31,12 @@ pub async fn decide<'b>(api: &Api, body: &'b [u8], eof: Option<&Eof>) -> Result<
 pub async fn count(api: &Api, body: &[u8]) -> Result<Response<Bytes>, Problem> {
     let Target { limit, key, cost } = request::charge(body)?;
     let wanted = CheckRequest { limit, key, cost, wait: Nanos::ZERO, priority: "normal".into() };
-    let decision = api.check(&wanted, None).await?;
-    let (decision, left) = match decision.reason {
-        None => (decision, decision.remaining.cast_signed()),
-        Some(_) => api.driver.count_refused(&wanted.check(), &decision).map_err(|e| api.problem(&e))?,
-    };
+    let mut decision = api.check(&wanted, None).await?;
+    if decision.reason.is_some() && cost > 0 {
+        decision = api.driver.count_refused(&wanted.check(), &decision).map_err(|e| api.problem(&e))?;
+    }
     let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
-    Ok(answer::counted(answer, decision.capacity.saturating_sub_signed(left), |limit| api.is_windowed(limit)))
+    Ok(answer::counted(answer, |limit| api.is_windowed(limit)))
 }
 
 /// Answers the batch of checks in `body`; `eof` works as in [`one`].

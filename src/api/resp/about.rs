@@ -23,11 +23,12 @@ const fn described(name: &'static str, arity: i64, key: i64, summary: &'static s
     Described { name, arity, key, summary }
 }
 
-static COMMANDS: [Described; 18] = [
+static COMMANDS: [Described; 19] = [
     described("cl.throttle", -5, 1, "Checks a key under the rule in the arguments, as redis-cell does"),
     described("throttle", -5, 1, "Checks a key under the rule in the arguments, as throttlecrab does"),
     described("spillgate.check", -3, 2, "Checks a key under a configured limit"),
     described("spillgate.charge", 4, 2, "Charges a cost that is known only afterwards, in full"),
+    described("increx", -2, 1, "Increments a counter that expires, up to a bound"),
     described("multi", 1, 0, "Queues the commands that follow"),
     described("exec", 1, 0, "Runs the queued commands one after another"),
     described("discard", 1, 0, "Discards the queued commands"),

@@ -11,6 +11,7 @@ use spillgate_core::limit::{Algorithm, COST_MAX, Origin, Rule, RuleSpec};
 use spillgate_core::rate::Rate;
 use spillgate_core::time::Nanos;
 
+use super::increx;
 use super::reply::Reply;
 use super::wire::Args;
 use crate::api::Api;
@@ -33,6 +34,8 @@ pub enum Form {
     Crab,
     /// `SPILLGATE.CHECK`, under a configured limit.
     Check,
+    /// `INCREX`, as in Redis.
+    Increx,
 }
 
 impl Form {
@@ -42,6 +45,7 @@ impl Form {
             Self::Cell => "CL.THROTTLE key max_burst count period [quantity]",
             Self::Crab => "THROTTLE key max_burst count period [quantity]",
             Self::Check => "SPILLGATE.CHECK limit key [cost] [WAIT ms] [PRIORITY name]",
+            Self::Increx => "INCREX key [BYINT n] UBOUND u EX seconds|PX milliseconds ENX",
         }
     }
 
@@ -50,6 +54,7 @@ impl Form {
         match self {
             Self::Cell => "cl.throttle",
             Self::Crab | Self::Check => "throttle",
+            Self::Increx => "increx",
         }
     }
 
@@ -57,12 +62,13 @@ impl Form {
     const fn capacity(self, max_burst: u64) -> u64 {
         match self {
             Self::Cell => max_burst.saturating_add(1),
-            Self::Crab | Self::Check => max_burst,
+            Self::Crab | Self::Check | Self::Increx => max_burst,
         }
     }
 }
 
-/// What identifies a caller's rule: command, burst, count and period.
+/// What identifies a caller's rule: command, burst, count and period. The period of `INCREX` is in milliseconds, that
+/// of the others in seconds.
 type RuleKey = (Form, u64, u64, u64);
 
 /// The rules that callers have sent. Equal rules are built once and shared, so that they can be compared by address.
@@ -70,7 +76,7 @@ type RuleKey = (Form, u64, u64, u64);
 pub struct Rules(RwLock<HashMap<RuleKey, Arc<Rule>>>);
 
 impl Rules {
-    fn find(&self, key: RuleKey) -> Result<Arc<Rule>, Problem> {
+    pub(super) fn find(&self, key: RuleKey) -> Result<Arc<Rule>, Problem> {
         if let Some(rule) = self.0.read().get(&key) {
             return Ok(Arc::clone(rule));
         }
@@ -85,9 +91,11 @@ impl Rules {
 
 fn rule((form, max_burst, count, period): RuleKey) -> Result<Rule, Problem> {
     let invalid = |e: &dyn fmt::Display| Problem::new(Kind::InvalidValue, format!("{e}; send {}", form.usage()));
-    let rate = Rate::new(count, Nanos::from_secs(period)).map_err(|e| invalid(&e))?;
-    let mut spec = RuleSpec::new(Algorithm::TokenBucket, rate);
-    spec.burst = Some(form.capacity(max_burst));
+    let (algorithm, period, burst) = match form {
+        Form::Increx => (Algorithm::ExpiringCounter, Nanos::from_millis(period), None),
+        _ => (Algorithm::TokenBucket, Nanos::from_secs(period), Some(form.capacity(max_burst))),
+    };
+    let spec = RuleSpec { burst, ..RuleSpec::new(algorithm, Rate::new(count, period).map_err(|e| invalid(&e))?) };
     Rule::new(form.limit(), Origin::Inline, spec).map_err(|e| invalid(&e))
 }
 
@@ -132,6 +140,7 @@ pub fn wanted<'a>(
     match form {
         Form::Cell | Form::Crab => throttle(form, args, bytes, rules),
         Form::Check => check(args, bytes).map(|wanted| (wanted, 0)),
+        Form::Increx => increx::wanted(args, bytes, &rules.rules).map(|wanted| (wanted, 0)),
     }
 }
 
@@ -204,7 +213,7 @@ fn is_option(arg: &[u8]) -> bool {
     arg.eq_ignore_ascii_case(b"wait") || arg.eq_ignore_ascii_case(b"priority")
 }
 
-fn malformed(what: impl fmt::Display, usage: &str) -> Problem {
+pub(super) fn malformed(what: impl fmt::Display, usage: &str) -> Problem {
     Problem::new(Kind::Malformed, format!("{what}; send {usage}"))
 }
 
@@ -212,16 +221,16 @@ fn arity(form: Form) -> Problem {
     malformed("wrong number of arguments", form.usage())
 }
 
-fn shown(arg: &[u8]) -> String {
+pub(super) fn shown(arg: &[u8]) -> String {
     let text: String = String::from_utf8_lossy(arg).chars().take(64).collect();
     format!("{text:?}")
 }
 
-fn text<'a>(arg: &'a [u8], name: &str, usage: &str) -> Result<&'a str, Problem> {
+pub(super) fn text<'a>(arg: &'a [u8], name: &str, usage: &str) -> Result<&'a str, Problem> {
     std::str::from_utf8(arg).map_err(|_| malformed(format!("{name} {} is not UTF-8", shown(arg)), usage))
 }
 
-fn whole(arg: &[u8], name: &str, max: u64, usage: &str) -> Result<u64, Problem> {
+pub(super) fn whole(arg: &[u8], name: &str, max: u64, usage: &str) -> Result<u64, Problem> {
     let number = std::str::from_utf8(arg).ok().and_then(|t| t.parse::<u64>().ok()).filter(|n| *n <= max);
     number.ok_or_else(|| {
         let detail = format!("{name} {} must be a whole number from 0 to {max}; send {usage}", shown(arg));
@@ -235,6 +244,7 @@ pub fn answer(form: Form, wanted: &CheckRequest<'_>, decided: &Result<Decision, 
         (_, Err(problem)) => error(problem, reply),
         (Form::Cell, Ok(decision)) => cell(decision, reply),
         (Form::Crab, Ok(decision)) => crab(decision, reply),
+        (Form::Increx, Ok(decision)) => increx::answer(decision, reply),
         (Form::Check, Ok(decision)) => match refuse_mistake(wanted.limit.as_ref().name(), decision) {
             Ok(()) => {
                 let left = i64::try_from(decision.remaining).unwrap_or(i64::MAX);

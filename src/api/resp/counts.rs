@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The labels of the counted commands. A command without its own label counts as the last one.
-pub const COMMANDS: [&str; 4] = ["cl.throttle", "throttle", "spillgate.check", "other"];
+pub const COMMANDS: [&str; 5] = ["cl.throttle", "throttle", "spillgate.check", "increx", "other"];
 
 /// Counters of all connections since the start.
 #[derive(Debug, Default)]

@@ -4,6 +4,7 @@ mod about;
 mod check;
 mod connection;
 mod counts;
+mod increx;
 mod quotes;
 mod reply;
 mod session;

@@ -7,7 +7,7 @@ use spillgate_core::decision::Decision;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::check::{self, Form, RecentRule};
-use super::counts::BatchCounts;
+use super::counts::{BatchCounts, COMMANDS};
 use super::reply::Reply;
 use super::transaction::Transaction;
 use super::wire::Args;
@@ -108,9 +108,10 @@ impl Session {
             b"CL.THROTTLE" => Some(Form::Cell),
             b"THROTTLE" => Some(Form::Crab),
             b"SPILLGATE.CHECK" => Some(Form::Check),
+            b"INCREX" => Some(Form::Increx),
             _ => None,
         };
-        self.counts.commands[form.map_or(3, |f| f as usize)] += 1;
+        self.counts.commands[form.map_or(COMMANDS.len() - 1, |f| f as usize)] += 1;
         let start = out.len();
         let then = match form {
             Some(form) if self.authenticated => self.check(form, args, bytes, out),

@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout};
 mod any_bytes;
 mod central_store;
 mod connections;
+mod increx;
 mod transaction;
 
 use super::*;

@@ -152,18 +152,12 @@ impl Node {
         self.take_in_full(limit, key, cost, None, now)
     }
 
-    /// Takes the cost of a check that was `refused`, as [`Self::charge`] does. Returns the refusal as it stands then,
-    /// and what is left.
+    /// Takes the cost of a check that was `refused`, as [`Self::charge`] does. Returns the refusal as it stands then.
     ///
     /// # Errors
     /// [`CheckError`]; nothing was changed then.
-    pub fn count_refused(
-        &self,
-        check: &Check<'_>,
-        refused: &Decision,
-        now: Now,
-    ) -> Result<(Decision, i64), CheckError> {
-        self.take_in_full(check.limit, check.key, check.cost, Some(refused), now)
+    pub fn count_refused(&self, check: &Check<'_>, refused: &Decision, now: Now) -> Result<Decision, CheckError> {
+        Ok(self.take_in_full(check.limit, check.key, check.cost, Some(refused), now)?.0)
     }
 
     fn take_in_full(

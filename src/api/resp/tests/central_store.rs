@@ -45,6 +45,7 @@ impl CentralStore for Strict {
                     cost: check.cost,
                     capacity: 7,
                     remaining: 3,
+                    used: 0,
                     retry_after: Nanos::from_millis(10),
                     reset_after: Nanos::from_secs(5),
                     delay: Nanos::ZERO,

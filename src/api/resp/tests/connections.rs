@@ -196,7 +196,7 @@ async fn commands_errors_and_connections_are_counted() {
     client.send("CL.THROTTLE k 1 1 60\r\nTHROTTLE k 1 1 60\r\nTHROTTLE k\r\nSPILLGATE.CHECK api k\r\nFOO\r\nPING\r\nPING end\r\n").await;
     client.until("end\r\n").await;
     let counts: Vec<_> = resp.counts.commands().collect();
-    assert_eq!(counts, [("cl.throttle", 1), ("throttle", 2), ("spillgate.check", 1), ("other", 3)]);
+    assert_eq!(counts, [("cl.throttle", 1), ("throttle", 2), ("spillgate.check", 1), ("increx", 0), ("other", 3)]);
     assert_eq!((resp.counts.errors(), resp.counts.open()), (2, 1));
     client.send("INFO\r\n").await;
     client.expect("$").await;
