@@ -1,4 +1,4 @@
-//! A small HTTP client for the command line, over TCP or a Unix socket.
+//! How the commands use `spillgate-client`: the daemon's address, responses as JSON, and errors that say what to do.
 
 use std::fmt;
 use std::io;
@@ -6,24 +6,15 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use hyper::{Method, Request, StatusCode};
-use hyper_util::rt::TokioIo;
+use hyper::{Method, StatusCode};
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
-use tokio::time::timeout;
+use spillgate_client::NoResponse;
 
 /// The daemon's default address.
 pub const ADDRESS_DEFAULT: &str = "http://127.0.0.1:8470";
 const PORT_DEFAULT: u16 = 8470;
 /// How long to wait for a response, in addition to the wait that the request itself allows.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The largest response that is accepted, in bytes. A batch of 1000 long keys stays far below it.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// The address of a daemon's HTTP API.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,12 +74,12 @@ pub enum ClientError {
     #[error("address {0:?} is not like {ADDRESS_DEFAULT} or unix:/run/spillgate.sock")]
     Address(String),
     /// The connection could not be opened.
-    #[error("cannot connect to {address}: {source}; is `spillgate serve` running?")]
+    #[error("cannot connect to {address}: {cause}; is `spillgate serve` running?")]
     Connect {
         /// The daemon's address.
         address: Address,
         /// The cause.
-        source: io::Error,
+        cause: String,
     },
     /// The daemon did not respond in time.
     #[error("{address} did not answer within {} s; is it overloaded, or not spillgate?", within.as_secs())]
@@ -122,10 +113,10 @@ pub enum ClientError {
     Print(#[from] io::Error),
 }
 
-/// A client of one daemon. Each request uses its own connection.
+/// A client of one daemon.
 pub struct Client {
     address: Address,
-    authorization: Option<String>,
+    inner: spillgate_client::Client,
 }
 
 impl Client {
@@ -134,8 +125,12 @@ impl Client {
     /// # Errors
     /// [`ClientError::Token`] if the file can't be read or contains no valid token.
     pub fn new(address: Address, token_file: Option<&std::path::Path>) -> Result<Self, ClientError> {
-        let token = token_file.map(crate::api::read_token).transpose()?;
-        Ok(Self { address, authorization: token.map(|t| format!("Bearer {t}")) })
+        let url = address.to_string();
+        let mut inner = spillgate_client::Client::new(&url).map_err(|_| ClientError::Address(url))?.timeout(TIMEOUT);
+        if let Some(file) = token_file {
+            inner = inner.token(&crate::api::read_token(file)?);
+        }
+        Ok(Self { address, inner })
     }
 
     /// The daemon's address.
@@ -149,7 +144,7 @@ impl Client {
     /// # Errors
     /// [`ClientError`], also if the daemon refuses the request.
     pub async fn get(&self, path: &str) -> Result<Value, ClientError> {
-        self.ask(Method::GET, path, Bytes::new(), Duration::ZERO).await
+        self.ask(Method::GET, path, Vec::new(), Duration::ZERO).await
     }
 
     /// Like [`Client::get`], but returns `null` if the daemon refuses the request, for example because it knows no such
@@ -185,73 +180,27 @@ impl Client {
     /// # Errors
     /// [`ClientError`], also if the daemon refuses the request.
     pub async fn delete(&self, path: &str) -> Result<Value, ClientError> {
-        self.ask(Method::DELETE, path, Bytes::new(), Duration::ZERO).await
+        self.ask(Method::DELETE, path, Vec::new(), Duration::ZERO).await
     }
 
-    async fn ask(&self, method: Method, path: &str, body: Bytes, wait: Duration) -> Result<Value, ClientError> {
-        let within = TIMEOUT + wait;
-        let answer = timeout(within, async {
-            let refused = |source| ClientError::Connect { address: self.address.clone(), source };
-            match &self.address {
-                Address::Tcp { host, port } => {
-                    let stream = TcpStream::connect((host.as_str(), *port)).await.map_err(refused)?;
-                    self.exchange(stream, method, path, body).await
-                }
-                Address::Unix(socket) => {
-                    let stream = UnixStream::connect(socket).await.map_err(refused)?;
-                    self.exchange(stream, method, path, body).await
-                }
+    async fn ask(&self, method: Method, path: &str, body: Vec<u8>, wait: Duration) -> Result<Value, ClientError> {
+        let response = self.inner.request(method, path, body, wait).await.map_err(|error| {
+            let address = self.address.clone();
+            match error {
+                NoResponse::Connect(cause) => ClientError::Connect { address, cause },
+                NoResponse::Timeout(within) => ClientError::Timeout { address, within },
+                NoResponse::Exchange(reason) => ClientError::Exchange { address, reason },
             }
-        });
-        let late = |_| ClientError::Timeout { address: self.address.clone(), within };
-        let (status, body) = answer.await.map_err(late)??;
-        self.interpret(status, &body)
-    }
-
-    async fn exchange<S>(
-        &self,
-        stream: S,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<(StatusCode, Bytes), ClientError>
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let host = match &self.address {
-            Address::Tcp { host, port } if host.contains(':') => format!("[{host}]:{port}"),
-            Address::Tcp { host, port } => format!("{host}:{port}"),
-            Address::Unix(_) => "localhost".to_owned(),
-        };
-        let mut request = Request::builder().method(method).uri(path).header(HOST, host);
-        if !body.is_empty() {
-            request = request.header(CONTENT_TYPE, "application/json");
-        }
-        if let Some(authorization) = &self.authorization {
-            request = request.header(AUTHORIZATION, authorization);
-        }
-        let request = request.body(Full::new(body)).map_err(|e| self.broken(&e))?;
-        let (mut send, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|e| self.broken(&e))?;
-        let answer = async {
-            let response = send.send_request(request).await.map_err(|e| self.broken(&e))?;
-            let (parts, body) = response.into_parts();
-            let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(|e| self.broken(&*e))?;
-            Ok((parts.status, body.to_bytes()))
-        };
-        let mut answer = std::pin::pin!(answer);
-        tokio::select! {
-            biased;
-            answer = &mut answer => answer,
-            // the daemon has closed the connection; the response may have arrived before that
-            _ = connection => answer.await,
-        }
+        })?;
+        self.interpret(response.status(), response.body())
     }
 
     /// The JSON of a successful response, or the error that the response describes.
     fn interpret(&self, status: StatusCode, body: &[u8]) -> Result<Value, ClientError> {
         let value = serde_json::from_slice::<Value>(body);
+        let foreign = |reason| ClientError::Exchange { address: self.address.clone(), reason };
         if status.is_success() {
-            return value.map_err(|e| self.broken(&e));
+            return value.map_err(|error| foreign(error.to_string()));
         }
         let detail = value.ok().and_then(|v| v["detail"].as_str().map(str::to_owned));
         match detail {
@@ -260,18 +209,8 @@ impl Client {
                 detail: format!("{detail}; commands read that file with --token-file"),
             }),
             Some(detail) => Err(ClientError::Refused { status, detail }),
-            None => Err(ClientError::Exchange { address: self.address.clone(), reason: format!("status {status}") }),
+            None => Err(foreign(format!("status {status}"))),
         }
-    }
-
-    fn broken(&self, e: &dyn std::error::Error) -> ClientError {
-        let mut reason = e.to_string();
-        let mut source = e.source();
-        while let Some(e) = source {
-            reason = format!("{reason}: {e}");
-            source = e.source();
-        }
-        ClientError::Exchange { address: self.address.clone(), reason }
     }
 }
 
@@ -280,6 +219,7 @@ mod tests {
     use super::*;
     use axum::Router;
     use axum::http::HeaderMap;
+    use axum::http::header::AUTHORIZATION;
     use axum::routing::{get, post};
     use serde_json::json;
     use tokio::net::TcpListener;

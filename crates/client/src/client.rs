@@ -2,16 +2,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use http::uri::Scheme;
-use http::{HeaderMap, HeaderValue, Request, StatusCode, Uri};
-use http_body_util::{BodyExt, Full};
-use hyper_util::client::legacy::{self, connect::HttpConnector};
-use hyper_util::rt::TokioExecutor;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt, Full, Limited};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 
 use crate::message::fitting;
+use crate::pool::Pool;
 use crate::{Check, Counted, Decision, Decisions, Limit, Mode, Refund};
+
+/// The largest response that is accepted, in bytes. A batch of 1000 long keys stays far below it.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// What a check returns if no daemon responds in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,8 +32,8 @@ pub enum Error {
     /// The daemon can't be reached, is draining or joining, or responds too late.
     #[error("no answer from spillgate: {0}")]
     Unavailable(String),
-    /// The address is not like `http://host:port`.
-    #[error("the url is {0:?}, it must be like http://host:port")]
+    /// The address is not like `http://host:port` or `unix:/path`.
+    #[error("the url is {0:?}, it must be like http://host:port or unix:/path")]
     Url(String),
     /// The daemon refused the request, for example because the limit is unknown. A retry doesn't help.
     #[error("spillgate answered {status}: {detail}")]
@@ -44,10 +45,35 @@ pub enum Error {
     },
 }
 
+/// Why [`Client::request`] got no response.
+#[derive(Debug, thiserror::Error)]
+pub enum NoResponse {
+    /// The connection could not be opened.
+    #[error("cannot connect: {0}")]
+    Connect(String),
+    /// This time has passed.
+    #[error("timeout after {0:?}")]
+    Timeout(Duration),
+    /// The request is invalid, the connection broke, or the server doesn't speak HTTP.
+    #[error("{0}")]
+    Exchange(String),
+}
+
+impl NoResponse {
+    fn exchange(error: &(dyn std::error::Error + 'static)) -> Self {
+        Self::Exchange(causes(error).collect::<Vec<_>>().join(": "))
+    }
+}
+
+/// The texts of an error and of its causes, from the outermost to the innermost.
+fn causes(error: &(dyn std::error::Error + 'static)) -> impl Iterator<Item = String> {
+    std::iter::successors(Some(error), |error| error.source()).map(ToString::to_string)
+}
+
 /// A client of a daemon. It keeps its connections open, and its clones share them.
 #[derive(Clone, Debug)]
 pub struct Client {
-    http: legacy::Client<HttpConnector, Full<Bytes>>,
+    pool: Pool,
     url: String,
     token: Option<HeaderValue>,
     timeout: Duration,
@@ -55,17 +81,13 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client of the daemon at `http://host:port`. It connects when it sends the first request.
+    /// Creates a client of the daemon at `http://host:port` or `unix:/path`. It connects when it sends the first
+    /// request.
     pub fn new(url: &str) -> Result<Self, Error> {
-        let parsed = url.parse::<Uri>().ok();
-        if !parsed.is_some_and(|uri| uri.scheme() == Some(&Scheme::HTTP)) {
-            return Err(Error::Url(url.to_owned()));
-        }
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
+        let (pool, base) = Pool::new(url).ok_or_else(|| Error::Url(url.to_owned()))?;
         Ok(Self {
-            http: legacy::Client::builder(TokioExecutor::new()).build(connector),
-            url: url.trim_end_matches('/').to_owned(),
+            pool,
+            url: base.to_owned(),
             token: None,
             timeout: Duration::from_millis(100),
             unavailable: Unavailable::default(),
@@ -141,26 +163,49 @@ impl Client {
         Ok(self.post("/v1/reset", &json!({ "limit": limit.into(), "key": fitting(key) }), 0).await?.0)
     }
 
+    /// Sends a request to any route of the HTTP API, and returns the response whatever its status is. `path` begins
+    /// with a slash and is percent-encoded. `json` may be empty. `wait` is added to the timeout.
+    pub async fn request(
+        &self,
+        method: Method,
+        path: &str,
+        json: Vec<u8>,
+        wait: Duration,
+    ) -> Result<Response<Bytes>, NoResponse> {
+        let mut request = Request::builder().method(method).uri(format!("{}{path}", self.url));
+        if !json.is_empty() {
+            request = request.header(CONTENT_TYPE, "application/json");
+        }
+        if let Some(token) = &self.token {
+            request = request.header(AUTHORIZATION, token);
+        }
+        let request = request.body(Full::from(json)).map_err(|error| NoResponse::exchange(&error))?;
+        let exchange = async {
+            let response = self.pool.send(request).await.map_err(|error| {
+                if error.is_connect() {
+                    NoResponse::Connect(causes(&error).last().unwrap_or_default())
+                } else {
+                    NoResponse::exchange(&error)
+                }
+            })?;
+            let (head, body) = response.into_parts();
+            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+            Ok(Response::from_parts(head, body.map_err(|error| NoResponse::exchange(&*error))?.to_bytes()))
+        };
+        let timeout = self.timeout.saturating_add(wait);
+        tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(NoResponse::Timeout(timeout)))
+    }
+
     async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
         content: &impl Serialize,
         wait_ms: u64,
     ) -> Result<(T, HeaderMap), Error> {
-        let exchange = async {
-            let mut request = Request::post(format!("{}{path}", self.url)).header(CONTENT_TYPE, "application/json");
-            if let Some(token) = &self.token {
-                request = request.header(AUTHORIZATION, token);
-            }
-            let request = request.body(Full::from(serde_json::to_vec(content)?))?;
-            let (head, body) = self.http.request(request).await?.into_parts();
-            Ok::<_, Box<dyn std::error::Error + Send + Sync>>((head, body.collect().await?.to_bytes()))
-        };
         let unavailable = |cause: &dyn std::fmt::Display| Error::Unavailable(cause.to_string());
-        let (head, body) = tokio::time::timeout(self.timeout + Duration::from_millis(wait_ms), exchange)
-            .await
-            .map_err(|elapsed| unavailable(&elapsed))?
-            .map_err(|error| unavailable(&error))?;
+        let json = serde_json::to_vec(content).map_err(|error| unavailable(&error))?;
+        let response = self.request(Method::POST, path, json, Duration::from_millis(wait_ms)).await;
+        let (head, body) = response.map_err(|error| unavailable(&error))?.into_parts();
         let detail = || String::from_utf8_lossy(&body).into_owned();
         match head.status {
             StatusCode::OK => Ok((serde_json::from_slice(&body).map_err(|error| unavailable(&error))?, head.headers)),

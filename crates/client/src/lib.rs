@@ -13,7 +13,8 @@
 mod client;
 mod layer;
 mod message;
+mod pool;
 
-pub use client::{Client, Error, Unavailable};
+pub use client::{Client, Error, NoResponse, Unavailable};
 pub use layer::{RateLimit, RateLimited, address_key};
 pub use message::{Check, Counted, Decision, Decisions, Limit, Mode, Refund, Rule};

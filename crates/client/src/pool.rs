@@ -1,0 +1,72 @@
+//! The open connections to a daemon, over TCP or a Unix socket.
+
+use bytes::Bytes;
+use http::uri::Scheme;
+use http::{Request, Uri};
+use http_body_util::Full;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::{Client, ResponseFuture};
+use hyper_util::rt::TokioExecutor;
+
+/// A pool of connections. Its clones share them.
+#[derive(Clone, Debug)]
+pub(crate) enum Pool {
+    Tcp(Client<HttpConnector, Full<Bytes>>),
+    #[cfg(unix)]
+    Unix(Client<unix::Connector, Full<Bytes>>),
+}
+
+impl Pool {
+    /// Creates the pool for `http://host:port` or `unix:/path`. Also returns the text that precedes each request's
+    /// path.
+    pub(crate) fn new(url: &str) -> Option<(Self, &str)> {
+        let builder = Client::builder(TokioExecutor::new());
+        #[cfg(unix)]
+        if let Some(path) = url.strip_prefix("unix:").filter(|path| !path.is_empty()) {
+            return Some((Self::Unix(builder.build(unix::Connector(path.into()))), "http://localhost"));
+        }
+        url.parse::<Uri>().ok().filter(|uri| uri.scheme() == Some(&Scheme::HTTP))?;
+        let mut connector = HttpConnector::new();
+        connector.set_nodelay(true);
+        Some((Self::Tcp(builder.build(connector)), url.trim_end_matches('/')))
+    }
+
+    pub(crate) fn send(&self, request: Request<Full<Bytes>>) -> ResponseFuture {
+        match self {
+            Self::Tcp(client) => client.request(request),
+            #[cfg(unix)]
+            Self::Unix(client) => client.request(request),
+        }
+    }
+}
+
+#[cfg(unix)]
+mod unix {
+    use std::io;
+    use std::path::PathBuf;
+    use std::pin::Pin;
+    use std::task::{Context, Poll};
+
+    use http::Uri;
+    use hyper_util::rt::TokioIo;
+    use tokio::net::UnixStream;
+
+    /// Connects to the socket at a path, whatever host a request names.
+    #[derive(Clone, Debug)]
+    pub(crate) struct Connector(pub(super) PathBuf);
+
+    impl tower_service::Service<Uri> for Connector {
+        type Response = TokioIo<UnixStream>;
+        type Error = io::Error;
+        type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
+
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn call(&mut self, _: Uri) -> Self::Future {
+            let path = self.0.clone();
+            Box::pin(async move { UnixStream::connect(path).await.map(TokioIo::new) })
+        }
+    }
+}
