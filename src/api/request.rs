@@ -3,8 +3,6 @@
 //! A body that can't be parsed is `malformed` (400). A value out of range is `invalid-value` (422). `null` means the
 //! same as an absent member. An unknown member is an error, so that a typo is never silently ignored.
 
-mod simple;
-
 use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
@@ -122,7 +120,7 @@ pub fn check(body: &[u8]) -> Result<CheckRequest<'_>, Problem> {
 /// A [`Problem`] that names the item, the member and the value.
 pub fn batch(body: &[u8]) -> Result<Batch<'_>, Problem> {
     let example = r#"{"checks":[{"limit":"api","key":"user:42","cost":1}],"mode":"each"}"#;
-    let body = simple::batch(body).map_or_else(|| read(body, example), Ok)?;
+    let body: BatchBody<'_> = read(body, example)?;
     let mode = match body.mode.as_deref() {
         None | Some("each") => Mode::Each,
         Some("all") => Mode::All,

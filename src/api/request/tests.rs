@@ -142,38 +142,3 @@ fn refunds_and_resets_take_no_more_than_they_use() {
     let problem = reset(br#"{"limit":"api","key":"k","cost":5}"#).unwrap_err();
     assert!(problem.detail.contains("unknown field `cost`"), "{}", problem.detail);
 }
-
-/// All variants of `body` that differ from it in one place.
-fn nearly(body: &str) -> impl Iterator<Item = Vec<u8>> {
-    let places = 0..=body.len();
-    let bytes = *b"\"\\{}[],: \t\n\x01-+.019eux\xc3\xff";
-    places.flat_map(move |at| {
-        let (before, after) = body.as_bytes().split_at(at);
-        let rest = after.get(1..).unwrap_or_default();
-        let changed =
-            bytes.into_iter().flat_map(move |b| [[before, &[b], after].concat(), [before, &[b], rest].concat()]);
-        changed.chain([[before, rest].concat(), before.to_vec()]).collect::<Vec<_>>()
-    })
-}
-
-#[test]
-fn what_is_read_without_serde_is_what_serde_reads() {
-    fn batch(body: BatchBody<'_>) -> (Vec<Result<CheckRequest<'_>, Problem>>, Option<String>) {
-        (body.checks.into_iter().map(|check| check.0.wanted()).collect(), body.mode)
-    }
-    let mut bodies = 0;
-    for whole in [
-        r#"{"checks":[{"limit":"a","key":"k"},{"key":"l","limit":"b","cost":2}]}"#,
-        r#"{"checks": [{"limit": "a", "key": "ü"}], "mode": "all"}"#,
-        r#"{"checks":[{"key":"","cost":10,"limit":""}]}"#,
-    ] {
-        assert!(simple::batch(whole.as_bytes()).is_some(), "{whole}");
-        for body in nearly(whole) {
-            let Some(simply) = simple::batch(&body) else { continue };
-            bodies += 1;
-            let by_serde = read::<BatchBody<'_>>(&body, "").map(batch);
-            assert_eq!(Ok(batch(simply)), by_serde, "{}", body.escape_ascii());
-        }
-    }
-    assert!(bodies > 500, "{bodies}");
-}
