@@ -22,6 +22,8 @@ const KEYS: &str = "question = 'And with many keys?'\nduration = '3s'\nstrategie
 
 /// Widths of windows in pixels: a phone, half a screen and a whole screen.
 const WIDTHS: [u32; 3] = [480, 1100, 1600];
+/// Usual default fonts: a tall one, a wide one, and one with the measures of Arial and Helvetica.
+const FONTS: [&str; 3] = ["Noto Sans", "DejaVu Sans", "Liberation Sans"];
 /// The smallest legible letters, in pixels.
 const LETTERS_MIN: f64 = 10.0;
 /// The contrast that WCAG 2 (1.4.3) requires for small text.
@@ -107,8 +109,8 @@ impl Plot {
 }
 
 impl Page {
-    fn assert_good(&self, (width, dark): (u32, bool)) {
-        let window = format!("{width} px, {}", if dark { "dark" } else { "light" });
+    fn assert_good(&self, (width, dark): (u32, bool), font: &str) {
+        let window = format!("{width} px, {font}, {}", if dark { "dark" } else { "light" });
         assert!(self.wide <= f64::from(width), "{window}: {} px wide", self.wide);
         assert!(self.table_first, "{window}");
         assert_eq!(self.scenarios, ["keysAnd with many keys?", "splitWhat does a split cost?"], "{window}");
@@ -141,11 +143,18 @@ async fn a_browser_shows_all_of_the_report() {
     told.sort_unstable();
     assert_eq!((simulated.code, told), (0, vec!["keys", "split"]), "{simulated:?}");
     let file = directory.path().join("out/report.html");
+    for font in FONTS {
+        let found = std::process::Command::new("fc-list").args(["--quiet", font]).status();
+        assert!(found.is_ok_and(|status| status.success()), "the font {font} is missing; tests/packages installs it");
+    }
     let mut browser = Browser::start().await;
     for window in WIDTHS.into_iter().flat_map(|width| [(width, false), (width, true)]) {
         browser.resize(window.0, window.1).await;
         browser.open(&file).await;
-        look(&mut browser).await.assert_good(window);
+        for font in FONTS {
+            browser.evaluate(&format!("document.body.style.fontFamily = '{font}'")).await;
+            look(&mut browser).await.assert_good(window, font);
+        }
         assert!(browser.console().is_empty(), "{window:?}: {:?}", browser.console());
         let outside: Vec<&str> = browser.requested().into_iter().filter(|url| !url.starts_with("data:")).collect();
         assert_eq!(outside, [format!("file://{}", file.display())]);

@@ -9,7 +9,10 @@ const WIDTH: f64 = 560.0;
 const LEFT: f64 = 74.0;
 const RIGHT: f64 = 16.0;
 const TOP: f64 = 14.0;
-const BOTTOM: f64 = 46.0;
+/// Lines of text are at least this far apart. Tall fonts like Noto Sans need 1.4 times the size of their letters.
+const LINE: f64 = 20.0;
+/// Room for the half line that the y axis' zero reaches down, the labels of the x axis, and its unit.
+const BOTTOM: f64 = 4.0 + 2.0 * LINE + 8.0;
 /// The average width of a letter in the widest common font.
 const LETTER: f64 = 8.0;
 
@@ -107,9 +110,12 @@ pub(super) fn over_time(title: &str, unit: &str, end: f64, lines: &[Line], shade
     out
 }
 
-/// Writes text below the x axis.
+/// Writes text below the x axis, unless it would extend beyond the plot.
 fn label(out: &mut String, height: f64, x: f64, text: &str) {
-    let y = height - BOTTOM + 20.0;
+    if x + LETTER * text.len() as f64 / 2.0 > WIDTH {
+        return;
+    }
+    let y = height - BOTTOM + 4.0 + LINE;
     let _ = write!(out, "<text x=\"{x:.1}\" y=\"{y}\" text-anchor=\"middle\">{text}</text>");
 }
 
@@ -125,7 +131,7 @@ fn axes(out: &mut String, height: f64, along: &str, (most, unit): (f64, &str), y
     let _ = write!(out, "<text x=\"{middle}\" y=\"{}\" text-anchor=\"middle\">{along}</text>", height - 8.0);
     let across = f64::midpoint(TOP, base);
     let unit = escape(unit);
-    let _ = write!(out, "<text transform=\"translate(14 {across}) rotate(-90)\" text-anchor=\"middle\">{unit}</text>");
+    let _ = write!(out, "<text transform=\"translate(16 {across}) rotate(-90)\" text-anchor=\"middle\">{unit}</text>");
     let _ = write!(out, "<line class=\"axis\" x1=\"{LEFT}\" x2=\"{right}\" y1=\"{base}\" y2=\"{base}\"/>");
 }
 
