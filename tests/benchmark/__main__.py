@@ -1,131 +1,89 @@
-"""Runs the parts of the benchmark and writes their results; see tests/bench."""
+"""Builds the programs, runs the parts of the benchmark, and writes their results; see tests/bench."""
 
 import argparse
 import json
 import os
-import re
+import shutil
+import signal
+import subprocess
 import sys
 import time
+import traceback
+from dataclasses import replace
+from pathlib import Path
 
-import cluster
+import checks
+import core
+import customers
 import gateways
-import ways
-from host import PROGRAMS, ROOT, Daemon, Server, accepts, free_port, load_average, machine, median, run
+import gossip
+import nodes
+import page
+from host import Setup, machine, run
 
-BEGIN, END = "<!-- tests/bench writes from here -->", "<!-- to here -->"
-# rounds and seconds per round; some parts use more rounds, where the machine's variations exceed the measured
-# difference
-FULL, QUICK = (11, 1), (1, 1)
-
-
-class Rows:
-    """The rows of the table, and notes about them."""
-
-    def __init__(self):
-        self.rows, self.notes = [], []
-
-    def add(self, what, value, most=None, least=None):
-        goal = f"at most {most:g}" if most is not None else f"at least {least:g}" if least is not None else ""
-        good = None if not goal else value <= most if most is not None else value >= least
-        self.rows.append({"what": what, "value": value, "goal": goal, "good": good})
-        print(f"{what}: {value:.3g}{f' ({goal})' if goal else ''}{'' if good is not False else '  MISSED'}", flush=True)
-
-    def note(self, text):
-        self.notes.append(text)
-        print(f"    {text}", flush=True)
+PARTS = {part.__name__: part.measure for part in (checks, core, gateways, gossip, customers, nodes)}
+PAGE = page.ROOT / "docs/benchmarks.md"
+PROFILE = os.environ.get("SPILLGATE_BENCH_PROFILE", "dist")
 
 
-def core(rows, _rounds, _seconds):
-    command = ["cargo", "bench", "-q", "--profile", "dist", "-p", "spillgate-core", "--locked", "--", "--json"]
-    out = run(command, core="0-" + str(os.cpu_count() - 1))
-    for line in out.splitlines():
-        if not line.startswith("{"):
-            continue
-        seen = json.loads(line)
-        rows.note(f"core, {seen['name']}: {seen['nanos']:.0f} ns")
-        if seen["ratio"] is None or seen["name"].startswith("governor"):
-            continue
-        goal = None
-        if seen["name"].startswith("one of two nodes") and "denied" not in seen["name"]:
-            goal = 1.0
-        rows.add(f"check in the core, of governor's: {seen['name']}", seen["ratio"], most=goal)
-
-
-def begin(rows, rounds, _seconds):
-    ours, theirs = [], []
-    for _ in range(max(3, rounds)):
-        with Daemon(ways.LIMITS) as daemon:
-            ours.append(daemon.started_in)
-        port = free_port()
-        with Server(["redis-server", "--port", port, "--save", "", "--dir", "/tmp"], accepts(port)) as redis:
-            theirs.append(redis.started_in)
-    rows.note(f"start: {median(ours) * 1000:.0f} ms")
-    rows.add("time from start to the first connection, of redis-server's", median([a / b for a, b in zip(ours, theirs)]))
-    rows.add("size of the program without debug information, MB", stripped_size() / 1e6)
-
-
-def stripped_size():
-    target = ROOT / "target/bench/spillgate"
-    run(["strip", "-o", target, PROGRAMS / "spillgate"])
-    return target.stat().st_size
-
-
-PARTS = {"core": core, "http": ways.http, "resp": ways.resp, "cluster": cluster.gossip, "memory": cluster.memory, "start": begin, "gateways": gateways.latency}
-
-
-def table(results):
-    """The table of all results so far."""
-    lines = ["| measured | here | goal |", "| --- | --- | --- |"]
-    for part in PARTS:
-        for row in results.get(part, {}).get("rows", []):
-            missed = " (missed)" if row["good"] is False else ""
-            lines.append(f"| {row['what']} | {row['value']:.3g} | {row['goal']}{missed} |")
-    return lines
-
-
-def write_page(results):
-    page = ROOT / "docs/benchmarks.md"
-    text = page.read_text()
-    commands = "`bash tests/bench`" + ("" if all(not r["quick"] for r in results.values()) else " (some parts with `--quick`)")
-    busiest = max(r["load"] for r in results.values())
-    about = f"{commands}, on {results[next(iter(results))]['machine']}; load of the machine by others up to {busiest:.1f}:"
-    lines = [BEGIN, about, "", *table(results), END]
-    found = re.search(re.escape(BEGIN) + ".*" + re.escape(END), text, re.S)
-    if not found:
-        raise SystemExit(f"{page} has no place for the table, between {BEGIN} and {END}")
-    page.write_text(text[:found.start()] + "\n".join(lines) + text[found.end():])
-
-
-def main():
+def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/bench")
-    parser.add_argument("parts", nargs="*", help=f"any of {', '.join(PARTS)}; all where none is named")
-    parser.add_argument("--quick", action="store_true", help="one short round: whether it runs, not what it says")
-    parser.add_argument("--no-table", action="store_true", help="leave the table of docs/benchmarks.md as it is")
+    parser.add_argument("parts", nargs="*", help=f"any of {', '.join(PARTS)} (default: all)")
+    parser.add_argument("--quick", action="store_true", help="tiny sizes, only to see that the parts run")
+    parser.add_argument("--no-table", action="store_true", help="leave docs/benchmarks.md as it is")
+    parser.add_argument("--customers", type=int, metavar="N", help="the keys of the part `customers`")
+    parser.add_argument(
+        "--nodes", type=int, action="append", metavar="N", help="a cluster size for `nodes`; repeatable"
+    )
     args = parser.parse_args()
-    unknown = set(args.parts) - set(PARTS)
-    if unknown:
+    if unknown := set(args.parts) - set(PARTS):
         parser.error(f"no part is called {', '.join(sorted(unknown))}")
-    kept = ROOT / "target/bench/results.json"
-    kept.parent.mkdir(parents=True, exist_ok=True)
-    results = json.loads(kept.read_text()) if kept.exists() else {}
-    for part in args.parts or PARTS:
-        print(f"== {part}", flush=True)
-        rows, before = Rows(), load_average()
-        PARTS[part](rows, *(QUICK if args.quick else FULL))
-        results[part] = {
-            "rows": rows.rows, "notes": rows.notes, "machine": machine(), "quick": args.quick,
-            # the machine's load before the part starts; the part itself does not cause it
-            "load": before, "at": time.strftime("%Y-%m-%d %H:%M"),
-        }
-        kept.write_text(json.dumps(results, indent=1))
-    missing = [part for part in PARTS if part not in results]
-    if missing and not args.no_table:
-        print(f"the table stays as it is until these parts have run, too: {', '.join(missing)}")
-    elif not args.no_table:
-        write_page(results)
-    missed = [row["what"] for part in args.parts or PARTS for row in results[part]["rows"] if row["good"] is False]
-    print(f"\n{len(missed)} goals missed" + "".join(f"\n  {what}" for what in missed))
-    return 0
+    return args
+
+
+def build() -> dict[str, Path]:
+    """Builds all programs, and returns their paths by name."""
+    command = ["cargo", "build", "--profile", PROFILE, "--locked", "--workspace"]
+    command += ["--bin=spillgate", "--example=load", "--bench=check", "--message-format=json-render-diagnostics"]
+    messages = map(json.loads, subprocess.check_output(command, text=True).splitlines())
+    programs = {m["target"]["name"]: Path(m["executable"]) for m in messages if m.get("executable")}
+    return programs | {"throttlecrab": Path(os.environ["SPILLGATE_BENCH_CACHE"], "bin/throttlecrab-server")}
+
+
+def about(setup: Setup) -> str:
+    ours, crab = (run([setup.programs[name], "--version"]).split()[-1] for name in ("spillgate", "throttlecrab"))
+    redis = run(["redis-server", "--version"]).split("v=")[1].split()[0]
+    return f"Measured with spillgate {ours}, throttlecrab {crab} and Redis {redis}, on {machine()}."
+
+
+def main() -> int:
+    args = arguments()
+    # so that the `with` blocks end their processes
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    target = PAGE
+    if args.quick or args.no_table or PROFILE != "dist":
+        (page.ROOT / "target/bench/images").mkdir(parents=True, exist_ok=True)
+        target = Path(shutil.copy(PAGE, page.ROOT / "target/bench"))
+    images = target.parent / "images"
+    setup = Setup(build(), images, rounds=9, seconds=1, customers=10**6, nodes=[10, 50], active_keys=[1000, 100_000])
+    if args.quick:
+        setup = replace(setup, rounds=1, seconds=0.2, customers=2000, nodes=[5], active_keys=[100])
+    setup = replace(setup, customers=args.customers or setup.customers, nodes=args.nodes or setup.nodes)
+    page.fill(target, "machine", about(setup))
+    failed = []
+    for name in args.parts or PARTS:
+        print(f"\n== {name}", flush=True)
+        begun = time.monotonic()
+        try:
+            text = PARTS[name](setup)
+        except Exception:
+            traceback.print_exc()
+            failed.append(name)
+            continue
+        page.fill(target, name, text)
+        print(f"{text}\n({time.monotonic() - begun:.0f} s)", flush=True)
+    print(f"\nwrote {target}" + (f"; these parts failed and keep their tables: {' '.join(failed)}" if failed else ""))
+    return 1 if failed else 0
 
 
 sys.exit(main())

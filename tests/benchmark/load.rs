@@ -1,10 +1,8 @@
-//! The load generator of `tests/bench` for what other programs can't do: HTTP over a Unix socket, and pipelined HTTP.
+//! The load generator of `tests/bench`: HTTP over TCP or a Unix socket, with or without pipelining.
 //!
 //! `load TARGET CONNECTIONS PIPELINE SECONDS PATH BODY...` sends the bodies in turn with POST, PIPELINE of them at once
-//! on each connection. It prints how many requests were answered with 200 and how many were not, and the median, p99
-//! and p99.9 of their times in microseconds.
+//! on each connection. It prints how many requests were answered with 200 and how many were not.
 
-use std::collections::VecDeque;
 use std::error::Error;
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
@@ -18,7 +16,6 @@ use tokio::task::JoinSet;
 struct Tally {
     good: u64,
     bad: u64,
-    micros: Vec<u32>,
 }
 
 struct Job {
@@ -43,17 +40,16 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, job: &Job, start:
     let mut next = start;
     let mut input = vec![0; 256 << 10];
     let mut filled = 0;
-    let mut sent: VecDeque<Instant> = VecDeque::new();
     let mut out = String::new();
     while Instant::now() < job.until {
         out.clear();
         for _ in 0..job.pipeline {
             out.push_str(&job.requests[next % job.requests.len()]);
             next += 1;
-            sent.push_back(Instant::now());
         }
         stream.write_all(out.as_bytes()).await?;
-        while !sent.is_empty() {
+        let mut pending = job.pipeline;
+        while pending > 0 {
             let n = stream.read(&mut input[filled..]).await?;
             if n == 0 {
                 return Err(std::io::ErrorKind::UnexpectedEof.into());
@@ -63,8 +59,7 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, job: &Job, start:
             while let Some((length, good)) = answer(&input[at..filled]) {
                 at += length;
                 *(if good { &mut tally.good } else { &mut tally.bad }) += 1;
-                let took = sent.pop_front().map_or(Duration::ZERO, |s| s.elapsed());
-                tally.micros.push(u32::try_from(took.as_micros()).unwrap_or(u32::MAX));
+                pending -= 1;
             }
             input.copy_within(at..filled, 0);
             filled -= at;
@@ -111,12 +106,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let tally = tally??;
         all.good += tally.good;
         all.bad += tally.bad;
-        all.micros.extend(tally.micros);
     }
-    all.micros.sort_unstable();
-    let at =
-        |part: f64| all.micros.get(((all.micros.len() as f64 * part) as usize).min(all.micros.len().saturating_sub(1)));
-    let at = |part| at(part).copied().unwrap_or(0);
-    println!("{} {} {} {} {}", all.good, all.bad, at(0.5), at(0.99), at(0.999));
+    println!("{} {}", all.good, all.bad);
     Ok(())
 }

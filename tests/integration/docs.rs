@@ -15,10 +15,8 @@ use crate::daemon::{DEADLINE, program};
 
 /// The ports on the pages. Free ports replace them. The HTTP ports of the nodes come first.
 const PORTS: [&str; 8] = ["8470", "8480", "8490", "8471", "8481", "8491", "8472", "6379"];
-/// Commands that don't run here: builds and tests, the tables that `crates/sim/tests/tables.rs` checks, and the
-/// installation of clients into other programs.
-const ELSEWHERE: [&str; 5] =
-    ["cargo ", "bash tests/", "spillgate simulate simulations --table", "cd clients/", "npx wrangler "];
+/// Commands that don't run here: builds, tests, and the installation of clients into other programs.
+const ELSEWHERE: [&str; 5] = ["cargo ", "bash tests/", "python3 tests/", "cd clients/", "npx wrangler "];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

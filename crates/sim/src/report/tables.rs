@@ -17,7 +17,6 @@ use spillgate_core::time::Nanos;
 
 use super::rivals::{Rival, described, rivals};
 use super::value;
-use crate::hash::WordHash;
 use crate::run::RunResult;
 use crate::scenario::{Figure, Published, Scenario};
 use crate::strategy;
@@ -25,8 +24,6 @@ use crate::strategy;
 const BEGIN: &str = "<!-- simulated: ";
 const BEGIN_CLOSED: &str = " -->";
 const END: &str = "<!-- /simulated -->";
-/// The start of the list of runs that a table was made from.
-const MADE_OF: &str = "<!-- scenario, its text, its runs";
 /// A second is over the limit if more than this times the rate was admitted, as in rateguard's table.
 const SECOND_OVER: f64 = 1.01;
 
@@ -100,41 +97,7 @@ fn table(name: &str, outcomes: &[Outcome<'_>]) -> Option<String> {
         "questions" => questions(&chosen),
         _ => published(&chosen),
     };
-    let made: String = chosen.iter().map(made_of).collect();
-    Some(format!("{MADE_OF}\n{made}-->\n\n{text}\n"))
-}
-
-/// A scenario's line in the list of runs that a table was made from: its name, the hash of its text, and the hash of
-/// its runs. The last one changes with any decision or message, so it shows that a page is out of date even if the
-/// rounded figures are not.
-fn made_of(Outcome { scenario, results }: &Outcome<'_>) -> String {
-    let mut runs = WordHash::default();
-    for result in *results {
-        result.strategy.bytes().chain(result.hash.bytes()).for_each(|byte| runs.word(u64::from(byte)));
-    }
-    format!("{} {:016x} {:016x}\n", scenario.name, scenario.fingerprint, runs.value())
-}
-
-/// Lists what is out of date in `page`. Compares the tables and hashes of `outcomes` with the page. The scenarios in
-/// `others` were not run, so only the hashes of their texts are compared.
-#[must_use]
-pub fn stale<'s>(page: &str, outcomes: &[Outcome<'s>], others: impl IntoIterator<Item = &'s Scenario>) -> Vec<String> {
-    let has = |line: &str| page.lines().any(|l| l == line);
-    let mut stale = Vec::new();
-    for name in names(page) {
-        for outcome in outcomes {
-            let table = table(name, &[*outcome]).unwrap_or_default();
-            let rows = table.lines().filter(|line| line.starts_with("| ") || line.starts_with(&outcome.scenario.name));
-            stale.extend(rows.filter(|line| !has(line)).map(|line| format!("{name}: {line}")));
-        }
-    }
-    for scenario in others {
-        let begin = format!("{} {:016x} ", scenario.name, scenario.fingerprint);
-        if !page.lines().any(|line| line.starts_with(&begin)) {
-            stale.push(format!("{begin}..."));
-        }
-    }
-    stale
+    Some(format!("\n{text}\n"))
 }
 
 /// A table with scenarios as rows and strategies as columns.

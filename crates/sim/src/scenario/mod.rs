@@ -42,7 +42,6 @@ pub use requests::{Arrivals, Cost, KeyChoice, NodeChoice, Phases, Retry, Shape, 
 pub use spillgate_toml::{Problem, Problems};
 pub use swarm::Swarm;
 
-use crate::hash::WordHash;
 use crate::names::{self, Registered};
 
 /// The longest duration in a scenario.
@@ -64,9 +63,6 @@ const WATCHED_MAX: usize = 4;
 pub struct Scenario {
     /// Its name: the file's name without the extension.
     pub name: String,
-    /// A hash of its text without comment lines and `[[expect]]` tables. Scenarios with equal hashes run in the same
-    /// way.
-    pub fingerprint: u64,
     /// The question that it answers, in a sentence. May be empty.
     pub question: String,
     /// The seed of a run if no other is given.
@@ -156,7 +152,7 @@ impl Scenario {
         let scenario = read_scenario(name, &Table::root(&document, &values), read);
         let problems = document.into_problems();
         match scenario {
-            Some(scenario) if problems.is_empty() => Ok(Self { fingerprint: fingerprint(text), ..scenario }),
+            Some(scenario) if problems.is_empty() => Ok(scenario),
             _ => Err(Problems::new(None, problems)),
         }
     }
@@ -248,7 +244,6 @@ fn read_scenario(name: &str, root: &Table<'_>, read: &ReadFile<'_>) -> Option<Sc
     root.close();
     Some(Scenario {
         name: name.to_owned(),
-        fingerprint: 0,
         question,
         seed,
         seeds,
@@ -268,19 +263,6 @@ fn read_scenario(name: &str, root: &Table<'_>, read: &ReadFile<'_>) -> Option<Sc
         published,
         swarm: None,
     })
-}
-
-/// Computes [`Scenario::fingerprint`].
-fn fingerprint(text: &str) -> u64 {
-    let mut claims = false;
-    let mut hash = WordHash::default();
-    for line in text.lines().map(str::trim) {
-        claims = if line.starts_with('[') { line.starts_with("[[expect]]") } else { claims };
-        if !claims && !line.starts_with('#') {
-            line.bytes().for_each(|byte| hash.word(u64::from(byte)));
-        }
-    }
-    hash.value()
 }
 
 /// Reads a duration of at most a week.
