@@ -87,7 +87,7 @@ pub struct MemberView {
     pub reachable: Option<bool>,
     /// Why this node can't connect.
     pub unreached: Option<String>,
-    /// The smoothed round-trip time; `None` before the peer has confirmed a frame.
+    /// The shortest recent round trip; `None` before the peer has confirmed a frame.
     pub round_trip: Option<Nanos>,
     /// The time since the peer's last frame; `None` before the first.
     pub news_age: Option<Nanos>,

@@ -183,7 +183,7 @@ fn gossip(sample: &Sample<'_>) {
         "Frames dropped because they can't be decoded or do not come from a peer"
     );
     describe_gauge!("spillgate_gossip_news_age_seconds", "Time since the peer's last frame");
-    describe_gauge!("spillgate_gossip_round_trip_seconds", "Smoothed round trip to the peer");
+    describe_gauge!("spillgate_gossip_round_trip_seconds", "The shortest recent round trip to the peer");
     describe_gauge!("spillgate_clock_offset_seconds", "The peer's wall clock minus this node's, estimated");
     describe_gauge!("spillgate_members", "Peers by state, without this node");
     for peer in &sample.peers {

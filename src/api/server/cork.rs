@@ -2,7 +2,11 @@
 //!
 //! hyper flushes after every response, so each pipelined request would cost a system call. hyper's own option against
 //! this delays a response while part of a further request has arrived. This stream sends its buffer when the
-//! connection's task is about to wait, whatever it waits for.
+//! connection's task is about to wait, whatever it waits for. So a pipeline of 16 requests costs one write instead of 16,
+//! and a write is most of what a check costs.
+//!
+//! The stream also takes input back, for a connection that hyper takes over, and notices a client that leaves while its
+//! response is held.
 
 use std::future::poll_fn;
 use std::io;
