@@ -187,7 +187,7 @@ const THOUSANDS: &str = "[[limit]]\nname = \"api\"\nrate = \"1000/365d\"\nburst 
                          [[limit]]\nname = \"sliding\"\nalgorithm = \"sliding-window\"\nrate = \"1000/365d\"\n";
 const YEAR: u64 = 365 * 86_400_000_000_000;
 
-/// Writes a snapshot in the format of version 0.1.0: how many of 1000 tokens of `k` each limit has used, and the count
+/// Writes a snapshot in format 1, the earliest one: how many of 1000 tokens of `k` each limit has used, and the count
 /// of each node.
 fn write_format_1(directory: &TempDir, name: &str, cluster: Option<&str>, hash_key: [u8; 16], used: u64) {
     let replica = ReplicaId { node: name.into(), incarnation: 1 };

@@ -227,9 +227,14 @@ fn median(mut numbers: Vec<f64>) -> f64 {
     numbers[numbers.len() / 2]
 }
 
+/// Whether `tests/bench` has asked, with `--json`, for only the figures of docs/benchmarks.md.
+fn is_for_page() -> bool {
+    std::env::args().any(|a| a == "--json")
+}
+
 fn report(name: &str, nanos: f64, ratio: Option<f64>) {
     let ratio = ratio.map_or_else(|| "null".to_owned(), |r| format!("{r:.3}"));
-    if std::env::args().any(|a| a == "--json") {
+    if is_for_page() {
         println!("{{\"name\":\"{name}\",\"nanos\":{nanos:.1},\"ratio\":{ratio}}}");
     } else {
         println!("{name:<44} {nanos:>12.1} ns   {ratio:>7} of governor");
@@ -299,6 +304,18 @@ fn accuracies(keys: &[String], governor: &DefaultKeyedRateLimiter<String>) {
     beside_governor(&uniform(), 1, keys, governor, &subjects);
 }
 
+/// Times checks that are denied.
+fn denials(keys: &[String]) {
+    let (clock, governor) = (Clock::new(), RateLimiter::keyed(Quota::per_hour(NonZeroU32::MIN)));
+    let (denying, peer) = pair(Algorithm::TokenBucket, Accuracy::default(), (1, "1/d"), &clock);
+    for key in keys {
+        let _ = governor.check_key(key);
+    }
+    warm_up(&denying, Some(&peer), keys, &clock);
+    let subjects = [("one of two nodes", &denying, Some(&peer), &clock)];
+    beside_governor(&Walk { name: "denied, uniform", ..uniform() }, 1, keys, &governor, &subjects);
+}
+
 /// Times how a node processes its peer's report of grants of 80 keys.
 fn receive_report(keys: &[String]) {
     let clock = Clock::new();
@@ -356,24 +373,13 @@ fn main() {
     warm_up(&clustered, Some(&peer), &keys, &clock);
     warm_up(&single, None, &keys, &single_clock);
     for walk in [uniform(), zipf()] {
-        for threads in [1, 2] {
+        for threads in 1..=if is_for_page() { 1 } else { 2 } {
             let subjects =
                 [("one of two nodes", &clustered, Some(&peer), &clock), ("single node", &single, None, &single_clock)];
             beside_governor(&walk, threads, &keys, &governor, &subjects);
         }
     }
     drop((clustered, peer, single, governor));
-
-    let walk = uniform();
-    let governor = RateLimiter::keyed(Quota::per_hour(NonZeroU32::MIN));
-    let (denying, peer) = pair(Algorithm::TokenBucket, Accuracy::default(), (1, "1/d"), &clock);
-    for key in &keys {
-        let _ = governor.check_key(key);
-    }
-    warm_up(&denying, Some(&peer), &keys, &clock);
-    let subjects = [("one of two nodes", &denying, Some(&peer), &clock)];
-    beside_governor(&Walk { name: "denied, uniform", ..walk }, 1, &keys, &governor, &subjects);
-    drop((denying, peer, governor));
 
     let walk = uniform();
     let governor = RateLimiter::keyed(quota(1_000_000));
@@ -390,7 +396,10 @@ fn main() {
         warm_up(&node, Some(&peer), &keys, &clock);
         beside_governor(&walk, 1, &keys, &governor, &[(name, &node, Some(&peer), &clock)]);
     }
-    accuracies(&keys, &governor);
-    receive_report(&keys);
-    tick(&keys);
+    if !is_for_page() {
+        accuracies(&keys, &governor);
+        denials(&keys);
+        receive_report(&keys);
+        tick(&keys);
+    }
 }
