@@ -105,3 +105,35 @@ test('AWS: authorizes calls of REST and HTTP APIs', async (t) => {
   process.env.SPILLGATE_UNAVAILABLE = 'deny';
   assert.equal((await http2({ 'x-api-key': 'ann' }, '192.0.2.1')).isAuthorized, false);
 });
+
+test('AWS: counts with settings as people paste them, whatever the client sends', async (t) => {
+  const { url } = await distant(t);
+  Object.assign(process.env, {
+    SPILLGATE_URL: `${url}/\n`, SPILLGATE_TOKEN: `${token}\n`, SPILLGATE_LIMIT: 'api ', SPILLGATE_KEY_HEADER: ' X-Api-Key',
+    SPILLGATE_TIMEOUT: '5s', SPILLGATE_UNAVAILABLE: 'allow',
+  });
+  const { handler } = await import('../lambda.js');
+  const stage = 'arn:aws:execute-api:eu-west-1:123456789012:abcdef/prod';
+  const ask = async (lines, sourceIp) => {
+    const headers = { headers: { 'X-API-Key': lines.at(-1) }, multiValueHeaders: { 'X-API-Key': lines } };
+    const methodArn = `${stage}/GET/${'a'.repeat(600)}`;
+    const [statement] = (await handler({ methodArn, ...headers, requestContext: { identity: { sourceIp } } })).policyDocument.Statement;
+    assert.equal(statement.Resource, `${stage}/*`);
+    return statement.Effect;
+  };
+  const ipv4 = ['192.0.2.1', '::ffff:192.0.2.1', '64:ff9b::c000:201'];
+  for (const request of [(i) => [['ann', `other ${i}`], ''], () => [['\ud800'], ''], () => [[], ''], (i) => [[], ipv4[i]]]) {
+    const effects = [await ask(...request(0)), await ask(...request(1)), await ask(...request(2))];
+    assert.deepEqual(effects, ['Allow', 'Allow', 'Deny'], String(request));
+  }
+  assert.equal(await ask([], '::ffff:192.0.2.2'), 'Allow');
+});
+
+test('settings with a mistake are logged, and mean their default', async (t) => {
+  const { timeout, undecided } = await import('../spillgate.js');
+  const logged = t.mock.method(console, 'error', () => {}).mock;
+  const millis = [undefined, '', 250, '250ms', '1.5 s', 'soon', '0'].map((SPILLGATE_TIMEOUT) => timeout({ SPILLGATE_TIMEOUT }));
+  assert.deepEqual([millis, logged.callCount()], [[500, 500, 250, 250, 1500, 500, 500], 2]);
+  assert.equal(undecided({ SPILLGATE_UNAVAILABLE: 'Deny\n' }, 'no answer in time').allowed, false);
+  assert.match(logged.calls[2].arguments[0], /did not decide: no answer in time/);
+});

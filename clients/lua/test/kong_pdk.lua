@@ -2,7 +2,10 @@
 local cjson = require "cjson"
 
 kong = {
-  client = { get_consumer = function() return ngx.var.arg_consumer and { id = ngx.var.arg_consumer } end },
+  client = {
+    get_consumer = function() return ngx.var.arg_consumer and { id = ngx.var.arg_consumer } end,
+    get_credential = function() return ngx.var.arg_credential and { id = ngx.var.arg_credential } end,
+  },
   request = { get_header = function(name) return ngx.req.get_headers()[name] end },
   ctx = setmetatable({}, { __index = function() return ngx.ctx end }),
   response = {},
@@ -28,6 +31,10 @@ function M.access(settings)
     local name, rule = next(field)
     conf[name] = settings[name] or rule.default
     assert(conf[name] or not rule.required, name)
+    local validate = (rule.elements or rule).custom_validator
+    for _, value in ipairs(validate and (rule.elements and conf[name] or { conf[name] }) or {}) do
+      assert(validate(value))
+    end
   end
   handler:access(conf)
 end

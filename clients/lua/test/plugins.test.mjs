@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import http from 'node:http';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -29,8 +30,8 @@ async function temporary(t) {
 }
 
 /** Starts NGINX with a location for each of these settings of a plugin, written in Lua. */
-async function nginx(t, phases, settings) {
-  const folder = await temporary(t);
+async function nginx(t, phases, settings, logs) {
+  const folder = logs ?? await temporary(t);
   const port = await freePort();
   const locations = Object.entries(settings).map(([name, conf]) => `
     location /${name} {
@@ -47,7 +48,8 @@ async function nginx(t, phases, settings) {
       access_log off;
       client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
       lua_package_path "${installed}/?.lua;${here}?.lua;;";
-      server { listen 127.0.0.1:${port}; listen [::1]:${port}; ${locations.join('')} }
+      server { listen 127.0.0.1:${port}; listen [::1]:${port};
+        set_real_ip_from 127.0.0.1; real_ip_header x-client; ${locations.join('')} }
     }`);
   const child = spawn('nginx', ['-p', folder, '-c', 'nginx.conf', '-e', 'nginx.log'], { stdio: 'inherit' });
   t.after(() => child.kill('SIGKILL'));
@@ -65,10 +67,10 @@ for (const [name, phases] of Object.entries({ Kong: 'kong_pdk', APISIX: 'apisix_
     await writeFile(token, 'secret');
     const { url } = await daemon(t, '--limit', 'api=2/h:2', '--token-file', token);
     const gateway = await nginx(t, phases, {
-      key: `url = "${url}", token = "secret", timeout = 5000, limit = "api", key = { "header:x-api-key", "consumer", "address" }`,
+      key: `url = "${url}/", token = "secret\\n", timeout = 5000, limit = "api", key = { "header:x-api-key", "consumer", "address" }`,
     });
     const get = (key, where = gateway, query = '') => fetch(`${where}/key${query}`, { headers: key ? { 'x-api-key': key } : {} });
-    for (const key of ['ann', '"},{', 'a,b', 'x'.repeat(2000), 'caf\u00e9', 'caf\u00e8', '127.0.0.1', '']) {
+    for (const key of ['ann', '"},{', 'a,b', 'x'.repeat(2000), '"'.repeat(800), 'caf\u00e9', 'caf\u00e8', '127.0.0.1', '']) {
       const answers = [await get(key), await get(key), await get(key)];
       assert.deepEqual(answers.map((answer) => answer.status), [200, 200, 429], key);
       assert.match(answers[0].headers.get('ratelimit'), /"api";.*r=1/);
@@ -76,9 +78,30 @@ for (const [name, phases] of Object.entries({ Kong: 'kong_pdk', APISIX: 'apisix_
     }
     assert.equal((await get('', gateway, '?consumer=bob')).status, 200);
     assert.equal((await get('', gateway.replace('127.0.0.1', '[::1]'))).status, 200);
+    for (const address of ['::ffff:192.0.2.1', '64:ff9b::192.0.2.2']) {
+      assert.equal((await fetch(`${gateway}/key`, { headers: { 'x-client': address } })).status, 200);
+    }
+    await fetch(`${gateway}/key?credential=eve`);
+    const [twice] = await once(http.get(`${gateway}/key`, { headers: { 'x-api-key': ['ann', 'other'] } }), 'response');
+    assert.equal(twice.resume().statusCode, 429, 'the first line counts');
     const top = await fetch(`${url}/v1/top?n=100`, { headers: { authorization: 'Bearer secret' } });
     const keys = (await top.json()).keys.map(({ key }) => key);
-    for (const key of ['ann', '"\\"},{"', 'a,b', '"127.0.0.1"', '127.0.0.1', 'bob', '::/64']) assert.ok(keys.includes(key), `${key}: ${keys}`);
+    for (const key of ['ann', '"\\"},{"', 'a,b', '"127.0.0.1"', '127.0.0.1', 'bob', '::/64', '192.0.2.1', '192.0.2.2']) {
+      assert.ok(keys.includes(key), `${key}: ${keys}`);
+    }
+    assert.equal(keys.includes('eve'), name === 'Kong');
+  });
+
+  test(`${name}: refuses settings that would switch the limit off`, async (t) => {
+    const logs = await temporary(t);
+    const gateway = await nginx(t, phases, {
+      part: 'limit = "api", key = { "headers:x" }',
+      url: 'limit = "api", url = "127.0.0.1:1"',
+    }, logs);
+    for (const [path, mistake] of [['part', /key "headers:x" must be consumer/], ['url', /url "127.0.0.1:1" must be like/]]) {
+      assert.equal((await fetch(`${gateway}/${path}`)).status, 500);
+      assert.match(await readFile(join(logs, 'nginx.log'), 'utf8'), mistake);
+    }
   });
 
   test(`${name}: decides as told while spillgate can't`, async (t) => {

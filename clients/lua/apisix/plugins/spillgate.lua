@@ -19,7 +19,14 @@ local schema = {
 local M = { version = 0.1, priority = 1004, name = "spillgate", schema = schema }
 
 function M.check_schema(conf)
-  return core.schema.check(schema, conf)
+  -- this also fills in the defaults
+  local ok, err = core.schema.check(schema, conf)
+  if not ok then return false, err end
+  for _, part in ipairs(conf.key) do
+    ok, err = spillgate.check_key_part(part)
+    if not ok then return false, err end
+  end
+  return spillgate.check_url(conf.url)
 end
 
 function M.access(conf, ctx)

@@ -4,7 +4,8 @@ local spillgate = require "spillgate"
 local Handler = { PRIORITY = 910, VERSION = "0.1.0" }
 
 function Handler:access(conf)
-  local consumer = kong.client.get_consumer()
+  -- some plugins, such as that for LDAP, authenticate a credential without a consumer
+  local consumer = kong.client.get_consumer() or kong.client.get_credential()
   local allowed, headers = spillgate.check(conf, {
     consumer = consumer and consumer.id,
     header = kong.request.get_header,

@@ -1,13 +1,17 @@
+local spillgate = require "spillgate"
+
+local part = { type = "string", custom_validator = spillgate.check_key_part }
+
 return {
   name = "spillgate",
   fields = {
     { config = {
       type = "record",
       fields = {
-        { url = { type = "string", default = "http://127.0.0.1:8470" } },
+        { url = { type = "string", default = "http://127.0.0.1:8470", custom_validator = spillgate.check_url } },
         { token = { type = "string", encrypted = true, referenceable = true } },
         { limit = { type = "string", required = true } },
-        { key = { type = "array", elements = { type = "string" }, default = { "consumer", "address" } } },
+        { key = { type = "array", elements = part, default = { "consumer", "address" } } },
         { timeout = { type = "integer", default = 100, gt = 0 } },
         { unavailable = { type = "string", default = "allow", one_of = { "allow", "deny" } } },
       },
