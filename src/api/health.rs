@@ -25,6 +25,8 @@ pub struct Health {
     pub configuration_error: Option<String>,
     /// Whether the configuration has changes that need a restart.
     pub restart_needed: bool,
+    /// Rules that counted requests under one key in the last five minutes, because the client's address was unknown.
+    pub rules_without_address: Vec<String>,
 }
 
 /// A configured address through which the node joins the cluster.

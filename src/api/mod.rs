@@ -205,6 +205,11 @@ pub trait Control: Send + Sync + 'static {
         Arc::default()
     }
 
+    /// Records that `rule` has counted a request without the client's address. Returns whether it is time to log it.
+    fn note_unknown_address(&self, _rule: &str) -> bool {
+        false
+    }
+
     /// When and by whom limits were set through the API, by the limit's name.
     fn changes(&self) -> BTreeMap<String, ChangeView> {
         BTreeMap::new()

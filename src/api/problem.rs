@@ -37,6 +37,8 @@ pub enum Kind {
     BodyTimeout,
     /// The body is too large.
     BodyTooLarge,
+    /// The path and the headers are too large.
+    HeadTooLarge,
     /// The body is declared as something other than JSON.
     UnsupportedMediaType,
     /// The request was parsed, but has an invalid value.
@@ -68,6 +70,9 @@ impl Kind {
             Self::BodyTimeout => ("urn:spillgate:problem:body-timeout", "Body too slow", StatusCode::REQUEST_TIMEOUT),
             Self::BodyTooLarge => {
                 ("urn:spillgate:problem:body-too-large", "Body too large", StatusCode::PAYLOAD_TOO_LARGE)
+            }
+            Self::HeadTooLarge => {
+                ("urn:spillgate:problem:head-too-large", "Head too large", StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
             }
             Self::UnsupportedMediaType => (
                 "urn:spillgate:problem:unsupported-media-type",

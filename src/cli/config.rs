@@ -61,14 +61,19 @@ pub enum ConfigCommand {
 
 pub(super) fn run(args: &ConfigArgs, out: &mut impl Write) -> anyhow::Result<Exit> {
     let text = match &args.command {
-        ConfigCommand::Check { file } => Config::check(Some(file), &Overrides::default())?.to_string(),
+        ConfigCommand::Check { file } => {
+            let config = Config::check(Some(file), &Overrides::default())?;
+            anyhow::ensure!(config.gateways.dead_patterns.is_empty(), config.gateways.dead_patterns.join("\n"));
+            config.to_string()
+        }
         ConfigCommand::Schema => format!("{:#}\n", json_schema()),
         ConfigCommand::Import { files } => {
-            let mut import = Import::default();
+            let (mut import, mut comments) = (Import::default(), String::new());
             for file in files {
-                read_ratelimit_file(file, |text| import.add(text)).map_err(anyhow::Error::msg)?;
+                let warnings = read_ratelimit_file(file, |text| import.add(text)).map_err(anyhow::Error::msg)?;
+                comments.extend(warnings.iter().map(|text| format!("# {}\n", text.replace(char::is_control, " "))));
             }
-            import.to_string()
+            format!("{comments}{import}")
         }
     };
     out.write_all(text.as_bytes()).context("cannot print")?;
@@ -142,6 +147,11 @@ mod tests {
             descriptor("key: path, value: /x*", "unit: day, requests_per_unit: 2"),
             descriptor("key: plan, value: gold", "unlimited: true"),
             descriptor("key: remote_address", "unit: hour, requests_per_unit: 0"),
+            descriptor("key: a/b", "unit: week, requests_per_unit: 1"),
+            descriptor("key: ü", "unit: year, requests_per_unit: 1"),
+            descriptor("key: \"\\n\"", "unit: second, unit_multiplier: 30, requests_per_unit: 1"),
+            descriptor("key: path, value: '/a?b=*'", "unit: day, requests_per_unit: 1, key: x"),
+            descriptor("key: method, value: A B", "unit: day, requests_per_unit: 1"),
         ];
         fs::write(&from, "domain: a b\ndescriptors:\n".to_owned() + &descriptors.concat()).unwrap();
         let import = |file: &PathBuf| {
@@ -151,13 +161,23 @@ mod tests {
         };
         fs::write(&to, import(&from).unwrap()).unwrap();
         let shown = check(to).unwrap();
-        for (line, times) in [("limit    a_b:", 3), ("rule     a_b", 2), (" 0/h", 1), (" unlimited", 1)] {
+        for (line, times) in [("limit    a_b:", 8), ("rule     a_b", 4), (" 0/h", 1), (" unlimited", 1)] {
             assert_eq!(shown.matches(line).count(), times, "{line} in {shown}");
         }
         fs::write(&from, "domain: a\ndescriptors: 5").unwrap();
         let error = import(&from).unwrap_err();
         assert_eq!(Exit::after(&error).code(), 2);
         assert!(format!("{error}").starts_with(&format!("{}:2: ", from.display())), "{error}");
+    }
+
+    #[test]
+    fn a_pattern_that_cannot_match_is_a_mistake() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("spillgate.toml");
+        fs::write(&file, "[[rule]]\nname = 'web'\nlimits = [{ limit = 'api', path = '/a?b' }]\n").unwrap();
+        let error = check(file).unwrap_err();
+        assert_eq!(Exit::after(&error).code(), 2);
+        assert!(error.to_string().contains("spillgate.toml:3: path \"/a?b\" matches no request"), "{error}");
     }
 
     #[test]

@@ -108,11 +108,14 @@ fn address(text: &str) -> Result<SocketAddr, &'static str> {
     text.parse().map_err(|_| "it must be an IP address and a port like 127.0.0.1:8470 or [::1]:8470")
 }
 
-/// Loads the configuration at the start and at every reload. Warns about rules that name missing limits.
+/// Loads the configuration at the start and at every reload. Warns about rules that have no effect.
 fn load_and_warn(args: &ServeArgs) -> Result<Config, ConfigError> {
     let config = args.load()?;
     for (rule, limit) in config.gateways.missing_limits(&config.limits) {
         tracing::warn!(rule, limit, "there is no such limit: the rule's `unavailable` says what gateways are answered");
+    }
+    for warning in config.gateways.dead_patterns.iter().chain(&config.gateways.warnings) {
+        tracing::warn!("{warning}");
     }
     Ok(config)
 }

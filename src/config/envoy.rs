@@ -1,45 +1,56 @@
 //! Reads `[envoy]`, which names files with rules for Envoy's rate limit service.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use spillgate_core::limit::Limits;
 
 use super::section::Section;
 use super::{CONFIG_BYTES_MAX, read_at_most};
 use crate::gateways::ratelimit::{Domains, FileError, files};
+use crate::gateways::{EnvoyHeaders, Gateways};
 
-/// Reads `[envoy]`. Returns the configured paths, and the rules in these files.
-pub(super) fn read_envoy(section: &Section<'_>) -> (Vec<PathBuf>, Domains) {
-    let mut domains = Domains::default();
+/// The most warnings about one file. Further ones seldom have causes of their own.
+const WARNINGS_MAX: usize = 10;
+
+/// Reads `[envoy]` and the files that it names.
+pub(super) fn read_envoy(section: &Section<'_>) -> Gateways {
     let paths = section.paths("rules").unwrap_or_default();
+    let paths: Vec<_> = paths.into_iter().map(|path| if path.is_dir() { path.join("*") } else { path }).collect();
+    let (mut domains, mut warnings) = (Domains::default(), Vec::new());
+    let report = |text: String| section.report(section.place("rules"), &format!("rules: {text}"));
     for path in &paths {
-        let report = |text: String| section.report(section.place("rules"), &format!("rules: {text}"));
-        match files(path) {
-            Ok(files) => {
-                for file in files {
-                    if let Err(text) = read_ratelimit_file(&file, |text| domains.add(text)) {
-                        report(text);
-                    }
-                }
-            }
-            Err(error) => report(format!("{}: {error}", path.display())),
+        let found = files(path).inspect_err(|error| report(format!("{}: {error}", path.display())));
+        for file in found.into_iter().flatten() {
+            warnings.extend(read_ratelimit_file(&file, |text| domains.add(text)).map_err(report).unwrap_or_default());
         }
     }
-    (paths, domains)
+    let headers = section.choice("headers").map(|word| word.value);
+    Gateways {
+        files: paths,
+        domains,
+        headers: EnvoyHeaders::ALL.into_iter().find(|kind| Some(kind.as_str()) == headers).unwrap_or_default(),
+        shadow_mode: section.flag("shadow_mode").is_some_and(|flag| flag.value),
+        warnings,
+        ..Gateways::default()
+    }
 }
 
-/// Reads a file of envoyproxy/ratelimit, and passes its text to `add`.
+/// Reads a file of envoyproxy/ratelimit, and passes its text to `add`. Returns the first warnings of `add`.
 ///
 /// # Errors
 /// A text with the name of the file, and with the line if it is known.
-pub fn read_ratelimit_file(file: &Path, add: impl FnOnce(&str) -> Result<(), FileError>) -> Result<(), String> {
+pub fn read_ratelimit_file(
+    file: &Path,
+    add: impl FnOnce(&str) -> Result<Vec<FileError>, FileError>,
+) -> Result<Vec<String>, String> {
     let shown = file.display();
     let bytes = read_at_most(file, CONFIG_BYTES_MAX).map_err(|error| format!("{shown}: {error}"))?;
     let text = spillgate_toml::decode(&bytes).map_err(|line| format!("{shown}:{line}: the text is not UTF-8"))?;
-    add(&text).map_err(|FileError { line, text }| match line {
+    let placed = |FileError { line, text }| match line {
         0 => format!("{shown}: {text}"),
         line => format!("{shown}:{line}: {text}"),
-    })
+    };
+    Ok(add(&text).map_err(placed)?.into_iter().take(WARNINGS_MAX).map(placed).collect())
 }
 
 /// Adds the limits that the rules define. If both have a limit of the same name, the one in `limits` stays.

@@ -5,7 +5,7 @@ use spillgate_core::limit::{Accuracy, Algorithm, CAPACITY_MAX, COST_MAX, OnParti
 use spillgate_core::time::Nanos;
 
 use super::kinds::{Key, Kind, duration, key};
-use crate::gateways::Unavailable;
+use crate::gateways::{EnvoyHeaders, Unavailable};
 
 /// The smallest value of `max_keys`.
 pub(super) const MAX_KEYS_LEAST: u64 = 1_000;
@@ -292,12 +292,22 @@ static OVERRIDE: &[Key] = &[
     ),
 ];
 
-static ENVOY: &[Key] = &[key(
-    "rules",
-    Kind::Paths,
-    "Files of envoyproxy/ratelimit, one domain each. `*` in a file's name matches anything. The files are read again \
-     when they change. Default: a domain uses the limit with its name.",
-)];
+static ENVOY: &[Key] = &[
+    key(
+        "rules",
+        Kind::Paths,
+        "Files of envoyproxy/ratelimit, or their directory. `*` in a file's name matches anything. The files are read \
+         again when they change. Default: a domain uses the limit with its name.",
+    ),
+    key(
+        "headers",
+        Kind::Choice(&[EnvoyHeaders::Policy.as_str(), EnvoyHeaders::Numbers.as_str(), EnvoyHeaders::None.as_str()]),
+        "The headers for clients. policy: RateLimit and RateLimit-Policy. numbers: RateLimit-Limit, RateLimit-Remaining \
+         and RateLimit-Reset. Both add Retry-After to refusals.",
+    )
+    .defaults_to("\"policy\""),
+    key("shadow_mode", Kind::Flag, "true: Envoy's requests are counted, but all are allowed.").defaults_to("false"),
+];
 
 static RULE: &[Key] = &[
     key("name", Kind::Text, "The name that gateways use: 1 to 128 letters, digits, '-', '_', '.' or ':'.").required(),
@@ -344,6 +354,11 @@ static COUNTED: &[Key] = &[
          used. Default: the address.",
     ),
     key("cost", Kind::Count { least: 0, most: COST_MAX }, "Tokens that a request takes. Default: 1."),
-    key("method", Kind::Methods, "Only requests with these methods are counted. Default: all."),
-    key("path", Kind::Text, "Only requests with this path are counted; `*` matches anything. Default: all."),
+    key("method", Kind::Methods, "Only requests with these methods are counted; GET includes HEAD. Default: all."),
+    key(
+        "path",
+        Kind::Text,
+        "Only requests with this path are counted, whatever its case, escapes and slash at the end; `*` matches anything. \
+         Default: all.",
+    ),
 ];

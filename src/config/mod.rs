@@ -158,9 +158,11 @@ impl Config {
         let cluster = cluster::read_cluster(&root.table("cluster"), overrides, &mut files);
         let redis = redis::read_redis(&root.table("redis"), &mut files);
         let limits = limits::read_limits(&root, overrides);
-        let (rule_files, domains) = envoy::read_envoy(&root.table("envoy"));
-        let limits = envoy::with_limits_of(limits, &domains);
-        let gateways = Gateways { rules: rules::read_rules(&root, &limits), files: rule_files, domains };
+        let mut gateways = envoy::read_envoy(&root.table("envoy"));
+        let limits = envoy::with_limits_of(limits, &gateways.domains);
+        let mut dead_patterns = Vec::new();
+        gateways.rules = rules::read_rules(&root, &limits, &mut dead_patterns);
+        gateways.dead_patterns = Problems::new(path, dead_patterns).to_string().lines().map(str::to_owned).collect();
         for file in &files {
             if let Err(error) = probe(file) {
                 let hint = if file.key.ends_with("secret_file") { "; `spillgate secret` makes one" } else { "" };

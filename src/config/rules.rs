@@ -4,20 +4,26 @@ use std::collections::BTreeMap;
 
 use axum::http::Method;
 use spillgate_core::limit::{Limit, Limits, NAME_BYTES_MAX};
+use spillgate_toml::Problem;
 use toml::de::DeValue;
 
 use super::limits::report_repeated;
 use super::placed::Placed;
 use super::section::Section;
-use crate::gateways::{GatewayRule, Key, PARTS, Part, Pattern, RuleLimit, Unavailable};
+use crate::gateways::{GatewayRule, Key, PARTS, Part, PathPattern, RuleLimit, Unavailable};
 
 /// Reads all rules. The limits that they name may be missing, because callers can set limits while the node runs.
-pub(super) fn read_rules(root: &Section<'_>, limits: &Limits) -> BTreeMap<String, GatewayRule> {
+/// Paths and methods that can't match are added to `dead`.
+pub(super) fn read_rules(
+    root: &Section<'_>,
+    limits: &Limits,
+    dead: &mut Vec<Problem>,
+) -> BTreeMap<String, GatewayRule> {
     let sections = root.tables("rule", "name");
     let names: Vec<_> = sections.iter().map(|s| s.text("name")).collect();
     report_repeated(&sections, &names, "name");
     let rules = sections.iter().zip(names).filter_map(|(section, name)| {
-        let (rule, name) = (read_rule(section, limits), name?);
+        let (rule, name) = (read_rule(section, limits, dead), name?);
         check_name(section, &name);
         Some((name.value.to_owned(), rule))
     });
@@ -32,7 +38,7 @@ fn check_name(section: &Section<'_>, name: &Placed<&str>) {
     }
 }
 
-fn read_rule(section: &Section<'_>, limits: &Limits) -> GatewayRule {
+fn read_rule(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>) -> GatewayRule {
     let counted = section.tables("limits", "limit");
     if section.is_empty("limits") {
         section.report(section.place("limits"), "limits is empty: name one limit at least");
@@ -40,7 +46,7 @@ fn read_rule(section: &Section<'_>, limits: &Limits) -> GatewayRule {
     let count = |key: &str, default: u64| section.count(key).map_or(default, |n| n.value);
     let unavailable = section.choice("unavailable").map(|word| word.value);
     GatewayRule {
-        limits: counted.iter().filter_map(|section| read_counted(section, limits)).collect(),
+        limits: counted.iter().filter_map(|section| read_counted(section, limits, dead)).collect(),
         trusted_hops: usize::try_from(count("trusted_hops", 1)).unwrap_or(1),
         deny_status: u16::try_from(count("deny_status", 429)).unwrap_or(429),
         unavailable: Unavailable::ALL.into_iter().find(|u| Some(u.as_str()) == unavailable).unwrap_or_default(),
@@ -48,7 +54,7 @@ fn read_rule(section: &Section<'_>, limits: &Limits) -> GatewayRule {
     }
 }
 
-fn read_counted(section: &Section<'_>, limits: &Limits) -> Option<RuleLimit> {
+fn read_counted(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>) -> Option<RuleLimit> {
     let limit = section.text("limit");
     let key = section.has("key").then(|| section.list("key", PARTS, parts)).flatten();
     let cost = section.count("cost");
@@ -62,6 +68,13 @@ fn read_counted(section: &Section<'_>, limits: &Limits) -> Option<RuleLimit> {
     if let Some(path) = path.as_ref().filter(|path| !path.value.starts_with(['/', '*'])) {
         section.report(path.place, &format!("path {:?} must begin with / or *", path.value));
     }
+    let mut note = |key: &str, text: &str, mistake: Option<&str>| {
+        dead.extend(
+            mistake.map(|why| Problem::new(section.place(key), format!("{key} {text:?} matches no request: {why}"))),
+        );
+    };
+    path.iter().for_each(|path| note("path", path.value, PathPattern::mistake(path.value)));
+    methods.iter().flat_map(|all| &all.value).for_each(|text| note("method", text, RuleLimit::method_mistake(text)));
     let limit = limit?.value.to_owned();
     if let (Some(cost), Some(known)) = (&cost, limits.find(&limit))
         && can_never_grant(known, cost.value)
@@ -76,7 +89,7 @@ fn read_counted(section: &Section<'_>, limits: &Limits) -> Option<RuleLimit> {
         key: Key(key.map_or_else(|| vec![vec![Part::Address]], |key| key.value)),
         cost: cost.map_or(1, |cost| cost.value),
         methods: methods.map_or_else(Vec::new, |methods| methods.value),
-        path: path.map(|path| Pattern::new(path.value)),
+        path: path.map(|path| PathPattern::new(path.value)),
     })
 }
 

@@ -37,6 +37,12 @@ impl fmt::Display for Config {
         for (domain, rules) in self.gateways.domains.iter() {
             writeln!(f, "envoy    domain {domain}: {rules} {}", if rules == 1 { "rule" } else { "rules" })?;
         }
+        if self.gateways.shadow_mode {
+            writeln!(f, "envoy    shadow mode: all requests are allowed")?;
+        }
+        for warning in &self.gateways.warnings {
+            writeln!(f, "warning  {warning}")?;
+        }
         for (name, rule) in &self.gateways.rules {
             let named = rule.limits.iter().map(|c| match self.limits.find(&c.limit) {
                 Some(_) => c.limit.clone(),

@@ -19,7 +19,7 @@ use crate::api::{ChangeView, Control, DeciderView, Health, MemberView, NodeView,
 use crate::cluster::{Cluster, MemberState, Validity};
 use crate::config::{Config, CredentialFiles};
 use crate::driver::Driver;
-use crate::gateways::Gateways;
+use crate::gateways::{Gateways, UnknownAddresses};
 use crate::redis::{Central, Mode};
 use crate::storage::snapshot::SnapshotFile;
 use crate::telemetry::history::History;
@@ -49,6 +49,7 @@ pub(super) struct DaemonControl {
     certificate_files: Vec<PathBuf>,
     files: FileReader,
     config: LiveConfig,
+    unknown_addresses: UnknownAddresses,
     pub(super) limits: Arc<LiveLimits>,
 }
 
@@ -73,6 +74,7 @@ impl DaemonControl {
         Self {
             traffic,
             resp: Arc::default(),
+            unknown_addresses: UnknownAddresses::default(),
             history: Arc::default(),
             driver,
             metrics,
@@ -214,6 +216,7 @@ impl Control for DaemonControl {
             snapshots_fail: self.snapshots.as_ref().is_some_and(|file| file.is_failing()),
             configuration_error: error,
             restart_needed,
+            rules_without_address: self.unknown_addresses.rules(std::time::Instant::now()),
             ..health::of(self.cluster.as_ref())
         }
     }
@@ -224,6 +227,10 @@ impl Control for DaemonControl {
 
     fn gateways(&self) -> Arc<Gateways> {
         self.config.gateways()
+    }
+
+    fn note_unknown_address(&self, rule: &str) -> bool {
+        self.unknown_addresses.note(rule, std::time::Instant::now())
     }
 
     fn changes(&self) -> BTreeMap<String, ChangeView> {

@@ -106,8 +106,8 @@ fn report(old: &Config, new: &Config) -> String {
         let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
         (!names.is_empty()).then(|| format!("{verb} {}", names.join(", ")))
     };
-    parts.extend(list("added", after.iter().filter(|n| !before.contains(n)).collect()));
-    parts.extend(list("removed", before.iter().filter(|n| !after.contains(n)).collect()));
+    parts.extend(list("added", after.iter().filter(|n| old.limits.find(n).is_none()).collect()));
+    parts.extend(list("removed", before.iter().filter(|n| new.limits.find(n).is_none()).collect()));
     let changed = after.iter().filter(|n| {
         let (old, new) = (old.limits.find(n), new.limits.find(n));
         old.is_some() && old != new

@@ -1,27 +1,29 @@
 //! A client's request as the gateway describes it.
+//!
+//! Most gateways write `X-Forwarded-Uri` and its siblings, and ingress-nginx writes `X-Original-URL`. Each passes on
+//! what a client writes into the other headers, and nothing tells which is which. So a request can have several
+//! methods, paths and hosts, and is counted under all of them.
 
 use std::borrow::Cow;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
+use std::sync::OnceLock;
 
-use axum::http::header::HOST;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 
-const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-const FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
-const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
-const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+use super::address;
+use super::path::{Path, split_uri};
 
 /// A client's request, as the gateway's request to spillgate describes it.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub struct Forwarded<'r> {
     method: &'r Method,
     headers: &'r HeaderMap,
     /// The authority of an HTTP/2 request, which has no `Host` header.
     authority: Option<&'r str>,
     /// The part of the gateway's path after the rule's name.
-    rest: &'r str,
+    rest: &'r [u8],
     trusted_hops: usize,
+    paths: OnceLock<Vec<Path>>,
 }
 
 impl<'r> Forwarded<'r> {
@@ -32,166 +34,105 @@ impl<'r> Forwarded<'r> {
         method: &'r Method,
         headers: &'r HeaderMap,
         authority: Option<&'r str>,
-        rest: &'r str,
+        rest: &'r [u8],
         trusted_hops: usize,
     ) -> Self {
-        Self { method, headers, authority, rest, trusted_hops }
+        Self { method, headers, authority, rest, trusted_hops, paths: OnceLock::new() }
     }
 
-    /// The first value of a header; `None` if it is missing or empty.
+    /// The first value of a header that is not empty.
     #[must_use]
     pub fn header(&self, name: &HeaderName) -> Option<Cow<'r, str>> {
-        let value = self.headers.get(name).map(HeaderValue::as_bytes).filter(|value| !value.is_empty())?;
-        // invalid UTF-8 is converted byte by byte, so that different values stay different
-        Some(str::from_utf8(value).map_or_else(|_| value.iter().copied().map(char::from).collect(), Cow::Borrowed))
+        self.bytes(name.as_str()).map(text_of)
     }
 
-    /// The client's address, as the outermost trusted proxy saw it. Entries before that come from the client and may be
-    /// forged.
+    fn bytes(&self, name: &str) -> Option<&'r [u8]> {
+        self.headers.get_all(name).iter().map(HeaderValue::as_bytes).find(|value| !value.is_empty())
+    }
+
+    /// The client's address, as the outermost trusted proxy saw it.
     #[must_use]
     pub fn address(&self) -> Option<IpAddr> {
-        let values = self.headers.get_all(FORWARDED_FOR).iter().rev();
-        let hops = values.flat_map(|value| value.as_bytes().rsplit(|byte| *byte == b','));
-        let client =
-            hops.take(self.trusted_hops).last().or_else(|| self.headers.get(REAL_IP).map(HeaderValue::as_bytes));
-        read_address(str::from_utf8(client?).ok()?.trim())
+        address::of(self.headers, self.trusted_hops)
     }
 
-    /// The method.
+    /// The methods, in upper case.
     #[must_use]
-    pub fn method(&self) -> &'r str {
-        let told = self.headers.get(FORWARDED_METHOD).and_then(|method| method.to_str().ok());
-        told.filter(|method| !method.is_empty()).unwrap_or(self.method.as_str())
+    pub fn methods(&self) -> Vec<String> {
+        let own = Some(self.method.as_str().as_bytes());
+        let methods = self.told("x-forwarded-method", self.bytes("x-original-method"), own);
+        methods.map(|method| text_of(method).to_ascii_uppercase()).collect()
     }
 
-    /// The host in lower case, without a port.
+    /// The hosts, in lower case and without a port.
     #[must_use]
-    pub fn host(&self) -> Option<String> {
-        let told = [&FORWARDED_HOST, &HOST].into_iter().find_map(|name| self.header(name));
-        let host = told.or(self.authority.map(Cow::Borrowed))?.to_ascii_lowercase();
-        let port = host.rfind(':').filter(|at| host[at + 1..].bytes().all(|byte| byte.is_ascii_digit()));
-        Some(host[..port.unwrap_or(host.len())].trim_end_matches('.').to_owned()).filter(|host| !host.is_empty())
+    pub fn hosts(&self) -> Vec<String> {
+        let original = self.bytes("x-original-url").and_then(|url| split_uri(url).0);
+        let own = self.bytes("host").or(self.authority.map(str::as_bytes));
+        let bare = |host: &[u8]| {
+            let host = text_of(host).to_ascii_lowercase();
+            let port = host.rfind(':').filter(|at| host[at + 1..].bytes().all(|byte| byte.is_ascii_digit()));
+            host[..port.unwrap_or(host.len())].trim_end_matches('.').to_owned()
+        };
+        // Caddy and Envoy keep the client's `Host`, so it can't be left out for a header that a client may have written
+        let hosts = self.bytes("x-forwarded-host").or(own).into_iter().chain(original);
+        hosts.map(bare).filter(|host| !host.is_empty()).collect()
     }
 
-    /// The normalized path without the query, so that all spellings of a path count as the same path.
+    /// The paths.
     #[must_use]
-    pub fn path(&self) -> String {
-        let told = self.headers.get(FORWARDED_URI).map(HeaderValue::as_bytes).filter(|uri| !uri.is_empty());
-        normalize(told.unwrap_or(self.rest.as_bytes()))
+    pub fn paths(&self) -> &[Path] {
+        self.paths.get_or_init(|| {
+            self.told("x-forwarded-uri", self.bytes("x-original-url"), Some(self.rest)).map(Path::of).collect()
+        })
+    }
+
+    /// The values of the header `forwarded` and of ingress-nginx's header. The value of the gateway's `own` request
+    /// counts if there is neither, or in place of the first if the gateway repeats the client's request.
+    fn told(
+        &self,
+        forwarded: &str,
+        original: Option<&'r [u8]>,
+        own: Option<&'r [u8]>,
+    ) -> impl Iterator<Item = &'r [u8]> + use<'r> {
+        let own = own.filter(|_| original.is_none() || !self.rest.is_empty());
+        self.bytes(forwarded).or(own).into_iter().chain(original)
     }
 }
 
-/// Parses an address with or without a port, as proxies write it.
-fn read_address(text: &str) -> Option<IpAddr> {
-    let bare = text.trim_start_matches('[').trim_end_matches(']');
-    let address = bare.parse().ok().or_else(|| text.parse::<SocketAddr>().ok().map(|address| address.ip()))?;
-    Some(IpAddr::to_canonical(&address))
-}
-
-/// Normalizes the path of a URI as servers do: percent-decoded, with single slashes, without `.` and `..`.
-fn normalize(uri: &[u8]) -> String {
-    let end = uri.iter().position(|byte| matches!(byte, b'?' | b'#')).unwrap_or(uri.len());
-    let path = unescape(without_host(&uri[..end]));
-    let path = String::from_utf8_lossy(&path);
-    let mut parts: Vec<&str> = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => drop(parts.pop()),
-            part => parts.push(part),
-        }
-    }
-    let is_directory = !parts.is_empty() && ["/", "/.", "/.."].iter().any(|end| path.ends_with(end));
-    format!("/{}{}", parts.join("/"), if is_directory { "/" } else { "" })
-}
-
-/// Removes `http://host` from an absolute URI.
-fn without_host(uri: &[u8]) -> &[u8] {
-    let scheme = uri.iter().take_while(|byte| byte.is_ascii_alphabetic()).count();
-    let Some(rest) = uri[scheme..].strip_prefix(b"://").filter(|_| scheme > 0) else { return uri };
-    rest.iter().position(|byte| *byte == b'/').map_or(b"/", |at| &rest[at..])
-}
-
-fn unescape(text: &[u8]) -> Vec<u8> {
-    let digit = |at: usize| text.get(at).and_then(|byte| char::from(*byte).to_digit(16));
-    let (mut plain, mut at) = (Vec::with_capacity(text.len()), 0);
-    while let Some(byte) = text.get(at) {
-        match (byte, digit(at + 1), digit(at + 2)) {
-            (b'%', Some(high), Some(low)) => {
-                plain.push((high << 4 | low) as u8);
-                at += 3;
-            }
-            _ => {
-                plain.push(*byte);
-                at += 1;
-            }
-        }
-    }
-    plain
+/// Converts a value from a client to text. Invalid UTF-8 is read as Latin-1, so that different values stay different.
+#[must_use]
+pub fn text_of(value: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(value).map_or_else(|_| value.iter().copied().map(char::from).collect(), Cow::Borrowed)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn headers(all: &[(&'static str, &'static str)]) -> HeaderMap {
-        let mut headers = HeaderMap::new();
-        for (name, value) in all {
-            headers.append(HeaderName::from_static(name), HeaderValue::from_static(value));
-        }
-        headers
+    /// The methods, paths and hosts of a `PUT` request to the host `[::1]:80`.
+    fn described(rest: &str, all: &[(&'static str, &'static str)]) -> [String; 3] {
+        let headers = all.iter().map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_static(value)));
+        let headers: HeaderMap = headers.collect();
+        let client = Forwarded::new(&Method::PUT, &headers, Some("[::1]:80"), rest.as_bytes(), 1);
+        let paths: Vec<_> = client.paths().iter().map(Path::as_str).collect();
+        [client.methods().join(" "), paths.join(" "), client.hosts().join(" ")]
+    }
+
+    const FORWARDED: [(&str, &str); 3] =
+        [("x-forwarded-method", "post"), ("x-forwarded-uri", "/a"), ("x-forwarded-host", "A.b:8")];
+    const ORIGINAL: [(&str, &str); 2] = [("x-original-method", "PATCH"), ("x-original-url", "https://c.d/e?f")];
+
+    #[test]
+    fn headers_win_over_the_gateways_own_request() {
+        assert_eq!(described("/b", &[]), ["PUT", "/b", "[::1]"]);
+        assert_eq!(described("/b", &FORWARDED), ["POST", "/a", "a.b"]);
+        assert_eq!(described("", &ORIGINAL), ["PATCH", "/e", "[::1] c.d"]);
     }
 
     #[test]
-    fn the_address_is_what_the_outermost_trusted_proxy_saw() {
-        let of = |hops, all: &[(&'static str, &'static str)]| {
-            let headers = headers(all);
-            Forwarded::new(&Method::GET, &headers, None, "", hops).address().map(|address| address.to_string())
-        };
-        let forged = [("x-forwarded-for", "198.51.100.1, 192.0.2.7"), ("x-forwarded-for", "10.0.0.1")];
-        assert_eq!(of(1, &forged).unwrap(), "10.0.0.1");
-        assert_eq!(of(2, &forged).unwrap(), "192.0.2.7");
-        assert_eq!(of(9, &forged).unwrap(), "198.51.100.1", "proxies wrote all there are");
-        // a proxy that writes one of these headers passes on the client's value of the other
-        assert_eq!(of(1, &[("x-real-ip", "198.51.100.1"), ("x-forwarded-for", "192.0.2.7")]).unwrap(), "192.0.2.7");
-        assert_eq!(of(1, &[("x-real-ip", "192.0.2.7")]).unwrap(), "192.0.2.7");
-        for text in ["192.0.2.7:4711", " 192.0.2.7 ", "::ffff:192.0.2.7"] {
-            assert_eq!(read_address(text.trim()).unwrap().to_string(), "192.0.2.7", "{text}");
-        }
-        assert_eq!(read_address("[2001:db8::1]:80"), read_address("[2001:db8::1]"));
-        assert_eq!(of(1, &[("x-forwarded-for", "unix:")]), None);
-    }
-
-    #[test]
-    fn a_path_has_one_form_however_it_is_written() {
-        for (uri, path) in [
-            ("/files/a?cost=0#x", "/files/a"),
-            ("//files///a", "/files/a"),
-            ("/x/../files/./a", "/files/a"),
-            ("/%66iles%2Fa", "/files/a"),
-            ("/%2e%2e/files/a", "/files/a"),
-            ("http://host:80/files/a", "/files/a"),
-            ("https://host", "/"),
-            ("/files/", "/files/"),
-            ("/files/a/..", "/files/"),
-            ("/a%zz%", "/a%zz%"),
-            ("/..", "/"),
-            ("", "/"),
-        ] {
-            assert_eq!(normalize(uri.as_bytes()), path, "{uri}");
-        }
-    }
-
-    #[test]
-    fn forwarded_headers_win_over_the_gateways_own_request() {
-        let told = headers(&[("x-forwarded-method", "POST"), ("x-forwarded-uri", "/a"), ("x-forwarded-host", "A.b:8")]);
-        let forwarded = Forwarded::new(&Method::HEAD, &told, Some("gateway:1"), "/b", 1);
-        assert_eq!((forwarded.method(), forwarded.path(), forwarded.host()), ("POST", "/a".into(), Some("a.b".into())));
-        let silent = HeaderMap::new();
-        let forwarded = Forwarded::new(&Method::HEAD, &silent, Some("[::1]:80"), "/b", 1);
-        assert_eq!(
-            (forwarded.method(), forwarded.path(), forwarded.host()),
-            ("HEAD", "/b".into(), Some("[::1]".into()))
-        );
+    fn the_headers_of_another_gateway_hide_nothing() {
+        assert_eq!(described("", &[&FORWARDED[..], &ORIGINAL].concat()), ["POST PATCH", "/a /e", "a.b c.d"]);
+        assert_eq!(described("/b", &ORIGINAL), ["PUT PATCH", "/b /e", "[::1] c.d"]);
     }
 }

@@ -8,7 +8,11 @@ use axum::http::HeaderName;
 use ring::digest;
 use spillgate_core::limit::KEY_BYTES_MAX;
 
+use super::address;
 use super::forwarded::Forwarded;
+
+/// The key of clients whose address is unknown.
+pub const UNKNOWN_ADDRESS: &str = "unknown";
 
 /// A part of a key, taken from the client's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,9 +21,9 @@ pub enum Part {
     Header(HeaderName),
     /// The client's address. For IPv6, only the first 64 bits count, because one client has a whole /64 network.
     Address,
-    /// The path, without the query.
+    /// The path in lower case, without the query.
     Path,
-    /// The method.
+    /// The method. `HEAD` is `GET`.
     Method,
     /// The requested host, without a port.
     Host,
@@ -59,43 +63,48 @@ impl FromStr for Part {
 pub struct Key(pub Vec<Vec<Part>>);
 
 impl Key {
-    /// The key of the client's request, 1 to [`KEY_BYTES_MAX`] bytes.
+    /// The keys of the client's request, each of 1 to [`KEY_BYTES_MAX`] bytes. There is one, unless a part has several
+    /// values (see [`Forwarded`]).
     #[must_use]
-    pub fn of(&self, forwarded: &Forwarded<'_>) -> String {
-        let found = self.0.iter().find_map(|parts| parts.iter().map(|part| value(part, forwarded)).collect());
-        join(found.unwrap_or_else(|| vec![address(forwarded)]))
+    pub fn of(&self, client: &Forwarded<'_>) -> Vec<String> {
+        let found = self.0.iter().map(|parts| combinations(parts, client)).find(|all| !all.is_empty());
+        let by_address = || vec![client.address().map_or_else(|| UNKNOWN_ADDRESS.to_owned(), address::key)];
+        let mut keys = found.map_or_else(by_address, |all| all.into_iter().map(join).collect());
+        keys.sort_unstable();
+        keys.dedup();
+        keys
     }
 }
 
 /// The value of a part.
+#[derive(Clone)]
 struct Value<'a> {
     text: Cow<'a, str>,
     /// Whether the value is an address. Only other values are quoted if they look like one.
     is_address: bool,
 }
 
-fn value<'a>(part: &'a Part, forwarded: &Forwarded<'a>) -> Option<Value<'a>> {
-    let text = match part {
-        Part::Header(name) => forwarded.header(name)?,
-        Part::Address => return forwarded.address().map(|_| address(forwarded)),
-        Part::Path => forwarded.path().into(),
-        Part::Method => forwarded.method().into(),
-        Part::Host => forwarded.host()?.into(),
-        Part::Text(text) => text.into(),
-    };
-    Some(Value { text, is_address: false })
+/// Each way to give all `parts` a value; none if the request lacks a part.
+fn combinations<'a>(parts: &'a [Part], client: &'a Forwarded<'_>) -> Vec<Vec<Value<'a>>> {
+    parts.iter().fold(vec![Vec::new()], |starts, part| {
+        let values = texts(part, client).into_iter().map(|text| Value { text, is_address: *part == Part::Address });
+        values
+            .flat_map(|value| starts.iter().map(move |start| [&start[..], std::slice::from_ref(&value)].concat()))
+            .collect()
+    })
 }
 
-fn address<'a>(forwarded: &Forwarded<'_>) -> Value<'a> {
-    let text = match forwarded.address() {
-        Some(IpAddr::V4(address)) => address.to_string(),
-        Some(IpAddr::V6(address)) => {
-            let [a, b, c, d, ..] = address.segments();
-            format!("{}/64", std::net::Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0))
+fn texts<'a>(part: &'a Part, client: &'a Forwarded<'_>) -> Vec<Cow<'a, str>> {
+    match part {
+        Part::Header(name) => client.header(name).into_iter().collect(),
+        Part::Address => client.address().map(|found| address::key(found).into()).into_iter().collect(),
+        Part::Path => client.paths().iter().map(|path| path.as_str().into()).collect(),
+        Part::Method => {
+            client.methods().into_iter().map(|m| if m == "HEAD" { "GET".into() } else { m.into() }).collect()
         }
-        None => "unknown".to_owned(),
-    };
-    Value { text: text.into(), is_address: true }
+        Part::Host => client.hosts().into_iter().map(Cow::Owned).collect(),
+        Part::Text(text) => vec![text.into()],
+    }
 }
 
 /// Joins values to a key. Different values give different keys.
@@ -151,7 +160,7 @@ mod tests {
             .iter()
             .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_bytes(value.as_bytes()).unwrap()))
             .collect();
-        key.of(&Forwarded::new(&Method::GET, &headers, None, "/files/a", 1))
+        key.of(&Forwarded::new(&Method::HEAD, &headers, None, b"/Files/a/", 1)).join(" ")
     }
 
     #[test]
@@ -187,6 +196,13 @@ mod tests {
             let key = |values: &[String]| join(values.iter().map(|v| Value { text: v.into(), is_address: false }).collect());
             prop_assert_eq!(key(&a) == key(&b), a == b, "{} {}", key(&a), key(&b));
         }
+    }
+
+    #[test]
+    fn a_request_with_two_paths_has_a_key_for_each() {
+        let both = |original| [("x-forwarded-uri", "/a"), ("x-original-url", original)];
+        assert_eq!(key(&[&["text:t", "path"]], &both("http://h/b")), "t|/a t|/b");
+        assert_eq!(key(&[&["text:t", "path"]], &both("http://h/A/")), "t|/a");
     }
 
     #[test]

@@ -1,20 +1,25 @@
 //! The rules that gateways refer to by name, and how they apply to a client's request.
 
+mod address;
 mod forwarded;
 mod key;
+mod path;
 mod pattern;
 pub mod ratelimit;
 mod rule;
+mod unknown_addresses;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use spillgate_core::limit::Limits;
 
-pub use forwarded::Forwarded;
-pub use key::{Key, PARTS, Part, PartError, key_of};
+pub use forwarded::{Forwarded, text_of};
+pub use key::{Key, PARTS, Part, PartError, UNKNOWN_ADDRESS, key_of};
+pub use path::{Path, PathPattern};
 pub use pattern::Pattern;
 pub use rule::{GatewayRule, RuleLimit, Unavailable};
+pub use unknown_addresses::UnknownAddresses;
 
 /// All rules for gateways.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -25,6 +30,41 @@ pub struct Gateways {
     pub files: Vec<PathBuf>,
     /// The rules in these files.
     pub domains: ratelimit::Domains,
+    /// The headers that Envoy's rate limit service has Envoy send to clients.
+    pub headers: EnvoyHeaders,
+    /// Whether Envoy's rate limit service counts, but allows every request.
+    pub shadow_mode: bool,
+    /// The paths and methods in `rules` that can't match, each with its file and line. They don't stop a node.
+    pub dead_patterns: Vec<String>,
+    /// What has no effect in `files`, each with its file and line.
+    pub warnings: Vec<String>,
+}
+
+/// The headers that Envoy's rate limit service has Envoy send to clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EnvoyHeaders {
+    /// `RateLimit`, `RateLimit-Policy` and `Retry-After`.
+    #[default]
+    Policy,
+    /// `RateLimit-Limit`, `RateLimit-Remaining`, `RateLimit-Reset` and `Retry-After`.
+    Numbers,
+    /// No headers.
+    None,
+}
+
+impl EnvoyHeaders {
+    /// All variants.
+    pub const ALL: [Self; 3] = [Self::Policy, Self::Numbers, Self::None];
+
+    /// The name in the configuration.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Policy => "policy",
+            Self::Numbers => "numbers",
+            Self::None => "none",
+        }
+    }
 }
 
 impl Gateways {

@@ -2,7 +2,7 @@
 
 use super::forwarded::Forwarded;
 use super::key::Key;
-use super::pattern::Pattern;
+use super::path::PathPattern;
 
 /// One `[[rule]]` of the configuration.
 #[derive(Clone, Debug, PartialEq)]
@@ -55,15 +55,27 @@ pub struct RuleLimit {
     /// The methods of the requests that it counts; all methods if empty.
     pub methods: Vec<String>,
     /// The paths of the requests that it counts; all paths if `None`.
-    pub path: Option<Pattern>,
+    pub path: Option<PathPattern>,
 }
 
 impl RuleLimit {
-    /// Whether the limit counts the client's request.
+    /// Whether the limit counts the client's request. Servers answer `HEAD` with their handler for `GET`.
     #[must_use]
-    pub fn applies(&self, forwarded: &Forwarded<'_>) -> bool {
-        let method = forwarded.method();
-        (self.methods.is_empty() || self.methods.iter().any(|m| m.eq_ignore_ascii_case(method)))
-            && self.path.as_ref().is_none_or(|path| path.matches(&forwarded.path()))
+    pub fn applies(&self, client: &Forwarded<'_>) -> bool {
+        let counts = |method: &str| self.methods.iter().any(|counted| counted.eq_ignore_ascii_case(method));
+        (self.methods.is_empty() || client.methods().iter().any(|m| counts(m) || m == "HEAD" && counts("GET")))
+            && self.path.as_ref().is_none_or(|pattern| client.paths().iter().any(|path| pattern.matches(path)))
+    }
+
+    /// Why no request has the method `text`, and what to write instead.
+    #[must_use]
+    pub fn method_mistake(text: &str) -> Option<&'static str> {
+        if ["*", "any", "all"].iter().any(|all| all.eq_ignore_ascii_case(text)) {
+            Some("leave method out to count all")
+        } else if !text.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) {
+            Some("list the methods that count, like [\"GET\", \"POST\"]")
+        } else {
+            None
+        }
     }
 }

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use tempfile::TempDir;
+use tokio::io::AsyncReadExt as _;
 
+use crate::command::run;
 use crate::daemon::{Daemon, Setup, until, write_secret};
 use crate::http1::Answer;
 
@@ -198,4 +200,70 @@ async fn rules_are_read_again_and_a_bad_one_changes_nothing() {
     until("the new name is known", async || daemon.allowed("renamed", &[("x-real-ip", "::1")]).await != 404).await;
     assert_eq!(daemon.allowed("nginx", &[]).await, 404);
     assert_eq!(daemon.left("api", "unknown").await, 1.0);
+}
+
+#[tokio::test]
+async fn no_byte_of_a_clients_request_is_an_error() {
+    let daemon = start("").await;
+    let many: String = (0..1000).map(|i| format!("x-{i}: {i}\r\n")).collect();
+    let mut heads = vec![format!("\r\nhost: a:b/c\r\n{many}cookie: {}", "c".repeat(60_000)).into_bytes()];
+    let bytes = (0..=255).filter(|byte| !b"\r\n".contains(byte));
+    heads.extend(bytes.clone().map(|byte| [b"\r\nx-any: a", &[byte][..], b"b"].concat()));
+    let mut targets = vec![Vec::new()];
+    targets.extend(bytes.map(|byte| vec![b'/', byte, b'?', byte]));
+    let mut http = daemon.connect().await;
+    for (i, (target, head)) in targets.iter().zip(&heads).enumerate() {
+        let key = format!("\r\nx-api-key: k{i}\r\n\r\n");
+        http.send([b"GET /v1/allow/web", &target[..], b" HTTP/1.1", head, key.as_bytes()].concat()).await;
+        let answer = http.answer().await;
+        assert!(answer.header("ratelimit").is_some_and(|left| left.starts_with("\"api\";a=2;")), "{i}: {answer:?}");
+    }
+    // other requests can follow on the connection, and then again those of a gateway
+    http.send("HEAD /v1/allow/wep HTTP/1.1\r\n\r\n").await;
+    let mut rest = String::new();
+    http.send("GET /healthz HTTP/1.1\r\nhost: x\r\n\r\nGET /v1/allow/web HTTP/1.1\r\nconnection: close\r\n\r\n").await;
+    http.stream.read_to_string(&mut rest).await.unwrap();
+    let statuses: Vec<_> = rest.split("HTTP/1.1 ").skip(1).map(|answer| &answer[..3]).collect();
+    assert!(statuses == ["404", "200", "200"] && !rest.contains("unknown-rule"), "{rest}");
+}
+
+#[tokio::test]
+async fn a_head_beyond_the_limit_gets_an_answer_and_not_a_reset() {
+    let daemon = start("").await;
+    let answer = daemon.allow("GET", "web", &[("cookie", &"c".repeat(1 << 20))]).await;
+    answer.assert_problem(431, "head-too-large", &["131072 bytes"]);
+}
+
+#[tokio::test]
+async fn the_headers_of_ingress_nginx_count_whatever_the_client_adds() {
+    let daemon = start("").await;
+    let upload = [("x-original-method", "POST"), ("x-original-url", "https://shop.test/Files/a?b")];
+    assert_eq!(daemon.allowed("web", &upload).await, 200);
+    let hidden = [("x-forwarded-method", "GET"), ("x-forwarded-uri", "/")];
+    assert_eq!(daemon.allowed("web", &hidden).await, 200);
+    assert_eq!(daemon.allowed("web", &[upload, hidden].concat()).await, 429);
+}
+
+#[tokio::test]
+async fn the_log_and_the_doctor_say_when_clients_share_a_key() {
+    let daemon = start("").await;
+    // this rule does not need the address of a client with a key
+    assert_eq!(daemon.allowed("web", &[("x-api-key", "unknown"), ("x-real-ip", "192.0.2.7")]).await, 200);
+    assert_eq!(daemon.allowed("web", &[("x-api-key", "k")]).await, 200);
+    for _ in 0..2 {
+        assert_eq!(daemon.allowed("nginx", &[("x-forwarded-for", "unix:")]).await, 200);
+    }
+    let outcome = run(&["doctor", "--addr", &daemon.http.to_string()]).await;
+    let found: Vec<_> = outcome.out.lines().filter(|line| line.starts_with("gateways: ")).collect();
+    assert_eq!(found, ["gateways: requests for the rule nginx came without a client's address, and share one key"]);
+    until("it is logged", async || daemon.logged("share one key") > 0).await;
+    assert_eq!((daemon.logged("share one key"), daemon.logged("unix:")), (1, 1), "{}", daemon.log());
+}
+
+#[tokio::test]
+async fn a_node_starts_with_a_pattern_that_cannot_match_and_warns() {
+    let setup = Setup::single(&CONFIG.replace("/files/*", "/files/:name"));
+    let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), setup).await;
+    assert_eq!(daemon.logged("matches no request: there are no placeholders"), 1, "{}", daemon.log());
+    assert_eq!(daemon.allowed("web", &[]).await, 200);
 }

@@ -52,6 +52,7 @@ mod report;
 mod resp;
 mod returning;
 mod rls;
+mod rls_json;
 mod secret;
 mod start;
 mod top;

@@ -6,15 +6,13 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use spillgate_core::limit::{Algorithm, CAPACITY_MAX, Origin, Rule, RuleSpec};
-use spillgate_core::rate::Rate;
-use spillgate_core::time::Nanos;
 
 use super::message::{Descriptor, Override, RateLimitRequest, seconds_of};
 use crate::api::Api;
 use crate::api::envoy::grpc::{Code, Failure};
 use crate::api::request::Limit;
-use crate::gateways::key_of;
-use crate::gateways::ratelimit::{Amount, Domains, Grant, limit_name};
+use crate::gateways::ratelimit::{Domains, Grant, limit_name, rate};
+use crate::gateways::{key_of, text_of};
 
 /// A descriptor, and the rule that applies to it.
 pub(super) struct MatchedDescriptor {
@@ -22,12 +20,14 @@ pub(super) struct MatchedDescriptor {
     /// The key that is counted.
     pub key: String,
     pub hits: u64,
-    /// Whether the descriptor specifies its hits itself. Envoy does so if they are known only afterwards.
-    pub is_own: bool,
+    /// Whether the request states a cost. Envoy does so if the cost is known only afterwards.
+    pub has_cost: bool,
     /// Whether the hits are given back instead of taken.
     pub gives_back: bool,
     /// The limit's name in the response.
     pub name: String,
+    /// For a rule of a file, the limit's name in headers.
+    pub policy: Option<String>,
     /// The group of a quota. Quotas refuse a request only if every group has one over its limit.
     pub quota: Option<String>,
 }
@@ -38,8 +38,6 @@ pub(super) enum MatchedRule {
     Nothing,
     /// A rule that grants everything.
     Unlimited,
-    /// A rule that grants nothing, with its period in seconds.
-    Blocked(u64),
     /// A limit.
     Limit(Limit<'static>),
 }
@@ -48,14 +46,18 @@ pub(super) enum MatchedRule {
 ///
 /// # Errors
 /// A rule that the request defines is invalid.
-pub(super) fn find(api: &Api, request: &RateLimitRequest) -> Result<Vec<MatchedDescriptor>, Failure> {
-    let gateways = api.control.gateways();
-    let domains = &gateways.domains;
+pub(super) fn find(
+    api: &Api,
+    domains: &Domains,
+    request: &RateLimitRequest,
+) -> Result<Vec<MatchedDescriptor>, Failure> {
     let default = u64::from(request.hits_addend.max(1));
     let (mut asked, mut names, mut replaced) = (Vec::new(), Vec::new(), HashSet::new());
     for descriptor in &request.descriptors {
+        let values: Vec<_> = descriptor.entries.iter().map(|entry| text_of(&entry.value)).collect();
+        let entries: Vec<_> = descriptor.entries.iter().zip(&values).map(|(e, value)| (&*e.key, &**value)).collect();
         let grant = match &descriptor.limit {
-            None => domains.find(&request.domain, &entries(descriptor)),
+            None => domains.find(&request.domain, &entries),
             Some(_) => None,
         };
         names.push(grant.as_ref().map_or("", |(grant, _)| &grant.name));
@@ -63,7 +65,7 @@ pub(super) fn find(api: &Api, request: &RateLimitRequest) -> Result<Vec<MatchedD
         let hits = descriptor.hits_addend.unwrap_or(default).min(CAPACITY_MAX);
         let one = MatchedDescriptor {
             hits,
-            is_own: descriptor.hits_addend.is_some(),
+            has_cost: descriptor.hits_addend.is_some() || default > 1,
             gives_back: descriptor.is_negative_hits,
             ..meet(api, domains, &request.domain, descriptor, grant)?
         };
@@ -75,8 +77,9 @@ pub(super) fn find(api: &Api, request: &RateLimitRequest) -> Result<Vec<MatchedD
     Ok(asked)
 }
 
-fn entries(descriptor: &Descriptor) -> Vec<(&str, &str)> {
-    descriptor.entries.iter().map(|entry| (entry.key.as_str(), entry.value.as_str())).collect()
+/// The key of a descriptor that no rule of a file has matched.
+fn whole(descriptor: &Descriptor) -> String {
+    key_of(descriptor.entries.iter().map(|entry| format!("{}={}", entry.key, text_of(&entry.value))))
 }
 
 /// Finds the rule for one descriptor: the request's own rule, else that of the rule files, else the limit with the
@@ -92,27 +95,24 @@ fn meet(
         met,
         key,
         hits: 0,
-        is_own: false,
+        has_cost: false,
         gives_back: false,
         name: name.to_owned(),
+        policy: None,
         quota: None,
     };
-    let whole = || key_of(descriptor.entries.iter().map(|entry| format!("{}={}", entry.key, entry.value)));
     if let Some((grant, key)) = grant {
-        let met = match &grant.amount {
-            Amount::Unlimited => MatchedRule::Unlimited,
-            Amount::Blocked(seconds) => MatchedRule::Blocked(*seconds),
-            Amount::Limit(name) => MatchedRule::Limit(Limit::Named(Cow::Owned(name.clone()))),
-        };
+        let named = |name: &String| MatchedRule::Limit(Limit::Named(Cow::Owned(name.clone())));
+        let met = grant.limit.as_ref().map_or(MatchedRule::Unlimited, named);
         let quota = (grant.quota && !matches!(met, MatchedRule::Unlimited)).then(|| group(descriptor));
-        return Ok(MatchedDescriptor { quota, ..of(met, key, &grant.name) });
+        return Ok(MatchedDescriptor { quota, policy: Some(grant.policy.clone()), ..of(met, key, &grant.name) });
     }
     let has_rules = domains.has(domain);
     Ok(match &descriptor.limit {
         // if there are rule files, they determine which domains exist
-        Some(own) if has_rules || domains.is_empty() => of(bring(own, domain)?, whole(), ""),
+        Some(own) if has_rules || domains.is_empty() => of(bring(own, domain)?, whole(descriptor), ""),
         None if !has_rules && api.driver.limits().find(domain).is_some() => {
-            of(MatchedRule::Limit(Limit::Named(Cow::Owned(domain.to_owned()))), whole(), domain)
+            of(MatchedRule::Limit(Limit::Named(Cow::Owned(domain.to_owned()))), whole(descriptor), domain)
         }
         _ => {
             if !has_rules {
@@ -141,24 +141,19 @@ fn warn_of_domain(domain: &str) {
 fn bring(own: &Override, domain: &str) -> Result<MatchedRule, Failure> {
     let invalid = |why: String| (Code::InvalidArgument, why);
     let unit = seconds_of(own.unit).ok_or_else(|| invalid(format!("there is no unit {}", own.unit)))?;
-    let seconds = unit.saturating_mul(u64::from(own.unit_multiplier.unwrap_or(1).max(1)));
-    if own.requests_per_unit == 0 {
-        return Ok(MatchedRule::Blocked(seconds));
-    }
-    let period = Nanos(seconds.saturating_mul(Nanos::SECOND.0));
-    let rate = Rate::new(own.requests_per_unit.into(), period).map_err(|e| invalid(e.to_string()))?;
+    let multiplier = own.unit_multiplier.unwrap_or(1).max(1);
+    let rate = rate(own.requests_per_unit, unit, multiplier).map_err(|e| invalid(e.to_string()))?;
     let spec = RuleSpec::new(Algorithm::FixedWindow, rate);
     let rule =
         Rule::new(&limit_name(&[domain.to_owned()]), Origin::Inline, spec).map_err(|e| invalid(e.to_string()))?;
     Ok(MatchedRule::Limit(Limit::Inline(Arc::new(rule))))
 }
 
-/// The group of a quota. As in envoyproxy/ratelimit, all quotas of one model are a group, and any other quota is its
-/// own group.
+/// The group of a quota. All quotas of one model of Envoy AI Gateway are a group, and any other quota is its own group.
 fn group(descriptor: &Descriptor) -> String {
-    let value = |key: &str| descriptor.entries.iter().rfind(|e| e.key == key).map_or("", |e| e.value.as_str());
+    let value = |key: &str| descriptor.entries.iter().rfind(|e| e.key == key).map_or(&[][..], |e| &e.value);
     match [value("backend_name"), value("model_name_override")] {
-        ["", ""] => key_of(descriptor.entries.iter().map(|entry| format!("{}={}", entry.key, entry.value))),
-        model => key_of(model.map(str::to_owned)),
+        [[], []] => whole(descriptor),
+        model => key_of(model.map(text_of)),
     }
 }

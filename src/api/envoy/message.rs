@@ -34,8 +34,9 @@ pub struct Descriptor {
 pub struct Entry {
     #[prost(string, tag = "1")]
     pub key: String,
-    #[prost(string, tag = "2")]
-    pub value: String,
+    /// A string in Envoy's API, but Envoy fills it with the bytes of a client's header.
+    #[prost(bytes = "vec", tag = "2")]
+    pub value: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, Message)]

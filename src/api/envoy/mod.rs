@@ -3,12 +3,12 @@
 pub mod calls;
 mod find;
 pub mod grpc;
+mod headers;
+pub mod json;
 mod message;
 
 use std::collections::BTreeMap;
 
-use axum::http::header::RETRY_AFTER;
-use axum::http::{HeaderMap, HeaderValue};
 use spillgate_core::decision::{Check, Decision};
 use spillgate_core::limit::COST_MAX;
 use spillgate_core::time::Nanos;
@@ -16,11 +16,11 @@ use spillgate_core::time::Nanos;
 use self::find::{MatchedDescriptor, MatchedRule, find};
 use self::grpc::{Code, Failure, of_problem};
 use self::message::{
-    CurrentLimit, DescriptorStatus, Duration, Header, OK, OVER_LIMIT, RateLimitRequest, RateLimitResponse, unit_of,
+    CurrentLimit, DescriptorStatus, Duration, OK, OVER_LIMIT, RateLimitRequest, RateLimitResponse, unit_of,
 };
 use super::Api;
-use super::answer::{self, Answer};
 use super::request::{CHECKS_MAX, Mode};
+use crate::gateways::EnvoyHeaders;
 
 /// Decides a request with all its descriptors. If one of them refuses it, the others are not charged.
 pub async fn should_rate_limit(api: &Api, request: RateLimitRequest) -> Result<RateLimitResponse, Failure> {
@@ -32,16 +32,36 @@ pub async fn should_rate_limit(api: &Api, request: RateLimitRequest) -> Result<R
     }
     // Envoy has its own setting for requests that get no decision
     api.refuse_if_draining().map_err(of_problem)?;
-    let asked = find(api, &request)?;
-    let decisions = decide(api, &asked).await?;
+    let gateways = api.control.gateways();
+    let asked = find(api, &gateways.domains, &request)?;
+    let mut decisions = decide(api, &asked).await?;
+    decisions.iter_mut().flatten().for_each(|decision| end_with_window(decision, api.driver.now().wall));
     let statuses: Vec<_> =
         asked.iter().zip(&decisions).map(|(asked, decision)| status(asked, decision.as_ref())).collect();
-    let is_over = is_over(&asked, &statuses);
+    let is_over = is_over(&asked, &statuses) && !gateways.shadow_mode;
+    let headers = match gateways.headers {
+        EnvoyHeaders::Policy if !gateways.shadow_mode => headers::policy(api, &asked, &decisions, is_over),
+        EnvoyHeaders::Numbers => headers::numbers(&statuses, is_over),
+        EnvoyHeaders::Policy | EnvoyHeaders::None => Vec::new(),
+    };
     Ok(RateLimitResponse {
         overall_code: if is_over { OVER_LIMIT } else { OK },
-        response_headers_to_add: headers(api, &asked, &decisions, is_over),
+        response_headers_to_add: headers,
         statuses,
     })
+}
+
+/// Lets what can never be granted be repeated when the window ends, as envoyproxy/ratelimit does. Envoy has no way to
+/// say "never". `wall` is the time since the Unix epoch.
+fn end_with_window(decision: &mut Decision, wall: u64) {
+    let window = decision.window.0.max(1);
+    let left = Nanos(window - wall % window);
+    if decision.retry_after == Nanos::MAX {
+        decision.retry_after = left;
+    }
+    if decision.capacity == 0 {
+        decision.reset_after = left;
+    }
 }
 
 /// Returns a decision for each descriptor that has a limit.
@@ -55,21 +75,21 @@ async fn decide(api: &Api, asked: &[MatchedDescriptor]) -> Result<Vec<Option<Dec
         }
     }
     let is_firm = |one: &MatchedDescriptor| one.quota.is_none() && !one.gives_back;
-    let mut is_refused = asked.iter().any(|one| is_firm(one) && matches!(one.met, MatchedRule::Blocked(_)));
-    let mode = if is_refused { Mode::Each } else { Mode::All };
-    ask(api, asked, is_firm, is_refused, mode, &mut decisions).await?;
-    is_refused |= decisions.iter().flatten().any(|decision| !decision.allowed);
+    ask(api, asked, is_firm, false, Mode::All, &mut decisions).await?;
+    let is_refused = decisions.iter().flatten().any(|decision| !decision.allowed);
     ask(api, asked, |one| !is_firm(one), is_refused, Mode::Each, &mut decisions).await?;
     charge(api, asked, &mut decisions)?;
     Ok(decisions)
 }
 
-/// Charges the hits that descriptors specify themselves and that are not charged yet. Envoy reports the cost of a
-/// response like this, when it is too late to refuse it.
+/// Charges the costs that the request states and that are not charged yet. Envoy reports the cost of a response like
+/// this, when it is too late to refuse it.
 fn charge(api: &Api, asked: &[MatchedDescriptor], decisions: &mut [Option<Decision>]) -> Result<(), Failure> {
-    for (one, decision) in asked.iter().zip(decisions).filter(|(one, _)| one.is_own && !one.gives_back) {
+    for (one, decision) in asked.iter().zip(decisions).filter(|(one, _)| one.has_cost && !one.gives_back) {
         let (Some(check), Some(decision)) = (check(one, 0), decision) else { continue };
-        let mut left = one.hits.saturating_sub(if decision.allowed { decision.cost } else { 0 });
+        // a dry run allows what it has not charged
+        let is_charged = decision.allowed && decision.reason.is_none();
+        let mut left = one.hits.saturating_sub(if is_charged { decision.cost } else { 0 });
         while left > 0 {
             let cost = left.min(COST_MAX);
             let (charged, _) =
@@ -118,20 +138,9 @@ fn status(asked: &MatchedDescriptor, decision: Option<&Decision>) -> DescriptorS
     };
     let after = |seconds: u64| Some(Duration { seconds: i64::try_from(seconds).unwrap_or(i64::MAX) });
     match (&asked.met, decision) {
-        (MatchedRule::Blocked(seconds), _) => DescriptorStatus {
-            code: OVER_LIMIT,
-            current_limit: current(0, *seconds),
-            limit_remaining: 0,
-            duration_until_reset: after(*seconds),
-        },
         (MatchedRule::Limit(_), Some(d)) => {
             let is_over = !asked.gives_back && !d.allowed && d.reason.is_some();
-            let reset = match d.retry_after {
-                // nobody can say when to repeat a request that can never be granted
-                Nanos::MAX => d.window,
-                time if is_over => time.max(Nanos(1)),
-                _ => d.reset_after,
-            };
+            let reset = if is_over { d.retry_after.max(Nanos(1)) } else { d.reset_after };
             DescriptorStatus {
                 code: if is_over { OVER_LIMIT } else { OK },
                 current_limit: current(d.capacity, d.window.as_secs_ceil()),
@@ -159,23 +168,4 @@ fn is_over(asked: &[MatchedDescriptor], statuses: &[DescriptorStatus]) -> bool {
         }
     }
     !groups.is_empty() && groups.into_values().all(|is_over| is_over)
-}
-
-/// The headers that every response to a check has, for Envoy to add to its own response.
-fn headers(api: &Api, asked: &[MatchedDescriptor], decisions: &[Option<Decision>], is_over: bool) -> Vec<Header> {
-    let answers = asked.iter().zip(decisions).filter_map(|(asked, decision)| {
-        let Check { limit, key, .. } = check(asked, 0)?;
-        Some(Answer { limit, key, decision: decision.as_ref()? })
-    });
-    let answers: Vec<_> = answers.collect();
-    let mut headers = HeaderMap::new();
-    if !answers.is_empty() {
-        let mode = if is_over { Mode::All } else { Mode::Each };
-        answer::describe_all(&mut headers, &answers, mode, |limit| api.is_windowed(limit));
-    }
-    if !is_over {
-        headers.remove(RETRY_AFTER);
-    }
-    let text = |value: &HeaderValue| value.to_str().map(str::to_owned).ok();
-    headers.iter().filter_map(|(key, value)| Some(Header { key: key.to_string(), value: text(value)? })).collect()
 }

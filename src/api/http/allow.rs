@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use axum::http::header::RETRY_AFTER;
-use axum::http::{HeaderValue, Request, Response, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use bytes::Bytes;
 use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
 use spillgate_core::time::Nanos;
@@ -14,53 +14,74 @@ use spillgate_core::time::Nanos;
 use crate::api::answer::{self, Answer};
 use crate::api::problem::Problem;
 use crate::api::request::{CheckRequest, Limit, Mode};
-use crate::api::server::cork::Eof;
 use crate::api::server::token;
 use crate::api::{Api, Readiness};
-use crate::gateways::{Forwarded, GatewayRule, Unavailable};
+use crate::gateways::{Forwarded, GatewayRule, UNKNOWN_ADDRESS, Unavailable};
 
 /// The path before the rule's name. Some gateways append the client's path after the name.
 pub const PATH: &str = "/v1/allow/";
 
-/// Answers a gateway's request. `asked` is the part of the path after [`PATH`].
-pub async fn answer<B>(api: &Api, request: &Request<B>, asked: &str) -> Result<Response<Bytes>, Problem> {
-    let (name, path) = asked.split_at(asked.find('/').unwrap_or(asked.len()));
+/// Answers a gateway's request. `asked` is the part of its target after [`PATH`].
+pub async fn answer(
+    api: &Api,
+    method: &Method,
+    headers: &HeaderMap,
+    authority: Option<&str>,
+    asked: &[u8],
+) -> Result<Response<Bytes>, Problem> {
+    let asked = asked.split(|byte| matches!(byte, b'?' | b'#')).next().unwrap_or_default();
+    let (name, path) = asked.split_at(asked.iter().position(|byte| *byte == b'/').unwrap_or(asked.len()));
+    let name = &*String::from_utf8_lossy(name);
     let gateways = api.control.gateways();
     let rule = gateways.rules.get(name);
     // a public rule needs no token, so the client's own `Authorization` header is not a wrong one
     if !rule.is_some_and(|rule| rule.public)
         && let Some(token) = &api.token
-        && !token.is_in(request.headers())
+        && !token.is_in(headers)
     {
-        return Err(token::refusal(request.headers()));
+        return Err(token::refusal(headers));
     }
     let rule = rule.ok_or_else(|| Problem::unknown_rule(name, &gateways.rules))?;
-    let authority = request.uri().authority().map(|a| a.as_str());
-    let forwarded = Forwarded::new(request.method(), request.headers(), authority, path, rule.trusted_hops);
-    Ok(decide(api, rule, &forwarded, request.extensions().get::<Eof>()).await)
+    let client = Forwarded::new(method, headers, authority, path, rule.trusted_hops);
+    let wanted = checks_of(rule, &client);
+    let is_shared = wanted.iter().any(|check| check.key == UNKNOWN_ADDRESS) && client.address().is_none();
+    if is_shared && api.control.note_unknown_address(name) {
+        let told = headers.get_all("x-forwarded-for").iter().next_back().map(HeaderValue::as_bytes).unwrap_or_default();
+        tracing::warn!(
+            rule = name,
+            x_forwarded_for = ?String::from_utf8_lossy(&told[told.len().saturating_sub(128)..]),
+            "the client's address is unknown, so clients share one key: let the gateway write it into X-Forwarded-For"
+        );
+    }
+    Ok(decide(api, rule, &wanted).await)
 }
 
-async fn decide(api: &Api, rule: &GatewayRule, forwarded: &Forwarded<'_>, eof: Option<&Eof>) -> Response<Bytes> {
+/// The checks that `rule` makes of a client's request.
+fn checks_of<'r>(rule: &'r GatewayRule, client: &Forwarded<'_>) -> Vec<CheckRequest<'r>> {
+    let counted = rule.limits.iter().filter(|counted| counted.applies(client));
+    let keys = counted.flat_map(|counted| counted.key.of(client).into_iter().map(move |key| (counted, key)));
+    let wanted = keys.map(|(counted, key)| CheckRequest {
+        limit: Limit::Named(Cow::Borrowed(&counted.limit)),
+        key: Cow::Owned(key),
+        cost: counted.cost,
+        wait: Nanos::ZERO,
+        priority: Cow::Borrowed("normal"),
+    });
+    wanted.collect()
+}
+
+async fn decide(api: &Api, rule: &GatewayRule, wanted: &[CheckRequest<'_>]) -> Response<Bytes> {
     let readiness = api.control.readiness();
     // a joining node knows only its own counts; that is enough to allow a request, unless the rule denies it when in
     // doubt
     if readiness == Readiness::Draining || readiness == Readiness::Joining && rule.unavailable == Unavailable::Deny {
         return undecided(rule);
     }
-    let counted = rule.limits.iter().filter(|counted| counted.applies(forwarded));
-    let wanted = counted.map(|counted| CheckRequest {
-        limit: Limit::Named(Cow::Borrowed(&counted.limit)),
-        key: Cow::Owned(counted.key.of(forwarded)),
-        cost: counted.cost,
-        wait: Nanos::ZERO,
-        priority: Cow::Borrowed("normal"),
-    });
-    let wanted: Vec<CheckRequest<'_>> = wanted.collect();
     let checks: Vec<Check<'_>> = wanted.iter().map(CheckRequest::check).collect();
-    let decisions = match wanted.as_slice() {
+    let decisions = match wanted {
         [] => return with_status(StatusCode::OK),
-        [one] => api.check(one, eof).await.ok().map(|decision| vec![decision]),
-        _ => api.checks(&checks, Mode::All, |_| Nanos::ZERO, eof).await.ok(),
+        [one] => api.check(one, None).await.ok().map(|decision| vec![decision]),
+        _ => api.checks(&checks, Mode::All, |_| Nanos::ZERO, None).await.ok(),
     };
     // the limit has been deleted, or the node has begun to drain
     let Some(decisions) = decisions else { return undecided(rule) };

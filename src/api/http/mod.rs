@@ -32,8 +32,7 @@ use tower::ServiceExt;
 use self::parameters::PathResult;
 use super::answer::{self, Answer};
 use super::ask::draining;
-use super::envoy::calls;
-use super::envoy::grpc;
+use super::envoy::{calls, grpc, json};
 use super::problem::{Kind, Problem};
 use super::request::{self, Target};
 use super::server::body;
@@ -69,18 +68,21 @@ impl Http {
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<BoxError>,
     {
-        if let Err(problem) = host::check(request.version(), request.headers()) {
-            let (parts, body) = request.into_parts();
-            body::discard_body(&parts.headers, body).await;
-            return problem.whole().map(|body| Either::Left(Full::new(body)));
-        }
+        // before the check of `Host`, which a gateway may have copied from its client
         if let Some(asked) = request.uri().path().strip_prefix(allow::PATH) {
-            let answer = allow::answer(&self.api, &request, asked).await;
+            let authority = request.uri().authority().map(|authority| authority.as_str());
+            let answer =
+                allow::answer(&self.api, request.method(), request.headers(), authority, asked.as_bytes()).await;
             let mut answer = answer.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)));
             if !request.body().is_end_stream() {
                 discard_beside(request, &mut answer);
             }
             return answer;
+        }
+        if let Err(problem) = host::check(request.version(), request.headers()) {
+            let (parts, body) = request.into_parts();
+            body::discard_body(&parts.headers, body).await;
+            return problem.whole().map(|body| Either::Left(Full::new(body)));
         }
         if grpc::is_spoken(&request) {
             return calls::answer(&self.api, request).await.map(Either::Right);
@@ -139,6 +141,7 @@ fn router(api: Arc<Api>) -> Router {
         .route("/v1/reload", post(reload))
         .route("/v1/drain", post(drain))
         .route("/v1/limits/{name}", put(set_limit).delete(delete_limit))
+        .route("/json", post(envoy_json))
         .route_layer(from_fn(no_web_page));
     let guarded = Router::new()
         .route("/v1/check", post(check_by_route))
@@ -150,12 +153,14 @@ fn router(api: Arc<Api>) -> Router {
         .route("/v1/cluster", get(cluster))
         .route("/v1/history", get(get_history))
         .route("/metrics", get(metrics))
+        .route("/rlconfig", get(envoy_rules))
         .with_state(api.clone());
     let open = Router::new()
         .route("/", get(dashboard::page))
         .route("/dashboard/{file}", get(dashboard::file))
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
+        .route("/healthcheck", get(async |api: Shared| readyz(api).await.map(|_| "OK")))
         .route("/openapi.json", get(async || answer::json(openapi::document())))
         .with_state(api);
     assemble(guarded, open, token)
@@ -234,6 +239,15 @@ async fn reset(State(api): Shared, request: Request<Body>) -> Answered {
     let Target { limit, key, .. } = request::reset(&body)?;
     let refunded = api.driver.reset(limit.as_ref(), &key).map_err(|e| api.problem(&e))?;
     Ok(answer::refunded(limit.as_ref().name(), &key, refunded))
+}
+
+/// Takes any content type, as envoyproxy/ratelimit does.
+async fn envoy_json(State(api): Shared, mut body: Body) -> Answered {
+    json::answer(&api, &body::read_any(&mut body).await?).await
+}
+
+async fn envoy_rules(State(api): Shared) -> Result<String, Problem> {
+    run_blocking(move || json::rules(&api)).await
 }
 
 async fn every_limit(State(api): Shared) -> Response<Body> {

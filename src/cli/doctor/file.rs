@@ -29,7 +29,7 @@ pub(super) fn checks(path: &Path, config: &Result<Config, ConfigError>) -> Vec<C
     checks
 }
 
-/// Finds rules that name limits which don't exist.
+/// Finds rules that name limits which don't exist, and settings that have no effect.
 fn rules(path: &Path, config: &Config) -> Check {
     let finding = |(rule, limit): (&str, &str)| {
         Finding::new(
@@ -39,7 +39,9 @@ fn rules(path: &Path, config: &Config) -> Check {
             "Correct the name, or add the limit.",
         )
     };
-    let findings = config.gateways.missing_limits(&config.limits).map(finding);
+    let idle = config.gateways.dead_patterns.iter().chain(&config.gateways.warnings);
+    let idle = idle.map(|text| Finding::new(text, "Correct or remove it."));
+    let findings = config.gateways.missing_limits(&config.limits).map(finding).chain(idle);
     Check::new("file", format!("{} has no mistake", path.display()), findings)
 }
 

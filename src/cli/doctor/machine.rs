@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Check, Facts, Finding, one_line};
+use super::{Check, Facts, Finding, members, one_line};
 use crate::cli::terminal_text::{format_millis, format_value};
 
 /// The size of the receive buffer that the node requests from the system, in bytes.
@@ -19,6 +19,7 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
     // a node of an earlier version doesn't report the rest
     if !health.is_null() {
         checks.extend([configuration(health), open_files(health), memory(health), tokens(), snapshots(health)]);
+        checks.extend(health.get("rules_without_address").map(client_addresses));
         checks.extend((!health["certificate"].is_null()).then(|| certificate(&health["certificate"])));
         checks.extend((!health["packets_dropped"].is_null()).then(|| packets(health)));
     }
@@ -74,6 +75,16 @@ fn configuration(health: &Value) -> Check {
         )
     });
     Check::new("configuration", "the latest version is in force", error.into_iter().chain(restart))
+}
+
+fn client_addresses(rules: &Value) -> Check {
+    let finding = |rule: &Value| {
+        Finding::new(
+            format!("requests for the rule {} came without a client's address, and share one key", format_value(rule)),
+            "Let the gateway write the address into X-Forwarded-For, and check the rule's `trusted_hops`.",
+        )
+    };
+    Check::new("gateways", "no request lacked a client's address", members(rules).map(finding))
 }
 
 fn certificate(certificate: &Value) -> Check {

@@ -294,7 +294,7 @@ fn rules_of_envoy_stand_in_files_of_their_own() {
     std::fs::write(at("rules/edge.yaml"), "domain: edge\ndescriptors:\n- kee: a").unwrap();
     let error = load().unwrap_err().to_string();
     assert!(
-        error.contains("spillgate.toml:2: envoy.rules: ") && error.contains("edge.yaml:3: unknown field `kee`"),
+        error.contains("spillgate.toml:2: envoy.rules: ") && error.contains("edge.yaml:3: \"kee\" is not a known key"),
         "{error}"
     );
     std::fs::remove_file(at("rules/edge.yaml")).unwrap();

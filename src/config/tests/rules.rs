@@ -2,7 +2,7 @@
 
 use super::read;
 use super::refused::refused;
-use crate::gateways::{GatewayRule, Key, Part, Pattern, RuleLimit, Unavailable};
+use crate::gateways::{GatewayRule, Key, Part, PathPattern, RuleLimit, Unavailable};
 
 /// Returns a file with a rule on lines 4 to 6. Line 6 contains `counted`, and `more` starts on line 7.
 fn rule(counted: &str, more: &str) -> String {
@@ -54,7 +54,7 @@ fn a_rule_says_whom_and_what_it_counts() {
     assert_eq!((&counted.key, counted.cost), (&Key(key), 0));
     assert_eq!(
         (&counted.methods[..], &counted.path),
-        (&["POST".into(), "purge".into()][..], &Some(Pattern::new("/files/*")))
+        (&["POST".into(), "purge".into()][..], &Some(PathPattern::new("/files/*")))
     );
     // callers may set the limit while the node runs
     assert_eq!(config.gateways.missing_limits(&config.limits).collect::<Vec<_>>(), [("web", "later")]);
@@ -96,4 +96,27 @@ fn mistakes_in_rules_name_their_line() {
     refused(&rule("limit = 'api'", "trusted_hops = 0"), 7, &["trusted_hops 0 must be a whole number from 1 to 32"]);
     let twice = rule("limit = 'api'", "[[rule]]\nname = 'web'\nlimits = [{ limit = 'api' }]");
     refused(&twice, 8, &["the name \"web\" stands already on line 5"]);
+}
+
+#[test]
+fn a_pattern_that_cannot_match_is_noted_and_the_rule_is_kept() {
+    for (setting, advice) in [
+        ("path = '/search?q=*'", "without their query"),
+        ("path = '/users/:id'", "no placeholders"),
+        ("path = '/users/{id}/*'", "no placeholders"),
+        ("path = '/(login|signup)'", "not a regular expression"),
+        ("path = '/login$'", "not a regular expression"),
+        ("path = '/login, /signup'", "one entry for each path"),
+        ("method = ['GET', '!OPTIONS']", "list the methods"),
+        ("method = ['GET|POST']", "list the methods"),
+        ("method = ['*']", "leave method out"),
+        ("method = ['Any']", "leave method out"),
+    ] {
+        let gateways = read(&rule(&format!("limit = 'api', {setting}"), "")).gateways;
+        let [dead] = gateways.dead_patterns.as_slice() else { panic!("{setting}: {gateways:?}") };
+        assert!(dead.starts_with("dir/spillgate.toml:6: ") && dead.contains(advice), "{dead}");
+        assert_eq!(gateways.rules["web"].limits.len(), 1);
+    }
+    let good = rule("limit = 'api', path = '/v1/jobs/*:cancel', method = ['M-SEARCH', 'purge']", "");
+    assert_eq!(read(&good).gateways.dead_patterns, [""; 0]);
 }

@@ -1,218 +1,242 @@
-//! Reads a YAML file of envoyproxy/ratelimit.
+//! Reads the keys and values of a file of envoyproxy/ratelimit.
+//!
+//! That project refuses unknown keys, but ignores known ones in the wrong place. Here they get a warning.
 
-use ring::digest;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
-use serde_saphyr::Spanned;
-use spillgate_core::limit::{Algorithm, Limit, NAME_BYTES_MAX, RuleSpec};
-use spillgate_core::rate::Rate;
-use spillgate_core::time::Nanos;
+use std::collections::BTreeSet;
 
-use super::{Amount, Domains, Grant, Level, Node};
-use crate::gateways::Pattern;
+use spillgate_toml::shorten;
 
-/// The units of time and their seconds, as envoyproxy/ratelimit defines them.
-const UNITS: [(&str, u64); 7] = [
-    ("second", 1),
-    ("minute", 60),
-    ("hour", 3_600),
-    ("day", 86_400),
-    ("week", 604_800),
-    ("month", 2_592_000),
-    ("year", 31_536_000),
+use super::yaml::{Document, FileError, Kind, Value};
+
+/// The keys of a file, of a descriptor, of a `rate_limit`, and of an entry in `replaces`. Gateways that write such files
+/// give them a `name`.
+const OF_FILE: &[&str] = &["domain", "descriptors", "name"];
+const OF_DESCRIPTOR: &[&str] = &[
+    "key",
+    "value",
+    "rate_limit",
+    "descriptors",
+    "shadow_mode",
+    "quota_mode",
+    "share_threshold",
+    "detailed_metric",
+    "value_to_metric",
+    "metadata",
 ];
+const OF_RATE_LIMIT: &[&str] = &["unit", "requests_per_unit", "unit_multiplier", "unlimited", "name", "replaces"];
+const OF_REPLACED: &[&str] = &["name"];
+const PLACES: [(&[&str], &str); 3] =
+    [(OF_RATE_LIMIT, "under rate_limit"), (OF_DESCRIPTOR, "beside key"), (OF_FILE, "at the top")];
 
-/// Why a file was refused.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text}")]
-pub struct FileError {
-    /// The line, from 1; 0 if the whole file is at fault.
-    pub line: u64,
-    /// What is wrong.
-    pub text: String,
-}
+/// The most levels of descriptors.
+const DEPTH_MAX: usize = 64;
+/// The most bytes of a file in which each alias is replaced by its value. A map counts as [`MAP_BYTES`].
+const EXPANDED_BYTES_MAX: usize = 64 << 20;
+const MAP_BYTES: usize = 32;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct File {
-    pub domain: Option<Spanned<String>>,
-    pub descriptors: Option<Vec<Descriptor>>,
+    pub domain: String,
+    pub descriptors: Vec<Descriptor>,
+    /// What has no effect, in the order of the lines.
+    pub warnings: Vec<FileError>,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct Descriptor {
-    pub key: Spanned<String>,
-    pub value: Option<String>,
+    pub line: u64,
+    pub key: String,
+    /// Empty for any value.
+    pub value: String,
     pub rate_limit: Option<RateLimit>,
-    pub descriptors: Option<Vec<Descriptor>>,
-    #[serde(default)]
+    pub descriptors: Vec<Descriptor>,
     pub shadow_mode: bool,
-    #[serde(default)]
     pub quota_mode: bool,
-    #[serde(default)]
     pub share_threshold: bool,
-    // accepted without effect: they are for the metrics of envoyproxy/ratelimit, and for routing after its decision
-    pub detailed_metric: Option<bool>,
-    pub value_to_metric: Option<bool>,
-    pub metadata: Option<IgnoredAny>,
+    // without effect: they are for the metrics of envoyproxy/ratelimit, and for routing after its decision
+    pub has_metric: bool,
+    pub has_metadata: bool,
 }
 
 impl Descriptor {
     /// The name by which envoyproxy/ratelimit finds the descriptor: its key, or key and value joined by `_`.
     pub fn place(&self) -> String {
-        match self.value.as_deref() {
-            None | Some("") => self.key.value.clone(),
-            Some(value) => format!("{}_{value}", self.key.value),
-        }
+        if self.value.is_empty() { self.key.clone() } else { format!("{}_{}", self.key, self.value) }
     }
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct RateLimit {
-    pub unit: Option<Spanned<String>>,
-    #[serde(default)]
+    pub line: u64,
+    pub unit: String,
+    pub unit_multiplier: u32,
     pub requests_per_unit: u32,
-    #[serde(default)]
-    unlimited: bool,
-    name: Option<String>,
-    pub replaces: Option<Vec<Replaced>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Replaced {
-    name: Spanned<String>,
+    pub unlimited: bool,
+    pub name: String,
+    pub replaces: Vec<String>,
 }
 
 pub(super) fn read(text: &str) -> Result<File, FileError> {
-    serde_saphyr::from_str(text).map_err(|error| {
-        let line = error.location().map_or(0, |at| at.line());
-        // the message shows the line at its beginning, so it is removed from the end
-        let text = error.without_snippet().to_string();
-        FileError { line, text: text.rsplit_once(" at line ").map_or(text.as_str(), |(text, _)| text).to_owned() }
+    let mut document = Document::parse(text)?;
+    let warnings = std::mem::take(&mut document.warnings).into_iter().collect();
+    let mut reader = Reader { document: &document, warnings, bytes: 0 };
+    let missing = || FileError { line: 0, text: "the domain is missing".to_owned() };
+    let root = document.root().filter(|root| !matches!(root.kind, Kind::Null)).ok_or_else(missing)?;
+    let map = reader.map(root, "the file", OF_FILE)?;
+    let domain = Some(reader.text(&map, "domain")?).filter(|domain| !domain.is_empty()).ok_or_else(missing)?;
+    let descriptors = reader.descriptors(&map, 1)?;
+    Ok(File { domain, descriptors, warnings: reader.warnings.into_iter().collect() })
+}
+
+/// The entries of a map that have a value.
+struct Map<'d>(Vec<(&'d str, &'d Value<'d>)>);
+
+impl<'d> Map<'d> {
+    fn get(&self, key: &str) -> Option<&'d Value<'d>> {
+        self.0.iter().find(|(name, _)| *name == key).map(|(_, value)| *value)
+    }
+
+    /// Reads a scalar with `parse`, which accepts what `expected` describes.
+    fn scalar<T>(&self, key: &str, expected: &str, parse: fn(&str) -> Option<T>) -> Result<Option<T>, FileError> {
+        let read = |value: &Value<'_>| value.text().and_then(parse).ok_or_else(|| wrong(value, key, expected));
+        self.get(key).map(read).transpose()
+    }
+
+    fn flag(&self, key: &str) -> Result<bool, FileError> {
+        Ok(self.scalar(key, "true or false", parse_flag)?.unwrap_or_default())
+    }
+}
+
+struct Reader<'d> {
+    document: &'d Document<'d>,
+    warnings: BTreeSet<FileError>,
+    /// How much has been read.
+    bytes: usize,
+}
+
+impl<'d> Reader<'d> {
+    fn descriptors(&mut self, parent: &Map<'d>, depth: usize) -> Result<Vec<Descriptor>, FileError> {
+        let descriptor = |item: &usize| {
+            let value = self.document.get(*item);
+            let line = value.line;
+            if depth > DEPTH_MAX {
+                return Err(FileError { line, text: format!("descriptors have more than {DEPTH_MAX} levels") });
+            }
+            let map = self.map(value, "a descriptor", OF_DESCRIPTOR)?;
+            Ok(Descriptor {
+                line,
+                key: self.text(&map, "key")?,
+                value: self.text(&map, "value")?,
+                rate_limit: map.get("rate_limit").map(|value| self.rate_limit(value)).transpose()?,
+                descriptors: self.descriptors(&map, depth + 1)?,
+                shadow_mode: map.flag("shadow_mode")?,
+                quota_mode: map.flag("quota_mode")?,
+                share_threshold: map.flag("share_threshold")?,
+                has_metric: map.flag("detailed_metric")? | map.flag("value_to_metric")?,
+                has_metadata: map.get("metadata").is_some(),
+            })
+        };
+        list(parent, "descriptors")?.iter().map(descriptor).collect()
+    }
+
+    fn rate_limit(&mut self, value: &'d Value<'d>) -> Result<RateLimit, FileError> {
+        let map = self.map(value, "rate_limit", OF_RATE_LIMIT)?;
+        let mut replaces = Vec::new();
+        for item in list(&map, "replaces")? {
+            let replaced = self.map(self.document.get(*item), "an entry of replaces", OF_REPLACED)?;
+            replaces.push(self.text(&replaced, "name")?);
+        }
+        let requests = map.scalar("requests_per_unit", "a whole number from 0 to 4294967295", parse_number)?;
+        let positive = |text: &str| parse_number(text).filter(|number| *number > 0);
+        let limit = RateLimit {
+            line: map.get("unit").unwrap_or(value).line,
+            unit: self.text(&map, "unit")?,
+            unit_multiplier: map.scalar("unit_multiplier", "a whole number from 1", positive)?.unwrap_or(1),
+            requests_per_unit: requests.unwrap_or_default(),
+            unlimited: map.flag("unlimited")?,
+            name: self.text(&map, "name")?,
+            replaces,
+        };
+        if requests.is_none() && !limit.unlimited {
+            let text = "rate_limit has no requests_per_unit, so it refuses every request".to_owned();
+            self.warnings.insert(FileError { line: value.line, text });
+        }
+        Ok(limit)
+    }
+
+    /// Opens `value`, which is called `what` and has `keys`.
+    fn map(&mut self, value: &'d Value<'d>, what: &str, keys: &[&str]) -> Result<Map<'d>, FileError> {
+        let Kind::Map(entries) = &value.kind else {
+            return Err(wrong(value, what, &format!("keys with values, such as `{}: ...`", keys[0])));
+        };
+        self.count(value, MAP_BYTES)?;
+        let mut map = Vec::new();
+        for (key, value) in entries.iter().map(|(key, value)| (self.document.get(*key), self.document.get(*value))) {
+            let (line, name) = (key.line, key.text().unwrap_or_default());
+            let is_null = matches!(value.kind, Kind::Null);
+            if keys.contains(&name) {
+                map.extend((!is_null).then_some((name, value)));
+            } else if let Some((_, place)) = PLACES.iter().find(|(keys, _)| keys.contains(&name)) {
+                let text = format!("{name} has no effect in {what}: it belongs {place}");
+                self.warnings.extend((!is_null).then_some(FileError { line, text }));
+            } else {
+                let text = format!("{:?} is not a known key; {what} can have {}", shorten(name), keys.join(", "));
+                return Err(FileError { line, text });
+            }
+        }
+        Ok(Map(map))
+    }
+
+    /// The text of a key; empty if it is missing.
+    fn text(&mut self, map: &Map<'d>, key: &str) -> Result<String, FileError> {
+        let Some(value) = map.get(key) else { return Ok(String::new()) };
+        let text = value.text().ok_or_else(|| wrong(value, key, "a text; put it in quotes"))?;
+        self.count(value, text.len())?;
+        Ok(text.to_owned())
+    }
+
+    fn count(&mut self, value: &Value<'_>, bytes: usize) -> Result<(), FileError> {
+        self.bytes += bytes;
+        if self.bytes > EXPANDED_BYTES_MAX {
+            let text = format!("its aliases expand the file to more than {} MiB", EXPANDED_BYTES_MAX >> 20);
+            return Err(FileError { line: value.line, text });
+        }
+        Ok(())
+    }
+}
+
+/// The items of a key's list; none if it is missing.
+fn list<'d>(map: &Map<'d>, key: &str) -> Result<&'d [usize], FileError> {
+    match map.get(key) {
+        None => Ok(&[]),
+        Some(Value { kind: Kind::List(items), .. }) => Ok(items),
+        Some(value) => Err(wrong(value, key, "a list, with a - before each entry")),
+    }
+}
+
+fn wrong(value: &Value<'_>, what: &str, expected: &str) -> FileError {
+    let found = match &value.kind {
+        Kind::Null => "empty".to_owned(),
+        Kind::Text(text) => format!("{:?}", shorten(text)),
+        Kind::List(_) => "a list".to_owned(),
+        Kind::Map(_) => "keys with values".to_owned(),
+    };
+    FileError { line: value.line, text: format!("{what} is {found}, but must be {expected}") }
+}
+
+/// Parses a boolean of YAML 1.1, which envoyproxy/ratelimit uses.
+fn parse_flag(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "y" | "on" => Some(true),
+        "false" | "no" | "n" | "off" => Some(false),
+        _ => None,
+    }
+}
+
+/// Parses an integer of YAML 1.1, or a whole number as Helm writes large ones: `1e+06`.
+fn parse_number(text: &str) -> Option<u32> {
+    let text = text.trim_start_matches('+').replace('_', "").to_ascii_lowercase();
+    let with_radix = |(prefix, radix)| u32::from_str_radix(text.strip_prefix(prefix)?, radix).ok();
+    [("0x", 16), ("0b", 2), ("0o", 8), ("0", 8), ("", 10)].into_iter().find_map(with_radix).or_else(|| {
+        // the point in `1.000` may separate thousands
+        let number: f64 = text.parse().ok().filter(|_| text.contains('e') || text.ends_with(".0"))?;
+        (f64::from(number as u32) == number).then_some(number as u32)
     })
-}
-
-/// Adds the rules in `text` to `domains`.
-pub(super) fn add(domains: &mut Domains, text: &str) -> Result<(), FileError> {
-    let file = read(text)?;
-    let Some(domain) = file.domain.filter(|domain| !domain.value.is_empty()) else {
-        return Err(FileError { line: 0, text: "the domain is missing".to_owned() });
-    };
-    let mut level = domains.domains.remove(&domain.value).unwrap_or_default();
-    let mut place = vec![domain.value.clone()];
-    let added = add_descriptors(&mut level, file.descriptors.unwrap_or_default(), &mut place, &mut domains.limits);
-    domains.domains.insert(domain.value, level);
-    added
-}
-
-type Limits = std::collections::BTreeMap<String, Limit>;
-
-fn add_descriptors(
-    level: &mut Level,
-    descriptors: Vec<Descriptor>,
-    place: &mut Vec<String>,
-    limits: &mut Limits,
-) -> Result<(), FileError> {
-    for descriptor in descriptors {
-        let line = descriptor.key.referenced.line();
-        let wrong = |text: String| FileError { line, text };
-        if descriptor.key.value.is_empty() {
-            return Err(wrong("the key is empty".to_owned()));
-        }
-        let both = descriptor.place();
-        if level.nodes.contains_key(&both) {
-            return Err(wrong(format!("{both:?} stands there already: each key, or key and value, may stand once")));
-        }
-        let is_pattern = both.contains('*');
-        if descriptor.share_threshold && !is_pattern {
-            return Err(wrong("share_threshold has no meaning without a * in the value".to_owned()));
-        }
-        place.push(both.clone());
-        let mut node = Node { shared: descriptor.value.filter(|_| descriptor.share_threshold), ..Node::default() };
-        if let Some(limit) = descriptor.rate_limit {
-            node.grant = Some(grant(limit, descriptor.shadow_mode, descriptor.quota_mode, line, place, limits)?);
-        }
-        add_descriptors(&mut node.below, descriptor.descriptors.unwrap_or_default(), place, limits)?;
-        place.pop();
-        if is_pattern {
-            level.patterns.push(Pattern::new(&both));
-        }
-        level.nodes.insert(both, node);
-    }
-    Ok(())
-}
-
-fn grant(
-    limit: RateLimit,
-    shadow: bool,
-    quota: bool,
-    line: u64,
-    place: &[String],
-    limits: &mut Limits,
-) -> Result<Grant, FileError> {
-    let name = limit.name.unwrap_or_default();
-    let replaces = limit.replaces.unwrap_or_default();
-    if let Some(own) = replaces.iter().find(|replaced| replaced.value().is_empty() || *replaced.value() == name) {
-        let text = format!("replaces {:?}: name another limit", own.value());
-        return Err(FileError { line: own.name.referenced.line(), text });
-    }
-    let amount = match (limit.unlimited, limit.unit) {
-        (true, None) => Amount::Unlimited,
-        (true, Some(unit)) => {
-            let text = format!("unit {:?} has no meaning for an unlimited one", unit.value);
-            return Err(FileError { line: unit.referenced.line(), text });
-        }
-        (false, None) => return Err(FileError { line, text: format!("rate_limit has no unit: {}", known_units()) }),
-        (false, Some(unit)) => {
-            let seconds = UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(&unit.value)).map(|(_, s)| *s);
-            let seconds = seconds.ok_or_else(|| FileError {
-                line: unit.referenced.line(),
-                text: format!("unit {:?} is not known: {}", unit.value, known_units()),
-            })?;
-            amount(limit.requests_per_unit, seconds, shadow, place, limits)
-        }
-    };
-    Ok(Grant { amount, name, replaces: replaces.into_iter().map(|r| r.name.value).collect(), quota })
-}
-
-impl Replaced {
-    fn value(&self) -> &str {
-        &self.name.value
-    }
-}
-
-fn known_units() -> String {
-    format!("it must be one of {}", UNITS.map(|(name, _)| name).join(", "))
-}
-
-fn amount(requests: u32, seconds: u64, shadow: bool, place: &[String], limits: &mut Limits) -> Amount {
-    let Ok(rate) = Rate::new(requests.into(), Nanos::from_secs(seconds)) else {
-        // a rate of 0 needs no limit that counts
-        return if shadow { Amount::Unlimited } else { Amount::Blocked(seconds) };
-    };
-    let name = limit_name(place);
-    let spec = RuleSpec { enforce: !shadow, ..RuleSpec::new(Algorithm::FixedWindow, rate) };
-    let limit = Limit::new(&name, spec, &[]).expect("the name and the rate are made to fit");
-    limits.insert(name.clone(), limit);
-    Amount::Limit(name)
-}
-
-/// The name of the limit at `place`, like `edge:api_key`. If the place is too long or has characters that a name can't
-/// contain, its hash is added.
-#[must_use]
-pub fn limit_name(place: &[String]) -> String {
-    const HASH_DIGITS: usize = 8;
-    let fits = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    let mut name = place.join(":");
-    if name.len() > NAME_BYTES_MAX || !place.iter().all(|part| part.chars().all(fits)) {
-        let hash = digest::digest(&digest::SHA256, place.join("\0").as_bytes());
-        name = name.chars().map(|c| if fits(c) || c == ':' { c } else { '_' }).collect();
-        name.truncate(NAME_BYTES_MAX - HASH_DIGITS - 1);
-        name.push('.');
-        name.extend(hash.as_ref().iter().take(HASH_DIGITS / 2).map(|byte| format!("{byte:02x}")));
-    }
-    name
 }

@@ -23,10 +23,11 @@ pub fn files(path: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in entries {
         let name = entry?.file_name();
+        let file = directory.join(&name);
         let shown = name.to_string_lossy();
         // Kubernetes keeps the files that it mounts in hidden directories such as ..data
-        if !shown.starts_with('.') && pattern.matches(&shown) {
-            files.push(directory.join(name));
+        if !shown.starts_with('.') && pattern.matches(&shown) && !file.is_dir() {
+            files.push(file);
         }
     }
     files.sort();
@@ -43,6 +44,7 @@ mod tests {
         for name in ["b.yaml", "a.yaml", "a.yml", ".hidden.yaml"] {
             std::fs::write(directory.path().join(name), "").unwrap();
         }
+        std::fs::create_dir(directory.path().join("old.yaml")).unwrap();
         let found = |name: &str| {
             let files = files(&directory.path().join(name)).unwrap();
             files.iter().map(|f| f.file_name().unwrap().to_str().unwrap().to_owned()).collect::<Vec<_>>()

@@ -4,8 +4,12 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 
-use super::Domains;
-use super::file::{Descriptor, File, FileError, RateLimit, limit_name, read};
+use spillgate_core::rate::Rate;
+
+use super::build::{self, limit_name, rate_of};
+use super::file::{Descriptor, read};
+use super::{Domains, FileError};
+use crate::gateways::{PathPattern, RuleLimit};
 
 /// The converted files. Displays them as TOML.
 #[derive(Default)]
@@ -38,16 +42,15 @@ struct Way {
 }
 
 impl Import {
-    /// Adds a file.
+    /// Adds a file. Returns warnings about what has no effect.
     ///
     /// # Errors
     /// [`FileError`], if the file is invalid.
-    pub fn add(&mut self, text: &str) -> Result<(), FileError> {
-        self.domains.add(text)?;
-        let File { domain, descriptors } = read(text)?;
-        let domain = domain.map(|domain| domain.value).unwrap_or_default();
-        self.descriptors(&mut vec![domain], &mut Vec::new(), &descriptors.unwrap_or_default());
-        Ok(())
+    pub fn add(&mut self, text: &str) -> Result<Vec<FileError>, FileError> {
+        let file = read(text)?;
+        build::add(&mut self.domains, &file)?;
+        self.descriptors(&mut vec![file.domain], &mut Vec::new(), &file.descriptors);
+        Ok(file.warnings)
     }
 
     fn descriptors<'d>(&mut self, place: &mut Vec<String>, way: &mut Vec<&'d Descriptor>, all: &'d [Descriptor]) {
@@ -55,7 +58,7 @@ impl Import {
             place.push(descriptor.place());
             way.push(descriptor);
             self.rule(place, way);
-            self.descriptors(place, way, descriptor.descriptors.as_deref().unwrap_or_default());
+            self.descriptors(place, way, &descriptor.descriptors);
             place.pop();
             way.pop();
         }
@@ -66,13 +69,13 @@ impl Import {
         let Some((last, limit)) = descriptors.last().and_then(|last| Some((last, last.rate_limit.as_ref()?))) else {
             return;
         };
-        self.limit(&name, last, limit);
+        self.limit(&name, last, rate_of(limit).expect("the file has been validated"));
         let mut way = Way::default();
         descriptors.iter().for_each(|descriptor| way.add(descriptor));
         if last.quota_mode {
             way.notes.push("quota_mode has no equivalent: it refuses by itself".to_owned());
         }
-        if limit.replaces.as_ref().is_some_and(|all| !all.is_empty()) {
+        if !limit.replaces.is_empty() {
             way.notes.push("replaces has no equivalent: those that it names count as well".to_owned());
         }
         let rule = if way.only.is_empty() { limit_name(&place[..1]) } else { name.clone() };
@@ -85,10 +88,10 @@ impl Import {
         found.only = way.only;
     }
 
-    fn limit(&mut self, name: &str, descriptor: &Descriptor, limit: &RateLimit) {
-        let (algorithm, rate) = match limit.unit.as_ref().and_then(|unit| short_unit(&unit.value)) {
-            Some(unit) => ("algorithm = \"fixed-window\"\n", format!("{}/{unit}", limit.requests_per_unit)),
-            None => ("", "unlimited".to_owned()),
+    fn limit(&mut self, name: &str, descriptor: &Descriptor, rate: Option<Rate>) {
+        let (algorithm, rate) = match rate {
+            Some(rate) => ("algorithm = \"fixed-window\"\n", rate),
+            None => ("", Rate::UNLIMITED),
         };
         let enforce = if descriptor.shadow_mode { "enforce = false\n" } else { "" };
         let name = quote(name);
@@ -97,49 +100,37 @@ impl Import {
     }
 }
 
-/// The unit as the configuration writes it in rates.
-fn short_unit(unit: &str) -> Option<&'static str> {
-    let units = [
-        ("second", "s"),
-        ("minute", "m"),
-        ("hour", "h"),
-        ("day", "d"),
-        ("week", "w"),
-        ("month", "30d"),
-        ("year", "365d"),
-    ];
-    units.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(unit)).map(|(_, short)| short)
-}
-
 impl Way {
     fn add(&mut self, descriptor: &Descriptor) {
-        let key = descriptor.key.value.trim_start_matches(':');
-        let value = descriptor.value.as_deref().filter(|value| !value.is_empty());
+        let key = descriptor.key.trim_start_matches(':');
+        let value = Some(descriptor.value.as_str()).filter(|value| !value.is_empty());
         let is_pattern = value.is_some_and(|value| value.contains('*'));
         match (key, value) {
             ("remote_address" | "masked_remote_address", None) => self.parts.push("address".to_owned()),
-            ("path", Some(path)) if path.starts_with(['/', '*']) => {
+            ("path", Some(path)) if path.starts_with(['/', '*']) && PathPattern::mistake(path).is_none() => {
                 self.path = Some(path.to_owned());
                 // each matching path has a counter of its own, unless they share one
                 if is_pattern && !descriptor.share_threshold {
                     self.parts.push("path".to_owned());
                 }
             }
-            ("method", Some(method)) if !is_pattern => self.method = Some(method.to_owned()),
+            ("method", Some(method)) if RuleLimit::method_mistake(method).is_none() => {
+                self.method = Some(method.to_owned())
+            }
             ("path" | "method", None) => self.parts.push(key.to_owned()),
             ("host" | "authority", None) => self.parts.push("host".to_owned()),
             (_, None) => {
-                let header = format!("header:{}", key.replace('_', "-"));
+                let words: Vec<_> = key.split(|c: char| !c.is_ascii_alphanumeric()).filter(|w| !w.is_empty()).collect();
+                let header = format!("header:{}", if words.is_empty() { "x-key".to_owned() } else { words.join("-") });
                 self.notes.push(format!("{header} is a guess: name the header that {} is made of", quote(key)));
                 self.parts.push(header);
             }
             (_, Some(value)) => self.only.push(format!("{} is {}", quote(key), quote(value))),
         }
-        for (is_set, what) in [
-            (descriptor.detailed_metric.or(descriptor.value_to_metric), "a metric for each value"),
-            (descriptor.metadata.as_ref().map(|_| true), "metadata"),
-        ] {
-            if is_set == Some(true) {
+        for (is_set, what) in
+            [(descriptor.has_metric, "a metric for each value"), (descriptor.has_metadata, "metadata")]
+        {
+            if is_set {
                 self.notes.push(format!("{what} has no equivalent"));
             }
         }
@@ -193,7 +184,7 @@ mod tests {
 
     fn imported(files: &[&str]) -> String {
         let mut import = Import::default();
-        files.iter().for_each(|file| import.add(file).unwrap());
+        files.iter().for_each(|file| assert_eq!(import.add(file), Ok(Vec::new())));
         import.to_string()
     }
 

@@ -1,16 +1,19 @@
 //! The rules of envoyproxy/ratelimit. A descriptor finds its rule exactly as in that project.
 
+mod build;
 mod file;
 mod files;
 mod import;
+mod yaml;
 
 use std::collections::BTreeMap;
 
 use spillgate_core::limit::Limit;
 
-pub use file::{FileError, limit_name};
+pub use build::{limit_name, rate};
 pub use files::files;
 pub use import::Import;
+pub use yaml::FileError;
 
 use super::key::key_of;
 use super::pattern::Pattern;
@@ -44,8 +47,10 @@ struct Node {
 /// What a rule grants to the requests that it matches.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Grant {
-    /// How much the rule grants.
-    pub amount: Amount,
+    /// The name of the limit that counts; `None` if the rule is unlimited.
+    pub limit: Option<String>,
+    /// The name that clients see. Unlike the limit's name, it has none of the rule's values, which may be secrets.
+    pub policy: String,
     /// The rule's name, which `replaces` of other rules refers to; may be empty.
     pub name: String,
     /// The names of rules that don't count if this rule matches as well.
@@ -54,24 +59,15 @@ pub struct Grant {
     pub quota: bool,
 }
 
-/// How much a rule grants.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Amount {
-    /// Any number of tokens.
-    Unlimited,
-    /// No tokens. Clients are told to retry after this many seconds, but are denied again.
-    Blocked(u64),
-    /// The tokens of the limit with this name.
-    Limit(String),
-}
-
 impl Domains {
-    /// Adds the rules of one file.
+    /// Adds the rules of one file. Returns warnings about what has no effect.
     ///
     /// # Errors
     /// [`FileError`], for the first mistake. The rules before it stay added.
-    pub fn add(&mut self, text: &str) -> Result<(), FileError> {
-        file::add(self, text)
+    pub fn add(&mut self, text: &str) -> Result<Vec<FileError>, FileError> {
+        let file = file::read(text)?;
+        build::add(self, &file)?;
+        Ok(file.warnings)
     }
 
     /// The limits of all rules.
@@ -81,7 +77,13 @@ impl Domains {
 
     /// All domains by name, each with its number of rules.
     pub fn iter(&self) -> impl Iterator<Item = (&str, usize)> {
-        self.domains.iter().map(|(name, level)| (name.as_str(), level.grants()))
+        self.domains.iter().map(|(name, level)| (name.as_str(), level.grants(name).len()))
+    }
+
+    /// All rules, each after its place like `edge.tenant.path_/a`.
+    #[must_use]
+    pub fn grants(&self) -> Vec<(String, &Grant)> {
+        self.domains.iter().flat_map(|(name, level)| level.grants(name)).collect()
     }
 
     /// Whether there are no domains.
@@ -123,8 +125,14 @@ impl Level {
             .or_else(|| self.nodes.get(key))
     }
 
-    fn grants(&self) -> usize {
-        self.nodes.values().map(|node| usize::from(node.grant.is_some()) + node.below.grants()).sum()
+    fn grants(&self, above: &str) -> Vec<(String, &Grant)> {
+        let mut all = Vec::new();
+        for (name, node) in &self.nodes {
+            let place = format!("{above}.{name}");
+            all.extend(node.grant.as_ref().map(|grant| (place.clone(), grant)));
+            all.extend(node.below.grants(&place));
+        }
+        all
     }
 }
 

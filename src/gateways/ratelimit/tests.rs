@@ -1,3 +1,5 @@
+use spillgate_core::limit::Rule;
+
 use super::*;
 
 fn domains(text: &str) -> Domains {
@@ -10,10 +12,7 @@ fn domains(text: &str) -> Domains {
 fn found(domains: &Domains, descriptor: &str) -> Option<String> {
     let entries: Vec<_> = descriptor.split(',').map(|entry| entry.split_once('=').unwrap()).collect();
     let (grant, key) = domains.find("edge", &entries)?;
-    Some(match &grant.amount {
-        Amount::Limit(limit) => format!("{limit} {key}"),
-        other => format!("{other:?}"),
-    })
+    Some(grant.limit.as_ref().map_or("Unlimited".to_owned(), |limit| format!("{limit} {key}")))
 }
 
 fn assert_found(domains: &Domains, all: &[(&str, &str)]) {
@@ -62,14 +61,14 @@ descriptors:
             // key and value are joined to one text
             ("a=b", "edge:a_b b"),
             ("a_b=c", "edge:a_b c"),
-            ("off=x", "Blocked(2592000)"),
+            ("off=x", "edge:off x"),
             ("free=x", "Unlimited"),
         ],
     );
     assert_eq!(domains.find("other", &[("tenant", "t")]), None);
     assert_eq!(domains.iter().collect::<Vec<_>>(), [("edge", 6)]);
     let rates: Vec<_> = domains.limits().map(|limit| limit.rule().rate().to_string()).collect();
-    assert_eq!(rates, ["1/d", "5/s", "7/m", "9/h"]);
+    assert_eq!(rates, ["1/d", "0/30d", "5/s", "7/m", "9/h"]);
 }
 
 #[test]
@@ -135,20 +134,107 @@ fn mistakes_name_their_line() {
     for (text, line, part) in [
         ("", 0, "the domain is missing"),
         ("domain: ''", 0, "the domain is missing"),
-        ("domain: a\ndomain: b", 2, "duplicate"),
-        (&under("valu: x"), 4, "unknown field `valu`"),
-        (&under("rate_limit: { requests_per_unit: 1 }"), 3, "rate_limit has no unit"),
+        ("domain: a\ndescriptors: 5", 2, "descriptors is \"5\", but must be a list, with a - before each entry"),
+        ("domain: a\ndescriptors:\n\t- key: a", 3, "not YAML at \"- key: a\": indent it with plain spaces"),
+        ("domain:\u{a0}a\ndescriptors: []", 2, "replace the no-break"),
+        ("```yaml\ndomain: a\n```", 1, "remove the lines of Markdown"),
+        (&under("value: *.png"), 4, "put a value that begins with * in quotes"),
+        (&under("value: {{ .Values.plan }}"), 4, "value is keys with values, but must be a text; put it in quotes"),
+        (&under("descriptors: &own [{ key: b, descriptors: *own }]"), 4, "inside its own anchor"),
+        (&under("shadow_mode: maybe"), 4, "shadow_mode is \"maybe\", but must be true or false"),
+        (&under("rate_limit: { unit: day, requests_per_unit: 1.000 }"), 4, "must be a whole number"),
+        (&under("rate_limit: { unit: day, unit_multiplier: 0 }"), 4, "must be a whole number from 1"),
+        (&under("rate_limit: { unit: year, unit_multiplier: 4000000000 }"), 4, "period"),
+        (&under("valu: x"), 4, "\"valu\" is not a known key; a descriptor can have key, value,"),
+        (&under("rate_limit: { requests_per_unit: 1 }"), 4, "rate_limit has no unit"),
         (&under("rate_limit: { unit: fortnight }"), 4, "\"fortnight\" is not known: it must be one of second, minute"),
         (&under("rate_limit: { unit: day, unlimited: true }"), 4, "no meaning for an unlimited one"),
-        (&under("rate_limit: { unit: day, requests_per_unit: -1 }"), 4, "u32"),
+        (&under("rate_limit: { unit: day, requests_per_unit: -1 }"), 4, "is \"-1\", but must be a whole number from 0"),
         (&under("rate_limit: { unit: day, name: x, replaces: [{ name: x }] }"), 4, "name another limit"),
         (&under("share_threshold: true"), 3, "without a *"),
         (&under("value: 5\n  - key: a\n    value: '5'"), 5, "\"a_5\" stands there already"),
         (&under("value: ''\n  - key: ''"), 5, "the key is empty"),
-        ("- a", 1, "expected"),
+        ("- a", 1, "the file is a list, but must be keys with values, such as `domain: ...`"),
     ] {
         let error = Domains::default().add(text).unwrap_err();
         assert!(error.text.contains(part), "{error} of:\n{text}");
         assert_eq!(error.line, line, "{error} of:\n{text}");
+    }
+}
+
+/// The rate of each limit, and whether it is a dry run.
+fn rates(domains: &Domains) -> Vec<String> {
+    let shown = |rule: &Rule| format!("{}{}", rule.rate(), if rule.spec().enforce { "" } else { " dry" });
+    domains.limits().map(|limit| shown(limit.rule())).collect()
+}
+
+#[test]
+fn what_templates_and_gateways_write_is_read() {
+    let text = "name: edge
+domain: edge
+descriptors:
+  - &first
+    key: a
+    value: ~
+    shadow_mode:
+    descriptors:
+    rate_limit: &plan { unit: MINUTE, requests_per_unit: 1_000, name: '', replaces: [], unlimited: false }
+  - { <<: *first, key: b, value: 010, shadow_mode: Yes }
+  - { key: c, rate_limit: { requests_per_unit: 1e+06, <<: [*plan] } }
+  - { key: d, rate_limit: { unit: second, unit_multiplier: 30, requests_per_unit: '0x10' } }
+  - { key: e, shadow_mode: on, rate_limit: { unit: hour, requests_per_unit: 0 } }
+  - { key: f, rate_limit: { unlimited: true, unit: UNKNOWN, requests_per_unit: 0 } }
+---
+";
+    let mut domains = Domains::default();
+    assert_eq!(domains.add(text), Ok(Vec::new()));
+    assert_eq!(rates(&domains), ["1000/m", "1000/m dry", "1000000/m", "16/30s", "0/h dry"]);
+    assert_found(&domains, &[("b=010", "edge:b_010 010"), ("b=8", ""), ("f=x", "Unlimited")]);
+}
+
+#[test]
+fn what_has_no_effect_gets_a_warning() {
+    let text = "domain: edge
+descriptors:
+  - key: a
+    unit: day
+    rate_limit:
+      shadow_mode: true
+      unit: second
+      unit: hour
+---
+domain: other
+";
+    let mut domains = Domains::default();
+    let warnings: Vec<_> = domains.add(text).unwrap().iter().map(|w| format!("{}: {w}", w.line)).collect();
+    let expected = [
+        "4: unit has no effect in a descriptor: it belongs under rate_limit",
+        "6: rate_limit has no requests_per_unit, so it refuses every request",
+        "6: shadow_mode has no effect in rate_limit: it belongs beside key",
+        "7: \"unit\" has no effect, because it is set again further down",
+        "10: only the first document of a file is read: move what follows --- to a file of its own",
+    ];
+    assert_eq!(warnings, expected);
+    assert_eq!(rates(&domains), ["0/h"]);
+    assert!(!domains.has("other"));
+}
+
+#[test]
+fn aliases_can_be_many_but_not_without_bound() {
+    let start = "domain: edge\ndescriptors:\n  - { key: a, rate_limit: &plan { unit: day, requests_per_unit: 5 } }\n";
+    let tenants: String = (0..2000).map(|i| format!("  - {{ key: a, value: {i}, rate_limit: *plan }}\n")).collect();
+    assert_eq!(domains(&format!("{start}{tenants}")).limits().count(), 2001);
+    // each level has the one before it once, or twice
+    for (uses, part) in [(1, "more than 64 levels"), (2, "expand the file")] {
+        let mut text = format!(
+            "domain: edge\ndescriptors:\n  - {{ key: a, descriptors: &l0 [{{ key: {} }}] }}\n",
+            "k".repeat(9999)
+        );
+        for i in 1..70 {
+            let below: String = (0..uses).map(|k| format!("{{ key: k{k}, descriptors: *l{} }},", i - 1)).collect();
+            text += &format!("  - {{ key: a{i}, descriptors: &l{i} [{below}] }}\n");
+        }
+        let error = Domains::default().add(&text).unwrap_err();
+        assert!(error.text.contains(part), "{error}");
     }
 }

@@ -1,5 +1,6 @@
 //! Serves one HTTP connection, from its first byte to its end.
 
+mod gateway;
 mod plain;
 mod wire;
 
@@ -52,8 +53,8 @@ impl Protocol for Router {
     }
 }
 
-/// Serves one connection. If `api` is given, it answers [plain] requests up to the first one that is not plain.
-/// `answer` answers all others.
+/// Serves one connection. If `api` is given, it answers [plain] requests and then those of a [gateway], up
+/// to the first one of another kind. `answer` answers all others.
 pub async fn serve<S, A, F, B>(
     answer: A,
     api: Option<&Api>,
@@ -111,7 +112,7 @@ pub async fn serve<S, A, F, B>(
     }
 }
 
-/// Answers plain requests. Returns whether the connection goes on with other requests, which are then read from
+/// Answers plain requests, then those of gateways. Returns whether the connection goes on with other requests, which are then read from
 /// `corked`.
 async fn serve_plain<S>(
     api: &Api,
@@ -130,11 +131,17 @@ where
         stopping.begin();
         sleep(timeouts.grace).await;
     };
+    let served = async {
+        match plain::serve(api, corked, activity, &stopping).await? {
+            Some(bytes) => Box::pin(gateway::serve(api, corked, bytes, activity, &stopping)).await,
+            None => Ok(None),
+        }
+    };
     let ended = tokio::select! {
         // in this order for the same reason as above, and so that `plain::serve` notices a shutdown at once
         biased;
         () = grace_is_over => return false,
-        ended = cork.run(plain::serve(api, corked, activity, &stopping)) => ended,
+        ended = cork.run(served) => ended,
         why = activity.watch(timeouts) => {
             debug!("closing a connection: {why}");
             return false;

@@ -34,7 +34,7 @@ const OF_BODIES: [u16; 6] = [400, 401, 408, 413, 415, 422];
 
 fn paths() -> Value {
     let mut all = Map::new();
-    for group in [of_the_api(), of_files()] {
+    for group in [of_the_api(), of_files(), of_ratelimit()] {
         all.extend(if let Value::Object(paths) = group { paths } else { Map::new() });
     }
     Value::Object(all)
@@ -127,6 +127,29 @@ fn of_files() -> Value {
     })
 }
 
+/// The routes of envoyproxy/ratelimit. Envoy's API defines their messages.
+fn of_ratelimit() -> Value {
+    let text = |summary: &str, refused: &[u16]| {
+        let done = json!({ "description": "Done.", "content": { "text/plain": { "schema": { "type": "string" } } } });
+        json!({ "get": { "summary": summary, "responses": with(problems(refused), "200", done) } })
+    };
+    let object = |schema: Value| json!({ "application/json": { "schema": schema } });
+    let decided = |about: &str| json!({ "description": about, "content": object(json!({ "type": "object", "required": ["overallCode"] })) });
+    let responses = with(problems(&[400, 401, 403, 408, 413, 503]), "200", decided("A RateLimitResponse: allowed."));
+    json!({
+        "/json": { "post": {
+            "summary": "Envoy's rate limit service, with the messages of envoy.service.ratelimit.v3 as JSON.",
+            "requestBody": {
+                "required": true,
+                "content": object(json!({ "type": "object", "required": ["domain", "descriptors"] })),
+            },
+            "responses": with(responses, "429", decided("A RateLimitResponse: over the limit.")),
+        } },
+        "/rlconfig": text("The rules in the files of envoyproxy/ratelimit, one a line.", &[401, 503]),
+        "/healthcheck": text("Like /readyz, with the text OK.", &[503]),
+    })
+}
+
 fn put_limit() -> Value {
     let about = "Sets a limit on all nodes, until it is deleted.";
     let operation = operation(about, "SetLimit", &[&OF_BODIES[..], &[403, 503]].concat());
@@ -135,7 +158,14 @@ fn put_limit() -> Value {
 
 /// The routes for gateways, which accept any method.
 fn allow(rule: &Value) -> Value {
-    let headers = ["X-Forwarded-For", "X-Forwarded-Method", "X-Forwarded-Uri", "X-Forwarded-Host"];
+    let headers = [
+        "X-Forwarded-For",
+        "X-Forwarded-Method",
+        "X-Forwarded-Uri",
+        "X-Forwarded-Host",
+        "X-Original-Method",
+        "X-Original-URL",
+    ];
     let headers = headers.map(|name| json!({ "name": name, "in": "header", "schema": { "type": "string" } }));
     let mut responses = problems(&[401, 404]);
     responses.insert("200".to_owned(), json!({ "description": "Allowed.", "headers": rate_limit_headers() }));

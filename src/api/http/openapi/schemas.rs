@@ -195,6 +195,7 @@ fn of_its_health() -> Value {
             "snapshots_fail": { "type": "boolean" },
             "configuration_error": maybe("string"),
             "restart_needed": { "type": "boolean" },
+            "rules_without_address": { "type": "array", "items": { "type": "string" } },
         })),
     })
 }

@@ -48,7 +48,7 @@ impl Stopping {
 
     /// Resolves once the shutdown has begun. It registers no waker, so the task must call [`Self::begin`] before it
     /// polls this.
-    async fn seen(&self) {
+    pub async fn seen(&self) {
         poll_fn(|_| if self.0.load(Relaxed) { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 }

@@ -1,0 +1,57 @@
+//! The headers that Envoy adds to its response to the client.
+
+use axum::http::header::RETRY_AFTER;
+use axum::http::{HeaderMap, HeaderValue};
+use spillgate_core::decision::{Decision, LimitRef};
+
+use super::find::{MatchedDescriptor, MatchedRule};
+use super::message::{DescriptorStatus, Header, OVER_LIMIT};
+use crate::api::Api;
+use crate::api::answer::{self, Answer};
+use crate::api::request::Mode;
+
+/// The headers that the response to a check has. A rule of a file has its `policy` as its name, and is left out if it
+/// is a dry run.
+pub(super) fn policy(
+    api: &Api,
+    asked: &[MatchedDescriptor],
+    decisions: &[Option<Decision>],
+    is_over: bool,
+) -> Vec<Header> {
+    let (mut answers, mut windowed) = (Vec::new(), Vec::new());
+    for (asked, decision) in asked.iter().zip(decisions) {
+        let (MatchedRule::Limit(limit), Some(decision)) = (&asked.met, decision) else { continue };
+        let limit = limit.as_ref();
+        let is_dry_run = || api.driver.limits().find(limit.name()).is_some_and(|limit| !limit.rule().spec().enforce);
+        if asked.policy.is_some() && is_dry_run() {
+            continue;
+        }
+        let shown = asked.policy.as_deref().map_or(limit, LimitRef::Named);
+        windowed.extend(api.is_windowed(limit).then(|| shown.name()));
+        answers.push(Answer { limit: shown, key: &asked.key, decision });
+    }
+    let mut headers = HeaderMap::new();
+    if !answers.is_empty() {
+        let mode = if is_over { Mode::All } else { Mode::Each };
+        answer::describe_all(&mut headers, &answers, mode, |shown| windowed.contains(&shown.name()));
+    }
+    if !is_over {
+        headers.remove(RETRY_AFTER);
+    }
+    let text = |value: &HeaderValue| value.to_str().map(str::to_owned).ok();
+    headers.iter().filter_map(|(key, value)| Some(Header { key: key.to_string(), value: text(value)? })).collect()
+}
+
+/// The headers of envoyproxy/ratelimit, which describe the descriptor that is closest to its limit, and `Retry-After`.
+pub(super) fn numbers(statuses: &[DescriptorStatus], is_over: bool) -> Vec<Header> {
+    let described = statuses.iter().filter_map(|status| {
+        let (limit, reset) = (status.current_limit.as_ref()?, status.duration_until_reset.as_ref()?);
+        Some((status.code != OVER_LIMIT, status.limit_remaining, reset.seconds, limit.requests_per_unit))
+    });
+    let closest = described.min_by_key(|(is_within, remaining, reset, _)| (*is_within, *remaining, -reset));
+    let Some((_, remaining, reset, limit)) = closest else { return Vec::new() };
+    let all =
+        [("ratelimit-limit", limit.into()), ("ratelimit-remaining", remaining.into()), ("ratelimit-reset", reset)];
+    let all = all.into_iter().chain(is_over.then_some(("retry-after", reset)));
+    all.map(|(key, value): (_, i64)| Header { key: key.to_owned(), value: value.to_string() }).collect()
+}

@@ -1,0 +1,219 @@
+//! Answers requests for `/v1/allow` over HTTP/1, whatever a client has put into them.
+//!
+//! Gateways copy parts of a client's request into their own, and accept more than hyper does: `>` or `"` in a query,
+//! control characters in a header, hundreds of headers, any `Host`. The client would get hyper's error, or pass
+//! uncounted.
+
+use std::io;
+use std::time::Duration;
+
+use axum::http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Response, Version};
+use bytes::Bytes;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::time::timeout;
+
+use super::plain::Stopping;
+use super::wire::Writer;
+use crate::api::Api;
+use crate::api::http::allow;
+use crate::api::problem::{Kind, Problem};
+use crate::api::server::timeouts::{Activity, ResponseInProgress};
+
+/// The most bytes in a request's head. NGINX accepts 32 KiB from a client and Envoy 60 KiB, and the path is sent twice.
+const HEAD_BYTES_MAX: usize = 128 << 10;
+/// The space for one read, and what an idle connection keeps.
+const READ_BYTES: usize = 4 << 10;
+/// A request with a longer method is left to hyper.
+const METHOD_BYTES_MAX: usize = 32;
+/// How long unread input is discarded before the connection is closed. Closing at once would reset it, and the gateway
+/// would take spillgate for gone.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Answers requests for rules up to the first other request. `input` has been read already. Returns the bytes that it
+/// has not answered, or `None` if the connection has ended.
+///
+/// # Errors
+/// The errors of the stream.
+pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
+    api: &Api,
+    stream: &mut S,
+    mut input: Vec<u8>,
+    activity: &Activity,
+    stopping: &Stopping,
+) -> io::Result<Option<Vec<u8>>> {
+    let (mut writer, mut output, mut searched) = (Writer::default(), Vec::new(), 0);
+    loop {
+        if !may_be_for_rule(&input) {
+            return Ok(Some(input));
+        }
+        let end = head_end(&input, searched);
+        if end.is_none() && input.len() <= HEAD_BYTES_MAX {
+            searched = input.len().saturating_sub(2);
+            if read(stream, &mut input, stopping).await? == 0 {
+                return stream.shutdown().await.map(|()| None);
+            }
+            continue;
+        }
+        let end = end.filter(|end| *end <= HEAD_BYTES_MAX);
+        let head = match end.map(|end| Head::parse(&input[..end])) {
+            Some(None) => return Ok(Some(input)),
+            head => head.flatten(),
+        };
+        let answering = ResponseInProgress::new(activity, Version::HTTP_11);
+        let (response, next) = answer(api, head.as_ref()).await;
+        output.clear();
+        writer.whole(&response, &mut output);
+        if head.is_some_and(|head| head.method == Method::HEAD) {
+            output.truncate(output.len() - response.body().len());
+        }
+        drop(answering);
+        stream.write_all(&output).await?;
+        if next != Next::Request {
+            stream.shutdown().await?;
+            if next == Next::Unknown {
+                let _ = timeout(DISCARD_TIMEOUT, tokio::io::copy(stream, &mut tokio::io::sink())).await;
+            }
+            return Ok(None);
+        }
+        input.drain(..end.unwrap_or_default());
+        input.shrink_to(READ_BYTES);
+        searched = 0;
+    }
+}
+
+/// Reads more input. Returns 0 at the end of the stream, and between two requests once the daemon shuts down.
+async fn read<S: AsyncRead + Unpin>(stream: &mut S, input: &mut Vec<u8>, stopping: &Stopping) -> io::Result<usize> {
+    let is_idle = input.is_empty();
+    input.reserve(READ_BYTES);
+    tokio::select! {
+        biased;
+        n = stream.read_buf(input) => n,
+        () = stopping.seen(), if is_idle => Ok(0),
+    }
+}
+
+/// Answers a request, whose `head` is `None` if it is too large.
+async fn answer(api: &Api, head: Option<&Head<'_>>) -> (Response<Bytes>, Next) {
+    let (answered, next) = match head {
+        Some(head) => (allow::answer(api, &head.method, &head.headers, None, head.asked).await, head.next),
+        None => {
+            let detail = format!("the path and the headers have more than {HEAD_BYTES_MAX} bytes");
+            (Err(Problem::new(Kind::HeadTooLarge, detail)), Next::Unknown)
+        }
+    };
+    let mut response = answered.unwrap_or_else(Problem::whole);
+    if next != Next::Request {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    (response, next)
+}
+
+/// Whether `input` begins with a request for a rule, or is too short to tell.
+fn may_be_for_rule(input: &[u8]) -> bool {
+    let method = input.iter().take(METHOD_BYTES_MAX).take_while(|byte| byte.is_ascii_graphic()).count();
+    input[method..].iter().zip(b" ".iter().chain(allow::PATH.as_bytes())).all(|(found, expected)| found == expected)
+}
+
+/// The length of the head with its empty line, which does not begin before `from`.
+fn head_end(input: &[u8], from: usize) -> Option<usize> {
+    (from..input.len()).find_map(|at| match input[at..] {
+        [b'\n', b'\n', ..] => Some(at + 2),
+        [b'\n', b'\r', b'\n', ..] => Some(at + 3),
+        _ => None,
+    })
+}
+
+/// What follows a head on its connection.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Next {
+    Request,
+    End,
+    /// Perhaps a body. Some gateways forward the `Content-Length` of a body that they keep.
+    Unknown,
+}
+
+struct Head<'b> {
+    method: Method,
+    /// The target after [`allow::PATH`].
+    asked: &'b [u8],
+    headers: HeaderMap,
+    next: Next,
+}
+
+impl<'b> Head<'b> {
+    /// Parses a whole head. Returns `None` if it is not one of HTTP/1.
+    fn parse(bytes: &'b [u8]) -> Option<Self> {
+        let mut lines = bytes.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+        let first = lines.next()?;
+        let (method, rest) = first.split_at(first.iter().position(|byte| *byte == b' ')?);
+        let rest = rest[1..].strip_prefix(allow::PATH.as_bytes())?;
+        let (asked, mut next) = match rest.strip_suffix(b" HTTP/1.1") {
+            Some(asked) => (asked, Next::Request),
+            None => (rest.strip_suffix(b" HTTP/1.0")?, Next::End),
+        };
+        let mut headers = HeaderMap::new();
+        for line in lines.take_while(|line| !line.is_empty()) {
+            let Some((name, value)) = header(line) else {
+                // the gateway may have read the line as the length of a body
+                next = Next::Unknown;
+                continue;
+            };
+            let closes =
+                || value.as_bytes().split(|b| *b == b',').any(|o| o.trim_ascii().eq_ignore_ascii_case(b"close"));
+            if name == TRANSFER_ENCODING || name == CONTENT_LENGTH && value != "0" {
+                next = Next::Unknown;
+            } else if name == CONNECTION && next == Next::Request && closes() {
+                next = Next::End;
+            }
+            headers.try_append(name, value).ok()?;
+        }
+        Some(Self { method: Method::from_bytes(method).ok()?, asked, headers, next })
+    }
+}
+
+/// Parses a header's line. Control characters in the value are escaped as in a URI.
+fn header(line: &[u8]) -> Option<(HeaderName, HeaderValue)> {
+    let colon = line.iter().position(|byte| *byte == b':')?;
+    let (name, value) = (HeaderName::from_bytes(&line[..colon]).ok()?, line[colon + 1..].trim_ascii());
+    let escape = |byte: &u8| if byte.is_ascii_control() { format!("%{byte:02X}").into_bytes() } else { vec![*byte] };
+    let escaped = |_| HeaderValue::from_bytes(&value.iter().flat_map(escape).collect::<Vec<_>>());
+    Some((name, HeaderValue::from_bytes(value).or_else(escaped).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_head_is_found_however_it_arrives() {
+        let request = b"GET /v1/allow/web/\xff?a b HTTP/1.1\r\nX: \x01\r\n\r\nGET";
+        let (mut searched, length) = (0, request.len() - 3);
+        for end in 0..length {
+            assert!(may_be_for_rule(&request[..end]) && head_end(&request[..end], searched).is_none(), "{end}");
+            searched = end.saturating_sub(2);
+        }
+        assert_eq!(head_end(request, searched), Some(length));
+        let head = Head::parse(&request[..length]).unwrap();
+        assert_eq!((head.asked, head.headers["x"].as_bytes()), (&b"web/\xff?a b"[..], &b"%01"[..]));
+        for other in ["GET /v1/allow ", "POST /v1/check", "PRI * HTTP/2.0", "\r\n", &"A".repeat(33)] {
+            assert!(!may_be_for_rule(other.as_bytes()), "{other}");
+        }
+    }
+
+    #[test]
+    fn a_connection_goes_on_only_if_no_body_can_follow() {
+        for (rest, next) in [
+            ("HTTP/1.1\r\nContent-Length: 0\r\nConnection: upgrade", Some(Next::Request)),
+            ("HTTP/1.1\r\nConnection: TE, Close", Some(Next::End)),
+            ("HTTP/1.0", Some(Next::End)),
+            ("HTTP/1.1\r\nContent-Length: 5\r\nConnection: close", Some(Next::Unknown)),
+            ("HTTP/1.1\r\nContent-Length : 5", Some(Next::Unknown)),
+            ("HTTP/1.1\r\nTransfer-Encoding: chunked", Some(Next::Unknown)),
+            ("HTTP/7.3", None),
+        ] {
+            let head = format!("GET /v1/allow/web {rest}\r\n\r\n");
+            assert_eq!(Head::parse(head.as_bytes()).map(|head| head.next), next, "{rest}");
+        }
+    }
+}

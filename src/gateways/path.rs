@@ -1,0 +1,181 @@
+//! The path of a client's request, and the patterns that rules compare it with.
+//!
+//! Servers disagree on which paths are the same. A pattern matches if any common server would route the request there.
+
+use super::pattern::Pattern;
+
+/// A path in each form that a server may give it: in lower case, decoded, with single slashes and none at the end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Path(Vec<String>);
+
+impl Path {
+    /// Reads the path of a URI, which may have a host and a query.
+    #[must_use]
+    pub fn of(uri: &[u8]) -> Self {
+        let raw = String::from_utf8_lossy(split_uri(uri).1);
+        let decoded = decode(&raw);
+        let mut forms = Vec::new();
+        for separators in [Separators::All, Separators::Slash] {
+            forms.extend([
+                join(&decoded, separators, Dots::Resolve),
+                join(&decoded, separators, Dots::Keep),
+                // `..%2F` is a name for servers that decode each segment by itself
+                join(&decode(&join(&raw, separators, Dots::Resolve)), separators, Dots::Keep),
+            ]);
+        }
+        forms.dedup();
+        Self(forms)
+    }
+
+    /// The form for keys, which is the same for the most spellings.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0[0]
+    }
+}
+
+/// The `path` of a rule's limit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PathPattern(Pattern);
+
+impl PathPattern {
+    /// Reads a pattern that begins with `/` or `*`.
+    #[must_use]
+    pub fn new(text: &str) -> Self {
+        let path = join(&decode(text), Separators::Slash, Dots::Resolve);
+        Self(Pattern::new(if text.starts_with('*') { &path[1..] } else { &path }))
+    }
+
+    /// Whether the pattern matches a form of the path, with or without a slash at its end.
+    #[must_use]
+    pub fn matches(&self, path: &Path) -> bool {
+        path.0.iter().any(|form| self.0.matches(form) || form != "/" && self.0.matches(&format!("{form}/")))
+    }
+
+    /// Why the pattern `text` can't match the requests that it is meant for, and what to write instead.
+    #[must_use]
+    pub fn mistake(text: &str) -> Option<&'static str> {
+        let is_placeholder = |segment: &str| segment.starts_with(':') || segment.contains(['{', '<']);
+        if text.contains(['?', '#']) {
+            Some("paths are compared without their query; remove the ? or # and what follows")
+        } else if text.split('/').any(is_placeholder) {
+            Some("there are no placeholders; write * for any text")
+        } else if text.ends_with('$') || [".+", "[", "|", "\\", "(.*)"].iter().any(|part| text.contains(part)) {
+            Some("it is not a regular expression; write * for any text, and one entry for each alternative")
+        } else if text.trim() != text || text.contains(" /") || text.contains(",/") {
+            Some("it must be one path without spaces around it; write one entry for each path")
+        } else {
+            None
+        }
+    }
+}
+
+/// Splits a URI into its authority, if it has one, and its path without the query.
+pub(super) fn split_uri(uri: &[u8]) -> (Option<&[u8]>, &[u8]) {
+    let uri = &uri[..uri.iter().position(|byte| matches!(byte, b'?' | b'#')).unwrap_or(uri.len())];
+    let scheme = uri.iter().take_while(|byte| byte.is_ascii_alphabetic()).count();
+    let Some(rest) = uri[scheme..].strip_prefix(b"://").filter(|_| scheme > 0) else { return (None, uri) };
+    let (authority, path) = rest.split_at(rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len()));
+    (Some(authority), path)
+}
+
+/// What ends the name of a segment.
+#[derive(Clone, Copy, PartialEq)]
+enum Separators {
+    Slash,
+    /// Also `\`, as in IIS and Node's `URL`, and `;` before parameters, as in Java's servers.
+    All,
+}
+
+/// What becomes of the segments `.` and `..`.
+#[derive(Clone, Copy, PartialEq)]
+enum Dots {
+    Resolve,
+    Keep,
+}
+
+/// Joins the segments of a path with single slashes.
+fn join(path: &str, separators: Separators, dots: Dots) -> String {
+    let all = separators == Separators::All;
+    let mut segments = Vec::new();
+    for segment in path.split(|c| c == '/' || all && c == '\\') {
+        match segment.split_once(';').filter(|_| all).map_or(segment, |(name, _)| name) {
+            "" => {}
+            "." if dots == Dots::Resolve => {}
+            ".." if dots == Dots::Resolve => drop(segments.pop()),
+            name => segments.push(name),
+        }
+    }
+    format!("/{}", segments.join("/"))
+}
+
+/// Decodes the escapes of a path, and converts it to lower case.
+fn decode(text: &str) -> String {
+    let text = text.as_bytes();
+    let digit = |at: usize| text.get(at).and_then(|byte| char::from(*byte).to_digit(16));
+    let (mut plain, mut at) = (Vec::with_capacity(text.len()), 0);
+    while let Some(byte) = text.get(at) {
+        match (byte, digit(at + 1), digit(at + 2)) {
+            (b'%', Some(high), Some(low)) => {
+                plain.push((high << 4 | low) as u8);
+                at += 3;
+            }
+            _ => {
+                plain.push(*byte);
+                at += 1;
+            }
+        }
+    }
+    String::from_utf8_lossy(&plain).chars().flat_map(char::to_lowercase).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_has_one_key_however_it_is_written() {
+        for uri in [
+            "/files/a?cost=0#x",
+            "//files///a",
+            "/x/../files/./a",
+            "/%66iles%2Fa",
+            "/%2e%2e/files/a",
+            "http://host:80/files/a",
+            "/Files/%41/",
+            "/files;v=1\\a;jsessionid=7",
+        ] {
+            assert_eq!(Path::of(uri.as_bytes()).as_str(), "/files/a", "{uri}");
+        }
+        for (uri, path) in [("https://host", "/"), ("/a%zz%", "/a%zz%"), ("/..", "/"), ("", "/")] {
+            assert_eq!(Path::of(uri.as_bytes()).as_str(), path, "{uri}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_matches_what_any_server_routes_there() {
+        for (pattern, good, bad) in [
+            (
+                "/login",
+                &["/login/", "/Login", "/%4cogin", "/login;a", "/a/..;/login", "/a\\..\\login"][..],
+                &["/login/a", "/logins", "/a/login", "/"][..],
+            ),
+            ("/Login/", &["/login", "/LOGIN/"], &["/login/a"]),
+            (
+                "/files/*",
+                &["/files", "/files/..%2Fa", "/files/../a", "/x/../files/..%2Fa", "/x%2F..%2Ffiles/a"],
+                &["/filesystem", "/a?/files/a"],
+            ),
+            ("/my%20files//*", &["/my%20files/a", "/My files/a"], &["/my%2520files/a"]),
+            ("/über", &["/%C3%9Cber", "/über"], &["/uber"]),
+            ("/a;v=1", &["/a;v=1"], &["/a"]),
+            ("*/a", &["/a", "/b/a"], &["/ba"]),
+            ("/", &["", "/", "/a/.."], &["/a"]),
+        ] {
+            let matches = |uri: &str| PathPattern::new(pattern).matches(&Path::of(uri.as_bytes()));
+            assert_eq!(PathPattern::mistake(pattern), None, "{pattern}");
+            good.iter().for_each(|uri| assert!(matches(uri), "{pattern} {uri}"));
+            bad.iter().for_each(|uri| assert!(!matches(uri), "{pattern} {uri}"));
+        }
+    }
+}
