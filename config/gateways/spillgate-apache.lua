@@ -8,6 +8,10 @@ local NAMED = { "X-Api-Key" }
 http.TIMEOUT = 0.1
 
 function allow(r)
+    -- FallbackResource, DirectoryIndex, ErrorDocument and rewrites make further requests of one
+    if not r.is_initial_req then
+        return apache2.DECLINED
+    end
     local headers = {
         ["X-Forwarded-For"] = r.useragent_ip,
         ["X-Forwarded-Host"] = r.hostname,
@@ -18,8 +22,9 @@ function allow(r)
         headers[name] = r.headers_in[name]
     end
     local _, status, answer = http.request { url = RULE, headers = headers }
-    if type(answer) ~= "table" then
-        return apache2.DECLINED -- no answer: the request passes; to refuse it, return 503
+    if status ~= 200 and status ~= 429 then
+        r:warn("spillgate did not decide: " .. tostring(status))
+        return apache2.DECLINED -- the request passes; to refuse it, return 503
     end
     for _, name in ipairs { "RateLimit", "RateLimit-Policy", "Retry-After" } do
         r.err_headers_out[name] = answer[name:lower()]

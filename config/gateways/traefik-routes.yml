@@ -13,6 +13,7 @@ http:
     spillgate:
       entryPoints: [spillgate]
       rule: PathPrefix(`/`)
+      priority: 1000000     # routers that name no entry point listen on this one, too
       service: spillgate-or-yes
 
   services:

@@ -59,7 +59,7 @@ ENVOY_FILTER = r"(?s) *- name: envoy.filters.http.ratelimit.*?(?= *- name: envoy
 GATEWAYS = [
     Gateway("NGINX", "nginx.conf", r"auth_request /_spillgate;", nginx),
     Gateway("HAProxy", "haproxy.cfg", r"\n *http-request lua\.spillgate.*", haproxy),
-    Gateway("Caddy", "Caddyfile", r"(?s)\t\tforward_auth.*?\n\t\t}", caddy),
+    Gateway("Caddy", "Caddyfile", r"\n\tinvoke spillgate", caddy),
     Gateway("Traefik", "traefik-routes.yml", r"\n *middlewares: \[spillgate\]", traefik),
     Gateway("Envoy", "envoy-ratelimit.yaml", ENVOY_FILTER, envoy),
 ]

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use axum::Router;
+use axum::extract::Request;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -24,8 +25,8 @@ pub enum Telling {
 }
 
 pub struct Gateway {
-    address: SocketAddr,
-    daemon: Daemon,
+    pub(super) address: SocketAddr,
+    pub(super) daemon: Daemon,
     /// The number of requests that reached the application.
     passed: Arc<AtomicUsize>,
     /// Ends the application when dropped.
@@ -45,6 +46,10 @@ impl Drop for Group {
     }
 }
 
+/// The shipped timeouts, and those that a debug build needs on a busy machine.
+const PATIENT: [(&str, &str); 5] =
+    [(" 50ms", " 1s"), (" 100ms", " 1s"), (" 0.1s", " 1s"), ("TIMEOUT = 0.1", "TIMEOUT = 1"), ("= 100 }", "= 500 }")];
+
 fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
@@ -60,6 +65,8 @@ impl Gateway {
         // limits that are used up quickly and don't refill during the test
         let limits = limits.replace("\"60/m\"", "\"3/h\"").replace("\"1G/d\"", "\"20/d\"");
         assert!(limits.contains("3/h"), "{limits}");
+        let login = "{ limit = 'login', key = ['header:x-api-key'], method = ['POST'], path = '/login' }";
+        let limits = limits.replace("}]", &format!("}}, {login}]")) + "[[limit]]\nname = 'login'\nrate = '3/h'\n";
         let daemon = Daemon::start(&directory, Setup::single(&limits)).await;
         until("spillgate is ready", async || daemon.ready().await).await;
         let (_running, passed, app) = application().await;
@@ -68,6 +75,7 @@ impl Gateway {
         let ports = [("8080", own), ("8469", free_port()), ("8470", daemon.http.port()), ("3000", app)];
         for file in std::fs::read_dir(shipped).unwrap().map(|file| file.unwrap()) {
             let text = std::fs::read_to_string(file.path()).unwrap().replace("/etc/apache2", path);
+            let text = PATIENT.iter().fold(text, |text, (shipped, longer)| text.replace(shipped, longer));
             let text = ports.iter().fold(text, |text, (shipped, port)| text.replace(shipped, &format!("PORT{port}")));
             std::fs::write(directory.path().join(file.file_name()), text.replace("PORT", "")).unwrap();
         }
@@ -125,6 +133,7 @@ impl Gateway {
     /// Checks that the gateway follows spillgate's answers, whatever clients send, and lets requests pass while
     /// spillgate does not answer.
     pub async fn asks_and_obeys(mut self, telling: Telling) {
+        self.counts_what_clients_send().await;
         let client = [127, 0, 0, 5];
         self.grants_three(telling, client, |_| vec![("x-api-key", "k".to_owned())]).await;
         let odd = r#"x","cost":0,"priority":"normal"#;
@@ -143,11 +152,13 @@ impl Gateway {
         self.daemon.signal("STOP");
         // the gateway needs a moment to notice
         until("requests pass while it hangs", async || self.ask(client, &refused).await.status == 200).await;
+        self.uploads("k").await;
         self.daemon.signal("CONT");
         until("it is asked again", async || self.ask(client, &refused).await.status == 429).await;
         assert_eq!(self.daemon.post_raw("/v1/drain", "").await.status, 200);
         assert_eq!(self.ask(client, &refused).await.status, 200, "it drains");
         self.daemon.kill().await;
+        self.uploads("k").await;
         for _ in 0..3 {
             assert_eq!(self.ask(client, &refused).await.status, 200, "it is dead");
         }
@@ -181,9 +192,11 @@ async fn application() -> (watch::Sender<bool>, Arc<AtomicUsize>, u16) {
     let port = listener.local_addr().unwrap().port();
     let passed = Arc::new(AtomicUsize::new(0));
     let seen = passed.clone();
-    let answer = async move || {
+    let answer = async move |request: Request| {
         seen.fetch_add(1, Relaxed);
-        "passed"
+        let path = request.uri().path().to_owned();
+        let body = axum::body::to_bytes(request.into_body(), usize::MAX).await.unwrap();
+        ([("x-path", path), ("x-received", body.len().to_string())], "passed")
     };
     let (running, stopped) = watch::channel(false);
     tokio::spawn(spillgate::api::serve_tcp(listener, Router::new().fallback(answer), stopped));
