@@ -36,6 +36,10 @@ name = \"sliding-window\"
 algorithm = \"sliding-window\"
 rate = \"60/300d\"
 [[limit]]
+name = \"expiring-counter\"
+algorithm = \"expiring-counter\"
+rate = \"60/300d\"
+[[limit]]
 name = \"dry\"
 rate = \"1/h\"
 burst = 1
@@ -107,14 +111,14 @@ async fn exhaust_together(daemons: &[Daemon], limit: &'static str) -> u64 {
 async fn each_algorithm_is_one_limit_over_nodes_that_know_nothing_of_each_other() {
     let redis = Redis::start().await;
     let daemons = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
-    for limit in ["token-bucket", "leaky-bucket", "fixed-window", "sliding-window"] {
+    for limit in ["token-bucket", "leaky-bucket", "fixed-window", "sliding-window", "expiring-counter"] {
         assert_eq!(exhaust_together(&daemons, limit).await, 60, "{limit}");
         // both nodes can know this only from Redis
         let left = [check(&daemons[0], limit, "k", 0).await, check(&daemons[1], limit, "k", 0).await];
         assert_eq!(left.map(|l| l["remaining"].as_u64().unwrap()), [0, 0], "{limit}");
     }
     let keys: Vec<String> = redis.ask(&["KEYS", "spillgate:*"]).await;
-    assert_eq!(keys.len(), 5, "four limits and the register of nodes: {keys:?}");
+    assert_eq!(keys.len(), 6, "five limits and the register of nodes: {keys:?}");
     for key in keys {
         let life: i64 = redis.ask(&["PTTL", &key]).await;
         assert!(life > 0, "{key} would stay for ever");
@@ -122,6 +126,30 @@ async fn each_algorithm_is_one_limit_over_nodes_that_know_nothing_of_each_other(
     for daemon in &daemons {
         assert_eq!((outcome(daemon, "error").await, outcome(daemon, "timeout").await), (0, 0));
         assert_eq!(metric(daemon, "spillgate_mode{mode=\"redis\"}").await, 1);
+    }
+}
+
+#[tokio::test]
+async fn an_expiring_counter_has_one_window_at_all_nodes_that_use_redis() {
+    let redis = Redis::start().await;
+    let [a, b] = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
+    let limit = json!({"name": "login", "rate": "3/4s", "algorithm": "expiring-counter"});
+    let count = async |daemon: &Daemon, cost: u64| {
+        let answer = daemon.post("/v1/count", json!({"limit": limit, "key": "k", "cost": cost})).await.unwrap();
+        (answer["allowed"] == true, answer["used"].as_u64().unwrap(), answer["reset_after_ms"].as_u64().unwrap())
+    };
+    let checks = json!([{"limit": limit, "key": "k", "cost": 2}, {"limit": limit, "key": "k", "cost": 2}]);
+    assert_eq!(a.post("/v1/checks", json!({"checks": checks, "mode": "all"})).await.unwrap()["allowed"], false);
+    for _ in 0..2 {
+        assert_eq!(count(&b, 0).await, (true, 0, 0));
+        let first = count(&a, 2).await;
+        assert!(matches!(first, (true, 2, 3999..=4000)), "{first:?}");
+        until("time passes", async || count(&b, 0).await.2 < 3900).await;
+        assert!(matches!(count(&b, 1).await, (true, 3, 1..3900)));
+        assert!(matches!(count(&a, 1).await, (false, 4, 1..3950)));
+        // a node tells Redis of a denied request with its next one
+        assert!(matches!([count(&a, 0).await, count(&b, 0).await], [(false, 4, _), (false, 4, _)]));
+        until("the window ends", async || count(&b, 0).await.2 == 0).await;
     }
 }
 

@@ -38,6 +38,15 @@ async fn charges_a_cost_that_is_known_afterwards_in_full() {
 }
 
 #[tokio::test]
+async fn counts_denied_requests_too() {
+    let daemon = Daemon::start("api=3/h,algorithm=expiring-counter");
+    for (allowed, used) in [(true, 2), (false, 4)] {
+        let counted = patient(&daemon).count("api", "ann", 2).await.unwrap();
+        assert_eq!((counted.decision.allowed, counted.used), (allowed, used));
+    }
+}
+
+#[tokio::test]
 async fn any_text_is_a_key_of_its_own() {
     let daemon = Daemon::start("api=1/h:1");
     let long = "x".repeat(1025);

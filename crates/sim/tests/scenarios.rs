@@ -9,8 +9,9 @@ use spillgate_sim::scenario::Scenario;
 use spillgate_sim::strategy;
 
 /// Scenarios that take a fraction of a second each.
-const QUICK: [&str; 9] = [
+const QUICK: [&str; 10] = [
     "crash-restart",
+    "expiring-counter",
     "monthly-quota",
     "one-node",
     "one-way-link",
@@ -103,6 +104,16 @@ fn equal_seeds_give_equal_runs_and_others_do_not() {
     assert_eq!((&first.hash, first.events), (&second.hash, second.events));
     assert_eq!(first, second);
     assert_ne!(first.hash, run(&scenario, strict, 2).hash);
+}
+
+#[test]
+fn expiring_counters_keep_their_promises_in_a_swarm() {
+    let text = "[swarm]\nalgorithm = 'expiring-counter'\nrate_max = 500";
+    let swarm = Scenario::parse("swarm", text, &|_| Err("no files".to_owned())).unwrap();
+    assert!(swarm.swarm.as_ref().unwrap().text(1).contains("expiring-counter"));
+    for result in run_all(&swarm, &swarm.strategies, &[1, 2, 3, 4, 5, 6], 2, &|_| {}) {
+        assert_eq!(result.violations, []);
+    }
 }
 
 /// Reduced scenarios that once showed a bug. The files describe the bugs.

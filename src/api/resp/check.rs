@@ -95,7 +95,8 @@ fn rule((form, max_burst, count, period): RuleKey) -> Result<Rule, Problem> {
         Form::Increx => (Algorithm::ExpiringCounter, Nanos::from_millis(period), None),
         _ => (Algorithm::TokenBucket, Nanos::from_secs(period), Some(form.capacity(max_burst))),
     };
-    let spec = RuleSpec { burst, ..RuleSpec::new(algorithm, Rate::new(count, period).map_err(|e| invalid(&e))?) };
+    let rate = if form == Form::Increx && count == 0 { "0/s".parse() } else { Rate::new(count, period) };
+    let spec = RuleSpec { burst, ..RuleSpec::new(algorithm, rate.map_err(|e| invalid(&e))?) };
     Rule::new(form.limit(), Origin::Inline, spec).map_err(|e| invalid(&e))
 }
 

@@ -52,7 +52,7 @@ impl Grants {
     }
 
     /// The most tokens in a sequence of grants. `counts` says whether a sequence may span from one time to another.
-    fn most(&self, counts: impl Fn(u64, u64) -> bool) -> f64 {
+    pub fn most(&self, counts: impl Fn(u64, u64) -> bool) -> f64 {
         let from = |i: usize| {
             let (first, _) = self.0[i];
             self.0[i..].iter().take_while(|(at, _)| counts(first, *at)).map(|grant| grant.1).sum::<u64>()

@@ -6,6 +6,7 @@ mod central;
 mod charges;
 mod counters;
 mod crashes;
+mod expiring;
 mod members;
 mod mistakes;
 mod mixed;

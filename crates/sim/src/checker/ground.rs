@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use spillgate_core::limit::{OnPartition, Rule};
+use spillgate_core::limit::{Algorithm, OnPartition, Rule};
 use spillgate_core::time::Nanos;
 
 use crate::observe::{Fault, Observation};
@@ -59,6 +59,8 @@ pub(super) struct ClusterState<'s> {
     evictions: (BTreeMap<Endpoint, u64>, u64),
     /// Whether membership has ever called a peer dead.
     any_dead: bool,
+    /// Whether a link or a node has ever been in trouble, or a node has crashed.
+    has_failed: bool,
     /// How many nodes have a share, and how many pairs of them are apart.
     sides: (usize, usize),
     /// The most sides at the same time. Each has a whole limit.
@@ -85,6 +87,7 @@ impl<'s> ClusterState<'s> {
             forgotten: BTreeMap::new(),
             evictions: (BTreeMap::new(), 0),
             any_dead: false,
+            has_failed: false,
             sides: (0, 0),
             most_sides: 1,
             may_part: false,
@@ -129,6 +132,7 @@ impl<'s> ClusterState<'s> {
             Fault::Crashed(node) | Fault::Gone(node) => {
                 if fault == Fault::Crashed(node) || self.troubles > 0 {
                     self.missing.insert(node);
+                    self.has_failed = true;
                 }
                 self.running.remove(&node);
                 let gone: Vec<_> = self.called_dead.iter().filter(|(n, p)| *n == node || *p == node).copied().collect();
@@ -162,6 +166,7 @@ impl<'s> ClusterState<'s> {
             self.may_part |= self.running.len() > self.sides.0;
             self.since = if self.troubles == 0 { at } else { self.since };
             self.troubles += 1;
+            self.has_failed = true;
         } else {
             self.may_part |= self.may_part(at);
             self.troubles = self.troubles.saturating_sub(1);
@@ -191,8 +196,18 @@ impl<'s> ClusterState<'s> {
         // each node may also grant what it believes the others to hold
         let continues = rule.spec().on_partition == OnPartition::Continue && self.any_dead;
         let sides = if continues { self.scenario.nodes.all.len() } else { self.most_sides };
-        // nodes whose wall clocks differ are in different windows, and each keeps the limit in its own
-        sides - 1 + usize::from(rule.algorithm().windowed() && clocks_differ(self.scenario))
+        // nodes that are in different windows each keep the limit in their own
+        let windows_differ = rule.algorithm().windowed() && clocks_differ(self.scenario);
+        if self.may_shift(rule) { 2 * sides - 1 } else { sides - 1 + usize::from(windows_differ) }
+    }
+
+    /// Whether the windows of an expiring counter may begin at other times than those of a central one. A node may not
+    /// have heard of a window before its end, or the first grant may have died with its node. All later windows are
+    /// shifted then.
+    pub fn may_shift(&self, rule: &Rule) -> bool {
+        let is_disturbed = self.has_failed || self.way >= rule.window() || self.scenario.is_crowded();
+        let may_end = rule.window() <= self.scenario.duration.plus(self.scenario.settle);
+        rule.algorithm() == Algorithm::ExpiringCounter && is_disturbed && may_end
     }
 
     /// The tokens of this key that have died with their nodes.

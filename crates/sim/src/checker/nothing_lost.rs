@@ -39,7 +39,8 @@ struct Account {
 ///
 /// Windows are exact. A bucket may be off by its refill: counts are taken late, and a full slice gains nothing. That
 /// says little about a fast bucket, which `not-for-good` checks. Nodes whose wall clocks differ are in different
-/// windows, so no central window can be compared with them.
+/// windows, so no central window can be compared with them. The same goes for an expiring counter whose windows may
+/// have shifted.
 pub(super) struct NothingLost<'s> {
     ground: ClusterState<'s>,
     accounts: BTreeMap<Key, Account>,
@@ -87,6 +88,9 @@ impl Account {
         let (central, tolerance) = (self.central.level(rule, central_time(at)), tolerance(ground.scenario, rule, at));
         let levels = std::mem::take(&mut self.levels);
         let (low, high) = levels.iter().fold((f64::MAX, f64::MIN), |(low, high), l| (low.min(*l), high.max(*l)));
+        if ground.may_shift(rule) {
+            return None;
+        }
         if low < central - tolerance {
             return Some(format!("a node's level is {low:.3}, but a central limiter has {central:.3} left"));
         }

@@ -15,6 +15,7 @@ const NOTHING: f64 = 1e-6;
 /// - *Buckets*: each charge goes into a virtual queue, which drains at the limit's rate. The excess is what the queue
 ///   holds above the capacity.
 /// - *Fixed windows*: the excess is what a window admitted above the capacity.
+/// - *Expiring counters*: the same, for a window that begins with the first admission after the last window.
 /// - *Sliding windows*: the same, for any time span as long as the window.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Excess {
@@ -22,7 +23,8 @@ pub struct Excess {
     used: f64,
     /// For sliding windows: when tokens were admitted, in nanoseconds, and how many.
     admitted: VecDeque<(u64, f64)>,
-    /// When the queue was last updated, on the scenario's clock. For fixed windows, the number of the window.
+    /// When the queue was last updated, on the scenario's clock. For fixed windows, the number of the window. For
+    /// expiring counters, its end.
     since: u64,
     worst: f64,
 }
@@ -40,6 +42,10 @@ impl Excess {
     /// Like [`Excess::admit`], with a refill that is faster by the fraction `faster`.
     pub fn admit_faster(&mut self, rule: &Rule, now: Nanos, tokens: u64, faster: f64) -> f64 {
         self.advance(rule, now, faster);
+        if rule.algorithm() == Algorithm::ExpiringCounter && self.used == 0.0 {
+            let millisecond = Nanos::from_millis(1).0;
+            self.since = now.0 - (WALL_AT_START + now.0) % millisecond + rule.window().as_millis_ceil() * millisecond;
+        }
         self.used += tokens as f64;
         if rule.algorithm() == Algorithm::SlidingWindow {
             self.admitted.push_back((now.0, tokens as f64));
@@ -77,6 +83,10 @@ impl Excess {
             }
             return;
         }
+        if rule.algorithm() == Algorithm::ExpiringCounter {
+            self.used = if now.0 < self.since { self.used } else { 0.0 };
+            return;
+        }
         let present = (WALL_AT_START + now.0) / period;
         if self.since != present {
             (self.used, self.since) = (0.0, present);
@@ -110,6 +120,15 @@ mod tests {
         excess.admit(&rule, Nanos::from_millis(999), 10);
         assert_eq!(excess.admit(&rule, Nanos::from_millis(1000), 10), 0.0);
         assert_eq!(excess.admit(&rule, Nanos::from_millis(1999), 3), 3.0);
+    }
+
+    #[test]
+    fn an_expiring_counter_is_over_by_what_it_admitted_in_one_period_from_its_first_request() {
+        let (rule, mut excess) = (rule(Algorithm::ExpiringCounter, None), Excess::EMPTY);
+        excess.admit(&rule, Nanos::from_millis(700), 10);
+        assert_eq!(excess.admit(&rule, Nanos::from_millis(1699), 2), 2.0);
+        assert_eq!(excess.admit(&rule, Nanos::from_millis(1900), 10), 0.0);
+        assert_eq!(excess.admit(&rule, Nanos::from_millis(2899), 1), 1.0);
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod draw;
 
 use std::path::Path;
 
+use spillgate_core::limit::Algorithm;
 use spillgate_toml::{Problems, Table};
 
 use super::{Scenario, expect, read_strategies};
@@ -24,6 +25,8 @@ pub struct Swarm {
     pub faults: (u64, u64),
     /// The most requests a second of all workloads together, at their base rates.
     pub rate_max: u64,
+    /// The algorithm of all limits. `None` means that each draws a bucket, a fixed window or a sliding one.
+    pub algorithm: Option<Algorithm>,
     /// The names of the strategies to run.
     pub strategies: Vec<&'static str>,
 }
@@ -57,6 +60,7 @@ pub(super) fn read_swarm(name: &str, root: &Table<'_>) -> Option<Scenario> {
         nodes: table.counts("nodes", 1, NODES_MAX).unwrap_or((2, 6)),
         faults: table.counts("faults", 0, 50).unwrap_or((0, 5)),
         rate_max: table.count("rate_max", 10, 1_000_000).unwrap_or(2000),
+        algorithm: table.choice("algorithm", &Algorithm::ALL.map(Algorithm::as_str)).map(|i| Algorithm::ALL[i]),
         strategies: strategies.iter().map(|s| s.name).collect(),
     };
     table.close();

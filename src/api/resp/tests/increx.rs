@@ -18,6 +18,7 @@ async fn an_increment_is_applied_only_within_the_bound() {
     ] {
         client.ask(&format!("INCREX k {options}"), &format!("*2\r\n:{count}\r\n:{applied}\r\n")).await;
     }
+    client.ask("INCREX other UBOUND 0 EX 1 ENX", "*2\r\n:0\r\n:0\r\n").await;
     client.ask("MULTI\r\nINCREX other UBOUND 1 EX 9 ENX\r\nEXEC", "+OK\r\n+QUEUED\r\n*1\r\n*2\r\n:1\r\n:1\r\n").await;
 }
 

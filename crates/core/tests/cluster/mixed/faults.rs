@@ -7,7 +7,7 @@ use crate::network::{FORGET, MS, SECOND};
 
 /// A node has sent a grant to its peers within this time: 50 ms under a slow limit, or else 500 ms, and the way.
 const fn sent_within(limit: &str) -> u64 {
-    if matches!(limit.as_bytes(), b"window") { 550 * MS } else { 100 * MS }
+    if matches!(limit.as_bytes(), b"window" | b"expiring") { 550 * MS } else { 100 * MS }
 }
 
 impl Trial {
@@ -43,6 +43,7 @@ impl Trial {
         for (at, node, account, cost) in self.taken.clone() {
             if node == i && (unreached == others.len() || at + sent_within(account.0) >= self.cluster.now) {
                 self.reference.doubt(account, self.wall(), cost.cast_signed());
+                self.reference.doubt_window(account);
                 self.forgettable.push((account, cost));
             }
         }

@@ -16,9 +16,11 @@ use self::reference::{Account, Reference};
 use crate::network::{Cluster, EPOCH, MS, SECOND, limit};
 
 /// One quota for each algorithm, and `plan`, which comes with the request.
-const QUOTAS: [&str; 5] = ["token", "leaky", "fixed", "sliding", "plan"];
+const QUOTAS: [&str; 6] = ["token", "leaky", "fixed", "sliding", "counter", "plan"];
 const KEYS: [&str; 2] = ["a", "b"];
-/// The length of the windows of the limits `window` and `flood`.
+/// Limits whose windows end during a test.
+const WINDOWS: [&str; 2] = ["window", "expiring"];
+/// The length of their windows, and of those of the limit `flood`.
 const WINDOW: u64 = 2 * SECOND;
 
 fn spec(algorithm: Algorithm, rate: &str) -> RuleSpec {
@@ -37,6 +39,7 @@ fn limits(capacity: u64) -> Limits {
     let quotas = QUOTAS.into_iter().zip(Algorithm::ALL).map(|(name, algorithm)| (name, quota(algorithm, capacity)));
     let others = [
         ("window", spec(Algorithm::FixedWindow, "200/2s")),
+        ("expiring", spec(Algorithm::ExpiringCounter, "200/2s")),
         ("flood", spec(Algorithm::FixedWindow, "10/2s")),
         ("trial", RuleSpec { enforce: false, ..quota(Algorithm::FixedWindow, 60) }),
     ];
@@ -44,7 +47,7 @@ fn limits(capacity: u64) -> Limits {
 }
 
 fn accounts() -> impl Iterator<Item = Account> {
-    QUOTAS.into_iter().chain(["window"]).flat_map(|name| KEYS.map(|key| (name, key)))
+    QUOTAS.into_iter().chain(WINDOWS).flat_map(|name| KEYS.map(|key| (name, key)))
 }
 
 fn check<'a>((name, key): (&'a str, &'a str), cost: u64, plan: &'a Arc<Rule>) -> Check<'a> {
@@ -71,7 +74,7 @@ impl Trial {
         cluster.start_all(&vec![Default::default(); 3]);
         let mut reference = Reference::default();
         QUOTAS.into_iter().for_each(|name| reference.set_limit(name, 300, u64::MAX));
-        reference.set_limit("window", 200, WINDOW);
+        WINDOWS.into_iter().for_each(|name| reference.set_limit(name, 200, WINDOW));
         Self { cluster, reference, plan: plan(300), taken: Vec::new(), forgettable: Vec::new() }
     }
 
@@ -121,9 +124,10 @@ impl Trial {
         for _ in 0..1 + self.below(12) {
             let (i, account, wait) = (self.pick(nodes), self.any_quota(), self.pick(&[0, 100 * MS]));
             let (cost, other) = (1 + self.pick(&[0, 4, 30, 120]), (self.any_quota(), 1 + self.below(20)));
-            match self.below(10) {
+            match self.below(11) {
                 0..=2 => _ = self.request(i, &[(account, cost)], wait),
-                3..=5 => _ = self.request(i, &[(("window", account.1), cost)], wait),
+                3 | 4 => _ = self.request(i, &[(("window", account.1), cost)], wait),
+                5 | 10 => _ = self.request(i, &[(("expiring", account.1), cost)], wait),
                 6 => _ = self.request(i, &[(account, cost), other], wait),
                 7 | 8 => _ = self.request(i, &[(("trial", account.1), 1 + cost / 4), other], wait),
                 _ => self.charge(i, account, cost),
@@ -167,7 +171,7 @@ impl Trial {
 
     /// Compares `remaining` at every node, once the cluster has come to rest.
     fn compare(&mut self) {
-        self.cluster.run(700 * MS);
+        self.cluster.run(if self.reference.is_unsure() { 2 * WINDOW } else { 700 * MS });
         let (plan, forgettable) = (Arc::clone(&self.plan), std::mem::take(&mut self.forgettable));
         for account in accounts() {
             // a charge of nothing also reports a debt

@@ -1,12 +1,16 @@
-//! A plain central limiter. Its quotas don't refill during a test, and its windows are fixed.
+//! A plain central limiter. Its quotas don't refill during a test, and its windows are fixed, except for the
+//! limit `expiring`.
 
 use std::collections::BTreeMap;
 
 /// A limit's name and a key.
 pub type Account = (&'static str, &'static str);
 
+const EXPIRING: &str = "expiring";
+
 #[derive(Clone, Copy, Debug, Default)]
 struct Usage {
+    /// The number of a fixed window, or the end of an expiring one.
     window: u64,
     used: i64,
     /// Tokens that the cluster may grant a second time until it has come to rest.
@@ -19,6 +23,8 @@ pub struct Reference {
     /// The capacity of each limit, and the length of its window in nanoseconds.
     limits: BTreeMap<&'static str, (i64, u64)>,
     usage: BTreeMap<Account, Usage>,
+    /// Expiring counters whose first grant may have died with its node. Then the window begins with a later one.
+    unsure: Vec<Account>,
 }
 
 impl Reference {
@@ -33,7 +39,11 @@ impl Reference {
 
     fn usage(&mut self, account: Account, wall: u64) -> &mut Usage {
         let (window, usage) = (wall / self.limits[account.0].1, self.usage.entry(account).or_default());
-        if usage.window != window {
+        if account.0 == EXPIRING {
+            if usage.window <= wall && usage.used > 0 {
+                *usage = Usage { doubtful: usage.doubtful, ..Usage::default() };
+            }
+        } else if usage.window != window {
             *usage = Usage { window, ..Usage::default() };
         }
         usage
@@ -46,14 +56,22 @@ impl Reference {
 
     /// Takes tokens, or gives them back if `cost` is negative.
     pub fn take(&mut self, account: Account, wall: u64, cost: i64) {
-        self.usage(account, wall).used += cost;
+        let (period, usage) = (self.limits[account.0].1, self.usage(account, wall));
+        if account.0 == EXPIRING && usage.used == 0 {
+            usage.window = wall - wall % 1_000_000 + period;
+        }
+        usage.used += cost;
     }
 
     /// Takes the tokens of a grant, which must be within the limit.
     pub fn grant(&mut self, account: Account, wall: u64, cost: u64) {
         self.take(account, wall, cost.cast_signed());
         let (left, doubtful) = (self.left(account, wall), self.usage(account, wall).doubtful);
-        assert!(left + doubtful >= 0, "{account:?} is {} tokens over, {doubtful} are explained", -left);
+        assert!(
+            left + doubtful >= 0 || self.unsure.contains(&account),
+            "{account:?} is {} tokens over, {doubtful} are explained",
+            -left
+        );
     }
 
     /// Allows that many tokens to be granted a second time, until [`Self::trust`].
@@ -61,7 +79,18 @@ impl Reference {
         self.usage(account, wall).doubtful += tokens.max(0);
     }
 
+    /// Allows an expiring counter to have another window, until [`Self::trust`].
+    pub fn doubt_window(&mut self, account: Account) {
+        self.unsure.extend((account.0 == EXPIRING).then_some(account));
+    }
+
+    /// Whether the windows must end before the cluster can be compared.
+    pub const fn is_unsure(&self) -> bool {
+        !self.unsure.is_empty()
+    }
+
     pub fn trust(&mut self) {
+        self.unsure.clear();
         self.usage.values_mut().for_each(|usage| usage.doubtful = 0);
     }
 

@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use spillgate_core::limit::Algorithm;
+
 use super::Swarm;
 use crate::random::{Purpose, Random};
 
@@ -24,6 +26,7 @@ struct Draw {
     nodes: u64,
     /// Nodes that join later.
     joiners: u64,
+    algorithm: Option<Algorithm>,
     text: String,
 }
 
@@ -31,7 +34,7 @@ struct Draw {
 pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
     let mut random = Random::new(seed, Purpose::Swarm);
     let nodes = random.between(swarm.nodes.0, swarm.nodes.1);
-    let mut draw = Draw { random, nodes, joiners: 0, text: String::new() };
+    let mut draw = Draw { random, nodes, joiners: 0, algorithm: swarm.algorithm, text: String::new() };
     let strategies = swarm.strategies.join("\", \"");
     draw.line(format_args!("question = \"what does the swarm find under seed {seed}?\"\nseed = {seed}"));
     draw.line(format_args!("strategies = [\"{strategies}\"]"));
@@ -123,6 +126,7 @@ impl Draw {
     fn limit(&mut self, i: u64) -> Limit {
         let algorithm =
             self.one_of(&["token-bucket", "token-bucket", "leaky-bucket", "fixed-window", "sliding-window"]);
+        let algorithm = self.algorithm.map_or(algorithm, Algorithm::as_str);
         let rate = self.magnitude(2, 2000);
         if self.random.happens(QUOTAS) {
             return self.quota(i, algorithm, rate);
