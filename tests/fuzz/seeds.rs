@@ -34,7 +34,8 @@ fn describe(limit: &str, algorithm: u8) -> Describe {
     }
 }
 
-const LIMITS: [(&str, u8); 5] = [("api", 0), ("leaky", 1), ("fixed", 2), ("sliding", 3), ("elsewhere", 0)];
+const LIMITS: [(&str, u8); 6] =
+    [("api", 0), ("leaky", 1), ("fixed", 2), ("sliding", 3), ("counter", 4), ("elsewhere", 0)];
 const MINUTE: u64 = 1_700_000_000 / 60;
 
 /// All kinds of content about a key.

@@ -56,11 +56,12 @@ fn replica(node: &str) -> ReplicaId {
 }
 
 fn limits() -> Limits {
-    let limits = ["api", "leaky", "fixed", "sliding"].into_iter().zip(Algorithm::ALL).map(|(name, algorithm)| {
-        let burst = (!algorithm.windowed()).then_some(100);
-        let spec = RuleSpec { burst, ..RuleSpec::new(algorithm, "100/m".parse().expect("a rate")) };
-        Limit::new(name, spec, &[]).expect("a limit")
-    });
+    let limits =
+        ["api", "leaky", "fixed", "sliding", "counter"].into_iter().zip(Algorithm::ALL).map(|(name, algorithm)| {
+            let burst = (!algorithm.windowed()).then_some(100);
+            let spec = RuleSpec { burst, ..RuleSpec::new(algorithm, "100/m".parse().expect("a rate")) };
+            Limit::new(name, spec, &[]).expect("a limit")
+        });
     Limits::new(limits).expect("limits")
 }
 
@@ -77,7 +78,7 @@ fn node_config(clustered: bool) -> NodeConfig {
 pub fn node() -> Node {
     let node = Node::new(node_config(true), limits());
     node.set_meeting(false, present(0), &mut Nowhere);
-    for limit in ["api", "leaky", "fixed", "sliding"] {
+    for limit in ["api", "leaky", "fixed", "sliding", "counter"] {
         ask(&node, limit, "k", 10);
     }
     assert_eq!(ask(&node, "api", "quiet", 40), 60);

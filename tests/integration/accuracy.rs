@@ -145,3 +145,8 @@ async fn three_nodes_grant_a_fixed_window_and_no_more() {
 async fn three_nodes_grant_a_sliding_window_and_no_more() {
     grants_all_and_no_more("sliding-window", "rate = \"120/366d\"").await;
 }
+
+#[tokio::test]
+async fn three_nodes_grant_an_expiring_counter_and_no_more() {
+    grants_all_and_no_more("expiring-counter", "rate = \"120/h\"").await;
+}

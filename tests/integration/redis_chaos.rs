@@ -166,25 +166,25 @@ async fn all_have_counted(daemons: &[Daemon], granted: &Granted, story: &str) {
 #[tokio::test]
 async fn no_charge_is_lost_or_doubled_whatever_becomes_of_redis_and_the_network() {
     let rounds = setting("SPILLGATE_CHAOS_ROUNDS", ROUNDS);
-    chaos(rounds, async |chance, relay, redis| round(chance, relay, redis).await).await;
+    chaos(rounds, "expiring-counter", async |chance, relay, redis| round(chance, relay, redis).await).await;
 }
 
 /// Reconnected peers request each other's tables. A node that knows the others' grants from Redis must not count them
 /// again from a table. A bug with this effect counted 300 to 900 tokens too many within three rounds.
 #[tokio::test]
 async fn what_redis_told_of_the_silent_is_not_charged_again_by_a_table() {
-    chaos(4, async |_, relay, redis| heal_as_redis_goes_on(relay, redis).await).await;
+    chaos(4, "fixed-window", async |_, relay, redis| heal_as_redis_goes_on(relay, redis).await).await;
 }
 
-/// Runs this many rounds of `faults`.
-async fn chaos(rounds: u64, mut faults: impl AsyncFnMut(&mut StdRng, &Relay, &mut Redis) -> String) {
+/// Runs this many rounds of `faults`. The quota has that `algorithm`.
+async fn chaos(rounds: u64, algorithm: &str, mut faults: impl AsyncFnMut(&mut StdRng, &Relay, &mut Redis) -> String) {
     let seed = setting("SPILLGATE_CHAOS_SEED", 1);
     let mut chance = StdRng::seed_from_u64(seed);
     let mut redis = Redis::start().await;
     let mut relay = Relay::new(seed);
     let limits = format!(
         "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = {ROOMY}\n[[limit]]\nname = \"tight\"\nrate = \
-         \"{TIGHT}/s\"\nburst = {TIGHT}\n[[limit]]\nname = \"quota\"\nalgorithm = \"fixed-window\"\n\
+         \"{TIGHT}/s\"\nburst = {TIGHT}\n[[limit]]\nname = \"quota\"\nalgorithm = \"{algorithm}\"\n\
          rate = \"{ROOMY}/365d\"\naccuracy = \"strict\"\n{}",
         redis.section("")
     );

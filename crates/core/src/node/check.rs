@@ -157,7 +157,16 @@ impl Node {
     /// # Errors
     /// [`CheckError`]; nothing was changed then.
     pub fn count_refused(&self, check: &Check<'_>, refused: &Decision, now: Now) -> Result<Decision, CheckError> {
-        Ok(self.take_in_full(check.limit, check.key, check.cost, Some(refused), now)?.0)
+        let (own, _) = self.take_in_full(check.limit, check.key, check.cost, Some(refused), now)?;
+        // a central store may have refused for grants that this node does not know of
+        let is_counted = own.used > 0;
+        Ok(Decision {
+            used: if is_counted { own.used.max(refused.used.saturating_add(check.cost)) } else { 0 },
+            remaining: own.remaining.min(refused.remaining.saturating_sub(check.cost)),
+            retry_after: own.retry_after.max(refused.retry_after),
+            reset_after: own.reset_after.max(refused.reset_after),
+            ..own
+        })
     }
 
     fn take_in_full(
