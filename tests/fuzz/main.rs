@@ -111,13 +111,13 @@ fn messages() {
 #[test]
 fn parts_of_snapshots() {
     let seen = run("part", ROUNDS);
-    assert!(seen.contains("3 0") && seen.contains("3 2") && seen.contains("Trailing"), "{seen:?}");
+    assert!(seen.contains("1 0") && seen.contains("3 3") && seen.contains("Trailing"), "{seen:?}");
 }
 
 #[test]
 fn changes_of_limits() {
     let seen = run("change", ROUNDS_TEXT);
-    assert!(seen.contains("4 limits") && seen.contains("5 limits") && seen.len() > 10, "{seen:?}");
+    assert!(seen.contains("5 limits") && seen.contains("6 limits") && seen.len() > 10, "{seen:?}");
 }
 
 #[test]

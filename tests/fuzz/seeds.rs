@@ -1,9 +1,11 @@
 //! Inputs that the program itself encodes. The mutations of binary formats start from them.
 
+use spillgate_core::algorithm::Span;
 use spillgate_core::amount::Amount;
 use spillgate_core::counts::{Count, Counted, Lineage, Progress, RunId, RunIndex, Slot};
 use spillgate_core::decision::LimitRef;
 use spillgate_core::membership::{Listed, Listing, Run, RunState, Stage, Status, TableOf, first_run};
+use spillgate_core::time::{Nanos, Now};
 use spillgate_core::wire::saved::{Part, SavedKey, encode_part};
 use spillgate_core::wire::{
     self, Copied, CopyHead, Describe, Header, Item, KeyItem, Piece, Reading, Refund, Reports, Used,
@@ -35,12 +37,13 @@ fn describe(limit: &str, algorithm: u8) -> Describe {
 }
 
 const LIMITS: [(&str, u8); 6] =
-    [("api", 0), ("leaky", 1), ("fixed", 2), ("sliding", 3), ("counter", 4), ("elsewhere", 0)];
+    [("api", 0), ("leaky", 1), ("fixed", 2), ("sliding", 3), ("elsewhere", 0), ("counter", 4)];
 const MINUTE: u64 = 1_700_000_000 / 60;
 
 /// All kinds of content about a key.
 fn abouts(algorithm: u8) -> Vec<KeyItem> {
-    let (part, tokens) = (if algorithm < 2 { 0 } else { MINUTE }, Amount::tokens);
+    let running = Span::ending_in(30_000, Now::at(Nanos::from_secs(1_700_000_000)));
+    let (part, tokens) = ([0, 0, MINUTE, MINUTE, running.0][usize::from(algorithm)], Amount::tokens);
     let counted = Counted { granted: 1020, refunded: 7 };
     let slot = Slot { run: RunIndex(1), serial: 1, part, counted, report: 1, ..Slot::default() };
     let count = Count { slot, increase: Some(Counted { granted: 20, refunded: 2 }), missing: tokens(18), reset: 0 };
@@ -117,12 +120,13 @@ fn used(algorithm: u8) -> Used {
 }
 
 /// The ends of the ranges, each with its index in [`LIMITS`]. Mutations seldom set eight bytes at once.
-const EDGES: [(usize, Used); 5] = [
+const EDGES: [(usize, Used); 6] = [
     (0, Used::Bucket(u64::MAX)),
     (1, Used::Bucket(1)),
     (2, Used::Window(u64::MAX, 1 << 62, 0)),
     (3, Used::Window(0, 1, 1 << 62)),
     (4, Used::Bucket(0)),
+    (5, Used::Window(u64::MAX, 1 << 62, 0)),
 ];
 
 fn replicas() -> Vec<(String, u64)> {

@@ -142,7 +142,7 @@ fn a_window_keeps_its_end_through_crashes_snapshots_and_a_changed_limit() {
     assert_all(&mut cluster, 7, Some(ends));
     let mut change = |rate, left: fn(u64) -> u64| {
         let changed = limits(limit(Algorithm::ExpiringCounter, rate, Accuracy::Strict));
-        (0..3).for_each(|i| _ = cluster.call(i, |node, now, _| node.set_limits(changed.clone(), now)));
+        (0..3).for_each(|i| cluster.call(i, |node, now, _| node.set_limits(changed.clone(), now)));
         let ends = left(cluster.now).min(ends);
         assert_all(&mut cluster, 7, Some(ends));
     };
