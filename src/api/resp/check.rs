@@ -1,5 +1,7 @@
 //! The commands that check or charge a key: their arguments and their replies.
 
+mod increx;
+
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::fmt;
@@ -11,7 +13,6 @@ use spillgate_core::limit::{Algorithm, COST_MAX, Origin, Rule, RuleSpec};
 use spillgate_core::rate::Rate;
 use spillgate_core::time::Nanos;
 
-use super::increx;
 use super::reply::Reply;
 use super::wire::Args;
 use crate::api::Api;

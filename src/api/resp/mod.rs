@@ -4,7 +4,6 @@ mod about;
 mod check;
 mod connection;
 mod counts;
-mod increx;
 mod quotes;
 mod reply;
 mod session;

@@ -7,11 +7,11 @@ use spillgate_core::limit::{CAPACITY_MAX, COST_MAX};
 use spillgate_core::rate::PERIOD_MAX;
 use spillgate_core::time::Nanos;
 
-use super::check::{Form, Rules, malformed, shown, text, whole};
-use super::reply::Reply;
-use super::wire::Args;
+use super::{Form, Rules, malformed, shown, text, whole};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{CheckRequest, Limit};
+use crate::api::resp::reply::Reply;
+use crate::api::resp::wire::Args;
 
 const USAGE: &str = Form::Increx.usage();
 
