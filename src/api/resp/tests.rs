@@ -260,7 +260,7 @@ async fn mistakes_are_named_and_change_nothing() {
         ("CL.THROTTLE k -1 1 60", "max_burst \"-1\" must be a whole number"),
         ("CL.THROTTLE k 1e3 1 60", "max_burst \"1e3\""),
         ("CL.THROTTLE k 2 0 60", "must give from 1"),
-        ("CL.THROTTLE k 2 1 0", "must be from 1ms to 366d"),
+        ("CL.THROTTLE k 2 1 0", "must be from 1ms to 36500d"),
         ("CL.THROTTLE k 18446744073709551615 1 60", "burst 18446744073709551615 must be from 1 to"),
         ("THROTTLE k 0 1 60", "burst 0 must be from 1"),
         ("THROTTLE k 2 1 60 1000000001", "quantity \"1000000001\" must be a whole number from 0 to 1000000000"),

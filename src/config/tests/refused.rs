@@ -165,7 +165,7 @@ fn limits_with_values_out_of_their_range() {
     refused("[[limit]]\nname = 'api'\nrate = '100/x'", 3, &["limit \"api\": rate \"100/x\" is not like \"100/s\""]);
     refused("[[limit]]\nname = 'api'\nrate = '2000G/s'", 3, &["rate \"2000G/s\" must give from 1"]);
     refused("[[limit]]\nname = 'api'\nrate = '0/s'\nburst = 5", 4, &["burst 5 has no meaning for a rate of 0/s"]);
-    refused("[[limit]]\nname = 'api'\nrate = '1/1000d'", 3, &["the period of rate \"1/1000d\" must be from"]);
+    refused("[[limit]]\nname = 'api'\nrate = '1/40000d'", 3, &["the period of rate \"1/40000d\" must be from"]);
     refused("[[limit]]\nname = 'api'\nrate = 100", 3, &["rate 100 must be a rate like"]);
     refused("[[limit]]\nname = 'a b'\nrate = '1/s'", 2, &["limit name \"a b\" must be 1 to 128 letters"]);
     for burst in ["0", "-1", "1.5", "'many'", "1000000000001"] {

@@ -19,7 +19,7 @@ pub struct Fill {
 impl Fill {
     /// For a bucket of `capacity` tokens that is refilled at `rate`.
     pub fn new(capacity: u64, rate: Rate) -> Self {
-        // at most 2^95: a capacity is below 2^40, a period below 2^55
+        // at most 2^102: a capacity is below 2^40, a period below 2^62
         let time = (u128::from(capacity) * u128::from(rate.period().0)).max(1);
         // blocked and unlimited rates count no tokens, so their time only has to be valid
         let tokens = u128::from(rate.tokens().clamp(1, CAPACITY_MAX));

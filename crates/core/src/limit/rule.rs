@@ -334,6 +334,20 @@ impl Rule {
         }
     }
 
+    /// Whether it is an expiring counter that came with a request. The next request may have another limit or period.
+    pub(crate) fn is_inline_counter(&self) -> bool {
+        self.origin == Origin::Inline && self.algorithm() == Algorithm::ExpiringCounter
+    }
+
+    /// This rule with the period of `other`. `None` unless both are inline counters, and their periods differ.
+    pub(crate) fn with_period_of(&self, other: &Self) -> Option<Self> {
+        if self.window == other.window || !self.is_inline_counter() || !other.is_inline_counter() {
+            return None;
+        }
+        let rate = Rate::new(self.capacity, other.window).ok()?;
+        Self::new(&self.limit, self.origin, RuleSpec { rate, ..self.spec.clone() }).ok()
+    }
+
     /// Whether the limit takes a minute or more to refill. Peers hear of grants under such a limit sooner.
     #[must_use]
     pub const fn is_slow(&self) -> bool {

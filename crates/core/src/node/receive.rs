@@ -191,6 +191,10 @@ impl Node {
             cluster.end_report();
         }
         let entry = shard.entry_for(key, rule, now);
+        // a caller may name another limit with each request, and the peer has the latest request
+        if rule.is_inline_counter() && entry.rule.is_inline_counter() {
+            entry.set_rule(Arc::clone(rule), now);
+        }
         let response = give(entry, &cluster.links[place], &self.config.replica.node, ask, now);
         cluster.queue(place, key, &entry.rule, response);
     }

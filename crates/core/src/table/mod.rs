@@ -173,6 +173,8 @@ impl Shard {
         // if no request at this node has used the key, the peer's rule is the newer one
         if entry.text.is_none() && !Arc::ptr_eq(&entry.rule, rule) {
             entry.set_rule(Arc::clone(rule), now);
+        } else {
+            entry.follow_period(rule, now);
         }
         entry
     }

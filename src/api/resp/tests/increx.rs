@@ -35,7 +35,7 @@ async fn other_forms_are_refused_with_the_form_that_is_supported() {
         ("k BYINT -1 UBOUND 1 EX 1 ENX", "BYINT \"-1\" must be"),
         ("k UBOUND 1 EX 1 PX 1 ENX", "\"PX\" repeats"),
         ("k UBOUND 1 EX 0 ENX", "above 0"),
-        ("k UBOUND 1 EX 99999999999999999 ENX", "from 0 to 31622400"),
+        ("k UBOUND 1 EX 99999999999999999 ENX", "from 0 to 3153600000"),
         ("k ENX EX 1 UBOUND", "UBOUND needs a value"),
     ] {
         client.send(format!("INCREX {arguments}\r\n")).await;

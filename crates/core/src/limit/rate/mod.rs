@@ -10,8 +10,8 @@ use crate::time::Nanos;
 /// The largest capacity of a limit, in tokens.
 pub const CAPACITY_MAX: u64 = 1_000_000_000_000;
 
-/// The longest period of a rate: 366 days.
-pub const PERIOD_MAX: Nanos = Nanos::from_secs(366 * 86_400);
+/// The longest period of a rate: about 100 years.
+pub const PERIOD_MAX: Nanos = Nanos::from_secs(36_500 * 86_400);
 /// The shortest period of a rate: one millisecond.
 pub const PERIOD_MIN: Nanos = Nanos::from_millis(1);
 

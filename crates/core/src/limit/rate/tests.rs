@@ -22,7 +22,7 @@ fn reads_every_form_of_a_rate() {
         ("3/1.5s", 3, Nanos::from_millis(1500)),
         ("1/ms", 1, Nanos::from_millis(1)),
         ("1/0.001s", 1, Nanos::from_millis(1)),
-        ("1/366d", 1, PERIOD_MAX),
+        ("1/36500d", 1, PERIOD_MAX),
         ("1000G/s", CAPACITY_MAX, Nanos::SECOND),
         (" 7 / 2m ", 7, Nanos::from_secs(120)),
         ("100/sec", 100, Nanos::SECOND),
@@ -103,7 +103,7 @@ fn refuses_tokens_and_periods_out_of_range() {
     for text in ["1000000000001/s", "1001G/s", "99999999999999999999/s", "18446744073709551615M/s"] {
         assert_eq!(text.parse::<Rate>(), Err(RateError::Tokens(text.to_owned())), "{text:?}");
     }
-    for text in ["1/0", "1/0s", "1/1µs", "1/999us", "1/999999ns", "1/367d", "1/999999999d", "1/99999999999999999999s"]
+    for text in ["1/0", "1/0s", "1/1µs", "1/999us", "1/999999ns", "1/36501d", "1/999999999d", "1/99999999999999999999s"]
     {
         assert_eq!(text.parse::<Rate>(), Err(RateError::Period(text.to_owned())), "{text:?}");
     }
@@ -116,7 +116,7 @@ fn refuses_tokens_and_periods_out_of_range() {
 #[test]
 fn errors_say_what_is_allowed_and_stay_short() {
     let error = |text: &str| text.parse::<Rate>().unwrap_err().to_string();
-    assert_eq!(error("1/367d"), r#"the period of rate "1/367d" must be from 1ms to 366d"#);
+    assert_eq!(error("1/36501d"), r#"the period of rate "1/36501d" must be from 1ms to 36500d"#);
     assert_eq!(error("1001G/s"), r#"rate "1001G/s" must give from 1 to 1000000000000 tokens a period"#);
     assert!(error("x").contains(r#""x" is not like "100/s""#));
     for text in ["9".repeat(1 << 20) + "/s", "1/".to_owned() + &"9".repeat(1 << 20) + "s", "x".repeat(1 << 20)] {

@@ -211,11 +211,16 @@ impl Entry {
         if rule.rate().is_fixed() {
             return;
         }
+        let rule = self.with_running_period(rule, now);
         let before = std::mem::replace(&mut self.rule, rule);
         if *before == *self.rule {
             return;
         }
         self.convert_counts(&before, now);
+        if self.rule.is_inline_counter() && self.rule.capacity() > before.capacity() {
+            // peers that had nothing to give have more tokens now
+            self.shared.iter_mut().flat_map(|shared| &mut shared.search).for_each(|search| search.forget_results());
+        }
         if before.is_sliced() {
             self.slice.convert(&before, &self.rule, now);
         } else {

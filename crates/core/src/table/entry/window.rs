@@ -1,5 +1,7 @@
 //! The window of an expiring counter. All meters and counts of an entry belong to the same one.
 
+use std::sync::Arc;
+
 use super::Entry;
 use crate::algorithm::Span;
 use crate::counts::Counted;
@@ -19,6 +21,20 @@ impl Entry {
     #[inline]
     pub fn window_left(&self, now: Now) -> Nanos {
         self.level.span().map_or(Nanos::ZERO, |span| span.left(now))
+    }
+
+    /// The rule to apply in place of `rule`. As with `ENX` in Redis, a request that names a shorter period does not
+    /// shorten the running window.
+    pub(super) fn with_running_period(&self, rule: Arc<Rule>, now: Now) -> Arc<Rule> {
+        let is_shorter = rule.window() < self.rule.window() && self.window_left(now) > Nanos::ZERO;
+        if is_shorter { rule.with_period_of(&self.rule).map_or(rule, Arc::new) } else { rule }
+    }
+
+    /// Adopts the period of a peer's rule. The window that the peer has begun may be longer than this node's last one.
+    pub fn follow_period(&mut self, theirs: &Rule, now: Now) {
+        if let Some(rule) = self.rule.with_period_of(theirs) {
+            self.set_rule(Arc::new(rule), now);
+        }
     }
 
     /// Begins, moves or ends the window. The counts move with it.
