@@ -1,50 +1,58 @@
 import type { ClientRateLimitInfo, Options, Store } from 'express-rate-limit';
-import { Client, type ClientOptions, type Decision } from './index.js';
-import { hits, reset, rule } from './window.js';
+import { Counters, isUnavailable, period, type Count, type Counter } from './counters.js';
+import type { ClientOptions } from './index.js';
 
 /** A store for express-rate-limit: `rateLimit({ windowMs: 60_000, limit: 100, store: new SpillgateStore() })`. */
 export class SpillgateStore implements Store {
   /** The limit's name in spillgate. Limiters with the same name, limit and window count together. */
   prefix: string;
-  readonly #client: Client;
-  #options?: Options;
+  readonly #counters: Counters;
+  #limit: number | undefined;
+  #window = NaN;
 
   constructor({ name = 'express', ...options }: ClientOptions & { name?: string } = {}) {
     this.prefix = name;
-    this.#client = new Client(options);
+    this.#counters = new Counters(options);
   }
 
-  init(options: Options): void {
-    this.#options = options;
-    this.prefix += `:${String(this.#limit)}:${String(options.windowMs)}`;
+  init({ limit, windowMs }: { limit: Options['limit'] | string; windowMs: number }): void {
+    // a limit from an environment variable is text, which the library compares as a number
+    this.#limit = typeof limit === 'function' ? undefined : Number(limit);
+    this.#window = period(windowMs);
+    this.prefix += `:${String(this.#limit ?? 'function')}:${String(windowMs)}`;
   }
 
   async increment(key: string): Promise<ClientRateLimitInfo> {
-    return this.#info(await this.#client.check(this.#rule, key));
+    const counter = this.#counter(key);
+    return info(await this.#counters.decide(counter, 1, this.#counters.add(counter, 1)));
   }
 
-  async get(key: string): Promise<ClientRateLimitInfo> {
-    return this.#info(await this.#client.check(this.#rule, key, { cost: 0 }));
+  async get(key: string): Promise<ClientRateLimitInfo | undefined> {
+    const counter = this.#counter(key);
+    const count = await this.#counters.decide(counter, 0, this.#counters.get(counter));
+    return count.ms > 0 ? info(count) : undefined;
   }
 
+  /** Never rejects. The library calls it after the response, and before version 8.6 an error would end the process. */
   async decrement(key: string): Promise<void> {
-    await this.#client.refund(this.#rule, key);
+    try {
+      await this.#counters.subtract(this.#counter(key), 1);
+    } catch (error) {
+      if (!isUnavailable(error)) process.emitWarning(error as Error);
+    }
   }
 
   async resetKey(key: string): Promise<void> {
-    await this.#client.reset(this.#rule, key);
+    const counter = this.#counter(key);
+    await this.#counters.decide(counter, 0, this.#counters.clear(counter));
   }
 
-  get #limit(): number {
-    if (typeof this.#options?.limit !== 'number') throw new TypeError('with spillgate, `limit` must be a number, not a function');
-    return this.#options.limit;
+  /** A key generator can return anything, such as a number or a header that is missing. */
+  #counter(key: unknown): Counter {
+    return { name: this.prefix, key: String(key), limit: this.#limit, window: this.#window };
   }
+}
 
-  get #rule() {
-    return rule(this.prefix, this.#limit, this.#options?.windowMs ?? 0);
-  }
-
-  #info(decision: Decision): ClientRateLimitInfo {
-    return { totalHits: hits(decision, this.#limit), resetTime: new Date(Date.now() + reset(decision)) };
-  }
+function info({ hits, ms }: Count): ClientRateLimitInfo {
+  return { totalHits: hits, resetTime: new Date(Date.now() + ms) };
 }

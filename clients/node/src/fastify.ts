@@ -1,40 +1,75 @@
 import type { FastifyRateLimitStore, FastifyRateLimitStoreCtor } from '@fastify/rate-limit';
-import { Client, type ClientOptions } from './index.js';
-import { hits, reset, rule } from './window.js';
+import { Counters, period, type Count, type Counter } from './counters.js';
+import type { ClientOptions } from './index.js';
 
 type Done = Parameters<FastifyRateLimitStore['incr']>[1];
-interface Route { groupId?: string; routeInfo?: { method?: string; url?: string } }
+
+/** The options of the plugin, of a route, or of a limiter from `fastify.rateLimit` or `createRateLimit`. */
+interface Settings {
+  max?: unknown;
+  timeWindow?: unknown;
+  continueExceeding?: unknown;
+  exponentialBackoff?: unknown;
+  groupId?: string;
+  routeInfo?: { method?: string | string[]; url?: string };
+}
 
 /** A store for @fastify/rate-limit: `register(rateLimit, { max: 100, store: spillgateStore() })`. */
 export function spillgateStore({ name = 'fastify', ...options }: ClientOptions & { name?: string } = {}): FastifyRateLimitStoreCtor {
-  const client = new Client(options);
+  const counters = new Counters(options);
 
   return class SpillgateStore implements FastifyRateLimitStore {
-    /** Routes with their own limits have separate counts, unless they are in a group. */
-    #route = '';
+    #prefixes = new Prefixes();
+    #prefix = '';
+
+    constructor(settings: Settings = {}) {
+      for (const option of ['continueExceeding', 'exponentialBackoff'] as const) {
+        if (settings[option]) throw new TypeError(`spillgate can't extend a window: leave out \`${option}\``);
+      }
+      if ('timeWindow' in settings && typeof settings.timeWindow !== 'function') period(settings.timeWindow as number);
+    }
 
     incr(key: string, done: Done, window: number, max: number): void {
-      this.#check(key, 1, window, max).then((info) => { done(null, info); }, done);
+      this.#answer(key, done, window, max, 1, (counter) => counters.add(counter, 1));
     }
 
     read(key: string, done: Done, window: number, max: number): void {
-      this.#check(key, 0, window, max).then((info) => { done(null, info); }, done);
+      this.#answer(key, done, window, max, 0, (counter) => counters.get(counter));
     }
 
     decr(key: string, done: Done, window: number, max: number): void {
-      client.refund(rule(name, max, window), this.#route + key).then(() => { this.read(key, done, window, max); }, done);
+      this.#answer(key, done, window, max, 0, (counter) => counters.subtract(counter, 1).then(() => counters.get(counter)));
     }
 
-    child(options: object): SpillgateStore {
-      const { groupId, routeInfo } = options as Route;
-      const store = new SpillgateStore();
-      if (groupId === undefined) store.#route = `${String(routeInfo?.method)} ${String(routeInfo?.url)} `;
+    child(settings: object): SpillgateStore {
+      const store = new SpillgateStore(settings);
+      store.#prefixes = this.#prefixes;
+      store.#prefix = this.#prefixes.next(settings);
       return store;
     }
 
-    async #check(key: string, cost: number, window: number, max: number) {
-      const decision = await client.check(rule(name, max, window), this.#route + key, { cost });
-      return { current: hits(decision, max), ttl: reset(decision) };
+    /** The functions of the app can return anything as a key, and text as a limit. */
+    #answer(key: unknown, done: Done, window: number, max: unknown, cost: number, act: (counter: Counter) => Promise<Count>): void {
+      const counter = { name, key: this.#prefix + String(key), limit: Number(max), window };
+      this.#prefixes.isServing = true;
+      counters.decide(counter, cost, act(counter)).then(({ hits, ms }) => { done(null, { current: hits, ttl: ms }); }, done);
     }
   };
+}
+
+/** Gives each route, group and limiter of an app a prefix for its keys, which is the same in all processes. */
+class Prefixes {
+  isServing = false;
+  readonly #uses = new Map<string, number>();
+
+  next({ groupId, routeInfo, max, timeWindow }: Settings): string {
+    if (groupId) return `group ${JSON.stringify(groupId)} `;
+    const parts = routeInfo?.url === undefined ? [max, timeWindow] : [routeInfo.method, routeInfo.url];
+    const prefix = parts.map((part) => `${typeof part === 'function' ? 'function' : String(part)} `).join('');
+    // limiters that look alike are numbered, but not those that an app makes anew for each request
+    if (this.isServing) return prefix;
+    const use = (this.#uses.get(prefix) ?? 0) + 1;
+    this.#uses.set(prefix, use);
+    return use === 1 ? prefix : `#${String(use)} ${prefix}`;
+  }
 }

@@ -34,6 +34,12 @@ export interface Decision {
   reason: string | null;
 }
 
+/** The answer to `count`. */
+export interface Counted extends Decision {
+  /** The key's count after this request. It can exceed `capacity`. */
+  used: number;
+}
+
 export interface Refund {
   limit: string;
   key: string;
@@ -111,6 +117,12 @@ export class Client {
         const results = checks.map((check) => this.#decide(error, check));
         return { allowed: results.every((result) => result.allowed), results };
       });
+  }
+
+  /** Checks a request, and counts its cost even if it is denied. A cost of 0 only reads the count. */
+  async count(limit: Limit, key: string, cost = 1): Promise<Counted> {
+    const check = { limit, key, cost };
+    return this.#post<Counted>('/v1/count', body(check)).catch((error: unknown) => ({ ...this.#decide(error, check), used: 0 }));
   }
 
   /** Takes a cost that is known only after the request. Takes all of it, even below zero. */

@@ -1,19 +1,38 @@
 import type { ThrottlerStorage } from '@nestjs/throttler';
-import { Client, type ClientOptions } from './index.js';
-import { hits, reset, rule } from './window.js';
+import { Counters, type Count, type Counter } from './counters.js';
+import type { ClientOptions } from './index.js';
 
 /** A storage for @nestjs/throttler: `ThrottlerModule.forRoot({ throttlers, storage: new SpillgateStorage() })`. */
 export class SpillgateStorage implements ThrottlerStorage {
-  readonly #client: Client;
+  readonly #counters: Counters;
 
   constructor(options: ClientOptions = {}) {
-    this.#client = new Client(options);
+    this.#counters = new Counters(options);
   }
 
-  async increment(key: string, ttl: number, limit: number, _blockDuration: number, name: string) {
-    const decision = await this.#client.check(rule(`nestjs:${name}`, limit, ttl), key);
-    const seconds = Math.ceil(reset(decision) / 1000);
-    const isBlocked = !decision.allowed;
-    return { totalHits: hits(decision, limit), timeToExpire: seconds, isBlocked, timeToBlockExpire: isBlocked ? seconds : 0 };
+  async increment(key: string | number, ttl: number, limit: number | string, blockDuration: number, name: string) {
+    const counter = { name: `nestjs:${name}`, key: String(key), limit: Number(limit), window: ttl };
+    const count = blockDuration > 0 ? this.#addOrBlock(counter, blockDuration) : this.#counters.add(counter, 1);
+    const { hits, ms } = await this.#counters.decide(counter, 1, count);
+    const [isBlocked, seconds] = [hits > counter.limit, Math.ceil(ms / 1000)];
+    const totalHits = isBlocked ? Math.floor(counter.limit) + 1 : hits;
+    return { totalHits, timeToExpire: seconds, isBlocked, timeToBlockExpire: isBlocked ? seconds : 0 };
+  }
+
+  /** The first request above the limit blocks its key for as long as a second counter lives. Then the count begins anew. */
+  async #addOrBlock(counter: Counter & { limit: number }, duration: number): Promise<Count> {
+    const block = { name: `nestjs-block:${counter.name}`, key: counter.key, limit: undefined, window: duration };
+    const blocked = await this.#counters.get(block);
+    if (blocked.hits > 0) return { hits: Infinity, ms: blocked.ms };
+    const count = await this.#counters.add(counter, 1);
+    if (count.hits <= counter.limit || count.isUncertain) return count;
+    try {
+      const { hits, ms } = await this.#counters.add(block, 1);
+      if (hits === 1 && ms < count.ms) await this.#counters.clear(counter);
+      return { ...count, ms };
+    } catch {
+      // the request is above the limit, whatever `unavailable` says
+      return count;
+    }
   }
 }

@@ -35,6 +35,15 @@ test('charges a cost that is known afterwards, in full', async (t) => {
   assert.equal((await client.check('api', 'ann', { cost: 0 })).allowed, false);
 });
 
+test('counts requests that are denied', async (t) => {
+  const spillgate = await daemon(t, '--limit', 'api=3/h,algorithm=expiring-counter');
+  const client = new Client({ url: spillgate.url, timeout: 5000, unavailable: 'deny' });
+  const count = (cost) => client.count('api', 'ann', cost).then(({ allowed, used, reason }) => [allowed, used, reason]);
+  assert.deepEqual([await count(2), await count(2)], [[true, 2, null], [false, 4, 'over_limit']]);
+  await spillgate.die();
+  assert.deepEqual(await count(1), [false, 0, 'unavailable']);
+});
+
 test('any text is a key of its own', async (t) => {
   const { url } = await daemon(t, '--limit', 'api=1/h');
   const client = new Client({ url, timeout: 5000, unavailable: 'error' });

@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { readdirSync, readFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 /** Starts the daemon in the environment variable SPILLGATE on a free port. It ends with the test. */
@@ -17,6 +19,7 @@ export async function daemon(t, ...args) {
   const url = 'http://' + /http="([^"]+)"/.exec(log)[1];
   return {
     url,
+    log,
     async drain(token) {
       const answer = await fetch(`${url}/v1/drain`, { method: 'POST', headers: { authorization: `Bearer ${token}` } });
       assert.equal(answer.status, 200);
@@ -32,4 +35,29 @@ export async function daemon(t, ...args) {
       await once(child, 'exit');
     },
   };
+}
+
+/** Starts a cluster of that many daemons, and returns their URLs. */
+export async function cluster(t, size) {
+  if (size === 1) return [(await daemon(t)).url];
+  const folder = mkdtempSync(join(tmpdir(), 'spillgate-'));
+  t.after(() => rmSync(folder, { recursive: true }));
+  writeFileSync(join(folder, 'secret'), execFileSync(process.env.SPILLGATE, ['secret']), { mode: 0o600 });
+  const urls = [], seed = [];
+  for (let i = 0; i < size; i++) {
+    const { url, log } = await daemon(t, '--node-id', `n${i}`, '--cluster-listen', '127.0.0.1:0', '--secret-file', join(folder, 'secret'), ...seed);
+    if (i === 0) seed.push('--seed', /cluster="([^"]+)"/.exec(log)[1]);
+    urls.push(url);
+    for (const each of urls) {
+      await until('the nodes have met', async () => {
+        const { state, members } = await (await fetch(`${each}/v1/cluster`)).json();
+        return state === 'ready' && members.filter((member) => member.state === 'alive').length === urls.length;
+      });
+    }
+  }
+  return urls;
+}
+
+export async function until(what, holds, ms = 20_000) {
+  for (const end = Date.now() + ms; !await holds(); await sleep(2)) assert.ok(Date.now() < end, `never: ${what}`);
 }

@@ -9,11 +9,12 @@ import express from 'express';
 import { rateLimit } from 'express-rate-limit';
 import Fastify from 'fastify';
 import { RateLimiterMemory, RateLimiterRes } from 'rate-limiter-flexible';
+import { Client } from 'spillgate';
 import { SpillgateStore } from 'spillgate/express';
 import { spillgateStore } from 'spillgate/fastify';
 import { RateLimiterSpillgate } from 'spillgate/flexible';
 import { SpillgateStorage } from 'spillgate/nestjs';
-import { daemon } from './daemon.mjs';
+import { cluster, daemon, until } from './daemon.mjs';
 
 // long enough for a busy machine; tests wait this long only if the daemon hangs
 const timeout = 1000;
@@ -39,6 +40,7 @@ const apps = {
     await app.register(rateLimitOfFastify, { max: 3, timeWindow: '1 minute', keyGenerator: keyOf, store: spillgateStore({ url, timeout, unavailable }) });
     app.get('/', () => 'ok');
     app.get('/other', { config: { rateLimit: { max: 1 } } }, () => 'ok');
+    for (const path of ['/send', '/resend']) app.get(path, { config: { rateLimit: { max: 2, groupId: 'codes' } } }, () => 'ok');
     t.after(() => app.close());
     return app.listen({ port: 0, host: '127.0.0.1' });
   },
@@ -84,7 +86,7 @@ for (const [name, start] of Object.entries(apps)) {
       assert.deepEqual(await statuses(url, key, 4), [200, 200, 200, 429], key);
     }
     const wait = Number((await get(url, 'ann')).headers.get('retry-after'));
-    assert.ok(wait >= 1 && wait <= 120, String(wait));
+    assert.ok(wait >= 1 && wait <= 60, String(wait));
   });
 
   test(`${name}: without spillgate, lets through, refuses or fails, as told`, async (t) => {
@@ -109,26 +111,77 @@ test('express: two limiters on one request count by themselves; refunds, resets 
   const [wide, narrow] = [make(5), make(2, { skipSuccessfulRequests: true })];
   const app = await serve(t, [wide, narrow]);
   assert.deepEqual(await statuses(app, 'ann', 6), [200, 200, 200, 200, 200, 429]);
-  assert.equal((await wide.getKey('ann')).totalHits, 5);
+  assert.equal((await wide.getKey('ann')).totalHits, 6);
   await wide.resetKey('ann');
-  assert.equal((await wide.getKey('ann')).totalHits, 0);
+  assert.equal(await wide.getKey('ann'), undefined);
 });
 
-test('fastify: a route with a limit of its own counts by itself', async (t) => {
+test('express: without spillgate, calls that nobody waits for end no process', async (t) => {
+  const spillgate = await daemon(t);
+  await spillgate.die();
+  for (const [unavailable, status] of [['allow', 200], ['deny', 429], ['error', 500]]) {
+    const store = new SpillgateStore({ url: spillgate.url, unavailable });
+    const limiter = rateLimit({ limit: () => 3, keyGenerator: keyOf, skipFailedRequests: true, skipSuccessfulRequests: true, store });
+    assert.deepEqual(await statuses(await serve(t, limiter), 'ann', 2), [status, status]);
+    await store.decrement('ann');
+    if (unavailable !== 'error') await limiter.resetKey('ann');
+  }
+});
+
+test('fastify: a route with a limit of its own counts by itself, and a group together', async (t) => {
   const url = await apps.fastify(t, (await daemon(t)).url);
   assert.deepEqual(await statuses(url, 'ann', 3), [200, 200, 200]);
   assert.deepEqual(await statuses(`${url}/other`, 'ann', 2), [200, 429]);
+  assert.deepEqual([...await statuses(`${url}/send`, 'ann', 1), ...await statuses(`${url}/resend`, 'ann', 2)], [200, 200, 429]);
 });
 
-test('flexible: rewards, looks and deletes; refuses what spillgate can\'t do', async (t) => {
+test('fastify: a limiter that is made anew for each request keeps its count', async (t) => {
+  const app = Fastify();
+  await app.register(rateLimitOfFastify, { global: false, store: spillgateStore({ url: (await daemon(t)).url, timeout }) });
+  app.get('/', { onRequest: (request, reply) => app.rateLimit({ max: 1 })(request, reply) }, () => 'ok');
+  assert.deepEqual([(await app.inject('/')).statusCode, (await app.inject('/')).statusCode], [200, 429]);
+});
+
+test('flexible: limiters without a prefix count by themselves', async (t) => {
   const { url } = await daemon(t);
-  const limiter = new RateLimiterSpillgate({ url, timeout, points: 3, duration: 60 });
-  assert.equal(await limiter.get('ann'), null);
-  assert.equal((await limiter.consume('ann', 2)).remainingPoints, 1);
-  assert.equal((await limiter.reward('ann', 1)).consumedPoints, 1);
-  assert.equal((await limiter.get('ann')).consumedPoints, 1);
-  await assert.rejects(limiter.consume('ann', 4), { remainingPoints: 2 });
-  assert.deepEqual([await limiter.delete('ann'), await limiter.delete('ann')], [true, false]);
-  await assert.rejects(limiter.block('ann', 60), /can't set or block/);
-  assert.throws(() => new RateLimiterSpillgate({ url, timeout, points: 3, duration: 60, blockDuration: 60 }), /blockDuration/);
+  const [narrow, wide] = [1, 9].map((points) => new RateLimiterSpillgate({ url, timeout, points, duration: 60 }));
+  await wide.consume('ann', 5);
+  assert.equal((await narrow.consume('ann')).consumedPoints, 1);
+});
+
+test('flexible: without spillgate, every method follows `unavailable`', async (t) => {
+  const spillgate = await daemon(t);
+  await spillgate.die();
+  const [allow, deny, error] = ['allow', 'deny', 'error'].map((unavailable) => new RateLimiterSpillgate({ url: spillgate.url, points: 3, duration: 60, unavailable }));
+  assert.deepEqual([await allow.get('ann'), (await deny.get('ann')).consumedPoints], [null, 4]);
+  for (const method of ['get', 'penalty', 'reward', 'set', 'delete']) {
+    await Promise.all([allow[method]('ann', 1), deny[method]('ann', 1)]);
+    await assert.rejects(error[method]('ann', 1), { name: 'SpillgateError' }, method);
+  }
+});
+
+test('options that spillgate can\'t support are refused when the store is made', async () => {
+  const url = 'unix:/nonexistent/never-asked.sock';
+  const register = (settings) => Fastify().register(rateLimitOfFastify, { store: spillgateStore({ url }), ...settings });
+  await assert.rejects(async () => register({ continueExceeding: true }), /continueExceeding/);
+  await assert.rejects(async () => register({ timeWindow: 'soon' }), /window is undefined/);
+  const app = await register({});
+  assert.throws(() => app.get('/', { config: { rateLimit: { exponentialBackoff: true } } }, () => 'ok'), /exponentialBackoff/);
+  assert.throws(() => new RateLimiterSpillgate({ url, points: 3, duration: 60, blockDuration: 60 }), /blockDuration/);
+  await assert.rejects(new RateLimiterSpillgate({ url, points: 3, duration: 60 }).block('ann', 60), /can't block/);
+  assert.throws(() => new SpillgateStore({ url, unavailable: 'alow' }), /must be allow/);
+});
+
+test('requests that reach three nodes at once stay within the limit\'s bound', async (t) => {
+  const limiters = (await cluster(t, 3)).map((url) => new RateLimiterSpillgate({ url, timeout: 20_000, unavailable: 'error', points: 30, duration: 3600 }));
+  const results = await Promise.allSettled(Array.from({ length: 150 }, (_, i) => limiters[i % 3].consume('ann')));
+  const allowed = results.filter(({ status }) => status === 'fulfilled').length;
+  assert.ok(allowed >= 10 && allowed <= 30 + 3, String(allowed));
+  await until('all are counted', async () => (await limiters[0].get('ann')).consumedPoints === 150);
+});
+
+test('a count of the sliding window goes on in the counter', async (t) => {
+  const { url } = await daemon(t);
+  await new Client({ url, timeout }).check({ name: 'express:3:60000', rate: '3/60000ms', algorithm: 'sliding-window' }, 'ann', { cost: 2 });
+  assert.deepEqual(await statuses(await apps.express(t, url), 'ann', 2), [200, 429]);
 });

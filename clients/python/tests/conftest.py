@@ -1,5 +1,6 @@
 """Starts real daemons for the tests that need them."""
 
+import json
 import os
 import re
 import signal
@@ -9,7 +10,9 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import django
 import pytest
+from django.conf import settings
 
 
 class Daemon:
@@ -22,8 +25,14 @@ class Daemon:
             line = self.process.stderr.readline()
             assert line, f"the daemon ended: {log}"
             log += line
+        self.log = log
         self.address = listening[1]
         self.url = f"http://{self.address}"
+
+    def has_met(self, size: int) -> bool:
+        with urllib.request.urlopen(f"{self.url}/v1/cluster") as response:
+            cluster = json.load(response)
+        return cluster["state"] == "ready" and [member["state"] for member in cluster["members"]] == ["alive"] * size
 
     def drain(self) -> None:
         urllib.request.urlopen(urllib.request.Request(f"{self.url}/v1/drain", method="POST")).close()
@@ -54,3 +63,56 @@ def daemon() -> Iterator[Callable[..., Daemon]]:
     yield start
     for started in daemons:
         started.die()
+
+
+def until(what: str, holds: Callable[[], bool]) -> None:
+    end = time.monotonic() + 20
+    while not holds():
+        assert time.monotonic() < end, f"never: {what}"
+        time.sleep(0.002)
+
+
+@pytest.fixture(scope="module", params=[1, 3], ids=["one node", "three nodes"])
+def nodes(request, tmp_path_factory) -> Iterator[list[Daemon]]:
+    """A cluster that the tests of a module share."""
+    secret = tmp_path_factory.mktemp("cluster") / "secret"
+    secret.touch(0o600)
+    secret.write_bytes(subprocess.check_output([os.environ["SPILLGATE"], "secret"]))
+    arguments = ["--cluster-listen", "127.0.0.1:0", "--secret-file", str(secret)] if request.param > 1 else []
+    daemons: list[Daemon] = []
+    try:
+        for i in range(request.param):
+            daemons.append(Daemon("--http", "127.0.0.1:0", "--node-id", f"n{i}", *arguments))
+            if request.param > 1:
+                arguments += ["--seed", re.findall(r'cluster="([^"]+)"', daemons[-1].log)[0]]
+                until("the nodes have met", lambda: all(each.has_met(len(daemons)) for each in daemons))
+        yield daemons
+    finally:
+        for started in daemons:
+            started.die()
+
+
+@pytest.fixture(scope="session")
+def django_client() -> Callable[[str], None]:
+    """Set Django up. The returned function points its throttles at a daemon."""
+    settings.configure(
+        ALLOWED_HOSTS=["testserver"],
+        ROOT_URLCONF="django_urls",
+        REST_FRAMEWORK={
+            "DEFAULT_THROTTLE_CLASSES": [
+                "spillgate.rest_framework.AnonRateThrottle",
+                "spillgate.rest_framework.ScopedRateThrottle",
+            ],
+            "DEFAULT_THROTTLE_RATES": {"anon": "3/min", "narrow": "1/min"},
+            "DEFAULT_AUTHENTICATION_CLASSES": [],
+            "UNAUTHENTICATED_USER": None,
+        },
+    )
+    django.setup()
+    from spillgate.rest_framework import client
+
+    def use(url: str) -> None:
+        settings.SPILLGATE = {"url": url, "timeout": 20}
+        client.cache_clear()
+
+    return use

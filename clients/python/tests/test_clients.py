@@ -51,6 +51,15 @@ def test_charges_a_cost_that_is_known_afterwards_in_full(daemon, client):
     assert not asker.check("api", "ann", cost=0)["allowed"]
 
 
+def test_counts_requests_that_are_denied(daemon, client):
+    spillgate = daemon("--limit", "api=3/h,algorithm=expiring-counter")
+    asker = client(spillgate.url, timeout=5, unavailable="deny")
+    counts = [asker.count("api", "ann", 2) for _ in range(2)]
+    assert [(counted["allowed"], counted["used"]) for counted in counts] == [(True, 2), (False, 4)]
+    spillgate.die()
+    assert asker.count("api", "ann")["reason"] == "unavailable"
+
+
 def test_any_text_is_a_key_of_its_own(daemon, client):
     asker = client(daemon("--limit", "api=1/h").url, timeout=5, unavailable="error")
     long = "x" * 1025

@@ -1,15 +1,16 @@
-"""Tests with the real frameworks. Each app allows 3 requests a minute for each X-Api-Key."""
+"""Tests with the real frameworks. Each app allows 3 requests a year for each X-Api-Key."""
 
 import json
+import time
 
-import django
 import pytest
-from django.conf import settings
+from conftest import until
 from fastapi import FastAPI, Request
 from fastapi.testclient import TestClient
 from flask import Flask, request
 from flask_limiter import Limiter as FlaskLimiter
 from limits import parse
+from limits.errors import StorageError
 from limits.storage import storage_from_string
 from limits.strategies import STRATEGIES
 from slowapi import Limiter, _rate_limit_exceeded_handler
@@ -22,16 +23,17 @@ import spillgate.limits  # noqa: F401 - registers the URI scheme
 TIMEOUT = 0.5
 
 
-def flask_app(address, *, unavailable, strategy):
+def flask_app(address, *, unavailable, strategy, **options):
     app = Flask("app")
     FlaskLimiter(
         lambda: request.headers["X-Api-Key"],
         app=app,
-        default_limits=["3/minute"],
+        default_limits=["3/year"],
         storage_uri=f"spillgate://{address}",
         storage_options={"timeout": TIMEOUT, "unavailable": unavailable},
         strategy=strategy,
         headers_enabled=True,
+        **options,
     )
     app.get("/")(lambda: "ok")
     return app.test_client()
@@ -41,7 +43,7 @@ def fastapi_app(address, *, unavailable, strategy):
     app = FastAPI()
     app.state.limiter = Limiter(
         lambda request: request.headers["X-Api-Key"],
-        default_limits=["3/minute"],
+        default_limits=["3/year"],
         storage_uri=f"spillgate://{address}",
         storage_options={"timeout": TIMEOUT, "unavailable": unavailable},
         strategy=strategy,
@@ -61,7 +63,7 @@ def get(app, key):
     return app.get("/", headers={"X-Api-Key": key})
 
 
-@pytest.mark.parametrize("strategy", ["moving-window", "fixed-window"])
+@pytest.mark.parametrize("strategy", STRATEGIES)
 @pytest.mark.parametrize("make", [flask_app, fastapi_app])
 class TestLimits:
     def test_allows_refuses_and_says_when_to_come_back(self, daemon, make, strategy):
@@ -70,7 +72,7 @@ class TestLimits:
             assert [get(app, key).status_code for _ in range(4)] == [200, 200, 200, 429], key
         refused = get(app, "ann").headers
         assert refused["X-RateLimit-Remaining"] == "0"
-        assert 1 <= int(refused["Retry-After"]) <= 120
+        assert 1 <= int(refused["Retry-After"]) <= 1.1 * parse("3/year").get_expiry()
 
     def test_without_spillgate_lets_through_refuses_or_fails(self, daemon, make, strategy):
         spillgate = daemon()
@@ -90,41 +92,46 @@ class TestLimits:
         assert statuses() == [200, 429, 500]
 
 
-@pytest.mark.parametrize("strategy", ["moving-window", "fixed-window"])
-def test_limits_itself(daemon, strategy):
+@pytest.mark.parametrize("strategy", STRATEGIES)
+def test_flask_deducts_after_the_response_and_follows_unavailable(daemon, strategy):
     spillgate = daemon()
-    storage = storage_from_string(f"spillgate://{spillgate.address}", timeout=TIMEOUT)
-    limiter, limit = STRATEGIES[strategy](storage), parse("5 per 2 hours")
-    assert limiter.hit(limit, "ann", cost=4)
-    assert not limiter.hit(limit, "ann", cost=2)
-    assert limiter.test(limit, "ann")
-    assert not limiter.test(limit, "ann", cost=2)
-    assert limiter.get_window_stats(limit, "ann").remaining == 1
-    assert not limiter.hit(limit, "ann", cost=6)
-    limiter.clear(limit, "ann")
-    assert limiter.hit(limit, "ann", cost=5)
+    options = {"strategy": strategy, "default_limits_deduct_when": lambda _: True, "default_limits_cost": lambda: 2}
+    apps = [flask_app(spillgate.address, unavailable=choice, **options) for choice in ("allow", "deny")]
+    assert [get(app, "ann").status_code for app in apps] == [200, 429]
+    spillgate.die()
+    assert [get(app, "bob").status_code for app in apps] == [200, 429]
+
+
+def test_a_reset_reaches_other_storages_with_the_same_prefix(daemon):
+    uri, limit = f"spillgate://{daemon().address}", parse("1/hour")
+    storages = [storage_from_string(uri, timeout=5, key_prefix=prefix) for prefix in ("shop", "shop", "blog")]
+    first, second, other = map(STRATEGIES["fixed-window"], storages)
+    assert [limiter.hit(limit, "ann") for limiter in (first, second, other)] == [True, False, True]
+    storages[0].reset()
+    until("the reset is noticed", lambda: second.test(limit, "ann"))
+    assert storage_from_string(uri, timeout=5, key_prefix="blog").get(limit.key_for("ann")) == 1
+
+
+def test_a_storage_counts_any_key_and_reports_errors(daemon):
+    spillgate = daemon()
+    uri = f"spillgate://{spillgate.address}"
+    storage = storage_from_string(uri, timeout=5, unavailable="error", wrap_exceptions=True)
+    assert [storage.incr("any", 60, 2), storage.incr("any", 60), storage.get("any")] == [2, 3, 3]
+    assert 0 < storage.get_expiry("any") - time.time() <= 60
     assert storage.check()
     spillgate.die()
     assert not storage.check()
+    with pytest.raises(StorageError):
+        storage.get("any")
+    with pytest.raises(TypeError, match="socket_timeout"):
+        storage_from_string(uri, socket_timeout=1)
+    with pytest.raises(ValueError, match="must be allow"):
+        storage_from_string(uri, unavailable="alow")
 
 
-def test_django_rest_framework(daemon):
+def test_django_rest_framework(daemon, django_client):
     spillgate = daemon()
-    settings.configure(
-        ALLOWED_HOSTS=["testserver"],
-        ROOT_URLCONF="django_urls",
-        SPILLGATE={"url": spillgate.url, "timeout": TIMEOUT},
-        REST_FRAMEWORK={
-            "DEFAULT_THROTTLE_CLASSES": [
-                "spillgate.rest_framework.AnonRateThrottle",
-                "spillgate.rest_framework.ScopedRateThrottle",
-            ],
-            "DEFAULT_THROTTLE_RATES": {"anon": "3/min", "narrow": "1/min"},
-            "DEFAULT_AUTHENTICATION_CLASSES": [],
-            "UNAUTHENTICATED_USER": None,
-        },
-    )
-    django.setup()
+    django_client(spillgate.url)
     from rest_framework.test import APIClient
 
     def statuses(path, times, address):

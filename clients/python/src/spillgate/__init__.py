@@ -2,6 +2,6 @@
 
 from .aio import AsyncClient
 from .client import Client
-from .types import Check, Decision, Decisions, Refund, Rule, SpillgateError
+from .types import Check, Counted, Decision, Decisions, Refund, Rule, SpillgateError
 
-__all__ = ["AsyncClient", "Check", "Client", "Decision", "Decisions", "Refund", "Rule", "SpillgateError"]
+__all__ = ["AsyncClient", "Check", "Client", "Counted", "Decision", "Decisions", "Refund", "Rule", "SpillgateError"]

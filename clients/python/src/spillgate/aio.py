@@ -6,7 +6,7 @@ import re
 from typing import Any, Literal
 
 from .base import Base, answer, body
-from .types import Check, Decision, Decisions, Refund, Rule, SpillgateError
+from .types import Check, Counted, Decision, Decisions, Refund, Rule, SpillgateError
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 MOST_IDLE = 100
@@ -37,6 +37,15 @@ class AsyncClient(Base):
         except SpillgateError as error:
             return self._decide_all(error, checks)
         return decisions
+
+    async def count(self, limit: str | Rule, key: str, cost: int = 1) -> Counted:
+        """Check a request, and count its cost even if it is denied. A cost of 0 only reads the count."""
+        check: Check = {"limit": limit, "key": key, "cost": cost}
+        try:
+            counted: Counted = await self._post("/v1/count", body(check))
+        except SpillgateError as error:
+            return {**self._decide(error, check), "used": 0}
+        return counted
 
     async def charge(self, limit: str | Rule, key: str, cost: int) -> Decision:
         """Take a cost that is known only after the request. Take all of it, even below zero."""

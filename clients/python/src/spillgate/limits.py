@@ -1,88 +1,147 @@
-"""A storage for the package `limits`, which slowapi and Flask-Limiter use.
+"""Storages for the package `limits`, which slowapi and Flask-Limiter use.
 
-After the import of this module, these packages accept `storage_uri="spillgate://127.0.0.1:8470"`.
+After the import of this module, these packages accept `storage_uri="spillgate://127.0.0.1:8470"`. The strategies for
+asyncio take a storage from `async+spillgate://127.0.0.1:8470`.
 """
 
-import time
-from typing import Any
+from typing import Any, TypeVar, cast
 from urllib.parse import urlsplit
 
-from limits.limits import GRANULARITIES
-from limits.storage import MovingWindowSupport, Storage
+from limits import storage
+from limits.aio import storage as aio
 
+from .aio import AsyncClient
 from .client import Client
-from .types import Decision, Rule, SpillgateError
+from .strategies import Steps, Strategies
+from .types import SpillgateError, Unavailable
+
+T = TypeVar("T")
+C = TypeVar("C", Client, AsyncClient)
 
 
-class SpillgateStorage(Storage, MovingWindowSupport):
+class SpillgateStorage(storage.Storage, storage.MovingWindowSupport, storage.SlidingWindowCounterSupport):
     STORAGE_SCHEME = ["spillgate"]
 
     def __init__(self, uri: str, wrap_exceptions: bool = False, **options: Any) -> None:
-        """Accept `spillgate://host:port` or `spillgate:///path/to/socket`, and the options of a Client."""
+        """Accept `spillgate://host:port` or `spillgate:///path/to/socket`, `key_prefix` and a client's options."""
         super().__init__(uri, wrap_exceptions=wrap_exceptions)
-        address = urlsplit(uri)
-        url = f"http://{address.netloc}" if address.netloc else f"unix:{address.path}"
-        self._client = Client(url, **options)
+        self._client, self._strategies = connect(Client, uri, **options)
 
     @property
     def base_exceptions(self) -> type[Exception]:
         return SpillgateError
 
-    # strategy "moving-window"
-
-    def acquire_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
-        return self._take(key, limit, expiry, amount) <= limit
-
-    def get_moving_window(self, key: str, limit: int, expiry: int) -> tuple[float, int]:
-        decision = self._client.check(rule(limit, expiry), key, cost=0)
-        return reset_time(decision) - expiry, used(decision)
-
-    # strategy "fixed-window": does not pass the limit, but its keys end with it
-
-    def incr(self, key: str, expiry: int, amount: int = 1) -> int:
-        return self._take(key, limit_of(key)[0], expiry, amount)
+    def incr(self, key: str, expiry: float, amount: int = 1) -> int:
+        return self._run(self._strategies.incr(key, expiry, amount))
 
     def get(self, key: str) -> int:
-        return used(self._client.check(rule(*limit_of(key)), key, cost=0))
+        return self._run(self._strategies.get(key))
 
     def get_expiry(self, key: str) -> float:
-        return reset_time(self._client.check(rule(*limit_of(key)), key, cost=0))
+        return self._run(self._strategies.get_expiry(key))
+
+    def acquire_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
+        return self._run(self._strategies.acquire_entry(key, limit, expiry, amount))
+
+    def get_moving_window(self, key: str, limit: int, expiry: int) -> tuple[float, int]:
+        return self._run(self._strategies.get_moving_window(key, limit, expiry))
+
+    def acquire_sliding_window_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
+        return self._run(self._strategies.acquire_sliding_window_entry(key, limit, expiry, amount))
+
+    def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
+        return self._run(self._strategies.get_sliding_window(key, expiry))
+
+    def clear_sliding_window(self, key: str, expiry: int) -> None:
+        self._run(self._strategies.clear_sliding_window(key, expiry))
 
     def clear(self, key: str) -> None:
-        self._client.reset(rule(*limit_of(key)), key)
+        self._run(self._strategies.clear(key))
 
     def check(self) -> bool:
-        try:
-            return self._client.check(rule(1, 1), "health", cost=0)["reason"] != "unavailable"
-        except SpillgateError:
-            return False
+        return self._run(self._strategies.check())
 
     def reset(self) -> None:
-        raise NotImplementedError("spillgate resets one key at a time")
+        self._run(self._strategies.reset())
 
-    def _take(self, key: str, limit: int, expiry: int, amount: int) -> int:
-        """Return the number of entries in the window. It is above the limit if these entries were refused."""
-        if amount > limit:
-            return limit + 1  # the daemon would answer with an error
-        decision = self._client.check(rule(limit, expiry), key, cost=amount)
-        return used(decision) if decision["allowed"] else limit + 1
-
-
-def rule(limit: int, seconds: int) -> Rule:
-    return {"name": "limits", "rate": f"{limit}/{seconds}s", "algorithm": "sliding-window"}
-
-
-def limit_of(key: str) -> tuple[int, int]:
-    """Read amount and seconds from a key such as `LIMITER/127.0.0.1/index/10/1/minute`."""
-    amount, multiples, unit = key.rsplit("/", 3)[1:]
-    item = GRANULARITIES[unit](int(amount), int(multiples))
-    return item.amount, item.get_expiry()
+    def _run(self, steps: Steps[T]) -> T:
+        try:
+            call = next(steps)
+            while True:
+                try:
+                    result = call(self._client)
+                except SpillgateError as error:
+                    call = steps.throw(error)
+                else:
+                    call = steps.send(result)
+        except StopIteration as end:
+            return cast(T, end.value)
 
 
-def used(decision: Decision) -> int:
-    return decision["capacity"] - decision["remaining"]
+class AsyncSpillgateStorage(aio.Storage, aio.MovingWindowSupport, aio.SlidingWindowCounterSupport):
+    STORAGE_SCHEME = ["async+spillgate"]
+
+    def __init__(self, uri: str, wrap_exceptions: bool = False, **options: Any) -> None:
+        """Accept what SpillgateStorage does, with the scheme `async+spillgate`."""
+        super().__init__(uri, wrap_exceptions=wrap_exceptions)
+        self._client, self._strategies = connect(AsyncClient, uri, **options)
+
+    @property
+    def base_exceptions(self) -> type[Exception]:
+        return SpillgateError
+
+    async def incr(self, key: str, expiry: float, amount: int = 1) -> int:
+        return await self._run(self._strategies.incr(key, expiry, amount))
+
+    async def get(self, key: str) -> int:
+        return await self._run(self._strategies.get(key))
+
+    async def get_expiry(self, key: str) -> float:
+        return await self._run(self._strategies.get_expiry(key))
+
+    async def acquire_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
+        return await self._run(self._strategies.acquire_entry(key, limit, expiry, amount))
+
+    async def get_moving_window(self, key: str, limit: int, expiry: int) -> tuple[float, int]:
+        return await self._run(self._strategies.get_moving_window(key, limit, expiry))
+
+    async def acquire_sliding_window_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
+        return await self._run(self._strategies.acquire_sliding_window_entry(key, limit, expiry, amount))
+
+    async def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
+        return await self._run(self._strategies.get_sliding_window(key, expiry))
+
+    async def clear_sliding_window(self, key: str, expiry: int) -> None:
+        await self._run(self._strategies.clear_sliding_window(key, expiry))
+
+    async def clear(self, key: str) -> None:
+        await self._run(self._strategies.clear(key))
+
+    async def check(self) -> bool:
+        return await self._run(self._strategies.check())
+
+    async def reset(self) -> None:
+        await self._run(self._strategies.reset())
+
+    async def _run(self, steps: Steps[T]) -> T:
+        try:
+            call = next(steps)
+            while True:
+                try:
+                    result = await call(self._client)
+                except SpillgateError as error:
+                    call = steps.throw(error)
+                else:
+                    call = steps.send(result)
+        except StopIteration as end:
+            return cast(T, end.value)
 
 
-def reset_time(decision: Decision) -> float:
-    """When the next request is allowed, or if it is allowed now, when the window is empty."""
-    return time.time() + (decision["retry_after_ms"] or decision["reset_after_ms"]) / 1000
+def connect(
+    kind: type[C], uri: str, *, key_prefix: str = "", unavailable: Unavailable = "allow", **options: Any
+) -> tuple[C, Strategies]:
+    address = urlsplit(uri)
+    url = f"http://{address.netloc}" if address.netloc else f"unix:{address.path}"
+    # the strategies decide while no daemon answers; a misspelt value is passed on, for the client to refuse
+    client = kind(url, unavailable="error" if unavailable in ("allow", "deny") else unavailable, **options)
+    return client, Strategies(key_prefix, unavailable)

@@ -7,6 +7,7 @@ from django.conf import settings
 from rest_framework import throttling
 
 from .client import Client
+from .windows import window
 
 
 @cache
@@ -21,11 +22,12 @@ class SpillgateThrottle(throttling.SimpleRateThrottle):  # type: ignore[misc]
     retry_after_ms: int | None = None
 
     def allow_request(self, request: Any, view: Any) -> bool:
-        key = self.rate and self.get_cache_key(request, view)
-        if not key:
+        if self.rate is None or (key := self.get_cache_key(request, view)) is None:
             return True
-        rate = f"{self.num_requests}/{self.duration}s"
-        decision = client().check({"name": "django", "rate": rate, "algorithm": "sliding-window"}, key)
+        if self.num_requests < 1:
+            self.retry_after_ms = self.duration * 1000
+            return False
+        decision = client().check(window("django", "sliding-window", self.num_requests, self.duration), str(key))
         self.retry_after_ms = decision["retry_after_ms"]
         return decision["allowed"]
 

@@ -34,6 +34,10 @@ class Decision(TypedDict):
     reason: str | None
 
 
+class Counted(Decision):
+    used: int
+
+
 class Decisions(TypedDict):
     allowed: bool
     results: list[Decision]

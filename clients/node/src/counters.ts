@@ -1,0 +1,112 @@
+import { createHash } from 'node:crypto';
+import { Client, SpillgateError, type ClientOptions, type Limit } from './index.js';
+
+// the daemon's bounds
+const CAPACITY_MAX = 1e12;
+const COST_MAX = 1e9;
+export const WINDOW_MAX = 36_500 * 86_400_000;
+
+/** A count that begins with a key's first request, and expires `window` milliseconds later. */
+export interface Counter {
+  name: string;
+  key: string;
+  /** The count above which the library refuses requests. Undefined if the library does not tell its store. */
+  limit: number | undefined;
+  window: number;
+}
+
+export interface Count {
+  hits: number;
+  /** The milliseconds until the count expires. 0 if the key has none. */
+  ms: number;
+  /** The request is refused only because other nodes did not respond. */
+  isUncertain?: boolean;
+}
+
+/** The counters that all stores use. Their methods throw while no daemon answers; `decide` applies `unavailable`. */
+export class Counters {
+  readonly #client: Client;
+  readonly #unavailable: ClientOptions['unavailable'];
+
+  constructor({ unavailable = 'allow', ...options }: ClientOptions) {
+    // a misspelt value is passed on, for the client to refuse
+    this.#client = new Client({ ...options, unavailable: ['allow', 'deny'].includes(unavailable) ? 'error' : unavailable });
+    this.#unavailable = unavailable;
+  }
+
+  /** Waits for the count of a request that adds `cost`. If no daemon answers, returns one that has the effect of `unavailable`. */
+  async decide({ limit, window }: Counter, cost: number, count: Promise<Count>): Promise<Count> {
+    try {
+      return await count;
+    } catch (error) {
+      if (this.#unavailable === 'error' || !isUnavailable(error)) throw error;
+      if (this.#unavailable === 'allow') return { hits: cost, ms: cost > 0 ? period(window) : 0 };
+      return { hits: Math.min(Math.max(Math.floor(limit ?? Infinity), 0) + 1, Number.MAX_SAFE_INTEGER), ms: 1000 };
+    }
+  }
+
+  /**
+   * Adds to a count, even beyond its limit. The count lacks what other nodes have just added, but the daemon's decision
+   * holds for all nodes. So the result is above the limit if and only if the daemon refuses.
+   */
+  async add(counter: Counter, cost: number): Promise<Count> {
+    const [last, ...others] = pieces(cost);
+    for (const piece of others) await this.#client.count(rule(counter), counter.key, piece);
+    const { allowed, reason, used, reset_after_ms: ms } = await this.#client.count(rule(counter), counter.key, last);
+    const limit = Math.floor(counter.limit ?? 0);
+    if (!(limit >= 1 && limit <= CAPACITY_MAX)) return { hits: used, ms };
+    if (allowed) return { hits: Math.min(used, limit), ms };
+    return { hits: Math.max(used, limit + 1), ms, isUncertain: used <= limit && reason !== 'over_limit' };
+  }
+
+  async get(counter: Counter): Promise<Count> {
+    const { used, reset_after_ms } = await this.#client.count(rule(counter), counter.key, 0);
+    return { hits: used, ms: reset_after_ms };
+  }
+
+  /** Lowers a count, but not below zero. Returns by how much. */
+  async subtract(counter: Counter, cost: number): Promise<number> {
+    let refunded = 0;
+    if (cost === 0) return refunded;
+    for (const piece of pieces(cost)) refunded += (await this.#client.refund(rule(counter), counter.key, piece)).refunded;
+    return refunded;
+  }
+
+  async clear(counter: Counter): Promise<Count> {
+    await this.#client.reset(rule(counter), counter.key);
+    return { hits: 0, ms: 0 };
+  }
+}
+
+export function isUnavailable(error: unknown): boolean {
+  return error instanceof SpillgateError && error.unavailable;
+}
+
+/** A window as a period that the daemon accepts. Throws if it is not a number. */
+export function period(window: number): number {
+  const ms = Math.min(Math.max(Math.ceil(window), 1), WINDOW_MAX);
+  if (Number.isNaN(ms)) throw new TypeError(`the window is ${String(window)}, it must be a number`);
+  return ms;
+}
+
+/**
+ * Nodes report a count at once when it has grown by a twentieth of the capacity. So the capacity for an unknown limit is
+ * 1, which the nodes don't divide among them.
+ */
+function rule({ name, limit, window }: Counter): Limit {
+  const capacity = Number.isNaN(limit) ? CAPACITY_MAX : Math.min(Math.max(Math.floor(limit ?? 1), 1), CAPACITY_MAX);
+  const rate = `${String(capacity)}/${String(period(window))}ms`;
+  return { name: fitting(name), rate, algorithm: 'expiring-counter', ...(limit === undefined && { accuracy: 'gossip' }) };
+}
+
+/** Allows any text as a name. Other characters than the daemon accepts are replaced, and a hash keeps such names apart. */
+function fitting(name: string): string {
+  if (/^[\w.:-]{1,128}$/.test(name)) return name;
+  return `${name.replace(/[^\w.:-]/g, '_').slice(0, 100)}:${createHash('sha256').update(name).digest('hex').slice(0, 16)}`;
+}
+
+/** Splits a cost into those that one request may have. There is at least one. */
+function pieces(cost: number): number[] {
+  const all = Math.min(cost, CAPACITY_MAX + 1);
+  return Array.from({ length: Math.max(Math.ceil(all / COST_MAX), 1) }, (_, i) => Math.min(all - i * COST_MAX, COST_MAX));
+}

@@ -1,0 +1,81 @@
+// Makes the same random calls to a library with its memory store, and to one with spillgate's store at each node.
+import assert from 'node:assert/strict';
+import { setImmediate as tick, setTimeout as sleep } from 'node:timers/promises';
+import { Client } from 'spillgate';
+import { until } from './daemon.mjs';
+
+const SEED = Number(process.env.SEED ?? 1);
+const STEPS = Number(process.env.STEPS ?? 40);
+export const HOUR = 3_600_000;
+export const SHORT = 300;
+
+/** Returns a function that picks one of its arguments. */
+function picker(seed) {
+  let state = seed;
+  return (...choices) => {
+    state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0;
+    return choices[Math.floor(state / 2 ** 32 * choices.length)];
+  };
+}
+
+// The calls of the stores pass through here, so that the test knows which counts to wait for.
+const calls = { open: 0, changed: new Map() };
+const { count } = Client.prototype;
+for (const name of ['count', 'refund', 'reset']) {
+  const method = Client.prototype[name];
+  Client.prototype[name] = async function (limit, key, cost) {
+    if (cost !== 0) calls.changed.set(`${limit.name} ${key}`, [limit, key]);
+    calls.open++;
+    const response = await method.call(this, limit, key, cost).finally(() => calls.open--);
+    // on a busy machine a node can wait in vain for a peer; the count then says what it would have decided
+    return response.reason === 'unconfirmed' ? { ...response, allowed: response.used <= response.capacity } : response;
+  };
+}
+
+/** Waits until all nodes have the same counts and windows. */
+async function settle(clients) {
+  await until('the calls have ended', () => tick().then(() => calls.open === 0));
+  for (const [limit, key] of clients.length > 1 ? calls.changed.values() : []) {
+    await until(`the nodes agree on ${key}`, async () => {
+      const began = Date.now();
+      const [first, ...others] = await Promise.all(clients.map((client) => count.call(client, limit, key, 0)));
+      const isSame = ({ used, reset_after_ms: ms }) => used === first.used && Math.abs(ms - first.reset_after_ms) <= Date.now() - began + 2;
+      return others.every(isSame);
+    });
+  }
+  calls.changed.clear();
+}
+
+/**
+ * `make(options)` starts the library with spillgate's store, or without options with its own. `step(pick)` chooses a call,
+ * and returns its description and a function that makes it. The call's result is compared exactly, except for its `ms`, a
+ * time in multiples of `unit`. With `expires`, the calls pause for that long now and then, so that all windows end.
+ */
+export async function compare(urls, { make, step, unit = 1, expires }) {
+  const options = urls.map((url) => ({ url, timeout: 20_000, unavailable: 'error' }));
+  const [memory, ours] = [await make(), await Promise.all(options.map(make))];
+  const [clients, pick, log] = [options.map((each) => new Client(each)), picker(SEED), []];
+  let [roundBegan, slowest, compared] = [Date.now(), 0, 0];
+  await until(`${STEPS} calls are compared`, async () => {
+    const [[text, call], node, began] = [step(pick), pick(...urls.keys()), Date.now()];
+    const [{ ms: wantedMs, ...wanted }, { ms, ...got }] = [await call(memory), await call(ours[node])];
+    slowest = Math.max(slowest, Date.now() - began);
+    // near a window's end, both results are right
+    const isOver = Date.now() - roundBegan > expires - 20;
+    log.push(`${text} at node ${node}: ${JSON.stringify({ ...got, ms })}`);
+    if (!isOver) {
+      const history = `seed ${SEED}, wanted ${JSON.stringify({ ...wanted, ms: wantedMs })} at the end of\n${log.join('\n')}`;
+      assert.deepEqual(got, wanted, history);
+      assert.ok(ms === wantedMs || Math.abs(ms - wantedMs) <= unit * Math.ceil((2 * slowest + 3) / unit), history);
+      compared++;
+    }
+    await settle(clients);
+    if (expires && (isOver || log.length % 15 === 0)) {
+      await sleep(expires + 20);
+      log.push('all windows have ended');
+      roundBegan = Date.now();
+    }
+    return compared >= STEPS;
+  }, 120_000);
+  clients.forEach((client) => client.close());
+}

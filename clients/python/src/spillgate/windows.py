@@ -1,0 +1,22 @@
+"""The limits of frameworks as rules within the daemon's bounds."""
+
+import math
+
+from .types import Rule
+
+CAPACITY_MAX = 10**12
+COST_MAX = 10**9
+SECONDS_MAX = 36_500 * 86_400
+
+
+def window(name: str, algorithm: str, limit: float, seconds: float) -> Rule:
+    """Return a rule for `limit` tokens in `seconds`. It has at least one token, so the caller refuses a limit of 0."""
+    capacity = int(min(max(limit, 1), CAPACITY_MAX))
+    ms = max(math.ceil(min(seconds, SECONDS_MAX) * 1000), 1)
+    return {"name": name, "rate": f"{capacity}/{ms}ms", "algorithm": algorithm}
+
+
+def pieces(cost: float) -> list[int]:
+    """Split a cost into those that one request may have. There is at least one."""
+    whole = math.ceil(min(cost, CAPACITY_MAX + 1))
+    return [min(whole - start, COST_MAX) for start in range(0, whole, COST_MAX)] or [0]
