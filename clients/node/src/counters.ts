@@ -19,7 +19,7 @@ export interface Count {
   hits: number;
   /** The milliseconds until the count expires. 0 if the key has none. */
   ms: number;
-  /** The request is refused only because other nodes did not respond. */
+  /** The request is refused although the count is within the limit: other nodes did not give their tokens. */
   isUncertain?: boolean;
 }
 
@@ -52,11 +52,11 @@ export class Counters {
   async add(counter: Counter, cost: number): Promise<Count> {
     const [last, ...others] = pieces(cost);
     for (const piece of others) await this.#client.count(rule(counter), counter.key, piece);
-    const { allowed, reason, used, reset_after_ms: ms } = await this.#client.count(rule(counter), counter.key, last);
+    const { allowed, used, reset_after_ms: ms } = await this.#client.count(rule(counter), counter.key, last);
     const limit = Math.floor(counter.limit ?? 0);
     if (!(limit >= 1 && limit <= CAPACITY_MAX)) return { hits: used, ms };
     if (allowed) return { hits: Math.min(used, limit), ms };
-    return { hits: Math.max(used, limit + 1), ms, isUncertain: used <= limit && reason !== 'over_limit' };
+    return { hits: Math.max(used, limit + 1), ms, isUncertain: used <= limit };
   }
 
   async get(counter: Counter): Promise<Count> {
