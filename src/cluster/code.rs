@@ -8,3 +8,4 @@ pub(super) const SELF: VarInt = VarInt::from_u32(2);
 pub(super) const DUPLICATE: VarInt = VarInt::from_u32(3);
 pub(super) const SUPERSEDED: VarInt = VarInt::from_u32(4);
 pub(super) const REFUSED: VarInt = VarInt::from_u32(5);
+pub(super) const UNANSWERED: VarInt = VarInt::from_u32(6);

@@ -17,9 +17,10 @@ use super::error::ClusterError;
 use super::socket::QuietSocket;
 use super::tls::Tls;
 
-/// A connection on which nothing arrives for this time is lost.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// A connection on which nothing arrives for this time is lost. [`super::watchdog`] usually finds that sooner.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(40);
+/// Firewalls and NATs may forget a UDP flow after 30 s.
+const KEEP_ALIVE: Duration = Duration::from_secs(25);
 /// How many streams a peer may have open at once on one connection.
 pub(super) const STREAMS_MAX: u32 = 32;
 /// Holds the messages that many peers send while this process isn't scheduled.
@@ -86,7 +87,7 @@ fn transport() -> TransportConfig {
     transport
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
         .max_concurrent_uni_streams(VarInt::from_u32(STREAMS_MAX))
-        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("5 s fit a QUIC integer of milliseconds")))
+        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("40 s fit a QUIC integer of milliseconds")))
         .keep_alive_interval(Some(KEEP_ALIVE))
         // the first retransmission of a handshake comes after three times this value
         .initial_rtt(Duration::from_millis(100))

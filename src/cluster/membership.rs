@@ -3,26 +3,25 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use chitchat::transport::{Socket, Transport};
-use chitchat::{
-    ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, Deserializable, FailureDetectorConfig, NodeState,
-    Serializable, spawn_chitchat,
-};
+use chitchat::{ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, NodeState, spawn_chitchat};
 use parking_lot::Mutex;
 use spillgate_core::view::ReplicaId;
 use tokio::sync::mpsc;
+use tokio::time::MissedTickBehavior;
 
 use super::agreement::Agreement;
 use super::error::ClusterError;
 use super::mesh::Mesh;
 use super::notice::Notices;
+use super::pacing::FEW_PEERS;
 use super::roster::{Change, Roster};
-use super::session::{MembershipMessage, SessionEvent};
+use super::session::{MembershipMessage, SessionEvent, Tag};
+use super::transport::MeshTransport;
+use super::watchdog::{LOOK_EVERY, Watchdog};
 use super::{Inbox, code};
 
 /// After a silence of this many mean heartbeat intervals, a node counts as dead. With [`SAMPLES`] and a round every 100
@@ -34,13 +33,14 @@ const PHI: f64 = 16.0;
 const SAMPLES: usize = 10;
 /// Chitchat stops spreading news of a dead node after half of this time, and forgets the node after all of it.
 const DEAD_GRACE: Duration = Duration::from_secs(300);
-/// How often this node dials live nodes to which it has no connection.
-const DIAL_INTERVAL: Duration = Duration::from_millis(250);
 const FORGET_INTERVAL: Duration = Duration::from_secs(10);
 /// The chitchat key under which a node publishes the digests of its rules.
 const RULES: &str = "rules";
 /// The chitchat key under which a node publishes the text of [`Cluster::set_notice`](super::Cluster::set_notice).
 const NOTICE: &str = "notice";
+
+/// What the nodes that count as alive have published.
+type Alive = BTreeMap<ChitchatId, NodeState>;
 
 /// Runs membership until the task is aborted. Returns only if chitchat stops.
 pub(super) struct Membership {
@@ -67,7 +67,9 @@ impl Membership {
         let mut live = chitchat.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
         let ended = chitchat.termination_watcher();
         tokio::pin!(ended);
-        let mut missing = tokio::time::interval(DIAL_INTERVAL);
+        let (mut alive, mut watchdog) = (Alive::new(), Watchdog::default());
+        let mut looks = tokio::time::interval(LOOK_EVERY);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut forget = tokio::time::interval(FORGET_INTERVAL);
         loop {
             tokio::select! {
@@ -76,17 +78,20 @@ impl Membership {
                     return ClusterError::MembershipStopped { reason };
                 }
                 Some(event) = events.recv() => self.on_session(event, &chitchat),
-                Ok(()) = live.changed() => {
-                    let alive = self.read_published(&live.borrow_and_update());
-                    self.on_alive(alive);
-                }
+                Ok(()) = live.changed() => self.update_alive(&mut alive, &live.borrow_and_update(), &watchdog),
                 rules = self.agreement.changed() => {
                     chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(RULES, &rules)).await;
                 }
                 notice = self.notices.changed() => {
                     chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(NOTICE, &notice)).await;
                 }
-                _ = missing.tick() => self.dial_missing(),
+                _ = looks.tick() => {
+                    watchdog.look(&self.mesh.registry.all_sessions());
+                    if alive.len() > live.borrow().len() {
+                        self.update_alive(&mut alive, &live.borrow(), &watchdog);
+                    }
+                    self.dial_missing();
+                }
                 _ = forget.tick() => {
                     for replica in self.roster.lock().forget(Instant::now()) {
                         tracing::debug!(%replica, "forgotten");
@@ -122,6 +127,7 @@ impl Membership {
         let now = Instant::now();
         let changes = match event {
             SessionEvent::Connected(replica, address) => {
+                self.mesh.pacing.note_news(now);
                 let changes = self.roster.lock().connected(&replica, address, now);
                 // exchanges membership with the new peer at once; if chitchat has stopped, `run` notices
                 let _ = chitchat.gossip(address);
@@ -138,8 +144,33 @@ impl Membership {
         self.carry_out(changes);
     }
 
+    /// Replaces `alive` by the nodes that chitchat takes for `live`, and those that it only suspects.
+    ///
+    /// In a large cluster heartbeats are rare and irregular, see [`super::pacing`]. A node whose heartbeats stay away is
+    /// probed, and stays alive until its connection is silent too.
+    fn update_alive(&self, alive: &mut Alive, live: &Alive, watchdog: &Watchdog) {
+        let is_paced = self.mesh.peers_up() > FEW_PEERS;
+        let responds = |id: &ChitchatId| {
+            let session = self.mesh.registry.session(&replica(id)).filter(|session| !watchdog.is_silent(session));
+            session.inspect(|session| _ = session.connection.send_datagram(vec![Tag::Probe as u8].into())).is_some()
+        };
+        let before = alive.len();
+        alive.retain(|id, _| live.contains_key(id) || is_paced && responds(id));
+        let mut is_news = alive.len() < before;
+        for (id, state) in live {
+            if alive.get(id).is_none_or(|known| known.max_version() != state.max_version()) {
+                alive.insert(id.clone(), state.clone());
+                is_news = true;
+            }
+        }
+        if is_news {
+            self.mesh.pacing.note_news(Instant::now());
+            self.on_alive(self.read_published(alive));
+        }
+    }
+
     /// Takes in what live nodes publish, and returns these nodes.
-    fn read_published(&self, alive: &BTreeMap<ChitchatId, NodeState>) -> HashMap<ReplicaId, SocketAddr> {
+    fn read_published(&self, alive: &Alive) -> HashMap<ReplicaId, SocketAddr> {
         let others = || alive.iter().filter(|(id, _)| *id.node_id != *self.mesh.hello.node);
         self.agreement.set_published(others().filter_map(|(id, state)| Some((replica(id), state.get(RULES)?))));
         let notices =
@@ -202,63 +233,4 @@ impl Membership {
 
 fn replica(id: &ChitchatId) -> ReplicaId {
     ReplicaId { node: id.node_id.clone(), incarnation: id.generation_id }
-}
-
-/// Makes chitchat use the mesh as its network. The methods are written as the macro `async_trait` would expand them.
-struct MeshTransport {
-    mesh: Arc<Mesh>,
-    /// Moves to the only socket that is opened.
-    inbound: Mutex<Option<mpsc::Receiver<MembershipMessage>>>,
-}
-
-struct MeshSocket {
-    mesh: Arc<Mesh>,
-    inbound: mpsc::Receiver<MembershipMessage>,
-}
-
-type Answer<'a, T> = Pin<Box<dyn Future<Output = anyhow::Result<T>> + Send + 'a>>;
-
-impl Transport for MeshTransport {
-    fn open<'s, 'a>(&'s self, _listen: SocketAddr) -> Answer<'a, Box<dyn Socket>>
-    where
-        's: 'a,
-        Self: 'a,
-    {
-        Box::pin(async move {
-            let inbound = self.inbound.lock().take();
-            let inbound = inbound.ok_or_else(|| anyhow::anyhow!("the mesh carries one membership only"))?;
-            Ok(Box::new(MeshSocket { mesh: self.mesh.clone(), inbound }) as Box<dyn Socket>)
-        })
-    }
-}
-
-impl Socket for MeshSocket {
-    /// Never waits, because chitchat does everything in one loop.
-    fn send<'s, 'a>(&'s mut self, to: SocketAddr, message: ChitchatMessage) -> Answer<'a, ()>
-    where
-        's: 'a,
-        Self: 'a,
-    {
-        self.mesh.send_membership(to, message.serialize_to_vec());
-        Box::pin(std::future::ready(Ok(())))
-    }
-
-    /// Loses no message when the future is dropped, because it only waits on a channel.
-    fn recv<'s, 'a>(&'s mut self) -> Answer<'a, (SocketAddr, ChitchatMessage)>
-    where
-        's: 'a,
-        Self: 'a,
-    {
-        Box::pin(async move {
-            loop {
-                let Some((from, bytes)) = self.inbound.recv().await else {
-                    anyhow::bail!("the mesh has ended");
-                };
-                match ChitchatMessage::deserialize(&mut &bytes[..]) {
-                    Ok(message) => return Ok((from, message)),
-                    Err(error) => tracing::debug!(%from, %error, "membership message dropped"),
-                }
-            }
-        })
-    }
 }

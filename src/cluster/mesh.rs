@@ -17,6 +17,7 @@ use super::dials::Dials;
 use super::hello::{HELLO_BYTES_MAX, Hello, is_reachable};
 use super::log_throttle::LogThrottle;
 use super::names::{Names, SERVER_NAME};
+use super::pacing::Pacing;
 use super::refusal::{HANDSHAKE_TIMEOUT, Refusal, Unreached};
 use super::registry::{Added, Registry};
 use super::roster::Roster;
@@ -47,6 +48,7 @@ pub(super) struct Mesh {
     pub(super) tls: Tls,
     roster: Arc<Mutex<Roster>>,
     pub(super) dials: Dials,
+    pub(super) pacing: Pacing,
     handshakes: Arc<Semaphore>,
     membership_streams: Arc<Semaphore>,
     strangers: LogThrottle,
@@ -80,6 +82,7 @@ impl Mesh {
             events,
             inbox: OnceLock::new(),
             dials: Dials::default(),
+            pacing: Pacing::default(),
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             membership_streams: Arc::new(Semaphore::new(MEMBERSHIP_STREAMS_MAX)),
             strangers: LogThrottle::default(),
@@ -190,11 +193,7 @@ impl Mesh {
         let checked =
             Hello::decode(&bytes).map_err(Refusal::Hello).and_then(|hello| self.check(&connection, hello, own.peers));
         match checked {
-            Ok(hello) => {
-                let (talk, messages) = mpsc::unbounded_channel();
-                tokio::spawn(session::talk(connection.clone(), messages));
-                Ok(Session { peer: hello.replica(), address: hello.address, connection, dialed, talk })
-            }
+            Ok(hello) => Ok(Session::open(hello.replica(), hello.address, connection, dialed)),
             Err(refusal) => {
                 match refusal {
                     Refusal::Myself => connection.close(code::SELF, b"hello refused"),
@@ -211,7 +210,7 @@ impl Mesh {
         }
     }
 
-    fn peers_up(&self) -> usize {
+    pub(super) fn peers_up(&self) -> usize {
         self.roster.lock().peers_up()
     }
 
@@ -301,11 +300,10 @@ impl Mesh {
         }
     }
 
-    /// Queues a message for a peer. Never waits. Without a connection, the message is dropped.
+    /// Queues a message for a peer. Never waits. Without a connection or room in its queue, the message is dropped.
     pub(super) fn send(&self, to: &ReplicaId, bytes: Vec<u8>) {
         if let Some(session) = self.registry.session(to) {
-            // at worst, the message is lost with the connection
-            let _ = session.talk.send(bytes);
+            let _ = session.talk.try_send(bytes);
         }
     }
 

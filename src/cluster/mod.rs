@@ -23,6 +23,7 @@ mod membership;
 mod mesh;
 mod names;
 mod notice;
+mod pacing;
 mod port;
 mod reach;
 mod refusal;
@@ -37,6 +38,8 @@ mod socket;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod transport;
+mod watchdog;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -96,7 +99,7 @@ pub trait Inbox: Send + Sync + 'static {
     /// Another run of the same node took the peer's place, without an announcement from the peer. It never comes back.
     fn peer_lost(&self, peer: &ReplicaId);
     /// A complete message from the peer. Messages arrive in the order in which they were sent. Some may be lost when
-    /// the connection breaks.
+    /// the connection breaks or the sender's queue is full.
     fn message(&self, peer: &ReplicaId, bytes: &[u8]);
     /// A live peer has published this text with [`Cluster::set_notice`]. Each text is reported once.
     fn notice(&self, _peer: &ReplicaId, _text: &str) {}
@@ -282,7 +285,7 @@ impl Cluster {
     }
 
     /// Queues a message for a peer, behind earlier messages. Never waits. The message is dropped if there is no
-    /// connection to the peer, and may be lost if the connection breaks.
+    /// connection to the peer or if its queue is full, and may be lost if the connection breaks.
     pub fn send(&self, to: &ReplicaId, bytes: Vec<u8>) {
         self.shared.mesh.send(to, bytes);
     }

@@ -136,6 +136,11 @@ impl Registry {
         self.read(|peers| peers.by_replica.values().filter_map(|peer| peer.best().cloned()).collect())
     }
 
+    /// Returns all connections.
+    pub(super) fn all_sessions(&self) -> Vec<Session> {
+        self.read(|peers| peers.by_replica.values().flat_map(|peer| peer.sessions.iter().cloned()).collect())
+    }
+
     /// Returns whether there is a connected replica whose messages aren't delivered. Such a replica is about to come
     /// up, or to be refused.
     pub(super) fn has_unheard(&self) -> bool {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use quinn::{Connection, ConnectionError, ReadToEndError, RecvStream};
 use spillgate_core::view::ReplicaId;
 use tokio::io::{AsyncReadExt as _, BufReader};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
 
 use super::{Inbox, code};
@@ -19,6 +19,10 @@ use super::{Inbox, code};
 const UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Queued messages are written together until they have this many bytes.
 const BATCH_BYTES: usize = 64 << 10;
+/// How many messages, and how many settings messages, may wait to be sent. Further ones are dropped. Their senders
+/// notice that and repeat them.
+const QUEUED_MAX: usize = 2048;
+const SETTINGS_QUEUED_MAX: usize = 64;
 /// The largest membership message. Chitchat makes its messages fit into a UDP datagram.
 const MEMBERSHIP_BYTES_MAX: usize = 65_536;
 /// The largest settings message.
@@ -34,10 +38,26 @@ pub(super) struct Session {
     /// Whether this node dialed.
     pub(super) dialed: bool,
     /// Queues messages for the peer, which are sent in order.
-    pub(super) talk: mpsc::UnboundedSender<Vec<u8>>,
+    pub(super) talk: mpsc::Sender<Vec<u8>>,
+    /// Has a permit for each further settings message that may be under way.
+    pub(super) settings: Arc<Semaphore>,
 }
 
 impl Session {
+    /// Starts the task that writes messages to the connection.
+    pub(super) fn open(peer: ReplicaId, address: SocketAddr, connection: Connection, dialed: bool) -> Self {
+        let (sender, messages) = mpsc::channel(QUEUED_MAX);
+        tokio::spawn(talk(connection.clone(), messages));
+        Self {
+            peer,
+            address,
+            connection,
+            dialed,
+            talk: sender,
+            settings: Arc::new(Semaphore::new(SETTINGS_QUEUED_MAX)),
+        }
+    }
+
     pub(super) fn is(&self, other: &Self) -> bool {
         self.connection.stable_id() == other.connection.stable_id()
     }
@@ -73,11 +93,14 @@ pub(super) enum Tag {
     Message = 2,
     Goodbye = 3,
     Settings = 4,
+    /// Only makes QUIC send an acknowledgement.
+    Probe = 5,
 }
 
 impl Tag {
     fn of(byte: u8) -> Option<Self> {
-        [Self::Membership, Self::Message, Self::Goodbye, Self::Settings].into_iter().find(|tag| *tag as u8 == byte)
+        let all = [Self::Membership, Self::Message, Self::Goodbye, Self::Settings, Self::Probe];
+        all.into_iter().find(|tag| *tag as u8 == byte)
     }
 }
 
@@ -97,6 +120,7 @@ async fn read_datagrams(session: &Session, receivers: &Receivers) {
         match Tag::of(*tag) {
             // membership repeats its messages, so a full queue may drop some
             Some(Tag::Membership) => _ = receivers.membership.try_send((session.address, bytes.to_vec())),
+            Some(Tag::Probe) => {}
             _ => tracing::debug!(peer = %session.peer, tag, "datagram of an unknown kind dropped"),
         }
     }
@@ -139,7 +163,7 @@ impl Reader {
             Some(Tag::Goodbye) => {
                 let _ = self.receivers.events.send(SessionEvent::Goodbye(self.session.peer.clone())).await;
             }
-            None => {
+            Some(Tag::Probe) | None => {
                 tracing::debug!(peer = %self.session.peer, tag = tag[0], "stream of an unknown kind refused");
                 let _ = stream.stop(code::REFUSED);
             }
@@ -232,7 +256,7 @@ pub(super) async fn send(session: &Session, tag: Tag, bytes: &[u8]) -> Result<()
 }
 
 /// Writes queued messages to the peer until the connection ends.
-pub(super) async fn talk(connection: Connection, mut messages: mpsc::UnboundedReceiver<Vec<u8>>) {
+async fn talk(connection: Connection, mut messages: mpsc::Receiver<Vec<u8>>) {
     let Some(first) = messages.recv().await else { return };
     let Ok(mut stream) = connection.open_uni().await else { return };
     let mut bytes = vec![Tag::Message as u8];

@@ -27,6 +27,9 @@ impl Cluster {
 }
 
 async fn send(session: Session, bytes: Arc<[u8]>) {
+    let Ok(_permit) = session.settings.try_acquire() else {
+        return tracing::debug!(peer = %session.peer, "settings dropped, because too many are under way");
+    };
     let sent = timeout(SEND_TIMEOUT, session::send(&session, Tag::Settings, &bytes)).await;
     let reason = sent.unwrap_or_else(|_| Err(format!("the peer did not receive them within {SEND_TIMEOUT:?}")));
     if let Err(reason) = reason {

@@ -155,6 +155,20 @@ fn a_crash_is_noticed_and_a_new_run_takes_the_place_of_the_old() {
 }
 
 #[test]
+fn a_crash_is_noticed_in_a_cluster_that_leaves_exchanges_out() {
+    let mut first = Setup::new("first").start();
+    let others: Vec<Node> =
+        (0..=super::pacing::FEW_PEERS + 1).map(|n| Setup::new(&format!("n{n}")).seed(&first).start()).collect();
+    until("all have met", || others.iter().all(|node| node.cluster().shared.mesh.peers_up() == others.len()));
+    let id = first.id();
+    first.crash();
+    others.iter().for_each(|node| node.sees(&Event::Dead(id.clone())));
+    for node in &others {
+        until("the silent connection is closed", || node.cluster().shared.mesh.registry.session(&id).is_none());
+    }
+}
+
+#[test]
 fn a_new_run_before_the_old_one_is_missed_ends_it_too() {
     let a = Setup::new("a").start();
     let mut b = Setup::new("b").seed(&a).start();

@@ -90,8 +90,8 @@ static NODE: &[Key] = &[
     key(
         "snapshot_interval",
         duration(Nanos::from_millis(100), Nanos::from_secs(HOUR)),
-        "How often a snapshot is written to data_dir. If all nodes crash, they forget what was granted since the last \
-         snapshot. A snapshot is also written at shutdown.",
+        "How often a snapshot is written to data_dir, if the counts have changed. If all nodes crash, they forget what \
+         was granted since the last snapshot. A snapshot is also written at shutdown.",
     )
     .defaults_to("\"10s\""),
 ];

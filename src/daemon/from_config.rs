@@ -113,6 +113,7 @@ pub(super) fn open_snapshots(
         driver: driver.clone(),
         keyring,
         every: config.node.snapshot_interval.into(),
+        written: parking_lot::Mutex::default(),
         _claim: claim,
     }
 }

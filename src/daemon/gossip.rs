@@ -64,6 +64,9 @@ pub(super) async fn run(driver: Driver, interval: Nanos, mut stopped: watch::Rec
         loop {
             ticks.tick().await;
             driver.tick();
+            if driver.rest().await {
+                ticks.reset();
+            }
         }
     };
     tokio::select! {
@@ -122,16 +125,19 @@ impl Inbox for Inbound {
 
     fn peer_dead(&self, peer: &ReplicaId) {
         tracing::warn!(%peer, "peer is dead or unreachable");
+        self.history.forget_peer(&peer.node);
         self.driver.peer_dead(peer);
     }
 
     fn peer_left(&self, peer: &ReplicaId) {
         tracing::info!(%peer, "peer has left");
+        self.history.forget_peer(&peer.node);
         self.driver.peer_ended(peer);
     }
 
     fn peer_lost(&self, peer: &ReplicaId) {
         tracing::info!(%peer, "peer is gone: another run of its node takes its place");
+        self.history.forget_peer(&peer.node);
         self.driver.peer_ended(peer);
     }
 

@@ -11,10 +11,10 @@ use crate::driver::Driver;
 
 /// How long a node without seeds waits for others to find it.
 const ALONE_MAX: Duration = Duration::from_secs(1);
-/// How often to check whether the node may grant.
+/// How often to check whether the node may grant. A look costs more in a larger cluster, and is rarer there.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// How often to check whether peers refuse this node.
-const LOOK_LATER: Duration = Duration::from_millis(100);
+const LOOK_LATER: Duration = Duration::from_millis(250);
 
 /// The task that joins the cluster.
 pub(super) struct Join {
@@ -60,7 +60,7 @@ impl Join {
     /// Returns when the node may grant.
     async fn join(&self) {
         let start = Instant::now();
-        let (mut waiting_since, mut has_warned) = (start, false);
+        let (mut waiting_since, mut has_warned, mut was_meeting) = (start, false, true);
         loop {
             if self.cluster.is_refused() {
                 // a peer that accepts this node in the end still needs time to send it the table
@@ -75,7 +75,10 @@ impl Join {
             let is_over = waiting_since.elapsed() >= patience;
             // If no member has a table, this node waits for all that may still come up. Otherwise it would begin with
             // full limits although a node that knows the counts is on its way.
-            self.driver.set_meeting(!is_over && (is_alone || self.cluster.may_gain_peers()));
+            let is_meeting = !is_over && (is_alone || self.cluster.may_gain_peers());
+            if std::mem::replace(&mut was_meeting, is_meeting) != is_meeting {
+                self.driver.set_meeting(is_meeting);
+            }
             let standing = self.driver.node().standing();
             let peers = standing.members.saturating_sub(1);
             if standing.may_grant() {
@@ -93,7 +96,7 @@ impl Join {
                     "this node is not ready yet: it is still copying the cluster's counts, or waits for a member"
                 );
             }
-            sleep(LOOK_EVERY).await;
+            sleep(LOOK_EVERY * (1 + u32::from(peers) / 5)).await;
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use rand::seq::IteratorRandom as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use spillgate_core::limit::Limits;
@@ -14,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use super::definitions::definitions;
 use super::gossip::{News, Traffic};
 use crate::api::ChangeView;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, MemberState};
 use crate::driver::Driver;
 use crate::shutdown::wait_for_shutdown;
 use crate::storage::changed_limits::{Author, Change, ChangedLimits, File, Refused};
@@ -22,6 +23,8 @@ use crate::storage::changed_limits::{Author, Change, ChangedLimits, File, Refuse
 /// How often nodes compare which changes they know. Each change is also sent at once, so this finds those that were
 /// lost.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
+/// With how many peers, chosen at random, a node compares each time.
+const COMPARED_PEERS: usize = 4;
 /// A message between nodes. A later version may add fields.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -161,7 +164,7 @@ impl LiveLimits {
             loop {
                 tokio::select! {
                     Some(news) = heard.recv() => match news {
-                        News::Up(peer) => self.tell_digest(Some(&peer)),
+                        News::Up(peer) => self.tell_digest(&peer),
                         News::Message(peer, bytes) => {
                             let limits = self.clone();
                             let merging = tokio::task::spawn_blocking(move || limits.merge(&peer, &bytes));
@@ -170,7 +173,7 @@ impl LiveLimits {
                             }
                         }
                     },
-                    _ = compare.tick() => self.tell_digest(None),
+                    _ = compare.tick() => self.some_peers().iter().for_each(|peer| self.tell_digest(peer)),
                 }
             }
         };
@@ -180,9 +183,15 @@ impl LiveLimits {
         }
     }
 
-    fn tell_digest(&self, to: Option<&ReplicaId>) {
+    fn some_peers(&self) -> Vec<ReplicaId> {
+        let members = self.cluster.iter().flat_map(Cluster::members);
+        let up = members.filter(|member| member.state == MemberState::Alive).map(|member| member.replica);
+        up.choose_multiple(&mut rand::rng(), COMPARED_PEERS)
+    }
+
+    fn tell_digest(&self, to: &ReplicaId) {
         let digest = Some(self.state.lock().changed.digest());
-        self.send(to, &Message { changes: Vec::new(), digest });
+        self.send(Some(to), &Message { changes: Vec::new(), digest });
     }
 
     fn merge(&self, peer: &ReplicaId, bytes: &[u8]) {

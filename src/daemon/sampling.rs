@@ -23,7 +23,7 @@ pub(super) async fn run(
     let length = INTERVAL.as_nanos() as u64;
     let me = driver.node().replica().node.clone();
     let look = || (driver.now(), driver.node().counts().into_iter().collect::<HashMap<String, Tally>>());
-    let mut before = look();
+    let (mut before, mut was_empty) = (look(), false);
     loop {
         // rounded to the nearest start of an interval, because timers and the clock may differ by a millisecond
         let next = ((before.0.wall + length / 2) / length + 1) * length;
@@ -39,7 +39,8 @@ pub(super) async fn run(
         };
         let ended = ((after.0.wall + length / 2) / length).saturating_sub(1);
         let report = Report::new(ended, after.1.iter().map(rates));
-        if let Some(cluster) = &cluster {
+        let is_repeated = std::mem::replace(&mut was_empty, report.is_empty()) && report.is_empty();
+        if let Some(cluster) = cluster.as_ref().filter(|_| !is_repeated) {
             cluster.set_notice(report.encode(NOTICE_BYTES_MAX));
         }
         history.add_own_report(&me, &report);

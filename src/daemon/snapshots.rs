@@ -4,6 +4,8 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use spillgate_core::node::Origin;
 use tokio::sync::watch;
 
 use crate::driver::Driver;
@@ -16,6 +18,8 @@ pub(super) struct Snapshots {
     pub(super) driver: Driver,
     pub(super) keyring: Keyring,
     pub(super) every: Duration,
+    /// The origin of the table in the last snapshot. `None` if that snapshot is out of date.
+    pub(super) written: Mutex<Option<Origin>>,
     /// Reserves the directory while it is open.
     pub(super) _claim: File,
 }
@@ -32,8 +36,8 @@ impl Snapshots {
         }
     }
 
-    /// Writes a snapshot at regular intervals, and one as soon as the node is stopped. Connections may take a while to
-    /// end, and the process may be killed before they have.
+    /// Writes a snapshot at regular intervals if the table has changed, and as soon as the node is stopped. Connections
+    /// may take a while to end, and the process may be killed before they have.
     pub(super) async fn run(self: Arc<Self>, mut stopped: watch::Receiver<bool>) {
         let mut going_on = true;
         while going_on {
@@ -57,9 +61,14 @@ impl Snapshots {
     fn write_table(&self) {
         let node = self.driver.node();
         let Some(origin) = node.origin() else { return };
+        let mut written = self.written.lock();
+        if !node.take_changed() && written.as_ref() == Some(&origin) && self.file.exists() {
+            return;
+        }
         let head = self.file.identity().with_origin(&origin, self.driver.now().wall, &self.keyring);
         let mut parts = node.saved_parts();
         let is_same_table = || node.origin().is_some_and(|after| after.run == origin.run);
-        self.file.write(&head, std::iter::from_fn(|| parts.next(self.driver.now())), is_same_table);
+        let is_written = self.file.write(&head, std::iter::from_fn(|| parts.next(self.driver.now())), is_same_table);
+        *written = is_written.then_some(origin);
     }
 }

@@ -76,6 +76,9 @@ struct Shared {
     clock: Clock,
     /// Signals work that can't wait for the next tick.
     urgent: Notify,
+    /// Whether the next tick is postponed, and the signal that a request has ended that.
+    is_resting: AtomicBool,
+    woken: Notify,
     /// Whether the node is stopping. It then holds no more answers.
     closing: AtomicBool,
     durations: Durations,
@@ -109,6 +112,8 @@ impl Driver {
             node: Node::new(config, limits),
             clock: Clock::new(),
             urgent: Notify::new(),
+            is_resting: AtomicBool::new(false),
+            woken: Notify::new(),
             closing: AtomicBool::new(false),
             durations: Durations::default(),
             store: OnceLock::new(),
@@ -176,8 +181,16 @@ impl Driver {
         decision
     }
 
-    /// Asks the node's peers for tokens at once, if a request lacks them.
+    /// Must follow each decision. Ends the node's rest, so that a grant is reported in time.
     fn hurry(&self) {
+        if self.0.is_resting.load(Relaxed) && self.0.is_resting.swap(false, Relaxed) {
+            self.0.woken.notify_one();
+        }
+        self.ask_peers_soon();
+    }
+
+    /// Asks the node's peers for tokens at once, if a request lacks them.
+    fn ask_peers_soon(&self) {
         if self.0.node.needs_peers() {
             self.0.urgent.notify_one();
         }
@@ -297,7 +310,7 @@ impl Driver {
     /// [`DecodeError`].
     pub fn receive(&self, from: &ReplicaId, bytes: &[u8]) -> Result<(), DecodeError> {
         let heard = self.0.node.receive(from, bytes, self.now(), &mut &*self.0);
-        self.hurry();
+        self.ask_peers_soon();
         heard
     }
 
@@ -313,6 +326,18 @@ impl Driver {
     pub fn tick(&self) {
         self.0.clock.look();
         self.0.node.tick(self.now(), &mut &*self.0);
+    }
+
+    /// Postpones the next tick for as long as the node allows, or until a request comes. Returns whether a request came.
+    pub async fn rest(&self) -> bool {
+        // first, because a request may come while the node is being asked
+        self.0.is_resting.store(true, Relaxed);
+        let is_woken = match self.0.node.may_rest() {
+            Some(time) => tokio::time::timeout(time.into(), self.0.woken.notified()).await.is_ok(),
+            None => false,
+        };
+        self.0.is_resting.store(false, Relaxed);
+        is_woken
     }
 
     /// Does what can't wait for the next tick, until dropped: asks peers for tokens, and tries waiting requests again

@@ -1,8 +1,9 @@
 //! How much each limit granted and denied in the last minutes, on this node and in the whole cluster.
 //!
-//! All nodes divide time into the same intervals. After each interval, every node sends its peers a report.
+//! All nodes divide time into the same intervals. After each interval, every node sends its peers a report. An empty
+//! report holds until the next one, so that a node without requests sends nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -96,6 +97,12 @@ impl Report {
         Self { interval, limits }
     }
 
+    /// Whether the node had no requests.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.limits.is_empty()
+    }
+
     /// Encodes the report as text for other nodes, with as many limits as fit into `bytes_max`.
     #[must_use]
     pub fn encode(&self, bytes_max: usize) -> String {
@@ -148,14 +155,19 @@ impl Interval {
     }
 }
 
-/// The last intervals by number.
+/// The last intervals.
 #[derive(Debug, Default)]
-pub struct History(Mutex<BTreeMap<u64, Arc<Interval>>>);
+pub struct History {
+    /// The intervals by number.
+    intervals: Mutex<BTreeMap<u64, Arc<Interval>>>,
+    /// The peers whose last report was empty.
+    idle: Mutex<BTreeSet<Arc<str>>>,
+}
 
 impl History {
     /// Adds this node's own report. It also fills in the intervals that were missed since the last one.
     pub fn add_own_report(&self, me: &Arc<str>, report: &Report) {
-        let mut intervals = self.0.lock();
+        let mut intervals = self.intervals.lock();
         let own = |(number, interval): (&u64, &Arc<Interval>)| interval.nodes.contains_key(me).then_some(*number);
         let last = intervals.iter().rev().find_map(own);
         if last.is_some_and(|last| last >= report.interval) {
@@ -166,6 +178,7 @@ impl History {
         for number in last.map_or(report.interval, |last| last + 1).clamp(oldest, report.interval)..=report.interval {
             let interval = Arc::make_mut(intervals.entry(number).or_default());
             interval.add(me, &report.limits);
+            self.idle.lock().iter().for_each(|peer| interval.add(peer, &[]));
             interval.node = report.limits.iter().cloned().collect();
         }
         *intervals = intervals.split_off(&oldest);
@@ -174,7 +187,12 @@ impl History {
     /// Adds the report of a peer. If the peer's clock is wrong and the report's interval is out of range, the report
     /// counts for the newest interval.
     pub fn add_peer_report(&self, peer: &Arc<str>, report: &Report) {
-        let mut intervals = self.0.lock();
+        if report.is_empty() {
+            self.idle.lock().insert(peer.clone());
+        } else {
+            self.forget_peer(peer);
+        }
+        let mut intervals = self.intervals.lock();
         let Some((oldest, newest)) = intervals.keys().next().copied().zip(intervals.keys().next_back().copied()) else {
             return;
         };
@@ -182,11 +200,16 @@ impl History {
         Arc::make_mut(intervals.entry(number).or_default()).add(peer, &report.limits);
     }
 
+    /// Ends the last report of a peer, because the peer is gone.
+    pub fn forget_peer(&self, peer: &str) {
+        self.idle.lock().remove(peer);
+    }
+
     /// The last `n` intervals, or as many as there are, oldest first. The newest one is left out while fewer nodes have
     /// reported it than the one before.
     #[must_use]
     pub fn last(&self, n: usize) -> Vec<Arc<Interval>> {
-        let mut last: Vec<Arc<Interval>> = self.0.lock().values().rev().take(n + 1).cloned().collect();
+        let mut last: Vec<Arc<Interval>> = self.intervals.lock().values().rev().take(n + 1).cloned().collect();
         if last.len() > 1 && last[0].nodes.len() < last[1].nodes.len() {
             last.remove(0);
         }
@@ -215,6 +238,21 @@ mod tests {
     /// The cluster's rate of allowed requests under `limit` in each interval.
     fn allowed(history: &History, limit: &str) -> Vec<f32> {
         history.last(usize::MAX - 1).iter().map(|i| i.cluster.get(limit).map_or(0.0, Rates::allowed)).collect()
+    }
+
+    #[test]
+    fn an_empty_report_holds_until_the_next_report_or_until_its_node_is_gone() {
+        let (history, me, [b, c]) = (History::default(), Arc::from("a"), ["b", "c"].map(Arc::from));
+        for number in 1..=5 {
+            history.add_own_report(&me, &report(number, &[]));
+            match number {
+                1 => [&b, &c].into_iter().for_each(|peer| history.add_peer_report(peer, &report(1, &[]))),
+                2 => history.add_peer_report(&b, &report(2, &[("api", 1)])),
+                3 => history.forget_peer(&c),
+                _ => {}
+            }
+        }
+        assert_eq!(history.last(5).iter().map(|interval| interval.nodes.len()).collect::<Vec<_>>(), [3, 3, 2, 1, 1]);
     }
 
     #[test]
@@ -250,7 +288,7 @@ mod tests {
     fn a_node_that_is_gone_delays_one_interval() {
         let (history, [a, b]) = (History::default(), ["a", "b"].map(Arc::from));
         history.add_own_report(&a, &report(1, &[]));
-        history.add_peer_report(&b, &report(1, &[]));
+        history.add_peer_report(&b, &report(1, &[("api", 1)]));
         let nodes = |number: u64| {
             history.add_own_report(&a, &report(number, &[]));
             history.last(9).iter().map(|interval| interval.nodes.len()).collect::<Vec<_>>()

@@ -53,7 +53,8 @@ def build() -> dict[str, Path]:
 def about(setup: Setup) -> str:
     ours, crab = (run([setup.programs[name], "--version"]).split()[-1] for name in ("spillgate", "throttlecrab"))
     redis = run(["redis-server", "--version"]).split("v=")[1].split()[0]
-    return f"Measured with spillgate {ours}, throttlecrab {crab} and Redis {redis}, on {machine()}."
+    programs = f"spillgate {ours} (profile `{PROFILE}`), throttlecrab {crab} and Redis {redis}"
+    return f"Measured with {programs}, on {machine()}."
 
 
 def main() -> int:
@@ -61,7 +62,7 @@ def main() -> int:
     # so that the `with` blocks end their processes
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     target = PAGE
-    if args.quick or args.no_table or PROFILE != "dist":
+    if args.quick or args.no_table or PROFILE == "dev":
         (page.ROOT / "target/bench/images").mkdir(parents=True, exist_ok=True)
         target = Path(shutil.copy(PAGE, page.ROOT / "target/bench"))
     images = target.parent / "images"

@@ -84,7 +84,7 @@ fn message(items: &[Item]) -> Vec<u8> {
     let (number, wall) = (u64::from(!items.is_empty()), 1_700_000_000_000_000);
     let mut bytes = Vec::new();
     items.iter().for_each(|item| wire::append_item(item, &mut bytes));
-    wire::encode(&Header { number, taken: 1, at: 5, echo: (1, 1), wall, reports }, &bytes)
+    wire::encode(&Header { number, taken: 1, is_probe: false, at: 5, echo: (1, 1), wall, reports }, &bytes)
 }
 
 fn messages() -> Vec<Vec<u8>> {

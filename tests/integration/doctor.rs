@@ -89,7 +89,7 @@ async fn while_a_secret_is_rotated_nobody_is_said_to_have_other_limits() {
     meet(&daemons).await;
     crate::nodes::spend(&daemons[1], "k", 1).await;
     let status = run(&["status", "--addr", &daemons[0].http.to_string()]).await.good();
-    assert!(!status.contains("other rules"), "{status}");
+    assert!(!status.contains("other settings"), "{status}");
     let cluster = daemons[0].get("/v1/cluster").await;
     assert_eq!(
         (&cluster["members"][1]["differing_limits"], &cluster["members"][1]["counts_apart"]),

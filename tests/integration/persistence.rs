@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use crate::command;
 use crate::daemon::{Daemon, Setup, meet, until, write_secret};
 use crate::metrics::sample;
-use crate::nodes::{all_see, exhaust, spend};
+use crate::nodes::{all_see, exhaust, spend, take_one};
 
 /// Both limits hardly refill during a test.
 const DAILY: &str = "[[limit]]\nname = \"api\"\nalgorithm = \"fixed-window\"\nrate = \"100/d\"\naccuracy = \"strict\"\n\
@@ -71,6 +71,23 @@ pub async fn start_again(mut stopped: Vec<Daemon>) -> Vec<Daemon> {
     let mut daemons = starting.join_all().await;
     daemons.sort_by(|a, b| a.name.cmp(&b.name));
     daemons
+}
+
+/// Changes the table, so that the next snapshot is written.
+async fn use_new_key(daemon: &Daemon) {
+    take_one(daemon, &rand::random::<u64>().to_string()).await;
+}
+
+/// Waits for a snapshot with all counts that the node has now.
+async fn wait_for_snapshot(daemon: &Daemon) {
+    let written = async || sample(daemon, "spillgate_snapshots_total{outcome=\"written\"}").await;
+    // the snapshot that is being written may be older
+    let enough = written().await + 2.0;
+    until("a snapshot has all", async || {
+        use_new_key(daemon).await;
+        written().await >= enough
+    })
+    .await;
 }
 
 async fn bucket_level(daemon: &Daemon) -> f64 {
@@ -122,10 +139,7 @@ async fn a_whole_cluster_that_is_killed_keeps_what_its_snapshots_hold() {
     let mut daemons = start_keeping_cluster(&["a", "b", "c"]).await;
     spend_sixty(&daemons).await;
     for daemon in &daemons {
-        let written = async || sample(daemon, "spillgate_snapshots_total{outcome=\"written\"}").await;
-        // the snapshot that is being written may be older than the last grants
-        let enough = written().await + 2.0;
-        until("a snapshot has all", async || written().await >= enough).await;
+        wait_for_snapshot(daemon).await;
     }
     for daemon in &mut daemons {
         daemon.kill().await;
@@ -143,15 +157,8 @@ async fn an_old_snapshot_among_new_ones_takes_nothing_back() {
     spend(&daemons[0], "k", 10).await;
     all_see(&daemons, "k", 90.0).await;
     let old = directory.path().join("old");
-    let kept = async || {
-        let written = sample(&daemons[0], "spillgate_snapshots_total{outcome=\"written\"}").await;
-        until("two more", async || {
-            sample(&daemons[0], "spillgate_snapshots_total{outcome=\"written\"}").await >= written + 2.0
-        })
-        .await;
-        fs::copy(snapshot(&directory, "a"), &old).unwrap();
-    };
-    kept().await;
+    wait_for_snapshot(&daemons[0]).await;
+    fs::copy(snapshot(&directory, "a"), &old).unwrap();
     spend(&daemons[0], "k", 20).await;
     spend(&daemons[1], "k", 30).await;
     all_see(&daemons, "k", 40.0).await;
@@ -318,14 +325,14 @@ async fn a_full_disk_stops_nothing_and_is_told_of_once() {
     until("three have failed", async || {
         assert!(snapshot(&directory, "a").exists(), "the last one stays");
         let _ = std::os::unix::fs::symlink("/dev/full", &partial);
+        use_new_key(&a).await;
         assert_eq!(a.check("other", 0).await["allowed"], true);
         outcome("failed").await >= failed + 3.0
     })
     .await;
     assert!(a.logged("No space left on device") >= 1, "{}", a.log());
     assert_eq!(a.check("k", 60).await["remaining"], 40);
-    let written = outcome("written").await;
-    until("they are written again", async || outcome("written").await >= written + 2.0).await;
+    wait_for_snapshot(&a).await;
     // some may have been written in between
     let (failures, ends) = (a.logged("no snapshot could be written"), a.logged("snapshots are written again"));
     assert!(failures >= 1 && failures == ends, "told of {failures} times, and {ends} times that it is over");
@@ -365,4 +372,22 @@ async fn two_processes_do_not_share_a_data_dir() {
     assert_eq!(a.check("k", 1).await["allowed"], true);
     let nowhere = command::run(&["serve", "--http", "127.0.0.1:0", "--data-dir", "/proc/nowhere"]).await;
     nowhere.assert_fails(3, &["/proc/nowhere", "can't be used"]);
+}
+
+#[tokio::test]
+async fn a_table_that_has_not_changed_is_not_written_again() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let [idle, busy] = ["idle", "busy"].map(|name| Daemon::start(&directory, keeping(&directory, name)));
+    let (idle, busy) = (idle.await, busy.await);
+    let written = async |daemon: &Daemon| sample(daemon, "spillgate_snapshots_total{outcome=\"written\"}").await;
+    until("the first snapshot", async || written(&idle).await >= 1.0).await;
+    // the other node measures the time of ten snapshots
+    until("snapshots of a table that changes", async || {
+        use_new_key(&busy).await;
+        written(&busy).await >= 10.0
+    })
+    .await;
+    assert_eq!(written(&idle).await, 1.0);
+    spend(&idle, "k", 1).await;
+    until("a snapshot after a grant", async || written(&idle).await == 2.0).await;
 }

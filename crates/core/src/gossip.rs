@@ -2,7 +2,7 @@
 
 use crate::time::Nanos;
 
-/// The shortest interval of keep-alives. A node without reports sends one every quarter of `stale_after`, so
+/// The shortest interval of probes. A node that waits for a peer sends one every quarter of `stale_after`, so
 /// `stale_after` must be at least four times this.
 pub const KEEP_ALIVE: Nanos = Nanos::from_millis(50);
 
@@ -11,7 +11,7 @@ pub const KEEP_ALIVE: Nanos = Nanos::from_millis(50);
 pub struct Pace {
     /// The time between two calls of `Node::tick`.
     pub interval: Nanos,
-    /// A peer counts as silent after this long without a message, or after five round trips if that is longer.
+    /// A peer counts as silent after this long without a response, or after five round trips if that is longer.
     pub stale_after: Nanos,
     /// A silent peer is removed after this long, and its share goes to the others.
     pub forget_after: Nanos,

@@ -304,7 +304,7 @@ for = '600ms'
 /// change with the core's decisions and messages, that of `oracle` only with the engine. Replace them only after an
 /// intended change.
 const HASHES: [(&str, &str); 3] =
-    [("oracle", "d71dbad90de9797f"), ("strict", "a92af576da4c35aa"), ("bounded", "b9916e9ab1d05ed7")];
+    [("oracle", "d71dbad90de9797f"), ("strict", "6c6e3fa85f817a19"), ("bounded", "b97fd831b270ed37")];
 
 #[test]
 fn runs_repeat_in_every_profile() {

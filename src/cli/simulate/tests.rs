@@ -90,6 +90,15 @@ fn every_decision_is_traced() {
 }
 
 #[test]
+fn a_swarm_draws_the_same_scenario_with_a_trace() {
+    let run = |more: &[&str]| {
+        let args = [&["--strategy", "strict", "--seed", "7"], more].concat();
+        simulate("[swarm]\nnodes = [2, 3]\nrate_max = 300", &args, |_| {}).1
+    };
+    assert_eq!(run(&["--trace", "$DIR/t.csv"]), run(&[]));
+}
+
+#[test]
 fn all_scenarios_of_a_directory_run_and_tables_are_filled_in() {
     let page = "# mine\n<!-- simulated: questions -->\n<!-- /simulated -->\nrest\n";
     let directory = tempfile::tempdir().unwrap();

@@ -37,7 +37,8 @@ fn beside(path: &Path, plan: &Plan, strategy: &Registered, seed: u64) -> PathBuf
 }
 
 fn run(plan: &Plan, strategy: &Registered, seed: u64, path: &Path) -> std::io::Result<RunResult> {
-    let scenario = &plan.scenario;
+    let drawn = plan.scenario.drawn(seed).map(|drawn| drawn.expect("tests check that every drawn scenario is valid"));
+    let scenario = drawn.as_ref().unwrap_or(&plan.scenario);
     let mut writer = TraceWriter::new(scenario, BufWriter::new(File::create(path)?))?;
     let checkers = checker::all(scenario, strategy.name);
     let options = Options { checkers, observers: vec![Box::new(&mut writer)] };

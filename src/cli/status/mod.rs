@@ -91,7 +91,7 @@ fn members_text(members: &Value) -> String {
 fn differing_text(member: &Value) -> Option<String> {
     let limits = member["differing_limits"].as_array().filter(|limits| !limits.is_empty())?;
     let limits: Vec<String> = limits.iter().map(format_value).collect();
-    Some(format!("{} has other rules for {}", format_value(&member["node"]), limits.join(", ")))
+    Some(format!("{} has other settings for {}", format_value(&member["node"]), limits.join(", ")))
 }
 
 fn keys_text(title: &str, keys: &Value) -> String {
@@ -150,7 +150,7 @@ mod tests {
         });
         let shown = status_text(&status);
         assert!(shown.starts_with("node a, cluster prod, ready, up 5.0 s, version 0.1.0\n"), "{shown}");
-        assert!(shown.contains("\nb has other rules for api, login\n") && !shown.contains("c has other"), "{shown}");
+        assert!(shown.contains("\nb has other settings for api, login\n") && !shown.contains("c has other"), "{shown}");
         for line in [
             vec!["a (this)", "alive", "-", "-", "-", "-", "-"],
             vec!["b", "silent", "10.0.0.2:8471", "1.5 ms", "250 ms", "-2.0 ms", "1 of 90"],

@@ -95,6 +95,12 @@ impl SnapshotFile {
         &self.identity
     }
 
+    /// Whether there is a snapshot on disk.
+    #[must_use]
+    pub fn exists(&self) -> bool {
+        self.directory.join(FILE).is_file()
+    }
+
     fn set_aside(&self, name: &str, why: &str) {
         let from = self.directory.join(FILE);
         let to = self.directory.join(format!("{FILE}.{name}"));
@@ -107,8 +113,14 @@ impl SnapshotFile {
     }
 
     /// Writes a snapshot of these slices. It replaces the last one if `is_valid` returns true after the last slice.
-    /// Failures are counted. The log mentions the first of several failures, and the first success after them.
-    pub fn write(&self, head: &Identity, slices: impl Iterator<Item = Vec<u8>>, is_valid: impl FnOnce() -> bool) {
+    /// Failures are counted. The log mentions the first of several failures, and the first success after them. Returns
+    /// whether it was replaced.
+    pub fn write(
+        &self,
+        head: &Identity,
+        slices: impl Iterator<Item = Vec<u8>>,
+        is_valid: impl FnOnce() -> bool,
+    ) -> bool {
         let mut is_void = false;
         let outcome = replace_file(&self.directory, FILE, |file| {
             let written = file::write_slices(file, head, slices, self.bytes_max)?;
@@ -116,7 +128,7 @@ impl SnapshotFile {
             if is_void { Err(io::Error::other("the table was replaced")) } else { Ok(written) }
         });
         if is_void {
-            return;
+            return false;
         }
         let failed = outcome.is_err();
         let failed_before = self.failing.swap(failed, Relaxed);
@@ -138,6 +150,7 @@ impl SnapshotFile {
                 }
             }
         }
+        !failed
     }
 
     fn log_failure(&self, error: &io::Error) {

@@ -122,7 +122,13 @@ impl Span {
     /// Whether it no longer restricts the next window.
     #[must_use]
     pub fn is_past(self, rule: &Rule, now: Now) -> bool {
-        !self.is_running() && self.end() + period(rule).min(LEEWAY_MAX) <= millis(now)
+        !self.is_running() && self.past_in(rule, now) == Nanos::ZERO
+    }
+
+    /// The time until [`Self::is_past`].
+    #[must_use]
+    pub fn past_in(self, rule: &Rule, now: Now) -> Nanos {
+        Nanos::from_millis((self.end() + period(rule).min(LEEWAY_MAX)).saturating_sub(millis(now)))
     }
 }
 

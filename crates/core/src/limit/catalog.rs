@@ -8,10 +8,22 @@ use bincode::{Decode, Encode};
 use super::limits::Limits;
 use super::rate::Rate;
 use super::rule::{Accuracy, Algorithm, Origin, Rule, RuleSpec};
+use crate::key::fnv;
 use crate::time::Nanos;
 
 /// The index of a limit's tally. Reloads don't change it.
 pub type TallyId = u16;
+
+/// Identifies a limit at all nodes, whatever its rule: a hash of its name and origin.
+pub type LimitId = u64;
+
+impl Rule {
+    /// The id of the rule's limit.
+    #[must_use]
+    pub fn limit_id(&self) -> LimitId {
+        fnv(u64::from(self.origin() == Origin::Inline) << 63, self.limit().bytes())
+    }
+}
 
 /// The tally of all limits that this node has not configured.
 pub const TALLY_OTHER: TallyId = 0;

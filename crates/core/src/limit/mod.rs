@@ -8,7 +8,7 @@ mod rule;
 #[cfg(test)]
 mod tests;
 
-pub use self::catalog::{Catalog, Describe, TALLY_OTHER, TALLY_OTHER_NAME, TallyId, describe};
+pub use self::catalog::{Catalog, Describe, LimitId, TALLY_OTHER, TALLY_OTHER_NAME, TallyId, describe};
 pub use self::fill::Fill;
 pub use self::limits::{Limit, Limits, OverrideSpec};
 pub use self::rate::CAPACITY_MAX;

@@ -3,6 +3,9 @@
 //! Messages are processed once, in order. The transport keeps the order and repeats lost packets, but messages get lost
 //! when a connection breaks. So each message is kept until the peer has confirmed it. It is sent again on a new
 //! connection, or when the peer has received a later message without it.
+//!
+//! A peer is silent if it leaves a message without a response. A message with items always gets one. Otherwise a node
+//! sends probes, see [`Probing`].
 
 use std::collections::VecDeque;
 
@@ -10,11 +13,34 @@ use super::wire::{self, Header, Item, MESSAGE_BYTES, Reports};
 use crate::time::{Instant, Nanos, Now};
 use crate::view::{PeerState, PeerView, ReplicaId};
 
+/// The longest time between two probes of a peer that does not respond.
+const PAUSE_MAX: Nanos = Nanos::SECOND;
+
+/// How often a channel without items sends a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Probing {
+    /// While the peer waits for a response.
+    pub waiting: Nanos,
+    /// While neither side does.
+    pub resting: Nanos,
+}
+
+impl Probing {
+    /// Whether the peer is probed all the time.
+    pub fn is_constant(self) -> bool {
+        self.resting == self.waiting
+    }
+}
+
 /// The messages between this node and one peer.
 #[derive(Debug, Default)]
 pub struct Channel {
     /// When the peer's last message arrived.
     heard: Option<Instant>,
+    /// Since when this node has waited for the next one.
+    awaited: Option<Instant>,
+    /// Whether the peer waits for a message.
+    owes_response: bool,
     /// The shortest recent round trip.
     trip: Option<Nanos>,
     clock_offset: Option<f64>,
@@ -69,6 +95,26 @@ impl Channel {
         self.heard
     }
 
+    /// Since when the peer has left a message without a response.
+    pub const fn awaited(&self) -> Option<Instant> {
+        self.awaited
+    }
+
+    /// Probes the peer until it responds.
+    pub fn probe(&mut self, now: Instant) {
+        self.awaited.get_or_insert(now);
+    }
+
+    /// Whether this node needs a message of the peer.
+    fn is_waiting(&self) -> bool {
+        self.awaited.is_some() || !self.kept.is_empty()
+    }
+
+    /// Whether items wait to be sent.
+    pub fn has_items(&self) -> bool {
+        !self.items.is_empty() || !self.full.is_empty()
+    }
+
     /// Whether a message must not wait for the next tick.
     pub const fn is_due(&self) -> bool {
         self.is_due || self.lost > 0
@@ -79,26 +125,44 @@ impl Channel {
         self.is_due = true;
     }
 
+    /// Responds at once if the link has been at rest. No other message would carry the response soon.
+    pub fn respond_after_rest(&mut self, now: Instant, probing: Probing) {
+        self.is_due |= self.owes_response && now.since(self.sent_at) >= probing.waiting.times(2);
+    }
+
     /// Sends all messages again that the peer has not confirmed.
     pub fn resend(&mut self) {
         self.lost = self.kept.len();
     }
 
-    /// Whether [`Self::next`] has a message: items, a confirmation that is due, or a keep-alive after `idle`.
-    pub fn has_next(&self, now: Instant, idle: Nanos) -> bool {
-        self.is_due
-            || self.lost > 0
-            || !self.items.is_empty()
-            || !self.full.is_empty()
-            || now.since(self.sent_at) >= idle
+    /// Whether [`Self::next`] has a message: items, a response or a probe.
+    pub fn has_next(&self, now: Instant, probing: Probing) -> bool {
+        self.is_due || self.lost > 0 || self.has_items() || now.since(self.sent_at) >= self.pause(probing)
+    }
+
+    /// The time from the last message to the next one without items.
+    fn pause(&self, probing: Probing) -> Nanos {
+        if self.owes_response || probing.is_constant() {
+            return probing.waiting;
+        }
+        // ever more rarely, or probes to many slow peers would slow them down further
+        let oldest = self.kept.front().map(|(_, sent, _)| *sent).into_iter().chain(self.awaited).min();
+        let waited = oldest.map(|since| self.sent_at.since(since).min(PAUSE_MAX).max(probing.waiting.times(4)));
+        waited.map_or(probing.resting, |waited| waited.min(probing.resting))
     }
 
     /// The next message to send.
-    pub fn next(&mut self, reports: Reports, now: Now) -> Vec<u8> {
+    pub fn next(&mut self, reports: Reports, probing: Probing, now: Now) -> Vec<u8> {
         let (echo, came) = self.echo;
         let (at, echo) = (micros(now.at.since_start()), (echo, micros(now.at.since(came))));
-        let header = Header { number: 0, taken: self.taken, at, echo, wall: now.wall / 1000, reports };
-        (self.sent_at, self.is_due) = (now.at, false);
+        let is_probe = self.is_waiting() || self.backlog > 0 || now.at.since(self.sent_at) >= probing.resting;
+        let header = Header { number: 0, taken: self.taken, is_probe, at, echo, wall: now.wall / 1000, reports };
+        if is_probe {
+            // a peer that probes all the time should have sent a message since its last one
+            let expected = if probing.is_constant() { now.at.minus(probing.waiting) } else { now.at };
+            self.probe(expected.max(self.heard.unwrap_or(now.at)));
+        }
+        (self.sent_at, self.is_due, self.owes_response) = (now.at, false, false);
         self.messages.0 += 1;
         if self.lost > 0 {
             self.messages.2 += 1;
@@ -121,7 +185,8 @@ impl Channel {
     /// already were, or because an earlier message is missing.
     pub fn receive(&mut self, header: &Header, now: Now) -> bool {
         self.messages.1 += 1;
-        self.heard = Some(now.at);
+        (self.heard, self.awaited) = (Some(now.at), None);
+        self.owes_response |= header.is_probe || header.number > 0;
         while let Some((.., items)) = self.kept.pop_front_if(|(number, ..)| *number <= header.taken) {
             self.backlog -= items.len();
         }
@@ -152,19 +217,20 @@ impl Channel {
         self.clock_offset = Some(self.clock_offset.map_or(offset, |known| known + (offset - known) / 8.0));
     }
 
-    /// Whether the peer has sent a message recently.
+    /// Whether the peer responds.
     pub fn is_live(&self, now: Instant, stale_after: Nanos) -> bool {
         let patience = stale_after.max(self.trip.unwrap_or_default().times(5));
-        self.heard.is_some_and(|heard| now.since(heard) < patience)
+        self.heard.is_some() && self.awaited.is_none_or(|since| now.since(since) < patience)
     }
 
     /// This process was paused for that time, so it has missed the peer's messages.
     pub fn excuse_silence(&mut self, pause: Nanos) {
-        self.heard = self.heard.map(|heard| heard.plus(pause));
+        self.awaited = self.awaited.map(|since| since.plus(pause));
     }
 
     /// How this node sees the peer.
-    pub fn view(&self, replica: ReplicaId, now: Instant, stale_after: Nanos) -> PeerView {
+    pub fn view(&self, replica: ReplicaId, now: Instant, stale_after: Nanos, probing: Probing) -> PeerView {
+        let unheard_since = |heard| if probing.is_constant() { heard } else { self.awaited.unwrap_or(now) };
         PeerView {
             replica,
             state: match (self.trip.is_some(), self.is_live(now, stale_after)) {
@@ -173,7 +239,7 @@ impl Channel {
                 (true, false) => PeerState::Silent,
             },
             round_trip: self.trip,
-            news_age: self.heard.map(|heard| now.since(heard)),
+            news_age: self.heard.map(|heard| now.since(unheard_since(heard))),
             clock_offset: self.clock_offset,
             frames_sent: self.messages.0,
             frames_received: self.messages.1,
@@ -193,8 +259,8 @@ mod tests {
 
     /// The messages that a channel sends at that time.
     fn sent(channel: &mut Channel, ms: u64) -> Vec<Vec<u8>> {
-        let next =
-            || channel.has_next(at(ms).at, Nanos::from_millis(50)).then(|| channel.next(Reports::default(), at(ms)));
+        let probing = Probing { waiting: Nanos::from_millis(50), resting: Nanos::from_secs(10) };
+        let next = || channel.has_next(at(ms).at, probing).then(|| channel.next(Reports::default(), probing, at(ms)));
         std::iter::from_fn(next).collect()
     }
 
@@ -239,9 +305,12 @@ mod tests {
         let first = queue(&mut to_b, 1);
         (2..10).for_each(|n| _ = queue(&mut to_b, n));
         heard(&mut to_a, &[first], 10);
+        let mut probes = 0;
         for ms in (100..10_000).step_by(100) {
+            to_a.hurry();
             heard(&mut to_b, &sent(&mut to_a, ms), ms);
-            assert_eq!(sent(&mut to_b, ms).len(), 1, "only a keep-alive");
+            probes += sent(&mut to_b, ms).len();
         }
+        assert_eq!((to_b.messages.2, probes), (0, 11), "only probes, and soon only one a second");
     }
 }

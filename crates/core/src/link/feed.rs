@@ -65,6 +65,11 @@ impl Feed {
         self.walks.retain(|(wanted, _)| !matches!(wanted, Wanted::Copy));
     }
 
+    /// Whether the peer's confirmations may allow more to be queued.
+    pub fn is_under_way(&self) -> bool {
+        self.flow != Flow::Complete && self.confirmed.is_some() || !self.walks.is_empty()
+    }
+
     /// Whether all counts that the peer lacks have been queued.
     pub fn is_complete(&self) -> bool {
         self.flow == Flow::Complete && self.walks.is_empty()

@@ -8,13 +8,14 @@ pub mod wire;
 use std::sync::Arc;
 
 use self::channel::Channel;
+pub use self::channel::Probing;
 pub use self::feed::{Feed, Flow, Gap, Wanted};
 use self::names::Names;
 use self::wire::{ITEM_KINDS, Item, KeyItem};
 use crate::counts::{RunId, Runs};
 use crate::key::KeyId;
 use crate::limit::Rule;
-use crate::membership::{List, Membership, Peer, first_run};
+use crate::membership::{Essentials, List, Membership, Peer, first_run};
 use crate::time::Instant;
 use crate::view::ReplicaId;
 
@@ -36,8 +37,8 @@ pub struct Link {
     pub channel: Channel,
     pub names: Names,
     pub feed: Feed,
-    /// The version of this node's status and the list that were last queued.
-    told: (u64, Arc<List>),
+    /// The version of this node's status that was last queued, with its list and its essentials.
+    told: (u64, Arc<List>, Essentials),
 }
 
 impl Link {
@@ -73,6 +74,11 @@ impl Link {
         self.told.0 == membership.version()
     }
 
+    /// Whether the last queued status has the current essentials.
+    pub fn is_told_essentials(&self, membership: &Membership) -> bool {
+        self.has_told() && self.told.2 == membership.essentials()
+    }
+
     /// Whether any status has been queued.
     pub const fn has_told(&self) -> bool {
         self.told.0 > 0
@@ -83,7 +89,7 @@ impl Link {
         let list = membership.list();
         let listing = (!Arc::ptr_eq(list, &self.told.1)).then(|| list.listing(now));
         self.channel.queue(&Item::Status(listing, Box::new(membership.status())));
-        self.told = (membership.version(), Arc::clone(list));
+        self.told = (membership.version(), Arc::clone(list), membership.essentials());
     }
 
     /// Queues an item about a key with this rule. Its slots name their runs as `runs` does.

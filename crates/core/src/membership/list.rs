@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-use crate::slice::share::{Share, WHOLE};
 use crate::time::{Instant, Nanos};
 
 /// Runs that ended this long ago are removed, so that the list does not grow forever.
@@ -171,17 +170,6 @@ impl List {
         self.run(name) == Some(Run::member(number))
     }
 
-    /// The share of a run: an equal part. The first member also gets the remainder of the division.
-    #[must_use]
-    pub fn due_share(&self, name: &str, number: u64) -> Share {
-        if !self.has(name, number) {
-            return 0;
-        }
-        let n = Share::try_from(self.members().count()).unwrap_or(WHOLE).max(1);
-        let is_first = self.members().next().is_some_and(|(first, _)| **first == *name);
-        WHOLE / n + if is_first { WHOLE % n } else { 0 }
-    }
-
     /// Whether the list remembers a run that was ended for its silence.
     #[must_use]
     pub fn has_silent(&self, now: Instant) -> bool {
@@ -250,8 +238,6 @@ mod tests {
             let merged = a.merged(&b, Instant::START);
             prop_assert!(merged.is_same(&b.merged(&a, Instant::START), Instant::START));
             prop_assert!(merged.is_same(&merged.merged(&a, Instant::START), Instant::START));
-            let shares: u64 = merged.members().map(|(name, run)| u64::from(merged.due_share(name, run))).sum();
-            prop_assert!(shares == u64::from(WHOLE) || merged.members().count() == 0);
         }
     }
 

@@ -17,7 +17,7 @@ pub(crate) use self::meeting::Verdict;
 pub(crate) use self::recount::Action;
 pub use self::status::{Stage, Status, TableOf};
 use crate::counts::RunId;
-use crate::slice::share::Share;
+use crate::slice::portion::Portion;
 use crate::time::{Instant, Nanos};
 
 /// Where a node is on its way from a list to slices.
@@ -42,15 +42,18 @@ enum Phase {
 }
 
 /// The state of a node's slices. A new list does not change it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Slices {
     /// It has none.
     None,
     /// They belong to this division, and exchange pieces with those of peers in the same division.
     Open(u64),
-    /// They were closed for a recount that gives the node `share`. They are widened at that instant.
-    Closed { recount: u32, share: Share, widen: Instant },
+    /// They were closed for a recount that gives the node `portion`. They are widened at that instant.
+    Closed { recount: u32, portion: Arc<Portion>, widen: Instant },
 }
+
+/// A node's run, table and division.
+pub(crate) type Essentials = (u64, Option<TableOf>, Option<u64>);
 
 /// Another member.
 #[derive(Clone, Debug)]
@@ -79,6 +82,8 @@ pub(crate) struct Membership {
     divided: Option<Instant>,
     /// When a peer's process last ended, or the node became the only member.
     lost_peer: Option<Instant>,
+    /// When the list last changed.
+    listed: Instant,
     /// Whether some tokens are in no slice.
     wants_recount: bool,
     /// Changes with every change of the list or the status.
@@ -98,6 +103,7 @@ impl Membership {
             own: Status { run, is_meeting: true, patience: recount::PATIENCE.as_millis_ceil(), ..Status::default() },
             divided: None,
             lost_peer: None,
+            listed: Instant::START,
             wants_recount: false,
             version: 1,
         }
@@ -139,6 +145,17 @@ impl Membership {
             Phase::Divided | Phase::Settled => Stage::Divided,
         };
         Status { stage, division: self.division(), ..self.own.clone() }
+    }
+
+    /// What a peer must know of this node's status before it receives further items.
+    pub const fn essentials(&self) -> Essentials {
+        (self.own.run, self.own.table, self.division())
+    }
+
+    /// For how long the list has been the same, if the recount has not come further than its announcement. Until then,
+    /// peers lose nothing but time if they hear of the list later.
+    pub fn announcing_for(&self, now: Instant) -> Option<Nanos> {
+        matches!(self.phase, Phase::Joining | Phase::Changed | Phase::Prepared).then(|| now.since(self.listed))
     }
 
     /// `None` until the node has a table.
@@ -244,7 +261,7 @@ impl Membership {
         if self.peers.is_empty() {
             self.lost_peer = Some(now);
         }
-        self.list = Arc::new(list);
+        (self.list, self.listed) = (Arc::new(list), now);
         if !matches!(self.phase, Phase::Joining | Phase::Left) {
             self.phase = Phase::Changed;
         }

@@ -9,13 +9,20 @@
 //! Every member has closed before any divides, so all divide a level that includes every grant of the old slices. A
 //! closed slice grants at most `1/n` of tokens that are really there, which is no more than it will be given.
 //!
+//! For a small limit, read a node's share of the key in place of `1/n`, see [`Portion`].
+//!
 //! If a member fails between steps 2 and 3, the others would stay closed until it is forgotten. So closed slices are
 //! widened once every member has either closed or lost its patience. A node that has lost its patience begins another
 //! round in place of closing.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use super::{Membership, Peer, Phase, Slices, Stage, TableOf};
 use crate::counts::Progress;
 use crate::key::fnv;
+use crate::limit::LimitId;
+use crate::slice::portion::{Portion, is_small};
 use crate::slice::{Change, Step};
 use crate::time::{Instant, Nanos, Now};
 
@@ -26,7 +33,7 @@ const PATIENCE_MAX: Nanos = Nanos::from_secs(64);
 const RECOUNT_PAUSE: Nanos = Nanos::from_secs(2);
 
 /// What a node has to do.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub enum Action {
     /// Call [`Membership::prepare`].
     Prepare,
@@ -64,10 +71,12 @@ impl Membership {
         Some(action)
     }
 
-    /// Announces the current list. `ended` is the node's digest of the ended runs that not all members may have.
-    pub fn prepare(&mut self, ended: Vec<Progress>, ancestors: Vec<(u64, u64)>) {
+    /// Announces the current list. `ended` is the node's digest of the ended runs that not all members may have. For
+    /// the other arguments, see [`super::Status`].
+    pub fn prepare(&mut self, ended: Vec<Progress>, ancestors: Vec<(u64, u64)>, capacities: Vec<(LimitId, u64)>) {
         debug_assert_eq!(self.phase, Phase::Changed);
         (self.own.ended, self.own.ancestors, self.phase) = (ended, ancestors, Phase::Prepared);
+        self.own.capacities = capacities;
         self.own.recount += 1;
     }
 
@@ -121,18 +130,33 @@ impl Membership {
         let longest = Nanos::from_millis(self.peers.values().map(|peer| peer.status.patience).max().unwrap_or(0));
         // a quarter more, for clocks that differ in speed and for the time that closing takes
         let widen = now.at.plus(longest).plus(Nanos(longest.0 / 4));
-        let (recount, share) = (self.own.recount, self.list.due_share(&self.me, self.own.run));
-        (self.phase, self.slices, self.wants_recount) = (Phase::Ready, Slices::Closed { recount, share, widen }, false);
-        Action::Step(Step { change: Change::Close, share, recount, at: now })
+        let (recount, portion) = (self.own.recount, self.portion());
+        self.slices = Slices::Closed { recount, portion: Arc::clone(&portion), widen };
+        (self.phase, self.wants_recount) = (Phase::Ready, false);
+        Action::Step(Step { change: Change::Close, portion, recount, at: now })
+    }
+
+    /// What the current list gives this node. All members must have prepared it.
+    fn portion(&self) -> Arc<Portion> {
+        let mut largest = BTreeMap::new();
+        let statuses = self.peers.values().map(|peer| &peer.status).chain([&self.own]);
+        for (limit, capacity) in statuses.flat_map(|status| &status.capacities) {
+            largest.entry(*limit).and_modify(|known| *known = *capacity.max(known)).or_insert(*capacity);
+        }
+        largest.retain(|_, capacity| is_small(*capacity, self.members()));
+        let mut names: Vec<Arc<str>> = self.peers.keys().cloned().collect();
+        let own = names.partition_point(|name| *name < self.me);
+        names.insert(own, Arc::clone(&self.me));
+        Arc::new(Portion::new(names, own, largest.into_keys().collect()))
     }
 
     fn widen(&mut self, now: Now) -> Option<Action> {
-        let Slices::Closed { recount, share, widen } = &mut self.slices else { return None };
+        let Slices::Closed { recount, portion, widen } = &mut self.slices else { return None };
         if now.at < *widen {
             return None;
         }
         *widen = Instant::NEVER;
-        Some(Action::Step(Step { change: Change::Widen, share: *share, recount: *recount, at: now }))
+        Some(Action::Step(Step { change: Change::Widen, portion: Arc::clone(portion), recount: *recount, at: now }))
     }
 
     fn divide(&mut self, now: Now) -> Action {
@@ -148,7 +172,6 @@ impl Membership {
         let members = u16::try_from(self.members()).unwrap_or(u16::MAX);
         self.own.table = self.own.table.map(|table| TableOf { members, ..table });
         (self.own.patience, self.own.ended) = (PATIENCE.as_millis_ceil(), Vec::new());
-        let share = self.list.due_share(&self.me, self.own.run);
-        Action::Step(Step { change: Change::Divide, share, recount: self.own.recount, at: now })
+        Action::Step(Step { change: Change::Divide, portion: self.portion(), recount: self.own.recount, at: now })
     }
 }

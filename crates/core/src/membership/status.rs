@@ -3,6 +3,7 @@
 use bincode::{Decode, Encode};
 
 use crate::counts::Progress;
+use crate::limit::LimitId;
 
 /// How far a node has come with its list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -57,6 +58,9 @@ pub struct Status {
     pub ended: Vec<Progress>,
     /// See [`crate::counts::Lineage::ancestors`].
     pub ancestors: Vec<(u64, u64)>,
+    /// The largest capacity that the node knows of each limit that is or was small. The members divide a limit among
+    /// three holders if all its capacities are below their number.
+    pub capacities: Vec<(LimitId, u64)>,
     /// The division that the node's slices belong to. `None` while they are closed, or if it has none.
     pub division: Option<u64>,
 }

@@ -110,7 +110,7 @@ impl Node {
             return Ok(Planned::Decided(decision, tally, enforced));
         }
         let Request { check, id, now, .. } = *request;
-        let place = shard.locate(id, check.limit, check.key, now)?;
+        let place = self.locate(shard, id, check.limit, check.key, now)?;
         let plan = plan(shard, place, request, if check.cost > 0 { *earlier } else { 0 })?;
         *earlier += if plan.result.is_ok() { check.cost } else { 0 };
         Ok(Planned::Entry { plan, enforced: shard.at_touched(place).rule.spec().enforce })
@@ -129,7 +129,7 @@ impl Node {
             Planned::Decided(decision, tally, enforced) => (decision, tally, enforced),
             Planned::Entry { plan, enforced } => {
                 // later checks may have moved the entry, or changed its rule
-                let place = shard.locate(id, check.limit, check.key, now)?;
+                let place = self.locate(shard, id, check.limit, check.key, now)?;
                 let entry = shard.at(place, now);
                 let levels = entry.levels(now);
                 if is_granted || plan.result.is_err() {

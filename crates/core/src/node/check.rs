@@ -12,6 +12,7 @@ use crate::decision::{Check, CheckError, Decision, LimitRef, Reason};
 use crate::key::KeyId;
 use crate::limit::{COST_MAX, KEY_BYTES_MAX, Rule};
 use crate::slice::policy;
+use crate::slice::portion::is_small;
 use crate::table::{Entry, Levels, Shard};
 use crate::time::{Nanos, Now};
 
@@ -75,11 +76,23 @@ impl Node {
                     count(shard, tally, &decision, attempt, enforced);
                     return Ok(decision);
                 }
-                None => shard.locate(id, check.limit, check.key, now)?,
+                None => self.locate(shard, id, check.limit, check.key, now)?,
             },
         };
         let plan = plan(shard, place, &request, 0)?;
         Ok(self.carry_out(shard, &request, plan))
+    }
+
+    /// See [`Shard::locate`]. A smaller rule may leave a debt here while peers still hold tokens.
+    pub(super) fn locate(
+        &self,
+        shard: &mut Shard,
+        id: KeyId,
+        limit: LimitRef<'_>,
+        key: &str,
+        now: Now,
+    ) -> Result<usize, CheckError> {
+        shard.locate_and(id, limit, key, now, |entry| self.cover_debt(entry, now))
     }
 
     /// Decides requests that need no entry: those under a blocked or unlimited rule, and for a key without an entry
@@ -124,10 +137,13 @@ impl Node {
         let delay = if reason.is_none() && cost > 0 { delay(entry, before) } else { Nanos::ZERO };
         if reason == Some(Reason::Unconfirmed) && standing.may_grant() && !standing.is_closed {
             self.request_search(entry, entry.needed(Amount::tokens(cost + plan.earlier), reserved), now.at);
-        } else if reason.is_none() && standing.members > 1 && entry.rule.is_sliced() {
+        } else if reason.is_none() && cost > 0 && standing.members > 1 && entry.rule.is_sliced() {
             let demand = || entry.slice.demand.rate(now.at);
+            // tokens of a small limit that are fetched ahead would be missing at the node of the next request
+            let is_low = policy::is_low(levels.own, entry.capacity(), standing.trip_ms, demand)
+                && !is_small(entry.rule.capacity(), standing.members.into());
             // if requests queue here, tokens from peers shorten the queue
-            let is_low = delay > Nanos::ZERO || policy::is_low(levels.own, entry.capacity(), standing.trip_ms, demand);
+            let is_low = is_low || delay > Nanos::ZERO;
             if is_low && !standing.is_closed && entry.search().may_begin(now.at) {
                 self.request_search(entry, Amount::ZERO, now.at);
             }
@@ -185,7 +201,7 @@ impl Node {
             let decision = refused.copied().unwrap_or(Decision { allowed: true, reason: None, ..fixed(rule, cost) });
             return Ok((decision, decision.remaining.cast_signed()));
         }
-        let place = shard.locate(id, limit, key, now)?;
+        let place = self.locate(&mut shard, id, limit, key, now)?;
         let levels = shard.at(place, now).levels(now);
         shard.grant(place, cost, Amount::tokens(cost), levels, now);
         let entry = shard.at(place, now);

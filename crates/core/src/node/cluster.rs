@@ -1,5 +1,6 @@
 //! What a node knows of the other nodes. It is all behind one lock, which checks never take.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::NodeConfig;
@@ -8,15 +9,25 @@ use crate::amount::Amount;
 use crate::counts::{Lineage, RunIndex, Runs};
 use crate::gossip::Pace;
 use crate::key::KeyId;
-use crate::limit::Rule;
-use crate::link::Link;
+use crate::limit::{LimitId, Rule};
 use crate::link::wire::{KeyItem, Refund, Reports};
+use crate::link::{Link, Probing};
 use crate::membership::{Membership, Peer};
 use crate::time::{Instant, Nanos, Now};
 use crate::view::{PeerView, ReplicaId};
 
 /// While a node leaves, it waits this long for a silent peer.
 const LEAVING_PATIENCE: Nanos = Nanos::SECOND;
+/// In a cluster of up to this many members, all probe each other all the time. So they notice a silence at once.
+const WATCHED_MEMBERS_MAX: usize = 5;
+/// In a larger cluster, a node at rest sends one probe in this time, to each peer in turn. The membership protocol
+/// usually finds a silent peer sooner.
+const PROBE_EVERY: Nanos = Nanos::from_millis(200);
+/// In a larger cluster, a node announces a list once it has stayed the same for this long for each member. When many
+/// nodes start at once, every node would otherwise send every intermediate list to every other.
+const CALM_PER_MEMBER: Nanos = Nanos::from_millis(5);
+/// How often a node probes a process that is dead and no member. Most never come back.
+const PROBE_GONE_EVERY: Nanos = Nanos::from_secs(5);
 
 /// The state of a node that is not about single keys.
 #[derive(Debug)]
@@ -36,6 +47,8 @@ pub(super) struct Cluster {
     pub joining: Option<Joining>,
     /// Refunds that have yet to reach the slices.
     pub refunds: Vec<Passing>,
+    /// The capacities of limits that searches have noticed, see `small.rs`.
+    pub capacities: BTreeMap<LimitId, u64>,
     pub service: Service,
     /// Whether the slices have changed since the waiting requests were last retried.
     pub must_retry: bool,
@@ -79,8 +92,10 @@ pub(super) struct Timers {
     pub slow_report: Instant,
     pub full_report: Instant,
     pub returned: Instant,
-    /// Which shard is swept next, and when one was last swept.
-    pub sweep: (usize, Instant),
+    /// When the last sweep began.
+    pub swept: Instant,
+    /// The shard that a sweep under way has reached, and how many of its entries are left.
+    pub sweep: Option<(usize, Option<usize>)>,
 }
 
 impl Cluster {
@@ -98,6 +113,7 @@ impl Cluster {
             lineage: Lineage::default(),
             joining: config.clustered.then(Joining::default),
             refunds: Vec::new(),
+            capacities: BTreeMap::new(),
             service: Service::Serving,
             must_retry: false,
             timers: Timers::default(),
@@ -128,8 +144,8 @@ impl Cluster {
 
     /// Whether the peer may still respond. A short silence does not rule that out.
     pub fn expects(&self, link: &Link, now: Instant) -> bool {
-        let heard = link.channel.heard().unwrap_or(link.made);
-        self.is_live(link, now) || !link.is_dead && now.since(heard) < LEAVING_PATIENCE
+        let since = link.channel.awaited().unwrap_or(now);
+        self.is_live(link, now) || !link.is_dead && now.since(since) < LEAVING_PATIENCE
     }
 
     /// The members that are not silent, with the indices of their links.
@@ -141,7 +157,9 @@ impl Cluster {
     /// Members that can exchange pieces with this node now, as indices of links.
     pub fn partners(&self, now: Instant) -> Vec<usize> {
         let partners = self.live_members(now).filter(|(_, peer)| self.membership.shares_division_with(peer));
-        partners.map(|(place, _)| place).collect()
+        // a peer that confirms nothing would make its queue grow
+        let has_room = |place: &usize| self.links[*place].channel.backlog() < 2 * self.backlog_max();
+        partners.map(|(place, _)| place).filter(has_room).collect()
     }
 
     /// The next of these links in the order of names, as in a ring.
@@ -173,7 +191,11 @@ impl Cluster {
     /// Queues this node's status for the peers that lack it. A silent peer that is not a member may be gone for good,
     /// so it only receives the last one, when it is heard again.
     pub fn tell(&mut self, now: Instant) {
-        for link in self.links.iter_mut().filter(|link| !link.is_told(&self.membership)) {
+        let (membership, members) = (&self.membership, self.membership.members());
+        let is_calm = |time| members <= WATCHED_MEMBERS_MAX || time >= CALM_PER_MEMBER.times(members as u64);
+        let may_wait = !membership.announcing_for(now).is_none_or(is_calm);
+        let is_due = |link: &&mut Link| !(link.is_told(membership) || may_wait && link.is_told_essentials(membership));
+        for link in self.links.iter_mut().filter(is_due) {
             let is_live = link.channel.is_live(now, self.pace.stale_after);
             if is_live || !link.has_told() || link.peer(&self.membership).is_some() {
                 link.tell(&self.membership, now);
@@ -181,7 +203,7 @@ impl Cluster {
         }
     }
 
-    /// Passes all queued messages and the keep-alives that are due to `send`.
+    /// Passes all queued messages and the probes that are due to `send`.
     pub fn send_all(&mut self, now: Now, send: impl FnMut(&ReplicaId, Vec<u8>)) {
         self.send(|_| true, now, send);
     }
@@ -192,13 +214,38 @@ impl Cluster {
     }
 
     fn send(&mut self, is_wanted: impl Fn(&Link) -> bool, now: Now, mut send: impl FnMut(&ReplicaId, Vec<u8>)) {
-        let idle = Nanos(self.pace.stale_after.0 / 4);
         for place in 0..self.links.len() {
-            let is_wanted = is_wanted(&self.links[place]);
-            while is_wanted && self.links[place].channel.has_next(now.at, idle) {
+            if !is_wanted(&self.links[place]) {
+                continue;
+            }
+            let gone = Probing { waiting: PROBE_GONE_EVERY, resting: PROBE_GONE_EVERY };
+            let probing = if self.is_gone(&self.links[place]) { gone } else { self.probing() };
+            while self.links[place].channel.has_next(now.at, probing) {
                 let reports = self.reports_for(&self.links[place]);
                 let link = &mut self.links[place];
-                send(&link.replica, link.channel.next(reports, now));
+                send(&link.replica, link.channel.next(reports, probing, now));
+            }
+        }
+    }
+
+    /// Whether the process behind a link has probably ended.
+    fn is_gone(&self, link: &Link) -> bool {
+        link.is_dead && link.peer(&self.membership).is_none()
+    }
+
+    /// How often peers are probed.
+    pub fn probing(&self) -> Probing {
+        let (waiting, members) = (Nanos(self.pace.stale_after.0 / 4), self.membership.members());
+        let in_turn = PROBE_EVERY.times(members as u64).max(waiting.times(2));
+        Probing { waiting, resting: if members <= WATCHED_MEMBERS_MAX { waiting } else { in_turn } }
+    }
+
+    /// Counts the members as heard that owe this node no response, unless all are probed all the time.
+    pub fn hear_resting(&mut self, now: Instant) {
+        if !self.probing().is_constant() {
+            let is_answered = |link: &&Link| link.channel.heard().is_some() && link.channel.awaited().is_none();
+            for link in self.links.iter().filter(is_answered) {
+                self.membership.hear(&link.replica.node, link.run, now);
             }
         }
     }
@@ -218,7 +265,7 @@ impl Cluster {
         };
         let view = |link: &Link| PeerView {
             item_kinds: link.item_kinds,
-            ..link.channel.view(link.replica.clone(), now, stale_after)
+            ..link.channel.view(link.replica.clone(), now, stale_after, self.probing())
         };
         let mut views: Vec<PeerView> = self.links.iter().filter(is_there).map(view).collect();
         let me = self.membership.run_id().node;

@@ -3,11 +3,15 @@
 use super::Standing;
 use crate::amount::Amount;
 use crate::decision::Reason;
-use crate::limit::{Algorithm, OnPartition};
+use crate::limit::{Algorithm, OnPartition, Rule};
 use crate::slice::policy;
+use crate::slice::portion::is_small;
 use crate::slice::share::part_of;
 use crate::table::{Entry, Levels};
 use crate::time::{Nanos, Now};
+
+/// The most millionths of a token that a slice and its pieces lose to rounding.
+const ROUNDING_MAX: i64 = 2;
 
 /// Returns how much of the cost this node's slice pays, or why the request is refused. The request must leave
 /// `reserved` tokens.
@@ -62,6 +66,11 @@ fn decide_beyond_slice(
     if !rule.is_sliced() || standing.members <= 1 && !standing.is_recounting {
         return Err(Reason::OverLimit);
     }
+    // every slice is rounded down, so the last token of a quota may lack a little for each member
+    let rounding = Amount::from_millionths(ROUNDING_MAX * i64::from(standing.members));
+    if (rule.is_slow() || rule.algorithm().windowed()) && (levels.own + rounding).covers(amount) {
+        return Ok(levels.own.min(need));
+    }
     if standing.has_dead && rule.spec().on_partition == OnPartition::Continue && levels.total >= amount {
         // the rest are tokens that silent peers should hold
         return Ok(levels.own.clamp(Amount::ZERO, need));
@@ -70,7 +79,7 @@ fn decide_beyond_slice(
     let waited = search.open > 0 && now.at.since(search.began) >= rule.spec().confirm_wait;
     // a peer that may have tokens does not respond
     let is_unanswered = waited || is_over && standing.silent > 0;
-    if is_unanswered && standing.has_share && levels.own - amount >= -policy::overdraft(rule, standing.members) {
+    if is_unanswered && standing.has_share && levels.own - amount >= -overdraft(rule, levels, standing) {
         return Ok(need);
     }
     Err(match is_over {
@@ -79,6 +88,18 @@ fn decide_beyond_slice(
         true if !standing.is_recounting || !levels.total.covers(need) => Reason::OverLimit,
         _ => Reason::Unconfirmed,
     })
+}
+
+/// How far this node's slice may go into debt now.
+fn overdraft(rule: &Rule, levels: Levels, standing: Standing) -> Amount {
+    let is_small = is_small(rule.capacity(), standing.members.into());
+    match (standing.is_closed, is_small) {
+        // a recount moves the debts of a small limit to its holders, and the other nodes must not add to them
+        (is_closed, true) if is_closed || !levels.total.covers(Amount::ZERO) => Amount::ZERO,
+        // the division adds a part of the peers' debts
+        (true, _) => policy::overdraft(rule, standing.members).scaled(1, standing.members.max(1).into()),
+        (false, _) => policy::overdraft(rule, standing.members),
+    }
 }
 
 /// How long a request that is granted at this `level` has to be delayed. Zero except for a leaky bucket.

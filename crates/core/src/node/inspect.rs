@@ -29,8 +29,9 @@ impl Node {
         let is_fixed = limit.rule(&shard.catalog, key)?.rate().is_fixed();
         let Some(known) = shard.place(id) else { return Ok(None) };
         let place = if is_fixed { known } else { shard.locate(id, limit, key, now)? };
-        let usual = shard.usual_share();
+        let portion = Arc::clone(shard.portion());
         let entry = shard.at(place, now);
+        let usual = portion.share(id, &entry.rule);
         let (rule, share) = (&entry.rule, if entry.rule.is_sliced() { entry.slice.share() } else { WHOLE });
         Ok(Some(Explanation {
             algorithm: rule.algorithm().as_str(),
@@ -108,7 +109,7 @@ impl Node {
             Accuracy::Strict => 0.0,
             Accuracy::Bounded { .. } => {
                 // `members` includes those that have just left, because their debt may still count
-                policy::overdraft(rule, members).as_f64() * f64::from(members)
+                policy::overshoot_max(rule, members).as_f64()
             }
             Accuracy::Gossip => f64::INFINITY,
         }

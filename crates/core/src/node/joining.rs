@@ -15,7 +15,7 @@ use crate::limit::Rule;
 use crate::link::wire::{Copied, CopyHead, Item};
 use crate::link::{Feed, Link, Wanted};
 use crate::membership::{List, TableOf};
-use crate::slice::{Change, Step};
+use crate::slice::Step;
 use crate::table::{Entry, Timing, Urgency};
 use crate::time::Now;
 
@@ -158,7 +158,11 @@ impl Node {
             let run = cluster.runs.index(&of.run);
             cluster.runs.advance(crdts::Dot::new(run, of.complete));
         }
-        if addition != Addition::Slots && joining.saved > 0 {
+        if addition == Addition::Both && !earlier.digest.is_empty() {
+            // Its counts have come as slots, and so must those of its cluster's other nodes. As usage, they would count
+            // twice.
+            cluster.lineage.include(earlier.lineage.ancestors.iter().copied());
+        } else if addition != Addition::Slots && joining.saved > 0 {
             cluster.lineage.include_table(&earlier.lineage, joining.saved);
         }
         true
@@ -184,7 +188,8 @@ impl Node {
         for count in counts {
             cluster.runs.note(count.slot.run, count.slot.report);
             if entry.follow_reset(count.reset, cluster.reset_stage(), now) {
-                entry.count(&count, &earlier.rule, cluster.runs.complete(count.slot.run), Timing::Open, now);
+                let complete = cluster.runs.complete(count.slot.run);
+                entry.count(&count, &earlier.rule, complete, Timing::Open, self.standing().members, now);
             }
         }
         entry.take_unreported(&earlier, now);
@@ -195,7 +200,7 @@ impl Node {
     pub(super) fn rejoin(&self, cluster: &mut Cluster, list: &List, saved: u64, now: Now) {
         // the next run passes the counts of this one on
         let had_table = cluster.membership.table().is_some();
-        self.take_step(cluster, Step { change: Change::Divide, share: 0, recount: 0, at: now });
+        self.take_step(cluster, &Step::uniform(0, now));
         self.report(cluster, Urgency::Regular, now);
         let joining = cluster.joining.get_or_insert_default();
         if had_table {

@@ -23,6 +23,7 @@ impl Node {
         let place = cluster.meet(peer, now.at);
         cluster.links[place].is_dead = false;
         cluster.links[place].channel.resend();
+        cluster.links[place].channel.hurry();
         self.finish_call(cluster, now, outbox);
     }
 
@@ -31,6 +32,8 @@ impl Node {
         let mut cluster = self.cluster.lock();
         if let Some(place) = cluster.place(peer) {
             cluster.links[place].is_dead = true;
+            cluster.links[place].channel.probe(now.at);
+            cluster.links[place].channel.hurry();
         }
         self.publish(&cluster, now.at);
     }
@@ -102,8 +105,8 @@ impl Node {
         loop {
             let is_synced = cluster.membership.preparation().is_some() && self.feed_all(cluster, now);
             match cluster.membership.advance(is_synced, now) {
-                Some(Action::Prepare) => prepare(cluster, now.at),
-                Some(Action::Step(step)) => self.take_step(cluster, step),
+                Some(Action::Prepare) => self.prepare(cluster, now.at),
+                Some(Action::Step(step)) => self.take_step(cluster, &step),
                 Some(Action::Settle) => {
                     let list = cluster.membership.list();
                     // a run that was ended for its silence may come back, and needs all slots to tell what is new
@@ -127,9 +130,13 @@ impl Node {
     }
 
     /// Applies a step of a recount to all shards.
-    pub(super) fn take_step(&self, cluster: &mut Cluster, step: Step) {
+    pub(super) fn take_step(&self, cluster: &mut Cluster, step: &Step) {
         cluster.must_retry = true;
         let is_closing = step.change == Change::Close;
+        if is_closing {
+            // a closed slice has a smaller overdraft
+            self.publish(cluster, step.at.at);
+        }
         for shard in &self.shards {
             let mut shard = shard.0.lock();
             if is_closing {
@@ -137,7 +144,7 @@ impl Node {
                 cluster.report_shard(&mut shard, Urgency::Regular, step.at);
                 shard.needs_recount = false;
             }
-            shard.take_step(step);
+            shard.take_step(step.clone());
         }
         if is_closing {
             cluster.end_report();
@@ -170,14 +177,15 @@ impl Node {
         self.heard_all.store(membership.heard_all().since_start().0, Relaxed);
         (before.is_guest, before.is_recounting) != (standing.is_guest, standing.is_recounting)
     }
-}
 
-/// Announces the current list, with the digest of the ended runs that not all members may have.
-fn prepare(cluster: &mut Cluster, now: Instant) {
-    let list = cluster.membership.list();
-    let open = cluster.runs.progress(now).filter(|of| of.forgotten_in.is_none());
-    let ended = open.filter(|of| !list.has(&of.run.node, of.run.number)).collect();
-    cluster.membership.prepare(ended, cluster.lineage.ancestors.clone());
+    /// Announces the current list, with the digest of the ended runs that not all members may have.
+    fn prepare(&self, cluster: &mut Cluster, now: Instant) {
+        let list = cluster.membership.list();
+        let open = cluster.runs.progress(now).filter(|of| of.forgotten_in.is_none());
+        let ended = open.filter(|of| !list.has(&of.run.node, of.run.number)).collect();
+        let capacities = cluster.announced_capacities(&self.catalog.read());
+        cluster.membership.prepare(ended, cluster.lineage.ancestors.clone(), capacities);
+    }
 }
 
 /// Whether only silent members hold up the recount, and all others know of this node.

@@ -17,6 +17,7 @@ mod refund;
 mod report;
 mod response;
 mod search;
+mod small;
 mod snapshots;
 mod standing;
 mod store;
@@ -53,7 +54,7 @@ pub struct NodeConfig {
     pub hash_key: [u8; 16],
     /// The most keys in the table.
     pub max_keys: usize,
-    /// The most shards. A small table has fewer.
+    /// The number of shards for a table of usual size. A small table has fewer, and a very large one more.
     pub shards_max: usize,
     /// Whether the node has peers. Then it grants nothing until it has joined them, or has begun a cluster.
     pub clustered: bool,
@@ -161,7 +162,7 @@ pub struct Node {
     /// Until when `standing` is valid without another tick, in nanoseconds since the start. After a long pause, the
     /// other members may have ended this run.
     valid_until: AtomicU64,
-    /// When the member that has been silent the longest sent its last message, on the same clock.
+    /// Up to when all members have been heard, on the same clock.
     heard_all: AtomicU64,
     waiting: Mutex<Waiting>,
     catalog: RwLock<Arc<Catalog>>,
@@ -174,6 +175,10 @@ pub struct Node {
 /// The least capacity of a shard, in keys. With smaller shards, an uneven distribution would evict keys long before the
 /// table is full.
 const SHARD_KEYS_MIN: usize = 256;
+/// The largest capacity of a shard. Work on all its keys then locks it for a few milliseconds at most.
+const SHARD_KEYS_MAX: usize = 16_384;
+/// The most shards that a large `max_keys` causes. Every tick locks each of them.
+const SHARDS_MAX: usize = 1024;
 
 impl Node {
     /// A node with these limits and an empty table.
@@ -181,6 +186,7 @@ impl Node {
     pub fn new(config: NodeConfig, limits: Limits) -> Self {
         let catalog = Arc::new(Catalog::new(limits));
         let shards = (config.max_keys / SHARD_KEYS_MIN).clamp(1, config.shards_max.max(1));
+        let shards = shards.max((config.max_keys / SHARD_KEYS_MAX).min(SHARDS_MAX));
         // rounded down, so that the sum stays within `max_keys`
         let keys = config.max_keys / shards;
         let shard = |_| Padded(Mutex::new(Shard::new(Arc::clone(&catalog), keys, config.clustered)));
@@ -237,7 +243,7 @@ impl Node {
         Standing { has_share: standing.has_share && is_valid, is_guest: standing.is_guest && is_valid, ..standing }
     }
 
-    /// When the member that has been silent the longest sent its last message.
+    /// Up to when all members have been heard.
     fn heard_all(&self) -> Instant {
         Instant::after_start(Nanos(self.heard_all.load(Relaxed)))
     }
@@ -255,6 +261,7 @@ impl Node {
             *catalog = Arc::new(catalog.replaced(limits));
             Arc::clone(&catalog)
         };
+        self.cluster.lock().capacities.clear();
         for shard in &self.shards {
             // a smaller limit may leave a debt here while peers still hold tokens
             shard.0.lock().set_catalog(Arc::clone(&catalog), now, |entry| self.cover_debt(entry, now));

@@ -61,8 +61,10 @@ impl Node {
                 cluster.links[place].channel.hurry();
             }
         }
+        let probing = cluster.probing();
+        cluster.links[place].channel.respond_after_rest(now.at, probing);
         cluster.take_reports(place, header.reports, now);
-        let is_busy = !cluster.membership.is_settled() || !cluster.links[place].feed.is_complete();
+        let is_busy = cluster.links[place].feed.is_under_way();
         if is_news || is_busy || !cluster.refunds.is_empty() || cluster.service == Service::Leaving {
             self.finish_call(cluster, now, outbox);
         } else {
@@ -220,7 +222,14 @@ impl Node {
         let entry = shard.entry_for(key, rule, now);
         let before = entry.levels(now).total;
         if entry.follow_reset(count.reset, cluster.reset_stage(), now) {
-            entry.count(&count, rule, complete, closed.map_or(Timing::Open, Timing::PeerClosed), now);
+            entry.count(
+                &count,
+                rule,
+                complete,
+                closed.map_or(Timing::Open, Timing::PeerClosed),
+                self.standing().members,
+                now,
+            );
         }
         // a peer that is back may pay a debt that a central store has left
         self.cover_debt(entry, now);

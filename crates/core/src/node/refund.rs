@@ -134,7 +134,7 @@ impl Cluster {
 
 /// Counts up to `most` tokens of a refund, and returns how many were missing.
 fn count(shard: &mut Shard, place: usize, refund: &mut Refund, most: u64, now: Now) -> u64 {
-    let timing = shard.timing();
+    let timing = shard.timing(place);
     let entry = shard.at(place, now);
     let key = entry.key;
     let counted = entry.count_refund(most.min(refund.uncounted), timing, now);

@@ -4,14 +4,15 @@ use super::Node;
 use super::cluster::Cluster;
 use crate::counts::{Count, Progress, Slot};
 use crate::link::wire::{Copied, Item, KeyItem, SLOTS_MAX};
-use crate::link::{Flow, Gap, Wanted};
+use crate::link::{Flow, Gap, Link, Wanted};
 use crate::membership::Stage;
 use crate::table::{Entry, Reporter, Shard, Urgency};
 use crate::time::{Instant, Now};
 
-/// Reports are not queued for a peer that has left this many bytes unconfirmed. It catches up from the table later.
-const BACKLOG_MAX: usize = 16 << 20;
-/// The same limit for a silent peer.
+/// Reports are not queued for a peer that has left its part of this many bytes unconfirmed. It catches up from the table
+/// later.
+const BACKLOGS_MAX: usize = 32 << 20;
+/// The limit for a silent peer.
 const SILENT_BACKLOG_MAX: usize = 256 << 10;
 /// A walk through the table pauses while this many bytes are unconfirmed.
 const WALK_BACKLOG_MAX: usize = 1 << 20;
@@ -28,13 +29,8 @@ impl Node {
         if cluster.membership.table().is_none() {
             return;
         }
-        for link in cluster.links.iter_mut().filter(|link| link.feed.flow != Flow::Stopped) {
-            let is_live = link.channel.is_live(now.at, cluster.pace.stale_after);
-            let is_member = link.peer(&cluster.membership).is_some();
-            if !is_member || link.channel.backlog() > if is_live { BACKLOG_MAX } else { SILENT_BACKLOG_MAX } {
-                link.feed.stop();
-            }
-        }
+        let has_ended = |link: &&mut Link| link.feed.flow != Flow::Stopped && link.peer(&cluster.membership).is_none();
+        cluster.links.iter_mut().filter(has_ended).for_each(|link| link.feed.stop());
         self.shards.iter().for_each(|shard| cluster.report_shard(&mut shard.0.lock(), urgency, now));
         cluster.end_report();
         let last = cluster.runs.complete(cluster.own);
@@ -89,11 +85,23 @@ impl Node {
 }
 
 impl Cluster {
+    /// The unconfirmed bytes up to which a peer gets reports.
+    pub(super) fn backlog_max(&self) -> usize {
+        (BACKLOGS_MAX / self.membership.members()).max(2 * WALK_BACKLOG_MAX)
+    }
+
     /// Adds the counts of a shard to the next report. [`Self::end_report`] must follow.
     pub(super) fn report_shard(&mut self, shard: &mut Shard, urgency: Urgency, now: Now) {
         let mut keys = shard.news.take(urgency).peekable();
         if keys.peek().is_none() {
             return;
+        }
+        let most = self.backlog_max();
+        for link in &mut self.links {
+            let is_live = link.channel.is_live(now.at, self.pace.stale_after);
+            if link.channel.backlog() > if is_live { most } else { SILENT_BACKLOG_MAX } {
+                link.feed.stop();
+            }
         }
         let (report, heard) = (self.runs.complete(self.own) + 1, self.membership.heard_all());
         self.runs.note(self.own, report);

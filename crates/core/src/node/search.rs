@@ -11,9 +11,13 @@ use crate::limit::Rule;
 use crate::link::Link;
 use crate::link::wire::{KeyItem, Piece};
 use crate::slice::policy::{self, Ask, Giver};
+use crate::slice::portion::Portion;
 use crate::slice::share::{Share, WHOLE, part_of, share_for};
 use crate::table::Entry;
 use crate::time::{Instant, Nanos, Now};
+
+/// How many of the nodes that have last granted under a key of a small limit are asked together with its holders.
+const LAST_GRANTORS: usize = 5;
 
 impl Node {
     /// Whether a request lacks tokens that peers may have. The caller must then call [`Self::ask_peers`] at once.
@@ -32,9 +36,11 @@ impl Node {
         let mut over = Vec::new();
         for key in wanted {
             let mut shard = self.shard(key).lock();
+            let (portion, catalog) = (Arc::clone(shard.portion()), Arc::clone(&shard.catalog));
             let Some(entry) = shard.find(key, now) else { continue };
-            (entry.search_mut().is_due, entry.search_mut().began) = (false, now.at);
-            if !cluster.ask_some(entry, &partners, now) {
+            cluster.notice_capacity(&entry.rule, &portion, &catalog);
+            entry.search_mut().begin(now.at);
+            if !cluster.ask_likely(entry, &portion, &partners, now) && !cluster.ask_some(entry, &partners, now) {
                 over.push(key);
             }
         }
@@ -86,19 +92,42 @@ impl Cluster {
             (search.need, search.seen) = (Amount::ZERO, None);
             self.end_search(entry, self.longest_trip(0..self.links.len()), now.at);
         } else {
+            if std::mem::take(&mut search.is_narrow) {
+                (search.asked, search.left, search.has_grown) = (0, Amount::ZERO, false);
+            }
             self.ask_some(entry, &self.partners(now.at), now);
         }
     }
 
+    /// Begins the search for a key of a small limit. Its tokens are most likely at its holders, or at the nodes that
+    /// have borrowed them. Returns false if there is no such peer to ask.
+    fn ask_likely(&mut self, entry: &mut Entry, portion: &Portion, partners: &[usize], now: Now) -> bool {
+        let mut names = portion.holders(entry.key, &entry.rule);
+        if names.is_empty() {
+            return false;
+        }
+        let mut slots: Vec<_> = entry.slots().iter().filter(|slot| slot.run != self.own).collect();
+        slots.sort_by_key(|slot| std::cmp::Reverse(slot.changed));
+        names.extend(slots.iter().filter_map(|slot| self.runs.id(slot.run)).map(|run| &*run.node).take(LAST_GRANTORS));
+        let places = self.among(partners, &names);
+        entry.search_mut().is_narrow = !places.is_empty();
+        self.ask(entry, &places, now);
+        !places.is_empty()
+    }
+
+    /// Those of the links whose nodes have one of these names.
+    pub(super) fn among(&self, places: &[usize], names: &[&str]) -> Vec<usize> {
+        places.iter().copied().filter(|place| names.contains(&&*self.links[*place].replica.node)).collect()
+    }
+
     /// Asks the next peers of a search. If none is left, ends the search and returns false.
     fn ask_some(&mut self, entry: &mut Entry, partners: &[usize], now: Now) -> bool {
-        let (key, rule, share) = (entry.key, Arc::clone(&entry.rule), entry.slice.share());
-        let (demand, level) = (entry.slice.demand.rate(now.at), entry.levels(now).own);
+        let (key, whole, level) = (entry.key, entry.rule.whole(), entry.levels(now).own);
         let (search, trip) = (entry.search_mut(), self.longest_trip(partners.iter().copied()));
         if usize::from(search.asked) >= partners.len() && std::mem::take(&mut search.has_grown) {
             (search.asked, search.left) = (0, Amount::ZERO);
         }
-        let each = rule.whole().as_f64() / (partners.len() + 1) as f64;
+        let each = whole.as_f64() / (partners.len() + 1) as f64;
         let batch = search.batch(partners.len(), trip, ((search.need - level).as_f64() / each) as usize);
         if batch == 0 {
             // a silent member may hold tokens, and so may no member during a recount
@@ -110,15 +139,24 @@ impl Cluster {
         }
         // searches for different keys begin with different peers
         let first = (key.0 as usize).wrapping_add(usize::from(search.turn)).wrapping_add(usize::from(search.asked));
+        let places: Vec<usize> = (0..batch).map(|i| partners[first.wrapping_add(i) % partners.len()]).collect();
+        self.ask(entry, &places, now);
+        true
+    }
+
+    /// Asks these peers for what the entry's search needs.
+    fn ask(&mut self, entry: &mut Entry, places: &[usize], now: Now) {
+        let (key, rule, share) = (entry.key, Arc::clone(&entry.rule), entry.slice.share());
+        let (demand, level) = (entry.slice.demand.rate(now.at), entry.levels(now).own);
+        let search = entry.search_mut();
         // the need includes a debt, unless refill covers it soon
         let held = if level < Amount::ZERO { (level + policy::soon(&rule, share)).min(Amount::ZERO) } else { level };
         let need = (search.need - held).max(Amount::ZERO);
-        for place in (0..batch).map(|i| partners[first.wrapping_add(i) % partners.len()]) {
-            self.queue(place, key, &rule, KeyItem::Ask { demand: demand as f32, share, need });
+        for place in places {
+            self.queue(*place, key, &rule, KeyItem::Ask { demand: demand as f32, share, need });
         }
-        let batch = u16::try_from(batch).unwrap_or(u16::MAX);
+        let batch = u16::try_from(places.len()).unwrap_or(u16::MAX);
         (search.asked, search.open) = (search.asked.saturating_add(batch), batch);
-        true
     }
 
     pub(super) fn end_search(&self, entry: &mut Entry, trip: Nanos, now: Instant) {
@@ -128,7 +166,7 @@ impl Cluster {
     }
 
     /// Gives back a borrowed share that this node does not need, beyond its `usual` one. The `next` member receives it,
-    /// and passes it on until a member has less than its own share. Returns false if this node must try again later.
+    /// and passes it on until a member has less than its own share. Returns false if this node must try again soon.
     pub(super) fn pass_on(&mut self, entry: &mut Entry, usual: Share, next: Option<usize>, now: Now) -> bool {
         let (rule, share) = (Arc::clone(&entry.rule), entry.slice.share());
         if share <= usual {
@@ -136,7 +174,10 @@ impl Cluster {
         }
         let (level, total) = (entry.slice.level(&rule, now), entry.levels(now).total);
         let used = policy::to_keep(&rule, share, level, &entry.slice.demand, self.membership.members(), now.at);
-        let Some(place) = next.filter(|_| used < share && entry.search().is_idle()) else { return false };
+        let Some(place) = next.filter(|_| used < share && entry.search().is_idle()) else {
+            // a sweep is soon enough for a share that is kept for long
+            return policy::return_after(&rule, self.membership.members()) > Nanos::SECOND;
+        };
         let (share, tokens) = if rule.algorithm().windowed() && !level.covers(entry.slice.capacity(&rule)) {
             // Used tokens of a window stay here until the window ends. This node keeps its own part of what is left and
             // passes on the rest, which would be out of reach while it is silent.
@@ -164,7 +205,9 @@ pub(super) fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, now: Now)
     // of two nodes that search for the same last tokens, one must give its own to the other
     let is_far = entry.wait_for(Amount::TOKEN, now) > policy::FAR_TOKEN.max(trip.times(8));
     let gives_last = is_far && policy::rank(key, me) < policy::rank(key, &link.replica.node);
-    let (demand, ended) = (entry.slice.demand.recent(now.at), entry.slice.demand.ended(now.at));
+    // demand has not ended while a request waits for this node's search
+    let ended = if is_short && !entry.search().is_idle() { 0.0 } else { entry.slice.demand.ended(now.at) };
+    let demand = entry.slice.demand.recent(now.at);
     let own = Giver { demand, ended, share: entry.slice.share(), level, trip, is_short, gives_last };
     match policy::to_give(&entry.rule, &own, &ask) {
         (0, _) => KeyItem::Nothing { left: level },

@@ -86,6 +86,12 @@ impl Node {
         cluster.joining.is_none().then(|| Origin { hash_key, lineage: cluster.lineage.clone(), run })
     }
 
+    /// Returns whether a level may have changed since the last call, other than by the passing of time.
+    #[must_use]
+    pub fn take_changed(&self) -> bool {
+        self.shards.iter().filter(|shard| std::mem::take(&mut shard.0.lock().has_changed)).count() > 0
+    }
+
     /// Encodes the table for a snapshot.
     #[must_use]
     pub const fn saved_parts(&self) -> SavedParts<'_> {

@@ -5,6 +5,7 @@
 
 mod demand;
 pub mod policy;
+pub(crate) mod portion;
 mod search;
 pub mod share;
 mod steps;

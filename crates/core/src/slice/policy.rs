@@ -65,6 +65,12 @@ pub fn overdraft(rule: &Rule, members: u16) -> Amount {
     }
 }
 
+/// The overdrafts of all members together.
+#[must_use]
+pub fn overshoot_max(rule: &Rule, members: u16) -> Amount {
+    overdraft(rule, members).scaled(members.max(1).into(), 1)
+}
+
 /// How much of a borrowed share a node keeps: what its demand needs, and nothing after a while without requests.
 #[must_use]
 pub fn to_keep(rule: &Rule, share: Share, level: Amount, demand: &Demand, members: usize, now: Instant) -> Share {

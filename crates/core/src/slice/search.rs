@@ -8,6 +8,8 @@ const PAUSE_MIN: Nanos = Nanos::from_millis(5);
 pub(super) const PAUSE_MAX: Nanos = Nanos::from_millis(320);
 /// Tokens in transit have usually arrived after this time.
 const UNDER_WAY: Nanos = Nanos::from_millis(40);
+/// For how long after its pause the result of a failed search is compared with that of the next.
+const SEEN_FOR: Nanos = Nanos::SECOND;
 /// The shortest round trip that is assumed.
 const TRIP_MIN: Nanos = Nanos(100_000);
 /// From this round trip on, a search asks many peers at once.
@@ -29,6 +31,8 @@ pub struct Search {
     pub turn: u16,
     /// Whether a search has been requested and has not begun.
     pub is_due: bool,
+    /// Whether it has only asked the likely holders of a small limit's tokens so far.
+    pub is_narrow: bool,
     /// Whether it has found any tokens.
     pub found: bool,
     /// The largest request that waits for it.
@@ -101,6 +105,13 @@ impl Search {
         left.min(least.max(usize::from(self.asked) + more))
     }
 
+    /// Begins the search that was requested.
+    pub fn begin(&mut self, now: Instant) {
+        (self.is_due, self.began) = (false, now);
+        // what a search has seen long ago says nothing about the tokens that are in transit now
+        self.seen = self.seen.filter(|_| now.since(self.next) < SEEN_FOR);
+    }
+
     /// Forgets what earlier searches have found, so that the next one may begin at once.
     pub fn forget_results(&mut self) {
         (self.next, self.pause, self.seen) = (Instant::START, Nanos::ZERO, None);
@@ -109,7 +120,7 @@ impl Search {
 
     /// Ends the search. The pause until the next one grows with each failure, up to `longest`.
     pub fn end(&mut self, now: Instant, trip: Nanos, longest: Nanos) {
-        (self.left, self.has_grown) = (Amount::ZERO, false);
+        (self.left, self.has_grown, self.is_narrow) = (Amount::ZERO, false, false);
         self.lacked = self.need > Amount::ZERO;
         self.pause = match (self.found, self.lacked) {
             (true, _) => Nanos::ZERO,

@@ -3,10 +3,13 @@
 //! No step walks the table. An entry remembers how many steps it has taken, and takes the others when it is next
 //! touched, before anything else is applied to it.
 
+use std::sync::Arc;
+
+use super::portion::Portion;
 use super::share::Share;
 use crate::time::Now;
 
-/// What a step does to every slice.
+/// What a step does to every slice. `share` is what the step's portion has of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Keeps only the part `share` of its share and of its tokens. Until the division, a slice then grants no more than
@@ -19,14 +22,21 @@ pub enum Change {
 }
 
 /// A step of a recount.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Step {
     pub change: Change,
-    /// The share that the recount's list gives this node.
-    pub share: Share,
+    /// What the recount gives this node.
+    pub portion: Arc<Portion>,
     /// The number of the recount at this node.
     pub recount: u32,
     pub at: Now,
+}
+
+impl Step {
+    /// A division without a recount, which gives the node `share` of every key.
+    pub fn uniform(share: Share, at: Now) -> Self {
+        Self { change: Change::Divide, portion: Arc::new(Portion::uniform(share)), recount: 0, at }
+    }
 }
 
 /// The last division, and the steps since.
@@ -43,9 +53,8 @@ impl Steps {
     pub const MISSED_MAX: u8 = 128;
 
     /// For a node that has `share` of every key.
-    pub const fn new(share: Share) -> Self {
-        let at = Now::at(crate::time::Nanos::ZERO);
-        Self { division: Step { change: Change::Divide, share, recount: 0, at }, since: Vec::new(), taken: 0 }
+    pub fn new(share: Share) -> Self {
+        Self { division: Step::uniform(share, Now::at(crate::time::Nanos::ZERO)), since: Vec::new(), taken: 0 }
     }
 
     pub fn push(&mut self, step: Step) {

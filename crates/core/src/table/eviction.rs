@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::entry::Entry;
-use crate::key::{KeyId, fnv};
-use crate::limit::{Origin, Rule};
+use crate::key::KeyId;
+use crate::limit::{LimitId, Rule};
 use crate::time::Now;
 
 /// How many keys of a limit are compared.
@@ -18,25 +18,21 @@ const SAMPLES_MAX: usize = 64;
 /// What a shard needs to evict entries.
 #[derive(Debug, Default)]
 pub(super) struct Eviction {
-    /// The number of keys of each limit, by a hash of its name.
-    keys: BTreeMap<u64, usize>,
+    /// The number of keys of each limit.
+    keys: BTreeMap<LimitId, usize>,
     /// The state of the random number generator.
     dice: u64,
     /// A bit for the hash of each evicted key whose share had moved. Empty if there is none.
     moved: Vec<u8>,
 }
 
-fn limit_of(rule: &Rule) -> u64 {
-    fnv(u64::from(rule.origin() == Origin::Inline) << 63, rule.limit().bytes())
-}
-
 impl Eviction {
     pub fn note_added(&mut self, rule: &Rule) {
-        *self.keys.entry(limit_of(rule)).or_default() += 1;
+        *self.keys.entry(rule.limit_id()).or_default() += 1;
     }
 
     pub fn note_removed(&mut self, rule: &Rule) {
-        let limit = limit_of(rule);
+        let limit = rule.limit_id();
         match self.keys.get_mut(&limit) {
             Some(keys) if *keys > 1 => *keys -= 1,
             _ => _ = self.keys.remove(&limit),
@@ -56,7 +52,7 @@ impl Eviction {
             if is_usual(entry) && entry.is_full(now) && entry.is_answered() && !entry.was_reset(now) {
                 return at;
             }
-            let keys = self.keys.get(&limit_of(&entry.rule)).copied().unwrap_or(0);
+            let keys = self.keys.get(&entry.rule.limit_id()).copied().unwrap_or(0);
             let rank = (keys, is_usual(entry), entry.levels(now).total.as_f64() / entry.rule.whole().as_f64());
             if rank > best {
                 (best, place) = (rank, at);

@@ -6,6 +6,7 @@ mod entry;
 mod eviction;
 mod index;
 mod news;
+mod sweep;
 mod tallies;
 mod upkeep;
 
@@ -16,11 +17,13 @@ use self::entries::Entries;
 pub use self::entry::{Copied, Denial, Entry, Levels, Reporter, Timing};
 use self::eviction::Eviction;
 pub use self::news::{News, Urgency};
+pub use self::sweep::Sweep;
 pub use self::tallies::{Tallies, Tally};
 use crate::amount::Amount;
 use crate::decision::{CheckError, LimitRef};
 use crate::key::KeyId;
 use crate::limit::{Catalog, Rule};
+use crate::slice::portion::Portion;
 use crate::slice::share::{Share, WHOLE};
 use crate::slice::{Change, Step, Steps};
 use crate::time::Now;
@@ -35,6 +38,8 @@ pub struct Shard {
     pub tallies: Tallies,
     /// Whether the node has peers.
     clustered: bool,
+    /// Whether a level may have changed since this was last reset.
+    pub has_changed: bool,
     entries: Entries,
     steps: Steps,
     /// Keys with counts to report to peers.
@@ -45,6 +50,10 @@ pub struct Shard {
     eviction: Eviction,
     /// The value of [`crate::counts::Runs::folds`] at the last sweep.
     folds: u32,
+    /// Whether the sweep under way folds slots.
+    must_fold: bool,
+    /// Whether a step has made all entries due.
+    has_woken_all: bool,
     /// The rules.
     pub catalog: Arc<Catalog>,
     /// The number of evicted entries that held information.
@@ -59,6 +68,7 @@ impl Shard {
         Self {
             tallies: Tallies::new(catalog.tally_names().len()),
             clustered,
+            has_changed: false,
             entries: Entries::new(),
             steps: Steps::new(if clustered { 0 } else { WHOLE }),
             news: News::default(),
@@ -66,6 +76,8 @@ impl Shard {
             surplus: Vec::new(),
             eviction: Eviction::default(),
             folds: 0,
+            must_fold: false,
+            has_woken_all: false,
             catalog,
             evictions: 0,
             needs_recount: false,
@@ -82,15 +94,21 @@ impl Shard {
         self.len() >= self.entries_max
     }
 
-    /// The share that the last division has given this node of every key.
-    pub const fn usual_share(&self) -> Share {
-        self.steps.division().share
+    /// What the last division has given this node.
+    #[inline]
+    pub const fn portion(&self) -> &Arc<Portion> {
+        &self.steps.division().portion
     }
 
-    /// The timing of a count of this node.
+    /// The share of a key that the last division has given this node.
+    pub fn usual_share(&self, key: KeyId, rule: &Rule) -> Share {
+        self.portion().share(key, rule)
+    }
+
+    /// The timing of a count of this node under the entry at `place`.
     #[inline]
-    pub fn timing(&self) -> Timing {
-        Timing::of_own(self.steps.closed())
+    pub fn timing(&self, place: usize) -> Timing {
+        Timing::of_own(self.steps.closed(), &self.entries[place])
     }
 
     /// The index of the key's entry. Valid until an entry is added or removed.
@@ -113,10 +131,12 @@ impl Shard {
         &mut self.entries[place]
     }
 
-    /// The key's entry.
+    /// The key's entry. The next sweep visits it.
     #[inline]
     pub fn find(&mut self, key: KeyId, now: Now) -> Option<&mut Entry> {
-        self.place(key).map(|place| self.at(place, now))
+        let place = self.place(key)?;
+        self.entries.wake(place);
+        Some(self.at(place, now))
     }
 
     /// The key's entry, for what depends on neither its counts nor its slice.
@@ -126,7 +146,7 @@ impl Shard {
 
     /// The state of a key without an entry.
     pub fn absent(&self, key: KeyId, rule: Arc<Rule>, now: Now) -> Entry {
-        let share = if self.eviction.has_moved(key) { 0 } else { self.usual_share() };
+        let share = if self.eviction.has_moved(key) { 0 } else { self.usual_share(key, &rule) };
         let tally = self.catalog.tally(&rule);
         let mut entry = Entry::new(key, rule, share, &self.steps, now);
         entry.tally = tally;
@@ -151,6 +171,18 @@ impl Shard {
     /// # Errors
     /// [`CheckError::UnknownLimit`].
     pub fn locate(&mut self, id: KeyId, limit: LimitRef<'_>, key: &str, now: Now) -> Result<usize, CheckError> {
+        self.locate_and(id, limit, key, now, |_| {})
+    }
+
+    /// Like [`Self::locate`]. Passes the entry to `visit` if it may have got another rule.
+    pub fn locate_and(
+        &mut self,
+        id: KeyId,
+        limit: LimitRef<'_>,
+        key: &str,
+        now: Now,
+        visit: impl FnOnce(&mut Entry),
+    ) -> Result<usize, CheckError> {
         let known = self.place(id);
         if let Some(place) = known.filter(|place| self.has_rule(*place, limit)) {
             return Ok(place);
@@ -159,16 +191,19 @@ impl Shard {
         debug_assert!(!rule.rate().is_fixed());
         let tally = self.catalog.tally(&rule);
         let place = known.unwrap_or_else(|| self.insert(id, Arc::clone(&rule), now));
+        self.note_changed(place);
         let entry = self.at(place, now);
         entry.set_rule(rule, now);
         entry.tally = tally;
         entry.text.get_or_insert_with(|| key.into());
+        visit(entry);
         Ok(place)
     }
 
     /// Returns the entry for a message of a peer or for a snapshot, and makes it if there is none.
     pub fn entry_for(&mut self, key: KeyId, rule: &Arc<Rule>, now: Now) -> &mut Entry {
         let place = self.place(key).unwrap_or_else(|| self.insert(key, Arc::clone(rule), now));
+        self.note_changed(place);
         let entry = self.at(place, now);
         // if no request at this node has used the key, the peer's rule is the newer one
         if entry.text.is_none() && !Arc::ptr_eq(&entry.rule, rule) {
@@ -177,6 +212,17 @@ impl Shard {
             entry.follow_period(rule, now);
         }
         entry
+    }
+
+    /// Lets the next sweep visit an entry.
+    pub fn wake(&mut self, place: usize) {
+        self.entries.wake(place);
+    }
+
+    /// Notes that the level of an entry may change in another way than by a grant.
+    fn note_changed(&mut self, place: usize) {
+        self.entries.wake(place);
+        self.has_changed = true;
     }
 
     fn insert(&mut self, key: KeyId, rule: Arc<Rule>, now: Now) -> usize {
@@ -197,10 +243,11 @@ impl Shard {
     }
 
     fn evict(&mut self, now: Now) {
-        let usual = self.usual_share();
-        let place = self.eviction.choose(&self.entries, |entry| entry.slice.share() == usual, now);
+        let portion = Arc::clone(self.portion());
+        let is_usual = |entry: &Entry| entry.slice.share() == portion.share(entry.key, &entry.rule);
+        let place = self.eviction.choose(&self.entries, is_usual, now);
         let entry = self.at(place, now);
-        let (key, has_moved, is_full) = (entry.key, entry.slice.share() != usual, entry.is_full(now));
+        let (key, has_moved, is_full) = (entry.key, !is_usual(entry), entry.is_full(now));
         self.evictions += u64::from(!is_full);
         if has_moved {
             self.eviction.note_moved(key, self.entries_max);
@@ -213,20 +260,24 @@ impl Shard {
     /// pays `paid`. `levels` are the entry's levels before the grant.
     #[inline(always)]
     pub fn grant(&mut self, place: usize, cost: u64, paid: Amount, levels: Levels, now: Now) {
-        let timing = self.timing();
+        let (timing, members) = (self.timing(place), self.portion().members());
+        self.has_changed = true;
         let entry = &mut self.entries[place];
         if cost > 0 && entry.begin_window(now) && self.clustered {
             // the peers should not begin windows of their own
             self.news.add(entry.key, Urgency::Urgent);
         }
-        let before = entry.grant(cost, paid, levels, timing, now);
+        let before = entry.grant(cost, paid, levels, timing, members, now);
         if self.clustered {
             self.news.note_grant(entry.key, &entry.rule, before, cost);
         }
     }
 
-    /// Notes that the key is to be reported with the next tick.
+    /// Notes that the key's counts have changed, and are to be reported with the next tick.
     pub fn note_urgent(&mut self, key: KeyId) {
+        if let Some(place) = self.place(key) {
+            self.note_changed(place);
+        }
         if self.clustered {
             self.news.add(key, Urgency::Urgent);
         }
@@ -234,8 +285,15 @@ impl Shard {
 
     /// Applies a step of a recount to all slices.
     pub fn take_step(&mut self, step: Step) {
-        if self.steps.taken().is_multiple_of(Steps::MISSED_MAX) {
-            (0..self.len()).for_each(|place| _ = self.at(place, step.at));
+        if self.steps.taken().is_multiple_of(Steps::MISSED_MAX / 2) {
+            // the sweep touches all entries in time, unless it has fallen behind by this many steps
+            for place in 0..self.len() {
+                if self.has_woken_all && self.entries.is_awake(place) {
+                    self.at(place, step.at);
+                }
+            }
+            self.entries.wake_all();
+            self.has_woken_all = true;
         }
         if step.change == Change::Divide {
             self.eviction.forget_moved();

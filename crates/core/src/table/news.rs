@@ -34,6 +34,10 @@ impl News {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(Vec::is_empty)
+    }
+
     /// Takes the keys of that urgency and the more urgent ones.
     pub fn take(&mut self, urgency: Urgency) -> impl Iterator<Item = KeyId> + use<> {
         let mut kinds = 0..=urgency as usize;

@@ -3,46 +3,19 @@
 use std::sync::Arc;
 
 use super::{Entry, Shard};
-use crate::counts::Runs;
 use crate::decision::LimitRef;
 use crate::key::KeyId;
 use crate::limit::{Catalog, Origin};
-use crate::time::{Instant, Nanos, Now};
+use crate::time::{Instant, Now};
 use crate::view::{TopBy, TopKey};
 
-/// A node without peers keeps a full key for this long after its last request, so that operators can see it.
-const VISIBLE_FOR: Nanos = Nanos::from_secs(60);
-
 impl Shard {
-    /// Passes each entry to `visit`, folds the slots of ended runs, and drops the entries that hold no information.
-    pub fn sweep(&mut self, runs: &Runs, now: Now, mut visit: impl FnMut(&mut Entry)) {
-        let must_fold = std::mem::replace(&mut self.folds, runs.folds()) != runs.folds();
-        let (usual, clustered, is_open) = (self.usual_share(), self.clustered, self.steps.closed().is_none());
-        let is_needed = |entry: &Entry| match clustered {
-            true => !entry.is_counted(runs, now),
-            false => entry.granted > 0 && entry.slice.demand.quiet_for(now.at) < VISIBLE_FOR,
-        };
-        for place in (0..self.len()).rev() {
-            let entry = self.at(place, now);
-            visit(entry);
-            if must_fold {
-                entry.fold(runs);
-            }
-            let (key, share) = (entry.key, entry.slice.share());
-            if is_open && share == usual && entry.is_full(now) && entry.is_answered() && !is_needed(entry) {
-                self.remove(place);
-            } else if share > usual {
-                // a share that could not be returned earlier may be now
-                self.note_surplus(key, now);
-            }
-        }
-        self.entries.shrink();
-    }
-
     /// Adds the key to [`Self::surplus`] if the node has borrowed a share of it.
     pub fn note_surplus(&mut self, key: KeyId, now: Now) {
-        let usual = self.usual_share();
-        if self.find(key, now).is_some_and(|entry| entry.slice.share() > usual && !entry.set_has_surplus(true)) {
+        let Some(place) = self.place(key) else { return };
+        let usual = self.usual_share(key, &self.entries[place].rule);
+        let entry = self.at(place, now);
+        if entry.slice.share() > usual && !entry.set_has_surplus(true) {
             self.surplus.push(key);
         }
     }
@@ -50,6 +23,8 @@ impl Shard {
     /// Replaces the limits, and passes each entry of a configured limit to `visit`. Used tokens stay used.
     pub fn set_catalog(&mut self, catalog: Arc<Catalog>, now: Now, mut visit: impl FnMut(&mut Entry)) {
         self.tallies.resize(catalog.tally_names().len());
+        self.entries.wake_all();
+        self.has_changed = true;
         for place in 0..self.len() {
             let entry = self.at(place, now);
             let Some(text) = entry.text.as_ref().filter(|_| entry.rule.origin() == Origin::Configured) else {

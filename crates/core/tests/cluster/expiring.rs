@@ -36,7 +36,8 @@ fn isolate(cluster: &mut Cluster, i: usize) {
 fn a_window_begins_with_the_first_request_and_ends_one_period_later_at_all_nodes() {
     let mut cluster = three_nodes("30/2s");
     for (first, second) in [(0, 1), (2, 0), (1, 1)] {
-        cluster.run(637 * MS);
+        // lent shares are back by then
+        cluster.run(1637 * MS);
         assert_all(&mut cluster, 0, None);
         let ends = cluster.now + 2 * SECOND;
         assert!(cluster.check(first, "k", 1).allowed);

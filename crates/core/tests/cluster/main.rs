@@ -7,6 +7,7 @@ mod charges;
 mod counters;
 mod crashes;
 mod expiring;
+mod large;
 mod members;
 mod mistakes;
 mod mixed;

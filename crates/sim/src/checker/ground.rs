@@ -52,7 +52,7 @@ pub(super) struct ClusterState<'s> {
     since: Nanos,
     running: BTreeSet<Endpoint>,
     called_dead: BTreeSet<(Endpoint, Endpoint)>,
-    /// Nodes that have crashed, or have left while some peers could not hear them, and have not started again.
+    /// Nodes that have crashed, or have left while some peers could not hear them, and have met no peer since.
     missing: BTreeSet<Endpoint>,
     forgotten: BTreeMap<(LimitIndex, KeyIndex), u64>,
     /// The evictions that each node has last reported, and those of all processes together.
@@ -124,7 +124,6 @@ impl<'s> ClusterState<'s> {
         (self.disturbed, self.troubled) = (at, at);
         match fault {
             Fault::Up(node) => {
-                self.missing.remove(&node);
                 self.evictions.0.remove(&node);
                 self.may_part |= self.troubles > 0;
                 self.running.insert(node);
@@ -148,7 +147,14 @@ impl<'s> ClusterState<'s> {
                     self.trouble(at, true);
                 }
             }
-            Fault::PeerUp { node, peer, .. } | Fault::PeerLeft { node, peer, .. } => self.alive(at, (node, peer)),
+            Fault::PeerUp { node, peer, .. } => {
+                // a process that no peer has met replaces nothing
+                if self.running.contains(&peer) {
+                    self.missing.remove(&peer);
+                }
+                self.alive(at, (node, peer));
+            }
+            Fault::PeerLeft { node, peer, .. } => self.alive(at, (node, peer)),
             Fault::Leaving(_) => {}
         }
     }

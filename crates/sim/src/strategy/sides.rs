@@ -15,6 +15,8 @@ pub(super) struct Side {
     pub list: Arc<List>,
     /// The run under which the node itself is a member.
     pub run: u64,
+    /// The cluster whose table it has.
+    pub cluster: Option<u64>,
     /// Whether the node has a share.
     pub has_share: bool,
 }
@@ -23,7 +25,8 @@ pub(super) struct Side {
 #[derive(Debug)]
 pub(super) struct Sides {
     all: Vec<Option<Side>>,
-    /// Pairs of nodes that both have a share, although one does not count the other as a member.
+    /// Pairs of nodes that both have a share, although one does not count the other as a member, or their tables are
+    /// those of two clusters. A node that has changed sides can tell one side of the members of the other.
     apart: BTreeSet<(Endpoint, Endpoint)>,
     /// How often a node has taken its first share before a node that it counts as a member had heard of it.
     too_early: usize,
@@ -52,7 +55,9 @@ impl Sides {
         for other in (0..self.all.len()).filter(|other| *other != node) {
             let pair = (node.min(other), node.max(other));
             let is_apart = match (&self.all[node], &self.all[other]) {
-                (Some(a), Some(b)) => a.has_share && b.has_share && !(a.counts(b) && b.counts(a)),
+                (Some(a), Some(b)) => {
+                    a.has_share && b.has_share && !(a.counts(b) && b.counts(a) && a.cluster == b.cluster)
+                }
                 _ => false,
             };
             if is_apart {

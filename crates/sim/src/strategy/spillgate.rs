@@ -318,8 +318,9 @@ impl Spillgate {
         let Some(process) = &self.processes[at] else { return };
         let mut out = Out::default();
         call(&process.node, world.clock(at), &mut out);
-        self.carry(world, at, out);
+        // first, because the responses may come from slices of the new side
         self.tell_side(world, at);
+        self.carry(world, at, out);
         self.tell_slices(world, at);
     }
 
@@ -329,7 +330,8 @@ impl Spillgate {
         let ((list, run), has_share) = (process.node.members(), process.node.standing().has_share);
         if !self.sides.is(node, &list, run, has_share) {
             let name = Arc::clone(&self.names[node]);
-            self.sides.set(node, Some(Side { name, list, run, has_share }));
+            let cluster = process.node.origin().map(|origin| origin.lineage.cluster);
+            self.sides.set(node, Some(Side { name, list, run, cluster, has_share }));
             self.tell_sides(world);
         }
     }

@@ -36,6 +36,8 @@ pub const RULES_MAX: usize = 4096;
 pub const RUNS_MAX: usize = 4096;
 /// The most members among them. Each member receives the whole list.
 pub const MEMBERS_MAX: usize = 1024;
+/// The most limits whose capacities a status names.
+pub const CAPACITIES_MAX: usize = 1024;
 /// The most slots in one item.
 pub const SLOTS_MAX: usize = 1024;
 /// The largest count, or number of a run, round or report: far above any real one, and far below an overflow.
@@ -48,6 +50,8 @@ pub struct Header {
     pub number: u64,
     /// The number of the last message that the sender has processed.
     pub taken: u64,
+    /// Whether the sender expects a response although the message has no items.
+    pub is_probe: bool,
     /// The sender's monotonic clock, microseconds.
     pub at: u64,
     /// [`Self::at`] of the last message received, and how long ago that arrived, in microseconds.
@@ -210,6 +214,7 @@ fn validate_status(listing: Option<&Listing>, status: &Status) -> Result<(), Dec
     }
     within("a run", status.run <= COUNT_MAX)?;
     at_most("ancestors", status.ancestors.len(), ANCESTORS_MAX)?;
+    at_most("capacities", status.capacities.len(), CAPACITIES_MAX)?;
     validate_digest(&status.ended)
 }
 

@@ -7,7 +7,8 @@ use super::{Entry, Pending, Timing};
 use crate::amount::Amount;
 use crate::counts::{Count, Counted, RunIndex, Runs, Slot};
 use crate::limit::Rule;
-use crate::time::{Instant, Now};
+use crate::slice::policy::overshoot_max;
+use crate::time::{Instant, Nanos, Now};
 
 /// Counts for parts of a window that lie further ahead than this are ignored. The sender's clock is wrong.
 const PARTS_AHEAD_MAX: u64 = 32;
@@ -28,6 +29,11 @@ pub struct Reporter<'a> {
 impl Entry {
     pub fn slots(&self) -> &[Slot] {
         self.shared.as_ref().map_or(&[], |shared| shared.counter.slots())
+    }
+
+    /// The time since a slot last changed. Zero if there is none.
+    pub fn counted_ago(&self, now: Instant) -> Nanos {
+        now.since(self.slots().iter().map(Slot::changed_at).max().unwrap_or(now))
     }
 
     /// This node's counts that are not in its slots yet.
@@ -85,9 +91,9 @@ impl Entry {
             });
             let slot = Slot { counted: slot.counted.plus(counted), report: reporter.report, ..slot }.changed(now.at);
             shared.counter.apply(slot);
-            let unheard = if shared.unheard.1 >= reporter.heard { shared.unheard.0 } else { 0 };
+            let unheard = if shared.reported >= reporter.heard { shared.unheard } else { 0 };
             let granted = if is_restored { 0 } else { u32::try_from(counted.granted).unwrap_or(u32::MAX) };
-            shared.unheard = (unheard.saturating_add(granted), now.at);
+            (shared.unheard, shared.reported) = (unheard.saturating_add(granted), now.at);
             send(self, Count { increase: Some(counted), ..self.count_of(&slot, now) });
         }
     }
@@ -111,7 +117,7 @@ impl Entry {
 
     /// Takes in a count of another run, which its sender has under the rule `of`. This node has all reports of that run
     /// up to `complete`.
-    pub fn count(&mut self, count: &Count, of: &Rule, complete: u64, timing: Timing, now: Now) {
+    pub fn count(&mut self, count: &Count, of: &Rule, complete: u64, timing: Timing, members: u16, now: Now) {
         let Some(part) = self.part_for(count.slot.part, of, count.slot.counted, now) else { return };
         let (present, is_bucket) = (self.part(), !self.rule.algorithm().windowed());
         let has_expired = part <= present && !is_bucket && self.level.used_in(part).is_none();
@@ -137,17 +143,24 @@ impl Entry {
         }
         counter.apply(slot);
         if part <= present {
-            let used =
-                if is_bucket { self.bucket_use(amount, count, of, now) } else { Use { part, amount, floor: None } };
+            let used = if is_bucket {
+                self.bucket_use(amount, count, of, members, now)
+            } else {
+                Use { part, amount, floor: None }
+            };
             self.take(used, timing, now);
         }
     }
 
     /// What a bucket takes of a peer's count.
-    fn bucket_use(&mut self, amount: Amount, count: &Count, of: &Rule, now: Now) -> Use {
+    fn bucket_use(&mut self, amount: Amount, count: &Count, of: &Rule, members: u16, now: Now) -> Use {
         let amount = self.after_credit(amount, now);
         if self.rule.is_sliced() {
-            return Use { part: 0, amount, floor: Some((of.whole() - count.missing).min(Amount::ZERO)) };
+            return Use {
+                part: 0,
+                amount,
+                floor: Some((of.whole() - count.missing).min(-overshoot_max(&self.rule, members))),
+            };
         }
         // under `gossip` a debt is real, but tokens that were refilled before the report are not owed
         Use { part: 0, amount: if self.rule.is_slow() { amount } else { amount.min(count.missing) }, floor: None }

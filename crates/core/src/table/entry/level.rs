@@ -5,12 +5,12 @@ use crate::algorithm::Meter;
 use crate::amount::Amount;
 use crate::limit::Rule;
 use crate::slice::Step;
-use crate::slice::policy::overdraft;
+use crate::slice::policy::overshoot_max;
 use crate::slice::share::{Share, WHOLE};
 use crate::time::{Nanos, Now};
 
 /// A count is assumed to arrive within this time. So a bucket's level is too low by at most the refill of this time.
-pub(super) const DELAY_MAX: Nanos = Nanos::from_secs(60);
+const DELAY_MAX: Nanos = Nanos::from_secs(60);
 
 /// Whether a count belongs before or after the recount that is under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,8 +26,8 @@ pub enum Timing {
 impl Timing {
     /// For a count of this node, whose slices may be `closed`.
     #[inline]
-    pub fn of_own(closed: Option<&Step>) -> Self {
-        closed.map_or(Self::Open, |step| Self::Closed(step.recount, step.share))
+    pub fn of_own(closed: Option<&Step>, entry: &Entry) -> Self {
+        closed.map_or(Self::Open, |step| Self::Closed(step.recount, step.portion.share(entry.key, &entry.rule)))
     }
 }
 
@@ -49,8 +49,9 @@ pub(super) fn error_max(rule: &Rule) -> Amount {
 
 impl Use {
     /// A bucket takes a late count late, when it may have been full in between. The refill of that time is lost. The
-    /// floor keeps such errors from turning into a debt. It also forgives real debts, a little with each count. A slow
-    /// limit would keep that error for long, so it has no floor.
+    /// floor keeps such errors from turning into a debt. It lies below the debts that overdrafts can cause. It
+    /// forgives those of charges, a little with each count. A slow limit would keep that error for long, so it has no
+    /// floor.
     pub fn apply(self, meter: &mut Meter, rule: &Rule, now: Now) {
         if rule.algorithm().windowed() {
             meter.roll(rule, now);
@@ -61,9 +62,7 @@ impl Use {
         }
         let level = meter.level(rule, rule.whole(), now);
         let mut left = level - self.amount;
-        // a debt up to the overdraft may be real
-        let lowest = |floor: Amount| floor.min(level).min(-overdraft(rule, 1));
-        if let Some(floor) = self.floor.map(lowest).filter(|floor| left < *floor && !rule.is_slow()) {
+        if let Some(floor) = self.floor.map(|floor| floor.min(level)).filter(|floor| left < *floor && !rule.is_slow()) {
             left = floor.min(left + error_max(rule));
         }
         if left > level {
@@ -94,7 +93,7 @@ impl Entry {
     /// Counts a grant of `cost` tokens, of which the slice pays `paid`. `levels` must be current. Returns the tokens
     /// that were unreported before.
     #[inline(always)]
-    pub fn grant(&mut self, cost: u64, paid: Amount, levels: Levels, timing: Timing, now: Now) -> u64 {
+    pub fn grant(&mut self, cost: u64, paid: Amount, levels: Levels, timing: Timing, members: u16, now: Now) -> u64 {
         let (amount, is_sliced) = (Amount::tokens(cost), self.rule.is_sliced());
         if is_sliced {
             self.slice.spend(&self.rule, now, levels.own, paid);
@@ -102,7 +101,7 @@ impl Entry {
         if timing == Timing::Open && !self.has_more_meters && levels.total >= amount {
             self.level.spend(&self.rule, self.rule.whole(), now, levels.total, amount);
         } else {
-            let floor = (is_sliced && levels.own.covers(amount)).then_some(Amount::ZERO);
+            let floor = (is_sliced && levels.own.covers(amount)).then(|| -overshoot_max(&self.rule, members));
             self.take_own(Use { part: self.part(), amount, floor }, timing, now);
         }
         self.granted = self.granted.saturating_add(cost);
@@ -127,8 +126,13 @@ impl Entry {
             // closed for an earlier list, this node will close again
             Timing::Closed(recount, share) if self.next_recount().is_none_or(|next| next <= recount) => {
                 // a refund reaches the slices after the division
-                let amount = used.amount.max(Amount::ZERO).scaled(WHOLE, share.max(1));
-                Use { amount, ..used }.apply(self.next_for(recount), &rule, now);
+                let amount = used.amount.max(Amount::ZERO);
+                if share == 0 {
+                    let owed = &mut self.rare_mut().owed;
+                    *owed = (recount, if owed.0 == recount { owed.1 + amount } else { amount });
+                } else {
+                    Use { amount: amount.scaled(WHOLE, share), ..used }.apply(self.next_for(recount), &rule, now);
+                }
             }
             Timing::PeerClosed(recount) => _ = self.next_for(recount),
             Timing::Open | Timing::Closed(..) => {

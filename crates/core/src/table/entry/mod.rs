@@ -63,8 +63,10 @@ const _: () = assert!(size_of::<Entry>() <= 128);
 #[derive(Clone, Debug, Default)]
 struct Shared {
     counter: Counter,
-    /// Granted tokens in reports that some peer may not have received, and when the last of them was sent.
-    unheard: (u32, Instant),
+    /// Granted tokens in reports that some peer may not have received.
+    unheard: u32,
+    /// When the last of these reports was sent.
+    reported: Instant,
     /// Whether the shard's list of borrowed keys contains it.
     has_surplus: bool,
     search: Option<Box<Search>>,
@@ -83,6 +85,8 @@ struct Rare {
     /// out what peers have granted since they closed. What this node has granted since it closed counts once for each
     /// member, so that its part pays for all of it.
     next: Option<(u32, Meter)>,
+    /// The number of a recount that gives this node no share, and what the node has granted since it closed for it.
+    owed: (u32, Amount),
     /// For a bucket, refunds that have arrived before their grants, and when.
     credit: (Amount, Instant),
     /// What a central store has counted.
@@ -236,6 +240,14 @@ impl Entry {
             && levels.total.covers(whole)
             && self.window_left(now) == Nanos::ZERO
             && (!self.has_more_meters || self.level.level(&self.rule, whole, now).covers(whole))
+    }
+
+    /// The time until [`Self::is_full`], if nothing is taken.
+    pub fn full_in(&self, now: Now) -> Nanos {
+        let whole = self.rule.whole();
+        let level_in = |meter: &Meter| meter.wait_for(&self.rule, whole, now, whole - Amount::SLACK);
+        let own_in = self.wait_for(self.capacity() - Amount::SLACK, now);
+        own_in.max(level_in(self.known())).max(level_in(&self.level)).max(self.window_left(now))
     }
 
     /// Whether neither a search nor a query to a central store is waiting for a response.

@@ -1,9 +1,9 @@
 //! Brings an entry up to date when it is touched: with the steps of recounts, and with the wall clock.
 
 use super::Entry;
-use super::level::{DELAY_MAX, Use};
+use super::level::Use;
 use crate::amount::Amount;
-use crate::slice::share::part_of;
+use crate::slice::share::Share;
 use crate::slice::{Change, Step, Steps};
 use crate::time::Now;
 
@@ -24,26 +24,23 @@ impl Entry {
     }
 
     pub(super) fn take_step(&mut self, step: &Step) {
+        let share = step.portion.share(self.key, &self.rule);
         match step.change {
-            Change::Close => self.slice.close(&self.rule, step.at, step.share),
-            Change::Widen => self.slice.widen(&self.rule, step.at, step.share),
-            Change::Divide => self.divide(step),
+            Change::Close => self.slice.close(&self.rule, step.at, share),
+            Change::Widen => self.slice.widen(&self.rule, step.at, share),
+            Change::Divide => self.divide(step, share),
         }
     }
 
-    fn divide(&mut self, &Step { share, recount, at, .. }: &Step) {
+    fn divide(&mut self, &Step { recount, at, .. }: &Step, share: Share) {
         self.roll(at);
         let debt = -self.slice.level(&self.rule, at).min(Amount::ZERO);
         let next = self.shared.as_mut().and_then(|shared| shared.rare.as_mut()?.next.take());
         let whole = next.filter(|(of, _)| *of == recount).map_or_else(|| self.level.clone(), |(_, meter)| meter);
         self.slice.divide(&self.rule, at, share, whole);
         self.has_more_meters = self.stored().is_some();
-        if debt > Amount::SLACK && !self.rule.algorithm().windowed() && !self.rule.is_slow() {
-            // the level of a bucket may have taken a part of the debt for an error of late counts
-            let overdraft = crate::slice::policy::overdraft(&self.rule, 1);
-            let refill = part_of(self.rule.fill().refilled(self.rule.whole(), DELAY_MAX), share);
-            let level = self.slice.level(&self.rule, at);
-            self.slice.spend(&self.rule, at, level, debt.min(overdraft).min(refill));
+        if let Some((_, owed)) = self.rare().map(|rare| rare.owed).filter(|(of, _)| *of == recount && share == 0) {
+            self.slice.spend(&self.rule, at, Amount::ZERO, owed.min(debt));
         }
         if let Some(search) = self.shared.as_mut().and_then(|shared| shared.search.as_mut()) {
             search.forget_results();

@@ -64,7 +64,7 @@ impl Entry {
         shared.counter = Counter::default();
         shared.search.iter_mut().for_each(|search| search.forget_results());
         if let Some(rare) = &mut shared.rare {
-            (rare.next, rare.stored, rare.credit.0) = (None, None, Amount::ZERO);
+            (rare.next, rare.stored, rare.credit.0, rare.owed.1) = (None, None, Amount::ZERO, Amount::ZERO);
             rare.pending.clear();
         }
     }

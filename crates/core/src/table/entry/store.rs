@@ -18,8 +18,8 @@ impl Entry {
         // tokens that have been refilled since are not owed; a part of a token counts as a whole one, so that the store
         // never grants too much
         let missing = (self.capacity() - own).ceil().cast_signed();
-        let unheard = self.shared.as_ref().map(|shared| shared.unheard).filter(|(_, sent)| *sent >= heard);
-        let unheard = self.unreported().granted.saturating_add(unheard.unwrap_or_default().0.into());
+        let unheard = self.shared.as_ref().filter(|shared| shared.reported >= heard).map(|shared| shared.unheard);
+        let unheard = self.unreported().granted.saturating_add(unheard.unwrap_or(0).into());
         let last = self.rare_mut().account;
         // nor are tokens that the store counted when it last decided
         let newer = last.map_or(i64::MAX, |account| net.wrapping_sub(account.counted).max(0));

@@ -37,6 +37,11 @@ impl Entry {
         }
     }
 
+    /// For how long the last window of an expiring counter restricts the next one.
+    pub fn window_past_in(&self, now: Now) -> Nanos {
+        self.level.span().map_or(Nanos::ZERO, |span| span.past_in(&self.rule, now))
+    }
+
     /// Begins, moves or ends the window. The counts move with it.
     #[inline(never)]
     pub(super) fn set_window(&mut self, span: Span) {

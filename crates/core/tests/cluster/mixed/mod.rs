@@ -22,6 +22,8 @@ const KEYS: [&str; 2] = ["a", "b"];
 const WINDOWS: [&str; 2] = ["window", "expiring"];
 /// The length of their windows, and of those of the limit `flood`.
 const WINDOW: u64 = 2 * SECOND;
+/// Further seeds that have found a fault: a debt that a lowered `plan` left beside the tokens of other nodes.
+const FOUND: [u64; 1] = [163];
 
 fn spec(algorithm: Algorithm, rate: &str) -> RuleSpec {
     RuleSpec { confirm_wait: Nanos(200 * MS), ..limit(algorithm, rate, Accuracy::Strict) }
@@ -231,6 +233,6 @@ fn a_cluster_has_the_tokens_of_one_central_limiter_under_any_mix_of_features_and
         };
         std::panic::catch_unwind(run).is_err()
     };
-    let failed: Vec<u64> = (0..u64::from(crate::cases(150).cases)).filter(fails).collect();
+    let failed: Vec<u64> = (0..u64::from(crate::cases(150).cases)).chain(FOUND).filter(fails).collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }

@@ -1,0 +1,47 @@
+//! Finds out which limits are small, see [`crate::slice::portion`].
+//!
+//! Each member announces capacities of limits when it prepares a recount. A limit is small if the largest capacity that
+//! any member has announced for it is. The configuration names some limits. Those that come with requests are noticed
+//! when this node first searches for their tokens.
+
+use std::collections::BTreeMap;
+
+use super::cluster::Cluster;
+use crate::limit::{Catalog, LimitId, Origin, Rule};
+use crate::link::wire::CAPACITIES_MAX;
+use crate::slice::portion::{Portion, is_small};
+
+/// A node notices no further limits once this many are small, because each costs a recount.
+const NOTICED_MAX: usize = CAPACITIES_MAX / 4;
+
+impl Cluster {
+    /// Asks for a recount if the last division has taken the rule's limit for small and it is not, or the reverse.
+    pub(super) fn notice_capacity(&mut self, rule: &Rule, portion: &Portion, catalog: &Catalog) {
+        let (members, has_holders) = (self.membership.members(), portion.has_holders(rule));
+        if is_small(rule.capacity(), members) == has_holders || !self.membership.is_settled() {
+            return;
+        }
+        // an override for a few keys does not make its limit small
+        let limit = catalog.limits.find(rule.limit()).filter(|_| rule.origin() == Origin::Configured);
+        let capacity = rule.capacity().max(limit.map_or(0, |limit| limit.rule().capacity()));
+        let is_full = self.capacities.len().max(portion.small_limits()) >= NOTICED_MAX;
+        let is_news = match self.capacities.get(&rule.limit_id()) {
+            Some(known) => has_holders && is_small(*known, members),
+            None => has_holders || !is_full && is_small(capacity, members),
+        };
+        if is_news {
+            self.capacities.insert(rule.limit_id(), capacity);
+            self.membership.request_recount();
+        }
+    }
+
+    /// The capacities that this node announces.
+    pub(super) fn announced_capacities(&self, catalog: &Catalog) -> Vec<(LimitId, u64)> {
+        let rules = catalog.limits.iter().map(|(_, limit)| limit.rule());
+        let small = rules.filter(|rule| rule.is_sliced() && is_small(rule.capacity(), self.membership.members()));
+        let mut all: BTreeMap<LimitId, u64> =
+            small.map(|rule| (rule.limit_id(), rule.capacity())).take(CAPACITIES_MAX / 2).collect();
+        all.extend(&self.capacities);
+        all.into_iter().take(CAPACITIES_MAX).collect()
+    }
+}

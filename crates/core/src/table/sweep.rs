@@ -1,0 +1,123 @@
+//! Visits the entries whose time has come, and drops those that hold no information.
+//!
+//! Each entry has a second at which it is due. A visit sets the next one, usually to when the key will be full. A grant
+//! can only postpone that time, so checks leave it as it is. Whatever else looks a key up makes it due at once.
+
+use super::{Entry, Shard};
+use crate::amount::Amount;
+use crate::counts::Runs;
+use crate::slice::policy::return_after;
+use crate::slice::share::Share;
+use crate::time::{Nanos, Now};
+
+/// A node without peers keeps a full key for this long after its last request, so that operators can see it.
+const VISIBLE_FOR: Nanos = Nanos::from_secs(60);
+/// The longest time between two visits. The wall clock may be set forward meanwhile.
+const REST_MAX: Nanos = Nanos::from_secs(3600);
+
+/// What a sweep needs to know of the cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Sweep<'a> {
+    pub runs: &'a Runs,
+    pub members: usize,
+    pub now: Now,
+}
+
+impl Shard {
+    /// Begins a sweep. Returns the number of entries that it has to look at, which is 0 if none is due.
+    pub fn begin_sweep(&mut self, sweep: Sweep<'_>) -> usize {
+        self.must_fold = std::mem::replace(&mut self.folds, sweep.runs.folds()) != sweep.runs.folds();
+        if self.must_fold {
+            self.entries.wake_all();
+        }
+        if self.entries.begin_sweep(sweep.now.at) { self.len() } else { 0 }
+    }
+
+    /// Passes the next entry that is due below the index `end` to `visit`, and returns its index. Drops the entry if it
+    /// holds no information. `None` at the end of the sweep.
+    pub fn sweep_next(&mut self, end: usize, sweep: Sweep<'_>, visit: impl FnOnce(&mut Entry)) -> Option<usize> {
+        let Some(place) = self.entries.last_due(end, sweep.now.at) else {
+            self.entries.shrink();
+            return None;
+        };
+        visit(self.at(place, sweep.now));
+        if self.must_fold {
+            self.entries[place].fold(sweep.runs);
+        }
+        let (entry, now) = (&self.entries[place], sweep.now);
+        let (key, usual) = (entry.key, self.usual_share(entry.key, &entry.rule));
+        let is_needed = || match self.clustered {
+            true => !entry.is_counted(sweep.runs, now) || self.steps.closed().is_some(),
+            false => entry.granted > 0 && entry.slice.demand.quiet_for(now.at) < VISIBLE_FOR,
+        };
+        if entry.slice.share() == usual && entry.is_full(now) && entry.is_answered() && !is_needed() {
+            self.remove(place);
+            return Some(place);
+        }
+        let (rest, has_borrowed) = (self.rest(entry, usual, sweep), entry.slice.share() > usual);
+        if has_borrowed {
+            // a share that could not be returned earlier may be now
+            self.note_surplus(key, now);
+        }
+        self.entries.set_due(place, now.at.plus(rest.min(REST_MAX)));
+        Some(place)
+    }
+
+    /// For how long an entry that stays needs no visit.
+    fn rest(&self, entry: &Entry, usual: Share, Sweep { members, now, .. }: Sweep<'_>) -> Nanos {
+        let (levels, quiet) = (entry.levels(now), entry.slice.demand.quiet_for(now.at));
+        let peers_can_pay = !levels.own.covers(Amount::ZERO) && levels.total - levels.own > Amount::SLACK;
+        if !entry.is_answered() || peers_can_pay {
+            return Nanos::ZERO;
+        }
+        let returned_after = return_after(&entry.rule, members);
+        if entry.slice.share() > usual && quiet < returned_after {
+            return returned_after.since(quiet);
+        }
+        match entry.full_in(now) {
+            Nanos::ZERO if !self.clustered => VISIBLE_FOR.since(quiet),
+            // a full key waits for its peers, or for the end of a refund or reset: the longer that lasts, the less often
+            Nanos::ZERO => Nanos(entry.counted_ago(now.at).0 / 8).max(entry.window_past_in(now)),
+            full_in => full_in,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::decision::LimitRef;
+    use crate::key::KeyId;
+    use crate::limit::{Algorithm, Catalog, Limits, Origin, Rule, RuleSpec};
+
+    /// Sweeps the shard at that second, and returns the number of visits.
+    fn visits(shard: &mut Shard, second: u64) -> usize {
+        let sweep = Sweep { runs: &Runs::default(), members: 1, now: Now::at(Nanos::from_secs(second)) };
+        let first = Some(shard.begin_sweep(sweep));
+        std::iter::successors(first, |end| shard.sweep_next(*end, sweep, |_| {})).count() - 1
+    }
+
+    #[test]
+    fn a_key_is_visited_when_it_is_new_or_looked_up_and_when_it_is_full_again() {
+        let spec = RuleSpec::new(Algorithm::TokenBucket, "10/1000s".parse().expect("a rate"));
+        let rule = Arc::new(Rule::new("api", Origin::Inline, spec).expect("a rule"));
+        let (mut shard, now) = (Shard::new(Arc::new(Catalog::new(Limits::default())), 99, false), Now::at(Nanos::ZERO));
+        // each token takes 100 s to come back
+        for cost in 1..=5 {
+            let place = shard.locate(KeyId(cost.into()), LimitRef::Inline(&rule), "k", now).expect("an entry");
+            let levels = shard.at(place, now).levels(now);
+            shard.grant(place, cost, Amount::tokens(cost), levels, now);
+        }
+        assert_eq!(visits(&mut shard, 1), 5);
+        assert_eq!((2..50).map(|second| visits(&mut shard, second)).sum::<usize>(), 0);
+        shard.find(KeyId(3), now);
+        assert_eq!(visits(&mut shard, 50), 1);
+        for left in (0..5).rev() {
+            let full_at = 100 * (5 - left as u64);
+            assert!((full_at - 49..=full_at).map(|second| visits(&mut shard, second)).sum::<usize>() <= 2);
+            assert_eq!(shard.len(), left);
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Finds connections on which this node sends and receives nothing in return.
+//!
+//! QUIC's idle timeout would find them too. But a short one needs keep-alives on every connection, so a node at rest
+//! would work more in a larger cluster.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use super::code;
+use super::session::Session;
+
+/// The time between two calls of [`Watchdog::look`].
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// After this many looks without a response, a connection confirms that its peer is dead.
+const SILENT_LOOKS: u32 = 4;
+/// After this many, it is closed. A new one recovers sooner, because QUIC retransmits at ever longer intervals.
+const LOST_LOOKS: u32 = 20;
+
+/// What the last look found, by the id of each connection.
+#[derive(Default)]
+pub(super) struct Watchdog(HashMap<usize, Watch>);
+
+#[derive(Clone, Copy, Default)]
+struct Watch {
+    /// Frames received, and frames sent that the peer has to acknowledge.
+    received: u64,
+    sent: u64,
+    /// For how many looks a frame has been without a response. Time would also pass while this process is paused.
+    unanswered: u32,
+}
+
+impl Watch {
+    const fn next(self, received: u64, sent: u64) -> Self {
+        let is_unanswered = received == self.received && (sent > self.sent || self.unanswered > 0);
+        Self { received, sent, unanswered: if is_unanswered { self.unanswered + 1 } else { 0 } }
+    }
+}
+
+impl Watchdog {
+    /// Looks at all connections, and closes those that are lost.
+    pub(super) fn look(&mut self, sessions: &[Session]) {
+        let look = |Session { connection, .. }: &Session| {
+            let (stats, last) = (connection.stats(), self.0.get(&connection.stable_id()).copied().unwrap_or_default());
+            let sent = stats.frame_tx.stream + stats.frame_tx.datagram + stats.frame_tx.ping;
+            // frames, because packets that can't be decrypted count as received too
+            let watch = last.next(stats.frame_rx.acks + stats.frame_rx.stream + stats.frame_rx.datagram, sent);
+            if watch.unanswered >= LOST_LOOKS {
+                connection.close(code::UNANSWERED, b"no response");
+            }
+            (connection.stable_id(), watch)
+        };
+        self.0 = sessions.iter().map(look).collect();
+    }
+
+    /// Returns whether the peer has left something without a response for about a second.
+    pub(super) fn is_silent(&self, session: &Session) -> bool {
+        self.0.get(&session.connection.stable_id()).is_some_and(|watch| watch.unanswered >= SILENT_LOOKS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_was_sent_since_the_last_response_is_unanswered() {
+        let looks = [(1, 1), (1, 1), (1, 2), (1, 2), (2, 3), (2, 3)];
+        let unanswered = looks.iter().scan(Watch::default(), |watch, (received, sent)| {
+            *watch = watch.next(*received, *sent);
+            Some(watch.unanswered)
+        });
+        assert_eq!(unanswered.collect::<Vec<_>>(), [0, 0, 1, 2, 0, 0]);
+    }
+}
