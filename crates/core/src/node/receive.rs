@@ -166,12 +166,10 @@ impl Node {
                 return true;
             }
             KeyItem::Nothing { left } => {
-                self.shard(key)
-                    .lock()
-                    .find(key, now)
-                    .into_iter()
-                    .for_each(|entry| cluster.answered(entry, false, left, now));
-                return true;
+                // If the key was evicted, a retry would search again. With more keys waiting than the table holds, every
+                // response would then cause further searches.
+                let mut shard = self.shard(key).lock();
+                return shard.find(key, now).map(|entry| cluster.answered(entry, false, left, now)).is_some();
             }
             KeyItem::Count(count) => return self.handle_count(cluster, about, count, now),
             KeyItem::Refund(refund) if cluster.shares_counts(link) => {
