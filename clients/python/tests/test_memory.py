@@ -9,7 +9,9 @@ import os
 import random
 import time
 
+import limits.aio.storage
 import limits.aio.strategies
+import limits.storage
 import limits.strategies
 import pytest
 from conftest import until
@@ -73,8 +75,11 @@ def cluster(nodes, monkeypatch):
 
 
 @pytest.fixture(params=["", "async+"], ids=["threads", "asyncio"])
-def make(request, nodes):
+def make(request, nodes, monkeypatch):
     """Return a function that makes a strategy's limiters: one in memory, and one for each node."""
+    # The memory storages free old entries in the background. In limits 5.0, that drops hits that come meanwhile.
+    monkeypatch.setattr(limits.storage.MemoryStorage, "_MemoryStorage__expire_events", lambda _: None)
+    monkeypatch.setattr(limits.aio.storage.MemoryStorage, "_MemoryStorage__expire_events", lambda _: asyncio.sleep(0))
     scheme, storages = request.param, []
     strategies = (limits.aio.strategies if scheme else limits.strategies).STRATEGIES
 
