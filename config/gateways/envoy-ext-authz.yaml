@@ -23,7 +23,8 @@ static_resources:
                       transport_api_version: V3
                       failure_mode_allow: true              # false: refuse while spillgate is gone
                       # only the headers that rules use: a client could write x-forwarded-uri itself
-                      allowed_headers: { patterns: [{ exact: x-api-key }, { exact: x-forwarded-for }] }
+                      allowed_headers:
+                        patterns: [{ exact: x-api-key }, { exact: x-forwarded-for }, { exact: origin }, { exact: access-control-request-method }]
                       encode_raw_headers: true              # or Envoy joins a header's lines to a new key
                       http_service:
                         server_uri: { uri: "http://127.0.0.1:8470", cluster: spillgate, timeout: 0.1s }

@@ -3,8 +3,8 @@
 local http = require "socket.http"
 
 local RULE = "http://127.0.0.1:8470/v1/allow/web"
--- The client's headers that the rule uses.
-local NAMED = { "X-Api-Key" }
+-- The client's headers that the rule uses. The last two mark a CORS preflight.
+local NAMED = { "X-Api-Key", "Origin", "Access-Control-Request-Method" }
 http.TIMEOUT = 0.1
 
 function allow(r)

@@ -2,8 +2,8 @@
 -- transaction. If spillgate does not answer, or does not have the rule, the request passes.
 
 local ADDRESS = "http://127.0.0.1:8470"
--- The client's headers that the rules use.
-local NAMED = { "x-api-key" }
+-- The client's headers that the rules use. The last two mark a CORS preflight.
+local NAMED = { "x-api-key", "origin", "access-control-request-method" }
 
 core.register_action("spillgate", { "http-req" }, function(txn, rule)
     -- another rule has already refused the request

@@ -25,7 +25,7 @@ pub struct Health {
     pub configuration_error: Option<String>,
     /// Whether the configuration has changes that need a restart.
     pub restart_needed: bool,
-    /// Rules that counted requests under one key in the last five minutes, because the client's address was unknown.
+    /// Rules that needed a client's address in the last five minutes, and did not get it.
     pub rules_without_address: Vec<String>,
 }
 

@@ -342,6 +342,14 @@ static RULE: &[Key] = &[
         "true: requests for this rule need no token of [http] token_file. This is for gateways that can't send one.",
     )
     .defaults_to("false"),
+    key("exempt", Kind::Networks, "Clients with these addresses are allowed and not counted. Default: none."),
+    key(
+        "deny",
+        Kind::Networks,
+        "Clients with these addresses are refused. The longest prefix of exempt and deny wins. Default: none.",
+    ),
+    key("preflight", Kind::Choice(&["count", "allow"]), "allow: CORS preflights of browsers are not counted.")
+        .defaults_to("\"count\""),
 ];
 
 static COUNTED: &[Key] = &[

@@ -51,6 +51,8 @@ pub(super) enum Kind {
     Parts,
     /// A list of HTTP methods.
     Methods,
+    /// A list of IP addresses and networks.
+    Networks,
     /// A list of paths. `*` in the last part of a path matches anything.
     Paths,
     /// A table.
@@ -83,6 +85,7 @@ impl Kind {
             Self::Parts => "a list like [\"header:x-api-key\", \"address\"]".to_owned(),
             Self::Paths => "a list of paths like [\"ratelimit/*.yaml\"]".to_owned(),
             Self::Methods => "a list of methods like [\"POST\", \"PUT\"]".to_owned(),
+            Self::Networks => "a list of addresses and networks like [\"192.0.2.7\", \"10.0.0.0/8\"]".to_owned(),
             Self::Table(_) => "a table".to_owned(),
             Self::Tables(_) => "an array of tables, its header in double brackets".to_owned(),
         }

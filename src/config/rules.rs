@@ -10,7 +10,9 @@ use toml::de::DeValue;
 use super::limits::report_repeated;
 use super::placed::Placed;
 use super::section::Section;
-use crate::gateways::{GatewayRule, Key, PARTS, Part, PathPattern, RuleLimit, Unavailable};
+use crate::gateways::{
+    AddressLists, GatewayRule, Key, ListError, Listed, PARTS, Part, PathPattern, RuleLimit, Unavailable,
+};
 
 /// Reads all rules. The limits that they name may be missing, because callers can set limits while the node runs.
 /// Paths and methods that can't match are added to `dead`.
@@ -51,7 +53,17 @@ fn read_rule(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>) ->
         deny_status: u16::try_from(count("deny_status", 429)).unwrap_or(429),
         unavailable: Unavailable::ALL.into_iter().find(|u| Some(u.as_str()) == unavailable).unwrap_or_default(),
         public: section.flag("public").is_some_and(|flag| flag.value),
+        addresses: read_addresses(section),
+        allows_preflights: section.choice("preflight").is_some_and(|word| word.value == "allow"),
     }
+}
+
+fn read_addresses(section: &Section<'_>) -> AddressLists {
+    let mut lists = AddressLists::default();
+    for (name, listed) in [("exempt", Listed::Exempt), ("deny", Listed::Denied)] {
+        section.list_explained(name, |item| lists.add(item.as_str().ok_or(ListError::Malformed)?, listed));
+    }
+    lists
 }
 
 fn read_counted(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>) -> Option<RuleLimit> {

@@ -83,6 +83,9 @@ fn value(kind: Kind) -> Value {
         }
         Kind::Paths => json!({"type": "array", "items": {"type": "string", "minLength": 1}}),
         Kind::Methods => json!({"type": "array", "items": {"type": "string"}}),
+        Kind::Networks => {
+            json!({"type": "array", "items": {"type": "string", "pattern": r"^[0-9A-Fa-f.:\[\] ]+(/[0-9 ]+)?$"}})
+        }
         Kind::Table(_) | Kind::Tables(_) => json!({}),
     }
 }

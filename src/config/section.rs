@@ -1,5 +1,6 @@
 //! Reads the values of one table, as [`keys`](super::keys) defines them.
 
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -129,13 +130,22 @@ impl<'a> Section<'a> {
         expected: &str,
         read: impl Fn(&'a DeValue<'a>) -> Option<T>,
     ) -> Option<Placed<Vec<T>>> {
+        self.list_explained(name, |item| read(item).ok_or_else(|| format!("must be {expected}")))
+    }
+
+    /// Like [`Section::list`], but `read` says what is wrong with an item. Its text follows the item.
+    pub fn list_explained<T, E: Display>(
+        &self,
+        name: &str,
+        mut read: impl FnMut(&'a DeValue<'a>) -> Result<T, E>,
+    ) -> Option<Placed<Vec<T>>> {
         let items = self.read(name, |_, v| v.as_array().ok_or(None))?;
         let mut list = Vec::new();
         for item in items.value {
             match read(item.get_ref()) {
-                Some(value) => list.push(value),
-                None => {
-                    let text = format!("{name} item {} must be {expected}", self.table.excerpt(item));
+                Ok(value) => list.push(value),
+                Err(why) => {
+                    let text = format!("{name} item {} {why}", self.table.excerpt(item));
                     self.report(self.table.place_of(item), &text);
                 }
             }

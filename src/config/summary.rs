@@ -6,6 +6,7 @@ use spillgate_core::limit::{Accuracy, Algorithm, Limit};
 use spillgate_core::time::Nanos;
 
 use super::{ClusterSection, Config, CredentialFiles, HttpConfig, RedisSection};
+use crate::gateways::{GatewayRule, Listed};
 
 const DAY: Nanos = Nanos::from_secs(86_400);
 
@@ -48,10 +49,24 @@ impl fmt::Display for Config {
                 Some(_) => c.limit.clone(),
                 None => format!("{} (no such limit)", c.limit),
             });
-            writeln!(f, "rule     {name}: {}", named.collect::<Vec<_>>().join(", "))?;
+            writeln!(f, "rule     {name}: {}{}", named.collect::<Vec<_>>().join(", "), uncounted(rule))?;
         }
         Ok(())
     }
+}
+
+/// Describes the requests that a rule does not count.
+fn uncounted(rule: &GatewayRule) -> String {
+    let lists = [(Listed::Exempt, "exempt"), (Listed::Denied, "denied")];
+    let lists = lists.into_iter().map(|(listed, word)| (rule.addresses.count(listed), word));
+    let mut parts: Vec<_> = lists.filter(|(n, _)| *n > 0).map(|(n, word)| format!("{n} {word}")).collect();
+    parts.extend(rule.allows_preflights.then(|| "preflights not counted".to_owned()));
+    if parts.is_empty() { String::new() } else { format!("; {}", parts.join(", ")) }
+}
+
+/// A fraction in percent, rounded to thousandths, because binary fractions have many digits.
+fn percent(fraction: f64) -> f64 {
+    (fraction * 1e5).round() / 1e3
 }
 
 struct HttpLine<'a>(&'a HttpConfig);
@@ -117,10 +132,12 @@ impl fmt::Display for LimitLine<'_> {
         }
         write!(f, ", {}", spec.accuracy.as_str())?;
         if let Accuracy::Bounded { max_overshoot } = spec.accuracy {
-            // rounded to thousandths of a percent, because binary fractions have many digits
-            write!(f, " {}%", (max_overshoot * 1e5).round() / 1e3)?;
+            write!(f, " {}%", percent(max_overshoot))?;
         }
         write!(f, ", on partition {}", spec.on_partition.as_str())?;
+        for reserve in &spec.reserve {
+            write!(f, ", priority {} leaves {}%", reserve.priority, percent(reserve.fraction))?;
+        }
         if !spec.enforce {
             f.write_str(", dry run")?;
         }

@@ -25,16 +25,22 @@ fn parse(text: &str) -> Option<IpAddr> {
     bare.parse().ok().or_else(|| text.parse::<SocketAddr>().ok().map(|address| address.ip()))
 }
 
+/// The IPv4 address that one of IPv6 stands for: mapped by a listener for both, or with the well-known prefix of NAT64.
+pub(super) fn ipv4_within(address: IpAddr) -> Option<Ipv4Addr> {
+    let IpAddr::V6(address) = address else { return None };
+    matches!(address.segments(), [0, 0, 0, 0, 0, 0xffff, ..] | [0x64, 0xff9b, 0, 0, 0, 0, ..])
+        .then(|| Ipv4Addr::from_bits(address.to_bits() as u32))
+}
+
 /// The key of the client with this address. One client usually has a whole /64 of IPv6, except where the address stands
 /// for one of IPv4.
 pub(super) fn key(address: IpAddr) -> String {
-    let address = match address.to_canonical() {
+    let address = match ipv4_within(address).map_or(address, IpAddr::V4) {
         IpAddr::V4(address) => return address.to_string(),
         IpAddr::V6(address) => address,
     };
     match address.segments() {
-        // the prefixes of NAT64: the well-known one, and that for local use, where the place of the IPv4 address varies
-        [0x64, 0xff9b, 0, 0, 0, 0, ..] => Ipv4Addr::from_bits(address.to_bits() as u32).to_string(),
+        // NAT64's prefix for local use, where the place of the IPv4 address varies
         [0x64, 0xff9b, 1, ..] => address.to_string(),
         [a, b, c, d, ..] => format!("{}/64", Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0)),
     }

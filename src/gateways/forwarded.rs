@@ -64,6 +64,13 @@ impl<'r> Forwarded<'r> {
         methods.map(|method| text_of(method).to_ascii_uppercase()).collect()
     }
 
+    /// Whether this is a browser's CORS preflight. All methods must agree, because a client can add one.
+    #[must_use]
+    pub fn is_preflight(&self) -> bool {
+        ["origin", "access-control-request-method"].iter().all(|name| self.bytes(name).is_some())
+            && self.methods().iter().all(|method| method == "OPTIONS")
+    }
+
     /// The hosts, in lower case and without a port.
     #[must_use]
     pub fn hosts(&self) -> Vec<String> {

@@ -3,6 +3,7 @@
 mod address;
 mod forwarded;
 mod key;
+mod lists;
 mod path;
 mod pattern;
 pub mod ratelimit;
@@ -16,6 +17,7 @@ use spillgate_core::limit::Limits;
 
 pub use forwarded::{Forwarded, text_of};
 pub use key::{Key, PARTS, Part, PartError, UNKNOWN_ADDRESS, key_of};
+pub use lists::{AddressLists, ListError, Listed};
 pub use path::{Path, PathPattern};
 pub use pattern::Pattern;
 pub use rule::{GatewayRule, RuleLimit, Unavailable};

@@ -2,6 +2,7 @@
 
 use super::forwarded::Forwarded;
 use super::key::Key;
+use super::lists::{AddressLists, Listed};
 use super::path::PathPattern;
 
 /// One `[[rule]]` of the configuration.
@@ -17,6 +18,19 @@ pub struct GatewayRule {
     pub unavailable: Unavailable,
     /// Whether gateways can use the rule without the API's token.
     pub public: bool,
+    /// The addresses in `exempt` and `deny`.
+    pub addresses: AddressLists,
+    /// Whether CORS preflights are allowed without being counted.
+    pub allows_preflights: bool,
+}
+
+impl GatewayRule {
+    /// Whether a request is exempt or denied, whatever the limits say.
+    #[must_use]
+    pub fn listed(&self, client: &Forwarded<'_>) -> Option<Listed> {
+        let by_address = if self.addresses.is_empty() { None } else { self.addresses.find(client.address()) };
+        by_address.or_else(|| (self.allows_preflights && client.is_preflight()).then_some(Listed::Exempt))
+    }
 }
 
 /// The response to a gateway if no decision is possible.

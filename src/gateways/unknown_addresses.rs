@@ -1,4 +1,4 @@
-//! Remembers the rules whose clients share one key, because the gateway does not tell their addresses.
+//! Remembers the rules that need their clients' addresses, and whose gateway does not tell them.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

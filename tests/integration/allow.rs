@@ -255,7 +255,7 @@ async fn the_log_and_the_doctor_say_when_clients_share_a_key() {
     }
     let outcome = run(&["doctor", "--addr", &daemon.http.to_string()]).await;
     let found: Vec<_> = outcome.out.lines().filter(|line| line.starts_with("gateways: ")).collect();
-    assert_eq!(found, ["gateways: requests for the rule nginx came without a client's address, and share one key"]);
+    assert_eq!(found, ["gateways: requests for the rule nginx came without a client's address"]);
     until("it is logged", async || daemon.logged("share one key") > 0).await;
     assert_eq!((daemon.logged("share one key"), daemon.logged("unix:")), (1, 1), "{}", daemon.log());
 }

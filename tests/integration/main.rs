@@ -15,6 +15,7 @@ mod world;
 
 mod accuracy;
 mod allow;
+mod allow_lists;
 mod certificates;
 mod chaos;
 mod charge;

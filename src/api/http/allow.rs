@@ -16,7 +16,7 @@ use crate::api::problem::Problem;
 use crate::api::request::{CheckRequest, Limit, Mode};
 use crate::api::server::token;
 use crate::api::{Api, Readiness};
-use crate::gateways::{Forwarded, GatewayRule, UNKNOWN_ADDRESS, Unavailable};
+use crate::gateways::{Forwarded, GatewayRule, Listed, UNKNOWN_ADDRESS, Unavailable};
 
 /// The path before the rule's name. Some gateways append the client's path after the name.
 pub const PATH: &str = "/v1/allow/";
@@ -43,17 +43,23 @@ pub async fn answer(
     }
     let rule = rule.ok_or_else(|| Problem::unknown_rule(name, &gateways.rules))?;
     let client = Forwarded::new(method, headers, authority, path, rule.trusted_hops);
-    let wanted = checks_of(rule, &client);
-    let is_shared = wanted.iter().any(|check| check.key == UNKNOWN_ADDRESS) && client.address().is_none();
-    if is_shared && api.control.note_unknown_address(name) {
+    let listed = rule.listed(&client);
+    let wanted = if listed.is_none() { checks_of(rule, &client) } else { Vec::new() };
+    let needs_address = !rule.addresses.is_empty() || wanted.iter().any(|check| check.key == UNKNOWN_ADDRESS);
+    if needs_address && client.address().is_none() && api.control.note_unknown_address(name) {
         let told = headers.get_all("x-forwarded-for").iter().next_back().map(HeaderValue::as_bytes).unwrap_or_default();
         tracing::warn!(
             rule = name,
             x_forwarded_for = ?String::from_utf8_lossy(&told[told.len().saturating_sub(128)..]),
-            "the client's address is unknown, so clients share one key: let the gateway write it into X-Forwarded-For"
+            "the client's address is unknown, so such clients share one key and are on no list: let the gateway write \
+             it into X-Forwarded-For"
         );
     }
-    Ok(decide(api, rule, &wanted).await)
+    Ok(match listed {
+        Some(Listed::Exempt) => with_status(StatusCode::OK),
+        Some(Listed::Denied) => with_status(denied(rule)),
+        None => decide(api, rule, &wanted).await,
+    })
 }
 
 /// The checks that `rule` makes of a client's request.

@@ -80,8 +80,9 @@ fn configuration(health: &Value) -> Check {
 fn client_addresses(rules: &Value) -> Check {
     let finding = |rule: &Value| {
         Finding::new(
-            format!("requests for the rule {} came without a client's address, and share one key", format_value(rule)),
-            "Let the gateway write the address into X-Forwarded-For, and check the rule's `trusted_hops`.",
+            format!("requests for the rule {} came without a client's address", format_value(rule)),
+            "Such clients share one key and are on no list. Let the gateway write the address into X-Forwarded-For, \
+             and check the rule's `trusted_hops`.",
         )
     };
     Check::new("gateways", "no request lacked a client's address", members(rules).map(finding))

@@ -2,7 +2,7 @@
 
 use super::read;
 use super::refused::refused;
-use crate::gateways::{GatewayRule, Key, Part, PathPattern, RuleLimit, Unavailable};
+use crate::gateways::{AddressLists, GatewayRule, Key, Part, PathPattern, RuleLimit, Unavailable};
 
 /// Returns a file with a rule on lines 4 to 6. Line 6 contains `counted`, and `more` starts on line 7.
 fn rule(counted: &str, more: &str) -> String {
@@ -25,6 +25,8 @@ fn a_rule_has_its_defaults() {
         deny_status: 429,
         unavailable: Unavailable::Allow,
         public: false,
+        addresses: AddressLists::default(),
+        allows_preflights: false,
     };
     assert_eq!(config.gateways.rules["web"], expected);
     assert_eq!(config.gateways.missing_limits(&config.limits).next(), None);

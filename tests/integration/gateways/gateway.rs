@@ -66,7 +66,9 @@ impl Gateway {
         let limits = limits.replace("\"60/m\"", "\"3/h\"").replace("\"1G/d\"", "\"20/d\"");
         assert!(limits.contains("3/h"), "{limits}");
         let login = "{ limit = 'login', key = ['header:x-api-key'], method = ['POST'], path = '/login' }";
-        let limits = limits.replace("}]", &format!("}}, {login}]")) + "[[limit]]\nname = 'login'\nrate = '3/h'\n";
+        let lists = "exempt = ['127.0.0.7']\ndeny = ['127.0.0.8']\npreflight = 'allow'";
+        let limits =
+            limits.replace("}]", &format!("}}, {login}]\n{lists}")) + "[[limit]]\nname = 'login'\nrate = '3/h'\n";
         let daemon = Daemon::start(&directory, Setup::single(&limits)).await;
         until("spillgate is ready", async || daemon.ready().await).await;
         let (_running, passed, app) = application().await;
@@ -100,6 +102,21 @@ impl Gateway {
     /// Sends a `GET` request from a client with this address.
     async fn ask(&self, from: [u8; 4], headers: &[(&str, &str)]) -> Answer {
         Http1::from(from.into(), self.address).await.ask("GET", "/files/a?cost=0", headers, b"").await
+    }
+
+    /// Checks the rule's `exempt`, `deny` and `preflight`.
+    pub async fn follows_the_lists(&self) {
+        let preflight = [("origin", "https://shop.test"), ("access-control-request-method", "PUT")];
+        for _ in 0..4 {
+            assert_eq!(self.ask([127, 0, 0, 7], &[]).await.status, 200, "exempt");
+            let mut browser = Http1::from([127, 0, 0, 9].into(), self.address).await;
+            assert_eq!(browser.ask("OPTIONS", "/", &preflight, b"").await.status, 200, "a preflight");
+        }
+        assert_eq!(self.ask([127, 0, 0, 8], &[("x-forwarded-for", "127.0.0.7")]).await.status, 429, "denied");
+        let pretended = [preflight[0], preflight[1], ("x-forwarded-method", "OPTIONS")];
+        for status in [200, 200, 200, 429] {
+            assert_eq!(self.ask([127, 0, 0, 9], &pretended).await.status, status, "no preflight");
+        }
     }
 
     /// Checks that three requests pass and say how many are left. The fourth must be refused, say when to retry, and

@@ -31,6 +31,7 @@ fn paste(file: &Path, before: &str, own: &str) {
 async fn follows_the_rule(gateway: Gateway, telling: Telling) {
     gateway.counts_the_first_key().await;
     gateway.counts_logins().await;
+    gateway.follows_the_lists().await;
     gateway.asks_and_obeys(telling).await;
 }
 
@@ -126,6 +127,7 @@ async fn apache() {
     gateway.keeps_the_servers_settings().await;
     // Apache joins the lines of a header, also for the application
     gateway.counts_logins().await;
+    gateway.follows_the_lists().await;
     gateway.asks_and_obeys(Telling::Always).await;
 }
 

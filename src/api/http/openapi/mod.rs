@@ -165,6 +165,8 @@ fn allow(rule: &Value) -> Value {
         "X-Forwarded-Host",
         "X-Original-Method",
         "X-Original-URL",
+        "Origin",
+        "Access-Control-Request-Method",
     ];
     let headers = headers.map(|name| json!({ "name": name, "in": "header", "schema": { "type": "string" } }));
     let mut responses = problems(&[401, 404]);
