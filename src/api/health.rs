@@ -7,6 +7,8 @@ use serde::Serialize;
 pub struct Health {
     /// The configured seeds.
     pub seeds: Vec<SeedHealth>,
+    /// Whether the node began without a peer although its seeds name others, and has met none since.
+    pub began_alone: bool,
     /// The certificate of `[cluster.tls]`.
     pub certificate: Option<CertificateHealth>,
     /// The size of the system's buffer for packets from peers.

@@ -169,6 +169,12 @@ pub trait Control: Send + Sync + 'static {
     /// Whether this node should get traffic. The API calls this for every check, so it must be cheap.
     fn readiness(&self) -> Readiness;
 
+    /// Whether the node will stop soon. It still decides, and asks clients to connect again, which leads them to
+    /// another node. The API calls this for every request, so it must be cheap.
+    fn is_leaving(&self) -> bool {
+        false
+    }
+
     /// Reads the configuration again and keeps all counts. Returns what has changed. May block on files.
     ///
     /// # Errors

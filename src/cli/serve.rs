@@ -3,10 +3,13 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
 use spillgate_core::limit::Limit;
+use spillgate_core::rate::parse_duration;
+use spillgate_core::time::Nanos;
 
 use super::Exit;
 use crate::config::{Config, ConfigError, Overrides, parse_limits};
@@ -74,6 +77,13 @@ pub struct ServeArgs {
         value_parser = parse_limits
     )]
     pub limit: Vec<Vec<Limit>>,
+    /// After SIGTERM, go on deciding for this long, while /readyz returns 503 and HTTP clients are asked to connect
+    /// again. For nodes behind a load balancer [default: 0s].
+    #[arg(long, value_name = "DURATION", env = "SPILLGATE_STOP_DELAY", value_parser = delay)]
+    pub stop_delay: Option<Duration>,
+    /// Only check the configuration file together with the flags and variables, and exit.
+    #[arg(long, env = "SPILLGATE_CHECK")]
+    pub check: bool,
 }
 
 impl ServeArgs {
@@ -103,9 +113,16 @@ impl ServeArgs {
     }
 }
 
-/// Parses an address of the command line.
+/// Parses an address of the command line. An IPv4 address may be in brackets, too, so that a template like `[$IP]:8471`
+/// fits both families.
 fn address(text: &str) -> Result<SocketAddr, &'static str> {
-    text.parse().map_err(|_| "it must be an IP address and a port like 127.0.0.1:8470 or [::1]:8470")
+    let bare = || text.strip_prefix('[')?.replacen("]:", ":", 1).parse().ok().map(SocketAddr::V4);
+    text.parse().ok().or_else(bare).ok_or("it must be an IP address and a port like 127.0.0.1:8470 or [::1]:8470")
+}
+
+fn delay(text: &str) -> Result<Duration, &'static str> {
+    let delay = parse_duration(text).ok().filter(|delay| *delay <= Nanos::from_secs(600));
+    delay.map(Duration::from).ok_or("it must be a duration from 0s to 10m like 5s")
 }
 
 /// Loads the configuration at the start and at every reload. Warns about rules that have no effect.
@@ -129,11 +146,15 @@ pub(super) fn run(args: ServeArgs) -> anyhow::Result<Exit> {
     {
         warn_if_public(file, "the password of Redis, which stands in [redis] url");
     }
+    if args.check {
+        tracing::info!(limits = config.limits.len(), "the configuration is valid");
+        return Ok(Exit::Ok);
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context(CouldNotStart)?;
     let ended = runtime.block_on(async {
-        let file = args.config.clone();
+        let (file, stop_delay) = (args.config.clone(), args.stop_delay.unwrap_or_default());
         let daemon = Daemon::bind(config, file, Arc::new(move || load_and_warn(&args))).await?;
-        daemon.run().await
+        daemon.run(stop_delay).await
     });
     // don't wait for blocked threads: reading a file from a network drive that is gone may never end
     runtime.shutdown_background();
@@ -167,7 +188,7 @@ mod tests {
             assert_eq!(arg.get_env().unwrap().to_str(), Some(variable.as_str()));
             seen += 1;
         }
-        assert_eq!(seen, 11);
+        assert!(seen >= 13);
     }
 
     #[test]

@@ -9,7 +9,8 @@ use parking_lot::Mutex;
 use super::refusal::{Refusal, Unreached};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// Short enough that a node that starts again is dialed while it still waits for others.
+const BACKOFF_MAX: Duration = Duration::from_secs(3);
 /// How long an address isn't dialed again after a successful dial, and after this node has met itself there
 /// (`BACKOFF_SELF`).
 const BACKOFF_DIALED: Duration = Duration::from_secs(1);
@@ -28,6 +29,8 @@ struct Dial {
     not_before: Option<Instant>,
     /// Why the last finished dial failed.
     unreached: Option<Unreached>,
+    /// The address that the node advertises to which the last successful dial led.
+    advertised: Option<SocketAddr>,
 }
 
 impl Dials {
@@ -49,18 +52,18 @@ impl Dials {
         true
     }
 
-    /// Ends a dial. `refusal` says why it failed, if it did.
-    pub(super) fn end(&self, address: SocketAddr, refusal: Option<&Refusal>, now: Instant) {
+    /// Ends a dial. `outcome` is the address that the node there advertises, or why the dial failed.
+    pub(super) fn end(&self, address: SocketAddr, outcome: Result<SocketAddr, &Refusal>, now: Instant) {
         let mut dials = self.0.lock();
         let dial = dials.entry(address).or_default();
-        dial.unreached = refusal.map(Unreached::from);
-        let backoff = match refusal {
-            None => {
-                dial.failures = 0;
+        dial.unreached = outcome.err().map(Unreached::from);
+        let backoff = match outcome {
+            Ok(advertised) => {
+                (dial.failures, dial.advertised) = (0, Some(advertised));
                 BACKOFF_DIALED
             }
-            Some(Refusal::Myself) => BACKOFF_SELF,
-            Some(_) => {
+            Err(Refusal::Myself) => BACKOFF_SELF,
+            Err(_) => {
                 dial.failures = (dial.failures + 1).min(16);
                 let doubled = BACKOFF_MIN.saturating_mul(1 << dial.failures.min(6)).min(BACKOFF_MAX);
                 doubled.mul_f64(rand::random_range(0.5..1.0))
@@ -78,6 +81,11 @@ impl Dials {
     /// Returns why the last finished dial to the address failed.
     pub(super) fn last_failure(&self, address: SocketAddr) -> Option<Unreached> {
         self.0.lock().get(&address)?.unreached.clone()
+    }
+
+    /// Returns the address that the node advertises to which the last successful dial of `address` led.
+    pub(super) fn advertised_at(&self, address: SocketAddr) -> Option<SocketAddr> {
+        self.0.lock().get(&address)?.advertised
     }
 
     #[cfg(test)]

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use spillgate_core::view::ReplicaId;
 
 use super::tls::Tls;
-use super::{Cluster, ClusterError, Credentials, Seed, Shared, Unreached, Validity};
+use super::{Cluster, ClusterError, Credentials, Others, Seed, Shared, Unreached, Validity};
 
 /// Checks whether a node can use these credentials, as [`Cluster::bind`] does. Returns when peers accept its
 /// certificate, or `None` if it never expires.
@@ -49,6 +49,13 @@ impl Cluster {
     pub fn seeds(&self) -> Vec<Seed> {
         let Shared { mesh, seeds, resolved, .. } = &*self.shared;
         seeds.iter().map(|seed| resolved.seed(seed, mesh)).collect()
+    }
+
+    /// Returns whether the seeds name other nodes, and whether all of them are connected.
+    #[must_use]
+    pub fn others(&self) -> Others {
+        let Shared { mesh, seeds, resolved, .. } = &*self.shared;
+        seeds.iter().map(|seed| resolved.others(seed, mesh)).max().unwrap_or(Others::None)
     }
 
     /// Returns why no connected node advertises the address. `None` means that one does, or that the address hasn't

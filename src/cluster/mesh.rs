@@ -143,13 +143,13 @@ impl Mesh {
                 Ok(session) => {
                     let gate = mesh.join(&session).await;
                     // only after the connection is registered, so that there is always either a dial or a connection
-                    mesh.dials.end(address, None, Instant::now());
+                    mesh.dials.end(address, Ok(session.address), Instant::now());
                     if let Some(gate) = gate {
                         mesh.serve(session, gate).await;
                     }
                 }
                 Err(refusal) => {
-                    mesh.dials.end(address, Some(&refusal), Instant::now());
+                    mesh.dials.end(address, Err(&refusal), Instant::now());
                     mesh.report(address, &refusal, true);
                 }
             }

@@ -61,7 +61,7 @@ pub use facts::check_credentials;
 pub use notice::NOTICE_BYTES_MAX;
 pub use refusal::Unreached;
 pub use secret::ClusterSecret;
-pub use seeds::Seed;
+pub use seeds::{Others, Seed};
 
 use agreement::Agreement;
 use hello::{Hello, is_node_id};

@@ -14,12 +14,14 @@ use super::mesh::Mesh;
 use super::refusal::Unreached;
 use super::roster::Roster;
 
-/// The time between dials while no peer is up. Each address also has its own backoff.
+/// The time between dials of seeds that aren't connected. Each address also has its own backoff.
 const DIAL_INTERVAL: Duration = Duration::from_millis(500);
-/// The time between name resolutions while no peer is up. While a peer is up, `RESOLVE_TOGETHER` applies, because the
-/// seeds then only heal a split that both sides have forgotten.
-const RESOLVE_ALONE: Duration = Duration::from_secs(2);
+/// The time between name resolutions while no peer is up, or a seed's address doesn't answer. Otherwise
+/// `RESOLVE_TOGETHER` applies, because the seeds then only heal a split that both sides have forgotten.
+const RESOLVE_SEARCHING: Duration = Duration::from_secs(2);
 const RESOLVE_TOGETHER: Duration = Duration::from_secs(30);
+/// For how long name servers may still answer with the addresses of nodes that were replaced.
+const CACHED_MAX: Duration = Duration::from_secs(60);
 /// How often to check whether the first dials have ended.
 const FIRST_DIAL_CHECK: Duration = Duration::from_millis(10);
 const LOOKUP: Duration = Duration::from_secs(5);
@@ -35,16 +37,33 @@ pub struct Seed {
     pub unreached: Option<Unreached>,
 }
 
+/// What the seeds say about other nodes. Of several seeds, the greatest value counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Others {
+    /// The seeds name no other node.
+    None,
+    /// All other nodes that the seeds name are connected.
+    Connected,
+    /// All have answered, but one of them is of another cluster, or refuses this node.
+    Refusing,
+    /// A seed names a node that hasn't answered, or its name has no address.
+    Missing,
+}
+
 /// The last resolution of each seed.
 #[derive(Default)]
-pub(super) struct Resolved(Mutex<HashMap<String, Outcome>>);
+pub(super) struct Resolved {
+    outcomes: Mutex<HashMap<String, Outcome>>,
+    /// When each seed that is a name last led to a peer.
+    reached: Mutex<HashMap<String, Instant>>,
+}
 
 type Outcome = Result<Vec<SocketAddr>, String>;
 
 impl Resolved {
     /// Returns whether a seed leads to another node. One address that does is enough.
     pub(super) fn seed(&self, name: &str, mesh: &Mesh) -> Seed {
-        let unreached = match self.0.lock().get(name) {
+        let unreached = match self.outcomes.lock().get(name) {
             None => None,
             Some(Err(error)) => Some(Unreached::Silent(error.clone())),
             Some(Ok(addresses)) => {
@@ -53,7 +72,34 @@ impl Resolved {
                 tried.and_then(|tried| tried.into_iter().max_by_key(|unreached| *unreached != Unreached::Myself))
             }
         };
-        Seed { name: name.to_owned(), unreached }
+        let is_recent = self.reached.lock().get(name).is_some_and(|at| at.elapsed() < CACHED_MAX);
+        let is_cached = matches!(unreached, Some(Unreached::Silent(_))) && is_recent && mesh.peers_up() > 0;
+        Seed { name: name.to_owned(), unreached: unreached.filter(|_| !is_cached) }
+    }
+
+    /// Returns what one seed says about other nodes.
+    pub(super) fn others(&self, name: &str, mesh: &Mesh) -> Others {
+        let Some(Ok(addresses)) = self.outcomes.lock().get(name).cloned() else { return Others::Missing };
+        let each = of_family(&addresses, mesh.hello.address).map(|address| other_at(address, mesh));
+        each.max().unwrap_or(Others::Missing)
+    }
+}
+
+/// Returns the addresses of the same family as `own`, or all if there are none. A name with addresses of both families
+/// stands for each node twice.
+fn of_family(addresses: &[SocketAddr], own: SocketAddr) -> impl Iterator<Item = SocketAddr> {
+    let is_alike = move |address: &SocketAddr| address.is_ipv4() == own.is_ipv4();
+    let has_alike = addresses.iter().any(is_alike);
+    addresses.iter().copied().filter(move |address| !has_alike || is_alike(address))
+}
+
+fn other_at(address: SocketAddr, mesh: &Mesh) -> Others {
+    let is_connected = |advertised| mesh.registry.session_at(advertised).is_some();
+    match mesh.unreached(address) {
+        Some(Unreached::Myself) => Others::None,
+        _ if is_connected(address) || mesh.dials.advertised_at(address).is_some_and(is_connected) => Others::Connected,
+        Some(Unreached::Refused(_)) => Others::Refusing,
+        _ => Others::Missing,
     }
 }
 
@@ -65,25 +111,29 @@ pub(super) async fn follow(
     untried: Arc<AtomicUsize>,
     resolved: Arc<Resolved>,
 ) {
+    let is_name = seed.parse::<SocketAddr>().is_err();
     let mut addresses = Vec::new();
     let mut tried = false;
     let mut resolved_at: Option<Instant> = None;
     let mut told = None;
     loop {
         let alone = roster.lock().is_alone();
-        let pace = if alone { RESOLVE_ALONE } else { RESOLVE_TOGETHER };
-        let due = resolved_at.is_none_or(|at| at.elapsed() >= pace);
-        if due {
+        let is_searching = alone || resolved.others(&seed, &mesh) == Others::Missing;
+        let pace = if is_searching { RESOLVE_SEARCHING } else { RESOLVE_TOGETHER };
+        if resolved_at.is_none_or(|at| at.elapsed() >= pace) {
             let outcome = resolve(&seed).await;
             resolved_at = Some(Instant::now());
             log_change(&seed, &outcome, &mut told);
-            resolved.0.lock().insert(seed.clone(), outcome.clone());
+            resolved.outcomes.lock().insert(seed.clone(), outcome.clone());
             // if the name server is unavailable for a moment, the old addresses stay in use
             addresses = outcome.unwrap_or(addresses);
         }
-        if due || alone {
-            for address in &addresses {
+        // A seed that starts again may have no seed but itself. It must be dialed before it begins alone.
+        for address in &addresses {
+            if other_at(*address, &mesh) != Others::Connected {
                 mesh.dial(*address, None);
+            } else if is_name {
+                resolved.reached.lock().insert(seed.clone(), Instant::now());
             }
         }
         if !tried {
@@ -129,6 +179,14 @@ mod tests {
         for nonsense in ["no-port", "", "name.invalid.:8471", "127.0.0.1:99999"] {
             assert!(resolve(nonsense).await.is_err(), "{nonsense}");
         }
+    }
+
+    #[test]
+    fn of_a_name_with_both_families_only_the_own_counts() {
+        let (four, six): (SocketAddr, SocketAddr) = ("127.0.0.1:1".parse().unwrap(), "[::1]:1".parse().unwrap());
+        assert_eq!(of_family(&[four, six], four).collect::<Vec<_>>(), [four]);
+        assert_eq!(of_family(&[four, six], six).collect::<Vec<_>>(), [six]);
+        assert_eq!(of_family(&[six], four).collect::<Vec<_>>(), [six]);
     }
 
     #[test]

@@ -23,6 +23,9 @@ pub const STALE_AFTER_DEFAULT: Nanos = Nanos::from_millis(200);
 pub const FORGET_AFTER_DEFAULT: Nanos = Nanos::from_secs(60);
 /// The default time for which a starting node waits for the cluster.
 pub const JOIN_TIMEOUT_DEFAULT: Nanos = Nanos::from_secs(5);
+/// The default time for which it waits if its seeds name nodes that don't answer. Name servers cache the addresses of
+/// nodes that were replaced, usually for 30 s.
+const SEEDS_TIMEOUT_DEFAULT: Nanos = Nanos::from_secs(60);
 /// How often a node sends a message even if it has nothing to report.
 pub const KEEP_ALIVE: Nanos = spillgate_core::gossip::KEEP_ALIVE;
 /// How many messages in a row may be lost before a peer is stale.
@@ -50,6 +53,8 @@ pub struct ClusterSection {
     pub forget_after: Nanos,
     /// How long a starting node waits for the cluster before it is ready without it. May be zero.
     pub join_timeout: Nanos,
+    /// How long it waits if its seeds name nodes that don't answer. The key `join_timeout` sets both times.
+    pub seeds_timeout: Nanos,
 }
 
 /// The files that prove that a node belongs to the cluster. They haven't been opened yet.
@@ -92,7 +97,7 @@ pub(super) fn read_cluster(
         section.report(Place::Flag(SEED_FLAG), &error.to_string());
     }
     let times = read_times(section);
-    let join_timeout = section.duration("join_timeout").map_or(JOIN_TIMEOUT_DEFAULT, |t| t.value);
+    let join_timeout = section.duration("join_timeout").map(|t| t.value);
     Some(ClusterSection {
         name,
         listen: listen.map_or(CLUSTER_LISTEN_DEFAULT, |l| l.value),
@@ -102,7 +107,8 @@ pub(super) fn read_cluster(
         gossip_interval: times.gossip_interval,
         stale_after: times.stale_after,
         forget_after: times.forget_after,
-        join_timeout,
+        join_timeout: join_timeout.unwrap_or(JOIN_TIMEOUT_DEFAULT),
+        seeds_timeout: join_timeout.unwrap_or(SEEDS_TIMEOUT_DEFAULT),
     })
 }
 

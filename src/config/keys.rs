@@ -177,9 +177,9 @@ static CLUSTER: &[Key] = &[
     key(
         "join_timeout",
         duration(Nanos::ZERO, Nanos::from_secs(600)),
-        "How long a starting node waits for its share of the limits before it reports that it is ready without it.",
-    )
-    .defaults_to("\"5s\""),
+        "How long a starting node looks for a cluster before it begins one. Default: 60s if its seeds name other nodes \
+         that don't answer, else 5s.",
+    ),
 ];
 
 static TLS: &[Key] = &[

@@ -3,8 +3,8 @@
 use spillgate_core::time::Nanos;
 use spillgate_toml::{one_of, values};
 
-/// The longest name of a node or a cluster. Both appear in certificates, so they must fit into one label of a DNS name.
-pub(super) const NAME_BYTES_MAX: usize = 63;
+/// The longest name of a node or a cluster. It is that of a host name, which is a node's default name.
+pub(super) const NAME_BYTES_MAX: usize = 253;
 
 /// A key of a table.
 pub(super) struct Key {

@@ -77,7 +77,7 @@ pub struct Config {
 /// The settings of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeConfig {
-    /// The node's name: 1 to 63 letters, digits, `-`, `_` and `.`, with a letter or digit at both ends.
+    /// The node's name: 1 to 253 letters, digits, `-`, `_` and `.`, with a letter or digit at both ends.
     pub id: String,
     /// How many keys the node keeps at the same time, at least 1000.
     pub max_keys: usize,

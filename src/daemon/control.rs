@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
 
 use serde_json::{Map, Value};
 
@@ -36,6 +36,10 @@ const DRAINING: u8 = 2;
 pub(super) struct DaemonControl {
     pub(super) traffic: Arc<Traffic>,
     pub(super) resp: Arc<RespCounts>,
+    /// Whether the node began without a peer although its seeds name others, and has met none since.
+    pub(super) began_alone: AtomicBool,
+    /// Whether the node was told to stop, and only gives its clients time to go elsewhere.
+    pub(super) is_leaving: AtomicBool,
     history: Arc<History>,
     driver: Driver,
     metrics: Arc<Metrics>,
@@ -74,6 +78,8 @@ impl DaemonControl {
         Self {
             traffic,
             resp: Arc::default(),
+            began_alone: AtomicBool::new(false),
+            is_leaving: AtomicBool::new(false),
             unknown_addresses: UnknownAddresses::default(),
             history: Arc::default(),
             driver,
@@ -145,6 +151,10 @@ impl Control for DaemonControl {
         }
     }
 
+    fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Relaxed)
+    }
+
     fn reload(&self) -> Result<String, String> {
         // even if the configuration has a mistake, because a certificate can't wait
         let certificate = self.renew_certificate().map(|text| format!("; {text}")).unwrap_or_default();
@@ -175,6 +185,7 @@ impl Control for DaemonControl {
                 let differing = c.differing_limits();
                 differing.values().flatten().collect::<BTreeSet<_>>().len()
             }),
+            began_alone: self.began_alone.load(Relaxed),
             certificate: self.certificate_validity(),
             version: VERSION,
         })
@@ -212,6 +223,7 @@ impl Control for DaemonControl {
     fn health(&self) -> Health {
         let Unused { error, restart_needed } = self.config.unused();
         Health {
+            began_alone: self.began_alone.load(Relaxed),
             keys_evicted: self.driver.node().evictions(),
             snapshots_fail: self.snapshots.as_ref().is_some_and(|file| file.is_failing()),
             configuration_error: error,

@@ -1,12 +1,13 @@
 //! Joins the cluster, and decides when the node is ready.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
 use super::control::DaemonControl;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Others};
 use crate::driver::Driver;
 
 /// How long a node without seeds waits for others to find it.
@@ -23,6 +24,8 @@ pub(super) struct Join {
     pub(super) control: Arc<DaemonControl>,
     /// After this time, the node begins a cluster if no other node has answered.
     pub(super) timeout: Duration,
+    /// The same, if the seeds name nodes that don't answer.
+    pub(super) seeds_timeout: Duration,
     /// Whether the node has no seeds.
     pub(super) alone: bool,
     /// The key of the hash in the restored snapshot, if that has counts.
@@ -31,12 +34,15 @@ pub(super) struct Join {
 
 impl Join {
     pub(super) async fn run(self) {
-        self.join().await;
+        self.control.began_alone.store(self.join().await, Relaxed);
         self.control.become_ready();
         let (mut refused, mut hash_key) = (false, self.restored_key);
         loop {
             self.follow_hash_key(&mut hash_key);
             sleep(LOOK_LATER).await;
+            if self.driver.node().standing().members > 1 || self.cluster.others() == Others::None {
+                self.control.began_alone.store(false, Relaxed);
+            }
             // if another process has this node's id, this node must not grant anything beside it
             let now = self.cluster.is_refused();
             if std::mem::replace(&mut refused, now) != now {
@@ -57,8 +63,8 @@ impl Join {
         }
     }
 
-    /// Returns when the node may grant.
-    async fn join(&self) {
+    /// Returns when the node may grant. Returns whether it began alone although its seeds name others.
+    async fn join(&self) -> bool {
         let start = Instant::now();
         let (mut waiting_since, mut has_warned, mut was_meeting) = (start, false, true);
         loop {
@@ -66,16 +72,8 @@ impl Join {
                 // a peer that accepts this node in the end still needs time to send it the table
                 waiting_since = Instant::now();
             }
-            let is_alone = self.driver.node().standing().members < 2;
-            let patience = if self.alone && is_alone && !self.cluster.may_gain_peers() {
-                self.timeout.min(ALONE_MAX)
-            } else {
-                self.timeout
-            };
-            let is_over = waiting_since.elapsed() >= patience;
-            // If no member has a table, this node waits for all that may still come up. Otherwise it would begin with
-            // full limits although a node that knows the counts is on its way.
-            let is_meeting = !is_over && (is_alone || self.cluster.may_gain_peers());
+            let (waited, others) = (waiting_since.elapsed(), self.cluster.others());
+            let is_meeting = waited < self.patience(others);
             if std::mem::replace(&mut was_meeting, is_meeting) != is_meeting {
                 self.driver.set_meeting(is_meeting);
             }
@@ -83,20 +81,35 @@ impl Join {
             let peers = standing.members.saturating_sub(1);
             if standing.may_grant() {
                 match peers {
-                    0 if is_over => self.warn_alone(patience),
+                    0 => self.warn_alone(waited),
                     _ => tracing::info!(peers, after_ms = start.elapsed().as_millis(), "joined the cluster and ready"),
                 }
-                return;
+                return peers == 0 && others != Others::None;
             }
-            if is_over && peers > 0 && !std::mem::replace(&mut has_warned, true) {
-                tracing::warn!(
-                    waited = ?patience,
-                    peers,
-                    silent = standing.silent,
-                    "this node is not ready yet: it is still copying the cluster's counts, or waits for a member"
-                );
+            if waited >= self.timeout && (is_meeting || peers > 0) && !std::mem::replace(&mut has_warned, true) {
+                let why = if is_meeting {
+                    "it waits for seeds that don't answer, because they may have the cluster's counts"
+                } else {
+                    "it is still copying the cluster's counts, or waits for a member"
+                };
+                tracing::warn!(?waited, peers, silent = standing.silent, "this node is not ready yet: {why}");
             }
             sleep(LOOK_EVERY * (1 + u32::from(peers) / 5)).await;
+        }
+    }
+
+    /// Returns for how long after its start this node keeps a new cluster from beginning. That would have full limits,
+    /// although a node that knows the counts may be on its way. If a member has a table, nobody waits.
+    fn patience(&self, others: Others) -> Duration {
+        let is_alone = self.driver.node().standing().members < 2;
+        match others {
+            Others::Missing => self.seeds_timeout,
+            // a seed that has just been connected is not a member yet, and one that refuses may be repaired
+            Others::Connected | Others::Refusing if is_alone => self.seeds_timeout,
+            _ if self.cluster.may_gain_peers() => self.timeout,
+            _ if !is_alone => Duration::ZERO,
+            _ if self.alone => self.timeout.min(ALONE_MAX),
+            _ => self.timeout,
         }
     }
 

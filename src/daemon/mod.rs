@@ -19,12 +19,14 @@ mod sampling;
 mod snapshots;
 mod systemd;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use rustix::io::Errno;
 use spillgate_core::time::Nanos;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -161,11 +163,12 @@ impl Daemon {
         self.tcp.as_ref().and_then(|l| l.local_addr().ok())
     }
 
-    /// Runs until a signal stops it. Then leaves the cluster and finishes the requests that it has begun to answer.
+    /// Runs until a signal stops it. Goes on deciding for `stop_delay`, while it sends its clients elsewhere. Then
+    /// leaves the cluster and finishes the requests that it has begun to answer.
     ///
     /// # Errors
     /// The node's part in the cluster has failed. A node that doesn't notice which nodes come and go must not continue.
-    pub async fn run(mut self) -> anyhow::Result<()> {
+    pub async fn run(mut self, stop_delay: Duration) -> anyhow::Result<()> {
         // before anything is granted: without a handler, these signals end the process, and no snapshot has its last
         // counts
         let stop_signal = stop_signal()?;
@@ -199,6 +202,9 @@ impl Daemon {
         tasks.spawn(systemd::tell_ready(self.control.clone(), stopped.clone()));
         let ended = wait(self.cluster.as_ref(), stop_signal).await;
         systemd::tell_stopping();
+        if ended.is_ok() {
+            self.send_clients_away(stop_delay).await;
+        }
         self.control.begin_draining();
         self.driver.answer_waiting();
         if let Some(cluster) = &self.cluster {
@@ -218,6 +224,18 @@ impl Daemon {
         }
         tracing::info!("stopped");
         ended
+    }
+
+    /// Returns after `delay`, or at a second signal. Load balancers need that time to learn that the node stops.
+    async fn send_clients_away(&self, delay: Duration) {
+        if !delay.is_zero()
+            && self.control.readiness() == api::Readiness::Ready
+            && let Ok(signal) = stop_signal()
+        {
+            self.control.is_leaving.store(true, Relaxed);
+            tracing::info!(?delay, "still deciding while clients move to other nodes");
+            let _ = tokio::time::timeout(delay, signal).await;
+        }
     }
 
     fn start_listeners(&mut self, tasks: &mut JoinSet<()>, stopped: &watch::Receiver<bool>) {
@@ -258,6 +276,7 @@ impl Daemon {
             cluster: cluster.clone(),
             control: self.control.clone(),
             timeout: section.join_timeout.into(),
+            seeds_timeout: section.seeds_timeout.into(),
             alone: section.seeds.is_empty(),
             restored_key: self.restored_key,
         };
@@ -290,7 +309,13 @@ async fn wait(cluster: Option<&Cluster>, stop_signal: impl Future<Output = &'sta
 
 async fn bind_tcp(address: SocketAddr, whom: &str, setting: &str) -> anyhow::Result<TcpListener> {
     let taken = || format!("cannot listen on {address} for {whom}; choose another address with {setting}");
-    TcpListener::bind(address).await.with_context(taken).context(CouldNotStart)
+    let mut bound = TcpListener::bind(address).await;
+    // `[::]` means all addresses, also on a system without IPv6
+    let lacks_family = |error: &std::io::Error| Errno::from_io_error(error) == Some(Errno::AFNOSUPPORT);
+    if address.ip().is_unspecified() && bound.as_ref().is_err_and(lacks_family) {
+        bound = TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await;
+    }
+    bound.with_context(taken).context(CouldNotStart)
 }
 
 async fn bind_unix(path: &Path) -> anyhow::Result<UnixListener> {

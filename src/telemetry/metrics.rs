@@ -51,6 +51,8 @@ pub struct Sample<'a> {
     pub resp: (u64, Vec<(&'static str, u64)>, u64),
     /// How many limits a peer has as well but does not enforce together with this node; `None` without a cluster.
     pub limits_differing: Option<usize>,
+    /// Whether the node began without a peer although its seeds name others, and has met none since.
+    pub began_alone: bool,
     /// The validity of this node's certificate; `None` if it has none that expires.
     pub certificate: Option<Validity>,
     /// The version that `build_info` shows.
@@ -172,6 +174,8 @@ fn limits(sample: &Sample<'_>) {
 }
 
 fn gossip(sample: &Sample<'_>) {
+    describe_gauge!("spillgate_began_alone", "1 if the node began alone although its seeds name others, and still is");
+    gauge!("spillgate_began_alone").set(u8::from(sample.began_alone));
     describe_counter!("spillgate_gossip_frames_total", "Frames by peer and direction");
     describe_counter!("spillgate_gossip_bytes_total", "Bytes of frames by direction");
     describe_counter!(

@@ -30,6 +30,8 @@ mod gateways;
 mod history;
 mod hostile;
 mod http;
+mod joining;
+mod leaving;
 mod limits;
 mod listeners;
 mod metrics;

@@ -15,6 +15,8 @@ pub struct ClusterJson {
     version: &'static str,
     uptime_ms: u64,
     state: &'static str,
+    /// As in `health`.
+    began_alone: bool,
     /// `local`, `redis`, or `degraded` if Redis should decide but can't be reached.
     mode: &'static str,
     /// The central Redis, if one is configured.
@@ -115,6 +117,7 @@ pub fn cluster(
         version: identity.version,
         uptime_ms: identity.uptime.as_millis_ceil(),
         state: readiness.as_str(),
+        began_alone: health.began_alone,
         mode: decider.mode,
         redis: decider.store.map(RedisJson::of),
         health,

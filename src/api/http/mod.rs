@@ -324,6 +324,7 @@ async fn healthz() -> Response<Body> {
 
 async fn readyz(State(api): Shared) -> Answered {
     match api.control.readiness() {
+        Readiness::Ready if api.control.is_leaving() => Err(Problem::new(Kind::Draining, "this node stops soon")),
         Readiness::Ready => Ok(answer::json(&Status { status: Readiness::Ready.as_str() })),
         Readiness::Joining => {
             Err(Problem::new(Kind::Joining, "this node is still joining its cluster, or waiting for Redis"))

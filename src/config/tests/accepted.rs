@@ -29,7 +29,7 @@ fn a_cluster_has_the_defaults_of_the_manual() {
     assert_eq!(cluster.gossip_interval, Nanos::from_millis(10));
     assert_eq!(cluster.stale_after, Nanos::from_millis(200));
     assert_eq!(cluster.forget_after, Nanos::from_secs(60));
-    assert_eq!(cluster.join_timeout, Nanos::from_secs(5));
+    assert_eq!((cluster.join_timeout, cluster.seeds_timeout), (Nanos::from_secs(5), Nanos::from_secs(60)));
 }
 
 #[test]

@@ -93,9 +93,9 @@ fn tables_in_the_wrong_brackets() {
 
 #[test]
 fn a_node_that_cannot_be() {
-    refused("[node]\nid = 5", 2, &["node.id 5 must be 1 to 63 letters"]);
-    for id in ["", "a b", "-a", "a.", "ä", &"a".repeat(64)] {
-        refused(&format!("[node]\n\nid = '{id}'"), 3, &["node.id '", "must be 1 to 63 letters"]);
+    refused("[node]\nid = 5", 2, &["node.id 5 must be 1 to 253 letters"]);
+    for id in ["", "a b", "-a", "a.", "ä", &"a".repeat(254)] {
+        refused(&format!("[node]\n\nid = '{id}'"), 3, &["node.id '", "must be 1 to 253 letters"]);
     }
     for keys in ["0", "999", "-1", "1_000_000_001", "1e6", "'999'", "99999999999999999999"] {
         refused(&format!("[node]\nmax_keys = {keys}"), 2, &["node.max_keys ", keys, "from 1000 to 1000000000"]);
@@ -200,7 +200,7 @@ fn reserves_that_cannot_be() {
     refused(&limit("reserve = 0.2"), 8, &["reserve 0.2 must be a table of priorities and parts"]);
     refused(&limit("reserve = { low = 2 }"), 8, &["reserve.low 2 must be a part from 0% to 100%"]);
     refused(&limit("reserve = { normal = 0.2 }"), 8, &["reserve.normal: requests of priority normal"]);
-    refused(&limit("[limit.reserve]\nlow = 0.1\n'b c' = 0.1"), 10, &["priority \"b c\" must be 1 to 63 letters"]);
+    refused(&limit("[limit.reserve]\nlow = 0.1\n'b c' = 0.1"), 10, &["priority \"b c\" must be 1 to 253 letters"]);
 }
 
 #[test]

@@ -102,6 +102,7 @@ async fn answer(api: &Api, head: Option<&Head<'_>>) -> (Response<Bytes>, Next) {
             (Err(Problem::new(Kind::HeadTooLarge, detail)), Next::Unknown)
         }
     };
+    let next = if next == Next::Request && api.control.is_leaving() { Next::Unknown } else { next };
     let mut response = answered.unwrap_or_else(Problem::whole);
     if next != Next::Request {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

@@ -11,14 +11,15 @@ use std::time::Duration;
 use axum::BoxError;
 use axum::Router;
 use axum::body::Body;
-use axum::http::{Request, Response, Version};
+use axum::http::header::CONNECTION;
+use axum::http::{HeaderValue, Request, Response, Version};
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt;
 use tracing::debug;
@@ -76,16 +77,24 @@ pub async fn serve<S, A, F, B>(
         return;
     }
     let (counted, eof) = (activity.clone(), corked.eof());
+    let (control, go_away) = (api.map(|api| api.control.clone()), &Notify::new());
     let service = service_fn(move |mut request: Request<Incoming>| {
         let answering = ResponseInProgress::new(counted.clone(), request.version());
+        let mut closes = control.as_ref().is_some_and(|control| control.is_leaving());
         // with HTTP/2, hyper reads meanwhile, and drops the response future if the client cancels the request
         if request.version() < Version::HTTP_2 {
             request.extensions_mut().insert(eof.clone());
+        } else if std::mem::take(&mut closes) {
+            go_away.notify_one();
         }
         let answer = answer(request);
         async move {
             let _answering = answering;
-            Ok::<_, Infallible>(answer.await)
+            let mut response = answer.await;
+            if closes {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok::<_, Infallible>(response)
         }
     });
     let builder = builder();
@@ -94,6 +103,7 @@ pub async fn serve<S, A, F, B>(
         // if the whole process was paused, it reads what has arrived meanwhile before it closes a connection as idle
         biased;
         () = wait_for_shutdown(&mut shutdown) => None,
+        () = go_away.notified() => None,
         ended = cork.run(served.as_mut()) => Some(ended),
         why = activity.watch(timeouts) => {
             debug!("closing a connection: {why}");

@@ -169,6 +169,7 @@ fn of_the_node() -> Value {
             "version": text,
             "uptime_ms": { "type": "integer" },
             "state": { "enum": ["ready", "joining", "draining"] },
+            "began_alone": { "type": "boolean" },
             "mode": text,
             "redis": maybe("object"),
             "health": to("Health"),
@@ -186,6 +187,7 @@ fn of_its_health() -> Value {
             "seeds": list(whole(&json!({
                 "seed": text, "state": { "enum": ["ok", "self", "silent", "refused"] }, "reason": maybe("string"),
             }))),
+            "began_alone": { "type": "boolean" },
             "certificate": { "type": ["object", "null"] },
             "packet_buffer_bytes": maybe("integer"),
             "packets_dropped": maybe("integer"),

@@ -73,6 +73,8 @@ where
     loop {
         let plain = loop {
             match reader.front(&input[read.clone()]) {
+                // hyper's response closes the connection
+                Front::Request(_) if api.control.is_leaving() => break false,
                 Front::Request(request) if api.token.as_ref().is_none_or(|t| t.is_bearer(request.authorization)) => {
                     output.clear();
                     let answering = ResponseInProgress::new(activity, Version::HTTP_11);
