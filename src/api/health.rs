@@ -11,6 +11,14 @@ pub struct Health {
     pub began_alone: bool,
     /// The certificate of `[cluster.tls]`.
     pub certificate: Option<CertificateHealth>,
+    /// The certificate of `[http.tls]`.
+    pub api_certificate: Option<CertificateHealth>,
+    /// The addresses of seeds at which a node answers that is not of this cluster.
+    pub seeds_refusing: Vec<String>,
+    /// Peers that vanished without leaving in the last day, and have neither returned nor been replaced.
+    pub members_away: Vec<String>,
+    /// The time since a member last came, went or restarted.
+    pub members_changed_ms: Option<u64>,
     /// The size of the system's buffer for packets from peers.
     pub packet_buffer_bytes: Option<usize>,
     /// Packets from peers that the system dropped because that buffer was full.
@@ -43,7 +51,7 @@ pub struct SeedHealth {
     pub reason: Option<String>,
 }
 
-/// How long peers accept this node's certificate.
+/// How long a certificate of this node is accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct CertificateHealth {
     /// Negative once the certificate has expired.

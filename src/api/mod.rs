@@ -8,6 +8,7 @@ mod http;
 mod problem;
 mod request;
 mod resp;
+mod secret_keys;
 mod server;
 
 use std::collections::BTreeMap;
@@ -26,9 +27,11 @@ use crate::telemetry::history::History;
 pub use self::health::{CertificateHealth, Health, SeedHealth};
 pub use self::http::{Http, Reader};
 pub use self::resp::{Resp, RespCounts};
-pub use self::server::listen::{CONNECTIONS_MAX, Protocol, bind_unix, raise_file_limit, serve_tcp, serve_unix};
+pub use self::server::access::{Access, AccessError, AccessSettings};
+pub use self::server::listen::{CONNECTIONS_MAX, Protocol, Remote, bind_unix, raise_file_limit, serve_tcp, serve_unix};
 pub use self::server::timeouts::Timeouts;
-pub use self::server::token::{Token, TokenError, read_text as read_token};
+pub use self::server::tls::{Tls, TlsError, TlsFiles, WithTls};
+pub use self::server::token::{TokenError, read_text as read_token};
 
 /// Whether this node should get traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +41,7 @@ pub enum Readiness {
     /// The node is loading its state, joining its cluster, or waiting for Redis. It decides checks all the same, from
     /// what it knows.
     Joining,
-    /// The node refuses checks with status 503 until it is stopped.
+    /// The node refuses checks with status 503, because it was drained or is being stopped.
     Draining,
 }
 
@@ -184,6 +187,9 @@ pub trait Control: Send + Sync + 'static {
     /// Refuses checks with status 503 from now on. The process keeps running.
     fn drain(&self);
 
+    /// Ends a drain. A node that is being stopped goes on refusing checks.
+    fn end_drain(&self) {}
+
     /// All metrics in the Prometheus text format. May take some milliseconds.
     fn metrics(&self) -> String;
 
@@ -243,8 +249,8 @@ pub struct Api {
     pub driver: Driver,
     /// Does everything else.
     pub control: Arc<dyn Control>,
-    /// The token that requests must carry; `None` accepts all requests.
-    pub token: Option<Arc<Token>>,
+    /// Who may do what.
+    pub access: Arc<Access>,
     /// Permits to hold responses. Without a free permit, the node responds at once.
     pub hold_permits: Arc<Semaphore>,
 }

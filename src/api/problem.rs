@@ -23,7 +23,7 @@ pub enum Kind {
     Malformed,
     /// The bearer token is missing or wrong.
     Unauthorized,
-    /// The request comes from a web page.
+    /// The token has too few rights, or the request comes from a web page.
     Forbidden,
     /// There is no such route.
     NotFound,
@@ -49,7 +49,7 @@ pub enum Kind {
     ReloadRefused,
     /// The node is still joining its cluster, or waiting for Redis.
     Joining,
-    /// The node refuses checks until it is stopped.
+    /// The node refuses checks, because it was drained or is being stopped.
     Draining,
     /// A task of the daemon ended early, which happens only during a shutdown.
     Unavailable,

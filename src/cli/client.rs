@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hyper::{Method, StatusCode};
 use serde_json::Value;
-use spillgate_client::NoResponse;
+use spillgate_client::{NoResponse, Tls};
 
 /// The daemon's default address.
 pub const ADDRESS_DEFAULT: &str = "http://127.0.0.1:8470";
@@ -26,6 +26,13 @@ pub enum Address {
         /// The port.
         port: u16,
     },
+    /// `https://host:port`.
+    Tls {
+        /// A host name or an IP address, without brackets.
+        host: String,
+        /// The port.
+        port: u16,
+    },
     /// `unix:/path`.
     Unix(PathBuf),
 }
@@ -33,14 +40,15 @@ pub enum Address {
 impl FromStr for Address {
     type Err = ClientError;
 
-    /// Reads `http://host[:port]`, `host:port` or `unix:/path`; the port is 8470 unless given.
+    /// Reads `http://host[:port]`, the same with `https`, `host:port` or `unix:/path`; the port is 8470 unless given.
     fn from_str(text: &str) -> Result<Self, ClientError> {
         let malformed = || ClientError::Address(text.chars().take(256).collect());
         if let Some(path) = text.strip_prefix("unix:") {
             let path = path.strip_prefix("//").unwrap_or(path);
             return if path.is_empty() { Err(malformed()) } else { Ok(Self::Unix(path.into())) };
         }
-        let rest = text.strip_prefix("http://").unwrap_or(text);
+        let with_tls = text.strip_prefix("https://");
+        let rest = with_tls.or(text.strip_prefix("http://")).unwrap_or(text);
         let authority: hyper::http::uri::Authority =
             rest.strip_suffix('/').unwrap_or(rest).parse().map_err(|_| malformed())?;
         let host = authority.host().trim_start_matches('[').trim_end_matches(']');
@@ -53,17 +61,19 @@ impl FromStr for Address {
         if host.is_empty() || authority.as_str().contains('@') {
             return Err(malformed());
         }
-        Ok(Self::Tcp { host: host.to_owned(), port })
+        let host = host.to_owned();
+        Ok(if with_tls.is_some() { Self::Tls { host, port } } else { Self::Tcp { host, port } })
     }
 }
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tcp { host, port } if host.contains(':') => write!(f, "http://[{host}]:{port}"),
-            Self::Tcp { host, port } => write!(f, "http://{host}:{port}"),
-            Self::Unix(path) => write!(f, "unix:{}", path.display()),
-        }
+        let (scheme, host, port) = match self {
+            Self::Tcp { host, port } => ("http", host, port),
+            Self::Tls { host, port } => ("https", host, port),
+            Self::Unix(path) => return write!(f, "unix:{}", path.display()),
+        };
+        if host.contains(':') { write!(f, "{scheme}://[{host}]:{port}") } else { write!(f, "{scheme}://{host}:{port}") }
     }
 }
 
@@ -74,7 +84,7 @@ pub enum ClientError {
     #[error("address {0:?} is not like {ADDRESS_DEFAULT} or unix:/run/spillgate.sock")]
     Address(String),
     /// The connection could not be opened.
-    #[error("cannot connect to {address}: {cause}; is `spillgate serve` running?")]
+    #[error("cannot connect to {address}: {cause}; {}", advice(cause))]
     Connect {
         /// The daemon's address.
         address: Address,
@@ -108,9 +118,23 @@ pub enum ClientError {
     /// The token file can't be read or contains no valid token.
     #[error(transparent)]
     Token(#[from] crate::api::TokenError),
+    /// A file of TLS can't be used.
+    #[error("{0}")]
+    Tls(String),
     /// The response could not be printed.
     #[error("cannot print the answer: {0}")]
     Print(#[from] io::Error),
+}
+
+/// What to check if a connection could not be opened for this cause.
+fn advice(cause: &str) -> &'static str {
+    if cause.contains("certificate") {
+        "name the node's authority with --ca-file, and use a name of its certificate in --addr"
+    } else if cause.contains("corrupt message") {
+        "a node without [http.tls] has an address with http://"
+    } else {
+        "is `spillgate serve` running?"
+    }
 }
 
 /// A client of one daemon.
@@ -125,8 +149,24 @@ impl Client {
     /// # Errors
     /// [`ClientError::Token`] if the file can't be read or contains no valid token.
     pub fn new(address: Address, token_file: Option<&std::path::Path>) -> Result<Self, ClientError> {
+        Self::with_tls(address, token_file, None)
+    }
+
+    /// Like [`Client::new`], with these settings for an address with `https`.
+    ///
+    /// # Errors
+    /// As for [`Client::new`].
+    pub fn with_tls(
+        address: Address,
+        token_file: Option<&std::path::Path>,
+        tls: Option<&Tls>,
+    ) -> Result<Self, ClientError> {
         let url = address.to_string();
-        let mut inner = spillgate_client::Client::new(&url).map_err(|_| ClientError::Address(url))?.timeout(TIMEOUT);
+        let inner = match tls {
+            Some(tls) => spillgate_client::Client::with_tls(&url, tls),
+            None => spillgate_client::Client::new(&url),
+        };
+        let mut inner = inner.map_err(|_| ClientError::Address(url))?.timeout(TIMEOUT);
         if let Some(file) = token_file {
             inner = inner.token(&crate::api::read_token(file)?);
         }
@@ -236,6 +276,7 @@ mod tests {
         for (text, address, shown) in [
             (ADDRESS_DEFAULT, tcp("127.0.0.1", 8470), ADDRESS_DEFAULT),
             ("http://gate/", tcp("gate", 8470), "http://gate:8470"),
+            ("https://gate", Address::Tls { host: "gate".into(), port: 8470 }, "https://gate:8470"),
             ("gate:80", tcp("gate", 80), "http://gate:80"),
             ("http://[::1]:9000", tcp("::1", 9000), "http://[::1]:9000"),
             ("http://[::1]", tcp("::1", 8470), "http://[::1]:8470"),
@@ -245,8 +286,7 @@ mod tests {
             let read: Address = text.parse().unwrap();
             assert_eq!((&read, read.to_string().as_str()), (&address, shown), "{text}");
         }
-        for text in
-            ["", "unix:", "https://gate", "http://", "http://gate:port", "http://gate:99999", "http://a/b", "u@h"]
+        for text in ["", "unix:", "ftp://gate", "http://", "http://gate:port", "http://gate:99999", "http://a/b", "u@h"]
         {
             let error = text.parse::<Address>().unwrap_err().to_string();
             assert!(error.contains("is not like http://127.0.0.1:8470"), "{text}: {error}");

@@ -56,6 +56,12 @@ pub struct ServeArgs {
     /// File with the bearer token that requests must carry.
     #[arg(long, value_name = "FILE", env = "SPILLGATE_TOKEN_FILE")]
     pub token_file: Option<PathBuf>,
+    /// File with the tokens that may do everything. Those of --token-file then may not change or read the node.
+    #[arg(long, value_name = "FILE", env = "SPILLGATE_ADMIN_TOKEN_FILE")]
+    pub admin_token_file: Option<PathBuf>,
+    /// File with the tokens that may only read: metrics, dashboard and status.
+    #[arg(long, value_name = "FILE", env = "SPILLGATE_READ_TOKEN_FILE")]
+    pub read_token_file: Option<PathBuf>,
     /// UDP address for the other nodes [default: 0.0.0.0:8471].
     #[arg(long, value_name = "IP:PORT", env = "SPILLGATE_CLUSTER_LISTEN", value_parser = address)]
     pub cluster_listen: Option<SocketAddr>,
@@ -96,6 +102,8 @@ impl ServeArgs {
             http: self.http,
             resp: self.resp,
             token_file: self.token_file.clone(),
+            admin_token_file: self.admin_token_file.clone(),
+            read_token_file: self.read_token_file.clone(),
             cluster_listen: self.cluster_listen,
             advertise: self.advertise,
             seeds: self.seed.clone(),

@@ -51,8 +51,7 @@ impl TlsIdentity {
         let roots = Arc::new(roots);
         let verifiers = Verifiers::new(&roots).map_err(|error| unusable(ca, error))?;
         verifiers.check(&chain, UnixTime::now()).map_err(|error| unusable(cert, explain(&error, ca)))?;
-        // peers reject the chain as soon as any certificate in it has expired
-        let validity = chain.iter().filter_map(validity).min_by_key(|validity| validity.end);
+        let validity = Validity::of_chain(&chain);
         Ok(Self { chain, key: private, roots, validity })
     }
 }
@@ -121,6 +120,12 @@ const RENEWED_AHEAD: Duration = Duration::from_secs(7 * 24 * 3600);
 const PART_OF_LIFE: u32 = 4;
 
 impl Validity {
+    /// The validity of the certificate in `chain` that expires first, because the whole chain is rejected then.
+    #[must_use]
+    pub fn of_chain(chain: &[CertificateDer<'_>]) -> Option<Self> {
+        chain.iter().filter_map(validity).min_by_key(|validity| validity.end)
+    }
+
     /// Returns the time by which the certificate must have been renewed. If it is still in use then, its renewal has
     /// failed.
     #[must_use]

@@ -58,6 +58,14 @@ impl Cluster {
         seeds.iter().map(|seed| resolved.others(seed, mesh)).max().unwrap_or(Others::None)
     }
 
+    /// Returns the addresses of seeds at which a node answers that is not of this cluster. One name may stand for nodes
+    /// of both kinds.
+    #[must_use]
+    pub fn seeds_refusing(&self) -> Vec<SocketAddr> {
+        let is_refusing = |address: &SocketAddr| matches!(self.unreached(*address), Some(Unreached::Refused(_)));
+        self.shared.resolved.addresses().into_iter().filter(is_refusing).collect()
+    }
+
     /// Returns why no connected node advertises the address. `None` means that one does, or that the address hasn't
     /// been tried.
     #[must_use]

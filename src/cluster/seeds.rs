@@ -61,6 +61,11 @@ pub(super) struct Resolved {
 type Outcome = Result<Vec<SocketAddr>, String>;
 
 impl Resolved {
+    /// The addresses of all seeds, as last resolved.
+    pub(super) fn addresses(&self) -> std::collections::BTreeSet<SocketAddr> {
+        self.0.lock().values().flatten().flatten().copied().collect()
+    }
+
     /// Returns whether a seed leads to another node. One address that does is enough.
     pub(super) fn seed(&self, name: &str, mesh: &Mesh) -> Seed {
         let unreached = match self.outcomes.lock().get(name) {

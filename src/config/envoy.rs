@@ -30,6 +30,7 @@ pub(super) fn read_envoy(section: &Section<'_>) -> Gateways {
         domains,
         headers: EnvoyHeaders::ALL.into_iter().find(|kind| Some(kind.as_str()) == headers).unwrap_or_default(),
         shadow_mode: section.flag("shadow_mode").is_some_and(|flag| flag.value),
+        is_envoy_public: section.flag("public").is_some_and(|flag| flag.value),
         warnings,
         ..Gateways::default()
     }

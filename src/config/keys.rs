@@ -110,7 +110,35 @@ static HTTP: &[Key] = &[
         "Path of a Unix socket with the same API, in addition to listen or instead of it. It is cheaper than TCP. \
          Default: none.",
     ),
-    key("token_file", Kind::Path, "File with the bearer token that requests must carry. Default: none is required."),
+    key(
+        "token_file",
+        Kind::Path,
+        "File with the bearer tokens of applications, one a line. They may do everything, unless admin_token_file is \
+         set: then checks, charges, refunds, resets and leases. Default: none is required.",
+    ),
+    key("admin_token_file", Kind::Path, "File with the tokens that may do everything, one a line. Default: none."),
+    key(
+        "read_token_file",
+        Kind::Path,
+        "File with the tokens that may only read, one a line: metrics, dashboard and status. Default: none.",
+    ),
+    key(
+        "hosts",
+        Kind::Hosts,
+        "Names under which browsers may reach a node without tokens. Default: only addresses and localhost.",
+    ),
+    key("tls", Kind::Table(HTTP_TLS), "TLS on listen, and on the port of the Redis protocol. Default: none."),
+];
+
+static HTTP_TLS: &[Key] = &[
+    key("cert", Kind::Path, "PEM file of the certificate and its chain.").required(),
+    key("key", Kind::Path, "PEM file of the certificate's private key.").required(),
+    key(
+        "client_ca",
+        Kind::Path,
+        "PEM file of authorities. A client certificate that they have signed stands for the application's token. \
+         Default: none.",
+    ),
 ];
 
 static RESP: &[Key] = &[key(
@@ -307,6 +335,8 @@ static ENVOY: &[Key] = &[
     )
     .defaults_to("\"policy\""),
     key("shadow_mode", Kind::Flag, "true: Envoy's requests are counted, but all are allowed.").defaults_to("false"),
+    key("public", Kind::Flag, "true: the rate limit service needs no token. This is for gateways that can't send one.")
+        .defaults_to("false"),
 ];
 
 static RULE: &[Key] = &[
@@ -342,6 +372,12 @@ static RULE: &[Key] = &[
         "true: requests for this rule need no token of [http] token_file. This is for gateways that can't send one.",
     )
     .defaults_to("false"),
+    key(
+        "secret",
+        Kind::Flag,
+        "true: the keys of all the rule's limits are secrets. Lists and logs show only their ends.",
+    )
+    .defaults_to("false"),
     key("exempt", Kind::Networks, "Clients with these addresses are allowed and not counted. Default: none."),
     key(
         "deny",
@@ -361,6 +397,7 @@ static COUNTED: &[Key] = &[
          path, method, host or text:...; a list within the list joins its parts. If there is none, the address is \
          used. Default: the address.",
     ),
+    key("secret", Kind::Flag, "true: the keys of this limit are secrets. Default: as the rule says."),
     key("cost", Kind::Count { least: 0, most: COST_MAX }, "Tokens that a request takes. Default: 1."),
     key("method", Kind::Methods, "Only requests with these methods are counted; GET includes HEAD. Default: all."),
     key(

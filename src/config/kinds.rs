@@ -49,6 +49,8 @@ pub(super) enum Kind {
     Fractions,
     /// The parts of a client's request that form its key, in order of preference.
     Parts,
+    /// A list of host names.
+    Hosts,
     /// A list of HTTP methods.
     Methods,
     /// A list of IP addresses and networks.
@@ -84,6 +86,7 @@ impl Kind {
             Self::Fractions => "a table of priorities and parts like { low = 0.2 }".to_owned(),
             Self::Parts => "a list like [\"header:x-api-key\", \"address\"]".to_owned(),
             Self::Paths => "a list of paths like [\"ratelimit/*.yaml\"]".to_owned(),
+            Self::Hosts => "a list of host names like [\"limits.example\"]".to_owned(),
             Self::Methods => "a list of methods like [\"POST\", \"PUT\"]".to_owned(),
             Self::Networks => "a list of addresses and networks like [\"192.0.2.7\", \"10.0.0.0/8\"]".to_owned(),
             Self::Table(_) => "a table".to_owned(),

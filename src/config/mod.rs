@@ -88,21 +88,51 @@ pub struct NodeConfig {
 }
 
 /// The listeners of the HTTP API. At least one of `listen` and `unix` is set.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpConfig {
-    /// The TCP address. Port 0 selects a free port. It is a loopback address unless `token_file` is set.
+    /// The TCP address. Port 0 selects a free port. It is a loopback address unless callers need a token or a certificate.
     pub listen: Option<SocketAddr>,
     /// The path of a Unix socket.
     pub unix: Option<PathBuf>,
-    /// The file with the bearer token that requests must carry.
+    /// The file with the application's tokens. They may do everything unless `admin_token_file` is set.
     pub token_file: Option<PathBuf>,
+    /// The file with the tokens that may do everything.
+    pub admin_token_file: Option<PathBuf>,
+    /// The file with the tokens that may only read.
+    pub read_token_file: Option<PathBuf>,
+    /// TLS on `listen` and on the port of the Redis protocol, or `None` if it is off.
+    pub tls: Option<HttpTls>,
+    /// The names under which browsers may reach a node without tokens, in lower case.
+    pub hosts: Vec<String>,
+}
+
+impl HttpConfig {
+    /// The token files that are set, each with its key, from the most rights to the fewest.
+    pub fn token_files(&self) -> impl Iterator<Item = (&'static str, &Path)> {
+        let files = [
+            ("admin_token_file", &self.admin_token_file),
+            ("token_file", &self.token_file),
+            ("read_token_file", &self.read_token_file),
+        ];
+        files.into_iter().filter_map(|(key, file)| Some((key, file.as_deref()?)))
+    }
+}
+
+/// The PEM files of `[http.tls]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HttpTls {
+    /// The certificate and its chain.
+    pub cert: PathBuf,
+    /// The certificate's private key.
+    pub key: PathBuf,
+    /// The authorities whose client certificates stand for the application's token.
+    pub client_ca: Option<PathBuf>,
 }
 
 /// The listener of the Redis protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RespConfig {
-    /// The TCP address. Port 0 selects a free port. It is a loopback address unless [`HttpConfig::token_file`] is set.
-    /// If that is set, clients must send its token with `AUTH`.
+    /// The TCP address. Port 0 selects a free port. The tokens and TLS of [`HttpConfig`] apply to it, too.
     pub listen: SocketAddr,
 }
 
@@ -152,9 +182,8 @@ impl Config {
         let root = Section::root(&document, &values, directory);
         let mut files = Vec::new();
         let node = node::read_node(&root.table("node"), overrides);
-        let http_section = root.table("http");
-        let http = node::read_http(&http_section, overrides, &mut files);
-        let resp = node::read_resp(&root.table("resp"), overrides, &http_section);
+        let (http, is_guarded) = node::read_http(&root.table("http"), overrides, &mut files);
+        let resp = node::read_resp(&root.table("resp"), overrides, is_guarded);
         let cluster = cluster::read_cluster(&root.table("cluster"), overrides, &mut files);
         let redis = redis::read_redis(&root.table("redis"), &mut files);
         let limits = limits::read_limits(&root, overrides);
@@ -162,6 +191,8 @@ impl Config {
         let limits = envoy::with_limits_of(limits, &gateways.domains);
         let mut dead_patterns = Vec::new();
         gateways.rules = rules::read_rules(&root, &limits, &mut dead_patterns);
+        let counted = gateways.rules.values().flat_map(|rule| &rule.limits);
+        gateways.secret_limits = counted.filter(|one| one.is_secret).map(|one| one.limit.clone()).collect();
         gateways.dead_patterns = Problems::new(path, dead_patterns).to_string().lines().map(str::to_owned).collect();
         for file in &files {
             if let Err(error) = probe(file) {

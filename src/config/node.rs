@@ -9,7 +9,7 @@ use super::overrides::{HTTP_FLAG, NODE_ID_FLAG, Overrides, RESP_FLAG, TOKEN_FILE
 use super::placed::Placed;
 use super::section::Section;
 use super::values::is_name;
-use super::{HttpConfig, NamedFile, NodeConfig, RespConfig};
+use super::{HttpConfig, HttpTls, NamedFile, NodeConfig, RespConfig};
 use spillgate_toml::Place;
 
 /// The default address of the HTTP API.
@@ -54,8 +54,13 @@ fn host_name() -> String {
     gethostname::gethostname().to_string_lossy().into_owned()
 }
 
-/// Reads `[http]`, and adds the files that it names to `files`.
-pub(super) fn read_http(section: &Section<'_>, overrides: &Overrides, files: &mut Vec<NamedFile>) -> HttpConfig {
+/// Reads `[http]`, and adds the files that it names to `files`. Also returns whether callers need a token or a
+/// certificate.
+pub(super) fn read_http(
+    section: &Section<'_>,
+    overrides: &Overrides,
+    files: &mut Vec<NamedFile>,
+) -> (HttpConfig, bool) {
     let unix = section.path("unix");
     if let Some(unix) = &unix {
         check_unix_path(section, unix);
@@ -66,33 +71,64 @@ pub(super) fn read_http(section: &Section<'_>, overrides: &Overrides, files: &mu
         None if section.has("listen") || section.has("unix") => given,
         None => Some(Placed::by_default(HTTP_LISTEN_DEFAULT)),
     };
-    let given = section.path("token_file");
-    let token_file = match &overrides.token_file {
-        Some(path) => Some(Placed::by_flag(path.clone(), TOKEN_FILE_FLAG)),
-        None => given,
+    let mut token_file = |key: &str, flag: &'static str, by_flag: &Option<PathBuf>| {
+        let given = section.path(key);
+        let file = by_flag.clone().map(|path| Placed::by_flag(path, flag)).or(given)?;
+        files.push(NamedFile::of(section, key, &file));
+        Some(file)
     };
-    if let Some(listen) = &listen
-        && token_file.is_none()
-        && !section.has("token_file")
-    {
-        check_loopback(section, listen, "token_file");
+    let application = token_file("token_file", TOKEN_FILE_FLAG, &overrides.token_file);
+    let admin = token_file("admin_token_file", "--admin-token-file", &overrides.admin_token_file);
+    let read = token_file("read_token_file", "--read-token-file", &overrides.read_token_file);
+    let tls = section.table("tls");
+    // a key with a bad value has been reported already
+    let is_named = section.has("token_file") || section.has("admin_token_file") || tls.has("client_ca");
+    let is_guarded = is_named || application.is_some() || admin.is_some();
+    match (&read, &listen) {
+        _ if is_guarded => {}
+        (Some(read), _) => {
+            let text = format!("read_token_file needs token_file ({TOKEN_FILE_FLAG}): no token could make a check");
+            section.report(read.place, &text);
+        }
+        (None, Some(listen)) => check_loopback(section, listen, "token_file"),
+        (None, None) => {}
     }
-    if let Some(file) = &token_file {
-        files.push(NamedFile::of(section, "token_file", file));
-    }
-    HttpConfig { listen: listen.map(|l| l.value), unix: unix.map(|u| u.value), token_file: token_file.map(|t| t.value) }
+    let mut named = |key: &str| {
+        let file = tls.path(key)?;
+        files.push(NamedFile::of(&tls, key, &file));
+        Some(file.value)
+    };
+    let (cert, key, client_ca) = (named("cert"), named("key"), named("client_ca"));
+    let hosts =
+        section.list("hosts", "a host name without a port, like \"limits.example\"", |item| host(item.as_str()?));
+    let http = HttpConfig {
+        listen: listen.map(|l| l.value),
+        unix: unix.map(|u| u.value),
+        token_file: application.map(|t| t.value),
+        admin_token_file: admin.map(|t| t.value),
+        read_token_file: read.map(|t| t.value),
+        tls: cert.zip(key).map(|(cert, key)| HttpTls { cert, key, client_ca }),
+        hosts: hosts.map(|hosts| hosts.value).unwrap_or_default(),
+    };
+    (http, is_guarded)
 }
 
-/// Reads `[resp]`. `http` shows whether there is a token. The flag turns the protocol on even if the file has no
-/// `[resp]`.
-pub(super) fn read_resp(section: &Section<'_>, overrides: &Overrides, http: &Section<'_>) -> Option<RespConfig> {
+/// A host name in the form in which it is compared.
+fn host(text: &str) -> Option<String> {
+    let fits = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    fits.then(|| text.trim_end_matches('.').to_ascii_lowercase())
+}
+
+/// Reads `[resp]`. `is_guarded` tells whether callers need a token or a certificate. The flag turns the protocol on even
+/// if the file has no `[resp]`.
+pub(super) fn read_resp(section: &Section<'_>, overrides: &Overrides, is_guarded: bool) -> Option<RespConfig> {
     let given = section.address("listen");
     let listen = match overrides.resp {
         Some(listen) => Placed::by_flag(listen, RESP_FLAG),
         None if !section.is_present() => return None,
         None => given.unwrap_or_else(|| Placed::by_default(RESP_LISTEN_DEFAULT)),
     };
-    if overrides.token_file.is_none() && !http.has("token_file") {
+    if !is_guarded {
         check_loopback(section, &listen, "[http] token_file");
     }
     Some(RespConfig { listen: listen.value })

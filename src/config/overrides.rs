@@ -28,6 +28,10 @@ pub struct Overrides {
     pub resp: Option<SocketAddr>,
     /// Replaces `http.token_file`.
     pub token_file: Option<PathBuf>,
+    /// Replaces `http.admin_token_file`.
+    pub admin_token_file: Option<PathBuf>,
+    /// Replaces `http.read_token_file`.
+    pub read_token_file: Option<PathBuf>,
     /// Replaces `cluster.listen`. If the file has no `[cluster]`, this or any other setting of the cluster creates one.
     pub cluster_listen: Option<SocketAddr>,
     /// Replaces `cluster.advertise`.

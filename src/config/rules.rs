@@ -47,8 +47,10 @@ fn read_rule(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>) ->
     }
     let count = |key: &str, default: u64| section.count(key).map_or(default, |n| n.value);
     let unavailable = section.choice("unavailable").map(|word| word.value);
+    let is_secret = section.flag("secret").is_some_and(|flag| flag.value);
+    let counted = counted.iter().filter_map(|section| read_counted(section, limits, dead));
     GatewayRule {
-        limits: counted.iter().filter_map(|section| read_counted(section, limits, dead)).collect(),
+        limits: counted.map(|one| RuleLimit { is_secret: is_secret || one.is_secret, ..one }).collect(),
         trusted_hops: usize::try_from(count("trusted_hops", 1)).unwrap_or(1),
         deny_status: u16::try_from(count("deny_status", 429)).unwrap_or(429),
         unavailable: Unavailable::ALL.into_iter().find(|u| Some(u.as_str()) == unavailable).unwrap_or_default(),
@@ -99,6 +101,7 @@ fn read_counted(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>)
     Some(RuleLimit {
         limit,
         key: Key(key.map_or_else(|| vec![vec![Part::Address]], |key| key.value)),
+        is_secret: section.flag("secret").is_some_and(|flag| flag.value),
         cost: cost.map_or(1, |cost| cost.value),
         methods: methods.map_or_else(Vec::new, |methods| methods.value),
         path: path.map(|path| PathPattern::new(path.value)),

@@ -82,7 +82,7 @@ fn value(kind: Kind) -> Value {
             json!({"type": "array", "items": {"anyOf": [part, {"type": "array", "items": part}]}})
         }
         Kind::Paths => json!({"type": "array", "items": {"type": "string", "minLength": 1}}),
-        Kind::Methods => json!({"type": "array", "items": {"type": "string"}}),
+        Kind::Hosts | Kind::Methods => json!({"type": "array", "items": {"type": "string"}}),
         Kind::Networks => {
             json!({"type": "array", "items": {"type": "string", "pattern": r"^[0-9A-Fa-f.:\[\] ]+(/[0-9 ]+)?$"}})
         }

@@ -19,7 +19,7 @@ impl fmt::Display for Config {
         }
         writeln!(f, "http     {}", HttpLine(&self.http))?;
         if let Some(resp) = &self.resp {
-            let token = if self.http.token_file.is_some() { "AUTH with the token" } else { "no token" };
+            let token = if self.http.token_files().next().is_some() { "AUTH with the token" } else { "no token" };
             writeln!(f, "resp     {}, {token}", resp.listen)?;
         }
         match &self.cluster {
@@ -79,10 +79,15 @@ impl fmt::Display for HttpLine<'_> {
             (None, Some(unix)) => write!(f, "{}", unix.display())?,
             (None, None) => f.write_str("none")?,
         }
-        match &self.0.token_file {
-            Some(token) => write!(f, ", token from {}", token.display()),
-            None => f.write_str(", no token"),
+        for (key, file) in self.0.token_files() {
+            write!(f, ", {} from {}", key.trim_end_matches("_file").replace('_', " "), file.display())?;
         }
+        if self.0.token_files().next().is_none() {
+            f.write_str(", no token")?;
+        }
+        let Some(tls) = &self.0.tls else { return Ok(()) };
+        write!(f, ", TLS with {}", tls.cert.display())?;
+        tls.client_ca.iter().try_for_each(|ca| write!(f, ", client certificates of {}", ca.display()))
     }
 }
 

@@ -6,16 +6,21 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
+use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
 use super::LoadConfig;
+use super::absences::{Absences, Sighting};
 use super::file_reader::FileReader;
 use super::gossip::Traffic;
 use super::health;
 use super::limits::LiveLimits;
 use super::live_config::{LiveConfig, Unused};
-use crate::api::{ChangeView, Control, DeciderView, Health, MemberView, NodeView, Readiness, RespCounts, StoreView};
+use crate::api::{
+    Access, ChangeView, Control, DeciderView, Health, MemberView, NodeView, Readiness, RespCounts, StoreView,
+};
 use crate::cluster::{Cluster, MemberState, Validity};
 use crate::config::{Config, CredentialFiles};
 use crate::driver::Driver;
@@ -24,6 +29,7 @@ use crate::redis::{Central, Mode};
 use crate::storage::snapshot::SnapshotFile;
 use crate::telemetry::history::History;
 use crate::telemetry::metrics::{Metrics, Sample};
+use spillgate_core::time::Nanos;
 use spillgate_core::view::{PeerState, ReplicaId};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -40,6 +46,14 @@ pub(super) struct DaemonControl {
     pub(super) began_alone: AtomicBool,
     /// Whether the node was told to stop, and only gives its clients time to go elsewhere.
     pub(super) is_leaving: AtomicBool,
+    pub(super) access: Arc<Access>,
+    /// Why the token files or the API's certificate can't be used, while the earlier ones stay in force.
+    access_error: Mutex<Option<String>>,
+    absences: Mutex<Absences>,
+    /// How long a peer must be silent to count as lost.
+    lost_after: Nanos,
+    /// Whether a caller has drained the node. A node that is being stopped has `DRAINING` in `readiness`.
+    is_drained: AtomicBool,
     history: Arc<History>,
     driver: Driver,
     metrics: Arc<Metrics>,
@@ -66,11 +80,12 @@ pub(super) struct Parts {
     pub(super) snapshots: Option<Arc<SnapshotFile>>,
     pub(super) limits: Arc<LiveLimits>,
     pub(super) traffic: Arc<Traffic>,
+    pub(super) access: Arc<Access>,
 }
 
 impl DaemonControl {
     pub(super) fn new(parts: Parts, config: &Config, file: Option<PathBuf>, load: LoadConfig) -> Self {
-        let Parts { driver, metrics, cluster, central, snapshots, limits, traffic } = parts;
+        let Parts { driver, metrics, cluster, central, snapshots, limits, traffic, access } = parts;
         let certificate_files = match config.cluster.as_ref().map(|c| &c.credentials) {
             Some(CredentialFiles::Tls { ca, cert, key }) => vec![ca.clone(), cert.clone(), key.clone()],
             _ => Vec::new(),
@@ -80,6 +95,11 @@ impl DaemonControl {
             resp: Arc::default(),
             began_alone: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
+            access,
+            access_error: Mutex::default(),
+            absences: Mutex::default(),
+            lost_after: Nanos(config.cluster.as_ref().map_or(0, |c| c.forget_after.0 / 4)),
+            is_drained: AtomicBool::new(false),
             unknown_addresses: UnknownAddresses::default(),
             history: Arc::default(),
             driver,
@@ -99,7 +119,37 @@ impl DaemonControl {
 
     /// Every file that is read again when it changes. A `*` in a name stands for any text.
     pub(super) fn files(&self) -> Vec<PathBuf> {
-        self.config.files().into_iter().chain(self.certificate_files.iter().cloned()).collect()
+        let access = self.access.paths().map(PathBuf::from);
+        self.config.files().into_iter().chain(self.certificate_files.iter().cloned()).chain(access).collect()
+    }
+
+    /// Reads the token files and the API's certificate again. Returns what came of it, or `None` if they have not changed.
+    pub(super) fn renew_access(&self) -> Option<String> {
+        self.access.paths().next()?;
+        let access = self.access.clone();
+        let renewed = self.files.read(move || access.read_again().map_err(|e| e.to_string()));
+        *self.access_error.lock() = renewed.as_ref().err().cloned();
+        match renewed {
+            Ok(false) => None,
+            Ok(true) => {
+                tracing::info!("the API has new tokens or a new certificate");
+                Some("the API has new tokens or a new certificate".to_owned())
+            }
+            Err(error) => {
+                tracing::error!(error, "a changed file of [http] can't be used, what it had before stays");
+                Some(format!("a changed file of [http] can't be used, what it had before stays: {error}"))
+            }
+        }
+    }
+
+    /// Notes which peers have come, gone or vanished. Call this about every second.
+    pub(super) fn look_at_members(&self) {
+        let present = self.driver.peers().into_iter().map(|peer| Sighting {
+            is_lost: peer.state == PeerState::Silent && peer.news_age.is_some_and(|age| age >= self.lost_after),
+            node: peer.replica.node.to_string(),
+            incarnation: peer.replica.incarnation,
+        });
+        self.absences.lock().look(present, Instant::now());
     }
 
     /// The time in which peers accept this node's certificate, or `None` if that never ends or there is no cluster.
@@ -144,6 +194,7 @@ impl DaemonControl {
 impl Control for DaemonControl {
     fn readiness(&self) -> Readiness {
         match self.readiness.load(Relaxed) {
+            _ if self.is_drained.load(Relaxed) => Readiness::Draining,
             JOINING => Readiness::Joining,
             READY if self.central.as_ref().is_some_and(Central::is_awaited) => Readiness::Joining,
             READY => Readiness::Ready,
@@ -156,17 +207,24 @@ impl Control for DaemonControl {
     }
 
     fn reload(&self) -> Result<String, String> {
-        // even if the configuration has a mistake, because a certificate can't wait
-        let certificate = self.renew_certificate().map(|text| format!("; {text}")).unwrap_or_default();
+        // even if the configuration has a mistake, because a certificate or a token can't wait
+        let renewed = self.renew_certificate().into_iter().chain(self.renew_access());
+        let renewed: String = renewed.map(|text| format!("; {text}")).collect();
         match self.config.reload(&self.files) {
-            Ok(changes) => Ok(changes + &certificate),
-            Err(error) => Err(error + &certificate),
+            Ok(changes) => Ok(changes + &renewed),
+            Err(error) => Err(error + &renewed),
         }
     }
 
     fn drain(&self) {
         tracing::info!("draining: checks are refused from now on");
-        self.begin_draining();
+        self.is_drained.store(true, Relaxed);
+    }
+
+    fn end_drain(&self) {
+        if self.is_drained.swap(false, Relaxed) {
+            tracing::info!("the drain has ended");
+        }
     }
 
     fn metrics(&self) -> String {
@@ -187,6 +245,11 @@ impl Control for DaemonControl {
             }),
             began_alone: self.began_alone.load(Relaxed),
             certificate: self.certificate_validity(),
+            api_certificate: self.access.tls().and_then(|tls| tls.validity()),
+            is_draining: self.readiness() == Readiness::Draining,
+            is_configuration_refused: self.config.unused().error.is_some() || self.access_error.lock().is_some(),
+            members_away: self.absences.lock().away().len(),
+            seeds_refusing: self.cluster.as_ref().map_or(0, |c| c.seeds_refusing().len()),
             version: VERSION,
         })
     }
@@ -222,13 +285,22 @@ impl Control for DaemonControl {
 
     fn health(&self) -> Health {
         let Unused { error, restart_needed } = self.config.unused();
+        let (members_away, changed_at) = {
+            let absences = self.absences.lock();
+            (absences.away(), absences.changed_at())
+        };
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let validity = self.access.tls().and_then(|tls| tls.validity());
         Health {
             began_alone: self.began_alone.load(Relaxed),
+            api_certificate: validity.map(|validity| health::certificate(validity, SystemTime::now())),
+            members_away,
+            members_changed_ms: changed_at.map(|at| millis(at.elapsed())),
             keys_evicted: self.driver.node().evictions(),
             snapshots_fail: self.snapshots.as_ref().is_some_and(|file| file.is_failing()),
-            configuration_error: error,
+            configuration_error: error.or_else(|| self.access_error.lock().clone()),
             restart_needed,
-            rules_without_address: self.unknown_addresses.rules(std::time::Instant::now()),
+            rules_without_address: self.unknown_addresses.rules(Instant::now()),
             ..health::of(self.cluster.as_ref())
         }
     }
@@ -242,7 +314,7 @@ impl Control for DaemonControl {
     }
 
     fn note_unknown_address(&self, rule: &str) -> bool {
-        self.unknown_addresses.note(rule, std::time::Instant::now())
+        self.unknown_addresses.note(rule, Instant::now())
     }
 
     fn changes(&self) -> BTreeMap<String, ChangeView> {

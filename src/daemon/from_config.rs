@@ -20,10 +20,11 @@ use super::gossip::Traffic;
 use super::limits::LiveLimits;
 use super::runtime_thread::RuntimeThread;
 use super::snapshots::Snapshots;
+use crate::api::{Access, AccessError, AccessSettings, TlsFiles};
 use crate::cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials};
 use crate::config::{
     CLUSTER_NAME_DEFAULT, ClusterSection, Config, CredentialFiles, FORGET_AFTER_DEFAULT, GOSSIP_INTERVAL_DEFAULT,
-    JOIN_TIMEOUT_DEFAULT, RedisMode, RedisSection, STALE_AFTER_DEFAULT,
+    HttpConfig, HttpTls, JOIN_TIMEOUT_DEFAULT, RedisMode, RedisSection, STALE_AFTER_DEFAULT,
 };
 use crate::driver::Driver;
 use crate::redis::{self, Central, When};
@@ -116,6 +117,16 @@ pub(super) fn open_snapshots(
         written: parking_lot::Mutex::default(),
         _claim: claim,
     }
+}
+
+/// Who may use the API, from the files that `[http]` names.
+///
+/// # Errors
+/// A file can't be used. The error names it.
+pub fn access(http: &HttpConfig) -> Result<Access, AccessError> {
+    let HttpConfig { token_file, admin_token_file, read_token_file, tls, hosts, .. } = http.clone();
+    let tls = tls.map(|HttpTls { cert, key, client_ca }| TlsFiles { cert, key, client_ca });
+    Access::read(AccessSettings { token_file, admin_token_file, read_token_file, tls, hosts })
 }
 
 /// The credentials that prove that this node belongs to the cluster, and the keys that follow from them.

@@ -15,6 +15,7 @@ pub(super) fn of(cluster: Option<&Cluster>) -> Health {
     Health {
         seeds: cluster.map(Cluster::seeds).unwrap_or_default().into_iter().map(seed).collect(),
         certificate: cluster.and_then(Cluster::certificate_validity).map(|v| certificate(v, SystemTime::now())),
+        seeds_refusing: cluster.iter().flat_map(|c| c.seeds_refusing()).map(|address| address.to_string()).collect(),
         packet_buffer_bytes,
         packets_dropped,
         open_files_max: getrlimit(Resource::Nofile).current,
@@ -58,7 +59,7 @@ fn seed(seed: Seed) -> SeedHealth {
     SeedHealth { seed: seed.name, state, reason }
 }
 
-fn certificate(validity: Validity, now: SystemTime) -> CertificateHealth {
+pub(super) fn certificate(validity: Validity, now: SystemTime) -> CertificateHealth {
     let millis = |time: std::time::Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
     let expires_in_ms = match validity.end.duration_since(now) {
         Ok(left) => millis(left),

@@ -132,7 +132,7 @@ impl LiveLimits {
 
     /// Sends a change to the peers and writes it to disk. Returns whether it is on disk.
     fn spread(&self, change: Change) -> bool {
-        let set = change.limit.as_deref().unwrap_or("deleted");
+        let set = change.limit.as_deref().map_or_else(|| "deleted".to_owned(), for_the_log);
         tracing::info!(limit = change.name, set, by = change.by, "a caller has changed a limit");
         self.send(None, &Message { changes: vec![change], digest: None });
         self.write()
@@ -228,4 +228,13 @@ impl LiveLimits {
 /// The current time in milliseconds since 1970.
 fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// The settings of a limit, with only the number of its overrides. Their keys may be secrets.
+fn for_the_log(limit: &str) -> String {
+    let mut limit: Value = serde_json::from_str(limit).unwrap_or_default();
+    if let Some(overrides) = limit.get_mut("override") {
+        *overrides = overrides.as_array().map(Vec::len).into();
+    }
+    limit.to_string()
 }

@@ -1,6 +1,7 @@
 //! The daemon: binds the sockets, starts the tasks, and stops everything in order. Only this module knows all the
 //! others.
 
+mod absences;
 mod certificate;
 mod control;
 mod could_not_start;
@@ -33,7 +34,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::api::{self, Api, Control as _, Http, Resp, Token};
+use crate::api::{self, Api, Control as _, Http, Resp};
 use crate::cluster::Cluster;
 use crate::config::{Config, ConfigError};
 use crate::driver::Driver;
@@ -50,7 +51,7 @@ use runtime_thread::RuntimeThread;
 use snapshots::Snapshots;
 
 pub use could_not_start::CouldNotStart;
-pub use from_config::credentials;
+pub use from_config::{access, credentials};
 
 /// The most messages about limits changed by callers that wait to be handled.
 const NEWS_MAX: usize = 16;
@@ -73,7 +74,6 @@ pub struct Daemon {
     tcp: Option<TcpListener>,
     unix: Option<UnixListener>,
     resp: Option<TcpListener>,
-    token: Option<Arc<Token>>,
     snapshots: Option<Arc<Snapshots>>,
     /// The key of the hash in the restored snapshot, if that has counts.
     restored_key: Option<[u8; 16]>,
@@ -89,7 +89,7 @@ impl Daemon {
     pub async fn bind(config: Config, file: Option<std::path::PathBuf>, load: LoadConfig) -> anyhow::Result<Self> {
         // without a handler, SIGHUP ends the process, and reading a large snapshot takes time
         let hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP").context(CouldNotStart)?;
-        let token = config.http.token_file.as_deref().map(Token::read).transpose()?.map(Arc::new);
+        let access = Arc::new(access(&config.http)?);
         let tcp = match config.http.listen {
             Some(address) => Some(bind_tcp(address, "HTTP", "--http or [http] listen").await?),
             None => None,
@@ -136,6 +136,7 @@ impl Daemon {
             snapshots: snapshots.as_ref().map(|s| s.file.clone()),
             limits,
             traffic,
+            access,
         };
         let control = Arc::new(DaemonControl::new(parts, &config, file, load));
         let (hangup, restored_key) = (Some(hangup), (!driver.node().is_empty()).then_some(hash_key));
@@ -150,7 +151,6 @@ impl Daemon {
             tcp,
             unix,
             resp,
-            token,
             snapshots,
             restored_key,
             hangup,
@@ -188,7 +188,7 @@ impl Daemon {
             tasks.spawn(reload::watch(self.control.clone(), hangup, stopped.clone()));
         }
         self.start_listeners(&mut tasks, &stopped);
-        tasks.spawn(upkeep(self.metrics.clone(), self.driver.clone(), stopped.clone()));
+        tasks.spawn(upkeep(self.metrics.clone(), self.driver.clone(), self.control.clone(), stopped.clone()));
         let history = self.control.history();
         tasks.spawn(sampling::run(self.driver.clone(), self.cluster.clone(), history, stopped.clone()));
         if let Some(snapshots) = &self.snapshots {
@@ -240,18 +240,25 @@ impl Daemon {
 
     fn start_listeners(&mut self, tasks: &mut JoinSet<()>, stopped: &watch::Receiver<bool>) {
         let control = self.control.clone();
+        let access = control.access.clone();
         let hold_permits = Arc::new(Semaphore::new(api::HELD_MAX));
-        let api = Arc::new(Api { driver: self.driver.clone(), control, token: self.token.take(), hold_permits });
+        let api = Arc::new(Api { driver: self.driver.clone(), control, access: access.clone(), hold_permits });
         let http = Http::new(api.clone());
         if let Some(listener) = self.tcp.take() {
-            tasks.spawn(api::serve_tcp(listener, http.clone(), stopped.clone()));
+            match access.tls() {
+                Some(tls) => tasks.spawn(api::serve_tcp(listener, tls.around_http(http.clone()), stopped.clone())),
+                None => tasks.spawn(api::serve_tcp(listener, http.clone(), stopped.clone())),
+            };
         }
         if let Some(listener) = self.unix.take() {
             tasks.spawn(api::serve_unix(listener, http, stopped.clone()));
         }
         if let Some(listener) = self.resp.take() {
             let resp = Resp::new(api, self.control.resp.clone());
-            tasks.spawn(api::serve_tcp(listener, resp, stopped.clone()));
+            match access.tls() {
+                Some(tls) => tasks.spawn(api::serve_tcp(listener, tls.around_redis(resp), stopped.clone())),
+                None => tasks.spawn(api::serve_tcp(listener, resp, stopped.clone())),
+            };
         }
     }
 
@@ -335,8 +342,13 @@ fn stop_signal() -> std::io::Result<impl Future<Output = &'static str>> {
     })
 }
 
-/// Updates the histograms and adds the convergence times to them, every second until stopped.
-async fn upkeep(metrics: Arc<Metrics>, driver: Driver, mut stopped: watch::Receiver<bool>) {
+/// Updates the histograms, and notes which peers are away, every second until stopped.
+async fn upkeep(
+    metrics: Arc<Metrics>,
+    driver: Driver,
+    control: Arc<DaemonControl>,
+    mut stopped: watch::Receiver<bool>,
+) {
     let mut tick = tokio::time::interval(Nanos::SECOND.into());
     loop {
         tokio::select! {
@@ -347,5 +359,6 @@ async fn upkeep(metrics: Arc<Metrics>, driver: Driver, mut stopped: watch::Recei
             metrics.convergence().record(time.as_secs_f64());
         }
         metrics.upkeep();
+        control.look_at_members();
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the configuration and the certificate again on SIGHUP, and when their files change.
+//! Reads the configuration, the certificates and the tokens again on SIGHUP, and when their files change.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -15,7 +15,7 @@ use crate::shutdown::wait_for_shutdown;
 
 /// Editors write a file in several steps. The file is read when it has not changed for this long.
 const QUIET: Duration = Duration::from_millis(200);
-/// How often the certificate is read without a change. Changes on network file systems are not always noticed.
+/// How often certificates and tokens are read without a change. Changes on network file systems are not always noticed.
 const CERTIFICATE_EVERY: Duration = Duration::from_secs(3600);
 
 /// Reloads on SIGHUP and after changes, until stopped. The files are watched from this call on.
@@ -63,7 +63,7 @@ async fn reload_on(
 
 async fn look_at_certificate(control: &Arc<DaemonControl>, warnings: &mut ExpiryWarnings) {
     let reader = control.clone();
-    if let Err(error) = tokio::task::spawn_blocking(move || reader.renew_certificate()).await {
+    if let Err(error) = tokio::task::spawn_blocking(move || (reader.renew_certificate(), reader.renew_access())).await {
         tracing::error!(%error, "checking the certificate failed");
     }
     if let Some(validity) = control.certificate_validity() {

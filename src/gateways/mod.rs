@@ -10,7 +10,7 @@ pub mod ratelimit;
 mod rule;
 mod unknown_addresses;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use spillgate_core::limit::Limits;
@@ -36,6 +36,10 @@ pub struct Gateways {
     pub headers: EnvoyHeaders,
     /// Whether Envoy's rate limit service counts, but allows every request.
     pub shadow_mode: bool,
+    /// Whether Envoy's rate limit service needs no token.
+    pub is_envoy_public: bool,
+    /// The limits whose keys a rule marks as secret.
+    pub secret_limits: BTreeSet<String>,
     /// The paths and methods in `rules` that can't match, each with its file and line. They don't stop a node.
     pub dead_patterns: Vec<String>,
     /// What has no effect in `files`, each with its file and line.

@@ -64,6 +64,8 @@ pub struct RuleLimit {
     pub limit: String,
     /// How to build the key that is counted.
     pub key: Key,
+    /// Whether the keys are secrets, of which lists show only the ends.
+    pub is_secret: bool,
     /// Tokens that a request takes.
     pub cost: u64,
     /// The methods of the requests that it counts; all methods if empty.

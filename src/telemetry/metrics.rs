@@ -55,6 +55,16 @@ pub struct Sample<'a> {
     pub began_alone: bool,
     /// The validity of this node's certificate; `None` if it has none that expires.
     pub certificate: Option<Validity>,
+    /// The validity of the certificate of `[http.tls]`.
+    pub api_certificate: Option<Validity>,
+    /// Whether the node refuses all checks.
+    pub is_draining: bool,
+    /// Whether a changed file has a mistake, so that an earlier one stays in force.
+    pub is_configuration_refused: bool,
+    /// How many peers vanished without leaving, and have neither returned nor been replaced.
+    pub members_away: usize,
+    /// At how many addresses of seeds a node answers that is not of this cluster.
+    pub seeds_refusing: usize,
     /// The version that `build_info` shows.
     pub version: &'static str,
 }
@@ -103,6 +113,7 @@ impl Metrics {
             snapshots(sample);
             resp(sample);
             certificate(sample);
+            troubles(sample);
             process(sample);
         });
         let mut text = now.handle().render();
@@ -258,6 +269,14 @@ fn resp(sample: &Sample<'_>) {
 }
 
 fn certificate(sample: &Sample<'_>) {
+    let unix = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+    if let Some(validity) = sample.api_certificate {
+        describe_gauge!(
+            "spillgate_api_certificate_renewal_due_timestamp_seconds",
+            "When the certificate of the API should have been renewed, as Unix time"
+        );
+        gauge!("spillgate_api_certificate_renewal_due_timestamp_seconds").set(unix(validity.renewal_due()));
+    }
     let Some(validity) = sample.certificate else { return };
     describe_gauge!(
         "spillgate_certificate_expiry_timestamp_seconds",
@@ -267,9 +286,19 @@ fn certificate(sample: &Sample<'_>) {
         "spillgate_certificate_renewal_due_timestamp_seconds",
         "When this node's certificate should have been renewed, as Unix time"
     );
-    let unix = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
     gauge!("spillgate_certificate_expiry_timestamp_seconds").set(unix(validity.end));
     gauge!("spillgate_certificate_renewal_due_timestamp_seconds").set(unix(validity.renewal_due()));
+}
+
+fn troubles(sample: &Sample<'_>) {
+    describe_gauge!("spillgate_draining", "Whether the node refuses all checks");
+    describe_gauge!("spillgate_configuration_refused", "Whether a changed file has a mistake, and is not in force");
+    describe_gauge!("spillgate_members_away", "Peers that vanished in the last day, and are neither back nor replaced");
+    describe_gauge!("spillgate_seeds_refusing", "Addresses of seeds at which a node of another cluster answers");
+    gauge!("spillgate_draining").set(f64::from(sample.is_draining));
+    gauge!("spillgate_configuration_refused").set(f64::from(sample.is_configuration_refused));
+    gauge!("spillgate_members_away").set(sample.members_away as f64);
+    gauge!("spillgate_seeds_refusing").set(sample.seeds_refusing as f64);
 }
 
 fn process(sample: &Sample<'_>) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{Request, StatusCode, Version, header};
 use spillgate::api::{
-    Api, Control, DeciderView, Http, MemberView, NodeView, Protocol as _, Reader, Readiness, Resp, Timeouts,
+    Api, Control, DeciderView, Http, MemberView, NodeView, Protocol as _, Reader, Readiness, Remote, Resp, Timeouts,
 };
 use spillgate::config::{Config, ConfigError, Overrides};
 use spillgate::driver::Driver;
@@ -224,7 +224,7 @@ pub fn http(bytes: &[u8]) -> String {
         let request = Request::post(path).header(header::HOST, "x").header(header::CONTENT_TYPE, "application/json");
         let request = request.body(Body::from(body.to_vec())).expect("a request");
         let answered = async {
-            let response = http.clone().answer(request).await;
+            let response = http.clone().answer(request, Remote::default()).await;
             let status = response.status();
             let answer = axum::body::to_bytes(Body::new(response.into_body()), 4 << 20).await.expect("an answer");
             (status, answer)
@@ -254,7 +254,9 @@ pub fn envoy(message: &[u8]) -> String {
         let request = Request::post("/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit");
         let request = request.version(Version::HTTP_2).header(header::CONTENT_TYPE, "application/grpc");
         let request = request.body(Body::from(body)).expect("a request");
-        let answered = async { tokio::time::timeout(Duration::from_secs(20), http.clone().answer(request)).await };
+        let answered = async {
+            tokio::time::timeout(Duration::from_secs(20), http.clone().answer(request, Remote::default())).await
+        };
         let answer = runtime.block_on(answered).expect("in time");
         assert_eq!(answer.status(), StatusCode::OK);
         if let Some(failed) = answer.headers().get("grpc-status") {
@@ -322,7 +324,12 @@ fn runtime() -> Runtime {
 
 fn api() -> Arc<Api> {
     let driver = Driver::new(node_config(false), limits());
-    Arc::new(Api { driver, control: Arc::new(Alone), token: None, hold_permits: Arc::new(Semaphore::new(2)) })
+    Arc::new(Api {
+        driver,
+        control: Arc::new(Alone),
+        access: Arc::default(),
+        hold_permits: Arc::new(Semaphore::new(2)),
+    })
 }
 
 fn server_of_its_own() -> (Runtime, Arc<Http>) {
@@ -344,7 +351,7 @@ pub fn resp(bytes: &[u8]) -> String {
                     let _ = to.write_all(bytes).await;
                     let _ = to.shutdown().await;
                 };
-                let served = resp.clone().serve(stream, shutdown, Timeouts::default());
+                let served = resp.clone().serve(stream, Remote::default(), shutdown, Timeouts::default());
                 let ((), (), read) = tokio::join!(served, send, from.read_to_end(&mut answers));
                 read.expect("memory does not fail");
             };

@@ -28,12 +28,17 @@ pub struct Browser {
 
 impl Browser {
     pub async fn start() -> Self {
+        Self::start_with(&[]).await
+    }
+
+    /// Starts it with more flags.
+    pub async fn start_with(flags: &[&str]) -> Self {
         let profile = TempDir::new().unwrap();
         let mut command = Command::new("sh");
         command.args(["-c", LAUNCH, "chromium", "--headless", "--remote-debugging-pipe", "--disable-gpu"]);
         // tests run as root in containers, where Chromium's sandbox does not start; all pages are our own
         command.args(["--no-sandbox", "--no-first-run", "--hide-scrollbars", "--disable-dev-shm-usage"]);
-        command.arg(format!("--user-data-dir={}", profile.path().display()));
+        command.arg(format!("--user-data-dir={}", profile.path().display())).args(flags);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
         let mut child = command.spawn().unwrap();
         let (input, output) = (child.stdin.take().unwrap(), BufReader::new(child.stdout.take().unwrap()));

@@ -62,6 +62,9 @@ async fn a_browser_shows_a_cluster_under_load_in_which_a_node_dies() {
     wait(&mut browser, "/^[1-9]/.test(document.querySelector('#node-list tr:last-child td:nth-child(4)').textContent)")
         .await;
 
+    let minutes = "[...document.querySelector('.axis').children].filter((m) => /^\\d\\d:\\d\\d$/.test(m.textContent))";
+    wait(&mut browser, &format!("{minutes}.length >= 4")).await;
+
     // a key is shown as text, and the keyboard can open it
     wait(&mut browser, "document.querySelectorAll('#denied-list a').length === 3").await;
     let link = "[...document.querySelectorAll('#denied-list a')].find((a) => a.textContent.startsWith('<img'))";

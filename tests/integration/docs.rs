@@ -147,6 +147,9 @@ async fn the_commands_that_the_pages_show_work() {
 #[tokio::test]
 async fn the_configurations_and_scenarios_that_the_pages_show_are_good() {
     let directory = TempDir::new().unwrap();
+    for named in ["app.token", "admin.token", "read.token", "api.pem", "api.key", "clients.pem"] {
+        fs::write(directory.path().join(named), "text").unwrap();
+    }
     let mut found = 0;
     for page in pages() {
         let text = fs::read_to_string(&page).unwrap();

@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 
 use crate::daemon::{Daemon, Setup, until};
+use crate::mount::{Mount, TOKENS};
 
 /// The messages, with the fields that these tests need. The numbers are those of Envoy's API.
 #[derive(Clone, PartialEq, Message)]
@@ -339,15 +340,17 @@ async fn calls_that_cannot_be_answered_say_why() {
 #[tokio::test]
 async fn a_token_is_asked_for_but_not_for_health() {
     let directory = Arc::new(TempDir::new().unwrap());
-    std::fs::write(directory.path().join("token"), "s3cret").unwrap();
-    let setup =
-        Setup { http: "token_file = 'token'".to_owned(), ..Setup::single("[[limit]]\nname = 'edge'\nrate = '1/s'") };
+    Mount::new(directory.path());
+    let setup = Setup { http: TOKENS.to_owned(), ..Setup::single("[[limit]]\nname = 'edge'\nrate = '1/s'") };
     let daemon = Daemon::start(&directory, setup).await;
     let asked = framed(&Asked { domain: "edge".to_owned(), descriptors: vec![descriptor("a=b")], hits: 0 });
     for wrong in [None, Some("other")] {
         assert_eq!(daemon.call(SHOULD, wrong, asked.clone()).await.unwrap_err().0, "16");
     }
-    assert!(daemon.call(SHOULD, Some("s3cret"), asked).await.is_ok());
+    assert_eq!(daemon.call(SHOULD, Some("read"), asked.clone()).await.unwrap_err().0, "7");
+    for right in ["app", "admin"] {
+        assert!(daemon.call(SHOULD, Some(right), asked.clone()).await.is_ok());
+    }
     assert!(daemon.call(HEALTH, None, framed(&Asked::default())).await.is_ok());
 }
 

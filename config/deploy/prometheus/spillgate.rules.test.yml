@@ -164,3 +164,96 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: spillgate, instance: a, peer: b }
             exp_annotations: { summary: the clocks of a and b are 1m 30s apart }
+
+  - name: spillgate_began_alone is set for a moment at b, and for good at a
+    interval: 15s
+    input_series:
+      - { series: 'spillgate_began_alone{job="spillgate", instance="a"}', values: 0x3 1x80 }
+      - { series: 'spillgate_began_alone{job="spillgate", instance="b"}', values: 0x3 1x2 0x80 }
+    alert_rule_test:
+      - { alertname: SpillgateBeganAlone, eval_time: 1m45s }
+      - alertname: SpillgateBeganAlone
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: spillgate, instance: a }
+            exp_annotations: { summary: "a began without its peers, and grants the whole limit" }
+
+  - name: spillgate_seeds_refusing is set for a moment at b, and for good at a
+    interval: 15s
+    input_series:
+      - { series: 'spillgate_seeds_refusing{job="spillgate", instance="a"}', values: 0x3 1x80 }
+      - { series: 'spillgate_seeds_refusing{job="spillgate", instance="b"}', values: 0x3 1x2 0x80 }
+    alert_rule_test:
+      - { alertname: SpillgateSeedRefuses, eval_time: 2m45s }
+      - alertname: SpillgateSeedRefuses
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: spillgate, instance: a }
+            exp_annotations: { summary: "a finds nodes of another cluster at its seeds" }
+
+  - name: spillgate_members_away is set for a moment at b, and for good at a
+    interval: 15s
+    input_series:
+      - { series: 'spillgate_members_away{job="spillgate", instance="a"}', values: 0x3 1x80 }
+      - { series: 'spillgate_members_away{job="spillgate", instance="b"}', values: 0x3 1x2 0x80 }
+    alert_rule_test:
+      - { alertname: SpillgateNodeAway, eval_time: 2m45s }
+      - alertname: SpillgateNodeAway
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: spillgate, instance: a }
+            exp_annotations: { summary: "a misses peers that vanished without leaving" }
+
+  - name: spillgate_configuration_refused is set for a moment at b, and for good at a
+    interval: 15s
+    input_series:
+      - { series: 'spillgate_configuration_refused{job="spillgate", instance="a"}', values: 0x3 1x80 }
+      - { series: 'spillgate_configuration_refused{job="spillgate", instance="b"}', values: 0x3 1x2 0x80 }
+    alert_rule_test:
+      - { alertname: SpillgateConfigurationRefused, eval_time: 1m45s }
+      - alertname: SpillgateConfigurationRefused
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: spillgate, instance: a }
+            exp_annotations: { summary: "a refuses its changed configuration, and could not start with it" }
+
+  - name: spillgate_draining is set for a moment at b, and for good at a
+    interval: 15s
+    input_series:
+      - { series: 'spillgate_draining{job="spillgate", instance="a"}', values: 0x3 1x80 }
+      - { series: 'spillgate_draining{job="spillgate", instance="b"}', values: 0x3 1x2 0x80 }
+    alert_rule_test:
+      - { alertname: SpillgateDraining, eval_time: 5m45s }
+      - alertname: SpillgateDraining
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: spillgate, instance: a }
+            exp_annotations: { summary: "a is drained, and refuses all checks" }
+
+  - name: one node can't be scraped, one restarts, and targets of another job are of no interest
+    interval: 15s
+    input_series:
+      - { series: 'spillgate_build_info{job="spillgate", instance="a"}', values: 1x80 }
+      - { series: 'up{job="spillgate", instance="a"}', values: 1x80 }
+      - { series: 'up{job="spillgate", instance="b"}', values: 1x3 0x80 }
+      - { series: 'up{job="spillgate", instance="c"}', values: 1x3 0x2 1x80 }
+      - { series: 'up{job="other", instance="d"}', values: 0x80 }
+    alert_rule_test:
+      - { alertname: SpillgateNodeNotScraped, eval_time: 2m45s }
+      - alertname: SpillgateNodeNotScraped
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: spillgate, instance: b }
+            exp_annotations: { summary: Prometheus cannot read the metrics of b }
+
+  - name: the certificate of the API is not renewed
+    interval: 1m
+    input_series:
+      - { series: 'spillgate_api_certificate_renewal_due_timestamp_seconds{job="spillgate", instance="a"}', values: 300x10 }
+    alert_rule_test:
+      - { alertname: SpillgateCertificateExpires, eval_time: 4m }
+      - alertname: SpillgateCertificateExpires
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: spillgate, instance: a }
+            exp_annotations: { summary: the certificate of a expires soon and was not renewed }

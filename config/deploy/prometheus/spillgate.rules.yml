@@ -13,10 +13,17 @@ groups:
         annotations:
           summary: Prometheus has metrics of no spillgate node
 
+      - alert: SpillgateNodeNotScraped
+        expr: up == 0 and on (job) count by (job) (spillgate_build_info)
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Prometheus cannot read the metrics of {{ $labels.instance }}"
+
       - alert: SpillgatePeerSilent
         expr: spillgate_members{state="silent"} > 0
         for: 30s
-        # the other nodes soon forget the peer, but it is still down
+        # the other nodes soon forget the peer; SpillgateNodeAway takes over if it stays away
         keep_firing_for: 10m
         labels: { severity: warning }
         annotations:
@@ -32,6 +39,41 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} shares its limits with fewer than the {{ $value }} other nodes that run"
+
+      - alert: SpillgateBeganAlone
+        expr: spillgate_began_alone > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} began without its peers, and grants the whole limit"
+
+      - alert: SpillgateSeedRefuses
+        expr: spillgate_seeds_refusing > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} finds nodes of another cluster at its seeds"
+
+      - alert: SpillgateNodeAway
+        expr: spillgate_members_away > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} misses peers that vanished without leaving"
+
+      - alert: SpillgateConfigurationRefused
+        expr: spillgate_configuration_refused > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} refuses its changed configuration, and could not start with it"
+
+      - alert: SpillgateDraining
+        expr: spillgate_draining > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is drained, and refuses all checks"
 
       - alert: SpillgateUnconfirmedDenials
         expr: |
@@ -58,7 +100,9 @@ groups:
           summary: "{{ $labels.instance }} decides by itself because Redis does not answer"
 
       - alert: SpillgateCertificateExpires
-        expr: spillgate_certificate_renewal_due_timestamp_seconds < time()
+        expr: |
+          spillgate_certificate_renewal_due_timestamp_seconds < time()
+            or spillgate_api_certificate_renewal_due_timestamp_seconds < time()
         labels: { severity: critical }
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires soon and was not renewed"

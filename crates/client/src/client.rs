@@ -33,7 +33,7 @@ pub enum Error {
     #[error("no answer from spillgate: {0}")]
     Unavailable(String),
     /// The address is not like `http://host:port` or `unix:/path`.
-    #[error("the url is {0:?}, it must be like http://host:port or unix:/path")]
+    #[error("the url is {0:?}, it must be like http://host:port or unix:/path; https:// goes with the feature `tls`")]
     Url(String),
     /// The daemon refused the request, for example because the limit is unknown. A retry doesn't help.
     #[error("spillgate answered {status}: {detail}")]
@@ -82,9 +82,19 @@ pub struct Client {
 
 impl Client {
     /// Creates a client of the daemon at `http://host:port` or `unix:/path`. It connects when it sends the first
-    /// request.
+    /// request. With the feature `tls`, `https://host:port` works too, and trusts the authorities of the system.
     pub fn new(url: &str) -> Result<Self, Error> {
-        let (pool, base) = Pool::new(url).ok_or_else(|| Error::Url(url.to_owned()))?;
+        Self::of_pool(Pool::new(url), url)
+    }
+
+    /// Creates a client of the daemon at `https://host:port`, with authorities of its own or a client certificate.
+    #[cfg(feature = "tls")]
+    pub fn with_tls(url: &str, tls: &crate::Tls) -> Result<Self, Error> {
+        Self::of_pool(Pool::with_tls(url, tls), url)
+    }
+
+    fn of_pool(pool: Option<(Pool, &str)>, url: &str) -> Result<Self, Error> {
+        let (pool, base) = pool.ok_or_else(|| Error::Url(url.to_owned()))?;
         Ok(Self {
             pool,
             url: base.to_owned(),
@@ -94,10 +104,11 @@ impl Client {
         })
     }
 
-    /// Sets the bearer token, which is the content of the daemon's `token_file`.
+    /// Sets the bearer token, which is the content of the daemon's `token_file`. Of several lines, the first is sent.
     #[must_use]
     pub fn token(mut self, token: &str) -> Self {
-        self.token = HeaderValue::from_str(&format!("Bearer {}", token.trim_start_matches('\u{feff}').trim())).ok();
+        let first = token.trim_start_matches('\u{feff}').trim().lines().next().unwrap_or_default();
+        self.token = HeaderValue::from_str(&format!("Bearer {}", first.trim_end())).ok();
         self
     }
 
@@ -221,7 +232,7 @@ mod tests {
 
     #[test]
     fn a_token_is_sent_without_white_space_and_byte_order_mark() {
-        for content in ["s3cret", "s3cret\n", "\u{feff}s3cret\r\n"] {
+        for content in ["s3cret", "s3cret\n", "s3cret \nold\n", "\u{feff}s3cret\r\n"] {
             let client = Client::new("http://127.0.0.1:8470").unwrap().token(content);
             assert_eq!(client.token.unwrap(), "Bearer s3cret", "{content:?}");
         }

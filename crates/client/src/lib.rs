@@ -14,7 +14,11 @@ mod client;
 mod layer;
 mod message;
 mod pool;
+#[cfg(feature = "tls")]
+mod tls;
 
 pub use client::{Client, Error, NoResponse, Unavailable};
 pub use layer::{RateLimit, RateLimited, address_key};
 pub use message::{Check, Counted, Decision, Decisions, Limit, Mode, Refund, Rule};
+#[cfg(feature = "tls")]
+pub use tls::{Tls, TlsError};

@@ -1,4 +1,4 @@
-//! The open connections to a daemon, over TCP or a Unix socket.
+//! The open connections to a daemon, over TCP, TLS or a Unix socket.
 
 use bytes::Bytes;
 use http::uri::Scheme;
@@ -12,6 +12,8 @@ use hyper_util::rt::TokioExecutor;
 #[derive(Clone, Debug)]
 pub(crate) enum Pool {
     Tcp(Client<HttpConnector, Full<Bytes>>),
+    #[cfg(feature = "tls")]
+    Tls(Client<crate::tls::Connector, Full<Bytes>>),
     #[cfg(unix)]
     Unix(Client<unix::Connector, Full<Bytes>>),
 }
@@ -25,15 +27,32 @@ impl Pool {
         if let Some(path) = url.strip_prefix("unix:").filter(|path| !path.is_empty()) {
             return Some((Self::Unix(builder.build(unix::Connector(path.into()))), "http://localhost"));
         }
+        #[cfg(feature = "tls")]
+        if url.starts_with("https:") {
+            return Self::with_tls(url, &crate::Tls::new(None, None).ok()?);
+        }
         url.parse::<Uri>().ok().filter(|uri| uri.scheme() == Some(&Scheme::HTTP))?;
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
         Some((Self::Tcp(builder.build(connector)), url.trim_end_matches('/')))
     }
 
+    /// Like [`Self::new`], for `https://host:port`.
+    #[cfg(feature = "tls")]
+    pub(crate) fn with_tls<'u>(url: &'u str, tls: &crate::Tls) -> Option<(Self, &'u str)> {
+        url.parse::<Uri>().ok().filter(|uri| uri.scheme() == Some(&Scheme::HTTPS))?;
+        let mut tcp = HttpConnector::new();
+        tcp.set_nodelay(true);
+        tcp.enforce_http(false);
+        let client = Client::builder(TokioExecutor::new()).build(crate::tls::Connector(tcp, tls.clone()));
+        Some((Self::Tls(client), url.trim_end_matches('/')))
+    }
+
     pub(crate) fn send(&self, request: Request<Full<Bytes>>) -> ResponseFuture {
         match self {
             Self::Tcp(client) => client.request(request),
+            #[cfg(feature = "tls")]
+            Self::Tls(client) => client.request(request),
             #[cfg(unix)]
             Self::Unix(client) => client.request(request),
         }

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::grpc::{Code, Failure, call, failed, of_problem};
-use crate::api::server::{body, token};
+use crate::api::server::body;
+use crate::api::server::listen::Remote;
+use crate::api::server::rights::Need;
 use crate::api::{Api, Readiness};
 
 /// The services that health checks may name. The last one is the name that envoyproxy/ratelimit gives itself.
@@ -27,7 +29,7 @@ struct HealthCheckResponse {
 }
 
 /// Answers a gRPC call.
-pub async fn answer<B>(api: &Api, request: Request<B>) -> Response<Body>
+pub async fn answer<B>(api: &Api, remote: Remote, request: Request<B>) -> Response<Body>
 where
     B: hyper::body::Body<Data = Bytes> + Unpin,
     B::Error: Into<BoxError>,
@@ -38,10 +40,13 @@ where
         Err(problem) => return failed(of_problem(problem)),
     };
     let answered = match parts.uri.path() {
-        "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit" => match &api.token {
-            Some(token) if !token.is_in(&parts.headers) => Err(of_problem(token::refusal(&parts.headers))),
-            _ => call(&bytes, async |asked| super::should_rate_limit(api, asked).await).await,
-        },
+        "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit" => {
+            let need = if api.control.gateways().is_envoy_public { Need::Nothing } else { Need::Application };
+            match api.access.require(need, remote, &parts.headers) {
+                Ok(()) => call(&bytes, async |asked| super::should_rate_limit(api, asked).await).await,
+                Err(problem) => Err(of_problem(problem)),
+            }
+        }
         "/grpc.health.v1.Health/Check" => call(&bytes, async |asked| health(api, &asked)).await,
         other => {
             let other: String = other.chars().take(256).collect();

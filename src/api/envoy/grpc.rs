@@ -21,6 +21,8 @@ pub enum Code {
     InvalidArgument = 3,
     /// The message names something that doesn't exist.
     NotFound = 5,
+    /// The token has too few rights.
+    PermissionDenied = 7,
     /// The method or the compression is not supported.
     Unimplemented = 12,
     /// This node can't answer at present.
@@ -42,6 +44,7 @@ pub fn is_spoken<B>(request: &Request<B>) -> bool {
 pub fn of_problem(problem: Problem) -> Failure {
     let code = match problem.kind {
         Kind::Unauthorized => Code::Unauthenticated,
+        Kind::Forbidden => Code::PermissionDenied,
         Kind::UnknownLimit => Code::NotFound,
         Kind::Draining | Kind::Joining | Kind::Unavailable | Kind::BodyTimeout => Code::Unavailable,
         _ => Code::InvalidArgument,

@@ -14,7 +14,8 @@ use spillgate_core::time::Nanos;
 use crate::api::answer::{self, Answer};
 use crate::api::problem::Problem;
 use crate::api::request::{CheckRequest, Limit, Mode};
-use crate::api::server::token;
+use crate::api::server::listen::Remote;
+use crate::api::server::rights::Need;
 use crate::api::{Api, Readiness};
 use crate::gateways::{Forwarded, GatewayRule, Listed, UNKNOWN_ADDRESS, Unavailable};
 
@@ -24,6 +25,7 @@ pub const PATH: &str = "/v1/allow/";
 /// Answers a gateway's request. `asked` is the part of its target after [`PATH`].
 pub async fn answer(
     api: &Api,
+    remote: Remote,
     method: &Method,
     headers: &HeaderMap,
     authority: Option<&str>,
@@ -35,11 +37,8 @@ pub async fn answer(
     let gateways = api.control.gateways();
     let rule = gateways.rules.get(name);
     // a public rule needs no token, so the client's own `Authorization` header is not a wrong one
-    if !rule.is_some_and(|rule| rule.public)
-        && let Some(token) = &api.token
-        && !token.is_in(headers)
-    {
-        return Err(token::refusal(headers));
+    if !rule.is_some_and(|rule| rule.public) {
+        api.access.require(Need::Application, remote, headers)?;
     }
     let rule = rule.ok_or_else(|| Problem::unknown_rule(name, &gateways.rules))?;
     let client = Forwarded::new(method, headers, authority, path, rule.trusted_hops);

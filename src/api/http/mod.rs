@@ -5,10 +5,12 @@ mod checks;
 mod cluster;
 mod connection;
 mod dashboard;
+mod guard;
 mod history;
 mod limits;
 mod openapi;
 mod parameters;
+mod status;
 mod view;
 
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use axum::http::{HeaderValue, Method, Request, Response, Uri, Version};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::IntoResponse;
 use axum::routing::{get, post, put};
-use axum::{BoxError, Router};
+use axum::{BoxError, Extension, Router};
 use bytes::Bytes;
 use http_body_util::{Either, Full};
 use serde::Serialize;
@@ -29,6 +31,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tower::ServiceExt;
 
+use self::guard::{Subject, guard};
 use self::parameters::PathResult;
 use super::answer::{self, Answer};
 use super::ask::draining;
@@ -37,10 +40,10 @@ use super::problem::{Kind, Problem};
 use super::request::{self, Target};
 use super::server::body;
 use super::server::cork::Eof;
-use super::server::host;
-use super::server::listen::Protocol;
+use super::server::listen::{Protocol, Remote};
+use super::server::rights::{Need, Rights};
 use super::server::timeouts::Timeouts;
-use super::server::token::{self, Token};
+use super::server::{foreign_page, host};
 use super::{Api, Readiness};
 
 pub use self::connection::Reader;
@@ -63,7 +66,11 @@ impl Http {
     /// Answers one request that is not plain (see `plain.rs`). Routing and middleware cost as much as a whole check, so
     /// this method recognizes the two check requests by their path. The router gets them only if the method or the
     /// token is wrong. Responses to checks are not streamed.
-    pub async fn answer<B>(self: Arc<Self>, request: Request<B>) -> Response<Either<Full<Bytes>, Body>>
+    pub async fn answer<B>(
+        self: Arc<Self>,
+        mut request: Request<B>,
+        remote: Remote,
+    ) -> Response<Either<Full<Bytes>, Body>>
     where
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<BoxError>,
@@ -72,26 +79,28 @@ impl Http {
         if let Some(asked) = request.uri().path().strip_prefix(allow::PATH) {
             let authority = request.uri().authority().map(|authority| authority.as_str());
             let answer =
-                allow::answer(&self.api, request.method(), request.headers(), authority, asked.as_bytes()).await;
+                allow::answer(&self.api, remote, request.method(), request.headers(), authority, asked.as_bytes())
+                    .await;
             let mut answer = answer.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)));
             if !request.body().is_end_stream() {
                 discard_beside(request, &mut answer);
             }
             return answer;
         }
-        if let Err(problem) = host::check(request.version(), request.headers()) {
+        if let Err(problem) = self.check_host(&request) {
             let (parts, body) = request.into_parts();
             body::discard_body(&parts.headers, body).await;
             return problem.whole().map(|body| Either::Left(Full::new(body)));
         }
         if grpc::is_spoken(&request) {
-            return calls::answer(&self.api, request).await.map(Either::Right);
+            return calls::answer(&self.api, remote, request).await.map(Either::Right);
         }
-        let known = self.api.token.as_ref().is_none_or(|token| token.is_in(request.headers()));
+        let known = self.api.access.of_request(remote, request.headers()).allow(Need::Application);
         let many = match request.uri().path() {
             "/v1/check" if known && request.method() == Method::POST => false,
             "/v1/checks" if known && request.method() == Method::POST => true,
             _ => {
+                request.extensions_mut().insert(remote);
                 let answer = self.router.clone().oneshot(request.map(Body::new)).await;
                 return answer.unwrap_or_else(|never| match never {}).map(Either::Right);
             }
@@ -103,6 +112,13 @@ impl Http {
             Err(problem) => Err(problem),
         };
         answered.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)))
+    }
+
+    fn check_host<B>(&self, request: &Request<B>) -> Result<(), Problem> {
+        host::check(request.version(), request.headers())?;
+        let access = &self.api.access;
+        // a foreign page has no token
+        if access.is_guarded() { Ok(()) } else { foreign_page::check(request.uri(), request.headers(), access.hosts()) }
     }
 }
 
@@ -121,58 +137,53 @@ where
 }
 
 impl Protocol for Arc<Http> {
-    async fn serve<S>(self, stream: S, shutdown: watch::Receiver<bool>, timeouts: Timeouts)
+    async fn serve<S>(self, stream: S, remote: Remote, shutdown: watch::Receiver<bool>, timeouts: Timeouts)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let api = self.api.clone();
-        connection::serve(move |request| self.clone().answer(request), Some(&api), stream, shutdown, timeouts).await;
+        let answer = move |request| self.clone().answer(request, remote);
+        connection::serve(answer, Some((&api, remote)), stream, shutdown, timeouts).await;
     }
 }
 
-/// All routes of the API. If a token is set, only the dashboard, the health checks and `/openapi.json` work without it.
+/// All routes of the API. [`need`](super::server::rights::need) says who may use each.
 fn router(api: Arc<Api>) -> Router {
-    let token = api.token.clone();
     let control = Router::new()
         .route("/v1/charge", post(charge))
         .route("/v1/count", post(count))
         .route("/v1/refund", post(refund))
         .route("/v1/reset", post(reset))
         .route("/v1/reload", post(reload))
-        .route("/v1/drain", post(drain))
+        .route("/v1/drain", post(drain).delete(end_drain))
         .route("/v1/limits/{name}", put(set_limit).delete(delete_limit))
         .route("/json", post(envoy_json))
         .route_layer(from_fn(no_web_page));
-    let guarded = Router::new()
+    let routes = Router::new()
         .route("/v1/check", post(check_by_route))
         .route("/v1/checks", post(checks_by_route))
         .merge(control)
         .route("/v1/limits", get(every_limit))
         .route("/v1/keys/{limit}/{*key}", get(key))
         .route("/v1/top", get(top))
-        .route("/v1/cluster", get(cluster))
-        .route("/v1/history", get(get_history))
+        .route("/v1/cluster", get(status::cluster))
+        .route("/v1/history", get(status::history))
+        .route("/v1/doctor", get(status::doctor))
         .route("/metrics", get(metrics))
         .route("/rlconfig", get(envoy_rules))
-        .with_state(api.clone());
-    let open = Router::new()
         .route("/", get(dashboard::page))
         .route("/dashboard/{file}", get(dashboard::file))
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
         .route("/healthcheck", get(async |api: Shared| readyz(api).await.map(|_| "OK")))
         .route("/openapi.json", get(async || answer::json(openapi::document())))
-        .with_state(api);
-    assemble(guarded, open, token)
+        .with_state(api.clone());
+    assemble(routes, api)
 }
 
-/// Adds the token check to the guarded routes, and the errors for unknown routes and methods.
-fn assemble(guarded: Router, open: Router, token: Option<Arc<Token>>) -> Router {
-    let guarded = match token {
-        Some(token) => guarded.route_layer(from_fn_with_state(token, token::guard)),
-        None => guarded,
-    };
-    guarded.merge(open).fallback(no_route).method_not_allowed_fallback(no_method)
+/// Adds the check of rights to the routes, and the errors for unknown routes and methods.
+fn assemble(routes: Router, api: Arc<Api>) -> Router {
+    routes.route_layer(from_fn_with_state(api, guard)).fallback(no_route).method_not_allowed_fallback(no_method)
 }
 
 /// Refuses requests from web pages. A browser on this machine also sends a page's requests to loopback, with an
@@ -238,7 +249,8 @@ async fn reset(State(api): Shared, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let Target { limit, key, .. } = request::reset(&body)?;
     let refunded = api.driver.reset(limit.as_ref(), &key).map_err(|e| api.problem(&e))?;
-    Ok(answer::refunded(limit.as_ref().name(), &key, refunded))
+    let name = limit.as_ref().name();
+    Ok(Subject::note(name, &key, answer::refunded(name, &key, refunded)))
 }
 
 /// Takes any content type, as envoyproxy/ratelimit does.
@@ -250,8 +262,14 @@ async fn envoy_rules(State(api): Shared) -> Result<String, Problem> {
     run_blocking(move || json::rules(&api)).await
 }
 
-async fn every_limit(State(api): Shared) -> Response<Body> {
-    answer::json(&view::limits(&api.driver.limits(), &api.control.changes()))
+async fn every_limit(State(api): Shared, Extension(rights): Extension<Rights>) -> Response<Body> {
+    let (limits, changes) = (api.driver.limits(), api.control.changes());
+    let mut limits = view::limits(&limits, &changes);
+    // an administrator sends a limit back with its overrides in order to change it
+    if !rights.allow(Need::Admin) {
+        limits.hide_secret_keys(&api);
+    }
+    answer::json(&limits)
 }
 
 async fn set_limit(State(api): Shared, name: PathResult<String>, request: Request<Body>) -> Answered {
@@ -279,21 +297,7 @@ async fn key(State(api): Shared, path: PathResult<(String, String)>) -> Answered
 
 async fn top(State(api): Shared, uri: Uri) -> Answered {
     let (by, n) = parameters::top(&uri)?;
-    let keys = run_blocking(move || api.driver.top(by, n)).await?;
-    Ok(answer::json(&view::top(by, keys)))
-}
-
-async fn get_history(State(api): Shared, uri: Uri) -> Answered {
-    let intervals = api.control.history().last(parameters::history(&uri)?);
-    let tallies = run_blocking(move || api.driver.node().tallies()).await?;
-    let keys = tallies.into_iter().map(|(name, tally, _)| (name, tally.keys)).collect();
-    Ok(answer::json(&history::history(&intervals, &keys)))
-}
-
-async fn cluster(State(api): Shared) -> Response<Body> {
-    let control = &api.control;
-    let (identity, readiness, decider) = (control.identity(), control.readiness(), control.decider());
-    answer::json(&cluster::cluster(identity, readiness, decider, control.health(), control.members()))
+    run_blocking(move || answer::json(&view::top(&api, by, api.driver.top(by, n)))).await
 }
 
 #[derive(Serialize)]
@@ -315,6 +319,11 @@ struct Status {
 
 async fn drain(State(api): Shared) -> Response<Body> {
     api.control.drain();
+    answer::json(&Status { status: api.control.readiness().as_str() })
+}
+
+async fn end_drain(State(api): Shared) -> Response<Body> {
+    api.control.end_drain();
     answer::json(&Status { status: api.control.readiness().as_str() })
 }
 
@@ -366,9 +375,8 @@ mod tests {
     }
 
     fn assembled(token: Option<&str>) -> Router {
-        let guarded = Router::new().route("/guarded", get(healthz).post(healthz));
-        let open = Router::new().route("/open", get(healthz));
-        assemble(guarded, open, token.map(|t| Arc::new(Token::new(t).unwrap())))
+        let routes = Router::new().route("/guarded", get(healthz).post(healthz)).route("/healthz", get(healthz));
+        assemble(routes, crate::api::resp::tests::api(Readiness::Ready, token, 1))
     }
 
     #[tokio::test]
@@ -389,7 +397,7 @@ mod tests {
     #[tokio::test]
     async fn the_token_guards_all_but_the_open_routes() {
         let router = assembled(Some("s3cret"));
-        assert_eq!(ask(&router, "GET", "/open", None).await.0.status(), StatusCode::OK);
+        assert_eq!(ask(&router, "GET", "/healthz", None).await.0.status(), StatusCode::OK);
         assert_eq!(ask(&router, "GET", "/guarded", Some("s3cret")).await.0.status(), StatusCode::OK);
         for (given, part) in [(None, "is missing"), (Some("other"), "is wrong")] {
             let (response, body) = ask(&router, "GET", "/guarded", given).await;

@@ -10,12 +10,23 @@ use spillgate_core::view::{Explanation, ReplicaCount, TopBy, TopKey};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::api::ChangeView;
+use crate::api::{Api, ChangeView};
 
 /// The response to `GET /v1/limits`.
 #[derive(Serialize)]
 pub struct LimitsJson<'a> {
     limits: Vec<LimitJson<'a>>,
+}
+
+impl LimitsJson<'_> {
+    /// Shows only the ends of the overrides' keys, where they are secret. A prefix names no key, and stays.
+    pub fn hide_secret_keys(&mut self, api: &Api) {
+        for limit in &mut self.limits {
+            for one in limit.overrides.iter_mut().filter(|one| !one.key.ends_with('*')) {
+                one.key = api.shown_key(limit.name, &one.key).into_owned();
+            }
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -198,6 +209,9 @@ pub struct TopJson {
 struct TopKeyJson {
     limit: String,
     key: String,
+    /// Whether `key` is only the end of a secret key. Only if it is.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    secret: bool,
     granted: u64,
     denied: u64,
     /// Only if the list is sorted by it.
@@ -206,15 +220,16 @@ struct TopKeyJson {
 }
 
 /// The busiest keys, busiest first.
-pub fn top(by: TopBy, keys: Vec<TopKey>) -> TopJson {
+pub fn top(api: &Api, by: TopBy, keys: Vec<TopKey>) -> TopJson {
     let by = match by {
         TopBy::Granted => "granted",
         TopBy::Denied => "denied",
         TopBy::Demand => "demand",
     };
     let json = |k: TopKey| TopKeyJson {
+        key: api.shown_key(&k.limit, &k.key).into_owned(),
+        secret: api.has_secret_keys(&k.limit),
         limit: k.limit,
-        key: k.key,
         granted: k.granted,
         denied: k.denied,
         demand: (by == "demand").then_some(k.demand),

@@ -22,6 +22,7 @@ use super::reply::Reply;
 use super::session::{Session, Then, Waiting};
 use super::wire::{Args, COMMAND_BYTES_MAX};
 use crate::api::ask::draining;
+use crate::api::server::listen::Remote;
 use crate::api::server::timeouts::Timeouts;
 use crate::driver::Held;
 use crate::shutdown::wait_for_shutdown;
@@ -37,14 +38,19 @@ const PARTING: Duration = Duration::from_secs(2);
 const PARTING_READS_MAX: usize = 1000;
 
 /// Serves one client until it disconnects, breaks the protocol or is too slow, or until the daemon stops.
-pub async fn serve<S>(resp: Arc<Resp>, stream: S, mut shutdown: watch::Receiver<bool>, timeouts: Timeouts)
-where
+pub async fn serve<S>(
+    resp: Arc<Resp>,
+    stream: S,
+    remote: Remote,
+    mut shutdown: watch::Receiver<bool>,
+    timeouts: Timeouts,
+) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let _open = Open::new(&resp);
     let mut connection = Connection {
         stream,
-        session: Session::new(resp),
+        session: Session::new(resp, remote),
         timeouts,
         input: vec![0; INPUT_BYTES],
         read: 0..0,
@@ -131,6 +137,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Runs the commands that were read, until there are too many bytes of replies or too many held replies.
     fn run_batch(&mut self) -> Batch {
+        self.session.renew_rights();
         let batch = loop {
             if self.output.len() >= OUTPUT_BYTES || self.waiting.len() >= WAITING_MAX {
                 break Batch::More;
@@ -214,7 +221,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         if self.output.is_empty() {
             return Ok(());
         }
-        let sent = timeout(self.timeouts.stalled, self.stream.write_all(&self.output)).await;
+        let sending = async {
+            self.stream.write_all(&self.output).await?;
+            // TLS keeps what the socket did not take
+            self.stream.flush().await
+        };
+        let sent = timeout(self.timeouts.stalled, sending).await;
         sent.map_err(|_| late("it does not take its answers"))??;
         self.output.clear();
         // free the memory of a large batch, the connection may live long

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use self::check::Rules;
 use super::Api;
-use super::server::listen::Protocol;
+use super::server::listen::{Protocol, Remote};
 use super::server::timeouts::Timeouts;
 
 pub use self::counts::RespCounts;
@@ -44,11 +44,11 @@ impl Resp {
 }
 
 impl Protocol for Arc<Resp> {
-    async fn serve<S>(self, stream: S, shutdown: watch::Receiver<bool>, timeouts: Timeouts)
+    async fn serve<S>(self, stream: S, remote: Remote, shutdown: watch::Receiver<bool>, timeouts: Timeouts)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        connection::serve(self, stream, shutdown, timeouts).await;
+        connection::serve(self, stream, remote, shutdown, timeouts).await;
     }
 }
 

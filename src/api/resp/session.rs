@@ -1,4 +1,4 @@
-//! One client's session: whether the client is authenticated, its settings, and the replies to its commands.
+//! One client's session: its rights, its settings, and the replies to its commands.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,9 +15,16 @@ use super::{Resp, about};
 use crate::api::ask::FirstResult;
 use crate::api::problem::Problem;
 use crate::api::request::CheckRequest;
+use crate::api::server::listen::Remote;
+use crate::api::server::rights::{Need, Rights};
+use crate::api::server::token::Digest;
 
 /// The length of the longest command's name, `SPILLGATE.CHARGE`.
 const COMMAND_NAME_MAX: usize = 16;
+
+/// The commands that the token for reading may send: they take no tokens and change nothing outside the session.
+const HARMLESS: [&[u8]; 10] =
+    [b"PING", b"ECHO", b"SELECT", b"MULTI", b"EXEC", b"DISCARD", b"INFO", b"COMMAND", b"CLIENT", b"CONFIG"];
 
 /// What to do after a command.
 #[derive(Debug)]
@@ -58,7 +65,10 @@ pub struct Session {
     id: u64,
     rules: RecentRule,
     resp3: bool,
-    authenticated: bool,
+    remote: Remote,
+    /// The token that the client has sent.
+    token: Option<Digest>,
+    rights: Rights,
     name: Vec<u8>,
     /// The commands since `MULTI`, which run at `EXEC`.
     transaction: Option<Transaction>,
@@ -66,20 +76,27 @@ pub struct Session {
 
 impl Session {
     /// A session for a new client.
-    pub fn new(resp: Arc<Resp>) -> Self {
+    pub fn new(resp: Arc<Resp>, remote: Remote) -> Self {
         let id = resp.counts.accepted.fetch_add(1, Relaxed) + 1;
         let rules = RecentRule::new(Arc::clone(&resp.rules));
-        let authenticated = resp.api.token.is_none();
+        let rights = resp.api.access.rights(remote, None);
         Self {
             counts: BatchCounts::default(),
             id,
             rules,
             resp3: false,
-            authenticated,
+            remote,
+            token: None,
+            rights,
             name: Vec::new(),
             transaction: None,
             resp,
         }
+    }
+
+    /// Looks up the client's rights again. A token that is removed from its file ends for open connections, too.
+    pub fn renew_rights(&mut self) {
+        self.rights = self.resp.api.access.rights(self.remote, self.token.as_ref());
     }
 
     /// Runs the command whose arguments are in `bytes`. Appends its reply to `out`, unless the reply is held.
@@ -114,7 +131,7 @@ impl Session {
         self.counts.commands[form.map_or(COMMANDS.len() - 1, |f| f as usize)] += 1;
         let start = out.len();
         let then = match form {
-            Some(form) if self.authenticated => self.check(form, args, bytes, out),
+            Some(form) if self.rights.allow(Need::Application) => self.check(form, args, bytes, out),
             _ => self.other(name, args, bytes, out),
         };
         self.counts.errors += u64::from(out.get(start) == Some(&b'-'));
@@ -171,8 +188,11 @@ impl Session {
                 self.reset();
                 reply.simple("RESET");
             }
-            _ if !self.authenticated => {
+            _ if !self.rights.is_known() => {
                 reply.error("NOAUTH", "Authentication required; send AUTH with the text of the token file")
+            }
+            _ if !self.rights.allow(Need::Application) && !HARMLESS.contains(&name) => {
+                reply.error("NOPERM", "the read token may not run this command; send AUTH with a token of token_file")
             }
             (b"SPILLGATE.CHARGE", [limit, key, cost]) => check::charge(&self.resp.api, [limit, key, cost], &mut reply),
             (b"PING", []) => reply.simple("PONG"),
@@ -210,21 +230,24 @@ impl Session {
 
     fn reset(&mut self) {
         self.resp3 = false;
-        self.authenticated = self.resp.api.token.is_none();
+        self.token = None;
+        self.renew_rights();
         self.name.clear();
         self.transaction = None;
     }
 
     fn auth(&mut self, password: &[u8], reply: &mut Reply<'_>) {
-        match &self.resp.api.token {
-            None => reply.error("ERR", "AUTH called without any token configured; set token_file of [http]"),
-            Some(token) if token.is(password) => {
-                self.authenticated = true;
+        let access = &self.resp.api.access;
+        match access.recognize(password) {
+            Some(token) => {
+                self.token = Some(token);
+                self.renew_rights();
                 reply.simple("OK");
             }
-            Some(_) => {
+            None if access.is_guarded() => {
                 reply.error("WRONGPASS", "invalid username-password pair; the password is the token file's text")
             }
+            None => reply.error("ERR", "AUTH called without any token configured; set token_file of [http]"),
         }
     }
 
@@ -242,16 +265,15 @@ impl Session {
             };
             rest = more;
         }
-        let mut authenticated = self.authenticated;
+        let mut token = self.token;
         let mut name = None;
         while !rest.is_empty() {
             match rest {
                 [word, _, password, more @ ..] if word.eq_ignore_ascii_case(b"auth") => {
-                    let right = self.resp.api.token.as_ref().is_none_or(|t| t.is(password));
-                    if !right {
+                    token = self.resp.api.access.recognize(password);
+                    if token.is_none() && self.resp.api.access.is_guarded() {
                         return Reply::new(out, self.resp3).error("WRONGPASS", "invalid username-password pair");
                     }
-                    authenticated = true;
                     rest = more;
                 }
                 [word, given, more @ ..] if word.eq_ignore_ascii_case(b"setname") => {
@@ -261,7 +283,8 @@ impl Session {
                 _ => return Reply::new(out, self.resp3).error("ERR", "syntax error in HELLO"),
             }
         }
-        if !authenticated {
+        let rights = self.resp.api.access.rights(self.remote, token.as_ref());
+        if !rights.is_known() {
             let text = "Authentication required; send HELLO 3 AUTH default TOKEN";
             return Reply::new(out, self.resp3).error("NOAUTH", text);
         }
@@ -270,7 +293,7 @@ impl Session {
         {
             return Reply::new(out, self.resp3).error("ERR", NAME_ALLOWED);
         }
-        (self.resp3, self.authenticated) = (resp3, authenticated);
+        (self.resp3, self.token, self.rights) = (resp3, token, rights);
         self.greet(&mut Reply::new(out, resp3));
     }
 

@@ -22,7 +22,7 @@ mod increx;
 mod transaction;
 
 use super::*;
-use crate::api::{Control, DeciderView, MemberView, NodeView, Readiness, Token};
+use crate::api::{Access, AccessSettings, Control, DeciderView, MemberView, NodeView, Readiness};
 use crate::driver::Driver;
 
 const DEADLINE: Duration = Duration::from_secs(100);
@@ -88,9 +88,12 @@ pub(in crate::api) fn api(readiness: Readiness, token: Option<&str>, held_max: u
         let driver = driver.clone();
         runtime.spawn(async move { driver.run_urgent().await });
     }
-    let token = token.map(|t| Arc::new(Token::new(t).unwrap()));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, token.unwrap_or_default()).unwrap();
+    let settings = AccessSettings { token_file: token.map(|_| file.path().to_owned()), ..AccessSettings::default() };
+    let access = Arc::new(Access::read(settings).unwrap());
     let hold_permits = Arc::new(Semaphore::new(held_max));
-    Arc::new(Api { driver, control: Arc::new(FixedControl(readiness)), token, hold_permits })
+    Arc::new(Api { driver, control: Arc::new(FixedControl(readiness)), access, hold_permits })
 }
 
 /// The client's side of a connection. A task serves the daemon's side.
@@ -107,7 +110,7 @@ impl Client {
         let (shutdown, seen) = watch::channel(false);
         let writes = Arc::default();
         let counted = Counted { stream: other, writes: Arc::clone(&writes) };
-        let served = tokio::spawn(resp.clone().serve(counted, seen, PATIENCE));
+        let served = tokio::spawn(resp.clone().serve(counted, Remote::default(), seen, PATIENCE));
         Self { stream, shutdown, served, writes }
     }
 

@@ -110,7 +110,8 @@ impl<S: AsyncWrite + Unpin> Gathering<S> {
         self.sent = 0;
         // one long response should not occupy memory for the life of the connection
         self.bytes.shrink_to(GATHERED_BYTES);
-        Poll::Ready(Ok(()))
+        // TLS keeps what the socket did not take
+        Pin::new(&mut self.stream).poll_flush(cx)
     }
 }
 

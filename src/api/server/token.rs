@@ -1,35 +1,39 @@
-//! The bearer token: reads it from a file, and compares it with that of a request.
+//! Bearer tokens: reads them from their files, and finds the rights of the token in a request.
 
 use std::fmt;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use axum::extract::{Request, State};
-use axum::http::header::AUTHORIZATION;
-use axum::http::{HeaderMap, HeaderValue};
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use parking_lot::RwLock;
 use ring::hmac;
 use ring::rand::SystemRandom;
 use spillgate_toml::decode;
 
-use super::body;
-use crate::api::problem::{Kind, Problem};
+use super::rights::Rights;
 use crate::private_file::warn_if_public;
 
 /// The longest token, in bytes. It must fit into a header.
 const TOKEN_BYTES_MAX: usize = 4096;
 
-/// The token that requests must carry as `Authorization: Bearer ...`.
+/// The tokens that a node accepts.
 ///
-/// Only an HMAC of it with a random key is kept. A comparison takes the same time wherever the first difference is, and
-/// the token's text stays out of memory dumps and debug output.
-pub struct Token {
+/// Only an HMAC of each with a random key is kept. The time of a comparison then tells nothing about a token, and the
+/// tokens stay out of debug output.
+pub struct Tokens {
     key: hmac::Key,
-    tag: hmac::Tag,
+    files: Vec<TokenFile>,
 }
+
+struct TokenFile {
+    path: PathBuf,
+    rights: Rights,
+    tokens: RwLock<Vec<Digest>>,
+}
+
+/// The HMAC of a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Digest([u8; 32]);
 
 /// Why a token can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -42,126 +46,119 @@ pub enum TokenError {
         /// The error.
         source: io::Error,
     },
-    /// The text can't be sent in a header.
+    /// The file has no token, or a line that can't be sent in a header.
     #[error(
-        "{0}: the token must be 1 to {TOKEN_BYTES_MAX} visible ASCII characters on one line; make one with `openssl rand -hex 32`"
+        "token file {0:?}: it needs one token a line, of 1 to {TOKEN_BYTES_MAX} visible ASCII characters; make one with `openssl rand -hex 32`"
     )]
-    Text(String),
+    Text(PathBuf),
     /// The system provides no random bytes.
     #[error("the system provides no random bytes to protect the token in memory")]
     Random,
 }
 
-impl Token {
-    /// Creates a token with this text.
+impl Tokens {
+    /// Reads the files, whose tokens each have these rights. Logs a warning for a file that every user of this machine
+    /// may read.
     ///
     /// # Errors
-    /// [`TokenError::Text`] if it is empty, too long or not visible ASCII; [`TokenError::Random`] if the system
-    /// provides no random bytes.
-    pub fn new(text: &str) -> Result<Self, TokenError> {
-        if text.is_empty() || text.len() > TOKEN_BYTES_MAX || !text.bytes().all(|b| b.is_ascii_graphic()) {
-            return Err(TokenError::Text(format!("a token of {} bytes", text.len())));
-        }
+    /// [`TokenError`] if a file can't be read, or has no valid token.
+    pub fn read(files: impl IntoIterator<Item = (PathBuf, Rights)>) -> Result<Self, TokenError> {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new()).map_err(|_| TokenError::Random)?;
-        let tag = hmac::sign(&key, text.as_bytes());
-        Ok(Self { key, tag })
+        let files = files.into_iter().map(|(path, rights)| TokenFile { path, rights, tokens: RwLock::default() });
+        let tokens = Self { key, files: files.collect() };
+        tokens.paths().for_each(|path| warn_if_public(path, "an API token"));
+        tokens.read_again()?;
+        Ok(tokens)
     }
 
-    /// Reads a token from a file, without the white space around it. Logs a warning if every user of this machine may
-    /// read the file.
+    /// The files.
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.files.iter().map(|file| file.path.as_path())
+    }
+
+    /// Reads the files again. Returns whether their tokens have changed.
     ///
     /// # Errors
-    /// [`TokenError`] if the file can't be read, or has no valid token.
-    pub fn read(path: &Path) -> Result<Self, TokenError> {
-        warn_if_public(path, "the API token");
-        Self::new(&read_text(path)?)
+    /// The error of the first file that can't be used. Its old tokens stay; the other files are read all the same.
+    pub fn read_again(&self) -> Result<bool, TokenError> {
+        let read = |file: &TokenFile| {
+            let new: Vec<Digest> = read_lines(&file.path)?.iter().map(|line| self.digest(line.as_bytes())).collect();
+            Ok(std::mem::replace(&mut *file.tokens.write(), new.clone()) != new)
+        };
+        let results: Vec<Result<bool, TokenError>> = self.files.iter().map(read).collect();
+        results.into_iter().try_fold(false, |any, changed| Ok(changed? || any))
     }
 
-    /// Whether the request carries this token. The case of `Bearer` doesn't matter.
+    /// The form in which the token `text` is compared.
     #[must_use]
-    pub fn is_in(&self, headers: &HeaderMap) -> bool {
-        self.is_bearer(headers.get(AUTHORIZATION).map(HeaderValue::as_bytes))
+    pub fn digest(&self, text: &[u8]) -> Digest {
+        Digest(hmac::sign(&self.key, text).as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
 
-    /// Whether an `Authorization` header with this value carries the token.
+    /// The rights of a token: those of all files that have it.
     #[must_use]
-    pub fn is_bearer(&self, value: Option<&[u8]>) -> bool {
-        let Some(bytes) = value else { return false };
-        let Some((scheme, text)) = bytes.split_at_checked("Bearer ".len()) else { return false };
-        scheme.eq_ignore_ascii_case(b"Bearer ") && self.is(text.trim_ascii())
-    }
-
-    /// Whether `text` is this token.
-    #[must_use]
-    pub fn is(&self, text: &[u8]) -> bool {
-        hmac::verify(&self.key, text, self.tag.as_ref()).is_ok()
+    pub fn rights(&self, token: &Digest) -> Rights {
+        let found = self.files.iter().filter(|file| file.tokens.read().contains(token));
+        found.fold(Rights::default(), |rights, file| rights | file.rights)
     }
 }
 
-impl fmt::Debug for Token {
+impl fmt::Debug for Tokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Token(hidden)")
+        f.debug_list().entries(self.paths()).finish()
     }
 }
 
-/// Reads the text of a token file, in the form that a client sends.
+/// The token in the value of an `Authorization` header. The case of `Bearer` doesn't matter.
+#[must_use]
+pub fn bearer(value: &[u8]) -> Option<&[u8]> {
+    let (scheme, text) = value.split_at_checked("Bearer ".len())?;
+    scheme.eq_ignore_ascii_case(b"Bearer ").then(|| text.trim_ascii())
+}
+
+/// Reads the token that a client sends: the first one in the file.
 ///
 /// # Errors
 /// [`TokenError`] if the file can't be read, or has no valid token.
 pub fn read_text(path: &Path) -> Result<String, TokenError> {
+    Ok(read_lines(path)?.swap_remove(0))
+}
+
+/// Reads the tokens in a file, at least one. Empty lines and the white space around a token are left out.
+fn read_lines(path: &Path) -> Result<Vec<String>, TokenError> {
     let bytes = fs::read(path).map_err(|source| TokenError::File { path: path.to_owned(), source })?;
-    let invalid = || TokenError::Text(format!("token file {path:?}"));
+    let invalid = || TokenError::Text(path.to_owned());
     let text = decode(&bytes).map_err(|_| invalid())?;
-    let text = text.trim();
-    Token::new(text).map_err(|e| if matches!(e, TokenError::Text(_)) { invalid() } else { e })?;
-    Ok(text.to_owned())
-}
-
-/// Passes on requests with the token, and answers all others with status 401.
-pub async fn guard(State(token): State<Arc<Token>>, request: Request, next: Next) -> Response {
-    if token.is_in(request.headers()) {
-        return next.run(request).await;
-    }
-    let (parts, body) = request.into_parts();
-    body::discard_body(&parts.headers, body).await;
-    refusal(&parts.headers).into_response()
-}
-
-/// The error for a request without the right token.
-pub fn refusal(headers: &HeaderMap) -> Problem {
-    let fault = if headers.contains_key(AUTHORIZATION) { "is wrong" } else { "is missing" };
-    let detail =
-        format!("the bearer token {fault}; send `Authorization: Bearer TOKEN` with the text of the token file");
-    Problem::new(Kind::Unauthorized, detail)
+    let lines: Vec<String> = text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect();
+    let fits = |line: &String| line.len() <= TOKEN_BYTES_MAX && line.bytes().all(|b| b.is_ascii_graphic());
+    if lines.is_empty() || !lines.iter().all(fits) { Err(invalid()) } else { Ok(lines) }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-
-    use axum::Router;
-    use axum::body::Body;
-    use axum::middleware::from_fn_with_state;
-    use axum::routing::post;
-    use tower::ServiceExt as _;
-
     use super::*;
 
-    fn headers(value: &'static str) -> HeaderMap {
-        HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::from_static(value))])
+    fn read(path: &Path) -> Result<Tokens, TokenError> {
+        Tokens::read([(path.to_owned(), Rights::READ)])
+    }
+
+    fn accepts(tokens: &Tokens, header: &str) -> bool {
+        bearer(header.as_bytes()).is_some_and(|text| tokens.rights(&tokens.digest(text)).is_known())
     }
 
     #[test]
-    fn only_the_very_token_is_accepted() {
-        let token = Token::new("s3cret").unwrap();
-        assert!(token.is_in(&headers("Bearer s3cret")));
-        assert!(token.is_in(&headers("bearer  s3cret")));
+    fn only_the_very_tokens_are_accepted() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "s3cret\r\n\r\n  other \r\n").unwrap();
+        let tokens = read(file.path()).unwrap();
+        for right in ["Bearer s3cret", "bearer  s3cret", "Bearer other"] {
+            assert!(accepts(&tokens, right), "{right}");
+        }
         for wrong in ["Bearer s3cre", "Bearer s3crett", "Bearer S3CRET", "Bearer ", "Bearer", "s3cret", "Basic s3cret"]
         {
-            assert!(!token.is_in(&headers(wrong)), "{wrong}");
+            assert!(!accepts(&tokens, wrong), "{wrong}");
         }
-        assert!(!token.is_in(&HeaderMap::new()));
-        assert!(!format!("{token:?}").contains("s3cret"));
+        assert!(!format!("{tokens:?}").contains("s3cret"));
     }
 
     #[test]
@@ -169,33 +166,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("token");
         let utf16: Vec<u8> = "\u{feff}s3cret\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for form in ["s3cret\n".into(), "\u{feff}s3cret\r\n".into(), utf16] {
+        for form in ["s3cret\n".into(), "\u{feff}s3cret\r\n".into(), "\ns3cret\nold".into(), utf16] {
             fs::write(&path, form).unwrap();
-            assert!(Token::read(&path).unwrap().is_in(&headers("Bearer s3cret")));
+            assert!(accepts(&read(&path).unwrap(), "Bearer s3cret"));
             assert_eq!(read_text(&path).unwrap(), "s3cret");
         }
-        for bad in ["", " \n", "two words", "tök", "\u{feff}\n"].map(Vec::from).into_iter().chain([b"\xff".into()]) {
+        let texts = ["", " \n", "two words", "good\ntwo words", "tök", "\u{feff}\n"];
+        for bad in texts.map(Vec::from).into_iter().chain([b"\xff".into()]) {
             fs::write(&path, bad).unwrap();
-            let error = Token::read(&path).unwrap_err().to_string();
+            let error = read(&path).unwrap_err().to_string();
             assert!(error.contains("token\"") && error.contains("openssl"), "{error}");
         }
-        let missing = Token::read(&dir.path().join("absent")).unwrap_err().to_string();
+        let missing = read(&dir.path().join("absent")).unwrap_err().to_string();
         assert!(missing.contains("absent"), "{missing}");
-    }
-
-    /// Otherwise an HTTP/2 client may see a broken stream instead of the reason.
-    #[tokio::test]
-    async fn a_request_without_the_token_is_refused_after_its_whole_body() {
-        let sent = Arc::new(AtomicBool::new(false));
-        let last = sent.clone();
-        let body = Body::from_stream(futures_util::stream::iter(["{", "}"].into_iter().map(move |part| {
-            last.store(part == "}", Relaxed);
-            Ok::<_, io::Error>(part)
-        })));
-        let token = Arc::new(Token::new("s3cret").unwrap());
-        let guarded = Router::new().route("/", post(async || "in")).route_layer(from_fn_with_state(token, guard));
-        let answer = guarded.oneshot(Request::post("/").body(body).unwrap()).await.unwrap();
-        assert_eq!(answer.status(), 401);
-        assert!(sent.load(Relaxed));
     }
 }

@@ -1,11 +1,10 @@
 //! The arguments of `spillgate check`, `peek`, `refund` and `reset`, and of the connection to a node.
 
-use std::path::PathBuf;
-
 use clap::Args;
 use spillgate_core::limit::COST_MAX;
 use spillgate_core::time::Nanos;
 
+use crate::cli::CredentialArgs;
 use crate::cli::client::{Client, ClientError};
 use crate::cli::output::Output;
 use crate::cli::{Exit, duration};
@@ -29,9 +28,9 @@ pub struct ClientArgs {
     /// Address of the node's HTTP API.
     #[arg(long, value_name = "URL", env = "SPILLGATE_ADDR", default_value = "http://127.0.0.1:8470")]
     pub addr: String,
-    /// File with the bearer token, if the node requires one.
-    #[arg(long, value_name = "FILE", env = "SPILLGATE_TOKEN_FILE")]
-    pub token_file: Option<PathBuf>,
+    /// The token and the certificates.
+    #[command(flatten)]
+    pub credentials: CredentialArgs,
     /// Print the node's JSON response unchanged.
     #[arg(long)]
     pub json: bool,
@@ -43,7 +42,7 @@ impl ClientArgs {
         &self,
         ask: impl AsyncFnOnce(&Client, &mut Output<'_>) -> Result<Exit, ClientError>,
     ) -> anyhow::Result<Exit> {
-        let client = Client::new(self.addr.parse()?, self.token_file.as_deref())?;
+        let client = self.credentials.client(&self.addr)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let mut output = Output { to: &mut std::io::stdout().lock(), json: self.json };
         Ok(runtime.block_on(ask(&client, &mut output))?)

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::cli::client::{ADDRESS_DEFAULT, Address};
-use crate::cli::{ClientArgs, Exit};
+use crate::cli::{ClientArgs, CredentialArgs, Exit};
 use crate::config::{Config, HttpConfig, Overrides};
 
 const EXAMPLES: &str = "\
@@ -21,15 +21,15 @@ Exits with 0 if nothing is found, 1 if there is something to do, and 2 if the no
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct DoctorArgs {
-    /// The node's configuration file, to check as well.
+    /// The node's configuration file, to check as well. Its token files are used if no other is named.
     #[arg(long, value_name = "FILE", env = "SPILLGATE_CONFIG")]
     pub config: Option<PathBuf>,
     /// Address of the node's HTTP API [default: that of the configuration file, else http://127.0.0.1:8470].
     #[arg(long, value_name = "URL", env = "SPILLGATE_ADDR")]
     pub addr: Option<String>,
-    /// File with the bearer token, if the node requires one [default: that of the configuration file].
-    #[arg(long, value_name = "FILE", env = "SPILLGATE_TOKEN_FILE")]
-    pub token_file: Option<PathBuf>,
+    /// The token and the certificates.
+    #[command(flatten)]
+    pub credentials: CredentialArgs,
     /// Also show the checks that found nothing.
     #[arg(long, short)]
     pub verbose: bool,
@@ -41,9 +41,12 @@ pub struct DoctorArgs {
 pub(in crate::cli) fn run(args: &DoctorArgs) -> anyhow::Result<Exit> {
     let config = args.config.as_deref().map(|path| (path, Config::check(Some(path), &Overrides::default())));
     let http = config.as_ref().and_then(|(_, config)| config.as_ref().ok()).map(|config| &config.http);
+    // with an administrator's token, the application's may not read
+    let of_file = || http?.read_token_file.clone().or_else(|| Some(http?.token_files().next()?.1.to_owned()));
+    let token_file = args.credentials.token_file().or_else(of_file);
     let client = ClientArgs {
         addr: args.addr.clone().or_else(|| address(http?)).unwrap_or_else(|| ADDRESS_DEFAULT.to_owned()),
-        token_file: args.token_file.clone().or_else(|| http?.token_file.clone()),
+        credentials: CredentialArgs { token_file, ..args.credentials.clone() },
         json: args.json,
     };
     let file = config.as_ref().map(|(path, config)| (*path, config));
@@ -56,13 +59,15 @@ pub(in crate::cli) fn run(args: &DoctorArgs) -> anyhow::Result<Exit> {
 /// chooses the port.
 fn address(http: &HttpConfig) -> Option<String> {
     let address = match (http.listen, &http.unix) {
-        (Some(listen), _) if listen.port() != 0 => {
+        // the Unix socket needs no authority, and no name that the certificate has
+        (Some(listen), unix) if listen.port() != 0 && (http.tls.is_none() || unix.is_none()) => {
             let ip = match listen.ip() {
                 IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
                 IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
                 ip => ip,
             };
-            Address::Tcp { host: ip.to_string(), port: listen.port() }
+            let (host, port) = (ip.to_string(), listen.port());
+            if http.tls.is_some() { Address::Tls { host, port } } else { Address::Tcp { host, port } }
         }
         (_, Some(unix)) => Address::Unix(unix.clone()),
         _ => return None,
@@ -79,7 +84,7 @@ mod tests {
         let http = |listen: Option<&str>, unix: Option<&str>| HttpConfig {
             listen: listen.map(|address| address.parse().unwrap()),
             unix: unix.map(PathBuf::from),
-            token_file: None,
+            ..HttpConfig::default()
         };
         for (listen, unix, expected) in [
             (Some("0.0.0.0:9000"), None, Some("http://127.0.0.1:9000")),

@@ -6,11 +6,11 @@ use anyhow::Result;
 use serde_json::Value;
 use spillgate_core::limit::Limit;
 
-use super::{Check, Facts, Finding, members};
 use crate::cli::terminal_text::format_value;
 use crate::cluster::check_credentials;
 use crate::config::{Config, ConfigError, CredentialFiles};
-use crate::daemon::credentials;
+use crate::daemon::{access, credentials};
+use crate::diagnosis::{Check, Facts, Finding, members};
 use crate::private_file::is_public;
 
 /// The checks that need no running node.
@@ -26,7 +26,14 @@ pub(super) fn checks(path: &Path, config: &Result<Config, ConfigError>) -> Vec<C
     };
     let mut checks = vec![rules(path, config), secrets(path, config)];
     checks.extend(config.cluster.is_some().then(|| proofs(config)));
+    checks.extend(config.http.tls.is_some().then(|| tls(config)));
     checks
+}
+
+/// Finds files of `[http.tls]` with which a node would not start.
+fn tls(config: &Config) -> Check {
+    let remedy = "Correct the file. Until then a new node does not start, and a running one keeps what it has.";
+    Check::new("TLS", "its files can be used", access(&config.http).err().map(|e| Finding::new(e.to_string(), remedy)))
 }
 
 /// Finds rules that name limits which don't exist, and settings that have no effect.
@@ -54,12 +61,14 @@ fn secrets(path: &Path, config: &Config) -> Check {
     let redis = config.redis.as_ref();
     let with_password = redis.filter(|redis| redis.url.has_password()).map(|_| path);
     let password = redis.and_then(|redis| redis.password_file.as_deref());
-    let files = [of_cluster.map(|file| &**file), config.http.token_file.as_deref(), password, with_password];
+    let files =
+        [of_cluster.map(|file| &**file), config.http.tls.as_ref().map(|tls| &*tls.key), password, with_password];
+    let tokens = config.http.token_files().map(|(_, file)| file);
     let finding = |file: &Path| {
         let file = file.display();
         Finding::new(format!("every user of this machine may read the secret in {file}"), format!("chmod o= {file}"))
     };
-    let findings = files.into_iter().flatten().filter(|file| is_public(file)).map(finding);
+    let findings = files.into_iter().flatten().chain(tokens).filter(|file| is_public(file)).map(finding);
     Check::new("secrets", "private", findings)
 }
 

@@ -2,22 +2,19 @@
 
 pub(super) mod args;
 mod file;
-mod machine;
-mod peers;
 
 use std::fmt::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::sleep;
 
 use crate::cli::client::{Client, ClientError};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
-use crate::cli::terminal_text::escaped;
 use crate::config::{Config, ConfigError};
+use crate::diagnosis::{self, Check, Facts, Finding, as_json, members};
 
 /// How many intervals of the node's history to read: all, which is some minutes.
 const INTERVALS: usize = crate::telemetry::history::INTERVALS_MAX;
@@ -25,58 +22,9 @@ const INTERVALS: usize = crate::telemetry::history::INTERVALS_MAX;
 /// How long to wait until the node has tried to reach all its peers. It gives each 3 s.
 const REACH_MAX: Duration = Duration::from_secs(4);
 
-/// A check and its findings.
-#[derive(Debug, PartialEq)]
-struct Check {
-    name: &'static str,
-    /// The text to show if there are no findings.
-    fine: String,
-    findings: Vec<Finding>,
-}
-
-/// A mistake, and what to do about it.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-struct Finding {
-    cause: String,
-    remedy: String,
-}
-
-impl Finding {
-    fn new(cause: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { cause: cause.into(), remedy: remedy.into() }
-    }
-}
-
-impl Check {
-    fn new(name: &'static str, fine: impl Into<String>, findings: impl IntoIterator<Item = Finding>) -> Self {
-        Self { name, fine: fine.into(), findings: findings.into_iter().collect() }
-    }
-}
-
-/// The state of a running node.
-struct Facts {
-    /// `GET /v1/cluster`.
-    cluster: Value,
-    /// `GET /v1/limits`.
-    limits: Value,
-    /// `GET /v1/history`; `null` if the node keeps no history.
-    history: Value,
-}
-
-impl Facts {
-    async fn of(client: &Client) -> Result<Self, ClientError> {
-        let history = client.find(&format!("/v1/history?n={INTERVALS}")).await?;
-        Ok(Self { cluster: cluster(client).await?, limits: client.get("/v1/limits").await?, history })
-    }
-
-    fn health(&self) -> &Value {
-        &self.cluster["health"]
-    }
-
-    /// The other nodes.
-    fn peers(&self) -> impl Iterator<Item = &Value> {
-        members(&self.cluster["members"]).filter(|member| member["self"] != true)
-    }
+async fn facts(client: &Client) -> Result<Facts, ClientError> {
+    let history = client.find(&format!("/v1/history?n={INTERVALS}")).await?;
+    Ok(Facts { cluster: cluster(client).await?, limits: client.get("/v1/limits").await?, history })
 }
 
 /// Returns `GET /v1/cluster` once the node has tried to reach all its peers, or after [`REACH_MAX`].
@@ -92,17 +40,6 @@ async fn cluster(client: &Client) -> Result<Value, ClientError> {
         }
         sleep(Duration::from_millis(50)).await;
     }
-}
-
-/// The items of a JSON array; none if `list` is something else.
-fn members(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
-/// Joins the lines of a reason into one line.
-fn one_line(reason: &Value) -> String {
-    let lines = reason.as_str().into_iter().flat_map(str::lines).map(escaped);
-    lines.collect::<Vec<_>>().join("; ")
 }
 
 /// Checks the node that `client` connects to, and the configuration file if there is one. `client` is `None` if the
@@ -123,10 +60,9 @@ pub async fn run(
         checks.push(Check::new("node", "", [Finding::new(cause, remedy)]));
         return report(&checks, verbose, output);
     };
-    match Facts::of(client).await {
+    match facts(client).await {
         Ok(facts) => {
-            checks.extend(machine::checks(&facts));
-            checks.extend(peers::checks(&facts));
+            checks.extend(diagnosis::checks(&facts));
             if let Some((path, Ok(config))) = file {
                 checks.push(file::is_in_force(path, config, &facts));
             }
@@ -143,14 +79,6 @@ pub async fn run(
 fn report(checks: &[Check], verbose: bool, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     output.print(&as_json(checks), |_| text(checks, verbose))?;
     Ok(if checks.iter().all(|check| check.findings.is_empty()) { Exit::Ok } else { Exit::Negative })
-}
-
-fn as_json(checks: &[Check]) -> Value {
-    let finding =
-        |check: &Check, found: &Finding| json!({"check": check.name, "cause": found.cause, "remedy": found.remedy});
-    let findings = checks.iter().flat_map(|check| check.findings.iter().map(move |found| finding(check, found)));
-    let fine = checks.iter().filter(|check| check.findings.is_empty()).map(|check| check.name);
-    json!({"findings": findings.collect::<Vec<_>>(), "fine": fine.collect::<Vec<_>>()})
 }
 
 fn text(checks: &[Check], verbose: bool) -> String {
@@ -171,4 +99,15 @@ fn text(checks: &[Check], verbose: bool) -> String {
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_output_is_short() {
+        let finding = Finding::new("it is late", "Wait.");
+        let checks = [Check::new("clocks", "well", []), Check::new("peers", "", [finding])];
+        assert_eq!(text(&checks, false), "peers: it is late\n    Wait.\n1 thing to do.");
+        assert!(text(&checks, true).starts_with("ok: clocks: well\npeers: "));
+        assert_eq!(text(&checks[..1], false), "Nothing to do.");
+    }
+}

@@ -109,7 +109,7 @@ fn denied_text(of: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::terminal_text::KEY_CHARS_SHOWN;
+    use crate::text::KEY_CHARS_SHOWN;
 
     #[test]
     fn tables_are_aligned_and_escaped() {

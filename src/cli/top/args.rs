@@ -1,11 +1,8 @@
 //! The arguments of `spillgate top`.
 
-use std::path::PathBuf;
-
 use clap::Args;
 
-use crate::cli::Exit;
-use crate::cli::client::Client;
+use crate::cli::{CredentialArgs, Exit};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -22,13 +19,13 @@ pub struct TopArgs {
     /// Address of the node's HTTP API.
     #[arg(long, value_name = "URL", env = "SPILLGATE_ADDR", default_value = "http://127.0.0.1:8470")]
     pub addr: String,
-    /// File with the bearer token, if the node requires one.
-    #[arg(long, value_name = "FILE", env = "SPILLGATE_TOKEN_FILE")]
-    pub token_file: Option<PathBuf>,
+    /// The token and the certificates.
+    #[command(flatten)]
+    pub credentials: CredentialArgs,
 }
 
 pub(in crate::cli) fn run(args: &TopArgs) -> anyhow::Result<Exit> {
-    let client = Client::new(args.addr.parse()?, args.token_file.as_deref())?;
+    let client = args.credentials.client(&args.addr)?;
     // no-color.org: any value except an empty one turns colours off
     let has_colors = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

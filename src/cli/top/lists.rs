@@ -65,6 +65,8 @@ impl Kind {
             Self::Denied => denied(&seen.denied).nth(row)?,
             Self::Limits | Self::Members => return None,
         };
+        // the node can't look up the end of a key
+        key.get("secret").is_none().then_some(())?;
         Some(Key { limit: key["limit"].as_str()?.to_owned(), key: key["key"].as_str()?.to_owned() })
     }
 

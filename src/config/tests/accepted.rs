@@ -183,6 +183,8 @@ fn flags_win_over_the_file() {
         http: Some("127.0.0.1:11".parse().unwrap()),
         resp: Some("127.0.0.1:14".parse().unwrap()),
         token_file: Some("token".into()),
+        admin_token_file: Some("admin".into()),
+        read_token_file: Some("read".into()),
         cluster_listen: Some("127.0.0.1:12".parse().unwrap()),
         advertise: Some("127.0.0.1:13".parse().unwrap()),
         seeds: vec!["flag:14".to_owned()],
@@ -192,6 +194,8 @@ fn flags_win_over_the_file() {
     let config = read_with(text, &overrides).unwrap();
     let cluster = config.cluster.unwrap();
     assert_eq!((config.node.id, config.node.data_dir), ("flag".to_owned(), Some("/data".into())));
+    assert_eq!(config.http.admin_token_file, overrides.admin_token_file);
+    assert_eq!(config.http.read_token_file, overrides.read_token_file);
     assert_eq!((config.http.listen, config.http.token_file), (overrides.http, overrides.token_file));
     assert_eq!((Some(cluster.listen), cluster.advertise), (overrides.cluster_listen, overrides.advertise));
     assert_eq!(cluster.seeds, overrides.seeds);

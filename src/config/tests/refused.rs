@@ -111,6 +111,8 @@ fn listeners_that_cannot_be() {
     refused(open, 2, &["http.listen 0.0.0.0:8470 ", "needs token_file (--token-file)", "127.0.0.1:8470"]);
     let open = "[resp]\nlisten = '0.0.0.0:8472'";
     refused(open, 2, &["resp.listen 0.0.0.0:8472 ", "needs [http] token_file (--token-file)", "127.0.0.1:8472"]);
+    refused("[http]\nread_token_file = 'read'", 2, &["http.read_token_file needs token_file"]);
+    refused("[http]\nhosts = ['gate:8470']", 2, &["http.hosts", "without a port"]);
     refused("[http]\nlisten = '0.0.0.0:8470'\ntoken_file = ''", 3, &["http.token_file '' must be a path"]);
     refused(&format!("[http]\nunix = '/{}'", "a".repeat(120)), 2, &["http.unix has 121 bytes", "at most 103"]);
 }

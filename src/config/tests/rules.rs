@@ -13,6 +13,7 @@ fn rule(counted: &str, more: &str) -> String {
 fn a_rule_has_its_defaults() {
     let config = read(&rule("limit = 'api'", ""));
     let counted = RuleLimit {
+        is_secret: false,
         limit: "api".to_owned(),
         key: Key(vec![vec![Part::Address]]),
         cost: 1,

@@ -35,7 +35,7 @@ pub struct Gateway {
 }
 
 /// The first process of a process group. The whole group is killed when this is dropped.
-struct Group(Child);
+pub struct Group(pub Child);
 
 impl Drop for Group {
     fn drop(&mut self) {
@@ -50,7 +50,7 @@ impl Drop for Group {
 const PATIENT: [(&str, &str); 5] =
     [(" 50ms", " 1s"), (" 100ms", " 1s"), (" 0.1s", " 1s"), ("TIMEOUT = 0.1", "TIMEOUT = 1"), ("= 100 }", "= 500 }")];
 
-fn free_port() -> u16 {
+pub fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
@@ -204,7 +204,7 @@ impl Gateway {
 
 /// An application that accepts every request. Returns a sender that ends it when dropped, the number of its requests,
 /// and its port.
-async fn application() -> (watch::Sender<bool>, Arc<AtomicUsize>, u16) {
+pub async fn application() -> (watch::Sender<bool>, Arc<AtomicUsize>, u16) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let passed = Arc::new(AtomicUsize::new(0));

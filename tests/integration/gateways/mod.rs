@@ -3,6 +3,7 @@
 
 mod gateway;
 mod pasted;
+mod secured;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

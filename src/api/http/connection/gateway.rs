@@ -18,6 +18,7 @@ use super::wire::Writer;
 use crate::api::Api;
 use crate::api::http::allow;
 use crate::api::problem::{Kind, Problem};
+use crate::api::server::listen::Remote;
 use crate::api::server::timeouts::{Activity, ResponseInProgress};
 
 /// The most bytes in a request's head. NGINX accepts 32 KiB from a client and Envoy 60 KiB, and the path is sent twice.
@@ -37,6 +38,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// The errors of the stream.
 pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     api: &Api,
+    remote: Remote,
     stream: &mut S,
     mut input: Vec<u8>,
     activity: &Activity,
@@ -61,7 +63,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
             head => head.flatten(),
         };
         let answering = ResponseInProgress::new(activity, Version::HTTP_11);
-        let (response, next) = answer(api, head.as_ref()).await;
+        let (response, next) = answer(api, remote, head.as_ref()).await;
         output.clear();
         writer.whole(&response, &mut output);
         if head.is_some_and(|head| head.method == Method::HEAD) {
@@ -94,9 +96,9 @@ async fn read<S: AsyncRead + Unpin>(stream: &mut S, input: &mut Vec<u8>, stoppin
 }
 
 /// Answers a request, whose `head` is `None` if it is too large.
-async fn answer(api: &Api, head: Option<&Head<'_>>) -> (Response<Bytes>, Next) {
+async fn answer(api: &Api, remote: Remote, head: Option<&Head<'_>>) -> (Response<Bytes>, Next) {
     let (answered, next) = match head {
-        Some(head) => (allow::answer(api, &head.method, &head.headers, None, head.asked).await, head.next),
+        Some(head) => (allow::answer(api, remote, &head.method, &head.headers, None, head.asked).await, head.next),
         None => {
             let detail = format!("the path and the headers have more than {HEAD_BYTES_MAX} bytes");
             (Err(Problem::new(Kind::HeadTooLarge, detail)), Next::Unknown)

@@ -27,7 +27,7 @@ use tracing::debug;
 use self::plain::Stopping;
 use crate::api::Api;
 use crate::api::server::cork::{Cork, Corked, cork};
-use crate::api::server::listen::Protocol;
+use crate::api::server::listen::{Protocol, Remote};
 use crate::api::server::timeouts::{Activity, ResponseInProgress, Timeouts, Watched};
 use crate::shutdown::wait_for_shutdown;
 
@@ -42,7 +42,7 @@ const STREAMS_MAX: u32 = 256;
 const PING_EVERY: Duration = Duration::from_secs(20);
 
 impl Protocol for Router {
-    async fn serve<S>(self, stream: S, shutdown: watch::Receiver<bool>, timeouts: Timeouts)
+    async fn serve<S>(self, stream: S, _: Remote, shutdown: watch::Receiver<bool>, timeouts: Timeouts)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -54,11 +54,11 @@ impl Protocol for Router {
     }
 }
 
-/// Serves one connection. If `api` is given, it answers [plain] requests and then those of a [gateway], up
+/// Serves one connection. If `api` and the other end are given, it answers [plain] requests and then those of a [gateway], up
 /// to the first one of another kind. `answer` answers all others.
 pub async fn serve<S, A, F, B>(
     answer: A,
-    api: Option<&Api>,
+    api: Option<(&Api, Remote)>,
     stream: S,
     mut shutdown: watch::Receiver<bool>,
     timeouts: Timeouts,
@@ -125,7 +125,7 @@ pub async fn serve<S, A, F, B>(
 /// Answers plain requests, then those of gateways. Returns whether the connection goes on with other requests, which are then read from
 /// `corked`.
 async fn serve_plain<S>(
-    api: &Api,
+    (api, remote): (&Api, Remote),
     corked: &mut Corked<Watched<S>>,
     cork: &Cork<Watched<S>>,
     activity: &Activity,
@@ -142,8 +142,8 @@ where
         sleep(timeouts.grace).await;
     };
     let served = async {
-        match plain::serve(api, corked, activity, &stopping).await? {
-            Some(bytes) => Box::pin(gateway::serve(api, corked, bytes, activity, &stopping)).await,
+        match plain::serve(api, remote, corked, activity, &stopping).await? {
+            Some(bytes) => Box::pin(gateway::serve(api, remote, corked, bytes, activity, &stopping)).await,
             None => Ok(None),
         }
     };

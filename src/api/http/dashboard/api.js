@@ -12,16 +12,20 @@
  *   news_age_ms: number | null, differing_limits: string[] }} Member
  */
 /** @typedef {{ address: string, state: string, mode: string, last_error: string | null }} Store */
-/** @typedef {{ configuration_error: string | null, restart_needed: boolean, snapshots_fail: boolean }} Health */
+/**
+ * @typedef {{ configuration_error: string | null, restart_needed: boolean, snapshots_fail: boolean, members_away: string[],
+ *   seeds_refusing: string[] }} Health
+ */
+/** @typedef {{ findings: { check: string, cause: string, remedy: string }[], fine: string[] }} Findings */
 /**
  * @typedef {{ cluster: string | null, node: string, version: string, uptime_ms: number, state: string, mode: string,
- *   redis: Store | null, members: Member[], health: Health }} Cluster
+ *   redis: Store | null, members: Member[], began_alone: boolean, health: Health }} Cluster
  */
 /**
  * @typedef {{ name: string, algorithm: string, rate: string, capacity: number, window_ms: number, accuracy: string, enforce: boolean,
  *   changed_at: string | null, changed_by: string | null }} Limit
  */
-/** @typedef {{ limit: string, key: string, denied: number, demand?: number }} TopKey */
+/** @typedef {{ limit: string, key: string, denied: number, demand?: number, secret?: true }} TopKey */
 /** @typedef {{ node: string, incarnation: number, recent: number, age_ms: number }} Replica */
 /**
  * @typedef {{ limit: string, key: string, algorithm: string, accuracy: string, rate: string, capacity: number, level: number,
@@ -55,6 +59,9 @@ export async function get(path) {
   const answer = await response.json().catch(() => ({}));
   if (response.status === 401) {
     throw new TokenError(known === null ? '' : 'This is not the token of this node.');
+  }
+  if (response.status === 403 && known !== null) {
+    throw new TokenError('This token may not read. Use the one of read_token_file.');
   }
   if (!response.ok) {
     throw new Error(answer.detail ?? `status ${response.status}`);

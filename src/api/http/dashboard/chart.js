@@ -1,9 +1,10 @@
 /** Small charts: rates over time as areas. */
 
-import { make } from './page.js';
+import { list, make, say } from './page.js';
 
 const WIDTH = 300;
 const HEIGHT = 100;
+const MINUTE_MS = 60_000;
 const SVG = 'http://www.w3.org/2000/svg';
 
 /**
@@ -15,12 +16,35 @@ export function chart(kind) {
   svg.setAttribute('viewBox', `0 0 ${WIDTH} ${HEIGHT}`);
   svg.setAttribute('preserveAspectRatio', 'none');
   svg.setAttribute('role', 'img');
-  for (const part of ['area', 'line', 'limit']) {
+  for (const part of ['area', 'line', 'limit', 'minutes']) {
     const path = document.createElementNS(SVG, 'path');
     path.setAttribute('class', part);
     svg.append(path);
   }
   return make('div', { class: `chart ${kind}` }, make('span', { class: 'most' }), svg);
+}
+
+/**
+ * Marks the whole minutes on the time axis below some charts, and in these charts.
+ * @param {HTMLElement} axis
+ * @param {Iterable<Element>} charts
+ * @param {number} end the time at the right edge, in milliseconds
+ * @param {number} span the time between the edges
+ */
+export function markMinutes(axis, charts, end, span) {
+  const first = Math.ceil((end - span) / MINUTE_MS) * MINUTE_MS;
+  const minutes = Array.from({ length: Math.floor((end - first) / MINUTE_MS) + 1 }, (_, i) => first + i * MINUTE_MS);
+  const part = (/** @type {number} */ time) => 1 - (end - time) / span;
+  list(axis, minutes, String, () => make('span'), (label, time) => {
+    say(label, new Date(time).toLocaleTimeString([], { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' }));
+    label.style.left = `${part(time) * 100}%`;
+    // centred, except near an edge, which it must not cross
+    label.style.translate = part(time) < 0.05 ? '0' : part(time) > 0.95 ? '-100%' : '-50%';
+  });
+  const lines = minutes.map((time) => `M${(part(time) * WIDTH).toFixed(1)},0V${HEIGHT}`).join('');
+  for (const chart of charts) {
+    chart.querySelector('.minutes')?.setAttribute('d', lines);
+  }
 }
 
 /**

@@ -83,13 +83,16 @@ export class Keys {
     if (matchMedia('(hover: hover)').matches && find(id, HTMLElement).matches(':hover')) {
       return;
     }
-    const create = (/** @type {TopKey} */ { limit, key }) => {
+    const create = (/** @type {TopKey} */ { limit, key, secret }) => {
       const made = row(3);
-      made.children[0]?.append(make('a', { href: fragment(limit, key) }, visible(key)));
+      // the node can't look up the end of a key
+      made.children[0]?.append(secret ? visible(key) : make('a', { href: fragment(limit, key) }, visible(key)));
       made.children[2]?.classList.add('number');
       return made;
     };
-    list(find(id, HTMLElement), keys, ({ limit, key }) => fragment(limit, key), create, (element, key) => {
+    // two secret keys may have the same end
+    const name = (/** @type {TopKey} */ one) => fragment(one.limit, one.key) + (one.secret ? ` ${keys.indexOf(one)}` : '');
+    list(find(id, HTMLElement), keys, name, create, (element, key) => {
       say(element.children[1] ?? null, key.limit);
       // where there is no room for them
       element.title = `${visible(key.key)}, ${key.limit}`;

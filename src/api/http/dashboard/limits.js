@@ -2,7 +2,7 @@
 
 /** @import { History, Limit, LimitHistory, Series } from './api.js' */
 
-import { chart, draw } from './chart.js';
+import { chart, draw, markMinutes } from './chart.js';
 import { REASONS, number, rate, visible } from './format.js';
 import { find, list, make, more, say } from './page.js';
 
@@ -50,6 +50,7 @@ function create(limit) {
     chart('granted'),
     make('p', { class: 'why' }),
     chart('denied'),
+    make('div', { class: 'axis', 'aria-hidden': 'true' }),
   );
 }
 
@@ -73,6 +74,8 @@ export class Limits {
   history = null;
   /** @type {Limit[]} */
   limits = [];
+  /** When `history` arrived. Its last interval ended about one and a half intervals earlier. */
+  received = 0;
 
   constructor() {
     this.more = more('limits-more', FEW, () => this.show());
@@ -141,6 +144,11 @@ export class Limits {
     say(row.querySelector('.now span'), single ? `${unit(grantedNow)} of ${unit(each)}` : unit(grantedNow));
     say(row.querySelector('.now small'), refusedNow > 0 ? `${unit(refusedNow)} denied` : '');
     say(row.querySelector('.why'), why(series, seconds));
+    const axis = row.querySelector('.axis');
+    if (axis instanceof HTMLElement) {
+      const { interval_ms: interval } = history;
+      markMinutes(axis, row.querySelectorAll('.chart'), this.received - 1.5 * interval, (PLACES - 1) * interval);
+    }
     const [grantedChart, deniedChart] = row.querySelectorAll('.chart');
     if (grantedChart && deniedChart) {
       const [most, worst] = [Math.max(...granted, single ? each : 0), Math.max(...refused, 0)];

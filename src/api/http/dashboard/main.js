@@ -6,6 +6,7 @@ import { Limits } from './limits.js';
 import { Nodes, problems } from './nodes.js';
 import { visible } from './format.js';
 import { find, list, make, say } from './page.js';
+import { verdict } from './verdict.js';
 
 const EVERY_MS = 2000;
 /** What changes seldom, or takes the node longer, is asked for once in so many rounds. */
@@ -25,7 +26,9 @@ async function look() {
     keys.choose(configured.limits);
     keys.add(busy.keys, denied.keys);
   }
-  const [cluster, history] = await Promise.all(['v1/cluster', 'v1/history'].map(get));
+  const [cluster, history, found] = await Promise.all(['v1/cluster', 'v1/history', 'v1/doctor'].map(get));
+  verdict(found);
+  limits.received = Date.now();
   nodes.cluster = cluster;
   nodes.history = limits.history = history;
   nodes.show();
@@ -52,6 +55,7 @@ async function refresh() {
     content.classList.remove('old');
     return true;
   } catch (error) {
+    verdict(null);
     if (error instanceof TokenError) {
       say(find('token-error', HTMLElement), error.message);
       return false;

@@ -22,7 +22,7 @@ function decider({ cluster, mode, redis }) {
  * What is wrong now.
  * @param {Cluster} cluster
  */
-export function problems({ state, members, redis, health }) {
+export function problems({ state, members, redis, health, began_alone: beganAlone }) {
   const texts = [];
   // these texts are read out whenever they change, so they have no times in them
   const names = (/** @type {string[]} */ all) => all.slice(0, 5).join(', ') + (all.length > 5 ? ` and ${all.length - 5} more` : '');
@@ -31,6 +31,16 @@ export function problems({ state, members, redis, health }) {
   if (silent.length > 0) {
     const meanwhile = 'The tokens that silent nodes hold can\'t be used meanwhile.';
     texts.push(`${silent.length} of ${members.length} nodes silent: ${nodes(silent)}. ${meanwhile}`);
+  }
+  if (beganAlone) {
+    texts.push('This node began alone, because no seed answered. It grants the whole limit, without the counts of others.');
+  }
+  if (health.seeds_refusing.length > 0) {
+    texts.push(`The cluster is split: this node and ${names(health.seeds_refusing)} refuse each other. Each side grants the whole limit.`);
+  }
+  if (health.members_away.length > 0) {
+    const either = 'A node that still runs is split from this cluster, and grants the whole limit beside it.';
+    texts.push(`Vanished without leaving, and not back: ${names(health.members_away)}. ${either}`);
   }
   const differing = members.filter((member) => member.differing_limits.length > 0);
   if (differing.length > 0) {

@@ -59,7 +59,10 @@ fn of_the_api() -> Value {
         "/v1/refund": with_body("Gives tokens back to a key.", "Refund", "Refunded", &changed),
         "/v1/reset": with_body("Gives a key its whole capacity back.", "Reset", "Refunded", &changed),
         "/v1/reload": { "post": without("Reads the configuration again.", "Reloaded", &[401, 403, 422, 503]) },
-        "/v1/drain": { "post": without("Makes the node refuse all checks until it is stopped.", "Status", &[401, 403]) },
+        "/v1/drain": {
+            "post": without("Makes the node refuse all checks.", "Status", &[401]),
+            "delete": without("Ends a drain, unless the node is being stopped.", "Status", &[401]),
+        },
         "/v1/allow/{rule}": allow(&path("rule")),
         "/v1/limits": { "get": without("The limits in force.", "Limits", &[401]) },
         "/v1/limits/{name}": {
@@ -82,6 +85,7 @@ fn of_the_api() -> Value {
             ),
         },
         "/v1/cluster": { "get": without("This node, and its peers.", "Cluster", &[401]) },
+        "/v1/doctor": { "get": without("What `spillgate doctor` finds at this node.", "Findings", &[401, 503]) },
         "/v1/history": {
             "get": with(
                 without("What the limits granted and denied in the last minutes.", "History", &[400, 401, 422, 503]),
@@ -208,7 +212,9 @@ fn problems(statuses: &[u16]) -> Map<String, Value> {
         let reason = axum::http::StatusCode::from_u16(*status).ok().and_then(|s| s.canonical_reason());
         (status.to_string(), json!({ "description": reason.unwrap_or("Refused"), "content": content }))
     };
-    statuses.iter().map(problem).collect()
+    // where a token is needed, it may have too few rights
+    let forbidden = statuses.contains(&401).then_some(&403);
+    statuses.iter().chain(forbidden).map(problem).collect()
 }
 
 fn content(schema: &str) -> Value {
@@ -228,11 +234,8 @@ mod tests {
     #[test]
     fn every_route_is_described() {
         let routes = include_str!("../mod.rs").split(".route(\"").skip(1).filter_map(|rest| rest.split_once('"'));
-        // the routes that are left out exist only in tests
-        let routes: Vec<String> = routes
-            .map(|(path, _)| path.replace("{*", "{"))
-            .filter(|p| !["/guarded", "/open"].contains(&p.as_str()))
-            .collect();
+        // the route that is left out exists only in tests
+        let routes: Vec<String> = routes.map(|(path, _)| path.replace("{*", "{")).filter(|p| p != "/guarded").collect();
         let described = document()["paths"].as_object().unwrap();
         let missing: Vec<&String> = routes.iter().filter(|path| !described.contains_key(*path)).collect();
         assert!(missing.is_empty() && routes.len() > 10, "{missing:?}");

@@ -183,12 +183,20 @@ fn of_its_health() -> Value {
     let maybe = |kind: &str| json!({ "type": [kind, "null"] });
     let list = |items: Value| json!({ "type": "array", "items": items });
     json!({
+        "Findings": whole(&json!({
+            "findings": list(whole(&json!({ "check": text, "cause": text, "remedy": text }))),
+            "fine": list(text.clone()),
+        })),
         "Health": whole(&json!({
             "seeds": list(whole(&json!({
                 "seed": text, "state": { "enum": ["ok", "self", "silent", "refused"] }, "reason": maybe("string"),
             }))),
             "began_alone": { "type": "boolean" },
             "certificate": { "type": ["object", "null"] },
+            "api_certificate": { "type": ["object", "null"] },
+            "seeds_refusing": list(text.clone()),
+            "members_away": list(text.clone()),
+            "members_changed_ms": maybe("integer"),
             "packet_buffer_bytes": maybe("integer"),
             "packets_dropped": maybe("integer"),
             "open_files_max": maybe("integer"),
@@ -224,6 +232,7 @@ fn of_figures() -> Value {
             "required": ["limit", "key", "granted", "denied"],
             "properties": {
                 "limit": text, "key": text, "granted": integer, "denied": integer, "demand": number,
+                "secret": { "const": true, "description": "`key` is only the end of a secret key." },
             },
         })) })),
         "History": whole(&json!({

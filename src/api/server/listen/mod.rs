@@ -2,9 +2,11 @@
 //!
 //! A listener survives all errors of its connections, and a lack of file descriptors.
 
+use std::fmt;
 use std::fs;
 use std::future::poll_fn;
 use std::io;
+use std::net::SocketAddr;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
 use std::pin::pin;
@@ -35,12 +37,31 @@ const PROBES_MAX: u32 = 3;
 /// How long a listener pauses if the system has no file descriptor or memory for another connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
+/// The other end of a connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Remote {
+    /// Its address; `None` on a Unix socket.
+    pub address: Option<SocketAddr>,
+    /// Whether it has shown a client certificate that the node accepts.
+    pub is_certified: bool,
+}
+
+impl fmt::Display for Remote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.address {
+            Some(address) => SocketAddr::new(address.ip().to_canonical(), address.port()).fmt(f),
+            None => f.write_str("unix"),
+        }
+    }
+}
+
 /// A protocol for a listener's connections.
 pub trait Protocol: Clone + Send + Sync + 'static {
     /// Serves one connection until it ends. Once `shutdown` is true, finishes the requests in progress and returns.
     fn serve<S>(
         self,
         stream: S,
+        remote: Remote,
         shutdown: watch::Receiver<bool>,
         timeouts: Timeouts,
     ) -> impl Future<Output = ()> + Send
@@ -117,11 +138,11 @@ impl<H: Protocol> Server<H> {
 
     async fn tcp(self, listener: TcpListener) {
         let accept = |cx: &mut Context<'_>| {
-            let (stream, _) = ready!(listener.poll_accept(cx))?;
+            let (stream, address) = ready!(listener.poll_accept(cx))?;
             if let Err(e) = set_options(&stream) {
                 debug!("can't set socket options, the client has probably disconnected: {e}");
             }
-            Poll::Ready(Ok(stream))
+            Poll::Ready(Ok((stream, Remote { address: Some(address), is_certified: false })))
         };
         self.accept_all(accept).await;
         drop(listener);
@@ -129,7 +150,10 @@ impl<H: Protocol> Server<H> {
     }
 
     async fn unix(self, listener: UnixListener) {
-        self.accept_all(|cx: &mut Context<'_>| listener.poll_accept(cx).map_ok(|(stream, _)| stream)).await;
+        self.accept_all(|cx: &mut Context<'_>| {
+            listener.poll_accept(cx).map_ok(|(stream, _)| (stream, Remote::default()))
+        })
+        .await;
         remove_socket(&listener);
         drop(listener);
         self.finish().await;
@@ -139,7 +163,7 @@ impl<H: Protocol> Server<H> {
     async fn accept_all<S, A>(&self, mut accept: A)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        A: FnMut(&mut Context<'_>) -> Poll<io::Result<S>>,
+        A: FnMut(&mut Context<'_>) -> Poll<io::Result<(S, Remote)>>,
     {
         let mut shutdown = self.shutdown.clone();
         let mut ended = pin!(wait_for_shutdown(&mut shutdown));
@@ -155,10 +179,10 @@ impl<H: Protocol> Server<H> {
                 next = next => next,
             };
             match accepted {
-                Ok(stream) => {
+                Ok((stream, remote)) => {
                     warned = false;
                     let (protocol, shutdown) = (self.protocol.clone(), self.shutdown.clone());
-                    let served = protocol.serve(stream, shutdown, self.timeouts);
+                    let served = protocol.serve(stream, remote, shutdown, self.timeouts);
                     tokio::spawn(async move {
                         let _permit = permit;
                         served.await;

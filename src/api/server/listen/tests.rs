@@ -307,7 +307,7 @@ async fn a_listener_survives_a_full_table_of_descriptors() {
             failures -= 1;
             return Poll::Ready(Err(io::Error::from_raw_os_error(EMFILE)));
         }
-        served.take().map_or(Poll::Pending, |stream| Poll::Ready(Ok(stream)))
+        served.take().map_or(Poll::Pending, |stream| Poll::Ready(Ok((stream, Remote::default()))))
     };
     let (shutdown, seen) = watch::channel(false);
     let server = Server::new(router(Arc::default(), Arc::default()), seen, SHORT, 10);

@@ -24,6 +24,8 @@ use crate::api::answer::Answer;
 use crate::api::http::checks;
 use crate::api::problem::Problem;
 use crate::api::server::cork::{Corked, Eof};
+use crate::api::server::listen::Remote;
+use crate::api::server::rights::Need;
 use crate::api::server::timeouts::{Activity, ResponseInProgress};
 
 pub use reader::Reader;
@@ -60,6 +62,7 @@ impl Stopping {
 /// The errors of the stream.
 pub async fn serve<S>(
     api: &Api,
+    remote: Remote,
     stream: &mut Corked<S>,
     activity: &Activity,
     stopping: &Stopping,
@@ -75,7 +78,9 @@ where
             match reader.front(&input[read.clone()]) {
                 // hyper's response closes the connection
                 Front::Request(_) if api.control.is_leaving() => break false,
-                Front::Request(request) if api.token.as_ref().is_none_or(|t| t.is_bearer(request.authorization)) => {
+                Front::Request(request)
+                    if api.access.of_header(remote, request.authorization).allow(Need::Application) =>
+                {
                     output.clear();
                     let answering = ResponseInProgress::new(activity, Version::HTTP_11);
                     answer(api, &request, &eof, &mut writer, &mut output).await;
@@ -161,7 +166,7 @@ mod tests {
         let api = api(Readiness::Ready, None, HELD_MAX);
         let (mut client, stream) = duplex(1 << 20);
         let (_running, stop) = watch::channel(false);
-        let served = tokio::spawn(Http::new(api).serve(stream, stop, Timeouts::default()));
+        let served = tokio::spawn(Http::new(api).serve(stream, Remote::default(), stop, Timeouts::default()));
         let body = r#"{"limit":"api","key":"k","cost":0}"#;
         let length = body.len();
         let request = format!("POST /v1/check HTTP/1.1\r\nHost: x\r\ncontent-length: {length}\r\n\r\n{body}");

@@ -171,6 +171,8 @@ fn read_headers<'b>(headers: &[Header<'b>]) -> Option<(&'b [u8], Option<&'b [u8]
             || is("transfer-encoding")
             || is("expect")
             || is("upgrade")
+            // a browser sends it with every POST, and its `Host` must be looked at
+            || is("origin")
         {
             return None;
         }

@@ -10,10 +10,11 @@ fn well() -> Facts {
     };
     Facts {
         cluster: json!({
-            "cluster": "prod", "node": "a", "state": "ready", "version": "1.0.0", "redis": null,
+            "cluster": "prod", "began_alone": false, "node": "a", "state": "ready", "version": "1.0.0", "redis": null,
             "health": {"seeds": [{"seed": "10.0.0.2:8471", "state": "ok", "reason": null}], "certificate": null,
                 "packet_buffer_bytes": 212_992, "packets_dropped": 0, "open_files_max": 20_000, "keys_evicted": 0,
-                "snapshots_fail": false, "configuration_error": null, "restart_needed": false},
+                "snapshots_fail": false, "configuration_error": null, "restart_needed": false,
+                "api_certificate": null, "seeds_refusing": [], "members_away": [], "members_changed_ms": 3_600_000},
             "members": [{"node": "a", "self": true, "state": "alive", "address": "10.0.0.1:8471"},
                 peer("b", "10.0.0.2:8471"), peer("c", "10.0.0.3:8471")],
         }),
@@ -24,7 +25,7 @@ fn well() -> Facts {
 }
 
 fn found(facts: &Facts) -> Vec<(&'static str, String)> {
-    let checks = machine::checks(facts).into_iter().chain(peers::checks(facts));
+    let checks = checks(facts).into_iter();
     let findings =
         |check: Check| check.findings.into_iter().map(move |f| (check.name, format!("{}\n{}", f.cause, f.remedy)));
     checks.flat_map(findings).collect()
@@ -56,7 +57,7 @@ fn each_mistake_is_named_with_its_remedy() {
     let refused = json!({"seed": "b:8471", "state": "refused", "reason": "it has expired"});
     for (path, value, check, parts) in [
         ("/state", json!("joining"), "node", ["not ready", "join_timeout"]),
-        ("/state", json!("draining"), "node", ["refuses all checks", "Restart"]),
+        ("/state", json!("draining"), "node", ["refuses all checks", "DELETE /v1/drain"]),
         (
             "/redis",
             json!({"address": "r:6379", "state": "down", "last_error": "refused"}),
@@ -67,6 +68,15 @@ fn each_mistake_is_named_with_its_remedy() {
         ("/health/restart_needed", json!(true), "configuration", ["has changed", "Restart"]),
         ("/health/certificate", certificate(3_600_000), "certificate", ["expires in 60 min", "[cluster.tls]"]),
         ("/health/certificate", certificate(-3_600_000), "certificate", ["expired 60 min ago", "[cluster.tls]"]),
+        (
+            "/health/api_certificate",
+            certificate(3_600_000),
+            "API certificate",
+            ["then clients refuse it", "[http.tls]"],
+        ),
+        ("/health/members_away", json!(["d"]), "peers", ["d vanished", "Start it"]),
+        ("/health/seeds_refusing", json!(["10.0.0.4:8471"]), "seeds", ["10.0.0.4:8471", "secret"]),
+        ("/began_alone", json!(true), "seeds", ["began alone", "whole limit"]),
         ("/health/packets_dropped", json!(7), "packets", ["dropped 7", "208 KiB"]),
         ("/health/open_files_max", json!(1024), "open files", ["only 1024 files", "LimitNOFILE="]),
         ("/health/keys_evicted", json!(9), "keys", ["9 keys", "max_keys"]),
@@ -116,6 +126,19 @@ fn a_node_without_peers_and_seeds_is_reported() {
 }
 
 #[test]
+fn what_a_rollout_leaves_behind_is_not_reported() {
+    let mut facts = well();
+    facts.cluster["health"]["seeds"] =
+        json!([{"seed": "peers.example:8471", "state": "silent", "reason": "no answer"}]);
+    facts.history["limits"][0]["node"]["denied"]["unconfirmed"] = json!([5.0, 5.0]);
+    assert_eq!(found(&facts).len(), 2);
+    facts.cluster["health"]["members_changed_ms"] = json!(4000);
+    assert_eq!(found(&facts), []);
+    facts.cluster["members"].as_array_mut().unwrap().truncate(1);
+    assert_eq!(found(&facts).len(), 1, "a node without peers needs its seed");
+}
+
+#[test]
 fn if_most_clocks_differ_this_one_is_wrong() {
     let mut facts = well();
     for peer in [1, 2] {
@@ -146,12 +169,9 @@ fn late_answers_are_reported_with_the_round_trip() {
 }
 
 #[test]
-fn the_output_is_short_and_escaped() {
+fn findings_are_listed_and_escaped() {
     let finding = Finding::new("it is late", "Wait.");
     let checks = [Check::new("clocks", "well", []), Check::new("peers", "", [finding])];
-    assert_eq!(text(&checks, false), "peers: it is late\n    Wait.\n1 thing to do.");
-    assert!(text(&checks, true).starts_with("ok: clocks: well\npeers: "));
-    assert_eq!(text(&checks[..1], false), "Nothing to do.");
     let expected =
         json!({"findings": [{"check": "peers", "cause": "it is late", "remedy": "Wait."}], "fine": ["clocks"]});
     assert_eq!(as_json(&checks), expected);

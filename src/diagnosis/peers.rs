@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use serde_json::Value;
 
 use super::{Check, Facts, Finding, members, one_line};
-use crate::cli::terminal_text::{format_millis, format_value};
+use crate::text::{format_millis, format_value};
 
 /// How long a peer must be silent to be reported, in milliseconds. Before that, it may just be busy.
 const SILENT_MS: f64 = 1000.0;
@@ -16,8 +16,14 @@ const CLOCKS_MS: f64 = 1000.0;
 const UNCONFIRMED_PART: f64 = 0.01;
 /// Fewer such refusals are never reported.
 const UNCONFIRMED_MIN: f64 = 10.0;
+/// How long after a change of the members a seed's name may still stand for old addresses, in milliseconds: name servers
+/// keep an answer for a while, and so does the node.
+const SETTLING_MS: f64 = 120_000.0;
 /// How long a node may take to join after its start, in milliseconds.
 const JOINING_MS: f64 = 10_000.0;
+
+const MAKE_ALIKE: &str = "Give both the same cluster name, the same secret or authority, and the same version of \
+    spillgate. Until then each grants the whole limit.";
 
 /// All checks of this module; none for a single node.
 pub(super) fn checks(facts: &Facts) -> Vec<Check> {
@@ -29,6 +35,12 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
 
 fn slowest(facts: &Facts) -> f64 {
     facts.peers().filter_map(|peer| peer["round_trip_ms"].as_f64()).fold(0.0, f64::max)
+}
+
+/// The time since this node started, or since a member last came or went, in milliseconds.
+fn steady_ms(facts: &Facts) -> f64 {
+    let times = [&facts.cluster["uptime_ms"], &facts.health()["members_changed_ms"]];
+    times.into_iter().filter_map(Value::as_f64).fold(f64::MAX, f64::min)
 }
 
 fn reach(facts: &Facts) -> Check {
@@ -56,29 +68,51 @@ fn reach(facts: &Facts) -> Check {
         })
     };
     let fine = format!("{} answer, the slowest in {}", facts.peers().count(), format_millis(&slowest(facts).into()));
-    Check::new("peers", fine, facts.peers().filter_map(finding))
+    let away = |node: &Value| {
+        Finding::new(
+            format!("{} vanished without leaving, and has not come back", format_value(node)),
+            "Start it, or repair the network: if it runs, it grants the whole limit beside this cluster. If it is gone for \
+             good, this ends when a new node joins, or after a day.",
+        )
+    };
+    Check::new(
+        "peers",
+        fine,
+        facts.peers().filter_map(finding).chain(members(&facts.health()["members_away"]).map(away)),
+    )
 }
 
 fn seeds(facts: &Facts) -> Check {
     let seeds: Vec<&Value> = members(&facts.health()["seeds"]).collect();
+    let is_alone = facts.peers().next().is_none();
+    let is_settling = !is_alone && steady_ms(facts) < SETTLING_MS;
     let finding = |seed: &&Value| {
         let (name, reason) = (format_value(&seed["seed"]), one_line(&seed["reason"]));
         match seed["state"].as_str()? {
+            "silent" if is_settling && name.parse::<SocketAddr>().is_err() => None,
             "silent" => Some(Finding::new(
                 format!("no node answers at the seed {name} ({reason})"),
                 "Start the node there, let its UDP port through, or correct `seeds` in [cluster].",
             )),
             "refused" => Some(Finding::new(
                 format!("this node and the one at the seed {name} refuse each other: {reason}"),
-                "Give both the same cluster name, the same secret or authority, and the same version of spillgate. Until then \
-                 each grants the whole limit.",
+                MAKE_ALIKE,
             )),
             _ => None,
         }
     };
     let mut findings: Vec<Finding> = seeds.iter().filter_map(finding).collect();
-    let is_alone = facts.peers().next().is_none();
-    if is_alone && !facts.health().is_null() && seeds.iter().all(|seed| seed["state"] == "self") {
+    if seeds.iter().all(|seed| seed["state"] != "refused") {
+        findings.extend(members(&facts.health()["seeds_refusing"]).map(|address| {
+            Finding::new(format!("this node and the one at {} refuse each other", format_value(address)), MAKE_ALIKE)
+        }));
+    }
+    if facts.cluster["began_alone"] == true {
+        findings.push(Finding::new(
+            "this node began alone, because no seed answered: it grants the whole limit, without the counts of others",
+            "Start the other nodes, or repair the way to them. The counts are joined when the nodes meet.",
+        ));
+    } else if is_alone && !facts.health().is_null() && seeds.iter().all(|seed| seed["state"] == "self") {
         findings.push(Finding::new(
             "this node knows no other node and has no seed but itself, so it grants the whole limit by itself",
             "Name another node in `seeds` of its [cluster] section, or this node in theirs.",
@@ -167,8 +201,8 @@ fn confirmations(facts: &Facts) -> Check {
         return Check::new("confirmations", "not checked while a peer is silent", []);
     }
     let interval_ms = facts.history["interval_ms"].as_f64().unwrap_or(1000.0);
-    // leave out the time of joining, when a node refuses requests until it has its share
-    let since_joined = (facts.cluster["uptime_ms"].as_f64().unwrap_or(f64::MAX) - JOINING_MS) / interval_ms;
+    // leave out the time up to the last change of the members, when nodes refuse requests until they have their shares
+    let since_joined = (steady_ms(facts) - JOINING_MS) / interval_ms;
     let total = |rates: &Value| {
         let rates: Vec<f64> = members(rates).filter_map(Value::as_f64).collect();
         rates.iter().rev().take(since_joined as usize).sum::<f64>() * interval_ms / 1000.0

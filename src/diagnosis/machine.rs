@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{Check, Facts, Finding, members, one_line};
-use crate::cli::terminal_text::{format_millis, format_value};
+use crate::text::{format_millis, format_value};
 
 /// The size of the receive buffer that the node requests from the system, in bytes.
 const PACKET_BUFFER_BYTES: u64 = 4 << 20;
@@ -20,7 +20,8 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
     if !health.is_null() {
         checks.extend([configuration(health), open_files(health), memory(health), tokens(), snapshots(health)]);
         checks.extend(health.get("rules_without_address").map(client_addresses));
-        checks.extend((!health["certificate"].is_null()).then(|| certificate(&health["certificate"])));
+        checks.extend(certificate("certificate", &health["certificate"], "[cluster.tls]", "peers"));
+        checks.extend(certificate("API certificate", &health["api_certificate"], "[http.tls]", "clients"));
         checks.extend((!health["packets_dropped"].is_null()).then(|| packets(health)));
     }
     checks
@@ -34,7 +35,7 @@ fn readiness(cluster: &Value) -> Check {
         )),
         Some("draining") => Some(Finding::new(
             "the node refuses all checks, because it was drained or is being stopped",
-            "Restart it if it should get traffic again.",
+            "Send `DELETE /v1/drain` if it should get traffic again.",
         )),
         _ => None,
     };
@@ -88,24 +89,25 @@ fn client_addresses(rules: &Value) -> Check {
     Check::new("gateways", "no request lacked a client's address", members(rules).map(finding))
 }
 
-fn certificate(certificate: &Value) -> Check {
-    let left = certificate["expires_in_ms"].as_f64().unwrap_or_default();
-    let remedy = "Replace the files of [cluster.tls]. The node notices the new ones.";
+/// The check of the certificate in `section`, which `users` verify; `None` if there is none.
+fn certificate(name: &'static str, certificate: &Value, section: &str, users: &str) -> Option<Check> {
+    let left = certificate["expires_in_ms"].as_f64()?;
+    let remedy = format!("Replace the files of {section}. The node notices the new ones.");
     let finding = match left {
         _ if left <= 0.0 => {
             let past = format_millis(&(-left).into());
             Some(Finding::new(
-                format!("the node's certificate expired {past} ago: peers refuse new connections"),
+                format!("the node's certificate expired {past} ago: {users} refuse new connections"),
                 remedy,
             ))
         }
         _ if certificate["expires_soon"] == true => {
             let left = format_millis(&left.into());
-            Some(Finding::new(format!("the node's certificate expires in {left}: then peers refuse it"), remedy))
+            Some(Finding::new(format!("the node's certificate expires in {left}: then {users} refuse it"), remedy))
         }
         _ => None,
     };
-    Check::new("certificate", format!("valid for {}", format_millis(&left.into())), finding)
+    Some(Check::new(name, format!("valid for {}", format_millis(&left.into())), finding))
 }
 
 fn packets(health: &Value) -> Check {

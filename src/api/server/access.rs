@@ -1,0 +1,133 @@
+//! Decides what a caller may do, from its token and its certificate.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use axum::http::header::AUTHORIZATION;
+use axum::http::{HeaderMap, HeaderValue};
+
+use super::listen::Remote;
+use super::rights::{Need, Rights};
+use super::tls::{Tls, TlsError, TlsFiles};
+use super::token::{Digest, TokenError, Tokens, bearer};
+use crate::api::problem::Problem;
+
+/// The settings that say who may use the API.
+#[derive(Clone, Debug, Default)]
+pub struct AccessSettings {
+    /// The file with the application's tokens.
+    pub token_file: Option<PathBuf>,
+    /// The file with the administrator's tokens.
+    pub admin_token_file: Option<PathBuf>,
+    /// The file with the tokens for reading.
+    pub read_token_file: Option<PathBuf>,
+    /// The files of TLS on the TCP ports.
+    pub tls: Option<TlsFiles>,
+    /// The names under which browsers may reach a node without tokens, besides addresses and `localhost`.
+    pub hosts: Vec<String>,
+}
+
+/// Why a file of [`AccessSettings`] can't be used.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    /// A token file.
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    /// A file of TLS.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+}
+
+/// Who may use the API. By default, everybody may do everything.
+#[derive(Debug, Default)]
+pub struct Access {
+    /// `None` if callers need neither a token nor a certificate.
+    tokens: Option<Tokens>,
+    of_certificates: Rights,
+    tls: Option<Arc<Tls>>,
+    hosts: Vec<String>,
+}
+
+impl Access {
+    /// Reads the files of `settings`.
+    ///
+    /// # Errors
+    /// [`AccessError`], which names the file that can't be used.
+    pub fn read(settings: AccessSettings) -> Result<Self, AccessError> {
+        let AccessSettings { token_file, admin_token_file, read_token_file, tls, hosts } = settings;
+        let more = if admin_token_file.is_some() { Rights::default() } else { Rights::UNRESTRICTED };
+        let files = [
+            (token_file, Rights::APPLICATION | more),
+            (admin_token_file, Rights::ADMIN),
+            (read_token_file, Rights::READ),
+        ];
+        let files: Vec<_> = files.into_iter().filter_map(|(path, rights)| Some((path?, rights))).collect();
+        let is_guarded = !files.is_empty() || tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
+        Ok(Self {
+            tokens: is_guarded.then(|| Tokens::read(files)).transpose()?,
+            of_certificates: Rights::CERTIFICATE | more,
+            tls: tls.map(Tls::read).transpose()?.map(Arc::new),
+            hosts,
+        })
+    }
+
+    /// Reads the files again. Returns whether something has changed.
+    ///
+    /// # Errors
+    /// [`AccessError`] for a file that can't be used. What it had before stays in force.
+    pub fn read_again(&self) -> Result<bool, AccessError> {
+        let tokens = self.tokens.as_ref().map_or(Ok(false), Tokens::read_again);
+        let tls = self.tls.as_deref().map_or(Ok(false), Tls::read_again);
+        Ok(tokens? | tls?)
+    }
+
+    /// The files that [`Self::read_again`] reads.
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.tokens.iter().flat_map(Tokens::paths).chain(self.tls.iter().flat_map(|tls| tls.paths()))
+    }
+
+    /// TLS on the TCP ports, if it is on.
+    #[must_use]
+    pub const fn tls(&self) -> Option<&Arc<Tls>> {
+        self.tls.as_ref()
+    }
+
+    /// Whether callers need a token or a certificate.
+    pub(in crate::api) const fn is_guarded(&self) -> bool {
+        self.tokens.is_some()
+    }
+
+    /// See [`AccessSettings::hosts`].
+    pub(in crate::api) fn hosts(&self) -> &[String] {
+        &self.hosts
+    }
+
+    /// The form in which a connection keeps the token `text`; `None` if the node doesn't accept it.
+    pub(in crate::api) fn recognize(&self, text: &[u8]) -> Option<Digest> {
+        let tokens = self.tokens.as_ref()?;
+        Some(tokens.digest(text)).filter(|token| tokens.rights(token).is_known())
+    }
+
+    /// The rights of a caller with this token.
+    pub(in crate::api) fn rights(&self, remote: Remote, token: Option<&Digest>) -> Rights {
+        let Some(tokens) = &self.tokens else { return Rights::UNRESTRICTED };
+        let certified = if remote.is_certified { self.of_certificates } else { Rights::default() };
+        certified | token.map(|token| tokens.rights(token)).unwrap_or_default()
+    }
+
+    /// The rights of a caller whose `Authorization` header has this value.
+    pub(in crate::api) fn of_header(&self, remote: Remote, value: Option<&[u8]>) -> Rights {
+        let token = self.tokens.as_ref().and_then(|tokens| Some(tokens.digest(bearer(value?)?)));
+        self.rights(remote, token.as_ref())
+    }
+
+    /// The rights of a request with these headers.
+    pub(in crate::api) fn of_request(&self, remote: Remote, headers: &HeaderMap) -> Rights {
+        self.of_header(remote, headers.get(AUTHORIZATION).map(HeaderValue::as_bytes))
+    }
+
+    /// Checks that a request with these headers has the right that it needs.
+    pub(in crate::api) fn require(&self, need: Need, remote: Remote, headers: &HeaderMap) -> Result<(), Problem> {
+        self.of_request(remote, headers).require(need, headers.contains_key(AUTHORIZATION))
+    }
+}

@@ -1,0 +1,147 @@
+//! Who may do what: the rights of each kind of token, and the right that each request needs.
+
+use std::ops::BitOr;
+
+use axum::http::Method;
+
+use crate::api::problem::{Kind, Problem};
+
+/// The right that a request needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// Anybody may send it.
+    Nothing,
+    /// It takes tokens of a key or gives them back.
+    Application,
+    /// It reads the state of the node or of the cluster.
+    Read,
+    /// It reads something that an application works with, so that either right is enough.
+    ApplicationOrRead,
+    /// It changes the node or the cluster.
+    Admin,
+}
+
+/// The right that an HTTP request needs. A route that is not named here needs the right to read if its method is `GET`
+/// or `HEAD`, and otherwise that of an administrator.
+#[must_use]
+pub fn need(method: &Method, path: &str) -> Need {
+    let reads = matches!(*method, Method::GET | Method::HEAD);
+    let is_below =
+        |parent: &str| path.strip_prefix(parent).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    match path {
+        "/v1/check" | "/v1/checks" | "/v1/count" | "/v1/charge" | "/v1/refund" | "/v1/reset" | "/v1/ban" | "/json" => {
+            Need::Application
+        }
+        _ if is_below("/v1/allow") => Need::Application,
+        _ if reads && (is_below("/v1/keys") || is_below("/v1/leases")) => Need::ApplicationOrRead,
+        _ if is_below("/v1/leases") => Need::Application,
+        _ if !reads => Need::Admin,
+        "/" | "/healthz" | "/readyz" | "/healthcheck" | "/openapi.json" => Need::Nothing,
+        _ if is_below("/dashboard") => Need::Nothing,
+        _ => Need::Read,
+    }
+}
+
+/// What a caller has proved. The default is nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Rights(u8);
+
+impl Rights {
+    /// The application's token.
+    pub const APPLICATION: Self = Self(1);
+    /// A client certificate, which stands for the application's token.
+    pub const CERTIFICATE: Self = Self(2);
+    /// The token for reading.
+    pub const READ: Self = Self(4);
+    /// The administrator's token.
+    pub const ADMIN: Self = Self(8);
+    /// Everything, without the administrator's token, because the node has none.
+    pub const UNRESTRICTED: Self = Self(16);
+
+    const fn has(self, any: Self) -> bool {
+        self.0 & any.0 != 0
+    }
+
+    /// Whether the caller is known at all.
+    #[must_use]
+    pub const fn is_known(self) -> bool {
+        self.0 != 0
+    }
+
+    /// Whether these rights are enough.
+    #[must_use]
+    pub fn allow(self, need: Need) -> bool {
+        let all = Self::ADMIN | Self::UNRESTRICTED;
+        match need {
+            Need::Nothing => true,
+            Need::Application => self.has(all | Self::APPLICATION | Self::CERTIFICATE),
+            Need::Read => self.has(all | Self::READ),
+            Need::ApplicationOrRead => self.is_known(),
+            Need::Admin => self.has(all),
+        }
+    }
+
+    /// The kind of token, as the log names it.
+    #[must_use]
+    pub fn kind(self) -> &'static str {
+        let kinds = [
+            (Self::ADMIN, "admin"),
+            (Self::APPLICATION, "application"),
+            (Self::CERTIFICATE, "certificate"),
+            (Self::READ, "read"),
+        ];
+        kinds.into_iter().find(|(right, _)| self.has(*right)).map_or("none", |(_, name)| name)
+    }
+
+    /// Checks that these rights are enough. `has_token` tells whether the caller has sent any token.
+    ///
+    /// # Errors
+    /// Status 401 if the caller is unknown, and 403 if it has too few rights.
+    pub fn require(self, need: Need, has_token: bool) -> Result<(), Problem> {
+        if self.allow(need) {
+            return Ok(());
+        }
+        if !self.is_known() {
+            let fault = if has_token { "is wrong" } else { "is missing" };
+            let detail =
+                format!("the bearer token {fault}; send `Authorization: Bearer TOKEN` with the text of the token file");
+            return Err(Problem::new(Kind::Unauthorized, detail));
+        }
+        let given = match self.kind() {
+            "certificate" => "a client certificate".to_owned(),
+            kind => format!("the {kind} token"),
+        };
+        let files = match need {
+            Need::Read => "read_token_file or admin_token_file",
+            Need::Admin => "admin_token_file, or of token_file if the node has no admin_token_file",
+            _ => "token_file or admin_token_file",
+        };
+        Err(Problem::new(Kind::Forbidden, format!("{given} may not do this; send a token of {files}")))
+    }
+}
+
+impl BitOr for Rights {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_route_that_is_not_named_needs_the_most() {
+        for path in ["/v1/new", "/v1/leasesx", "/v1/keysx/a", "/v1/check/", "/dashboards", "/v1/bans/api/k"] {
+            assert_eq!(need(&Method::GET, path), Need::Read, "{path}");
+            for method in [Method::POST, Method::PUT, Method::DELETE, Method::PATCH] {
+                assert_eq!(need(&method, path), Need::Admin, "{method} {path}");
+            }
+        }
+        for path in ["/healthz", "/dashboard/main.js", "/v1/keys/api/k"] {
+            assert_eq!(need(&Method::PUT, path), Need::Admin, "{path}");
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! The flags with which a command proves who it is, and verifies the node.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use spillgate_client::Tls;
+
+use super::client::{Address, Client, ClientError};
+
+/// The variables that name a token file, from the most rights to the fewest. In a node's container all of them are set.
+const TOKEN_VARIABLES: [&str; 3] = ["SPILLGATE_ADMIN_TOKEN_FILE", "SPILLGATE_TOKEN_FILE", "SPILLGATE_READ_TOKEN_FILE"];
+
+/// The files of a token and of TLS.
+#[derive(Args, Clone, Debug, Default)]
+pub struct CredentialArgs {
+    /// File with the bearer token, if the node requires one [env: SPILLGATE_ADMIN_TOKEN_FILE, SPILLGATE_TOKEN_FILE or
+    /// SPILLGATE_READ_TOKEN_FILE].
+    #[arg(long, value_name = "FILE")]
+    pub token_file: Option<PathBuf>,
+    /// PEM file of the authorities that sign the node's certificate, for https:// [default: those of the system].
+    #[arg(long, value_name = "FILE", env = "SPILLGATE_CA_FILE")]
+    pub ca_file: Option<PathBuf>,
+    /// PEM file of a client certificate, for https://.
+    #[arg(long, value_name = "FILE", env = "SPILLGATE_CERT_FILE")]
+    pub cert_file: Option<PathBuf>,
+    /// PEM file of the client certificate's private key [default: the certificate's file].
+    #[arg(long, value_name = "FILE", env = "SPILLGATE_KEY_FILE", requires = "cert_file")]
+    pub key_file: Option<PathBuf>,
+}
+
+impl CredentialArgs {
+    /// The token file of the flag, or else of the environment.
+    pub(super) fn token_file(&self) -> Option<PathBuf> {
+        let set = |name: &&str| std::env::var_os(name).filter(|value| !value.is_empty());
+        self.token_file.clone().or_else(|| TOKEN_VARIABLES.iter().find_map(set).map(PathBuf::from))
+    }
+
+    /// Creates a client of the node at `address`.
+    pub(super) fn client(&self, address: &str) -> Result<Client, ClientError> {
+        let address = address.parse()?;
+        let tls = matches!(address, Address::Tls { .. }).then(|| self.tls()).transpose()?;
+        Client::with_tls(address, self.token_file().as_deref(), tls.as_ref())
+    }
+
+    fn tls(&self) -> Result<Tls, ClientError> {
+        let read = |path: Option<&Path>| {
+            let unreadable = |path: &Path, error| ClientError::Tls(format!("cannot read {path:?}: {error}"));
+            path.map(|path| std::fs::read(path).map_err(|error| unreadable(path, error))).transpose()
+        };
+        let (ca, cert) = (read(self.ca_file.as_deref())?, read(self.cert_file.as_deref())?);
+        let key = read(self.key_file.as_deref().or(self.cert_file.as_deref()))?;
+        Tls::new(ca.as_deref(), cert.as_deref().zip(key.as_deref()))
+            .map_err(|error| ClientError::Tls(format!("{error}; see --ca-file, --cert-file and --key-file")))
+    }
+}
