@@ -24,7 +24,7 @@ export async function check(settings, header, address, options) {
     const url = settings.SPILLGATE_URL.trim().replace(/\/+$/, '');
     const response = await fetch(`${url.includes('://') ? '' : 'https://'}${url}/v1/check`, {
       method: 'POST',
-      headers: { 'content-type': 'application/json', authorization: `Bearer ${settings.SPILLGATE_TOKEN?.trim()}` },
+      headers: { 'content-type': 'application/json', authorization: `Bearer ${settings.SPILLGATE_TOKEN?.trim().split(/\s/)[0]}` },
       body: JSON.stringify({ limit: settings.SPILLGATE_LIMIT.trim(), key }),
       ...options,
     });

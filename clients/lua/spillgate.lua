@@ -51,7 +51,10 @@ local function post(conf, path, body)
   socket:settimeout(conf.timeout)
   local ok, err = socket:connect(host, tonumber(port) or (scheme == "https" and 443 or 80))
   if ok and scheme == "https" and socket:getreusedtimes() == 0 then
-    ok, err = socket:sslhandshake(nil, host, true)
+    -- some versions of lua-resty-core raise an error if the certificate is not trusted
+    local returned
+    returned, ok, err = pcall(socket.sslhandshake, socket, nil, host, true)
+    if not returned then ok, err = false, "the TLS handshake failed: " .. tostring(ok) end
   end
   if not ok then return nil, err end
   ok, err = socket:send({

@@ -10,7 +10,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
-import { daemon } from '../../node/test/daemon.mjs';
+import { daemon, daemonWithTls } from '../../node/test/daemon.mjs';
 
 const here = fileURLToPath(new URL('.', import.meta.url));
 const installed = process.env.LUA_TREE ?? join(here, '..');
@@ -30,7 +30,7 @@ async function temporary(t) {
 }
 
 /** Starts NGINX with a location for each of these settings of a plugin, written in Lua. */
-async function nginx(t, phases, settings, logs) {
+async function nginx(t, phases, settings, logs, directives = '') {
   const folder = logs ?? await temporary(t);
   const port = await freePort();
   const locations = Object.entries(settings).map(([name, conf]) => `
@@ -45,7 +45,7 @@ async function nginx(t, phases, settings, logs) {
     daemon off; master_process off; pid nginx.pid; error_log nginx.log;
     events {}
     http {
-      access_log off;
+      access_log off; ${directives}
       client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
       lua_package_path "${installed}/?.lua;${here}?.lua;;";
       server { listen 127.0.0.1:${port}; listen [::1]:${port};
@@ -122,3 +122,12 @@ for (const [name, phases] of Object.entries({ Kong: 'kong_pdk', APISIX: 'apisix_
     assert.deepEqual(await statuses(), [200, 429], 'dead');
   });
 }
+
+test('https works with the authority that NGINX trusts, and not without it', async (t) => {
+  const { url, folder } = await daemonWithTls(t, '--limit', 'api=2/h');
+  const tls = `url = "${url}", token = "new\\nold", timeout = 20000, limit = "api", key = { "address" }`;
+  for (const [trust, expected] of [['', [200, 200, 200]], [`lua_ssl_trusted_certificate ${folder}/ca.pem;`, [200, 200, 429]]]) {
+    const gateway = await nginx(t, 'kong_pdk', { tls }, undefined, `lua_ssl_protocols TLSv1.3; ${trust}`);
+    for (const status of expected) assert.equal((await fetch(`${gateway}/tls`)).status, status);
+  }
+});

@@ -51,8 +51,10 @@ export interface Refund {
 export interface ClientOptions {
   /** `http://host:port`, `https://host`, or `unix:/path/to/socket`. */
   url?: string;
-  /** The bearer token. Required if the daemon has a `token_file`. */
+  /** The bearer token. Required if the daemon has a `token_file`. Of several lines, the first is sent. */
   token?: string;
+  /** For `https://`: the authorities to trust instead of Node's, and a client certificate, as the contents of PEM files. */
+  tls?: { ca?: string | Uint8Array; cert?: string | Uint8Array; key?: string | Uint8Array; servername?: string };
   /** How long to wait for an answer, in milliseconds; 100 by default. `wait_ms` is added to this. */
   timeout?: number;
   /** The result of a check if no daemon answers in time: allowed (default), denied, or a SpillgateError. */
@@ -83,21 +85,24 @@ export class Client {
   readonly #timeout: number;
   readonly #unavailable: 'allow' | 'deny' | 'error';
 
-  constructor({ url = 'http://127.0.0.1:8470', token, timeout = 100, unavailable = 'allow' }: ClientOptions = {}) {
+  constructor({ url = 'http://127.0.0.1:8470', token, tls, timeout = 100, unavailable = 'allow' }: ClientOptions = {}) {
     if (!/^(https?:\/\/|unix:\/)./.test(url)) {
       throw new TypeError(`the url is ${url}, it must be like http://host:port, https://host or unix:/path/to/socket`);
     }
     if (!['allow', 'deny', 'error'].includes(unavailable)) {
       throw new TypeError(`unavailable is ${unavailable}, it must be allow, deny or error`);
     }
+    if (tls && !url.startsWith('https:')) {
+      throw new TypeError(`the url is ${url}, but tls needs one like https://host:port`);
+    }
     const socketPath = url.startsWith('unix:') ? url.slice('unix:'.length) : undefined;
     this.#url = socketPath === undefined ? url.replace(/\/$/, '') : 'http://localhost';
     this.#http = this.#url.startsWith('https:') ? https : http;
     this.#request = {
       method: 'POST',
-      agent: new this.#http.Agent({ keepAlive: true }),
+      agent: new this.#http.Agent({ ...tls as https.AgentOptions, keepAlive: true }),
       socketPath,
-      headers: { 'content-type': 'application/json', ...(token !== undefined && { authorization: `Bearer ${token.trim()}` }) },
+      headers: { 'content-type': 'application/json', ...(token !== undefined && { authorization: `Bearer ${token.trim().replace(/\s*\n.*/s, '')}` }) },
     };
     this.#timeout = timeout;
     this.#unavailable = unavailable;

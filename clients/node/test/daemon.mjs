@@ -37,6 +37,25 @@ export async function daemon(t, ...args) {
   };
 }
 
+/**
+ * Starts a daemon with TLS and the tokens `new` and `old`. Also returns a folder with the files `token`, `ca.pem`,
+ * `client.pem` and `client.key`.
+ */
+export async function daemonWithTls(t, ...args) {
+  const cwd = mkdtempSync(join(tmpdir(), 'spillgate-'));
+  t.after(() => rmSync(cwd, { recursive: true }));
+  const request = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes';
+  // NGINX looks only at DNS names
+  const leaf = '-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1,DNS:127.0.0.1';
+  for (const [name, more] of [['ca', '-days 2'], ['api', leaf], ['client', leaf]]) {
+    execFileSync('openssl', `${request} -subj /CN=${name} -out ${name}.pem -keyout ${name}.key ${more}`.split(' '), { cwd, stdio: 'pipe' });
+  }
+  writeFileSync(join(cwd, 'token'), 'new\r\nold\r\n');
+  writeFileSync(join(cwd, 'a.toml'), "[http]\ntoken_file = 'token'\ntls = { cert = 'api.pem', key = 'api.key', client_ca = 'ca.pem' }");
+  const { url } = await daemon(t, '--config', join(cwd, 'a.toml'), ...args);
+  return { url: url.replace('http', 'https'), folder: cwd };
+}
+
 /** Starts a cluster of that many daemons, and returns their URLs. */
 export async function cluster(t, size) {
   if (size === 1) return [(await daemon(t)).url];

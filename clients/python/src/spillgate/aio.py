@@ -111,6 +111,5 @@ class AsyncClient(Base):
     async def _connect(self) -> Connection:
         if self._address.scheme == "unix":
             return await asyncio.open_unix_connection(self._address.path)
-        tls = self._address.scheme == "https"
-        port = self._address.port or (443 if tls else 80)
-        return await asyncio.open_connection(self._address.hostname, port, ssl=tls or None)
+        port = self._address.port or (443 if self._tls else 80)
+        return await asyncio.open_connection(self._address.hostname, port, ssl=self._tls)

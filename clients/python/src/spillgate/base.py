@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import ssl
 from typing import Any, get_args
 from urllib.parse import urlsplit
 
@@ -16,13 +17,15 @@ class Base:
         url: str = "http://127.0.0.1:8470",
         *,
         token: str | None = None,
+        tls: ssl.SSLContext | None = None,
         timeout: float = 0.1,
         unavailable: Unavailable = "allow",
     ) -> None:
         """Create a client. It connects when it sends the first request.
 
         url: `http://host:port`, `https://host` or `unix:/path/to/socket`.
-        token: the content of the daemon's `token_file`.
+        token: the content of the daemon's `token_file`. Of several lines, the first is sent.
+        tls: for `https://`, the authorities to trust and a client certificate; by default the system's authorities.
         timeout: how long to wait for an answer, in seconds; `wait_ms` is added to this.
         unavailable: the result of a check if no daemon answers in time: allowed, denied, or a SpillgateError.
         """
@@ -35,9 +38,13 @@ class Base:
             )
         if unavailable not in get_args(Unavailable):
             raise ValueError(f"unavailable is {unavailable!r}, it must be allow, deny or error")
+        if tls and self._address.scheme != "https":
+            raise ValueError(f"the url is {url!r}, but tls needs one like https://host:port")
+        # made once, because loading the system's authorities takes longer than a check may
+        self._tls = (tls or ssl.create_default_context()) if self._address.scheme == "https" else None
         self._headers = {"Content-Type": "application/json"}
         if token is not None:
-            self._headers["Authorization"] = "Bearer " + token.removeprefix("\ufeff").strip()
+            self._headers["Authorization"] = "Bearer " + token.removeprefix("\ufeff").strip().partition("\n")[0].strip()
         self._timeout = timeout
         self._unavailable = unavailable
         self._idle: list[Any] = []

@@ -3,6 +3,7 @@
 import json
 import os
 import socket
+import ssl
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any, Literal
 
@@ -83,7 +84,7 @@ class Client(Base):
                 received = response.read()
             except (OSError, HTTPException) as error:
                 connection.close()
-                if idle and isinstance(error, ConnectionError):
+                if idle and isinstance(error, ConnectionError | ssl.SSLEOFError | ssl.SSLZeroReturnError):
                     continue  # the daemon has restarted since the last request
                 raise SpillgateError(f"no answer from spillgate at {self.url}: {error!r}") from error
             self._idle.append(connection)
@@ -92,8 +93,9 @@ class Client(Base):
     def _connection(self) -> HTTPConnection:
         if self._address.scheme == "unix":
             return UnixConnection(self._address.path)
-        kind = HTTPSConnection if self._address.scheme == "https" else HTTPConnection
-        return kind(self._address.netloc)
+        if self._tls:
+            return HTTPSConnection(self._address.netloc, context=self._tls)
+        return HTTPConnection(self._address.netloc)
 
 
 class UnixConnection(HTTPConnection):

@@ -1,0 +1,20 @@
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import test from 'node:test';
+import { Client } from 'spillgate';
+import { daemonWithTls } from './daemon.mjs';
+
+test('a daemon with a private authority is reached with a token or a certificate', async (t) => {
+  const { url, folder } = await daemonWithTls(t, '--limit', 'api=5/d');
+  const [ca, cert, key, token] = ['ca.pem', 'client.pem', 'client.key', 'token'].map((name) => readFileSync(join(folder, name), 'utf8'));
+  const check = (options) => {
+    const client = new Client({ url, timeout: 20_000, unavailable: 'error', ...options });
+    return client.check('api', 'k').finally(() => client.close());
+  };
+  assert.equal((await check({ tls: { ca }, token })).remaining, 4);
+  assert.equal((await check({ tls: { ca, cert, key } })).remaining, 3);
+  await assert.rejects(check({ tls: { ca } }), { responseStatus: 401 });
+  await assert.rejects(check({ token }), /certificate/);
+  assert.throws(() => new Client({ tls: { ca } }), /tls needs one like https/);
+});

@@ -1,0 +1,48 @@
+"""Both clients reach a daemon that has a private authority."""
+
+import asyncio
+import ssl
+import subprocess
+
+import pytest
+
+from spillgate import AsyncClient, Client, SpillgateError
+
+NEW = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+LEAF = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
+CONFIG = "[http]\ntoken_file = 'token'\ntls = { cert = 'api.pem', key = 'api.key', client_ca = 'ca.pem' }"
+TOKEN = "new\r\nold\r\n"
+
+
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+def test_with_a_token_or_a_certificate_and_after_a_restart(kind, daemon, tmp_path):
+    for name, more in [("ca", "-addext keyUsage=keyCertSign"), ("api", LEAF), ("client", LEAF)]:
+        command = f"{NEW} -subj /CN={name} -out {name}.pem -keyout {name}.key {more}"
+        subprocess.run(command.split(), cwd=tmp_path, check=True, capture_output=True)
+    (tmp_path / "token").write_text(TOKEN)
+    (tmp_path / "a.toml").write_text(CONFIG)
+    arguments = ["--config", str(tmp_path / "a.toml"), "--limit", "api=5/d"]
+    node = daemon(*arguments)
+    trusting, certified = (ssl.create_default_context(cafile=tmp_path / "ca.pem") for _ in range(2))
+    certified.load_cert_chain(tmp_path / "client.pem", tmp_path / "client.key")
+
+    def client(**options):
+        return kind(f"https://{node.address}", timeout=20, unavailable="error", **options)
+
+    with asyncio.Runner() as runner:
+
+        def done(result):
+            return runner.run(result) if kind is AsyncClient else result
+
+        with_token, with_certificate = client(tls=trusting, token=TOKEN), client(tls=certified)
+        assert done(with_token.check("api", "k"))["remaining"] == 4
+        assert done(with_certificate.check("api", "k"))["remaining"] == 3
+        with pytest.raises(SpillgateError, match="certificate verify failed"):
+            done(client(token=TOKEN).check("api", "k"))
+        node.die()
+        daemon(*arguments, http=node.address)
+        assert done(with_token.check("api", "k"))["remaining"] == 4
+        with_token.close()
+        with_certificate.close()
+    with pytest.raises(ValueError, match="tls needs one like https"):
+        kind(tls=trusting)
