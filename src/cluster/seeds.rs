@@ -63,7 +63,7 @@ type Outcome = Result<Vec<SocketAddr>, String>;
 impl Resolved {
     /// The addresses of all seeds, as last resolved.
     pub(super) fn addresses(&self) -> std::collections::BTreeSet<SocketAddr> {
-        self.0.lock().values().flatten().flatten().copied().collect()
+        self.outcomes.lock().values().flatten().flatten().copied().collect()
     }
 
     /// Returns whether a seed leads to another node. One address that does is enough.

@@ -31,7 +31,7 @@ fn readiness(cluster: &Value) -> Check {
     let finding = match cluster["state"].as_str() {
         Some("joining") => Some(Finding::new(
             "the node is not ready yet: it waits for its cluster, or for Redis",
-            "Look again after `join_timeout` (5 s by default). If it still waits, the node's log says why.",
+            "Look again after `join_timeout`: 5 s by default, or 60 s if its seeds do not answer. The log says why it waits.",
         )),
         Some("draining") => Some(Finding::new(
             "the node refuses all checks, because it was drained or is being stopped",

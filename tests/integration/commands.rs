@@ -120,7 +120,7 @@ async fn a_daemon_is_found_by_url_socket_and_variable_and_let_in_by_its_token() 
     assert_eq!((ended.status.code(), ended.stdout.starts_with(b"96 of 100 left")), (Some(0), true), "{ended:?}");
     let nobody = ["peek", "api", "k", "--addr", "unix:nobody.sock"];
     run_in(directory.path(), &nobody).await.assert_fails(2, &["unix:nobody.sock", "is `spillgate serve` running?"]);
-    run(&["peek", "api", "k", "--addr", "https://x"]).await.assert_fails(2, &["https://x", "is not like http://"]);
+    run(&["peek", "api", "k", "--addr", "ftp://x"]).await.assert_fails(2, &["ftp://x", "is not like http://"]);
 }
 
 #[tokio::test]

@@ -92,7 +92,9 @@ async fn a_large_response_arrives_whole() {
 #[tokio::test]
 async fn redis_cli_gets_in_with_a_token_or_a_certificate() {
     let (daemon, _) = start().await;
-    for (options, start) in [("-a app", "allowed\n1\n"), (CERTIFICATE, "allowed\n1\n"), ("-a read", "NOPERM"), ("", "NOAUTH")] {
+    for (options, start) in
+        [("-a app", "allowed\n1\n"), (CERTIFICATE, "allowed\n1\n"), ("-a read", "NOPERM"), ("", "NOAUTH")]
+    {
         let said = redis_cli(&daemon, &format!("--tls {CA} {options} SPILLGATE.CHECK api k")).await;
         assert!(said.starts_with(start), "{options}: {said}");
     }

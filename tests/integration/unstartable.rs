@@ -119,7 +119,7 @@ async fn an_open_door_needs_a_token_that_can_be_read() {
     refused(path, config, 2, &["a.toml:3: http.token_file", "token", "must be a file to read"]).await;
     std::fs::write(path.join("token"), "\n").unwrap();
     refused(path, config, 2, &["a.toml:3: http.token_file", "the file is empty"]).await;
-    for bad in ["two words", "zwei\nzeilen", "tök"] {
+    for bad in ["two words", "good\ntwo words", "tök"] {
         std::fs::write(path.join("token"), bad).unwrap();
         refused(path, config, 2, &["token\"", "visible ASCII", "openssl rand -hex 32"]).await;
     }

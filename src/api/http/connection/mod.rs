@@ -77,7 +77,7 @@ pub async fn serve<S, A, F, B>(
         return;
     }
     let (counted, eof) = (activity.clone(), corked.eof());
-    let (control, go_away) = (api.map(|api| api.control.clone()), &Notify::new());
+    let (control, go_away) = (api.map(|(api, _)| api.control.clone()), &Notify::new());
     let service = service_fn(move |mut request: Request<Incoming>| {
         let answering = ResponseInProgress::new(counted.clone(), request.version());
         let mut closes = control.as_ref().is_some_and(|control| control.is_leaving());
