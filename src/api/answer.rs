@@ -12,6 +12,8 @@ use axum::response::Response;
 use bytes::Bytes;
 use serde::Serialize;
 use spillgate_core::decision::{LimitRef, Refunded};
+use spillgate_core::lease::LeaseId;
+use spillgate_core::time::Nanos;
 
 use super::request::Mode;
 use headers::describe;
@@ -33,7 +35,8 @@ pub fn json(value: &impl Serialize) -> Response {
     whole(value).map(Body::from)
 }
 
-fn whole(value: &impl Serialize) -> axum::http::Response<Bytes> {
+/// Like [`json`], with its whole body.
+pub fn whole(value: &impl Serialize) -> axum::http::Response<Bytes> {
     of_json(serde_json::to_vec(value).expect("answers are made of names, numbers and lists"))
 }
 
@@ -70,6 +73,23 @@ pub fn counted(answer: Answer<'_>, windowed: impl Fn(LimitRef<'_>) -> bool) -> a
     text.pop();
     numbered(br#","used":"#, answer.decision.used, &mut text);
     text.push(b'}');
+    let mut response = of_json(text);
+    describe(response.headers_mut(), &[answer], answer.retry_after(), windowed);
+    response
+}
+
+/// The response to a request for a lease. If that is allowed, `lease` has the lease's id and its life.
+pub fn leased(
+    answer: Answer<'_>,
+    lease: Option<(LeaseId, Nanos)>,
+    windowed: impl Fn(LimitRef<'_>) -> bool,
+) -> axum::http::Response<Bytes> {
+    let mut text = Vec::with_capacity(320);
+    answer.json(&mut text);
+    if let Some((id, ttl)) = lease {
+        text.pop();
+        text.extend_from_slice(format!(r#","lease":"{id}","expires_in_ms":{}}}"#, ttl.as_millis_ceil()).as_bytes());
+    }
     let mut response = of_json(text);
     describe(response.headers_mut(), &[answer], answer.retry_after(), windowed);
     response

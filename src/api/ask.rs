@@ -156,7 +156,7 @@ impl Api {
 }
 
 /// Resolves at the end of the stream, or never if there is no `eof`.
-async fn reached(eof: Option<&Eof>) {
+pub(super) async fn reached(eof: Option<&Eof>) {
     match eof {
         Some(eof) => eof.reached().await,
         None => pending().await,

@@ -45,13 +45,17 @@ pub enum Kind {
     InvalidValue,
     /// The cost is above what the limit can ever grant.
     NeverGranted,
+    /// The lease has ended.
+    LeaseEnded,
+    /// The node keeps no more leases.
+    TooManyLeases,
     /// The new configuration has a mistake; the old one stays in force.
     ReloadRefused,
     /// The node is still joining its cluster, or waiting for Redis.
     Joining,
     /// The node refuses checks, because it was drained or is being stopped.
     Draining,
-    /// A task of the daemon ended early, which happens only during a shutdown.
+    /// The node can't do this now: it is shutting down, or lacks what a peer knows.
     Unavailable,
 }
 
@@ -84,6 +88,10 @@ impl Kind {
             }
             Self::NeverGranted => {
                 ("urn:spillgate:problem:never-granted", "Can never be granted", StatusCode::UNPROCESSABLE_ENTITY)
+            }
+            Self::LeaseEnded => ("urn:spillgate:problem:lease-ended", "Lease ended", StatusCode::GONE),
+            Self::TooManyLeases => {
+                ("urn:spillgate:problem:too-many-leases", "Too many leases", StatusCode::SERVICE_UNAVAILABLE)
             }
             Self::ReloadRefused => {
                 ("urn:spillgate:problem:reload-refused", "Reload refused", StatusCode::UNPROCESSABLE_ENTITY)
@@ -120,6 +128,7 @@ impl Problem {
     pub fn of_check(error: &CheckError, limits: &Limits) -> Self {
         match error {
             CheckError::UnknownLimit(name) => Self::unknown_limit(name, limits),
+            CheckError::NeedsLease(_) => Self::new(Kind::InvalidValue, format!("{error}; use POST /v1/leases")),
             CheckError::KeyLength(_) | CheckError::Cost(_) | CheckError::Priority { .. } => {
                 Self::new(Kind::InvalidValue, error.to_string())
             }

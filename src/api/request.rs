@@ -11,6 +11,7 @@ use std::sync::Arc;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, Deserialize, Deserializer, MapAccess, Visitor};
 use spillgate_core::decision::{Check, CheckError, LimitRef};
+use spillgate_core::lease::{LeaseId, Terms};
 use spillgate_core::limit::{Accuracy, Algorithm, CAPACITY_MAX, COST_MAX, KEY_BYTES_MAX, Origin, Rule, RuleSpec};
 use spillgate_core::rate::Rate;
 use spillgate_core::time::Nanos;
@@ -161,6 +162,35 @@ pub fn reset(body: &[u8]) -> Result<Target<'_>, Problem> {
     Ok(Target { limit: body.limit.limit()?, key: checked_key(body.key)?, cost: 0 })
 }
 
+/// Reads the body of `POST /v1/leases`. The lease is to get that `id`.
+///
+/// # Errors
+/// A [`Problem`] that names the member and the value.
+pub fn lease(body: &[u8], id: LeaseId) -> Result<(CheckRequest<'_>, Terms), Problem> {
+    let LeaseBody { limit, key, cost, wait_ms, priority, ttl_ms, holder, on_expiry } =
+        read(body, r#"{"limit":"jobs","key":"acme","holder":"worker 7"}"#)?;
+    let ttl = match ttl_ms {
+        None => None,
+        Some(Number::Whole(ms @ 1..)) => Some(Nanos::from_millis(ms)),
+        Some(_) => return Err(invalid("ttl_ms must be a whole number above 0")),
+    };
+    let refunds_on_expiry = match on_expiry.as_deref() {
+        None | Some("keep") => false,
+        Some("refund") => true,
+        Some(other) => return Err(invalid(format!("on_expiry {:?} must be \"keep\" or \"refund\"", shorten(other)))),
+    };
+    let terms = Terms { id, ttl, holder: holder.map(Arc::from), refunds_on_expiry };
+    Ok((CheckBody { limit, key, cost, wait_ms, priority }.wanted()?, terms))
+}
+
+/// Reads the body of `POST /v1/leases/{lease}/settle`, and returns the cost.
+///
+/// # Errors
+/// A [`Problem`] that names the member and the value.
+pub fn settlement(body: &[u8]) -> Result<u64, Problem> {
+    read::<SettlementBody>(body, r#"{"cost":1234}"#)?.cost.whole("cost", COST_MAX)
+}
+
 fn read<'a, T: Deserialize<'a>>(body: &'a [u8], example: &str) -> Result<T, Problem> {
     let read = match std::str::from_utf8(body) {
         // checks the encoding once for the whole body, not for each string
@@ -219,6 +249,28 @@ impl<'a> CheckBody<'a> {
             priority: self.priority.map_or(Cow::Borrowed("normal"), Cow::Owned),
         })
     }
+}
+
+/// A [`CheckBody`] with more members. serde can't refuse unknown members beside a flattened struct.
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LeaseBody<'a> {
+    #[serde(borrow)]
+    limit: LimitBody<'a>,
+    #[serde(borrow)]
+    key: Cow<'a, str>,
+    cost: Option<Number>,
+    wait_ms: Option<Number>,
+    priority: Option<String>,
+    ttl_ms: Option<Number>,
+    holder: Option<String>,
+    on_expiry: Option<String>,
+}
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SettlementBody {
+    cost: Number,
 }
 
 #[derive(serde::Deserialize)]

@@ -16,7 +16,7 @@ use clap::builder::PossibleValuesParser;
 use spillgate_sim::judge::failures;
 use spillgate_sim::report::{self, tables::Outcome};
 use spillgate_sim::run::{Job, RunResult, run_jobs};
-use spillgate_sim::scenario::Scenario;
+use spillgate_sim::scenario::{NO_LEASES, Scenario};
 use spillgate_sim::strategy::{self, Registered};
 
 use super::Exit;
@@ -157,12 +157,20 @@ fn plan(args: &SimulateArgs) -> anyhow::Result<Vec<Plan>> {
     let mut problems = Vec::new();
     for file in files(&args.files)? {
         match Scenario::load(&file) {
+            Ok(scenario) if scenario.has_leases() && !keeps_leases(args) => {
+                problems.push(format!("{}: {NO_LEASES}", file.display()));
+            }
             Ok(scenario) => plans.push(plan_one(args, file, scenario)),
             Err(error) => problems.push(error.to_string()),
         }
     }
     ensure!(problems.is_empty(), "{}", problems.join("\n"));
     Ok(plans)
+}
+
+/// Whether `--strategy` is absent, or names a strategy that keeps a concurrency.
+fn keeps_leases(args: &SimulateArgs) -> bool {
+    args.strategy.is_empty() || args.strategy.iter().filter_map(|name| strategy::find(name)).any(Registered::has_leases)
 }
 
 /// The scenario files to run. A directory stands for all scenarios in it, sorted by name.
@@ -189,7 +197,7 @@ fn files(named: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
 fn plan_one(args: &SimulateArgs, file: PathBuf, scenario: Scenario) -> Plan {
     let mut strategies: Vec<&'static Registered> = Vec::new();
     for one in args.strategy.iter().filter_map(|name| strategy::find(name)) {
-        if !strategies.contains(&one) {
+        if !strategies.contains(&one) && (one.has_leases() || !scenario.has_leases()) {
             strategies.push(one);
         }
     }

@@ -1,7 +1,7 @@
 //! Every key of the configuration file, with its type, default and meaning. The parser and the JSON Schema both use
 //! this table.
 
-use spillgate_core::limit::{Accuracy, Algorithm, CAPACITY_MAX, COST_MAX, OnPartition};
+use spillgate_core::limit::{Accuracy, Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, COST_MAX, LEASE_TTL_MAX, OnPartition};
 use spillgate_core::time::Nanos;
 
 use super::kinds::{Key, Kind, duration, key};
@@ -243,9 +243,20 @@ static LIMIT: &[Key] = &[
         Kind::Rate,
         "Tokens per period, like \"100/s\" or \"5 per 15 minutes\". Units: ms, s, m, h, d, w; k, M and G multiply. \
          \"0/s\" grants nothing, \"unlimited\" everything. The period is also the window's length. Windows are aligned \
-         to UTC and counted from the Unix epoch, a Thursday, so a window of 7d starts on a Thursday at 00:00 UTC.",
+         to UTC and counted from the Unix epoch, a Thursday, so a window of 7d starts on a Thursday at 00:00 UTC. \
+         A limit needs a rate or a concurrency.",
+    ),
+    key(
+        "concurrency",
+        Kind::Count { least: 0, most: CONCURRENCY_MAX },
+        "Instead of a rate: how many tokens leases may hold at once. Such a limit has no algorithm, burst or reserve.",
+    ),
+    key(
+        "lease_ttl",
+        duration(Nanos::from_millis(100), LEASE_TTL_MAX),
+        "The default and the longest life of a lease without a renewal.",
     )
-    .required(),
+    .defaults_to("\"60s\""),
     key(
         "burst",
         Kind::Count { least: 1, most: CAPACITY_MAX },
@@ -273,7 +284,8 @@ static LIMIT: &[Key] = &[
     key(
         "confirm_wait",
         duration(Nanos::ZERO, Nanos::from_secs(10)),
-        "How long a response may wait for tokens from other nodes when this node has too few. \"0s\": never.",
+        "How long a response may wait for tokens from other nodes when this node has too few. \"0s\": never. With a \
+         concurrency, the default is 500ms.",
     )
     .defaults_to("\"20ms\""),
     key(
@@ -312,6 +324,7 @@ static LIMIT: &[Key] = &[
 static OVERRIDE: &[Key] = &[
     key("key", Kind::Text, "The key, 1 to 1024 bytes; `*` at its end matches all keys with that prefix.").required(),
     key("rate", Kind::Rate, "Replaces the limit's rate. An override needs a rate, a burst or both."),
+    key("concurrency", Kind::Count { least: 0, most: CONCURRENCY_MAX }, "Replaces the limit's concurrency."),
     key(
         "burst",
         Kind::Count { least: 1, most: CAPACITY_MAX },

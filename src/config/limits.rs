@@ -7,7 +7,9 @@ use spillgate_core::limit::{
     Accuracy, Algorithm, Limit, LimitError, Limits, MAX_OVERSHOOT_DEFAULT, OnPartition, Origin, OverrideSpec, Reserve,
     Rule, RuleSpec,
 };
+use spillgate_core::rate::Rate;
 
+use super::kinds::Kind;
 use super::overrides::{LIMIT_FLAG, Overrides};
 use super::placed::Placed;
 use super::section::Section;
@@ -34,6 +36,16 @@ pub(super) fn read_limits(root: &Section<'_>, overrides: &Overrides) -> Limits {
     }
     Limits::new(limits.into_values()).expect("a map's keys differ, and so do the names")
 }
+
+/// Reports the concurrency limits of a node that shares its limits only through Redis.
+pub(super) fn report_unshared(root: &Section<'_>, limits: &Limits) {
+    for (name, _) in limits.iter().filter(|(_, limit)| limit.rule().is_concurrency()) {
+        root.report(root.place("redis"), &format!("limit {name:?}: {NEEDS_CLUSTER}"));
+    }
+}
+
+/// Why a node with Redis and without a cluster can't have a concurrency limit.
+pub const NEEDS_CLUSTER: &str = "Redis keeps no leases, so each node would grant the whole concurrency; add [cluster]";
 
 /// Reports every section that has the same value of `key` as an earlier one.
 pub(super) fn report_repeated(sections: &[Section<'_>], values: &[Option<Placed<&str>>], key: &str) {
@@ -74,7 +86,14 @@ fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>) -> Option<Limi
 
 fn read_rule(section: &Section<'_>) -> Option<RuleSpec> {
     let algorithm = word(section, "algorithm", Algorithm::ALL, Algorithm::as_str).unwrap_or(Algorithm::TokenBucket);
-    let rate = section.rate("rate");
+    let rate = read_rate(section);
+    if !section.has("rate") && !section.has("concurrency") {
+        let text = format!("rate is missing; it must be {}, or else give a concurrency", Kind::Rate.expected());
+        section.report(section.place("rate"), &text);
+    } else if section.has("concurrency") && section.has("algorithm") {
+        section.report(section.place("algorithm"), "algorithm has no meaning for a concurrency: leave it out");
+    }
+    let lease_ttl = section.duration("lease_ttl");
     let burst = section.count("burst");
     let accuracy = read_accuracy(section);
     let confirm_wait = section.duration("confirm_wait");
@@ -82,7 +101,8 @@ fn read_rule(section: &Section<'_>) -> Option<RuleSpec> {
     let enforce = section.flag("enforce");
     let max_delay = section.duration("max_delay");
     let reserve = read_reserve(section);
-    let mut spec = RuleSpec::new(algorithm, rate?.value);
+    let mut spec = RuleSpec::new(algorithm, rate?);
+    spec.lease_ttl = lease_ttl.map_or(spec.lease_ttl, |t| t.value);
     spec.burst = burst.map(|b| b.value);
     spec.accuracy = accuracy;
     spec.confirm_wait = confirm_wait.map_or(spec.confirm_wait, |t| t.value);
@@ -92,6 +112,16 @@ fn read_rule(section: &Section<'_>) -> Option<RuleSpec> {
     spec.max_delay = max_delay.map(|t| t.value).filter(|_| algorithm == Algorithm::LeakyBucket);
     spec.reserve = reserve;
     Some(spec)
+}
+
+/// Reads `rate` or `concurrency`.
+fn read_rate(section: &Section<'_>) -> Option<Rate> {
+    let (rate, concurrency) = (section.rate("rate"), section.count("concurrency"));
+    if section.has("rate") && section.has("concurrency") {
+        let text = "concurrency and rate exclude each other: make two limits if you need both";
+        section.report(section.place("concurrency"), text);
+    }
+    rate.map(|rate| rate.value).or_else(|| Rate::at_once(concurrency?.value).ok())
 }
 
 const ON_PARTITIONS: [OnPartition; 3] = [OnPartition::Share, OnPartition::Continue, OnPartition::Deny];
@@ -129,7 +159,7 @@ fn read_reserve(section: &Section<'_>) -> Vec<Reserve> {
         if priority == "normal" {
             section.report(part.place, "reserve.normal: requests of priority normal are never held back; name another");
         } else if !super::values::is_name(priority) {
-            let allowed = super::kinds::Kind::Name.expected();
+            let allowed = Kind::Name.expected();
             section.report(part.place, &format!("reserve: priority {priority:?} must be {allowed}"));
         } else {
             reserve.push(Reserve { priority: priority.to_owned(), fraction: part.value });
@@ -139,12 +169,15 @@ fn read_reserve(section: &Section<'_>) -> Vec<Reserve> {
 }
 
 fn read_override(section: &Section<'_>, key: Option<&Placed<&str>>) -> Option<OverrideSpec> {
-    let (rate, burst) = (section.rate("rate"), section.count("burst"));
-    if !section.has("rate") && !section.has("burst") {
-        section.report(section.place("key"), "the override changes nothing: give it a rate, a burst or both");
+    let (rate, burst) = (read_rate(section), section.count("burst"));
+    if !["rate", "burst", "concurrency"].into_iter().any(|key| section.has(key)) {
+        section.report(
+            section.place("key"),
+            "the override changes nothing: give it a rate, a burst or both, or a concurrency",
+        );
     }
     let key = key?.value.to_owned();
-    Some(OverrideSpec { key, rate: rate.map(|r| r.value), burst: burst.map(|b| b.value) })
+    Some(OverrideSpec { key, rate, burst: burst.map(|b| b.value) })
 }
 
 /// Returns the key whose value the core refused.
@@ -154,6 +187,10 @@ const fn key_at_fault(error: &LimitError) -> &'static str {
         LimitError::Burst(_) | LimitError::BurstOfWindow(..) | LimitError::BurstOfFixed(..) => "burst",
         LimitError::DelayOfOther(_) => "max_delay",
         LimitError::MaxOvershoot(_) => "max_overshoot",
+        LimitError::Kind(rate) if rate.concurrency().is_some() => "concurrency",
+        LimitError::Kind(_) => "rate",
+        LimitError::NotForConcurrency(setting, _) => setting,
+        LimitError::LeaseTtl(_) => "lease_ttl",
         LimitError::Reserve(..) => "reserve",
         LimitError::Pattern(_) | LimitError::DuplicatePattern(_) => "key",
     }

@@ -40,6 +40,7 @@ pub use envoy::read_ratelimit_file;
 pub use error::ConfigError;
 pub use limit_flag::{LimitFlagError, parse_limits};
 pub use limit_json::limit_of_json;
+pub use limits::NEEDS_CLUSTER;
 pub use node::{HTTP_LISTEN_DEFAULT, MAX_KEYS_DEFAULT, RESP_LISTEN_DEFAULT, SNAPSHOT_INTERVAL_DEFAULT};
 pub use overrides::Overrides;
 pub use schema::json_schema;
@@ -187,6 +188,9 @@ impl Config {
         let cluster = cluster::read_cluster(&root.table("cluster"), overrides, &mut files);
         let redis = redis::read_redis(&root.table("redis"), &mut files);
         let limits = limits::read_limits(&root, overrides);
+        if redis.is_some() && cluster.is_none() {
+            limits::report_unshared(&root, &limits);
+        }
         let mut gateways = envoy::read_envoy(&root.table("envoy"));
         let limits = envoy::with_limits_of(limits, &gateways.domains);
         let mut dead_patterns = Vec::new();

@@ -90,6 +90,10 @@ fn read_counted(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>)
     path.iter().for_each(|path| note("path", path.value, PathPattern::mistake(path.value)));
     methods.iter().flat_map(|all| &all.value).for_each(|text| note("method", text, RuleLimit::method_mistake(text)));
     let limit = limit?.value.to_owned();
+    if limits.find(&limit).is_some_and(|known| known.rule().is_concurrency()) {
+        let text = format!("limit {limit:?} limits concurrency, but a gateway does not say when a request has ended");
+        section.report(section.place("limit"), &text);
+    }
     if let (Some(cost), Some(known)) = (&cost, limits.find(&limit))
         && can_never_grant(known, cost.value)
     {

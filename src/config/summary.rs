@@ -130,6 +130,7 @@ impl fmt::Display for LimitLine<'_> {
         let spec = rule.spec();
         write!(f, "{} {}", spec.algorithm.as_str(), spec.rate)?;
         match spec.algorithm.windowed() {
+            true if rule.is_concurrency() => write!(f, ", leases last {}", spec.lease_ttl)?,
             false => write!(f, ", burst {}", rule.capacity())?,
             true if spec.algorithm == Algorithm::ExpiringCounter => {}
             true if DAY.0.is_multiple_of(spec.rate.period().0) => f.write_str(", windows aligned to UTC")?,

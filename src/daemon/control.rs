@@ -23,6 +23,7 @@ use crate::api::{
 };
 use crate::cluster::{Cluster, MemberState, Validity};
 use crate::config::{Config, CredentialFiles};
+use crate::config::{NEEDS_CLUSTER, limit_of_json};
 use crate::driver::Driver;
 use crate::gateways::{Gateways, UnknownAddresses};
 use crate::redis::{Central, Mode};
@@ -231,6 +232,7 @@ impl Control for DaemonControl {
         self.metrics.render(&Sample {
             durations: self.driver.durations(),
             tallies: self.driver.node().tallies(),
+            leases: self.driver.node().lease_tallies(self.driver.now()),
             peers: self.driver.peers(),
             evictions: self.driver.node().evictions(),
             bytes: (self.traffic.sent.load(Relaxed), self.traffic.received.load(Relaxed)),
@@ -322,6 +324,10 @@ impl Control for DaemonControl {
     }
 
     fn set_limit(&self, name: &str, limit: &Map<String, Value>, by: Option<&str>) -> Result<bool, String> {
+        let is_concurrency = || limit_of_json(name, limit).is_ok_and(|limit| limit.rule().is_concurrency());
+        if self.central.is_some() && self.cluster.is_none() && is_concurrency() {
+            return Err(format!("limit {name:?}: {NEEDS_CLUSTER}"));
+        }
         self.limits.set(name, limit, by).map_err(|refused| refused.to_string())
     }
 

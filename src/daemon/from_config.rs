@@ -12,6 +12,7 @@ use anyhow::Context as _;
 use ring::digest;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use spillgate_core::gossip::Pace;
+use spillgate_core::lease::{ENDED_MAX, LEASES_MAX};
 use spillgate_core::node::NodeConfig;
 use spillgate_core::view::ReplicaId;
 
@@ -110,7 +111,7 @@ pub(super) fn open_snapshots(
     let identity = Identity::new(&config.node.id, cluster, incarnation, hash_key);
     let directory = config.node.data_dir.as_deref().unwrap_or(Path::new("."));
     Snapshots {
-        file: Arc::new(SnapshotFile::new(directory, identity, config.node.max_keys)),
+        file: Arc::new(SnapshotFile::new(directory, identity, config.node.max_keys + LEASES_MAX + ENDED_MAX)),
         driver: driver.clone(),
         keyring,
         every: config.node.snapshot_interval.into(),

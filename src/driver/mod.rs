@@ -3,11 +3,13 @@
 
 mod clock;
 mod durations;
+mod leases;
 #[cfg(test)]
 mod tests;
 mod wait;
 
 use std::collections::HashMap;
+use std::hash::RandomState;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -85,6 +87,8 @@ struct Shared {
     store: OnceLock<Arc<dyn CentralStore>>,
     transport: OnceLock<Transport>,
     tickets: AtomicU64,
+    /// The key from which the ids of leases are derived.
+    lease_key: RandomState,
     /// The callers that wait for requests which the node keeps, by ticket.
     waiting: Mutex<HashMap<u64, oneshot::Sender<Vec<Decision>>>>,
 }
@@ -100,6 +104,12 @@ impl Outbox for &Shared {
         if let Some(waiting) = self.waiting.lock().remove(&ticket) {
             // the caller may have disconnected
             let _ = waiting.send(decisions);
+        }
+    }
+
+    fn booked(&mut self, limit: LimitRef<'_>, key: &str) {
+        if let Some(store) = self.store.get().filter(|store| store.is_active()) {
+            store.note_refund(limit, key);
         }
     }
 }
@@ -119,6 +129,7 @@ impl Driver {
             store: OnceLock::new(),
             transport: OnceLock::new(),
             tickets: AtomicU64::new(1),
+            lease_key: RandomState::new(),
             waiting: Mutex::default(),
         }))
     }

@@ -95,6 +95,8 @@ impl Scripts {
                 Algorithm::FixedWindow => &self.fixed_window,
                 Algorithm::SlidingWindow => &self.sliding_window,
                 Algorithm::ExpiringCounter => &self.expiring_counter,
+                // never asked: the nodes keep leases themselves
+                Algorithm::Concurrency => &self.several,
             },
             _ => &self.several,
         }

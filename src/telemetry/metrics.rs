@@ -14,6 +14,7 @@ use metrics::{
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use metrics_process::Collector;
 use spillgate_core::decision::Reason;
+use spillgate_core::lease::LeaseTally;
 use spillgate_core::node::Tally;
 use spillgate_core::view::{PeerState, PeerView};
 
@@ -33,6 +34,8 @@ pub struct Sample<'a> {
     /// For each limit: its name, its counts, and the most tokens that the cluster may grant beyond it. The last is NaN
     /// if the limit is not configured.
     pub tallies: Vec<(String, Tally, f64)>,
+    /// The leases of each limit.
+    pub leases: Vec<(String, LeaseTally)>,
     /// The peers.
     pub peers: Vec<PeerView>,
     /// Keys evicted although some of their tokens were used.
@@ -108,6 +111,7 @@ impl Metrics {
         let now = PrometheusBuilder::new().build_recorder();
         with_local_recorder(&now, || {
             limits(sample);
+            leases(sample);
             gossip(sample);
             deciding(sample);
             snapshots(sample);
@@ -181,6 +185,18 @@ fn limits(sample: &Sample<'_>) {
             "Limits that this node and a peer have but do not enforce together"
         );
         gauge!("spillgate_limits_differing").set(differing as f64);
+    }
+}
+
+fn leases(sample: &Sample<'_>) {
+    describe_gauge!("spillgate_leases", "Leases that are held in the whole cluster");
+    describe_counter!(
+        "spillgate_leases_expired_total",
+        "Leases that were neither released, settled nor renewed in time; one node counts each"
+    );
+    for (limit, tally) in &sample.leases {
+        gauge!("spillgate_leases", "limit" => limit.clone()).set(tally.held as f64);
+        counter!("spillgate_leases_expired_total", "limit" => limit.clone()).absolute(tally.expired);
     }
 }
 

@@ -17,11 +17,12 @@ import core
 import customers
 import gateways
 import gossip
+import leases
 import nodes
 import page
 from host import Setup, machine, run
 
-PARTS = {part.__name__: part.measure for part in (checks, core, gateways, gossip, customers, nodes)}
+PARTS = {part.__name__: part.measure for part in (checks, core, gateways, gossip, leases, customers, nodes)}
 PAGE = page.ROOT / "docs/benchmarks.md"
 PROFILE = os.environ.get("SPILLGATE_BENCH_PROFILE", "dist")
 

@@ -2,6 +2,8 @@
 //!
 //! `load TARGET CONNECTIONS PIPELINE SECONDS PATH BODY...` sends the bodies in turn with POST, PIPELINE of them at once
 //! on each connection. It prints how many requests were answered with 200 and how many were not.
+//!
+//! If a response has a lease, the connection releases that next. Only the release counts then.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -20,6 +22,7 @@ struct Tally {
 
 struct Job {
     requests: Vec<String>,
+    takes_leases: bool,
     pipeline: usize,
     until: Instant,
 }
@@ -35,6 +38,12 @@ fn answer(bytes: &[u8]) -> Option<(usize, bool)> {
     (bytes.len() >= whole).then(|| (whole, text.starts_with("HTTP/1.1 200")))
 }
 
+/// The request that releases the lease in a response, if it has just been granted.
+fn release(answer: &[u8]) -> Option<String> {
+    let (_, rest) = std::str::from_utf8(answer).ok()?.split_once(r#","lease":""#)?;
+    Some(format!("DELETE /v1/leases/{} HTTP/1.1\r\nhost: x\r\n\r\n", rest.split_once('"')?.0))
+}
+
 async fn run<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, job: &Job, start: usize) -> std::io::Result<Tally> {
     let mut tally = Tally::default();
     let mut next = start;
@@ -42,12 +51,12 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, job: &Job, start:
     let mut filled = 0;
     let mut out = String::new();
     while Instant::now() < job.until {
-        out.clear();
         for _ in 0..job.pipeline {
             out.push_str(&job.requests[next % job.requests.len()]);
             next += 1;
         }
         stream.write_all(out.as_bytes()).await?;
+        out.clear();
         let mut pending = job.pipeline;
         while pending > 0 {
             let n = stream.read(&mut input[filled..]).await?;
@@ -57,9 +66,19 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, job: &Job, start:
             filled += n;
             let mut at = 0;
             while let Some((length, good)) = answer(&input[at..filled]) {
+                let answer = &input[at..at + length];
                 at += length;
-                *(if good { &mut tally.good } else { &mut tally.bad }) += 1;
+                if let Some(release) = job.takes_leases.then(|| release(answer)).flatten() {
+                    out.push_str(&release);
+                    continue;
+                }
+                // a refused lease has status 200, too
+                let is_good = good && (!job.takes_leases || answer.windows(10).any(|text| text == b"\"released\""));
+                *(if is_good { &mut tally.good } else { &mut tally.bad }) += 1;
                 pending -= 1;
+            }
+            if !out.is_empty() {
+                stream.write_all(std::mem::take(&mut out).as_bytes()).await?;
             }
             input.copy_within(at..filled, 0);
             filled -= at;
@@ -85,7 +104,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         requests.push(request);
     }
     let until = Instant::now() + Duration::from_secs_f64(seconds.parse()?);
-    let job: &'static Job = Box::leak(Box::new(Job { requests, pipeline: pipeline.parse()?, until }));
+    let job: &'static Job =
+        Box::leak(Box::new(Job { requests, takes_leases: path == "/v1/leases", pipeline: pipeline.parse()?, until }));
     let mut running = JoinSet::new();
     for i in 0..connections.parse::<usize>()? {
         let target = target.clone();

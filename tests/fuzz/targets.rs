@@ -293,12 +293,14 @@ pub fn plain(bytes: &[u8]) -> String {
     of.take(3).chain([rest.to_owned()]).collect::<Vec<_>>().join(" ")
 }
 
-/// The path and the body of every request up to the end of the bytes. All of them must be POST requests.
+/// The path and the body of every request up to the end of the bytes. All of them must be POST requests, or
+/// release a lease.
 async fn as_hyper_reads(bytes: &[u8]) -> Vec<(String, Vec<u8>)> {
     let (mut client, stream) = tokio::io::duplex(64 << 10);
     let read = RefCell::new(Vec::new());
     let answer = hyper::service::service_fn(async |request: Request<hyper::body::Incoming>| {
-        assert_eq!(request.method(), "POST");
+        let is_release = request.method() == "DELETE" && request.uri().path().starts_with("/v1/leases/");
+        assert!(request.method() == "POST" || is_release);
         let path = request.uri().to_string();
         let body = axum::body::to_bytes(Body::new(request.into_body()), 64 << 10).await.expect("all of it came");
         read.borrow_mut().push((path, body.to_vec()));

@@ -82,6 +82,12 @@ async fn a_browser_shows_a_cluster_under_load_in_which_a_node_dies() {
     assert_eq!(browser.evaluate("document.images.length").await, 0);
     assert_ne!(browser.evaluate("document.title").await, "broken");
 
+    // so is the holder of a lease at another node
+    let lease = json!({"limit": "idle", "key": "acme", "holder": HOSTILE, "wait_ms": 10_000});
+    assert_eq!(daemons[1].post("/v1/leases", lease).await.unwrap()["allowed"], true);
+    wait(&mut browser, "document.querySelectorAll('#holder-list tr').length === 1").await;
+    assert_eq!(text(&mut browser, "#holder-list td:nth-child(3)").await, HOSTILE);
+
     daemons[2].kill().await;
     wait(&mut browser, "document.querySelector('#alerts').textContent.startsWith('1 of 3 nodes silent: c')").await;
     assert_eq!(text(&mut browser, "#node-list tr:first-child td:first-child").await, "c");

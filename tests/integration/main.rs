@@ -33,6 +33,7 @@ mod history;
 mod hostile;
 mod http;
 mod joining;
+mod leases;
 mod leaving;
 mod limits;
 mod listeners;

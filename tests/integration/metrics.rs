@@ -142,13 +142,15 @@ async fn every_documented_metric_is_there_and_none_grows_with_keys() {
     })
     .await;
     let scraped = Scraped::of(&daemons[0]).await;
-    let documented: [(&str, &str, &[&str]); 21] = [
+    let documented: [(&str, &str, &[&str]); 23] = [
         ("checks_total", "counter", &["limit", "outcome"]),
         ("check_duration_seconds", "histogram", &["le"]),
         ("unconfirmed_denials_total", "counter", &["limit"]),
         ("overshoot_tokens", "gauge", &["limit"]),
         ("overshoot_bound_tokens", "gauge", &["limit"]),
         ("keys", "gauge", &["limit"]),
+        ("leases", "gauge", &["limit"]),
+        ("leases_expired_total", "counter", &["limit"]),
         ("evictions_total", "counter", &[]),
         ("limits_differing", "gauge", &[]),
         ("gossip_frames_total", "counter", &["direction", "peer"]),

@@ -28,11 +28,13 @@ async fn requests_made_from_the_description_are_answered_as_it_says() {
     until("it is ready", async || daemon.ready().await).await;
     let mut description = daemon.get("/openapi.json").await;
     // uses existing names, because nearly all requests would end with 404 otherwise
-    for body in ["Check", "Refund", "Reset"] {
+    for body in ["Check", "Refund", "Reset", "LeaseRequest"] {
         description["components"]["schemas"][body]["properties"]["limit"]["anyOf"][0] = json!({ "const": "api" });
     }
     // requests for an empty bucket would wait that long
-    description["components"]["schemas"]["Check"]["properties"]["wait_ms"]["maximum"] = json!(10);
+    for body in ["Check", "LeaseRequest"] {
+        description["components"]["schemas"][body]["properties"]["wait_ms"]["maximum"] = json!(10);
+    }
     for (path, place, names) in [
         ("/v1/allow/{rule}", 0, ["web", "wep"]),
         ("/v1/keys/{limit}/{key}", 0, ["api", "apii"]),

@@ -152,6 +152,19 @@ tests:
           - exp_labels: { severity: warning, job: spillgate, instance: a }
             exp_annotations: { summary: a forgets keys that are in use }
 
+  - name: leases expire again and again, or did once
+    interval: 1m
+    input_series:
+      - { series: 'spillgate_leases_expired_total{job="spillgate", instance="a", limit="jobs"}', values: 0+1x30 }
+      - { series: 'spillgate_leases_expired_total{job="spillgate", instance="a", limit="tokens"}', values: 0 40x30 }
+    alert_rule_test:
+      - { alertname: SpillgateLeasesExpire, eval_time: 14m }
+      - alertname: SpillgateLeasesExpire
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: spillgate, limit: jobs }
+            exp_annotations: { summary: "leases of jobs keep expiring: their holders die, or neither renew nor release them" }
+
   - name: one clock is slow
     interval: 1m
     input_series:

@@ -121,6 +121,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} forgets keys that are in use"
 
+      - alert: SpillgateLeasesExpire
+        expr: sum by (job, limit) (increase(spillgate_leases_expired_total[5m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "leases of {{ $labels.limit }} keep expiring: their holders die, or neither renew nor release them"
+
       - alert: SpillgateClockOffset
         expr: abs(spillgate_clock_offset_seconds) > 1
         for: 10m

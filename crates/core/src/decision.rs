@@ -61,6 +61,11 @@ pub enum CheckError {
     /// The cost is out of range.
     #[error("cost {0} must be from 0 to {COST_MAX}")]
     Cost(u64),
+    /// The limit has a concurrency, so only a lease can take its tokens.
+    #[error(
+        "limit {0:?} limits concurrency: its tokens can only be taken with a lease, and given back by releasing it"
+    )]
+    NeedsLease(String),
     /// The limit has reserves, but none for this priority.
     #[error("limit {limit:?} has no priority {priority:?}; it has: normal{known}")]
     Priority {
@@ -71,6 +76,13 @@ pub enum CheckError {
         /// The limit's priorities, each after a comma.
         known: String,
     },
+}
+
+impl Rule {
+    /// Refuses to take or to give back `cost` tokens of a concurrency limit.
+    pub(crate) fn refuse_without_lease(&self, cost: u64) -> Result<(), CheckError> {
+        if self.is_concurrency() && cost > 0 { Err(CheckError::NeedsLease(self.limit().to_owned())) } else { Ok(()) }
+    }
 }
 
 /// Why a request was refused.
@@ -113,7 +125,7 @@ pub struct Decision {
     pub cost: u64,
     /// The capacity of the limit, in tokens.
     pub capacity: u64,
-    /// The time in which the whole capacity comes back.
+    /// The time in which the whole capacity comes back. Zero for a concurrency limit, and only for that.
     pub window: Nanos,
     /// Whole tokens left after this decision.
     pub remaining: u64,

@@ -5,6 +5,12 @@
 pub struct KeyId(pub u128);
 
 impl KeyId {
+    /// The id of the key under a concurrency limit. It is in the same shard, but a check never finds its entry.
+    #[must_use]
+    pub const fn of_slots(self) -> Self {
+        Self(self.0 ^ u64::MAX as u128)
+    }
+
     /// The bytes that peers receive.
     pub const fn to_bytes(self) -> [u8; 16] {
         self.0.to_le_bytes()

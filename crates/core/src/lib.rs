@@ -11,6 +11,8 @@
 //!
 //! **A recount makes all slices anew from the counts**, whenever the members change ([`membership`]). So no token has
 //! to be handed over, and none can be lost. `docs/accuracy.md` has the proof.
+//!
+//! **A [`lease`] is a grant that the cluster remembers.** Leases limit concurrent work, and settle estimates afterwards.
 #![forbid(unsafe_code)]
 
 pub mod algorithm;
@@ -19,6 +21,7 @@ pub mod counts;
 pub mod decision;
 pub mod gossip;
 pub mod key;
+pub mod lease;
 pub mod limit;
 mod link;
 pub mod membership;

@@ -15,7 +15,7 @@ const LOOK_AGAIN: (Nanos, Nanos) = (Nanos::from_millis(20), Nanos::from_millis(2
 
 /// A [`Check`] that owns its strings.
 #[derive(Clone, Debug)]
-struct Owned {
+pub(crate) struct Owned {
     /// The request's own rule, or else the name of a configured limit.
     limit: Result<Arc<Rule>, Box<str>>,
     key: Box<str>,
@@ -24,7 +24,19 @@ struct Owned {
 }
 
 impl Owned {
-    fn as_check(&self) -> Check<'_> {
+    pub fn new(check: &Check<'_>) -> Self {
+        Self {
+            limit: match check.limit {
+                LimitRef::Inline(rule) => Ok(Arc::clone(rule)),
+                LimitRef::Named(name) => Err(name.into()),
+            },
+            key: check.key.into(),
+            cost: check.cost,
+            priority: check.priority.into(),
+        }
+    }
+
+    pub fn as_check(&self) -> Check<'_> {
         let limit = match &self.limit {
             Ok(rule) => LimitRef::Inline(rule),
             Err(name) => LimitRef::Named(name),
@@ -52,16 +64,7 @@ impl Request {
     /// A request that was refused just now.
     #[must_use]
     pub fn new(checks: &[Check<'_>], keys: Vec<KeyId>, refused: Vec<Decision>, start: Instant, wait: Nanos) -> Self {
-        let own = |check: &Check<'_>| Owned {
-            limit: match check.limit {
-                LimitRef::Inline(rule) => Ok(Arc::clone(rule)),
-                LimitRef::Named(name) => Err(name.into()),
-            },
-            key: check.key.into(),
-            cost: check.cost,
-            priority: check.priority.into(),
-        };
-        Self { checks: checks.iter().map(own).collect(), keys, refused, start, wait, tried: start }
+        Self { checks: checks.iter().map(Owned::new).collect(), keys, refused, start, wait, tried: start }
     }
 
     /// The request's checks.

@@ -48,6 +48,14 @@ pub static ALL: &[Registered] = &[
     Registered { name: "strict", decided_by: DecidedBy::Spillgate },
 ];
 
+impl Registered {
+    /// Whether it can keep a concurrency limit.
+    #[must_use]
+    pub fn has_leases(&self) -> bool {
+        matches!(self.name, "bounded" | "strict")
+    }
+}
+
 /// The strategy with this name.
 #[must_use]
 pub fn find(name: &str) -> Option<&'static Registered> {
@@ -85,4 +93,5 @@ pub const MEASURES: &[&str] = &[
     "unreachable",
     "unanswered",
     "forgotten",
+    "holders_max",
 ];

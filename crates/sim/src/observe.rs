@@ -214,6 +214,13 @@ pub enum Observation<'a> {
     /// A probe was answered. Probes are requests of cost 1 that belong to no workload. After the workload and
     /// [`Scenario::settle`] they test whether each node grants tokens again.
     Probed(&'a Decided),
+    /// The client of an allowed request has ended its work, and holds its lease no more.
+    Ended {
+        /// When it ended.
+        at: Nanos,
+        /// The request.
+        request: &'a Request,
+    },
     /// A message was sent.
     Sent {
         /// When it was sent.

@@ -9,9 +9,11 @@ use spillgate_sim::scenario::Scenario;
 use spillgate_sim::strategy;
 
 /// Scenarios that take a fraction of a second each.
-const QUICK: [&str; 10] = [
+const QUICK: [&str; 12] = [
     "crash-restart",
     "expiring-counter",
+    "jobs",
+    "jobs-faults",
     "monthly-quota",
     "one-node",
     "one-way-link",

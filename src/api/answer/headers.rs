@@ -71,14 +71,21 @@ pub(super) fn describe(
 /// Writes a limit's parameters for [`POLICY`].
 pub fn policy(decision: &Decision, text: &mut Vec<u8>) {
     numbered(b";q=", decision.capacity, text);
-    numbered(b";w=", decision.window.as_secs_ceil(), text);
+    match decision.window {
+        Nanos::ZERO => text.extend_from_slice(br#";qu="concurrent-requests""#),
+        window => numbered(b";w=", window.as_secs_ceil(), text),
+    }
 }
 
 /// Writes a limit's parameters for [`LIMIT`]: the available tokens, and the number of seconds in which there are no
-/// more than these. Drafts 10 and 11 call them `r` and `t`.
+/// more than these. Drafts 10 and 11 call them `r` and `t`. A concurrency limit has no such time.
 pub fn left(answer: Answer<'_>, windowed: bool, text: &mut Vec<u8>) {
-    let (available, window) = (answer.decision.remaining, effective_window(answer, windowed));
+    let available = answer.decision.remaining;
     numbered(b";a=", available, text);
+    if answer.decision.window == Nanos::ZERO {
+        return numbered(b";r=", available, text);
+    }
+    let window = effective_window(answer, windowed);
     numbered(b";w=", window, text);
     numbered(b";r=", available, text);
     numbered(b";t=", window, text);

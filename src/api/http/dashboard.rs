@@ -19,12 +19,13 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// The name, type and content of each file.
-const FILES: [(&str, &str, &str); 11] = [
+const FILES: [(&str, &str, &str); 12] = [
     ("api.js", SCRIPT, include_str!("dashboard/api.js")),
     ("chart.js", SCRIPT, include_str!("dashboard/chart.js")),
     ("format.js", SCRIPT, include_str!("dashboard/format.js")),
     ("icon.svg", "image/svg+xml", include_str!("dashboard/icon.svg")),
     ("keys.js", SCRIPT, include_str!("dashboard/keys.js")),
+    ("leases.js", SCRIPT, include_str!("dashboard/leases.js")),
     ("limits.js", SCRIPT, include_str!("dashboard/limits.js")),
     ("main.js", SCRIPT, include_str!("dashboard/main.js")),
     ("nodes.js", SCRIPT, include_str!("dashboard/nodes.js")),

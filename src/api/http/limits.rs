@@ -78,10 +78,10 @@ fn read(name: &str, body: &[u8]) -> Result<Map<String, Value>, Problem> {
             ("name", given) if given == name => {}
             ("name", given) => return Err(invalid(format!("name {given} must be {name:?}, as in the path"))),
             (member, _) if READ_ONLY.contains(&member) => {}
-            ("confirm_wait_ms" | "max_delay_ms", Value::Number(ms)) => {
+            ("confirm_wait_ms" | "max_delay_ms" | "lease_ttl_ms", Value::Number(ms)) => {
                 limit.insert(member.trim_end_matches("_ms").to_owned(), format!("{ms}ms").into());
             }
-            ("confirm_wait_ms" | "max_delay_ms", Value::Null) => {}
+            ("confirm_wait_ms" | "max_delay_ms" | "lease_ttl_ms", Value::Null) => {}
             ("override" | "overrides", Value::Array(overrides)) if overrides.iter().all(Value::is_object) => {
                 limit.insert("override".to_owned(), overrides.into_iter().map(without_read_only).collect());
             }
@@ -92,12 +92,25 @@ fn read(name: &str, body: &[u8]) -> Result<Map<String, Value>, Problem> {
             (_, value) => _ = limit.insert(member, value),
         }
     }
+    drop_implied(&mut limit);
     Ok(limit)
+}
+
+/// Removes what `GET /v1/limits` derives from a concurrency.
+fn drop_implied(members: &mut Map<String, Value>) {
+    let has_concurrency = members.get("concurrency").is_some_and(|concurrency| !concurrency.is_null());
+    members.retain(|member, value| match member.as_str() {
+        "algorithm" => !has_concurrency || *value != "concurrency",
+        "rate" => !has_concurrency || !value.as_str().is_some_and(|rate| rate.ends_with("at once")),
+        "concurrency" => has_concurrency,
+        _ => true,
+    });
 }
 
 fn without_read_only(mut one: Value) -> Value {
     if let Some(members) = one.as_object_mut() {
         members.retain(|member, _| !READ_ONLY.contains(&member.as_str()));
+        drop_implied(members);
     }
     one
 }
@@ -164,6 +177,13 @@ mod tests {
             [[limit.override]]
             key = "none"
             rate = "0/s"
+            [[limit]]
+            name = "jobs"
+            concurrency = 4
+            lease_ttl = "5s"
+            [[limit.override]]
+            key = "none"
+            concurrency = 0
             [[limit]]
             name = "blocked"
             rate = "0/s"

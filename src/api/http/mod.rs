@@ -7,6 +7,7 @@ mod connection;
 mod dashboard;
 mod guard;
 mod history;
+mod leases;
 mod limits;
 mod openapi;
 mod parameters;
@@ -21,7 +22,7 @@ use axum::http::header::{CONNECTION, CONTENT_TYPE, ORIGIN};
 use axum::http::{HeaderValue, Method, Request, Response, Uri, Version};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::IntoResponse;
-use axum::routing::{get, post, put};
+use axum::routing::{delete, get, post, put};
 use axum::{BoxError, Extension, Router};
 use bytes::Bytes;
 use http_body_util::{Either, Full};
@@ -154,6 +155,10 @@ fn router(api: Arc<Api>) -> Router {
         .route("/v1/count", post(count))
         .route("/v1/refund", post(refund))
         .route("/v1/reset", post(reset))
+        .route("/v1/leases", post(leases::post))
+        .route("/v1/leases/{lease}", delete(leases::release))
+        .route("/v1/leases/{lease}/renew", post(leases::renew))
+        .route("/v1/leases/{lease}/settle", post(leases::settle))
         .route("/v1/reload", post(reload))
         .route("/v1/drain", post(drain).delete(end_drain))
         .route("/v1/limits/{name}", put(set_limit).delete(delete_limit))
@@ -165,6 +170,7 @@ fn router(api: Arc<Api>) -> Router {
         .merge(control)
         .route("/v1/limits", get(every_limit))
         .route("/v1/keys/{limit}/{*key}", get(key))
+        .route("/v1/leases", get(every_lease))
         .route("/v1/top", get(top))
         .route("/v1/cluster", get(status::cluster))
         .route("/v1/history", get(status::history))
@@ -293,6 +299,10 @@ async fn key(State(api): Shared, path: PathResult<(String, String)>) -> Answered
     let limits = api.driver.limits();
     let known = limits.find(&limit).ok_or_else(|| Problem::unknown_limit(&limit, &limits))?;
     Ok(answer::json(&view::unknown_key(&limit, &key, known.rule_for(&key))))
+}
+
+async fn every_lease(State(api): Shared, uri: Uri) -> Answered {
+    run_blocking(move || leases::list(&api, &uri)).await?
 }
 
 async fn top(State(api): Shared, uri: Uri) -> Answered {

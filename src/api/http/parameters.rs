@@ -68,8 +68,11 @@ struct TopQuery {
     n: Option<String>,
 }
 
-/// Parses a whole number from 1 to `max`.
-fn number(n: &str, max: usize) -> Result<usize, Problem> {
+/// Parses the parameter `n`, a whole number from 1 to `max`.
+///
+/// # Errors
+/// A [`Problem`] that says what is valid.
+pub fn number(n: &str, max: usize) -> Result<usize, Problem> {
     let within = n.parse().ok().filter(|n| (1..=max).contains(n));
     let detail = || format!("n={:?} must be a whole number from 1 to {max}", shorten(n));
     within.ok_or_else(|| Problem::new(Kind::InvalidValue, detail()))

@@ -38,6 +38,7 @@ pub struct LimitJson<'a> {
     burst: Option<u64>,
     capacity: u64,
     window_ms: u64,
+    concurrency: Option<u64>,
     accuracy: &'static str,
     /// Only for `bounded`: a fraction of the capacity.
     max_overshoot: Option<f64>,
@@ -45,6 +46,7 @@ pub struct LimitJson<'a> {
     on_partition: &'static str,
     enforce: bool,
     max_delay_ms: Option<u64>,
+    lease_ttl_ms: u64,
     reserve: BTreeMap<&'a str, f64>,
     overrides: Vec<OverrideJson>,
     /// `api` if the limit was set through the API, else `file`.
@@ -61,11 +63,16 @@ struct OverrideJson {
     burst: Option<u64>,
     capacity: u64,
     window_ms: u64,
+    concurrency: Option<u64>,
 }
 
 /// All limits. `changes` has those that were set through the API.
 pub fn limits<'a>(limits: &'a Limits, changes: &'a BTreeMap<String, ChangeView>) -> LimitsJson<'a> {
     LimitsJson { limits: limits.iter().map(|(name, l)| limit(name, l, changes.get(name))).collect() }
+}
+
+fn window_ms(rule: &Rule) -> u64 {
+    if rule.is_concurrency() { 0 } else { rule.window().as_millis_ceil() }
 }
 
 fn burst(rule: &Rule) -> Option<u64> {
@@ -81,7 +88,8 @@ pub fn limit<'a>(name: &'a str, limit: &'a Limit, change: Option<&'a ChangeView>
         rate: rule.rate().to_string(),
         burst: burst(rule),
         capacity: rule.capacity(),
-        window_ms: rule.window().as_millis_ceil(),
+        window_ms: window_ms(rule),
+        concurrency: rule.rate().concurrency(),
     });
     LimitJson {
         name,
@@ -89,7 +97,8 @@ pub fn limit<'a>(name: &'a str, limit: &'a Limit, change: Option<&'a ChangeView>
         rate: spec.rate.to_string(),
         burst: burst(rule),
         capacity: rule.capacity(),
-        window_ms: rule.window().as_millis_ceil(),
+        window_ms: window_ms(rule),
+        concurrency: rule.rate().concurrency(),
         accuracy: spec.accuracy.as_str(),
         max_overshoot: match spec.accuracy {
             Accuracy::Bounded { max_overshoot } => Some(max_overshoot),
@@ -99,6 +108,7 @@ pub fn limit<'a>(name: &'a str, limit: &'a Limit, change: Option<&'a ChangeView>
         on_partition: spec.on_partition.as_str(),
         enforce: spec.enforce,
         max_delay_ms: spec.max_delay.map(Nanos::as_millis_ceil),
+        lease_ttl_ms: spec.lease_ttl.as_millis_ceil(),
         reserve: spec.reserve.iter().map(|r| (r.priority.as_str(), r.fraction)).collect(),
         overrides: overrides.collect(),
         source: if change.is_some() { "api" } else { "file" },
@@ -274,8 +284,8 @@ mod tests {
         let expected = json!({
             "name": "api", "algorithm": "token-bucket", "rate": "100/s", "burst": 200, "capacity": 200,
             "window_ms": 2000, "accuracy": "bounded", "max_overshoot": 0.05, "confirm_wait_ms": 20.0,
-            "on_partition": "share", "enforce": true, "max_delay_ms": null, "reserve": {"low": 0.2},
-            "overrides": [{"key": "premium-*", "rate": "1000/s", "burst": 1000, "capacity": 1000, "window_ms": 1000}],
+            "on_partition": "share", "enforce": true, "max_delay_ms": null, "lease_ttl_ms": 60_000, "concurrency": null, "reserve": {"low": 0.2},
+            "overrides": [{"key": "premium-*", "rate": "1000/s", "burst": 1000, "capacity": 1000, "window_ms": 1000, "concurrency": null}],
             "source": "file", "changed_at": null, "changed_by": null,
         });
         assert_eq!(json["limits"][0], expected);

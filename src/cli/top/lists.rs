@@ -18,11 +18,17 @@ pub(super) enum Kind {
     Busiest,
     Denied,
     Members,
+    Leases,
 }
 
 impl Kind {
     /// All lists, in the order in which Tab visits them.
-    pub(super) const ALL: [Self; 4] = [Self::Limits, Self::Busiest, Self::Denied, Self::Members];
+    pub(super) const ALL: [Self; 5] = [Self::Limits, Self::Busiest, Self::Denied, Self::Members, Self::Leases];
+
+    /// How many of them are shown. The last is only shown while leases are held.
+    pub(super) fn shown(seen: &NodeState) -> usize {
+        Self::ALL.len() - usize::from(items(&seen.leases).next().is_none())
+    }
 
     const fn title(self) -> &'static str {
         match self {
@@ -30,6 +36,7 @@ impl Kind {
             Self::Busiest => "Busiest keys",
             Self::Denied => "Most denied keys",
             Self::Members => "Nodes",
+            Self::Leases => "Leases, the oldest first",
         }
     }
 
@@ -46,6 +53,18 @@ impl Kind {
             Self::Members => {
                 vec![text("NODE", 12), text("STATE", 7), number("TRIP", 7), granted, denied, text("ADDRESS", 21)]
             }
+            Self::Leases => {
+                let [held, expires] = ["HELD", "EXPIRES"].map(|name| number(name, 8));
+                vec![
+                    text("HOLDER", 12),
+                    text("KEY", 16),
+                    held,
+                    text("LIMIT", 12),
+                    number("TOKENS", 7),
+                    expires,
+                    text("NODE", 8),
+                ]
+            }
         }
     }
 
@@ -55,6 +74,7 @@ impl Kind {
             Self::Busiest => items(&seen.busy).map(busy_row).collect(),
             Self::Denied => denied(&seen.denied).map(|key| cells(key, ["key", "denied", "granted", "limit"])).collect(),
             Self::Members => items(&seen.cluster["members"]).map(|member| member_row(member, seen)).collect(),
+            Self::Leases => items(&seen.leases).map(lease_row).collect(),
         }
     }
 
@@ -63,6 +83,7 @@ impl Kind {
         let key = match self {
             Self::Busiest => items(&seen.busy).nth(row)?,
             Self::Denied => denied(&seen.denied).nth(row)?,
+            Self::Leases => items(&seen.leases).nth(row)?,
             Self::Limits | Self::Members => return None,
         };
         // the node can't look up the end of a key
@@ -158,6 +179,13 @@ fn busy_row(key: &Value) -> Vec<String> {
     row
 }
 
+fn lease_row(lease: &Value) -> Vec<String> {
+    let cell = |member: &str| {
+        if member.ends_with("_ms") { format_millis(&lease[member]) } else { format_value(&lease[member]) }
+    };
+    ["holder", "key", "age_ms", "limit", "cost", "expires_in_ms", "node"].map(cell).to_vec()
+}
+
 /// The sum of the rates in the last intervals.
 fn latest(rates: &Value, intervals: usize) -> f64 {
     let rates: Vec<f64> = items(rates).filter_map(Value::as_f64).collect();
@@ -182,7 +210,9 @@ fn limit_row(limit: &Value, seen: &NodeState) -> Vec<String> {
     let recent = items(&seen.history["limits"]).find(|recent| recent["name"] == limit["name"]).unwrap_or(&Value::Null);
     let rates = &recent["cluster"];
     // a slow limit has no requests in most intervals, so the last minute counts
-    let is_rare = format_value(&limit["rate"]).parse().is_ok_and(|rate: Rate| rate.per_second() < 1.0);
+    let is_rare = format_value(&limit["rate"])
+        .parse()
+        .is_ok_and(|rate: Rate| rate.concurrency().is_none() && rate.per_second() < 1.0);
     let interval_ms = seen.history["interval_ms"].as_f64().unwrap_or(1000.0);
     let last = |rates: &Value| match is_rare {
         true => latest(rates, (60_000.0 / interval_ms) as usize) * interval_ms / 1000.0,

@@ -63,6 +63,7 @@ impl Screen {
             let moved = key.and_then(|key| (0..rows).find(|row| kind.key(&seen, *row).as_ref() == Some(&key)));
             *chosen = moved.unwrap_or(*chosen).min(rows.saturating_sub(1));
         }
+        self.focus = self.focus.min(Kind::shown(&seen) - 1);
         (self.seen, self.away) = (seen, None);
     }
 
@@ -74,7 +75,7 @@ impl Screen {
     pub(super) fn press(&mut self, key: KeyCode) {
         let kind = Kind::ALL[self.focus];
         let last = kind.rows(&self.seen).len().saturating_sub(1);
-        let (lists, row) = (Kind::ALL.len(), &mut self.chosen[self.focus]);
+        let (lists, row) = (Kind::shown(&self.seen), &mut self.chosen[self.focus]);
         match key {
             KeyCode::Esc | KeyCode::Enter | KeyCode::Backspace if self.detail.is_some() => self.detail = None,
             _ if self.detail.is_some() => {}
@@ -106,15 +107,15 @@ impl Screen {
     }
 
     fn draw_lists(&self, frame: &mut Frame<'_>, area: Rect) {
-        let window = frame.area();
+        let (window, lists) = (frame.area(), Kind::shown(&self.seen));
         let areas: Vec<(usize, Rect)> = if window.width >= GRID.0 && window.height >= GRID.1 {
-            let halves = Layout::vertical([Constraint::Fill(1); 2]).split(area);
-            let quarters = halves
-                .iter()
-                .flat_map(|half| Layout::horizontal([Constraint::Fill(1); 2]).spacing(2).split(*half).to_vec());
-            quarters.enumerate().collect()
+            let bands = Layout::vertical(vec![Constraint::Fill(1); lists.div_ceil(2)]).split(area);
+            let side_by_side = |(i, band): (usize, &Rect)| {
+                Layout::horizontal(vec![Constraint::Fill(1); (lists - 2 * i).min(2)]).spacing(2).split(*band).to_vec()
+            };
+            bands.iter().enumerate().flat_map(side_by_side).enumerate().collect()
         } else if window.height >= STACK_HEIGHT {
-            Layout::vertical([Constraint::Fill(1); Kind::ALL.len()]).split(area).iter().copied().enumerate().collect()
+            Layout::vertical(vec![Constraint::Fill(1); lists]).split(area).iter().copied().enumerate().collect()
         } else {
             vec![(self.focus, area)]
         };

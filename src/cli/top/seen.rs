@@ -30,6 +30,8 @@ pub(super) struct NodeState {
     /// The keys with the most demand.
     pub(super) busy: Value,
     pub(super) denied: Value,
+    /// The oldest leases that are held.
+    pub(super) leases: Value,
     /// The key that the user has opened, and its state.
     pub(super) opened: Option<(Key, Value)>,
 }
@@ -51,6 +53,7 @@ impl NodeState {
             history: client.find(&format!("/v1/history?n={INTERVALS}")).await?,
             busy: top("demand").await?,
             denied: top("denied").await?,
+            leases: client.find(&format!("/v1/leases?n={KEYS}")).await?["leases"].clone(),
             opened: opened.map(|key| (key, known)),
             at: Instant::now(),
         })

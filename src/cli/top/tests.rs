@@ -31,6 +31,7 @@ fn seen(keys: &[(&str, u64, u64)]) -> NodeState {
                 {"name": "idle", "keys": 1, "cluster": {"granted": [0.6, 0.2, 0.0], "denied": {"over_limit": [0.4, 0.0, 0.0]}}}]}),
         busy: json!(keys),
         denied: json!(keys),
+        leases: json!([]),
         opened: None,
     }
 }
@@ -64,6 +65,19 @@ fn rates_stand_beside_their_limits_with_the_reasons_of_refusals() {
     ] {
         assert!(words.iter().any(|line| line.contains(part)), "{part}:\n{shown}");
     }
+}
+
+#[test]
+fn holders_are_listed_while_there_are_any() {
+    let lease = json!({"limit": "jobs", "key": "acme", "cost": 2, "holder": "w\u{7}7", "node": "b", "age_ms": 5000, "expires_in_ms": 9000});
+    let mut screen = Screen::new(NodeState { leases: json!([lease]), ..seen(&[]) }, false);
+    screen.press(KeyCode::BackTab);
+    for size in [(80, 10), (80, 30), (160, 20)] {
+        let shown = drawn(&mut screen, size).0.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(shown.contains(r"w\u{7}7 acme 5.0 s jobs 2 9.0 s b"), "{shown}");
+    }
+    screen.see(Ok(seen(&[])));
+    assert!([(80, 10), (80, 30)].into_iter().all(|size| !drawn(&mut screen, size).0.contains("Leases")));
 }
 
 #[test]

@@ -63,7 +63,7 @@ pub struct Written {
 }
 
 impl SnapshotFile {
-    /// The snapshot file of the node `identity`, which keeps at most `max_keys` keys.
+    /// The snapshot file of the node `identity`, which keeps at most `max_keys` keys and leases.
     #[must_use]
     pub fn new(directory: &Path, identity: Identity, max_keys: usize) -> Self {
         let bytes_max = BYTES_MIN + KEY_BYTES_MAX * max_keys as u64;

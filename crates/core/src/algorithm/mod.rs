@@ -41,7 +41,9 @@ impl Meter {
     pub fn full(rule: &Rule, capacity: Amount, now: Now) -> Self {
         match rule.algorithm() {
             Algorithm::TokenBucket | Algorithm::LeakyBucket => Self::Bucket(Bucket::new(capacity, now.at)),
-            Algorithm::FixedWindow => Self::Fixed(Window::new([Amount::ZERO], now.wall / rule.part())),
+            Algorithm::FixedWindow | Algorithm::Concurrency => {
+                Self::Fixed(Window::new([Amount::ZERO], now.wall / rule.part()))
+            }
             Algorithm::SlidingWindow => Self::Sliding(Window::new(Parts::default(), now.wall / rule.part())),
             Algorithm::ExpiringCounter => Self::Expiring(Expiring::default()),
         }
@@ -139,7 +141,7 @@ impl Meter {
     /// The number of the window, counted from the Unix epoch; `None` for a bucket and for an expiring counter.
     #[must_use]
     pub fn window(&self, rule: &Rule, now: Now) -> Option<u64> {
-        let windowed = matches!(self, Self::Fixed(_) | Self::Sliding(_));
+        let windowed = matches!(self, Self::Fixed(_) | Self::Sliding(_)) && !rule.is_concurrency();
         windowed.then(|| self.stamp(rule, now).saturating_mul(rule.part()) / rule.rate().period().0)
     }
 

@@ -37,7 +37,7 @@ pub struct Describe {
     pub limit: String,
     /// Whether the rule came with a request.
     pub inline: bool,
-    /// 0 token bucket, 1 leaky bucket, 2 fixed window, 3 sliding window, 4 expiring counter.
+    /// 0 token bucket, 1 leaky bucket, 2 fixed window, 3 sliding window, 4 expiring counter, 6 concurrency.
     pub algorithm: u8,
     /// Tokens a period.
     pub tokens: u64,
@@ -111,9 +111,15 @@ impl Catalog {
             2 => Algorithm::FixedWindow,
             3 => Algorithm::SlidingWindow,
             4 => Algorithm::ExpiringCounter,
+            6 => Algorithm::Concurrency,
             _ => return None,
         };
-        let rate = Rate::new(describe.tokens, Nanos(describe.period)).ok()?;
+        let rate = match algorithm {
+            Algorithm::Concurrency => Rate::at_once(describe.tokens).ok().filter(|rate| !rate.is_blocked())?,
+            _ => Rate::new(describe.tokens, Nanos(describe.period)).ok()?,
+        };
+        // while a limit changes between a rate and a concurrency, its settings don't fit both
+        let own = own.filter(|own| own.is_concurrency() == (algorithm == Algorithm::Concurrency));
         if let Some(own) = own
             && (own.algorithm(), own.rate(), own.capacity()) == (algorithm, rate, describe.capacity)
         {
@@ -154,6 +160,7 @@ pub fn describe(rule: &Rule) -> Describe {
             Algorithm::FixedWindow => 2,
             Algorithm::SlidingWindow => 3,
             Algorithm::ExpiringCounter => 4,
+            Algorithm::Concurrency => 6,
         },
         tokens: rule.rate().tokens(),
         period: rule.rate().period().0,

@@ -11,8 +11,8 @@ mod tests;
 pub use self::catalog::{Catalog, Describe, LimitId, TALLY_OTHER, TALLY_OTHER_NAME, TallyId, describe};
 pub use self::fill::Fill;
 pub use self::limits::{Limit, Limits, OverrideSpec};
-pub use self::rate::CAPACITY_MAX;
+pub use self::rate::{CAPACITY_MAX, CONCURRENCY_MAX};
 pub use self::rule::{
-    Accuracy, Algorithm, CONFIRM_WAIT_DEFAULT, COST_MAX, KEY_BYTES_MAX, LimitError, MAX_OVERSHOOT_DEFAULT,
-    NAME_BYTES_MAX, OnPartition, Origin, Reserve, Rule, RuleSpec,
+    Accuracy, Algorithm, CONFIRM_WAIT_DEFAULT, COST_MAX, KEY_BYTES_MAX, LEASE_TTL_DEFAULT, LEASE_TTL_MAX, LimitError,
+    MAX_OVERSHOOT_DEFAULT, NAME_BYTES_MAX, OnPartition, Origin, Reserve, Rule, RuleSpec,
 };

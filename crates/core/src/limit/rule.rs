@@ -15,6 +15,12 @@ pub const KEY_BYTES_MAX: usize = 1024;
 pub const NAME_BYTES_MAX: usize = 128;
 /// The default of [`RuleSpec::confirm_wait`].
 pub const CONFIRM_WAIT_DEFAULT: Nanos = Nanos::from_millis(20);
+/// The same under a concurrency limit. There a request only waits for a token that is known to be free.
+const CONFIRM_SLOT_DEFAULT: Nanos = Nanos::from_millis(500);
+/// The default of [`RuleSpec::lease_ttl`].
+pub const LEASE_TTL_DEFAULT: Nanos = Nanos::from_secs(60);
+/// The largest [`RuleSpec::lease_ttl`].
+pub const LEASE_TTL_MAX: Nanos = Nanos::from_secs(7 * 86_400);
 /// The default of `max_overshoot`, as a fraction of the capacity.
 pub const MAX_OVERSHOOT_DEFAULT: f64 = 0.05;
 
@@ -31,17 +37,19 @@ pub enum Algorithm {
     SlidingWindow,
     /// At most `rate` tokens in a window that begins with a key's first request.
     ExpiringCounter,
+    /// Leases hold at most so many tokens at once, see [`Rate::at_once`]. Its meters are windows that never end.
+    Concurrency,
 }
 
 impl Algorithm {
-    /// Every algorithm.
+    /// Every algorithm for a rate.
     pub const ALL: [Self; 5] =
         [Self::TokenBucket, Self::LeakyBucket, Self::FixedWindow, Self::SlidingWindow, Self::ExpiringCounter];
 
     /// Whether it counts by windows of wall time rather than by a refilling bucket.
     #[must_use]
     pub const fn windowed(self) -> bool {
-        matches!(self, Self::FixedWindow | Self::SlidingWindow | Self::ExpiringCounter)
+        matches!(self, Self::FixedWindow | Self::SlidingWindow | Self::ExpiringCounter | Self::Concurrency)
     }
 
     /// The name in configuration and answers.
@@ -53,6 +61,7 @@ impl Algorithm {
             Self::FixedWindow => "fixed-window",
             Self::SlidingWindow => "sliding-window",
             Self::ExpiringCounter => "expiring-counter",
+            Self::Concurrency => "concurrency",
         }
     }
 }
@@ -156,6 +165,15 @@ pub enum LimitError {
     /// Two overrides of a limit have the same pattern.
     #[error("override key {0:?} is given twice")]
     DuplicatePattern(String),
+    /// A limit has either rates or concurrencies.
+    #[error("{0} does not fit this limit: either all its rules have a rate, or all have a concurrency")]
+    Kind(Rate),
+    /// A concurrency limit can't have this setting, for this reason.
+    #[error("{0} does not work with concurrency: {1}")]
+    NotForConcurrency(&'static str, &'static str),
+    /// The life of leases is out of range.
+    #[error("lease_ttl {0} must be above 0 and at most {LEASE_TTL_MAX}")]
+    LeaseTtl(Nanos),
 }
 
 /// Where a rule comes from. Rules of different origin never share a key's state, even under the same name.
@@ -188,22 +206,46 @@ pub struct RuleSpec {
     pub max_delay: Option<Nanos>,
     /// Priorities whose requests must leave a part of the capacity.
     pub reserve: Vec<Reserve>,
+    /// The default and the longest life of a lease without a renewal.
+    pub lease_ttl: Nanos,
 }
 
 impl RuleSpec {
-    /// Default settings for this algorithm and rate.
+    /// Default settings for this algorithm and rate. A concurrency implies its algorithm.
     #[must_use]
     pub fn new(algorithm: Algorithm, rate: Rate) -> Self {
+        let is_concurrency = rate.concurrency().is_some();
         Self {
-            algorithm,
+            algorithm: if is_concurrency { Algorithm::Concurrency } else { algorithm },
             rate,
             burst: None,
             accuracy: Accuracy::default(),
-            confirm_wait: CONFIRM_WAIT_DEFAULT,
+            confirm_wait: if is_concurrency { CONFIRM_SLOT_DEFAULT } else { CONFIRM_WAIT_DEFAULT },
             on_partition: OnPartition::default(),
             enforce: true,
             max_delay: None,
             reserve: Vec::new(),
+            lease_ttl: LEASE_TTL_DEFAULT,
+        }
+    }
+
+    fn validate_leases(&self) -> Result<(), LimitError> {
+        let is_concurrency = self.algorithm == Algorithm::Concurrency;
+        let refuse = |setting, why| Err(LimitError::NotForConcurrency(setting, why));
+        if self.lease_ttl == Nanos::ZERO || self.lease_ttl > LEASE_TTL_MAX {
+            Err(LimitError::LeaseTtl(self.lease_ttl))
+        } else if is_concurrency != self.rate.concurrency().is_some() && !self.rate.is_fixed() {
+            Err(LimitError::Kind(self.rate))
+        } else if !is_concurrency {
+            Ok(())
+        } else if self.burst.is_some() {
+            refuse("burst", "the concurrency is all that can be held")
+        } else if self.accuracy == Accuracy::Gossip {
+            refuse("accuracy", "under \"gossip\" all nodes would grant each free token; use \"strict\" or \"bounded\"")
+        } else if !self.reserve.is_empty() {
+            refuse("reserve", "requests are served in order of arrival")
+        } else {
+            Ok(())
         }
     }
 }
@@ -231,6 +273,7 @@ impl Rule {
         if limit.is_empty() || limit.len() > NAME_BYTES_MAX || !limit.chars().all(fits) {
             return Err(LimitError::Name(limit.chars().take(NAME_BYTES_MAX).collect()));
         }
+        spec.validate_leases()?;
         let capacity = match (spec.algorithm.windowed(), spec.burst) {
             (_, Some(b)) if spec.rate.is_fixed() => return Err(LimitError::BurstOfFixed(b, spec.rate)),
             (_, None) if spec.rate.is_unlimited() => CAPACITY_MAX,
@@ -283,6 +326,12 @@ impl Rule {
     #[must_use]
     pub const fn algorithm(&self) -> Algorithm {
         self.spec.algorithm
+    }
+
+    /// Whether it limits the tokens that leases hold at once.
+    #[must_use]
+    pub const fn is_concurrency(&self) -> bool {
+        matches!(self.spec.algorithm, Algorithm::Concurrency)
     }
 
     /// Whether nodes have shares of it. Under `gossip`, every node counts the whole limit.

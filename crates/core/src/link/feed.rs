@@ -46,6 +46,8 @@ pub struct Feed {
     pub confirmed: Option<u64>,
     /// The recount for which the peer's digest of ended runs has been compared.
     pub compared: u32,
+    /// The number in the log of leases up to which the peer has been sent them.
+    pub leases: u64,
     /// The walks through the table. The first is under way.
     pub walks: VecDeque<(Wanted, Cursor)>,
 }

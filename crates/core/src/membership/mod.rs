@@ -48,8 +48,8 @@ enum Slices {
     None,
     /// They belong to this division, and exchange pieces with those of peers in the same division.
     Open(u64),
-    /// They were closed for a recount that gives the node `portion`. They are widened at that instant.
-    Closed { recount: u32, portion: Arc<Portion>, widen: Instant },
+    /// They were closed for a recount that gives the node `portion` in `division`. They are widened at that instant.
+    Closed { recount: u32, division: u64, portion: Arc<Portion>, widen: Instant },
 }
 
 /// A node's run, table and division.
@@ -173,6 +173,14 @@ impl Membership {
         match self.slices {
             Slices::Open(division) => Some(division),
             Slices::None | Slices::Closed { .. } => None,
+        }
+    }
+
+    /// The division in which this node's slices pay for what it grants now. For closed slices that is the next one.
+    pub const fn paying_division(&self) -> Option<u64> {
+        match self.slices {
+            Slices::Open(division) | Slices::Closed { division, .. } => Some(division),
+            Slices::None => None,
         }
     }
 

@@ -131,7 +131,7 @@ impl Membership {
         // a quarter more, for clocks that differ in speed and for the time that closing takes
         let widen = now.at.plus(longest).plus(Nanos(longest.0 / 4));
         let (recount, portion) = (self.own.recount, self.portion());
-        self.slices = Slices::Closed { recount, portion: Arc::clone(&portion), widen };
+        self.slices = Slices::Closed { recount, division: self.next_division(), portion: Arc::clone(&portion), widen };
         (self.phase, self.wants_recount) = (Phase::Ready, false);
         Action::Step(Step { change: Change::Close, portion, recount, at: now })
     }
@@ -151,7 +151,7 @@ impl Membership {
     }
 
     fn widen(&mut self, now: Now) -> Option<Action> {
-        let Slices::Closed { recount, portion, widen } = &mut self.slices else { return None };
+        let Slices::Closed { recount, portion, widen, .. } = &mut self.slices else { return None };
         if now.at < *widen {
             return None;
         }
@@ -159,15 +159,20 @@ impl Membership {
         Some(Action::Step(Step { change: Change::Widen, portion: Arc::clone(portion), recount: *recount, at: now }))
     }
 
-    fn divide(&mut self, now: Now) -> Action {
-        debug_assert!(matches!(self.slices, Slices::Closed { recount, .. } if recount == self.own.recount));
-        // all members compute the same number, and no two recounts have the same
+    /// The number of the division under the current list. All members compute the same once they have prepared, and no
+    /// two recounts have the same.
+    fn next_division(&self) -> u64 {
         let mark = |node: &str, run: u64, recount: u32| {
             let hash = fnv(0, node.bytes().chain(run.to_le_bytes()).chain(recount.to_le_bytes()));
             (hash ^ hash >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9)
         };
         let marks = self.peers.iter().map(|(node, peer)| mark(node, peer.status.run, peer.status.recount));
-        let division = marks.fold(mark(&self.me, self.own.run, self.own.recount), u64::wrapping_add);
+        marks.fold(mark(&self.me, self.own.run, self.own.recount), u64::wrapping_add)
+    }
+
+    fn divide(&mut self, now: Now) -> Action {
+        debug_assert!(matches!(self.slices, Slices::Closed { recount, .. } if recount == self.own.recount));
+        let division = self.next_division();
         (self.phase, self.slices, self.divided) = (Phase::Divided, Slices::Open(division), Some(now.at));
         let members = u16::try_from(self.members()).unwrap_or(u16::MAX);
         self.own.table = self.own.table.map(|table| TableOf { members, ..table });

@@ -172,8 +172,11 @@ impl Node {
     pub fn validate(&self, checks: &[Check<'_>]) -> Result<(), (usize, CheckError)> {
         let catalog = self.catalog.read();
         checks.iter().enumerate().try_for_each(|(i, check)| {
-            let whole = validate(check.key, check.cost)
-                .and_then(|()| reserved(check.limit.rule(&catalog, check.key)?, check.priority));
+            let whole = validate(check.key, check.cost).and_then(|()| {
+                let rule = check.limit.rule(&catalog, check.key)?;
+                rule.refuse_without_lease(check.cost)?;
+                reserved(rule, check.priority)
+            });
             whole.map(|_| ()).map_err(|e| (i, e))
         })
     }

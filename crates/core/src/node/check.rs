@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use super::decide::{decide, delay};
+use super::leases::peek;
 use super::response::{Outcome, fixed};
 use super::{Node, Standing};
 use crate::amount::Amount;
@@ -106,7 +107,9 @@ impl Node {
     ) -> Result<Option<(Decision, u16, bool)>, CheckError> {
         let rule = check.limit.rule(&shard.catalog, check.key)?;
         let (cost, reserved) = (check.cost, reserved(rule, check.priority)?);
-        let decision = if rule.rate().is_fixed() {
+        let decision = if rule.is_concurrency() {
+            peek(shard, id, rule, cost, now)?
+        } else if rule.rate().is_fixed() {
             fixed(rule, cost)
         } else if shard.place(id).is_none() && (cost == 0 || rule.can_never_grant(cost, reserved)) {
             let entry = shard.absent(id, Arc::clone(rule), now);
@@ -197,6 +200,7 @@ impl Node {
         let id = self.key_id(limit, key);
         let mut shard = self.shard(id).lock();
         let rule = limit.rule(&shard.catalog, key)?;
+        rule.refuse_without_lease(1)?;
         if rule.rate().is_fixed() {
             let decision = refused.copied().unwrap_or(Decision { allowed: true, reason: None, ..fixed(rule, cost) });
             return Ok((decision, decision.remaining.cast_signed()));

@@ -7,9 +7,11 @@ use super::NodeConfig;
 use super::join_state::Joining;
 use crate::amount::Amount;
 use crate::counts::{Lineage, RunIndex, Runs};
+use crate::decision::Decision;
 use crate::gossip::Pace;
 use crate::key::KeyId;
-use crate::limit::{LimitId, Rule};
+use crate::lease::{Queue, Registry};
+use crate::limit::{LimitId, Rule, TallyId};
 use crate::link::wire::{KeyItem, Refund, Reports};
 use crate::link::{Link, Probing};
 use crate::membership::{Membership, Peer};
@@ -49,6 +51,7 @@ pub(super) struct Cluster {
     pub refunds: Vec<Passing>,
     /// The capacities of limits that searches have noticed, see `small.rs`.
     pub capacities: BTreeMap<LimitId, u64>,
+    pub leasing: Leasing,
     pub service: Service,
     /// Whether the slices have changed since the waiting requests were last retried.
     pub must_retry: bool,
@@ -57,6 +60,21 @@ pub(super) struct Cluster {
     pub measured: Option<(Instant, u64)>,
     /// How long each such report took until all members had confirmed it.
     pub converged: Vec<Nanos>,
+}
+
+/// The leases at a node, and the requests that wait for one.
+#[derive(Debug, Default)]
+pub(super) struct Leasing {
+    pub leases: Registry,
+    pub queues: BTreeMap<KeyId, Queue>,
+    /// The keys whose queues have to be served.
+    pub changed: Vec<KeyId>,
+    /// The final decisions on requests that have waited, by ticket.
+    pub answers: Vec<(u64, Decision)>,
+    /// The keys that this node has charged or refunded for a lease, with their rules and texts.
+    pub booked: Vec<(KeyId, Arc<Rule>, Arc<str>)>,
+    /// How many leases have expired while this node was their keeper.
+    pub expired: BTreeMap<TallyId, u64>,
 }
 
 /// A refund that is at this node.
@@ -114,6 +132,7 @@ impl Cluster {
             joining: config.clustered.then(Joining::default),
             refunds: Vec::new(),
             capacities: BTreeMap::new(),
+            leasing: Leasing::default(),
             service: Service::Serving,
             must_retry: false,
             timers: Timers::default(),

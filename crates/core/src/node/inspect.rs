@@ -26,7 +26,8 @@ impl Node {
         let id = self.key_id(limit, key);
         let cluster = self.cluster.lock();
         let mut shard = self.shard(id).lock();
-        let is_fixed = limit.rule(&shard.catalog, key)?.rate().is_fixed();
+        let rule = limit.rule(&shard.catalog, key)?;
+        let (is_fixed, id) = (rule.rate().is_fixed(), if rule.is_concurrency() { id.of_slots() } else { id });
         let Some(known) = shard.place(id) else { return Ok(None) };
         let place = if is_fixed { known } else { shard.locate(id, limit, key, now)? };
         let portion = Arc::clone(shard.portion());

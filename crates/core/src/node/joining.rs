@@ -11,10 +11,11 @@ use super::cluster::Cluster;
 use super::join_state::{Earlier, Joining, Stage};
 use crate::counts::{Addition, Lineage, Progress, Slot};
 use crate::key::{KeyId, fnv};
+use crate::lease::Registry;
 use crate::limit::Rule;
 use crate::link::wire::{Copied, CopyHead, Item};
 use crate::link::{Feed, Link, Wanted};
-use crate::membership::{List, TableOf};
+use crate::membership::{List, TableOf, first_run};
 use crate::slice::Step;
 use crate::table::{Entry, Timing, Urgency};
 use crate::time::Now;
@@ -39,6 +40,7 @@ impl Node {
         if let Stage::Adding(table, addition) = joining.stage
             && self.add_earlier(cluster, &mut joining, addition, now)
         {
+            self.divide_slots(cluster, now);
             return cluster.membership.set_table(table);
         }
         cluster.joining = Some(joining);
@@ -135,10 +137,16 @@ impl Node {
     /// Ends the copy from the member at `place`.
     pub(super) fn end_copy(&self, cluster: &mut Cluster, place: usize) {
         let (Some(table), Some(joining)) = (copied_table(cluster, place), &mut cluster.joining) else { return };
+        let is_first = cluster.membership.run() == first_run(self.config.replica.incarnation);
         // keys that were hashed in another way mean nothing here
         let earlier = joining.earlier.as_ref().filter(|earlier| earlier.hash_key == self.hasher.key());
         let addition = earlier.map(|earlier| cluster.lineage.addition(&earlier.lineage, joining.saved));
-        joining.stage = Stage::Adding(table, addition.unwrap_or(Addition::Nothing));
+        let addition = addition.unwrap_or(Addition::Nothing);
+        // the cluster has gone on since a snapshot, and may have forgotten that its leases have ended
+        if earlier.is_none() || is_first && matches!(addition, Addition::Nothing | Addition::Slots) {
+            cluster.leasing.leases = Registry::default();
+        }
+        joining.stage = Stage::Adding(table, addition);
     }
 
     /// Adds some entries of the table that was set aside. Returns whether all have been added.
@@ -147,6 +155,7 @@ impl Node {
         for _ in 0..ADDED_PER_CALL {
             let Some(shard) = earlier.shards.last_mut() else { break };
             match shard.pop() {
+                Some(entry) if entry.rule.is_concurrency() => {}
                 Some(entry) => self.add_entry(cluster, entry, addition, now),
                 None => drop(earlier.shards.pop()),
             }

@@ -86,9 +86,10 @@ impl Node {
     pub(super) fn finish_call(&self, mut cluster: MutexGuard<'_, Cluster>, now: Now, outbox: &mut impl Outbox) {
         self.advance(&mut cluster, now);
         let has_changed = self.publish(&cluster, now.at) | std::mem::take(&mut cluster.must_retry);
+        self.tend_leases(&mut cluster, now);
         let refunded = self.pass_refunds(&mut cluster, now);
         cluster.send_all(now, |to, bytes| outbox.send(to, bytes));
-        drop(cluster);
+        self.unlock(cluster, now, outbox);
         if has_changed {
             self.retry_all(now, outbox);
         } else {
@@ -149,6 +150,8 @@ impl Node {
         if is_closing {
             cluster.end_report();
             cluster.refunds.iter_mut().for_each(Passing::forget_unplaced);
+        } else if step.change == Change::Divide {
+            self.divide_slots(cluster, step.at);
         }
     }
 
@@ -181,6 +184,7 @@ impl Node {
     /// Announces the current list, with the digest of the ended runs that not all members may have.
     fn prepare(&self, cluster: &mut Cluster, now: Instant) {
         let list = cluster.membership.list();
+        cluster.leasing.leases.adopt(|run| !list.has(&run.node, run.number));
         let open = cluster.runs.progress(now).filter(|of| of.forgotten_in.is_none());
         let ended = open.filter(|of| !list.has(&of.run.node, of.run.number)).collect();
         let capacities = cluster.announced_capacities(&self.catalog.read());
@@ -202,7 +206,8 @@ fn may_leave(cluster: &Cluster, now: Instant) -> bool {
     let is_awaited = |link: &&Link| link.peer(&cluster.membership).is_some() && cluster.expects(link, now);
     let has_all = |link: &Link| {
         let is_compared = cluster.membership.preparation().is_none_or(|(recount, _)| link.feed.compared == recount);
-        is_compared && link.feed.is_complete() && link.channel.backlog() == 0
+        let has_leases = cluster.leasing.leases.is_sent(link.feed.leases);
+        is_compared && link.feed.is_complete() && has_leases && link.channel.backlog() == 0
     };
     cluster.membership.table().is_none() || cluster.links.iter().filter(is_awaited).all(has_all)
 }

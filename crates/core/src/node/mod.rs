@@ -11,6 +11,7 @@ mod hasher;
 mod inspect;
 mod join_state;
 mod joining;
+mod leases;
 mod members;
 mod receive;
 mod refund;
@@ -69,6 +70,9 @@ pub trait Outbox {
 
     /// Responds to a request that waited, see [`Node::wait`].
     fn answer(&mut self, ticket: u64, decisions: Vec<Decision>);
+
+    /// Notes that the node has charged or refunded a key for a lease.
+    fn booked(&mut self, _limit: LimitRef<'_>, _key: &str) {}
 }
 
 /// On its own cache line, so that locks of neighbouring shards don't slow it down.
@@ -93,6 +97,7 @@ struct Padded(Mutex<Shard>);
 ///    [`refund`](Self::refund), [`reset`](Self::reset). After a refusal, [`wait`](Self::wait). After any call,
 ///    [`ask_peers`](Self::ask_peers) if [`needs_peers`](Self::needs_peers), and [`retry_due`](Self::retry_due) at
 ///    [`next_due`](Self::next_due). [`peer_dead`](Self::peer_dead) and [`peer_ended`](Self::peer_ended) when peers go.
+///    For leases, [`acquire`](Self::acquire) and [`change_lease`](Self::change_lease).
 /// 4. **Stop.** [`answer_all`](Self::answer_all) and [`leave`](Self::leave), then `tick` and `receive` until
 ///    [`has_left`](Self::has_left).
 ///

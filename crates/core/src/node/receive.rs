@@ -16,7 +16,7 @@ use crate::link::wire::{self, DecodeError, Item, KeyItem, MESSAGE_BYTES, Refund,
 use crate::membership::{List, Listing, Status, Verdict};
 use crate::slice::policy::{self, Ask};
 use crate::table::{Timing, Urgency};
-use crate::time::Now;
+use crate::time::{Nanos, Now};
 use crate::view::ReplicaId;
 
 /// A node takes no more runs from peers once it knows this many.
@@ -65,11 +65,10 @@ impl Node {
         cluster.links[place].channel.respond_after_rest(now.at, probing);
         cluster.take_reports(place, header.reports, now);
         let is_busy = cluster.links[place].feed.is_under_way();
-        if is_news || is_busy || !cluster.refunds.is_empty() || cluster.service == Service::Leaving {
+        if is_news || is_busy || cluster.service == Service::Leaving {
             self.finish_call(cluster, now, outbox);
         } else {
-            cluster.send_due(now, |to, bytes| outbox.send(to, bytes));
-            drop(cluster);
+            self.finish_quickly(cluster, now, outbox);
         }
         self.retry_keys(&changed, now, outbox);
         result
@@ -154,6 +153,7 @@ impl Node {
                         shard.note_urgent(key);
                     }
                     shard.note_surplus(key, now);
+                    cluster.note_piece(key);
                 }
                 if let (Some(entry), Some(left)) = (shard.find(key, now), piece.left) {
                     cluster.answered(
@@ -178,6 +178,11 @@ impl Node {
             }
             KeyItem::Refund(_) => {}
             KeyItem::Copy(copied) => self.copy_key(cluster, place, key, rule, copied, now),
+            KeyItem::Lease(..) | KeyItem::Want(_) if !cluster.shares_counts(link) => {}
+            KeyItem::Lease(record, kept) => {
+                self.merge_lease(cluster, Some(place), (key, rule), (*record, Nanos(kept)), now)
+            }
+            KeyItem::Want(want) => cluster.hear_want(place, key, rule, want, now.at),
         }
         false
     }

@@ -32,6 +32,7 @@ impl Node {
         let mut cluster = self.config.clustered.then(|| self.cluster.lock());
         let mut shard = self.shard(id).lock();
         let rule = Arc::clone(limit.rule(&shard.catalog, key)?);
+        rule.refuse_without_lease(1)?;
         let mut refunded = Refunded { refunded: 0, capacity: rule.capacity(), remaining: rule.capacity() };
         if rule.rate().is_fixed() {
             return Ok(refunded);
@@ -49,23 +50,26 @@ impl Node {
             refunded.remaining = entry.levels(now).remaining();
         }
         if let Some(cluster) = &mut cluster {
-            // two rounds, because a node may have room only after the tokens have passed it
-            refund.hops = 2 * cluster.membership.members().min(MEMBERS_MAX) as u16;
+            refund.hops = cluster.refund_hops();
             cluster.add_refund(Passing { key: id, rule, refund, since: now.at });
         }
         Ok(refunded)
     }
 
-    /// Fills a key to its whole capacity. The peers follow when they hear of it. [`Self::flush`] should follow.
+    /// Fills a key to its whole capacity. The peers follow when they hear of it. Under a concurrency limit, that
+    /// releases the key's leases. [`Self::flush`] should follow.
     ///
     /// # Errors
     /// [`CheckError`].
     pub fn reset(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Result<Refunded, CheckError> {
         validate(key, 0)?;
         let id = self.key_id(limit, key);
+        let rule = self.rule_of(limit, key, now)?;
+        if rule.is_concurrency() {
+            return Ok(self.release_all(id.of_slots(), &rule, now));
+        }
         let stage = self.config.clustered.then(|| self.cluster.lock().reset_stage());
         let mut shard = self.shard(id).lock();
-        let rule = limit.rule(&shard.catalog, key)?;
         let capacity = rule.capacity();
         // peers may have grants that they have not reported, but a flood of mistakes must not evict other keys
         if rule.rate().is_fixed() || shard.place(id).is_none() && (stage.is_none() || shard.is_full()) {
@@ -116,6 +120,11 @@ impl Node {
 }
 
 impl Cluster {
+    /// Two rounds, because a node may have room only after the tokens have passed it.
+    pub(super) fn refund_hops(&self) -> u16 {
+        2 * self.membership.members().min(MEMBERS_MAX) as u16
+    }
+
     pub(super) fn add_refund(&mut self, passing: Passing) {
         if !passing.rule.is_sliced() {
             return;
@@ -125,7 +134,7 @@ impl Cluster {
 
     /// Drops a refund whose tokens have found no slice. Under a fast limit, refill soon makes up for them. A part of a
     /// token is left over whenever a bucket has been refilled since the grant.
-    fn give_up(&mut self, Passing { rule, refund, .. }: &Passing) {
+    pub(super) fn give_up(&mut self, Passing { rule, refund, .. }: &Passing) {
         if rule.is_slow() && refund.unplaced.as_f64() > if rule.algorithm().windowed() { 0.0 } else { 0.99 } {
             self.membership.request_recount();
         }

@@ -54,8 +54,11 @@ impl Node {
                 cluster.plan_walks(place);
                 self.walk(cluster, place, now);
             }
-            let is_member = || cluster.links[place].peer(&cluster.membership).is_some();
-            complete += usize::from(recount.is_some() && is_done(cluster) && is_member());
+            cluster.feed_leases(place, now.at);
+            let link = &cluster.links[place];
+            let is_member = || link.peer(&cluster.membership).is_some();
+            let has_leases = cluster.leasing.leases.is_sent(link.feed.leases);
+            complete += usize::from(recount.is_some() && is_done(cluster) && has_leases && is_member());
         }
         complete + 1 == cluster.membership.members()
     }
@@ -188,7 +191,8 @@ impl Cluster {
         for slot in entry.slots().iter().filter(is_wanted) {
             self.queue(place, entry.key, &entry.rule, KeyItem::Count(entry.count_of(slot, now)));
         }
-        if matches!(wanted, Wanted::Copy) {
+        // the level of a concurrency limit follows from its leases
+        if matches!(wanted, Wanted::Copy) && !entry.rule.is_concurrency() {
             entry.fold(&self.runs);
             let mut copied = entry.copy(now);
             while copied.slots.len() > SLOTS_MAX {

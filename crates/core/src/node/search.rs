@@ -7,13 +7,14 @@ use super::cluster::Cluster;
 use super::{Node, Outbox};
 use crate::algorithm::Span;
 use crate::amount::Amount;
+use crate::key::KeyId;
 use crate::limit::Rule;
 use crate::link::Link;
 use crate::link::wire::{KeyItem, Piece};
 use crate::slice::policy::{self, Ask, Giver};
 use crate::slice::portion::Portion;
 use crate::slice::share::{Share, WHOLE, part_of, share_for};
-use crate::table::Entry;
+use crate::table::{Entry, Levels};
 use crate::time::{Instant, Nanos, Now};
 
 /// How many of the nodes that have last granted under a key of a small limit are asked together with its holders.
@@ -53,7 +54,8 @@ impl Node {
     /// Requests tokens from peers if this node's slice is in debt.
     pub(super) fn cover_debt(&self, entry: &mut Entry, now: Now) {
         let is_in_debt = entry.rule.is_sliced() && !entry.slice.level(&entry.rule, now).covers(Amount::ZERO);
-        if is_in_debt && self.config.clustered && entry.search().may_begin(now.at) {
+        // the debt of a concurrency limit ends with its leases
+        if is_in_debt && !entry.rule.is_concurrency() && self.config.clustered && entry.search().may_begin(now.at) {
             self.request_search(entry, Amount::ZERO, now.at);
         }
     }
@@ -122,16 +124,21 @@ impl Cluster {
 
     /// Asks the next peers of a search. If none is left, ends the search and returns false.
     fn ask_some(&mut self, entry: &mut Entry, partners: &[usize], now: Now) -> bool {
-        let (key, whole, level) = (entry.key, entry.rule.whole(), entry.levels(now).own);
+        let (key, whole, Levels { own: level, total }) = (entry.key, entry.rule.whole(), entry.levels(now));
+        // a silent member may hold tokens, and so may no member during a recount
+        let are_all = partners.len() + 1 == self.membership.members() && self.membership.is_settled();
+        // the peers have sent their counts, so tokens that these leave were on their way between other nodes
+        let need = entry.search().need;
+        let is_missed = entry.rule.is_slow() && are_all && need > level.max(Amount::ZERO) && total.covers(need);
         let (search, trip) = (entry.search_mut(), self.longest_trip(partners.iter().copied()));
-        if usize::from(search.asked) >= partners.len() && std::mem::take(&mut search.has_grown) {
+        if usize::from(search.asked) >= partners.len()
+            && (std::mem::take(&mut search.has_grown) || is_missed && search.repeat())
+        {
             (search.asked, search.left) = (0, Amount::ZERO);
         }
         let each = whole.as_f64() / (partners.len() + 1) as f64;
         let batch = search.batch(partners.len(), trip, ((search.need - level).as_f64() / each) as usize);
         if batch == 0 {
-            // a silent member may hold tokens, and so may no member during a recount
-            let are_all = partners.len() + 1 == self.membership.members() && self.membership.is_settled();
             let seen = if are_all { level + search.left } else { Amount::MAX };
             search.held = search.seen.replace(seen).map_or(Amount::MAX, |before| before.max(seen));
             self.end_search(entry, trip, now.at);
@@ -165,11 +172,17 @@ impl Cluster {
         entry.search_mut().is_incomplete = !self.membership.is_settled();
     }
 
+    /// Whether the slice of a concurrency limit pays for a lease, or a request waits for it.
+    fn is_leased(&self, key: KeyId) -> bool {
+        let paid = self.leasing.leases.paid(key, self.membership.division(), WHOLE);
+        paid > Amount::ZERO || self.leasing.queues.contains_key(&key)
+    }
+
     /// Gives back a borrowed share that this node does not need, beyond its `usual` one. The `next` member receives it,
     /// and passes it on until a member has less than its own share. Returns false if this node must try again soon.
     pub(super) fn pass_on(&mut self, entry: &mut Entry, usual: Share, next: Option<usize>, now: Now) -> bool {
         let (rule, share) = (Arc::clone(&entry.rule), entry.slice.share());
-        if share <= usual {
+        if share <= usual || rule.is_concurrency() && self.is_leased(entry.key) {
             return true;
         }
         let (level, total) = (entry.slice.level(&rule, now), entry.levels(now).total);
@@ -203,7 +216,8 @@ pub(super) fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, now: Now)
     let (key, level, trip) = (entry.key, entry.levels(now).own, link.channel.trip().unwrap_or_default());
     let is_short = entry.search().is_short(level, now.at);
     // of two nodes that search for the same last tokens, one must give its own to the other
-    let is_far = entry.wait_for(Amount::TOKEN, now) > policy::FAR_TOKEN.max(trip.times(8));
+    let need = if entry.rule.is_slow() { entry.search().need.max(Amount::TOKEN) } else { Amount::TOKEN };
+    let is_far = entry.wait_for(need, now) > policy::FAR_TOKEN.max(trip.times(8));
     let gives_last = is_far && policy::rank(key, me) < policy::rank(key, &link.replica.node);
     // demand has not ended while a request waits for this node's search
     let ended = if is_short && !entry.search().is_idle() { 0.0 } else { entry.slice.demand.ended(now.at) };
@@ -219,7 +233,7 @@ pub(super) fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, now: Now)
 }
 
 /// Cuts a piece off this node's slice.
-fn cut(entry: &mut Entry, share: Share, amount: Amount, now: Now) -> Piece {
+pub(super) fn cut(entry: &mut Entry, share: Share, amount: Amount, now: Now) -> Piece {
     let stamp = entry.slice.cut(&entry.rule, now, share, amount);
     Piece { share, amount, stamp, reset: entry.reset_mark(now), left: None }
 }

@@ -1,6 +1,6 @@
 //! Saves the table to snapshots and restores it.
 //!
-//! A snapshot has the level of each key, and the [`Origin`] of the table. A single node continues from there. So does a
+//! A snapshot has the level of each key, the leases, and the [`Origin`] of the table. A single node continues from there. So does a
 //! node that begins a cluster. A node that joins one adds what the cluster lacks, see `joining.rs`.
 
 use std::sync::Arc;
@@ -9,16 +9,17 @@ use super::Node;
 use crate::algorithm::usage::{self, Used};
 use crate::counts::Lineage;
 use crate::key::KeyId;
+use crate::lease::LeaseId;
 use crate::limit::{Rule, describe};
 use crate::link::wire::DecodeError;
-use crate::link::wire::saved::{KEYS_MAX, Part, SavedKey, decode_part, encode_part};
+use crate::link::wire::saved::{KEYS_MAX, Part, SavedKey, SavedLease, decode_with_leases, encode_leases, encode_part};
 use crate::table::Cursor;
 use crate::time::{Nanos, Now};
 
 /// The result of [`Node::restore`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Restored {
-    /// Restored keys.
+    /// Restored keys and leases.
     pub keys: usize,
     /// Keys that are full again, or whose rule is invalid.
     pub dropped: usize,
@@ -41,6 +42,8 @@ pub struct Origin {
 pub struct SavedParts<'a> {
     node: &'a Node,
     cursor: Cursor,
+    /// The last lease that was saved.
+    lease: Option<LeaseId>,
 }
 
 impl SavedParts<'_> {
@@ -55,16 +58,11 @@ impl SavedParts<'_> {
             for place in self.cursor.advance(shard.len(), KEYS_MAX) {
                 let entry = shard.at(place, now);
                 let level = entry.levels(now).total;
-                if level.covers(entry.rule.whole()) {
+                if level.covers(entry.rule.whole()) || entry.rule.is_concurrency() {
                     continue;
                 }
-                let rule = rules.iter().rposition(|rule| Arc::ptr_eq(rule, &entry.rule)).unwrap_or_else(|| {
-                    rules.push(Arc::clone(&entry.rule));
-                    part.rules.push(describe(&entry.rule));
-                    rules.len() - 1
-                });
-                // at most KEYS_MAX rules
-                let (rule, used) = (rule as u16, usage::used(entry.known(), &entry.rule, now, level));
+                let rule = number(&entry.rule, &mut rules, &mut part);
+                let used = usage::used(entry.known(), &entry.rule, now, level);
                 part.keys.push(SavedKey { key: entry.key.to_bytes(), rule, used, counts: Vec::new(), unheard: 0 });
             }
             drop(shard);
@@ -72,8 +70,31 @@ impl SavedParts<'_> {
                 return Some(encode_part(&part));
             }
         }
-        None
+        self.next_leases(now)
     }
+
+    /// Leases come last. A refund between two parts is then missing in the snapshot, and is never made twice.
+    fn next_leases(&mut self, now: Now) -> Option<Vec<u8>> {
+        let mut part = Part { wall: now.wall, replicas: Vec::new(), rules: Vec::new(), keys: Vec::new() };
+        let (cluster, mut rules, mut leases) = (self.node.cluster.lock(), Vec::new(), Vec::new());
+        for lease in cluster.leasing.leases.after(self.lease).take(KEYS_MAX) {
+            let (rule, kept) = (number(&lease.rule, &mut rules, &mut part), lease.until.since(now.at).0);
+            leases.push(SavedLease { key: lease.key.to_bytes(), rule, record: lease.record.clone(), kept });
+        }
+        drop(cluster);
+        self.lease = Some(leases.last()?.record.id);
+        Some(encode_leases(&part, &leases))
+    }
+}
+
+/// The index of a rule in a part, whose rules so far are `rules`. There are at most [`KEYS_MAX`].
+fn number(rule: &Arc<Rule>, rules: &mut Vec<Arc<Rule>>, part: &mut Part) -> u16 {
+    let number = rules.iter().rposition(|known| Arc::ptr_eq(known, rule)).unwrap_or_else(|| {
+        rules.push(Arc::clone(rule));
+        part.rules.push(describe(rule));
+        rules.len() - 1
+    });
+    number as u16
 }
 
 impl Node {
@@ -86,16 +107,17 @@ impl Node {
         cluster.joining.is_none().then(|| Origin { hash_key, lineage: cluster.lineage.clone(), run })
     }
 
-    /// Returns whether a level may have changed since the last call, other than by the passing of time.
+    /// Returns whether a level or a lease may have changed since the last call, other than by the passing of time.
     #[must_use]
     pub fn take_changed(&self) -> bool {
-        self.shards.iter().filter(|shard| std::mem::take(&mut shard.0.lock().has_changed)).count() > 0
+        let has_leased = std::mem::take(&mut self.cluster.lock().leasing.leases.has_changed);
+        self.shards.iter().filter(|shard| std::mem::take(&mut shard.0.lock().has_changed)).count() > 0 || has_leased
     }
 
     /// Encodes the table for a snapshot.
     #[must_use]
     pub const fn saved_parts(&self) -> SavedParts<'_> {
-        SavedParts { node: self, cursor: Cursor::START }
+        SavedParts { node: self, cursor: Cursor::START, lease: None }
     }
 
     /// Restores the lineage of a snapshot that was begun when the wall clock showed `saved`. Must be called before the
@@ -120,7 +142,7 @@ impl Node {
     /// # Errors
     /// [`DecodeError`]; nothing was changed then.
     pub fn restore(&self, bytes: &[u8], now: Now) -> Result<Restored, DecodeError> {
-        let part = decode_part(bytes)?;
+        let (part, leases) = decode_with_leases(bytes)?;
         self.note_saved(part.wall);
         let passed = Nanos(now.wall.saturating_sub(part.wall));
         let catalog = Arc::clone(&self.catalog.read());
@@ -139,6 +161,13 @@ impl Node {
                     restored.keys += 1;
                 }
                 _ => restored.dropped += 1,
+            }
+        }
+        for SavedLease { key, rule, record, kept } in leases {
+            let (rule, kept) = (rules.get(usize::from(rule)).and_then(Option::as_ref), Nanos(kept).since(passed));
+            if let Some(rule) = rule.filter(|_| kept > Nanos::ZERO) {
+                self.merge_lease(&mut self.cluster.lock(), None, (KeyId::from_bytes(key), rule), (record, kept), now);
+                restored.keys += 1;
             }
         }
         Ok(restored)

@@ -28,7 +28,7 @@ impl Node {
         let mut shard = self.shard(id).lock();
         let rule = Arc::clone(check.limit.rule(&shard.catalog, check.key)?);
         let reserve = reserved(&rule, check.priority)?;
-        if rule.rate().is_fixed() || rule.can_never_grant(check.cost, reserve) {
+        if rule.rate().is_fixed() || rule.is_concurrency() || rule.can_never_grant(check.cost, reserve) {
             return Ok(None);
         }
         if shard.place(id).is_none() && check.cost == 0 {

@@ -41,6 +41,7 @@ impl Node {
         let urgency = cluster.urgency(now);
         self.report(&mut cluster, urgency, now);
         cluster.note_confirmed(now.at);
+        self.tick_leases(&mut cluster, now);
         self.return_shares(&mut cluster, now);
         self.sweep(&mut cluster, now);
         self.finish_call(cluster, now, outbox);
@@ -61,6 +62,7 @@ impl Node {
         let is_idle = (cluster.membership.is_settled() || !cluster.probing().is_constant() && !is_adding)
             && cluster.service != Service::Leaving
             && cluster.refunds.is_empty()
+            && cluster.leasing.queues.is_empty()
             && cluster.timers.sweep.is_none()
             && cluster.links.iter().all(|link| !link.channel.has_items() && link.feed.walks.is_empty())
             && self.shards.iter().all(|shard| is_idle(&shard.0.lock()));
@@ -73,6 +75,8 @@ impl Node {
             let mut cluster = self.cluster.lock();
             self.report(&mut cluster, Urgency::Urgent, now);
             self.finish_call(cluster, now, outbox);
+        } else {
+            self.finish_quickly(self.cluster.lock(), now, outbox);
         }
     }
 

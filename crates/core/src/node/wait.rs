@@ -56,6 +56,7 @@ impl Node {
 
     /// Responds to all waiting requests with their last decisions.
     pub fn answer_all(&self, outbox: &mut impl Outbox) {
+        self.refuse_waiters(outbox);
         let mut waiting = self.waiting.lock();
         for ticket in waiting.all() {
             if let Some(request) = waiting.remove(ticket) {

@@ -162,15 +162,17 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     // demand has moved to the peer if it begins there and has ended here
     let has_moved = ask.demand < own.ended / 4.0;
     let (demand, own_demand) = if has_moved { (own.ended, 0.0) } else { (demand, own.demand) };
+    // under a slow limit, a token that is kept for an expected request would cost the peer's present one
+    let expected = if rule.is_slow() { 0.0 } else { own_demand };
     // a small slice keeps its last token if a request is expected here before the next token arrives
     let capacity = part_of(rule.whole(), own.share);
     let next = rule.fill().time_for(capacity, Amount::TOKEN).min(own.trip.times(8));
-    if capacity <= FEW && level < Amount::tokens(2) && own_demand * next.as_secs_f64() >= 1.0 {
+    if capacity <= FEW && level < Amount::tokens(2) && expected * next.as_secs_f64() >= 1.0 {
         return (0, Amount::ZERO);
     }
     let even = (share + theirs) * demand / (demand + own_demand).max(1e-9) - theirs;
     // keep the whole tokens that will be requested here within a round trip
-    let kept = Amount::tokens((own_demand * own.trip.as_secs_f64()) as u64);
+    let kept = Amount::tokens((expected * own.trip.as_secs_f64()) as u64);
     let has_plenty = level > kept + Amount::TOKEN && level > capacity.scaled(1, PLENTY);
     let least = if has_plenty { 0.1 * theirs } else { theirs.max(0.7 * share) };
     let spare = match (own.is_short, own.gives_last) {

@@ -16,6 +16,8 @@ const TRIP_MIN: Nanos = Nanos(100_000);
 const FAR: Nanos = Nanos::from_millis(4);
 /// The number of peers that such a search asks at once.
 const MANY: usize = 10;
+/// How often a search may ask all peers again.
+const REPEATS_MAX: u8 = 3;
 
 /// A search for tokens of one key. It asks one peer, then twice as many each time, until there are enough tokens or all
 /// peers were asked.
@@ -39,6 +41,8 @@ pub struct Search {
     pub need: Amount,
     /// Whether some peers were asked for less than that, so that they have to be asked again.
     pub has_grown: bool,
+    /// How often it has asked all peers again, because tokens were in transit.
+    repeats: u8,
     /// The tokens that the asked peers still hold, by their responses.
     pub left: Amount,
     /// The tokens that all nodes held when the last search failed, without those in transit.
@@ -105,6 +109,12 @@ impl Search {
         left.min(least.max(usize::from(self.asked) + more))
     }
 
+    /// Returns whether the search may ask all peers once more, and counts that.
+    pub const fn repeat(&mut self) -> bool {
+        self.repeats = self.repeats.saturating_add(1);
+        self.repeats <= REPEATS_MAX
+    }
+
     /// Begins the search that was requested.
     pub fn begin(&mut self, now: Instant) {
         (self.is_due, self.began) = (false, now);
@@ -120,7 +130,7 @@ impl Search {
 
     /// Ends the search. The pause until the next one grows with each failure, up to `longest`.
     pub fn end(&mut self, now: Instant, trip: Nanos, longest: Nanos) {
-        (self.left, self.has_grown, self.is_narrow) = (Amount::ZERO, false, false);
+        (self.left, self.has_grown, self.is_narrow, self.repeats) = (Amount::ZERO, false, false, 0);
         self.lacked = self.need > Amount::ZERO;
         self.pause = match (self.found, self.lacked) {
             (true, _) => Nanos::ZERO,

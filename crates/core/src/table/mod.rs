@@ -139,6 +139,11 @@ impl Shard {
         Some(self.at(place, now))
     }
 
+    /// The key's entry as it is, for a level that no recount changes.
+    pub fn entry(&self, key: KeyId) -> Option<&Entry> {
+        self.place(key).map(|place| &self.entries[place])
+    }
+
     /// The key's entry, for what depends on neither its counts nor its slice.
     pub fn find_untouched(&mut self, key: KeyId) -> Option<&mut Entry> {
         self.place(key).map(|place| &mut self.entries[place])

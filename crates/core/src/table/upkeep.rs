@@ -37,7 +37,7 @@ impl Shard {
             };
             entry.tally = catalog.tally(&rule);
             // blocked and unlimited rules count nothing
-            entry.text = entry.text.take().filter(|_| !rule.rate().is_fixed());
+            entry.text = entry.text.take().filter(|_| entry.takes_rule(&rule));
             entry.set_rule(rule, now);
             visit(entry);
         }

@@ -19,6 +19,7 @@ impl Grants {
                 self.most(|first, at| first / period == at / period) - rule.capacity() as f64
             }
             Algorithm::ExpiringCounter => self.over_counter(rule),
+            Algorithm::Concurrency => panic!("a check takes no token of a concurrency"),
             Algorithm::SlidingWindow => {
                 let period = rule.rate().period().0;
                 self.most(|first, at| at - first < period) - rule.capacity() as f64

@@ -409,9 +409,14 @@ impl Cluster {
     /// Lets a refused request wait at the node. Returns its ticket, or `None` if waiting is useless.
     pub fn wait(&mut self, i: usize, checks: &[Check<'_>], refused: &[Decision], wait: u64) -> Option<u64> {
         refused.iter().find(|decision| decision.reason.is_some())?;
-        self.tickets += 1;
-        let ticket = self.tickets;
+        let ticket = self.ticket();
         self.call(i, |node, now, _| node.wait(ticket, checks, refused, Nanos(wait), now)).then_some(ticket)
+    }
+
+    /// A ticket that no request has had.
+    pub const fn ticket(&mut self) -> u64 {
+        self.tickets += 1;
+        self.tickets
     }
 
     /// Lets time pass until the request with this ticket has its response.

@@ -1,7 +1,8 @@
 //! Tests that clients can use a limit to the last token, whichever nodes they ask.
 
 use spillgate_core::decision::Reason;
-use spillgate_core::limit::{Accuracy, Algorithm};
+use spillgate_core::limit::{Accuracy, Algorithm, RuleSpec};
+use spillgate_core::time::Nanos;
 
 use crate::network::{Cluster, MS, SECOND, limit, limits};
 
@@ -118,5 +119,21 @@ fn far_below_a_limit_hardly_any_request_waits() {
             cluster.run(seconds * SECOND / requests);
         }
         assert!(10 * waited <= requests, "{nodes} nodes, {asked}/s of {rate}: {waited} of {requests} refused at first");
+    }
+}
+
+#[test]
+fn a_quota_of_three_grants_three_requests_at_any_nodes_however_slow_the_peers_are() {
+    for (algorithm, delay) in Algorithm::ALL.into_iter().flat_map(|one| [1, 10, 40].map(|delay| (one, delay * MS))) {
+        let spec = RuleSpec { confirm_wait: Nanos::SECOND, ..limit(algorithm, "3/365d", Accuracy::Strict) };
+        let mut cluster = Cluster::new(3, limits(spec));
+        cluster.start_all(&vec![Default::default(); 3]);
+        cluster.delay = (delay, 0);
+        cluster.run(10 * SECOND);
+        for order in 0..27 {
+            let (key, nodes) = (format!("k{order}"), [order / 9, order / 3 % 3, order % 3, 0]);
+            let granted = nodes.map(|i| cluster.request(i, &key, 1, 0).allowed);
+            assert_eq!(granted, [true, true, true, false], "{algorithm:?} at {nodes:?}, {delay} ns apart");
+        }
     }
 }

@@ -3,6 +3,7 @@
 mod agreement;
 mod forgotten;
 mod ground;
+mod holders;
 mod ledger;
 mod live_bound;
 mod memory;
@@ -86,6 +87,9 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
     let ours = ["strict", "bounded", "gossip"].contains(&strategy);
     if !ours {
         return Vec::new();
+    }
+    if scenario.has_leases() {
+        return vec![Box::new(holders::NeverMore::new(scenario, strategy)), Box::new(memory::Memory::new(scenario))];
     }
     vec![
         Box::new(promise::Promise::new(scenario, strategy)),

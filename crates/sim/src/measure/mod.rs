@@ -2,16 +2,19 @@
 
 mod durations;
 mod excess;
+mod holders;
 mod results;
 mod stated;
 mod timeline;
 
 use std::collections::BTreeSet;
 
+use spillgate_core::limit::Rule;
 use spillgate_core::time::{Instant, Nanos, Now};
 
 pub use durations::{Durations, Spread};
 pub use excess::Excess;
+pub use holders::Holders;
 pub use results::{KeyClass, LimitMeasures, Measures, Volume};
 pub use stated::{Stated, Uncovered};
 pub use timeline::{Slice, Span, slice_length};
@@ -20,6 +23,7 @@ use crate::bucket::Buckets;
 use crate::cluster::WALL_AT_START;
 use crate::observe::{Decided, Fault, Observation, Reason, Request};
 use crate::scenario::{KeyIndex, LimitIndex, Scenario};
+use holders::Queues;
 use timeline::Spans;
 
 /// What was requested and admitted under one key.
@@ -72,6 +76,8 @@ pub struct Measure<'s> {
     served: Vec<Served>,
     stated: Vec<Stated>,
     central: Buckets,
+    queues: Queues,
+    holders: Holders,
     convergence: Durations,
     waits: Durations,
     spans: Spans,
@@ -86,13 +92,13 @@ impl<'s> Measure<'s> {
     /// Nothing has been measured yet.
     #[must_use]
     pub fn new(scenario: &'s Scenario) -> Self {
-        let limit = |l: &crate::scenario::ScenarioLimit| LimitMeasures {
+        let limit = |(index, l): (LimitIndex, &crate::scenario::ScenarioLimit)| LimitMeasures {
             name: l.name().to_owned(),
-            rate: l.own_rule().rate().per_second(),
+            rate: per_second(scenario, index, l.own_rule()),
             capacity: l.own_rule().capacity(),
             ..LimitMeasures::default()
         };
-        let limits: Vec<_> = scenario.limits.iter().map(limit).collect();
+        let limits: Vec<_> = scenario.limits.iter().enumerate().map(limit).collect();
         Self {
             scenario,
             reasons: [0; Reason::ALL.len()],
@@ -101,6 +107,8 @@ impl<'s> Measure<'s> {
             stated: vec![Stated::default(); limits.len()],
             measures: Measures { limits, ..Measures::default() },
             central: Buckets::default(),
+            queues: Queues::default(),
+            holders: Holders::default(),
             convergence: Durations::default(),
             waits: Durations::default(),
             spans: Spans::default(),
@@ -115,6 +123,7 @@ impl<'s> Measure<'s> {
         match seen {
             Observation::Offered(request) => self.offered(request),
             Observation::Decided(decided) => self.decided(decided),
+            Observation::Ended { request, .. } => self.holders.end(request),
             Observation::Sent { bytes, .. } => self.measures.traffic.add(*bytes as u64),
             Observation::Converged { took, .. } => self.convergence.add(*took),
             Observation::Bound { at, limit, tokens, .. } => self.bound(*at, *limit, *tokens),
@@ -145,8 +154,11 @@ impl<'s> Measure<'s> {
         }
         let rule = self.scenario.rule(request.limit, request.key);
         let now = Now { at: Instant::after_start(request.at), wall: WALL_AT_START + request.at.0 };
-        let verdict = self.central.decide(rule, now, request.limit, request.key, request.cost);
-        if !verdict.allowed {
+        let is_allowed = match rule.is_concurrency() {
+            true => self.queues.admit(self.scenario, request),
+            false => self.central.decide(rule, now, request.limit, request.key, request.cost).allowed,
+        };
+        if !is_allowed {
             return;
         }
         self.measures.central.add(request.cost);
@@ -166,17 +178,21 @@ impl<'s> Measure<'s> {
         self.reasons[verdict.reason as usize] += 1;
         self.waits.add(decided.waited());
         let rule = self.scenario.rule(request.limit, request.key);
+        let held = rule
+            .is_concurrency()
+            .then(|| if verdict.allowed { self.holders.begin(request) } else { self.holders.of(request) });
+        let free = held.map(|held| rule.capacity() as f64 - held as f64);
         let account = self.account(request.limit, request.key);
         if !verdict.allowed {
             let blamed = !matches!(verdict.reason, Reason::TooLarge | Reason::Unanswered);
-            if blamed && account.excess.level(rule, *at) >= request.cost as f64 {
+            if blamed && free.unwrap_or_else(|| account.excess.level(rule, *at)) >= request.cost as f64 {
                 account.false_refusals += 1;
                 self.measures.false_refusals.add(request.cost);
             }
             return;
         }
         account.admitted += request.cost;
-        let over = account.excess.admit(rule, *at, request.cost);
+        let over = free.map_or_else(|| account.excess.admit(rule, *at, request.cost), |free| 0.0 - free.min(0.0));
         self.granted.remove(&request.first);
         self.measures.admitted.add(request.cost);
         if let Some(node) = self.served.get_mut(request.node) {
@@ -188,6 +204,7 @@ impl<'s> Measure<'s> {
         slice.overshoot = slice.overshoot.max(over);
         let limit = &mut self.measures.limits[request.limit];
         limit.admitted += request.cost;
+        limit.holders_max = limit.holders_max.max(held.unwrap_or(0));
         let second = (at.0 / Nanos::SECOND.0) as usize;
         if limit.by_second.len() <= second {
             limit.by_second.resize(second + 1, 0);
@@ -271,7 +288,7 @@ impl<'s> Measure<'s> {
         let named = |name: &str| KeyClass { name: name.to_owned(), ..KeyClass::default() };
         let mut classes = [named("below the limit"), named("above the limit")];
         for (key, account) in self.accounts[limit].iter().enumerate().filter(|(_, a)| a.offered > 0) {
-            let rate = self.scenario.rule(limit, key as KeyIndex).rate().per_second();
+            let rate = per_second(self.scenario, limit, self.scenario.rule(limit, key as KeyIndex));
             let class = &mut classes[usize::from(account.offered as f64 >= rate * lasts)];
             class.keys += 1;
             class.keys_over += u64::from(account.excess.worst() > 0.0);
@@ -283,6 +300,13 @@ impl<'s> Measure<'s> {
         }
         self.measures.limits[limit].classes = classes.into_iter().filter(|c| c.keys > 0).collect();
     }
+}
+
+/// The tokens that a rule of that limit allows in a second. Under a concurrency, its first workload says how long each is
+/// held.
+fn per_second(scenario: &Scenario, limit: LimitIndex, rule: &Rule) -> f64 {
+    let lasts = scenario.workloads.iter().find(|workload| workload.limit == limit).and_then(|workload| workload.lasts);
+    lasts.map_or_else(|| rule.rate().per_second(), |lasts| rule.capacity() as f64 / lasts.as_secs_f64())
 }
 
 /// See [`Measures::share_error`].

@@ -68,7 +68,7 @@ impl Volume {
 pub struct LimitMeasures {
     /// Its name.
     pub name: String,
-    /// The rate of keys without an override, in tokens a second.
+    /// The rate of keys without an override, in tokens a second. Under a concurrency, the most that its work allows.
     pub rate: f64,
     /// The capacity of keys without an override, in tokens.
     pub capacity: u64,
@@ -79,6 +79,9 @@ pub struct LimitMeasures {
     /// The most tokens of one key whose grants died with their nodes. The key can exceed the limit by that much.
     #[serde(default)]
     pub forgotten: u64,
+    /// Under a concurrency, the most tokens that clients held of one key at a time.
+    #[serde(default)]
+    pub holders_max: u64,
     /// The key that exceeded the limit most, if any did.
     pub worst_key: Option<String>,
     /// Tokens admitted.
@@ -130,6 +133,7 @@ impl Measures {
             "overshoot" => most(|l| l.overshoot),
             "overshoot_percent" => most(|l| l.overshoot_percent),
             "forgotten" => most(|l| l.forgotten as f64),
+            "holders_max" => most(|l| l.holders_max as f64),
             "utilisation_percent" => self.utilisation() * 100.0,
             "over_admitted" => self.over_admitted as f64,
             "false_refusals" => self.false_refusals.count as f64,

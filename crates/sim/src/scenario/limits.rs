@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use spillgate_core::limit::{
-    Accuracy, Algorithm, CAPACITY_MAX, Limit, LimitError, Limits, MAX_OVERSHOOT_DEFAULT, OnPartition, OverrideSpec,
-    Rule, RuleSpec,
+    Accuracy, Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, Limit, LimitError, Limits, MAX_OVERSHOOT_DEFAULT, OnPartition,
+    OverrideSpec, Rule, RuleSpec,
 };
+use spillgate_core::rate::Rate;
 use spillgate_toml::Table;
 
 /// The index of a limit in its scenario.
@@ -80,6 +81,8 @@ pub(super) fn read_limits(root: &Table<'_>) -> Vec<ScenarioLimit> {
         let Some(limit) = read_limit(&table) else { continue };
         if limits.iter().any(|l| l.name == limit.name) {
             table.report("name", &format!("name \"{}\" is given twice; give each limit its own", limit.name));
+        } else if limits.iter().any(|l| l.own_rule().is_concurrency() != limit.own_rule().is_concurrency()) {
+            table.report("name", "either all limits of a scenario have a rate, or all have a concurrency");
         } else {
             limits.push(limit);
         }
@@ -88,11 +91,13 @@ pub(super) fn read_limits(root: &Table<'_>) -> Vec<ScenarioLimit> {
 }
 
 fn read_limit(table: &Table<'_>) -> Option<ScenarioLimit> {
-    table.require("rate", "tokens a period, like \"1000/s\"");
+    if !table.has("concurrency") {
+        table.require("rate", "tokens a period, like \"1000/s\"");
+    }
     let name = table.text("name").unwrap_or("api");
     let words: Vec<&str> = Algorithm::ALL.iter().map(|a| a.as_str()).collect();
     let algorithm = table.choice("algorithm", &words).map_or(Algorithm::TokenBucket, |i| Algorithm::ALL[i]);
-    let rate = table.rate("rate");
+    let (rate, lease_ttl) = (read_rate(table), table.duration("lease_ttl"));
     let burst = table.count("burst", 1, CAPACITY_MAX);
     let max_overshoot = table.fraction("max_overshoot").unwrap_or(MAX_OVERSHOOT_DEFAULT);
     let confirm_wait = table.duration("confirm_wait");
@@ -103,6 +108,7 @@ fn read_limit(table: &Table<'_>) -> Option<ScenarioLimit> {
     table.close();
     let mut spec = RuleSpec::new(algorithm, rate?);
     spec.burst = burst;
+    spec.lease_ttl = lease_ttl.unwrap_or(spec.lease_ttl);
     spec.max_delay = max_delay;
     spec.accuracy = Accuracy::Bounded { max_overshoot };
     spec.confirm_wait = confirm_wait.unwrap_or(spec.confirm_wait);
@@ -117,11 +123,20 @@ fn read_limit(table: &Table<'_>) -> Option<ScenarioLimit> {
     }
 }
 
+/// Reads `rate` or `concurrency`.
+fn read_rate(table: &Table<'_>) -> Option<Rate> {
+    let (rate, concurrency) = (table.rate("rate"), table.count("concurrency", 1, CONCURRENCY_MAX));
+    if table.has("rate") && table.has("concurrency") {
+        table.report("concurrency", "concurrency and rate exclude each other: give one of them");
+    }
+    rate.or_else(|| Rate::at_once(concurrency?).ok())
+}
+
 fn read_override(table: &Table<'_>) -> Option<OverrideSpec> {
     table.require("key", "the key, or a prefix followed by *");
     let key = table.text("key");
-    let (rate, burst) = (table.rate("rate"), table.count("burst", 1, CAPACITY_MAX));
-    if !table.has("rate") && !table.has("burst") {
+    let (rate, burst) = (read_rate(table), table.count("burst", 1, CAPACITY_MAX));
+    if !table.has("rate") && !table.has("burst") && !table.has("concurrency") {
         table.report("key", "the override changes nothing: give it a rate, a burst or both");
     }
     table.close();
@@ -135,6 +150,9 @@ const fn key_at_fault(error: &LimitError) -> &'static str {
         LimitError::Burst(_) | LimitError::BurstOfWindow(..) | LimitError::BurstOfFixed(..) => "burst",
         LimitError::DelayOfOther(_) => "max_delay",
         LimitError::MaxOvershoot(_) => "max_overshoot",
+        LimitError::Kind(_) => "rate",
+        LimitError::NotForConcurrency(setting, _) => setting,
+        LimitError::LeaseTtl(_) => "lease_ttl",
         LimitError::Reserve(..) | LimitError::Pattern(_) | LimitError::DuplicatePattern(_) => "override",
     }
 }

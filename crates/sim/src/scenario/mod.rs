@@ -44,6 +44,8 @@ pub use swarm::Swarm;
 
 use crate::names::{self, Registered};
 
+/// Why some strategies can't run a scenario.
+pub const NO_LEASES: &str = "only the strategies \"strict\" and \"bounded\" keep a concurrency";
 /// The longest duration in a scenario.
 const LASTS_MAX: Nanos = Nanos::from_secs(7 * 86_400);
 /// The time between the last requests to two nodes. Within this time, a node gets the tokens that it lacks from peers
@@ -124,6 +126,12 @@ impl Scenario {
         self.keys.len() > self.nodes.max_keys
     }
 
+    /// Whether its limits have concurrencies instead of rates.
+    #[must_use]
+    pub fn has_leases(&self) -> bool {
+        have_leases(&self.limits)
+    }
+
     /// Reads the scenario in the file at `path`. Paths in it are relative to its folder.
     ///
     /// # Errors
@@ -186,11 +194,12 @@ impl Scenario {
         self.probe_at(self.nodes.all.len() - 1).plus(ANSWERING)
     }
 
-    /// The limits and keys that are observed closely: the first key of each workload, at most four in all.
+    /// The limits and keys that are observed closely: the first key of each workload, at most four in all. None
+    /// under a concurrency.
     #[must_use]
     pub fn watched(&self) -> Vec<(LimitIndex, KeyIndex)> {
         let mut watched = Vec::new();
-        for workload in &self.workloads {
+        for workload in self.workloads.iter().filter(|workload| workload.lasts.is_none()) {
             let key = match &workload.shape {
                 Shape::Trace(rows) => rows.first().map_or(0, |row| row.key),
                 _ => workload.keys.first,
@@ -238,7 +247,11 @@ fn read_scenario(name: &str, root: &Table<'_>, read: &ReadFile<'_>) -> Option<Sc
     let network = links::read_network(root, &nodes);
     let membership = links::read_membership(root);
     let events = events::read_events(root, &nodes, &network);
-    let strategies = read_strategies(root, "strategies").unwrap_or_else(|| names::ALL.iter().collect());
+    let fits = |strategy: &&Registered| strategy.has_leases() || !have_leases(&limits);
+    let strategies = read_strategies(root, "strategies").unwrap_or_else(|| names::ALL.iter().filter(fits).collect());
+    if !strategies.iter().all(fits) {
+        root.report("strategies", NO_LEASES);
+    }
     let expects = expect::read_expects(root, &strategies);
     let published = published::read_published(root, duration, &strategies);
     root.close();
@@ -263,6 +276,10 @@ fn read_scenario(name: &str, root: &Table<'_>, read: &ReadFile<'_>) -> Option<Sc
         published,
         swarm: None,
     })
+}
+
+fn have_leases(limits: &[ScenarioLimit]) -> bool {
+    limits.first().is_some_and(|limit| limit.own_rule().is_concurrency())
 }
 
 /// Reads a duration of at most a week.

@@ -43,6 +43,8 @@ pub struct Workload {
     pub span: (Nanos, Nanos),
     /// How long a request may wait for tokens, if that is longer than the limit's `confirm_wait`.
     pub wait: Nanos,
+    /// Under a concurrency, how long the client of an allowed request holds its lease.
+    pub lasts: Option<Nanos>,
     /// What refused clients do. `None` if they don't retry.
     pub retry: Option<Retry>,
 }
@@ -204,7 +206,8 @@ fn read_workload(table: &Table<'_>, n: usize, context: &Context<'_>, keys: &mut 
     } else {
         (read_keys(table, keys), read_cost(table))
     };
-    let rate = if trace.is_some() { 0.0 } else { read_rate(table, limit.map(|i| &context.limits[i]), &cost) };
+    let lasts = read_lasts(table, limit.map(|i| &context.limits[i]));
+    let rate = if trace.is_some() { 0.0 } else { read_rate(table, limit.map(|i| &context.limits[i]), &cost, lasts) };
     let processes = [Arrivals::Poisson, Arrivals::Constant];
     let arrivals = if trace.is_some() { None } else { table.choice("arrivals", &["poisson", "constant"]) };
     let shape = match trace {
@@ -236,6 +239,7 @@ fn read_workload(table: &Table<'_>, n: usize, context: &Context<'_>, keys: &mut 
         cost,
         span: (from, until),
         wait,
+        lasts,
         retry,
     })
 }
@@ -251,8 +255,22 @@ fn read_limit_name(table: &Table<'_>, limits: &[ScenarioLimit]) -> Option<LimitI
     found
 }
 
+/// Reads `lasts`, which a concurrency needs and a rate does not have.
+fn read_lasts(table: &Table<'_>, limit: Option<&ScenarioLimit>) -> Option<Nanos> {
+    let lasts = lasting(table, "lasts");
+    if limit?.own_rule().is_concurrency() {
+        table.require("lasts", "how long a request holds its lease, like \"100ms\"");
+    } else if lasts.is_some() {
+        table.report("lasts", "lasts has no meaning under a rate: give the limit a concurrency");
+    }
+    if lasts == Some(Nanos::ZERO) {
+        table.report("lasts", "lasts must be above 0");
+    }
+    lasts.filter(|lasts| *lasts > Nanos::ZERO)
+}
+
 /// Reads `rate = "1500/s"` in requests, or `load = 1.5` in tokens, as a multiple of the limit's rate.
-fn read_rate(table: &Table<'_>, limit: Option<&ScenarioLimit>, cost: &Cost) -> f64 {
+fn read_rate(table: &Table<'_>, limit: Option<&ScenarioLimit>, cost: &Cost, lasts: Option<Nanos>) -> f64 {
     let rate = table.rate("rate").map(|r| r.per_second());
     let load = table.number("load", 0.0, 1e6);
     let rate = match (rate, load, limit) {
@@ -261,7 +279,12 @@ fn read_rate(table: &Table<'_>, limit: Option<&ScenarioLimit>, cost: &Cost) -> f
             0.0
         }
         (Some(rate), None, _) => rate,
-        (None, Some(load), Some(limit)) => load * limit.own_rule().rate().per_second() / cost.mean().max(1.0),
+        (None, Some(load), Some(limit)) => {
+            let rule = limit.own_rule();
+            let most =
+                lasts.map_or_else(|| rule.rate().per_second(), |lasts| rule.capacity() as f64 / lasts.as_secs_f64());
+            load * most / cost.mean().max(1.0)
+        }
         (None, Some(_), None) => 0.0,
         (None, None, _) => {
             if !table.has("rate") && !table.has("load") {

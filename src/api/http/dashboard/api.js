@@ -25,6 +25,10 @@
  * @typedef {{ name: string, algorithm: string, rate: string, capacity: number, window_ms: number, accuracy: string, enforce: boolean,
  *   changed_at: string | null, changed_by: string | null }} Limit
  */
+/**
+ * @typedef {{ lease: string, limit: string, key: string, cost: number, holder: string | null, node: string, age_ms: number,
+ *   expires_in_ms: number }} Lease
+ */
 /** @typedef {{ limit: string, key: string, denied: number, demand?: number, secret?: true }} TopKey */
 /** @typedef {{ node: string, incarnation: number, recent: number, age_ms: number }} Replica */
 /**

@@ -2,6 +2,7 @@
 
 import { TokenError, get, token } from './api.js';
 import { KeyWindow, Keys } from './keys.js';
+import { Holders } from './leases.js';
 import { Limits } from './limits.js';
 import { Nodes, problems } from './nodes.js';
 import { visible } from './format.js';
@@ -14,6 +15,7 @@ const SELDOM = 2;
 const KEYS = 100;
 
 const [limits, nodes, keys, keyWindow] = [new Limits(), new Nodes(), new Keys(), new KeyWindow()];
+const holders = new Holders();
 const [signIn, content] = [find('sign-in', HTMLFormElement), find('content', HTMLElement)];
 let round = 0;
 let answered = new Date();
@@ -26,9 +28,12 @@ async function look() {
     keys.choose(configured.limits);
     keys.add(busy.keys, denied.keys);
   }
-  const [cluster, history, found] = await Promise.all(['v1/cluster', 'v1/history', 'v1/doctor'].map(get));
+  const paths = ['v1/cluster', 'v1/history', 'v1/doctor', `v1/leases?n=${KEYS}`];
+  const [cluster, history, found, held] = await Promise.all(paths.map(get));
   verdict(found);
   limits.received = Date.now();
+  holders.held = held;
+  holders.show();
   nodes.cluster = cluster;
   nodes.history = limits.history = history;
   nodes.show();

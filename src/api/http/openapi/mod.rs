@@ -1,5 +1,6 @@
 //! `GET /openapi.json`: the description of the API, built from the constants that the code itself uses.
 
+mod leases;
 mod schemas;
 
 use std::sync::OnceLock;
@@ -12,6 +13,10 @@ use self::schemas::schemas;
 pub fn document() -> &'static Value {
     static DOCUMENT: OnceLock<Value> = OnceLock::new();
     DOCUMENT.get_or_init(|| {
+        let mut schemas = schemas();
+        if let (Value::Object(more), Value::Object(all)) = (leases::schemas(&schemas["Check"]), &mut schemas) {
+            all.extend(more);
+        }
         json!({
             "openapi": "3.1.0",
             "info": {
@@ -23,7 +28,7 @@ pub fn document() -> &'static Value {
             "paths": paths(),
             "components": {
                 "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
-                "schemas": schemas(),
+                "schemas": schemas,
             },
         })
     })
@@ -34,7 +39,7 @@ const OF_BODIES: [u16; 6] = [400, 401, 408, 413, 415, 422];
 
 fn paths() -> Value {
     let mut all = Map::new();
-    for group in [of_the_api(), of_files(), of_ratelimit()] {
+    for group in [of_the_api(), leases::paths(), of_files(), of_ratelimit()] {
         all.extend(if let Value::Object(paths) = group { paths } else { Map::new() });
     }
     Value::Object(all)

@@ -71,7 +71,8 @@ fn of_requests() -> Value {
 /// A limit with the keys of the configuration file.
 fn configured_limit() -> Value {
     let mut limit = json_schema()["properties"]["limit"]["items"].take();
-    limit["required"] = json!(["rate"]);
+    limit["required"] = json!([]);
+    limit["anyOf"] = json!([{ "required": ["rate"] }, { "required": ["concurrency"] }]);
     limit["description"] = json!("The keys of [[limit]]. Members of Limit are accepted as well.");
     limit
 }
@@ -111,7 +112,9 @@ fn of_the_node() -> Value {
     let (text, number) = (json!({ "type": "string" }), json!({ "type": "number" }));
     let maybe = |kind: &str| json!({ "type": [kind, "null"] });
     let list = |items: Value| json!({ "type": "array", "items": items });
-    let rate = json!({ "rate": text, "burst": maybe("integer"), "capacity": { "type": "integer" }, "window_ms": { "type": "integer" } });
+    let algorithms: Vec<_> =
+        Algorithm::ALL.into_iter().chain([Algorithm::Concurrency]).map(Algorithm::as_str).collect();
+    let rate = json!({ "rate": text, "concurrency": maybe("integer"), "burst": maybe("integer"), "capacity": { "type": "integer" }, "window_ms": { "type": "integer" } });
     let with_rate = |mut properties: Value| {
         if let (Some(all), Some(rate)) = (properties.as_object_mut(), rate.as_object()) {
             all.extend(rate.clone());
@@ -131,9 +134,10 @@ fn of_the_node() -> Value {
         })),
         "Limit": with_rate(json!({
             "name": text,
-            "algorithm": { "enum": Algorithm::ALL.map(Algorithm::as_str) },
+            "algorithm": { "enum": algorithms },
             "accuracy": { "enum": ACCURACIES },
             "max_overshoot": maybe("number"),
+            "lease_ttl_ms": { "type": "integer" },
             "confirm_wait_ms": number,
             "on_partition": text,
             "enforce": { "type": "boolean" },

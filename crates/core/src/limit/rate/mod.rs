@@ -15,7 +15,12 @@ pub const PERIOD_MAX: Nanos = Nanos::from_secs(36_500 * 86_400);
 /// The shortest period of a rate: one millisecond.
 pub const PERIOD_MIN: Nanos = Nanos::from_millis(1);
 
-/// A number of tokens in each period. `60/m` and `1/s` differ, because a window is one period long.
+/// The most tokens that may be held at once.
+pub const CONCURRENCY_MAX: u64 = 1_000_000;
+/// The period of a concurrency. No rate has it.
+const AT_ONCE: Nanos = PERIOD_MAX.times(5);
+
+/// A number of tokens in each period, or at once. `60/m` and `1/s` differ, because a window is one period long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Rate {
     tokens: u64,
@@ -31,6 +36,9 @@ pub enum RateError {
     /// The number of tokens is out of range.
     #[error("rate {0:?} must give from 1 to {CAPACITY_MAX} tokens a period")]
     Tokens(String),
+    /// The concurrency is out of range.
+    #[error("concurrency {0} must be from 0 to {CONCURRENCY_MAX}")]
+    Concurrency(u64),
     /// Not a whole number of tokens, or a number whose point or comma may separate thousands.
     #[error("rate {text:?} must give a whole number of tokens: write {fix}")]
     Fraction {
@@ -91,6 +99,24 @@ impl Rate {
         Ok(Self { tokens, period })
     }
 
+    /// A concurrency: leases may hold that many tokens at once, and time brings none back.
+    ///
+    /// # Errors
+    /// [`RateError::Concurrency`].
+    pub const fn at_once(tokens: u64) -> Result<Self, RateError> {
+        if tokens > CONCURRENCY_MAX {
+            Err(RateError::Concurrency(tokens))
+        } else {
+            Ok(Self { tokens, period: AT_ONCE })
+        }
+    }
+
+    /// The tokens that may be held at once, if it is a concurrency.
+    #[must_use]
+    pub const fn concurrency(self) -> Option<u64> {
+        if self.period.0 == AT_ONCE.0 { Some(self.tokens) } else { None }
+    }
+
     /// Tokens a period.
     #[must_use]
     pub const fn tokens(self) -> u64 {
@@ -122,6 +148,9 @@ impl fmt::Display for Rate {
         if self.is_unlimited() {
             return f.write_str("unlimited");
         }
+        if let Some(tokens) = self.concurrency() {
+            return write!(f, "{tokens} at once");
+        }
         let period = self.period.to_string();
         write!(
             f,
@@ -136,9 +165,10 @@ impl FromStr for Rate {
     type Err = RateError;
 
     /// Reads `"100/s"`, `"5 per 15 minutes"`, `"10,000/day"`, `"1.5k/s"` and `"100 rps"`. `"0/s"` grants nothing, and
-    /// `"unlimited"` grants everything.
+    /// `"unlimited"` grants everything. `"4 at once"` is a concurrency.
     fn from_str(text: &str) -> Result<Self, RateError> {
-        text::read_rate(text)
+        let at_once = text.trim().strip_suffix("at once").and_then(parse_tokens);
+        at_once.map_or_else(|| text::read_rate(text), Self::at_once)
     }
 }
 

@@ -4,6 +4,7 @@ use bincode::{Decode, Encode};
 
 use crate::amount::Amount;
 use crate::counts::{Count, Lineage, Progress, RunId, RunIndex};
+use crate::lease::{Record, Want};
 use crate::limit::Describe;
 use crate::membership::{Listing, Status};
 use crate::slice::share::Share;
@@ -11,7 +12,7 @@ use crate::table::Copied;
 
 /// How many kinds of [`Item`] and [`KeyItem`] this version understands together. A new kind is added at the end of its
 /// enum, and a new field at the end of its item.
-pub const ITEM_KINDS: u32 = 15;
+pub const ITEM_KINDS: u32 = 17;
 
 /// An item of a message.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -88,6 +89,10 @@ pub enum KeyItem {
     Refund(Refund),
     /// A part of a copy.
     Copy(Copied),
+    /// A lease, and for how many more nanoseconds the sender remembers it. That tells when it expires.
+    Lease(Box<Record>, u64),
+    /// What the sender waits for under a concurrency limit. It replaces the last such item.
+    Want(Want),
 }
 
 /// A share with its tokens.

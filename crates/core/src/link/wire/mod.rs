@@ -18,8 +18,9 @@ pub use self::items::{CopyHead, ITEM_KINDS, Item, KeyItem, Piece, Refund};
 pub use crate::algorithm::usage::{Reading, Used};
 use crate::amount::Amount;
 use crate::counts::{ANCESTORS_MAX, Counted, Progress, RunIndex, Slot};
+use crate::lease::{BOOKINGS_MAX, HOLDER_BYTES_MAX, KEPT_MAX, Record};
 pub use crate::limit::Describe;
-use crate::limit::{CAPACITY_MAX, COST_MAX};
+use crate::limit::{CAPACITY_MAX, COST_MAX, KEY_BYTES_MAX, LEASE_TTL_MAX};
 use crate::membership::{Listing, Status};
 use crate::slice::share::WHOLE;
 pub use crate::table::Copied;
@@ -239,7 +240,19 @@ fn validate_for_key(about: &KeyItem) -> Result<(), DecodeError> {
             at_most("slots", copied.slots.len(), SLOTS_MAX)?;
             within("a count", copied.level.part <= COUNT_MAX && copied.slots.iter().all(is_slot))
         }
+        KeyItem::Lease(record, kept) => validate_lease(record, *kept),
+        KeyItem::Want(want) => within("a request for tokens", want.cost <= COST_MAX && want.need >= Amount::ZERO),
     }
+}
+
+fn validate_lease(record: &Record, kept: u64) -> Result<(), DecodeError> {
+    let Record { key, holder, run, cost, ttl, end, bookings, .. } = record;
+    at_most("bookings", bookings.len(), BOOKINGS_MAX)?;
+    within("a booking", bookings.is_sorted_by(|a, b| a.run < b.run) && bookings.iter().all(|b| is_counted(b.counted)))?;
+    within("a lease's cost", end.and_then(|end| end.cost).unwrap_or(0).max(*cost) <= COST_MAX)?;
+    within("a lease's life", *ttl <= LEASE_TTL_MAX.0 && kept <= KEPT_MAX.0.saturating_mul(2))?;
+    let is_short = holder.as_ref().is_none_or(|holder| holder.len() <= HOLDER_BYTES_MAX);
+    within("a lease's text", is_short && key.len().max(run.node.len()) <= KEY_BYTES_MAX)
 }
 
 const fn is_run(run: RunIndex) -> bool {

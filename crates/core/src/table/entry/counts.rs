@@ -182,11 +182,18 @@ impl Entry {
 
     /// Counts a refund of up to `most` tokens, and returns how many were missing. The slice gets nothing.
     pub fn count_refund(&mut self, most: u64, timing: Timing, now: Now) -> u64 {
+        self.count_refund_up_to(u64::MAX, most, timing, now)
+    }
+
+    /// Like [`Self::count_refund`], but a sliding window returns no uses of later parts than `newest`.
+    pub fn count_refund_up_to(&mut self, newest: u64, most: u64, timing: Timing, now: Now) -> u64 {
         let missing = self.missing(now).max(self.rule.whole() - self.levels(now).total);
         let (tokens, present) = (most.min(missing.ceil()), self.part());
         // a window returns its newest uses first
         let uses = self.level.uses().1.iter().zip(0..).map(|(used, ago)| (present.wrapping_sub(ago), used.ceil()));
-        let uses: Vec<(u64, u64)> = uses.chain([(present, tokens)]).collect();
+        let newest = if self.level.uses().1.len() > 1 { newest.min(present) } else { present };
+        let later = usize::try_from(present - newest).unwrap_or(usize::MAX);
+        let uses: Vec<(u64, u64)> = uses.skip(later).chain([(newest, tokens)]).collect();
         let mut left = tokens;
         for (part, used) in uses {
             let refunded = used.min(left);

@@ -75,8 +75,31 @@ impl Use {
 
 impl Entry {
     /// The number of the level's current part. 0 for a bucket.
-    pub(super) fn part(&self) -> u64 {
+    pub fn part(&self) -> u64 {
         self.level.uses().0
+    }
+
+    /// Whether tokens still count that were granted in that part of a window, which was to last until the wall clock
+    /// shows `end`. Always true for a bucket.
+    pub fn counts_in(&mut self, part: u64, end: u64, now: Now) -> bool {
+        match self.level.span() {
+            _ if !self.rule.algorithm().windowed() => true,
+            _ if now.wall >= end => false,
+            // the window may have moved since, but not as far as the next one
+            Some(span) => {
+                span.is_running() && Nanos::from_millis(span.end()).since(Nanos(end)).times(2) < self.rule.window()
+            }
+            None => self.level.used_in(part).is_some(),
+        }
+    }
+
+    /// Sets the level of a concurrency limit to what the `held` tokens leave, and the slice to what it has not `paid`.
+    pub fn set_held(&mut self, held: Amount, paid: Option<Amount>, now: Now) {
+        let whole = self.rule.whole();
+        self.level.set(&self.rule, whole, now, whole - held);
+        if let Some(paid) = paid {
+            self.slice.set_level(&self.rule, now, self.capacity() - paid);
+        }
     }
 
     /// Whether the counts leave too little for `need`, whatever the slices hold.

@@ -209,10 +209,15 @@ impl Entry {
         (need + held).max(capacity - self.rule.fill().refilled(capacity, most.min(self.rule.window())))
     }
 
+    /// Whether the entry can have that rule. Entries are never used under a blocked or unlimited rule, and a key has
+    /// another entry under a concurrency than under a rate.
+    pub fn takes_rule(&self, rule: &Rule) -> bool {
+        !rule.rate().is_fixed() && rule.is_concurrency() == self.rule.is_concurrency()
+    }
+
     /// Applies another rule. The number of used tokens and the share stay the same.
     pub fn set_rule(&mut self, rule: Arc<Rule>, now: Now) {
-        // entries are never used under a blocked or unlimited rule
-        if rule.rate().is_fixed() {
+        if !self.takes_rule(&rule) {
             return;
         }
         let rule = self.with_running_period(rule, now);

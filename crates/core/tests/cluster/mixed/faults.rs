@@ -40,6 +40,9 @@ impl Trial {
         others[..unreached].iter().for_each(|other| self.cluster.cut(i, *other));
         self.traffic(&self.cluster.up());
         self.cluster.crash(i);
+        let since =
+            if unreached == others.len() { 0 } else { self.cluster.now - self.cluster.delay.0 - self.cluster.delay.1 };
+        self.holders.iter_mut().for_each(|holders| holders.lose(i, since));
         for (at, node, account, cost) in self.taken.clone() {
             if node == i && (unreached == others.len() || at + sent_within(account.0) >= self.cluster.now) {
                 self.reference.doubt(account, self.wall(), cost.cast_signed());
@@ -79,6 +82,7 @@ impl Trial {
         }
         self.cluster.run(time);
         if time > FORGET {
+            self.holders.iter_mut().for_each(|holders| holders.is_split = true);
             // the requests fit one window
             self.cluster.run(WINDOW - self.wall() % WINDOW);
             for account in accounts() {

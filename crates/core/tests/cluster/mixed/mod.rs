@@ -4,6 +4,7 @@
 //! cluster has come to rest, every node must have the central limiter's tokens, and must be able to grant them.
 
 mod faults;
+mod leases;
 mod reference;
 
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, Origin, Rule, RuleSpec};
 use spillgate_core::time::Nanos;
 
+use self::leases::Holders;
 use self::reference::{Account, Reference};
 use crate::network::{Cluster, EPOCH, MS, SECOND, limit};
 
@@ -45,7 +47,8 @@ fn limits(capacity: u64) -> Limits {
         ("flood", spec(Algorithm::FixedWindow, "10/2s")),
         ("trial", RuleSpec { enforce: false, ..quota(Algorithm::FixedWindow, 60) }),
     ];
-    Limits::new(quotas.chain(others).map(|(name, spec)| Limit::new(name, spec, &[]).unwrap())).unwrap()
+    Limits::new(quotas.chain(others).chain(leases::limits()).map(|(name, spec)| Limit::new(name, spec, &[]).unwrap()))
+        .unwrap()
 }
 
 fn accounts() -> impl Iterator<Item = Account> {
@@ -65,6 +68,8 @@ struct Trial {
     taken: Vec<(u64, usize, Account, u64)>,
     /// The grants that a crash in this round may have taken along.
     forgettable: Vec<(Account, u64)>,
+    /// `None` in a trial without leases.
+    holders: Option<Holders>,
 }
 
 impl Trial {
@@ -77,7 +82,7 @@ impl Trial {
         let mut reference = Reference::default();
         QUOTAS.into_iter().for_each(|name| reference.set_limit(name, 300, u64::MAX));
         WINDOWS.into_iter().for_each(|name| reference.set_limit(name, 200, WINDOW));
-        Self { cluster, reference, plan: plan(300), taken: Vec::new(), forgettable: Vec::new() }
+        Self { cluster, reference, plan: plan(300), taken: Vec::new(), forgettable: Vec::new(), holders: None }
     }
 
     fn below(&mut self, n: u64) -> u64 {
@@ -134,6 +139,7 @@ impl Trial {
                 7 | 8 => _ = self.request(i, &[(("trial", account.1), 1 + cost / 4), other], wait),
                 _ => self.charge(i, account, cost),
             }
+            self.lease_traffic(nodes);
             let pause = self.pick(&[0, MS, 30 * MS]);
             self.cluster.run(pause);
         }
@@ -214,6 +220,7 @@ impl Trial {
     fn round(&mut self) {
         self.fault();
         self.compare();
+        self.compare_leases();
         match self.below(6) {
             0 => self.change_limits(),
             1..=3 => self.drain(),

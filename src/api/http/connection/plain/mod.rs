@@ -1,4 +1,4 @@
-//! Answers plain check requests directly from the read buffer.
+//! Answers plain requests for checks and leases directly from the read buffer.
 //!
 //! hyper supports any method, header and body, and needs several times as long as a check to parse a request and build
 //! a response. Clients that send many checks use plain requests: HTTP/1.1 with keep-alive, a `Content-Length` and JSON.
@@ -14,6 +14,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use axum::http::Version;
+use spillgate_core::lease::Change;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::task::yield_now;
 use tokio::time::timeout;
@@ -21,8 +22,9 @@ use tokio::time::timeout;
 use super::wire::Writer;
 use crate::api::Api;
 use crate::api::answer::Answer;
-use crate::api::http::checks;
+use crate::api::http::{checks, leases};
 use crate::api::problem::Problem;
+use crate::api::request::settlement;
 use crate::api::server::cork::{Corked, Eof};
 use crate::api::server::listen::Remote;
 use crate::api::server::rights::Need;
@@ -130,6 +132,13 @@ async fn answer(api: &Api, request: &Plain<'_>, eof: &Eof, writer: &mut Writer, 
             Err(problem) => Err(problem),
         },
         Kind::Many => checks::many(api, request.body, Some(eof)).await,
+        // boxed, because a connection's task is as large as the largest of these
+        Kind::Lease => Box::pin(leases::take(api, request.body, Some(eof))).await,
+        Kind::Change(id, change) => Box::pin(leases::change(api, id, change)).await,
+        Kind::Settle(id) => match settlement(request.body) {
+            Ok(cost) => Box::pin(leases::change(api, id, Change::Settle(cost))).await,
+            Err(problem) => Err(problem),
+        },
     };
     writer.whole(&answered.unwrap_or_else(Problem::whole), output);
 }

@@ -4,12 +4,13 @@ use std::mem::MaybeUninit;
 use std::ops::Range;
 
 use httparse::{Header, Status};
+use spillgate_core::lease::{Change, LeaseId};
 
 use super::INPUT_BYTES_MAX;
 use crate::api::server::host;
 
-/// The first bytes of every plain request.
-const BEGIN: &[u8] = b"POST /v1/check";
+/// Every plain request begins with one of these.
+const BEGINS: [&[u8]; 3] = [b"POST /v1/check", b"POST /v1/leases", b"DELETE /v1/leases/"];
 /// The longest head that a connection keeps to recognize the next one. Up to 20,000 connections may each keep one.
 const HEAD_BYTES_KEPT: usize = 1 << 10;
 /// A request with more headers is not plain.
@@ -33,7 +34,10 @@ impl Reader {
             return with_body(self.kind, None, bytes, (head, length), body);
         }
         let front = front(bytes);
-        if let Front::Request(Plain { kind, authorization, body, bytes: whole, length }) = &front {
+        // the id of a lease is in no later head
+        if let Front::Request(Plain { kind, authorization, body, bytes: whole, length }) = &front
+            && matches!(kind, Kind::One | Kind::Many | Kind::Lease)
+        {
             let head = &bytes[..whole - body.len()];
             self.head.clear();
             if authorization.is_none() && head.len() <= HEAD_BYTES_KEPT {
@@ -60,12 +64,9 @@ impl Reader {
 
     /// Reads the request at the start of `bytes`: its total length, its path and its body. Returns `None` if there is
     /// no complete plain request. This is for comparisons with another parser.
-    pub fn read<'b>(&mut self, bytes: &'b [u8]) -> Option<(usize, &'static str, &'b [u8])> {
+    pub fn read<'b>(&mut self, bytes: &'b [u8]) -> Option<(usize, &'b str, &'b [u8])> {
         let Front::Request(request) = self.front(bytes) else { return None };
-        let path = match request.kind {
-            Kind::One => "/v1/check",
-            Kind::Many => "/v1/checks",
-        };
+        let path = std::str::from_utf8(bytes.split(|byte| *byte == b' ').nth(1)?).ok()?;
         Some((request.bytes, path, request.body))
     }
 }
@@ -80,12 +81,34 @@ pub(super) enum Front<'b> {
     Other,
 }
 
-/// Whether a request has one check, or a batch of checks.
+/// What a request asks for: one check, a batch of checks, a lease, or a change of one.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) enum Kind {
     #[default]
     One,
     Many,
+    Lease,
+    Change(LeaseId, Change),
+    Settle(LeaseId),
+}
+
+impl Kind {
+    fn of(method: &str, path: &str) -> Option<Self> {
+        match (method, path) {
+            ("POST", "/v1/check") => return Some(Self::One),
+            ("POST", "/v1/checks") => return Some(Self::Many),
+            ("POST", "/v1/leases") => return Some(Self::Lease),
+            _ => {}
+        }
+        let rest = path.strip_prefix("/v1/leases/")?;
+        let (id, action) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        match (method, id.parse().ok()?, action) {
+            ("DELETE", id, "") => Some(Self::Change(id, Change::Release)),
+            ("POST", id, "/renew") => Some(Self::Change(id, Change::Renew)),
+            ("POST", id, "/settle") => Some(Self::Settle(id)),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Debug, PartialEq)]
@@ -100,8 +123,8 @@ pub(super) struct Plain<'b> {
 }
 
 fn front(bytes: &[u8]) -> Front<'_> {
-    if !bytes.starts_with(BEGIN) {
-        return if BEGIN.starts_with(bytes) { Front::Partial } else { Front::Other };
+    if !BEGINS.iter().any(|begin| bytes.starts_with(begin)) {
+        return if BEGINS.iter().any(|begin| begin.starts_with(bytes)) { Front::Partial } else { Front::Other };
     }
     let mut headers = [const { MaybeUninit::<Header<'_>>::uninit() }; HEADERS_MAX];
     let mut head = httparse::Request::new(&mut []);
@@ -110,16 +133,13 @@ fn front(bytes: &[u8]) -> Front<'_> {
         Ok(Status::Partial) => return Front::Partial,
         Err(_) => return Front::Other,
     };
-    let kind = match head.path {
-        Some("/v1/check") => Kind::One,
-        Some("/v1/checks") => Kind::Many,
-        _ => return Front::Other,
-    };
-    if head.method != Some("POST") || head.version != Some(1) {
-        return Front::Other;
+    let kind = head.method.zip(head.path).and_then(|(method, path)| Kind::of(method, path));
+    let Some(kind) = kind.filter(|_| head.version == Some(1)) else { return Front::Other };
+    let Some([digits, authorization]) = read_headers(head.headers) else { return Front::Other };
+    if digits.is_none() && matches!(kind, Kind::Change(..)) {
+        return with_body(kind, authorization, bytes, (length, 0..0), 0);
     }
-    let Some((digits, authorization)) = read_headers(head.headers) else { return Front::Other };
-    let Some(body) = body_length(digits) else { return Front::Other };
+    let Some((digits, body)) = digits.zip(digits.and_then(body_length)) else { return Front::Other };
     let at = digits.as_ptr().addr() - bytes.as_ptr().addr();
     with_body(kind, authorization, bytes, (length, at..at + digits.len()), body)
 }
@@ -150,7 +170,7 @@ fn body_length(digits: &[u8]) -> Option<usize> {
 
 /// Returns the digits of the body's length and the `Authorization` header. Returns `None` if a header is missing or
 /// invalid, or asks for something that plain requests don't have.
-fn read_headers<'b>(headers: &[Header<'b>]) -> Option<(&'b [u8], Option<&'b [u8]>)> {
+fn read_headers<'b>(headers: &[Header<'b>]) -> Option<[Option<&'b [u8]>; 2]> {
     let (mut length, mut authorization, mut host) = (None, None, false);
     for Header { name, value } in headers {
         let is = |other: &str| name.eq_ignore_ascii_case(other);
@@ -177,7 +197,7 @@ fn read_headers<'b>(headers: &[Header<'b>]) -> Option<(&'b [u8], Option<&'b [u8]
             return None;
         }
     }
-    host.then_some((length?, authorization))
+    host.then_some([length, authorization])
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! `bounded`, `strict` and `gossip`: spillgate itself. The core's node decides, joins, leaves and waits as it does in
 //! the daemon. This module only gives it a clock, a network and callers.
 
+mod holders;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,6 +13,7 @@ use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
 use spillgate_core::time::{Instant, Nanos};
 use spillgate_core::view::ReplicaId;
 
+use self::holders::Holder;
 use super::Strategy;
 use super::forgotten::forgotten;
 use super::sides::{Side, Sides};
@@ -34,6 +37,9 @@ const LAST_WORD_MAX: Nanos = Nanos::from_secs(3);
 /// How many keys a shard should have. As in the daemon, nodes sweep their tables one shard at a time.
 const KEYS_PER_SHARD: usize = 256;
 const SHARDS_MAX: usize = 256;
+
+/// The answer of a node that keeps no more leases.
+const TOO_MANY: Verdict = Verdict::denied(Reason::Unanswered);
 
 /// A message of the core, with the number of the process that sent it.
 pub(crate) type PeerMessage = (u64, Arc<[u8]>);
@@ -59,6 +65,8 @@ pub(crate) struct Spillgate {
     limits: Limits,
     names: Vec<Arc<str>>,
     processes: Vec<Option<Process>>,
+    /// The clients that hold leases, by the numbers of their requests.
+    holders: BTreeMap<u64, Holder>,
     sides: Sides,
     watched: Vec<(LimitIndex, KeyIndex)>,
     /// Whether limits are cut into slices. Under `gossip` they are not.
@@ -100,6 +108,7 @@ impl Strategy for Spillgate {
             limits,
             names: nodes.all.iter().map(|n| n.name.as_str().into()).collect(),
             processes: nodes.all.iter().map(|_| None).collect(),
+            holders: BTreeMap::new(),
             sides: Sides::new(nodes.all.len()),
             sliced: name != "gossip",
             watched: scenario.watched(),
@@ -122,11 +131,14 @@ impl Strategy for Spillgate {
             cost: request.cost,
             priority: "normal",
         };
+        let wait = scenario.workloads.get(usize::from(request.workload)).map_or(Nanos::ZERO, |w| w.wait);
+        if scenario.has_leases() {
+            return self.acquire(world, request, check, wait);
+        }
         let now = world.clock(request.node);
         let process = self.processes[request.node].as_mut().expect("requests are sent to nodes that run");
         let decision = process.node.check(&check, now, Attempt::First);
         let decision = decision.expect("limit, key and cost were checked when the scenario was read");
-        let wait = scenario.workloads.get(usize::from(request.workload)).map_or(Nanos::ZERO, |w| w.wait);
         if decision.reason.is_some() && process.node.wait(request.id, &[check], &[decision], wait, now) {
             process.waiting.insert(request.id, *request);
         } else {
@@ -153,6 +165,7 @@ impl Strategy for Spillgate {
 
     fn timer(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint, token: u64) {
         match token {
+            _ if node == world.store() => self.work(world, token),
             TICK => {
                 self.call(world, node, Node::tick);
                 world.timer(node, self.pace.interval, TICK);
@@ -280,6 +293,9 @@ impl Spillgate {
         self.tell_sides(world);
         let at = world.stage().scenario_time();
         world.observe(&Observation::Table { at, node, keys: dying.len(), evictions: dying.evictions() });
+        if world.scenario().has_leases() {
+            return self.tell_lost_leases(world, node);
+        }
         let survivors: Vec<&Node> = self.processes.iter().flatten().map(|process| &process.node).collect();
         for (limit, key, tokens) in forgotten(world.scenario(), &dying, &survivors, world.clock(node)) {
             world.observe(&Observation::Forgotten { at, node, limit, key, tokens });
@@ -360,9 +376,11 @@ impl Spillgate {
         while process.node.needs_peers() {
             process.node.ask_peers(now, &mut out);
         }
+        let mut allowed = Vec::new();
         for (ticket, decisions) in out.answers {
             if let (Some(request), [decision]) = (process.waiting.remove(&ticket), decisions.as_slice()) {
                 world.decide(&request, verdict(decision));
+                allowed.extend(decision.allowed.then_some(request));
             }
         }
         if let Some(next) = process.node.next_due().filter(|next| process.due.is_none_or(|due| *next < due)) {
@@ -370,6 +388,7 @@ impl Spillgate {
             // no timer is finer than this, and on a fast clock a shorter one could seem not to have passed
             world.timer(from, next.since(now.at).max(Nanos(1000)), DUE);
         }
+        allowed.iter().for_each(|request| self.begin_work(world, request));
         let own = world.incarnation(from);
         for (to, bytes) in out.messages {
             // nodes are called n1, n2, ...

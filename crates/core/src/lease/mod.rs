@@ -1,0 +1,192 @@
+//! Leases: grants that the cluster remembers until they are released or settled, or expire.
+//!
+//! Every node has a [`Record`] of every lease. Any node may change it, and two states of it merge in any order.
+//!
+//! **Under a concurrency limit the records are the counts.** What is used is the sum of the leases that are held. So
+//! nothing can leak, and nothing can be given back twice. Slices and pieces work as under a rate.
+//!
+//! **Under a rate a lease is an ordinary grant.** A settlement only says what the grant should have cost. One node,
+//! the lease's keeper, charges or refunds the difference, and writes that into the record.
+
+mod queue;
+mod record;
+mod registry;
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+
+pub use self::queue::Want;
+pub(crate) use self::queue::{Queue, Waiter, Wanted};
+pub use self::record::{BOOKINGS_MAX, Booking, End, Record};
+pub(crate) use self::registry::{Lease, Registry};
+use crate::decision::{Check, CheckError, Decision};
+use crate::limit::{LEASE_TTL_MAX, Rule};
+use crate::time::Nanos;
+
+/// A node grants no lease while it knows this many that are held.
+pub const LEASES_MAX: usize = 100_000;
+/// A node remembers this many leases that have ended.
+pub const ENDED_MAX: usize = 50_000;
+/// A node remembers a lease for this long after it has expired, or would have.
+pub const REMEMBERED: Nanos = Nanos::from_secs(600);
+/// The longest label of a holder, in bytes.
+pub const HOLDER_BYTES_MAX: usize = 256;
+/// The longest time for which a node remembers a lease without a renewal.
+pub(crate) const KEPT_MAX: Nanos = LEASE_TTL_MAX.plus(REMEMBERED);
+
+/// Names a lease. Whoever knows it can end the lease, so it should be random.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+pub struct LeaseId(pub u128);
+
+impl fmt::Display for LeaseId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.0)
+    }
+}
+
+impl FromStr for LeaseId {
+    type Err = LeaseError;
+
+    /// Reads 32 hexadecimal digits.
+    fn from_str(text: &str) -> Result<Self, LeaseError> {
+        let is_id = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        u128::from_str_radix(text, 16).ok().filter(|_| is_id).map(Self).ok_or(LeaseError::Unknown)
+    }
+}
+
+/// What a request for a lease has beside its check.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Terms {
+    /// The id that the lease gets.
+    pub id: LeaseId,
+    /// Its life without a renewal. The rule's `lease_ttl` is the default and the maximum.
+    pub ttl: Option<Nanos>,
+    /// A label of at most [`HOLDER_BYTES_MAX`] bytes.
+    pub holder: Option<Arc<str>>,
+    /// Whether a lease under a rate is refunded if it expires.
+    pub refunds_on_expiry: bool,
+}
+
+/// A request for a lease.
+#[derive(Clone, Debug)]
+pub struct LeaseRequest<'a> {
+    /// The tokens to hold.
+    pub check: Check<'a>,
+    /// How long the request may wait for them.
+    pub wait: Nanos,
+    /// The lease.
+    pub terms: Terms,
+}
+
+/// The result of [`crate::node::Node::acquire`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acquired {
+    /// The final decision. The lease exists if it allows.
+    Decided(Decision),
+    /// The request waits after this refusal. [`crate::node::Outbox::answer`] receives the final decision.
+    Waiting(Decision),
+    /// The limit has a rate. The caller decides the check as any other, and then calls [`crate::node::Node::reserve`].
+    NeedsCheck,
+}
+
+/// What a holder does with a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Begins its life again.
+    Renew,
+    /// Gives all its tokens back.
+    Release,
+    /// Replaces its cost.
+    Settle(u64),
+}
+
+/// How far a lease has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// It holds its tokens.
+    Held,
+    /// Its holder has given the tokens back.
+    Released,
+    /// Its holder has named the actual cost.
+    Settled,
+    /// It was not renewed in time.
+    Expired,
+}
+
+impl State {
+    /// The name in responses.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Held => "held",
+            Self::Released => "released",
+            Self::Settled => "settled",
+            Self::Expired => "expired",
+        }
+    }
+}
+
+/// A lease as a node sees it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LeaseView {
+    /// Its id.
+    pub id: LeaseId,
+    /// The rule under which it was granted.
+    pub rule: Arc<Rule>,
+    /// The key.
+    pub key: Arc<str>,
+    /// Its tokens. After a settlement, the actual cost.
+    pub cost: u64,
+    /// The holder's label.
+    pub holder: Option<Arc<str>>,
+    /// The node that has granted it.
+    pub node: Arc<str>,
+    /// How far it has come.
+    pub state: State,
+    /// The time since the grant, by the wall clock.
+    pub age: Nanos,
+    /// Its life without a renewal.
+    pub ttl: Nanos,
+    /// The time until it expires. Zero unless it is held.
+    pub expires_in: Nanos,
+    /// Whether the key's counts have what the lease costs by now.
+    pub is_booked: bool,
+}
+
+/// The leases under one limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LeaseTally {
+    /// Leases that are held in the whole cluster.
+    pub held: u64,
+    /// Leases that have expired while this node was their keeper. So one node counts each.
+    pub expired: u64,
+}
+
+/// Why a lease can't be granted or changed. Nothing was changed then.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LeaseError {
+    /// The check is invalid.
+    #[error(transparent)]
+    Check(#[from] CheckError),
+    /// The holder's label is too long.
+    #[error("holder has {0} bytes, it may have at most {HOLDER_BYTES_MAX}")]
+    Holder(usize),
+    /// Too many leases are held.
+    #[error("{LEASES_MAX} leases are held, and a node keeps no more; release leases, or shorten lease_ttl")]
+    TooMany,
+    /// The node has no record of the lease.
+    #[error("the lease has ended long ago, or has never existed")]
+    Unknown,
+    /// The node has no cluster that it could pass a change on to.
+    #[error("this node is joining or leaving its cluster; try again, or ask another node")]
+    Unavailable,
+    /// The lease has ended in this way.
+    #[error("the lease has ended: it is {}", .0.as_str())]
+    Ended(State),
+    /// A lease under a concurrency limit has no cost to settle.
+    #[error("limit {0:?} limits concurrency, so there is no cost to settle; release the lease")]
+    NoRate(String),
+}

@@ -1,0 +1,149 @@
+//! The state of a lease that all nodes share.
+
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+
+use super::LeaseId;
+use crate::counts::{Counted, RunId};
+
+/// The most runs that may book under one lease. Usually one does.
+pub const BOOKINGS_MAX: usize = 64;
+
+/// A lease, as it is sent to peers and saved in snapshots. Times are in nanoseconds.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Record {
+    /// Its id.
+    pub id: LeaseId,
+    /// The key's text.
+    pub key: Arc<str>,
+    /// The holder's label.
+    pub holder: Option<Arc<str>>,
+    /// The run that has granted it.
+    pub run: RunId,
+    /// The division in which that run's slice pays for all of it. In any other, each slice pays its part.
+    pub division: u64,
+    /// The tokens that were granted.
+    pub cost: u64,
+    /// Whether the limit has counted them. A dry run may not have, and an unlimited rule never does.
+    pub is_counted: bool,
+    /// Whether the tokens of a rate come back if the lease expires.
+    pub refunds_on_expiry: bool,
+    /// Its life without a renewal.
+    pub ttl: u64,
+    /// The wall clock at the grant.
+    pub granted: u64,
+    /// The part of the window in which the tokens were counted.
+    pub part: u64,
+    /// The wall clock at which they stop counting in that window.
+    pub window_end: u64,
+    /// Grows with each renewal.
+    pub renewed: u64,
+    /// How its holder has ended it.
+    pub end: Option<End>,
+    /// What its keepers have charged and refunded since the grant.
+    pub bookings: Vec<Booking>,
+}
+
+/// A release or a settlement. Of several, the smallest counts, which is the earliest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct End {
+    /// The wall clock of the node that received it.
+    pub at: u64,
+    /// The actual cost. `None` for a release.
+    pub cost: Option<u64>,
+}
+
+/// What one run has charged and refunded under a lease. If two runs have booked the same difference, the sum shows
+/// it, and the keeper takes one back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Booking {
+    /// A hash of the run.
+    pub run: u64,
+    /// The cumulative counts.
+    pub counted: Counted,
+}
+
+impl Record {
+    /// Takes in another state of the same lease. Returns whether that changes this one.
+    pub fn merge(&mut self, other: &Self) -> bool {
+        let before = (self.renewed, self.end);
+        self.renewed = self.renewed.max(other.renewed);
+        self.end = self.end.into_iter().chain(other.end).min();
+        let mut has_changed = before != (self.renewed, self.end);
+        for theirs in &other.bookings {
+            let known = self.bookings.iter().find(|known| known.run == theirs.run).map(|known| known.counted);
+            has_changed |= self.book(theirs.run, theirs.counted.since(known.unwrap_or_default()));
+        }
+        has_changed
+    }
+
+    /// Adds to the booking of a run. Returns whether that changes the record.
+    pub fn book(&mut self, run: u64, more: Counted) -> bool {
+        match self.bookings.binary_search_by_key(&run, |known| known.run) {
+            _ if more == Counted::default() => return false,
+            Ok(place) => self.bookings[place].counted = self.bookings[place].counted.plus(more),
+            Err(place) if self.bookings.len() < BOOKINGS_MAX => {
+                self.bookings.insert(place, Booking { run, counted: more });
+            }
+            Err(_) => return false,
+        }
+        true
+    }
+
+    /// The grant and all bookings.
+    #[must_use]
+    pub fn counted(&self) -> Counted {
+        self.bookings.iter().fold(Counted::grant(self.cost), |sum, booking| sum.plus(booking.counted))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn records() -> impl Strategy<Value = Record> {
+        let end = proptest::option::of((0..3u64, proptest::option::of(0..3u64)));
+        let bookings = proptest::collection::vec((0..3u64, 0..3u64, 0..3u64), 0..4);
+        (0..3u64, end, bookings).prop_map(|(renewed, end, bookings)| {
+            let mut record = Record {
+                id: LeaseId(1),
+                key: "k".into(),
+                holder: None,
+                run: RunId { node: "a".into(), number: 1 },
+                division: 0,
+                cost: 5,
+                is_counted: true,
+                refunds_on_expiry: false,
+                ttl: 1,
+                granted: 0,
+                part: 0,
+                window_end: 0,
+                renewed,
+                end: end.map(|(at, cost)| End { at, cost }),
+                bookings: Vec::new(),
+            };
+            for (run, granted, refunded) in bookings {
+                record.book(run, Counted { granted, refunded });
+            }
+            record
+        })
+    }
+
+    fn merged(mut one: Record, other: &Record) -> Record {
+        let before = one.clone();
+        assert_eq!(one.merge(other), one != before);
+        one
+    }
+
+    proptest! {
+        #[test]
+        fn merge_is_commutative_associative_and_idempotent(a in records(), b in records(), c in records()) {
+            prop_assert_eq!(merged(a.clone(), &b), merged(b.clone(), &a));
+            prop_assert_eq!(merged(merged(a.clone(), &b), &c), merged(a.clone(), &merged(b, &c)));
+            prop_assert_eq!(merged(a.clone(), &a), a);
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Handles the requests about leases.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Query, State};
+use axum::http::{Request, Response, Uri};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use spillgate_core::lease::{Change, LeaseError, LeaseId, LeaseRequest, LeaseView};
+use spillgate_core::time::Nanos;
+
+use super::parameters::{self, PathResult};
+use crate::api::Api;
+use crate::api::answer::{self, Answer};
+use crate::api::ask::{reached, refuse_mistake};
+use crate::api::problem::{Kind, Problem};
+use crate::api::request::{self, checked_key, shorten};
+use crate::api::server::body;
+use crate::api::server::cork::Eof;
+
+/// The default and the largest number of leases in a listing.
+const LISTED_DEFAULT: usize = 1000;
+pub const LISTED_MAX: usize = 10_000;
+
+type Shared = State<Arc<Api>>;
+type Answered = Result<Response<Bytes>, Problem>;
+type Routed = Result<Response<Body>, Problem>;
+
+#[derive(Serialize)]
+struct LeaseJson<'a> {
+    lease: String,
+    limit: &'a str,
+    key: Cow<'a, str>,
+    cost: u64,
+    holder: Option<&'a str>,
+    node: &'a str,
+    state: &'static str,
+    age_ms: u64,
+    expires_in_ms: u64,
+}
+
+#[derive(Serialize)]
+struct LeasesJson<'a> {
+    leases: Vec<LeaseJson<'a>>,
+    total: usize,
+}
+
+fn lease_json<'a>(api: &Api, lease: &'a LeaseView) -> LeaseJson<'a> {
+    LeaseJson {
+        lease: lease.id.to_string(),
+        limit: lease.rule.limit(),
+        key: api.shown_key(lease.rule.limit(), &lease.key),
+        cost: lease.cost,
+        holder: lease.holder.as_deref(),
+        node: &lease.node,
+        state: lease.state.as_str(),
+        age_ms: lease.age.as_millis_ceil(),
+        expires_in_ms: millis(lease.expires_in),
+    }
+}
+
+/// Rounded down, so that a holder never counts on more time than it has.
+const fn millis(time: Nanos) -> u64 {
+    time.0 / 1_000_000
+}
+
+/// Answers the request for a lease in `body`. At `eof` the client may have disconnected, and its wait ends.
+pub async fn take(api: &Api, body: &[u8], eof: Option<&Eof>) -> Answered {
+    let (wanted, terms) = request::lease(body, api.driver.new_lease_id())?;
+    api.refuse_if_draining()?;
+    let request = LeaseRequest { check: wanted.check(), wait: wanted.wait, terms };
+    let (slot, gone) = (api.slot(), reached(eof.filter(|_| wanted.wait > Nanos::ZERO)));
+    let acquired = api.driver.acquire(&request, slot.is_some(), gone).await.map_err(|e| problem(api, &e))?;
+    drop(slot);
+    let decision = match acquired {
+        Some(decision) => decision,
+        None => {
+            let decision = api.check(&wanted, eof).await?;
+            if decision.allowed {
+                api.driver.reserve(&request, &decision).map_err(|e| api.problem(&e))?;
+            }
+            decision
+        }
+    };
+    refuse_mistake(request.check.limit.name(), &decision)?;
+    let lease = api.driver.node().lease(request.terms.id, api.driver.now()).filter(|_| decision.allowed);
+    let answer = Answer { limit: request.check.limit, key: &wanted.key, decision: &decision };
+    Ok(answer::leased(answer, lease.map(|lease| (lease.id, lease.ttl)), |limit| api.is_windowed(limit)))
+}
+
+/// Renews, releases or settles the lease with that id.
+pub async fn change(api: &Api, id: LeaseId, change: Change) -> Answered {
+    let slot = api.slot();
+    let lease = api.driver.change_lease(id, change, slot.is_some()).await.map_err(|e| problem(api, &e))?;
+    Ok(answer::whole(&lease_json(api, &lease)))
+}
+
+/// The id of a lease in a path.
+fn id_in(path: PathResult<String>) -> Result<LeaseId, Problem> {
+    let id = parameters::limit(path)?;
+    id.parse().map_err(|_| {
+        let detail = format!("{:?} is not the id of a lease; POST /v1/leases returns one as \"lease\"", shorten(&id));
+        Problem::new(Kind::NotFound, detail)
+    })
+}
+
+fn problem(api: &Api, error: &LeaseError) -> Problem {
+    let kind = match error {
+        LeaseError::Check(error) => return api.problem(error),
+        LeaseError::Unknown if api.driver.node().standing().silent > 0 => {
+            let detail = "this node does not know the lease, but a silent peer may; try again, or ask another node";
+            return Problem::new(Kind::Unavailable, detail);
+        }
+        LeaseError::Holder(_) | LeaseError::NoRate(_) => Kind::InvalidValue,
+        LeaseError::TooMany => Kind::TooManyLeases,
+        LeaseError::Unknown | LeaseError::Ended(_) => Kind::LeaseEnded,
+        LeaseError::Unavailable => Kind::Unavailable,
+    };
+    Problem::new(kind, error.to_string())
+}
+
+pub async fn post(State(api): Shared, request: Request<Body>) -> Routed {
+    let eof = request.extensions().get::<Eof>().cloned();
+    let body = body::read(request).await?;
+    Ok(take(&api, &body, eof.as_ref()).await?.map(Body::from))
+}
+
+pub async fn renew(State(api): Shared, id: PathResult<String>, request: Request<Body>) -> Routed {
+    without_body(&api, id, Change::Renew, request).await
+}
+
+pub async fn release(State(api): Shared, id: PathResult<String>, request: Request<Body>) -> Routed {
+    without_body(&api, id, Change::Release, request).await
+}
+
+async fn without_body(api: &Api, id: PathResult<String>, what: Change, request: Request<Body>) -> Routed {
+    let (parts, body) = request.into_parts();
+    body::discard_body(&parts.headers, body).await;
+    Ok(change(api, id_in(id)?, what).await?.map(Body::from))
+}
+
+pub async fn settle(State(api): Shared, id: PathResult<String>, request: Request<Body>) -> Routed {
+    let cost = request::settlement(&body::read(request).await?)?;
+    Ok(change(&api, id_in(id)?, Change::Settle(cost)).await?.map(Body::from))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ListQuery {
+    limit: Option<String>,
+    key: Option<String>,
+    n: Option<String>,
+}
+
+/// Lists the leases that are held. An empty parameter counts as absent. May take some milliseconds.
+pub fn list(api: &Api, uri: &Uri) -> Routed {
+    let Query(ListQuery { limit, key, n }) = Query::try_from_uri(uri).map_err(|e| {
+        Problem::new(Kind::Malformed, format!("{}; send for example ?limit=jobs&key=acme", e.body_text()))
+    })?;
+    let [limit, key, n] = [limit, key, n].map(|text| text.filter(|text| !text.is_empty()));
+    let n = n.map_or(Ok(LISTED_DEFAULT), |n| parameters::number(&n, LISTED_MAX))?;
+    let key = key.map(|key| checked_key(key.into())).transpose()?;
+    let leases = api.driver.node().leases(limit.as_deref(), key.as_deref(), api.driver.now());
+    Ok(answer::json(&LeasesJson {
+        leases: leases.iter().take(n).map(|lease| lease_json(api, lease)).collect(),
+        total: leases.len(),
+    }))
+}

@@ -1,0 +1,186 @@
+//! Leases over HTTP: on one node, on a cluster, beside Redis, and through restarts.
+
+mod workers;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::task::JoinSet;
+
+use crate::daemon::{Daemon, Setup, start_cluster, until};
+use crate::http1::{Answer, request};
+use crate::metrics::sample;
+use crate::persistence::keeping;
+use crate::redis::{ALWAYS, start_with};
+use crate::redis_server::Redis;
+
+const JOBS: &str = "[[limit]]\nname = 'jobs'\nconcurrency = 2\nlease_ttl = '10m'\naccuracy = 'strict'\n\
+                    [[limit.override]]\nkey = 'big'\nconcurrency = 5\n";
+const QUOTA: &str = "[[limit]]\nname = 'api'\nalgorithm = 'fixed-window'\nrate = '1000/3650d'\naccuracy = 'strict'\n\
+                     lease_ttl = '10m'\nconfirm_wait = '10s'\n";
+
+async fn single(limits: &str) -> Daemon {
+    Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(limits)).await
+}
+
+async fn take(daemon: &Daemon, body: Value) -> Value {
+    let answer = daemon.post_raw("/v1/leases", body.to_string()).await;
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    answer.json()
+}
+
+fn path(lease: &Value, rest: &str) -> String {
+    format!("/v1/leases/{}{rest}", lease["lease"].as_str().unwrap_or_else(|| panic!("no lease: {lease}")))
+}
+
+async fn release(daemon: &Daemon, lease: &Value) -> Answer {
+    daemon.connect().await.ask("DELETE", &path(lease, ""), &[], b"").await
+}
+
+async fn renew(daemon: &Daemon, lease: &Value) -> Answer {
+    daemon.connect().await.ask("POST", &path(lease, "/renew"), &[], b"").await
+}
+
+/// Repeats the settlement until the node has heard of the lease.
+async fn settle(daemon: &Daemon, lease: &Value, cost: u64) {
+    let (path, body) = (path(lease, "/settle"), json!({ "cost": cost }).to_string());
+    until("it is settled", async || daemon.post_raw(&path, &body).await.status == 200).await;
+}
+
+async fn remaining(daemon: &Daemon, limit: &str, key: &str) -> Value {
+    daemon.post("/v1/check", json!({"limit": limit, "key": key, "cost": 0})).await.unwrap()["remaining"].take()
+}
+
+#[tokio::test]
+async fn a_lease_is_taken_listed_renewed_and_released() {
+    let daemon = single(JOBS).await;
+    let body = json!({"limit": "jobs", "key": "acme", "holder": "worker \"7\"", "ttl_ms": 86_400_000});
+    let answer = daemon.post_raw("/v1/leases", body.to_string()).await;
+    assert_eq!(answer.header("ratelimit-policy"), Some(r#""jobs";q=2;qu="concurrent-requests""#));
+    assert_eq!(answer.header("ratelimit"), Some(r#""jobs";a=1;r=1"#));
+    let first = answer.json();
+    assert_eq!((&first["remaining"], &first["expires_in_ms"]), (&json!(1), &json!(600_000)));
+    let second = take(&daemon, json!({"limit": "jobs", "key": "acme"})).await;
+    let refused = take(&daemon, json!({"limit": "jobs", "key": "acme"})).await;
+    assert_eq!(
+        (&refused["allowed"], &refused["reason"], refused.get("lease")),
+        (&json!(false), &json!("over_limit"), None)
+    );
+    assert_eq!(take(&daemon, json!({"limit": "jobs", "key": "big", "cost": 5})).await["allowed"], true);
+    let listed = daemon.get("/v1/leases?limit=jobs&key=acme&n=1").await;
+    assert_eq!((&listed["total"], listed["leases"].as_array().unwrap().len()), (&json!(2), 1));
+    assert_eq!((&listed["leases"][0]["lease"], &listed["leases"][0]["holder"]), (&first["lease"], &body["holder"]));
+    assert_eq!(sample(&daemon, "spillgate_leases{limit=\"jobs\"}").await, 3.0);
+    // a node that drains lets its holders finish
+    daemon.post("/v1/drain", json!({})).await.unwrap();
+    daemon.post_raw("/v1/leases", body.to_string()).await.assert_problem(503, "draining", &[]);
+    assert_eq!(renew(&daemon, &first).await.json()["expires_in_ms"], 600_000);
+    // the router answers the second request, which closes its connection
+    let mut connection = daemon.connect().await;
+    for headers in [&[][..], &[("connection", "close")]] {
+        assert_eq!(connection.ask("DELETE", &path(&first, ""), headers, b"").await.json()["state"], "released");
+    }
+    renew(&daemon, &first).await.assert_problem(410, "lease-ended", &["released"]);
+    assert_eq!(daemon.get("/v1/leases?key=acme").await["leases"][0]["lease"], second["lease"]);
+}
+
+#[tokio::test]
+async fn mistakes_are_named_and_change_nothing() {
+    let daemon = single(&format!("{JOBS}{QUOTA}")).await;
+    let lease = take(&daemon, json!({"limit": "jobs", "key": "k"})).await;
+    let with = |member: &str, value: Value| json!({"limit": "jobs", "key": "k", member: value});
+    for (path, body, status, kind, part) in [
+        ("/v1/leases", with("ttl_ms", json!(0)), 422, "invalid-value", "ttl_ms"),
+        ("/v1/leases", with("ttl", json!(5)), 400, "malformed", "ttl_ms"),
+        ("/v1/leases", with("holder", json!("h".repeat(257))), 422, "invalid-value", "257 bytes"),
+        ("/v1/leases", with("on_expiry", json!("never")), 422, "invalid-value", "refund"),
+        ("/v1/leases", with("cost", json!(3)), 422, "never-granted", "capacity 2"),
+        ("/v1/leases", with("limit", json!("job")), 404, "unknown-limit", "jobs"),
+        ("/v1/check", with("cost", json!(1)), 422, "invalid-value", "/v1/leases"),
+        ("/v1/charge", with("cost", json!(1)), 422, "invalid-value", "/v1/leases"),
+        ("/v1/refund", with("cost", json!(1)), 422, "invalid-value", "/v1/leases"),
+        (&path(&lease, "/settle"), json!({"cost": 1}), 422, "invalid-value", "release the lease"),
+        (&path(&lease, "/settle"), json!({}), 400, "malformed", "cost"),
+        ("/v1/leases/undefined/renew", json!({}), 404, "not-found", "undefined"),
+        (&format!("/v1/leases/{:032}/renew", 1), json!({}), 410, "lease-ended", "never existed"),
+    ] {
+        daemon.post_raw(path, body.to_string()).await.assert_problem(status, kind, &[part]);
+    }
+    assert_eq!(remaining(&daemon, "jobs", "k").await, 1);
+}
+
+#[tokio::test]
+async fn a_waiting_request_gets_an_expired_lease_and_one_that_has_gone_gets_none() {
+    let daemon = single(JOBS).await;
+    let first = take(&daemon, json!({"limit": "jobs", "key": "k", "cost": 2})).await;
+    let waits = json!({"limit": "jobs", "key": "k", "cost": 2, "wait_ms": 60_000, "ttl_ms": 200});
+    let mut gone = daemon.connect().await;
+    let forever = json!({"limit": "jobs", "key": "k", "wait_ms": 60_000}).to_string();
+    gone.send(request("POST", "/v1/leases", &[("content-type", "application/json")], forever.as_bytes())).await;
+    tokio::io::AsyncWriteExt::shutdown(&mut gone.stream).await.unwrap();
+    assert_eq!(gone.answer().await.json()["allowed"], false);
+    release(&daemon, &first).await;
+    let short = take(&daemon, waits.clone()).await;
+    assert_eq!(take(&daemon, waits).await["allowed"], true);
+    release(&daemon, &short).await.assert_problem(410, "lease-ended", &["expired"]);
+    until("both count", async || sample(&daemon, "spillgate_leases_expired_total{limit=\"jobs\"}").await == 2.0).await;
+}
+
+#[tokio::test]
+async fn of_a_hundred_parallel_reservations_ten_pass_and_settle_exactly() {
+    let daemons = start_cluster(3, QUOTA).await;
+    let mut asking = JoinSet::new();
+    for n in 0..100 {
+        let (client, body) =
+            (daemons[n % 3].client(), json!({"limit": "api", "key": "k", "cost": 100, "wait_ms": 3000}));
+        asking.spawn(async move { (n, client.post("/v1/leases", &body, Duration::from_secs(60)).await.unwrap()) });
+    }
+    let mut passed = asking.join_all().await;
+    passed.retain(|(_, answer)| answer["allowed"] == true);
+    assert_eq!(passed.len(), 10);
+    let costs = [0, 1, 30, 64, 99, 100, 101, 130, 7, 8];
+    for ((n, lease), cost) in passed.iter().zip(costs) {
+        tokio::join!(settle(&daemons[(n + 1) % 3], lease, cost), settle(&daemons[(n + 2) % 3], lease, cost));
+    }
+    let left = 1000 - costs.iter().sum::<u64>();
+    for daemon in &daemons {
+        until("it is exact", async || remaining(daemon, "api", "k").await == left).await;
+        until("none is held", async || daemon.get("/v1/leases").await["total"] == 0).await;
+    }
+    let rest = take(&daemons[0], json!({"limit": "api", "key": "k", "cost": left, "wait_ms": 25_000})).await;
+    assert_eq!((&rest["allowed"], &daemons[1].check("k", 1).await["allowed"]), (&json!(true), &json!(false)));
+}
+
+#[tokio::test]
+async fn a_single_node_that_stops_in_order_keeps_its_leases() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let setup = Setup { limits: format!("{JOBS}{QUOTA}"), ..keeping(&directory, "a") };
+    let mut daemon = Daemon::start(&directory, setup).await;
+    let job = take(&daemon, json!({"limit": "jobs", "key": "k"})).await;
+    let estimate = take(&daemon, json!({"limit": "api", "key": "k", "cost": 400})).await;
+    daemon.stop().await;
+    let daemon = daemon.restart().await;
+    until("it is ready", async || daemon.ready().await).await;
+    assert_eq!((remaining(&daemon, "jobs", "k").await, renew(&daemon, &job).await.status), (json!(1), 200));
+    settle(&daemon, &estimate, 150).await;
+    assert_eq!(remaining(&daemon, "api", "k").await, 850);
+}
+
+#[tokio::test]
+async fn redis_decides_a_reservation_and_hears_of_its_settlement() {
+    let redis = Redis::start().await;
+    let limits = format!("{QUOTA}{}", redis.section(ALWAYS));
+    let daemons = [start_with("a", &limits).await, start_with("b", &limits).await];
+    let lease = take(&daemons[0], json!({"limit": "api", "key": "k", "cost": 900})).await;
+    assert_eq!(take(&daemons[1], json!({"limit": "api", "key": "k", "cost": 101})).await["allowed"], false);
+    for _ in 0..2 {
+        settle(&daemons[0], &lease, 250).await;
+    }
+    until("the other sees it", async || remaining(&daemons[1], "api", "k").await == 750).await;
+    let body = br#"{"concurrency":2}"#;
+    let refused =
+        daemons[0].connect().await.ask("PUT", "/v1/limits/jobs", &[("content-type", "application/json")], body).await;
+    refused.assert_problem(422, "invalid-value", &["Redis keeps no leases"]);
+}
