@@ -258,6 +258,7 @@ async fn changes_and_resets_are_logged_with_their_caller() {
 #[tokio::test]
 async fn a_drain_can_be_ended() {
     let (daemon, _) = start("", "").await;
+    until("it is ready", async || daemon.ready().await).await;
     daemon.check("k", 30).await;
     assert_eq!(daemon.post("/v1/drain", json!({})).await.unwrap()["status"], "draining");
     assert_eq!((daemon.ready().await, sample(&daemon, "spillgate_draining").await), (false, 1.0));
