@@ -48,12 +48,12 @@ impl Api {
             }
             FirstResult::Open(_slot, decided) => {
                 let mut held = [Held { check, wait, outcome: decided.map(Ok) }];
-                self.hold(&mut held, reached(eof)).await;
+                self.hold_open(&mut held, reached(eof)).await;
                 let [Held { outcome, .. }] = held;
                 outcome.unwrap_or_else(|| self.driver.check(&check))
             }
         };
-        outcome.map_err(|e| self.problem(&e))
+        outcome.map(|decision| self.driver.conclude(&check, decision)).map_err(|e| self.problem(&e))
     }
 
     /// Decides several checks, and holds the response like [`Self::check`]. `wait` returns how long the check at an
@@ -65,17 +65,28 @@ impl Api {
         wait: impl Fn(usize) -> Nanos,
         eof: Option<&Eof>,
     ) -> Result<Vec<Decision>, BatchError> {
-        if mode == Mode::All {
-            let wait = (0..checks.len()).map(wait).max().unwrap_or(Nanos::ZERO);
-            return self.all_or_none(checks, wait, eof).await;
-        }
+        let decisions = match mode {
+            Mode::All => {
+                self.all_or_none(checks, (0..checks.len()).map(wait).max().unwrap_or(Nanos::ZERO), eof).await?
+            }
+            Mode::Each => self.each(checks, wait, eof).await?,
+        };
+        Ok(checks.iter().zip(decisions).map(|(check, decision)| self.driver.conclude(check, decision)).collect())
+    }
+
+    async fn each(
+        &self,
+        checks: &[Check<'_>],
+        wait: impl Fn(usize) -> Nanos,
+        eof: Option<&Eof>,
+    ) -> Result<Vec<Decision>, BatchError> {
         let mut decisions = self.driver.check_each(checks, |_| Nanos::ZERO).await?;
         if decisions.iter().enumerate().any(|(i, decision)| wait(i) > Nanos::ZERO && worth_holding(decision, wait(i))) {
             let held = checks.iter().zip(&decisions).enumerate();
             let held =
                 held.map(|(i, (check, decision))| Held { check: *check, wait: wait(i), outcome: Some(Ok(*decision)) });
             let mut held: Vec<_> = held.collect();
-            self.hold(&mut held, reached(eof)).await;
+            self.hold_open(&mut held, reached(eof)).await;
             for (decision, held) in decisions.iter_mut().zip(held) {
                 // if the limit has been deleted meanwhile, the first decision stays
                 if let Some(Ok(last)) = held.outcome {
@@ -109,6 +120,14 @@ impl Api {
     /// Decides and holds like [`Driver::hold_all`](crate::driver::Driver::hold_all). At `eof` the client may have
     /// disconnected, or may still read. From then on, responses are held only as long as their limits require.
     pub(super) async fn hold(&self, held: &mut [Held<'_>], eof: impl Future<Output = ()>) {
+        self.hold_open(held, eof).await;
+        for Held { check, outcome, .. } in held {
+            outcome.iter_mut().flatten().for_each(|decision| *decision = self.driver.conclude(check, *decision));
+        }
+    }
+
+    /// Like [`Self::hold`], but the caller must conclude the decisions.
+    async fn hold_open(&self, held: &mut [Held<'_>], eof: impl Future<Output = ()>) {
         let for_client = held.iter().any(|held| held.wait > Nanos::ZERO);
         tokio::select! {
             biased;
@@ -123,11 +142,12 @@ impl Api {
     pub(super) fn begin(&self, wanted: &CheckRequest<'_>) -> Result<FirstResult, Problem> {
         self.refuse_if_draining()?;
         let decided = if self.driver.decides_alone() { Some(self.decide(wanted)?) } else { None };
+        let conclude = |decision| FirstResult::Decided(self.driver.conclude(&wanted.check(), decision));
         match decided {
-            Some(decision) if !worth_holding(&decision, wanted.wait) => Ok(FirstResult::Decided(decision)),
+            Some(decision) if !worth_holding(&decision, wanted.wait) => Ok(conclude(decision)),
             _ => match self.slot() {
                 Some(slot) => Ok(FirstResult::Open(slot, decided)),
-                None => decided.map_or_else(|| self.decide(wanted), Ok).map(FirstResult::Decided),
+                None => decided.map_or_else(|| self.decide(wanted), Ok).map(conclude),
             },
         }
     }
@@ -141,9 +161,17 @@ impl Api {
     /// response.
     pub(super) fn is_windowed(&self, limit: LimitRef<'_>) -> bool {
         match limit {
-            LimitRef::Named(name) => self.driver.limits().find(name).is_some_and(|l| l.rule().algorithm().windowed()),
+            LimitRef::Named(name) | LimitRef::Plan(name, _) => {
+                self.driver.limits().find(name).is_some_and(|l| l.rule().algorithm().windowed())
+            }
             LimitRef::Inline(rule) => rule.algorithm().windowed(),
         }
+    }
+
+    /// Returns an error unless there is a limit of that name.
+    pub(super) fn refuse_unknown(&self, limit: &str) -> Result<(), Problem> {
+        let limits = self.driver.limits();
+        limits.find(limit).map(|_| ()).ok_or_else(|| Problem::unknown_limit(limit, &limits))
     }
 
     pub(super) fn problem(&self, error: &CheckError) -> Problem {

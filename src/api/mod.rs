@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde_json::{Map, Value};
+use spillgate_core::records::Record;
 use spillgate_core::time::Nanos;
 use spillgate_core::view::PeerState;
 use tokio::sync::Semaphore;
@@ -104,6 +105,8 @@ pub struct MemberView {
     pub frames_lost: u64,
     /// Limits for which the peer has a different rule than this node.
     pub differing_limits: Vec<String>,
+    /// Whether the peer runs an older version, which skips some kinds of data that this node sends.
+    pub is_older: bool,
 }
 
 impl MemberView {
@@ -124,6 +127,7 @@ impl MemberView {
             frames_received: 0,
             frames_lost: 0,
             differing_limits: Vec::new(),
+            is_older: false,
         }
     }
 }
@@ -234,6 +238,12 @@ pub trait Control: Send + Sync + 'static {
     /// All mistakes in the limit; nothing has changed then.
     fn set_limit(&self, _name: &str, _limit: &Map<String, Value>, _by: Option<&str>) -> Result<bool, String> {
         Err("this node's limits are fixed".to_owned())
+    }
+
+    /// Sends records that were made at this node to all peers. Returns whether they are saved on this node's disk. May
+    /// block on files.
+    fn publish(&self, _changes: Vec<Record>) -> bool {
+        false
     }
 
     /// Deletes a limit that was set through the API, on all nodes. If the configuration file has a limit of that name,

@@ -31,6 +31,8 @@ pub enum Kind {
     UnknownLimit,
     /// There is no such rule.
     UnknownRule,
+    /// The key has no settings.
+    NoSettings,
     /// The route doesn't support the method.
     MethodNotAllowed,
     /// The body did not arrive in time.
@@ -68,6 +70,7 @@ impl Kind {
             Self::NotFound => ("urn:spillgate:problem:not-found", "No such route", StatusCode::NOT_FOUND),
             Self::UnknownLimit => ("urn:spillgate:problem:unknown-limit", "Unknown limit", StatusCode::NOT_FOUND),
             Self::UnknownRule => ("urn:spillgate:problem:unknown-rule", "Unknown rule", StatusCode::NOT_FOUND),
+            Self::NoSettings => ("urn:spillgate:problem:no-settings", "No settings", StatusCode::NOT_FOUND),
             Self::MethodNotAllowed => {
                 ("urn:spillgate:problem:method-not-allowed", "Method not allowed", StatusCode::METHOD_NOT_ALLOWED)
             }
@@ -110,18 +113,26 @@ pub struct Problem {
     pub kind: Kind,
     /// What is wrong, and how to correct it.
     pub detail: String,
+    /// The index of the item at fault, if the request has a list.
+    pub index: Option<usize>,
 }
 
 impl Problem {
     /// Creates an error of this kind.
     pub fn new(kind: Kind, detail: impl Into<String>) -> Self {
-        Self { kind, detail: detail.into() }
+        Self { kind, detail: detail.into(), index: None }
     }
 
     /// Adds the check's index in its batch.
     #[must_use]
     pub fn at(self, index: usize) -> Self {
-        Self { detail: format!("checks[{index}]: {}", self.detail), ..self }
+        self.of_item("checks", index)
+    }
+
+    /// Adds the index of an item in the member `list` of the request.
+    #[must_use]
+    pub fn of_item(self, list: &str, index: usize) -> Self {
+        Self { detail: format!("{list}[{index}]: {}", self.detail), index: Some(index), ..self }
     }
 
     /// Converts an error of the driver. `limits` are the known limits.
@@ -129,9 +140,10 @@ impl Problem {
         match error {
             CheckError::UnknownLimit(name) => Self::unknown_limit(name, limits),
             CheckError::NeedsLease(_) => Self::new(Kind::InvalidValue, format!("{error}; use POST /v1/leases")),
-            CheckError::KeyLength(_) | CheckError::Cost(_) | CheckError::Priority { .. } => {
-                Self::new(Kind::InvalidValue, error.to_string())
-            }
+            CheckError::UnknownPlan(_)
+            | CheckError::KeyLength(_)
+            | CheckError::Cost(_)
+            | CheckError::Priority { .. } => Self::new(Kind::InvalidValue, error.to_string()),
         }
     }
 
@@ -169,13 +181,16 @@ struct Document<'a> {
     title: &'a str,
     status: u16,
     detail: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<usize>,
 }
 
 impl Problem {
     /// The response, with its whole body.
     pub fn whole(self) -> axum::http::Response<Bytes> {
         let (urn, title, status) = self.kind.parts();
-        let document = Document { r#type: urn, title, status: status.as_u16(), detail: &self.detail };
+        let document =
+            Document { r#type: urn, title, status: status.as_u16(), detail: &self.detail, index: self.index };
         let body = serde_json::to_vec(&document).expect("strings and a number always serialise");
         let mut response = axum::http::Response::new(body.into());
         *response.status_mut() = status;

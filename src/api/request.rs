@@ -3,19 +3,23 @@
 //! A body that can't be parsed is `malformed` (400). A value out of range is `invalid-value` (422). `null` means the
 //! same as an absent member. An unknown member is an error, so that a typo is never silently ignored.
 
+mod rule;
+mod values;
+
 use std::borrow::Cow;
 use std::fmt;
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, Deserialize, Deserializer, MapAccess, Visitor};
 use spillgate_core::decision::{Check, CheckError, LimitRef};
 use spillgate_core::lease::{LeaseId, Terms};
-use spillgate_core::limit::{Accuracy, Algorithm, CAPACITY_MAX, COST_MAX, KEY_BYTES_MAX, Origin, Rule, RuleSpec};
-use spillgate_core::rate::Rate;
+use spillgate_core::limit::{Algorithm, COST_MAX, KEY_BYTES_MAX, Origin, Rule, RuleSpec};
+use spillgate_core::rate::{PERIOD_MAX, PERIOD_MIN, Rate, parse_duration};
 use spillgate_core::time::Nanos;
 
+use self::rule::RuleBody;
+pub(super) use self::values::{Number, Object};
 use super::problem::{Kind, Problem};
 
 /// The longest wait that a request may ask for, in milliseconds.
@@ -28,15 +32,27 @@ pub const CHECKS_MAX: usize = 1000;
 pub enum Limit<'a> {
     /// The name of a configured limit.
     Named(Cow<'a, str>),
+    /// The names of a configured limit and of one of its plans.
+    Plan(Cow<'a, str>, Cow<'a, str>),
     /// A rule that the request defines.
     Inline(Arc<Rule>),
 }
 
-impl Limit<'_> {
+impl<'a> Limit<'a> {
+    /// The same limit with `plan`, if that is given.
+    pub(super) fn with_plan(self, plan: Option<Cow<'a, str>>) -> Result<Self, Problem> {
+        match (self, plan) {
+            (limit, None) => Ok(limit),
+            (Self::Named(name) | Self::Plan(name, _), Some(plan)) => Ok(Self::Plan(name, plan)),
+            (Self::Inline(_), Some(_)) => Err(invalid("plan has no meaning for a limit that the request defines")),
+        }
+    }
+
     /// The form that the driver takes.
     pub fn as_ref(&self) -> LimitRef<'_> {
         match self {
             Self::Named(name) => LimitRef::Named(name),
+            Self::Plan(name, plan) => LimitRef::Plan(name, plan),
             Self::Inline(rule) => LimitRef::Inline(rule),
         }
     }
@@ -68,6 +84,7 @@ impl CheckRequest<'_> {
         CheckRequest {
             limit: match self.limit {
                 Limit::Named(name) => Limit::Named(Cow::Owned(name.into_owned())),
+                Limit::Plan(name, plan) => Limit::Plan(Cow::Owned(name.into_owned()), Cow::Owned(plan.into_owned())),
                 Limit::Inline(rule) => Limit::Inline(rule),
             },
             key: Cow::Owned(self.key.into_owned()),
@@ -150,7 +167,8 @@ pub fn charge(body: &[u8]) -> Result<Target<'_>, Problem> {
 /// A [`Problem`] that names the member and the value.
 pub fn refund(body: &[u8]) -> Result<Target<'_>, Problem> {
     let body: RefundBody<'_> = read(body, r#"{"limit":"api","key":"user:42","cost":1}"#)?;
-    Ok(Target { limit: body.limit.limit()?, key: checked_key(body.key)?, cost: cost(body.cost)? })
+    let limit = body.limit.limit()?.with_plan(body.plan.map(Cow::Owned))?;
+    Ok(Target { limit, key: checked_key(body.key)?, cost: cost(body.cost)? })
 }
 
 /// Reads the body of `POST /v1/reset`.
@@ -167,7 +185,7 @@ pub fn reset(body: &[u8]) -> Result<Target<'_>, Problem> {
 /// # Errors
 /// A [`Problem`] that names the member and the value.
 pub fn lease(body: &[u8], id: LeaseId) -> Result<(CheckRequest<'_>, Terms), Problem> {
-    let LeaseBody { limit, key, cost, wait_ms, priority, ttl_ms, holder, on_expiry } =
+    let LeaseBody { limit, key, cost, wait_ms, priority, plan, ttl_ms, holder, on_expiry } =
         read(body, r#"{"limit":"jobs","key":"acme","holder":"worker 7"}"#)?;
     let ttl = match ttl_ms {
         None => None,
@@ -180,7 +198,7 @@ pub fn lease(body: &[u8], id: LeaseId) -> Result<(CheckRequest<'_>, Terms), Prob
         Some(other) => return Err(invalid(format!("on_expiry {:?} must be \"keep\" or \"refund\"", shorten(other)))),
     };
     let terms = Terms { id, ttl, holder: holder.map(Arc::from), refunds_on_expiry };
-    Ok((CheckBody { limit, key, cost, wait_ms, priority }.wanted()?, terms))
+    Ok((CheckBody { limit, key, cost, wait_ms, priority, plan }.wanted()?, terms))
 }
 
 /// Reads the body of `POST /v1/leases/{lease}/settle`, and returns the cost.
@@ -191,7 +209,29 @@ pub fn settlement(body: &[u8]) -> Result<u64, Problem> {
     read::<SettlementBody>(body, r#"{"cost":1234}"#)?.cost.whole("cost", COST_MAX)
 }
 
-fn read<'a, T: Deserialize<'a>>(body: &'a [u8], example: &str) -> Result<T, Problem> {
+/// Reads the body of `POST /v1/ban`: the key, and for how long to ban it.
+///
+/// # Errors
+/// A [`Problem`] that names the member and the value.
+pub fn ban(body: &[u8]) -> Result<(Target<'_>, Nanos), Problem> {
+    let body: BanBody<'_> = read(body, r#"{"limit":{"name":"login","rate":"5/m"},"key":"user:42","for":"1h"}"#)?;
+    Ok((Target { limit: body.limit.limit()?, key: checked_key(body.key)?, cost: 0 }, ban_time(&body.r#for)?))
+}
+
+/// Reads for how long a ban lasts.
+pub(super) fn ban_time(text: &str) -> Result<Nanos, Problem> {
+    let time = parse_duration(text).map_err(|error| invalid(format!("for: {error}")))?;
+    let range = || invalid(format!("for {:?} must be from {PERIOD_MIN} to {PERIOD_MAX}", shorten(text)));
+    Some(time).filter(|time| (PERIOD_MIN..=PERIOD_MAX).contains(time)).ok_or_else(range)
+}
+
+/// An inline rule of that name, for what depends on nothing but the name. `None` if no limit can have it.
+pub(super) fn any_rule(name: &str) -> Option<Arc<Rule>> {
+    Rule::new(name, Origin::Inline, RuleSpec::new(Algorithm::TokenBucket, Rate::UNLIMITED)).ok().map(Arc::new)
+}
+
+/// Parses a JSON object. An error shows `example`.
+pub(super) fn read<'a, T: Deserialize<'a>>(body: &'a [u8], example: &str) -> Result<T, Problem> {
     let read = match std::str::from_utf8(body) {
         // checks the encoding once for the whole body, not for each string
         Ok(text) => serde_json::from_str::<Object<T>>(text),
@@ -205,7 +245,7 @@ fn read<'a, T: Deserialize<'a>>(body: &'a [u8], example: &str) -> Result<T, Prob
     })
 }
 
-fn invalid(detail: impl Into<String>) -> Problem {
+pub(super) fn invalid(detail: impl Into<String>) -> Problem {
     Problem::new(Kind::InvalidValue, detail)
 }
 
@@ -236,6 +276,7 @@ struct CheckBody<'a> {
     cost: Option<Number>,
     wait_ms: Option<Number>,
     priority: Option<String>,
+    plan: Option<String>,
 }
 
 impl<'a> CheckBody<'a> {
@@ -243,7 +284,7 @@ impl<'a> CheckBody<'a> {
         let wait_ms = self.wait_ms.map_or(Ok(0), |n| n.whole("wait_ms", WAIT_MS_MAX))?;
         Ok(CheckRequest {
             cost: cost(self.cost)?,
-            limit: self.limit.limit()?,
+            limit: self.limit.limit()?.with_plan(self.plan.map(Cow::Owned))?,
             key: checked_key(self.key)?,
             wait: Nanos::from_millis(wait_ms),
             priority: self.priority.map_or(Cow::Borrowed("normal"), Cow::Owned),
@@ -262,6 +303,7 @@ struct LeaseBody<'a> {
     cost: Option<Number>,
     wait_ms: Option<Number>,
     priority: Option<String>,
+    plan: Option<String>,
     ttl_ms: Option<Number>,
     holder: Option<String>,
     on_expiry: Option<String>,
@@ -289,6 +331,17 @@ struct RefundBody<'a> {
     #[serde(borrow)]
     key: Cow<'a, str>,
     cost: Option<Number>,
+    plan: Option<String>,
+}
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BanBody<'a> {
+    #[serde(borrow)]
+    limit: LimitBody<'a>,
+    #[serde(borrow)]
+    key: Cow<'a, str>,
+    r#for: String,
 }
 
 #[derive(serde::Deserialize)]
@@ -298,73 +351,6 @@ struct ResetBody<'a> {
     limit: LimitBody<'a>,
     #[serde(borrow)]
     key: Cow<'a, str>,
-}
-
-/// A rule that a request defines.
-#[derive(serde::Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RuleBody {
-    name: String,
-    rate: String,
-    burst: Option<Number>,
-    algorithm: Option<String>,
-    accuracy: Option<String>,
-    max_overshoot: Option<Fraction>,
-}
-
-impl RuleBody {
-    fn rule(self) -> Result<Rule, Problem> {
-        let rate: Rate = self.rate.parse().map_err(|e| invalid(format!("{e}")))?;
-        let mut spec = RuleSpec::new(algorithm(self.algorithm.as_deref())?, rate);
-        spec.burst = self.burst.map(|n| n.whole("burst", CAPACITY_MAX)).transpose()?;
-        spec.accuracy = accuracy(self.accuracy.as_deref(), self.max_overshoot)?;
-        Rule::new(&self.name, Origin::Inline, spec).map_err(|e| invalid(e.to_string()))
-    }
-}
-
-fn algorithm(given: Option<&str>) -> Result<Algorithm, Problem> {
-    let all = Algorithm::ALL;
-    let Some(given) = given else { return Ok(Algorithm::TokenBucket) };
-    all.into_iter().find(|a| a.as_str() == given).ok_or_else(|| {
-        let known = all.map(Algorithm::as_str).join(", ");
-        invalid(format!("algorithm {:?} must be one of {known}", shorten(given)))
-    })
-}
-
-fn accuracy(given: Option<&str>, max_overshoot: Option<Fraction>) -> Result<Accuracy, Problem> {
-    match (given, max_overshoot) {
-        (None | Some("bounded"), None) => Ok(Accuracy::default()),
-        (None | Some("bounded"), Some(f)) => Ok(Accuracy::Bounded { max_overshoot: f.value()? }),
-        (Some("strict"), None) => Ok(Accuracy::Strict),
-        (Some("gossip"), None) => Ok(Accuracy::Gossip),
-        (Some(a @ ("strict" | "gossip")), Some(_)) => {
-            Err(invalid(format!("max_overshoot has no meaning for accuracy {a:?}; leave one of them out")))
-        }
-        (Some(other), _) => {
-            Err(invalid(format!("accuracy {:?} must be one of strict, bounded, gossip", shorten(other))))
-        }
-    }
-}
-
-/// A share of the capacity: `"5%"`, or a fraction as a number.
-#[derive(serde::Deserialize)]
-#[serde(untagged, expecting = "max_overshoot must be a percentage like \"5%\" or a fraction like 0.05")]
-enum Fraction {
-    Number(f64),
-    Text(String),
-}
-
-impl Fraction {
-    fn value(self) -> Result<f64, Problem> {
-        match self {
-            Self::Number(n) => Ok(n),
-            Self::Text(text) => {
-                let percent = text.strip_suffix('%').and_then(|n| n.trim().parse::<f64>().ok());
-                let malformed = || invalid(format!("max_overshoot {:?} is not like \"5%\" or 0.05", shorten(&text)));
-                percent.map(|p| p / 100.0).ok_or_else(malformed)
-            }
-        }
-    }
 }
 
 /// A limit's name, or a rule as an object.
@@ -402,67 +388,6 @@ impl<'de: 'a, 'a> Deserialize<'de> for LimitBody<'a> {
             }
         }
         deserializer.deserialize_any(NameOrRule)
-    }
-}
-
-/// A JSON object. A derived struct alone would also accept an array with its members in order.
-struct Object<T>(T);
-
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Members<T>(PhantomData<T>);
-        impl<'de, T: Deserialize<'de>> Visitor<'de> for Members<T> {
-            type Value = T;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<T, A::Error> {
-                T::deserialize(MapAccessDeserializer::new(map))
-            }
-        }
-        deserializer.deserialize_map(Members(PhantomData)).map(Object)
-    }
-}
-
-/// A JSON number as it was sent. A later step checks whether it is whole and in range, since that is another kind of
-/// error.
-enum Number {
-    Whole(u64),
-    Other(String),
-}
-
-impl Number {
-    fn whole(self, member: &str, max: u64) -> Result<u64, Problem> {
-        let shown = match self {
-            Self::Whole(n) if n <= max => return Ok(n),
-            Self::Whole(n) => n.to_string(),
-            Self::Other(text) => text,
-        };
-        Err(invalid(format!("{member} {shown} must be a whole number from 0 to {max}")))
-    }
-}
-
-impl<'de> Deserialize<'de> for Number {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct AnyNumber;
-        impl Visitor<'_> for AnyNumber {
-            type Value = Number;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a number")
-            }
-            fn visit_u64<E: de::Error>(self, n: u64) -> Result<Number, E> {
-                Ok(Number::Whole(n))
-            }
-            fn visit_i64<E: de::Error>(self, n: i64) -> Result<Number, E> {
-                Ok(u64::try_from(n).map_or_else(|_| Number::Other(n.to_string()), Number::Whole))
-            }
-            fn visit_f64<E: de::Error>(self, n: f64) -> Result<Number, E> {
-                // JSON doesn't distinguish 1.0 from 1; up to 2^53, a float represents each whole number exactly
-                let whole = n.fract() == 0.0 && (0.0..=9_007_199_254_740_992.0).contains(&n);
-                Ok(if whole { Number::Whole(n as u64) } else { Number::Other(format!("{n:?}")) })
-            }
-        }
-        deserializer.deserialize_any(AnyNumber)
     }
 }
 

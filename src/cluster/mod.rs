@@ -105,6 +105,8 @@ pub trait Inbox: Send + Sync + 'static {
     fn notice(&self, _peer: &ReplicaId, _text: &str) {}
     /// Settings from the peer. They may arrive in any order, and some may be lost.
     fn settings(&self, _peer: &ReplicaId, _bytes: Vec<u8>) {}
+    /// A message about the settings and bans of keys. These, too, may arrive in any order or be lost.
+    fn records(&self, _peer: &ReplicaId, _bytes: Vec<u8>) {}
     /// A message from the peer was dropped because it was too long.
     fn too_long(&self, _peer: &ReplicaId) {}
 }

@@ -95,11 +95,13 @@ pub(super) enum Tag {
     Settings = 4,
     /// Only makes QUIC send an acknowledgement.
     Probe = 5,
+    /// The settings and bans of keys.
+    Records = 6,
 }
 
 impl Tag {
     fn of(byte: u8) -> Option<Self> {
-        let all = [Self::Membership, Self::Message, Self::Goodbye, Self::Settings, Self::Probe];
+        let all = [Self::Membership, Self::Message, Self::Goodbye, Self::Settings, Self::Probe, Self::Records];
         all.into_iter().find(|tag| *tag as u8 == byte)
     }
 }
@@ -153,9 +155,13 @@ impl Reader {
                     let _ = self.receivers.membership.try_send((self.session.address, bytes));
                 }
             }
-            Some(Tag::Settings) => {
+            Some(tag @ (Tag::Settings | Tag::Records)) => {
+                let hand = |inbox: &dyn Inbox, peer: &ReplicaId, bytes| match tag {
+                    Tag::Records => inbox.records(peer, bytes),
+                    _ => inbox.settings(peer, bytes),
+                };
                 if let Some(bytes) = self.to_end(&mut stream, SETTINGS_BYTES_MAX).await
-                    && !self.deliver(|inbox, peer| inbox.settings(peer, bytes)).await
+                    && !self.deliver(|inbox, peer| hand(inbox, peer, bytes)).await
                 {
                     tracing::debug!(peer = %self.session.peer, "settings of a peer that is not up dropped");
                 }
@@ -241,7 +247,7 @@ impl Reader {
 pub(super) async fn send(session: &Session, tag: Tag, bytes: &[u8]) -> Result<(), String> {
     let mut stream = session.connection.open_uni().await.map_err(|error| error.to_string())?;
     // membership goes ahead of messages, because liveness depends on it; settings can be large, so they go behind them
-    let _ = stream.set_priority(if matches!(tag, Tag::Settings) { -1 } else { 1 });
+    let _ = stream.set_priority(if matches!(tag, Tag::Settings | Tag::Records) { -1 } else { 1 });
     let written = async {
         stream.write_all(&[tag as u8]).await?;
         stream.write_all(bytes).await

@@ -2,6 +2,7 @@
 //! this table.
 
 use spillgate_core::limit::{Accuracy, Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, COST_MAX, LEASE_TTL_MAX, OnPartition};
+use spillgate_core::rate::{PERIOD_MAX, PERIOD_MIN};
 use spillgate_core::time::Nanos;
 
 use super::kinds::{Key, Kind, duration, key};
@@ -231,19 +232,21 @@ static LIMIT: &[Key] = &[
             Algorithm::FixedWindow.as_str(),
             Algorithm::SlidingWindow.as_str(),
             Algorithm::ExpiringCounter.as_str(),
+            Algorithm::CalendarWindow.as_str(),
         ]),
         "How tokens are counted. token-bucket: bursts, then the rate. leaky-bucket: an even flow, for which requests \
          may have to wait. fixed-window: a number of tokens per window of the clock. sliding-window: the same, but \
          without a jump at the window's edge. expiring-counter: a number of tokens in a window that begins with \
-         a key's first request.",
+         a key's first request. calendar-window: a number of tokens per day, week, month, quarter or year of a time \
+         zone; the default for a rate with months, quarters or years.",
     )
     .defaults_to("\"token-bucket\""),
     key(
         "rate",
         Kind::Rate,
-        "Tokens per period, like \"100/s\" or \"5 per 15 minutes\". Units: ms, s, m, h, d, w; k, M and G multiply. \
-         \"0/s\" grants nothing, \"unlimited\" everything. The period is also the window's length. Windows are aligned \
-         to UTC and counted from the Unix epoch, a Thursday, so a window of 7d starts on a Thursday at 00:00 UTC. \
+        "Tokens per period, like \"100/s\" or \"5 per 15 minutes\". Units: ms, s, m, h, d, w, month, quarter, year; \
+         k, M and G multiply. \"0/s\" grants nothing, \"unlimited\" everything. The period is also the window's length. \
+         Fixed windows are counted from the Unix epoch, so one of 7d starts on a Thursday at 00:00 UTC. \
          A limit needs a rate or a concurrency.",
     ),
     key(
@@ -313,12 +316,38 @@ static LIMIT: &[Key] = &[
         "Priorities that may not take the last part of the capacity: { low = 0.2 } leaves 20 % to the others. Requests \
          of priority normal are never held back.",
     ),
+    key("timezone", Kind::Text, "calendar-window: the IANA name of the time zone, like \"Europe/Berlin\". Default: UTC."),
+    key(
+        "starts",
+        Kind::Text,
+        "calendar-window: the local time at which any one period starts, like \"2026-01-31T00:00\". Default: midnight on \
+         January 1, the 1st of a month, or a Monday.",
+    ),
+    key("ban", Kind::Table(BAN), "Bans a key that is refused again and again. Default: never."),
+    key("plan", Kind::Tables(PLAN), "A named rate that a request or the settings of a key can choose, one [[limit.plan]] each."),
     key(
         "override",
         Kind::Tables(OVERRIDE),
         "Another rate or burst for some keys, one [[limit.override]] each. An exact key wins over a prefix, and a \
          longer prefix over a shorter one.",
     ),
+];
+
+static BAN: &[Key] = &[
+    key(
+        "after",
+        Kind::Count { least: 1, most: COST_MAX },
+        "The number of refusals for over_limit, at all nodes together, within one period of the rate.",
+    )
+    .required(),
+    key("for", duration(PERIOD_MIN, PERIOD_MAX), "How long the ban lasts.").required(),
+];
+
+static PLAN: &[Key] = &[
+    key("name", Kind::Text, "1 to 128 letters, digits, '-', '_', '.' or ':'. Their case does not matter.").required(),
+    key("rate", Kind::Rate, "Replaces the limit's rate."),
+    key("concurrency", Kind::Count { least: 0, most: CONCURRENCY_MAX }, "Replaces the limit's concurrency."),
+    key("burst", Kind::Count { least: 1, most: CAPACITY_MAX }, "Replaces the limit's burst, as in an override."),
 ];
 
 static OVERRIDE: &[Key] = &[
@@ -347,6 +376,12 @@ static ENVOY: &[Key] = &[
          and RateLimit-Reset. Both add Retry-After to refusals.",
     )
     .defaults_to("\"policy\""),
+    key(
+        "calendar",
+        Kind::Text,
+        "A time zone like \"UTC\", in whose calendar the units month and year are counted. Default: they are 30 and \
+         365 days, as in envoyproxy/ratelimit.",
+    ),
     key("shadow_mode", Kind::Flag, "true: Envoy's requests are counted, but all are allowed.").defaults_to("false"),
     key("public", Kind::Flag, "true: the rate limit service needs no token. This is for gateways that can't send one.")
         .defaults_to("false"),
@@ -411,6 +446,12 @@ static COUNTED: &[Key] = &[
          used. Default: the address.",
     ),
     key("secret", Kind::Flag, "true: the keys of this limit are secrets. Default: as the rule says."),
+    key(
+        "plan",
+        Kind::Text,
+        "What names the request's plan: header:NAME, of a header that the gateway sets, or text:NAME. An unknown plan \
+         means the limit's own rate. Default: none.",
+    ),
     key("cost", Kind::Count { least: 0, most: COST_MAX }, "Tokens that a request takes. Default: 1."),
     key("method", Kind::Methods, "Only requests with these methods are counted; GET includes HEAD. Default: all."),
     key(

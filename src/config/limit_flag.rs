@@ -50,7 +50,8 @@ pub fn parse_limits(text: &str) -> Result<Vec<Limit>, LimitFlagError> {
     let mut pairs = pairs(text).ok_or_else(|| LimitFlagError::Form(shorten(text)))?.into_iter().peekable();
     while let Some((name, value)) = pairs.next() {
         let (rate, burst) = value.split_once(':').map_or((value, None), |(rate, burst)| (rate, Some(burst)));
-        let mut spec = RuleSpec::new(Algorithm::TokenBucket, rate.parse::<Rate>()?);
+        let rate = rate.parse::<Rate>()?;
+        let mut spec = RuleSpec::new(Algorithm::default_for(rate), rate);
         spec.burst = burst.map(|b| parse_tokens(b).ok_or_else(|| LimitFlagError::Burst(shorten(b)))).transpose()?;
         while let Some((option, value)) = pairs.next_if(|(name, value)| is_option(name, value)) {
             match option {

@@ -1,11 +1,11 @@
-//! Reads `[[limit]]` and `[[limit.override]]`, and reports errors of the core at the right line.
+//! Reads `[[limit]]` with its overrides and plans, and reports errors of the core at the right line.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::slice;
 
 use spillgate_core::limit::{
-    Accuracy, Algorithm, Limit, LimitError, Limits, MAX_OVERSHOOT_DEFAULT, OnPartition, Origin, OverrideSpec, Reserve,
-    Rule, RuleSpec,
+    Accuracy, Algorithm, Anchor, Ban, Limit, LimitError, Limits, MAX_OVERSHOOT_DEFAULT, OnPartition, Origin,
+    OverrideSpec, PlanSpec, Reserve, Rule, RuleSpec,
 };
 use spillgate_core::rate::Rate;
 
@@ -66,6 +66,8 @@ fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>) -> Option<Limi
     let keys: Vec<_> = sections.iter().map(|s| s.text("key")).collect();
     report_repeated(&sections, &keys, "key");
     let overrides: Vec<_> = sections.iter().zip(&keys).map(|(s, key)| read_override(s, key.as_ref())).collect();
+    let plan_sections = section.tables("plan", "name");
+    let plans: Vec<_> = plan_sections.iter().map(read_plan).collect();
     let (name, spec) = (name?.value, spec?);
     // checks the limit without its overrides first, so that later errors belong to the overrides
     if let Err(error) = Rule::new(name, Origin::Configured, spec.clone()) {
@@ -81,11 +83,17 @@ fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>) -> Option<Limi
     }
     let overrides: Vec<_> = overrides.into_iter().collect::<Option<_>>()?;
     // all errors have been reported above: those of single overrides, and repeated keys
-    Limit::new(name, spec, &overrides).ok()
+    let mut limit = Limit::new(name, spec, &overrides).ok()?;
+    for (section, plan) in plan_sections.iter().zip(&plans) {
+        if let Some(Err(error)) = plan.as_ref().map(|plan| limit.add_plan(plan)) {
+            section.report(section.place(key_at_fault(&error)), &error.to_string());
+        }
+    }
+    Some(limit)
 }
 
 fn read_rule(section: &Section<'_>) -> Option<RuleSpec> {
-    let algorithm = word(section, "algorithm", Algorithm::ALL, Algorithm::as_str).unwrap_or(Algorithm::TokenBucket);
+    let algorithm = word(section, "algorithm", Algorithm::ALL, Algorithm::as_str);
     let rate = read_rate(section);
     if !section.has("rate") && !section.has("concurrency") {
         let text = format!("rate is missing; it must be {}, or else give a concurrency", Kind::Rate.expected());
@@ -94,6 +102,8 @@ fn read_rule(section: &Section<'_>) -> Option<RuleSpec> {
         section.report(section.place("algorithm"), "algorithm has no meaning for a concurrency: leave it out");
     }
     let lease_ttl = section.duration("lease_ttl");
+    let algorithm = algorithm.or(rate.map(Algorithm::default_for));
+    let (anchor, ban) = (read_anchor(section, algorithm), read_ban(&section.table("ban")));
     let burst = section.count("burst");
     let accuracy = read_accuracy(section);
     let confirm_wait = section.duration("confirm_wait");
@@ -101,7 +111,7 @@ fn read_rule(section: &Section<'_>) -> Option<RuleSpec> {
     let enforce = section.flag("enforce");
     let max_delay = section.duration("max_delay");
     let reserve = read_reserve(section);
-    let mut spec = RuleSpec::new(algorithm, rate?);
+    let mut spec = RuleSpec { anchor, ban, ..RuleSpec::new(algorithm?, rate?) };
     spec.lease_ttl = lease_ttl.map_or(spec.lease_ttl, |t| t.value);
     spec.burst = burst.map(|b| b.value);
     spec.accuracy = accuracy;
@@ -109,7 +119,7 @@ fn read_rule(section: &Section<'_>) -> Option<RuleSpec> {
     spec.on_partition = on_partition.unwrap_or(spec.on_partition);
     spec.enforce = enforce.map_or(spec.enforce, |e| e.value);
     // the key may remain in the file when the algorithm changes, but only a leaky bucket delays requests
-    spec.max_delay = max_delay.map(|t| t.value).filter(|_| algorithm == Algorithm::LeakyBucket);
+    spec.max_delay = max_delay.map(|t| t.value).filter(|_| spec.algorithm == Algorithm::LeakyBucket);
     spec.reserve = reserve;
     Some(spec)
 }
@@ -122,6 +132,24 @@ fn read_rate(section: &Section<'_>) -> Option<Rate> {
         section.report(section.place("concurrency"), text);
     }
     rate.map(|rate| rate.value).or_else(|| Rate::at_once(concurrency?.value).ok())
+}
+
+fn read_anchor(section: &Section<'_>, algorithm: Option<Algorithm>) -> Anchor {
+    let other = algorithm.filter(|algorithm| *algorithm != Algorithm::CalendarWindow);
+    if let Some((key, other)) = ["timezone", "starts"].into_iter().find(|key| section.has(key)).zip(other) {
+        let text = format!("{key} has no meaning for {}: set algorithm = \"calendar-window\"", other.as_str());
+        section.report(section.place(key), &text);
+    }
+    let (zone, starts) = (section.parsed("timezone"), section.parsed("starts"));
+    Anchor {
+        zone: zone.map(|zone| zone.value).unwrap_or_default(),
+        starts: starts.map(|s| s.value).unwrap_or_default(),
+    }
+}
+
+fn read_ban(section: &Section<'_>) -> Option<Ban> {
+    let (after, time) = section.is_present().then(|| (section.count("after"), section.duration("for")))?;
+    Some(Ban { after: after?.value, time: time?.value })
 }
 
 const ON_PARTITIONS: [OnPartition; 3] = [OnPartition::Share, OnPartition::Continue, OnPartition::Deny];
@@ -180,10 +208,18 @@ fn read_override(section: &Section<'_>, key: Option<&Placed<&str>>) -> Option<Ov
     Some(OverrideSpec { key, rate, burst: burst.map(|b| b.value) })
 }
 
+/// A plan without a rate is a name for the limit's own.
+fn read_plan(section: &Section<'_>) -> Option<PlanSpec> {
+    let (name, rate, burst) = (section.text("name"), read_rate(section), section.count("burst"));
+    Some(PlanSpec { name: name?.value.to_owned(), rate, burst: burst.map(|b| b.value) })
+}
+
 /// Returns the key whose value the core refused.
 const fn key_at_fault(error: &LimitError) -> &'static str {
     match error {
-        LimitError::Name(_) | LimitError::Duplicate(_) => "name",
+        LimitError::Name(_) | LimitError::Duplicate(_) | LimitError::PlanName(_) => "name",
+        LimitError::MonthsOfOther(..) => "rate",
+        LimitError::Ban => "ban",
         LimitError::Burst(_) | LimitError::BurstOfWindow(..) | LimitError::BurstOfFixed(..) => "burst",
         LimitError::DelayOfOther(_) => "max_delay",
         LimitError::MaxOvershoot(_) => "max_overshoot",

@@ -71,6 +71,7 @@ fn read_addresses(section: &Section<'_>) -> AddressLists {
 fn read_counted(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>) -> Option<RuleLimit> {
     let limit = section.text("limit");
     let key = section.has("key").then(|| section.list("key", PARTS, parts)).flatten();
+    let plan = section.parsed::<Part>("plan");
     let cost = section.count("cost");
     let methods = section.list("method", "a method like \"POST\"", |item| {
         item.as_str()?.parse::<Method>().ok().map(|method| method.to_string())
@@ -106,6 +107,7 @@ fn read_counted(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>)
         limit,
         key: Key(key.map_or_else(|| vec![vec![Part::Address]], |key| key.value)),
         is_secret: section.flag("secret").is_some_and(|flag| flag.value),
+        plan: plan.map(|plan| plan.value),
         cost: cost.map_or(1, |cost| cost.value),
         methods: methods.map_or_else(Vec::new, |methods| methods.value),
         path: path.map(|path| PathPattern::new(path.value)),
@@ -129,4 +131,5 @@ fn can_never_grant(limit: &Limit, cost: u64) -> bool {
     !limit.rule().rate().is_blocked()
         && limit.rule().can_never_grant(cost, 0)
         && limit.overrides().iter().all(|(_, rule)| rule.can_never_grant(cost, 0))
+        && limit.plans().all(|(_, rule)| rule.can_never_grant(cost, 0))
 }

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 
 use spillgate_core::rate::Rate;
 use spillgate_core::time::Nanos;
@@ -93,6 +94,15 @@ impl<'a> Section<'a> {
 
     pub fn text(&self, name: &str) -> Option<Placed<&'a str>> {
         self.read(name, |_, v| v.as_str().ok_or(None))
+    }
+
+    /// Reads a text with the parser of `T`. A date of TOML counts as text.
+    pub fn parsed<T: FromStr<Err: Display>>(&self, name: &str) -> Option<Placed<T>> {
+        let text = self.read(name, |_, v| {
+            v.as_str().map(str::to_owned).or(v.as_datetime().map(ToString::to_string)).ok_or(None)
+        })?;
+        let value = text.value.parse().inspect_err(|error| self.report(text.place, &format!("{name}: {error}")));
+        Some(Placed { value: value.ok()?, place: text.place })
     }
 
     /// Reads the name of a node or a cluster.

@@ -133,6 +133,9 @@ impl fmt::Display for LimitLine<'_> {
             true if rule.is_concurrency() => write!(f, ", leases last {}", spec.lease_ttl)?,
             false => write!(f, ", burst {}", rule.capacity())?,
             true if spec.algorithm == Algorithm::ExpiringCounter => {}
+            true if spec.algorithm == Algorithm::CalendarWindow => {
+                write!(f, ", in {} from {}", spec.anchor.zone.name(), spec.anchor.starts)?;
+            }
             true if DAY.0.is_multiple_of(spec.rate.period().0) => f.write_str(", windows aligned to UTC")?,
             true => f.write_str(", windows counted from Thursday 1970-01-01 00:00 UTC")?,
         }
@@ -144,6 +147,10 @@ impl fmt::Display for LimitLine<'_> {
         for reserve in &spec.reserve {
             write!(f, ", priority {} leaves {}%", reserve.priority, percent(reserve.fraction))?;
         }
+        if let Some(ban) = spec.ban {
+            write!(f, ", ban for {} after {} refusals", ban.time, ban.after)?;
+        }
+        self.0.plans().try_for_each(|(name, plan)| write!(f, ", plan {name} {}", plan.rate()))?;
         if !spec.enforce {
             f.write_str(", dry run")?;
         }

@@ -14,13 +14,14 @@ use serde_json::{Map, Value};
 use super::LoadConfig;
 use super::absences::{Absences, Sighting};
 use super::file_reader::FileReader;
-use super::gossip::Traffic;
 use super::health;
 use super::limits::LiveLimits;
 use super::live_config::{LiveConfig, Unused};
 use crate::api::{
     Access, ChangeView, Control, DeciderView, Health, MemberView, NodeView, Readiness, RespCounts, StoreView,
 };
+use super::records::LiveRecords;
+use super::traffic::Traffic;
 use crate::cluster::{Cluster, MemberState, Validity};
 use crate::config::{Config, CredentialFiles};
 use crate::config::{NEEDS_CLUSTER, limit_of_json};
@@ -31,7 +32,9 @@ use crate::storage::snapshot::SnapshotFile;
 use crate::telemetry::history::History;
 use crate::telemetry::metrics::{Metrics, Sample};
 use spillgate_core::time::Nanos;
+use spillgate_core::records::Record;
 use spillgate_core::view::{PeerState, ReplicaId};
+use spillgate_core::wire::ITEM_KINDS;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -70,6 +73,7 @@ pub(super) struct DaemonControl {
     config: LiveConfig,
     unknown_addresses: UnknownAddresses,
     pub(super) limits: Arc<LiveLimits>,
+    pub(super) records: Arc<LiveRecords>,
 }
 
 /// The parts of the daemon that [`DaemonControl`] uses.
@@ -80,13 +84,14 @@ pub(super) struct Parts {
     pub(super) central: Option<Central>,
     pub(super) snapshots: Option<Arc<SnapshotFile>>,
     pub(super) limits: Arc<LiveLimits>,
+    pub(super) records: Arc<LiveRecords>,
     pub(super) traffic: Arc<Traffic>,
     pub(super) access: Arc<Access>,
 }
 
 impl DaemonControl {
     pub(super) fn new(parts: Parts, config: &Config, file: Option<PathBuf>, load: LoadConfig) -> Self {
-        let Parts { driver, metrics, cluster, central, snapshots, limits, traffic, access } = parts;
+        let Parts { driver, metrics, cluster, central, snapshots, limits, records, traffic, access } = parts;
         let certificate_files = match config.cluster.as_ref().map(|c| &c.credentials) {
             Some(CredentialFiles::Tls { ca, cert, key }) => vec![ca.clone(), cert.clone(), key.clone()],
             _ => Vec::new(),
@@ -115,6 +120,7 @@ impl DaemonControl {
             files: FileReader::default(),
             config: LiveConfig::new(config.clone(), file, load, limits.clone()),
             limits,
+            records,
         }
     }
 
@@ -235,6 +241,7 @@ impl Control for DaemonControl {
             leases: self.driver.node().lease_tallies(self.driver.now()),
             peers: self.driver.peers(),
             evictions: self.driver.node().evictions(),
+            records: self.driver.node().records().counts(),
             bytes: (self.traffic.sent.load(Relaxed), self.traffic.received.load(Relaxed)),
             frames_refused: self.traffic.refused.load(Relaxed),
             mode: self.central.as_ref().map_or(Mode::Local, |c| c.view().mode),
@@ -335,6 +342,10 @@ impl Control for DaemonControl {
         self.limits.delete(name, by)
     }
 
+    fn publish(&self, changes: Vec<Record>) -> bool {
+        self.records.publish(changes)
+    }
+
     fn members(&self) -> Vec<MemberView> {
         let members = self.cluster.as_ref().map(Cluster::members).unwrap_or_default();
         let mut differing = self.cluster.as_ref().map(Cluster::differing_limits).unwrap_or_default();
@@ -345,6 +356,7 @@ impl Control for DaemonControl {
             .into_iter()
             .map(|p| MemberView {
                 differing_limits: differing.remove(&p.replica).unwrap_or_default(),
+                is_older: p.item_kinds.is_some_and(|kinds| kinds < ITEM_KINDS),
                 round_trip: p.round_trip,
                 news_age: p.news_age,
                 clock_offset: p.clock_offset,

@@ -18,6 +18,9 @@ fn text(limit: &Limit) -> String {
     for (key, own) in limit.overrides() {
         write!(text, "\n{key:?} {}", rule(own)).expect("writing to a String cannot fail");
     }
+    for (name, plan) in limit.plans() {
+        write!(text, "\nplan {name} {}", rule(plan)).expect("writing to a String cannot fail");
+    }
     text
 }
 
@@ -30,8 +33,11 @@ fn rule(rule: &Rule) -> String {
     };
     let mut reserve: Vec<_> = spec.reserve.iter().map(|r| format!("{}={}", r.priority, r.fraction)).collect();
     reserve.sort_unstable();
+    let calendar = rule.anchor().map(|anchor| format!(" {} {} {}", rate.months(), anchor.zone.name(), anchor.starts));
+    let ban = spec.ban.map(|ban| format!(" ban {} {}", ban.after, ban.time.0));
+    let (calendar, ban) = (calendar.unwrap_or_default(), ban.unwrap_or_default());
     format!(
-        "{} {}/{} {} {} {over} {} {} {} {}",
+        "{} {}/{} {} {} {over} {} {} {} {}{calendar}{ban}",
         rule.algorithm().as_str(),
         rate.tokens(),
         rate.period().0,
@@ -46,7 +52,7 @@ fn rule(rule: &Rule) -> String {
 
 #[cfg(test)]
 mod tests {
-    use spillgate_core::limit::{Algorithm, OnPartition, OverrideSpec, Reserve, RuleSpec};
+    use spillgate_core::limit::{Algorithm, Ban, OnPartition, OverrideSpec, Reserve, RuleSpec};
     use spillgate_core::time::Nanos;
 
     use super::*;
@@ -73,6 +79,12 @@ mod tests {
             of(|spec| spec.enforce = false, &[]),
             of(|spec| spec.max_delay = Some(Nanos::SECOND), &[]),
             of(|spec| spec.reserve = vec![Reserve { priority: "low".into(), fraction: 0.5 }], &[]),
+            of(|spec| spec.ban = Some(Ban { after: 1, time: Nanos::SECOND }), &[]),
+            of(|spec| spec.algorithm = Algorithm::CalendarWindow, &[]),
+            of(
+                |spec| (spec.algorithm, spec.anchor.zone) = (Algorithm::CalendarWindow, "Asia/Tokyo".parse().unwrap()),
+                &[],
+            ),
             of(|_| {}, &[vip(20)]),
             of(|_| {}, &[vip(30)]),
         ];

@@ -1,9 +1,8 @@
 //! Connects the driver and the cluster: passes messages in both directions, and calls the driver at regular intervals.
 
-use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use spillgate_core::time::Nanos;
@@ -11,6 +10,8 @@ use spillgate_core::view::{PeerState, ReplicaId};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 
+use super::records::LiveRecords;
+use super::traffic::Traffic;
 use crate::cluster::{Cluster, Inbox};
 use crate::driver::{Driver, Transport};
 use crate::shutdown::wait_for_shutdown;
@@ -18,8 +19,6 @@ use crate::telemetry::history::{History, Report};
 
 /// The interval for a node without a cluster, which only has to drop unused keys.
 const ALONE_EVERY: Nanos = Nanos::from_millis(100);
-/// Of this many refused messages, one is logged.
-const REFUSED_TOLD_EVERY: u64 = 1000;
 
 /// News of a peer that concerns the limits that callers have changed.
 pub(super) enum News {
@@ -27,24 +26,6 @@ pub(super) enum News {
     Up(ReplicaId),
     /// The peer has sent a message about these limits.
     Message(ReplicaId, Vec<u8>),
-}
-
-/// Counts the bytes sent and received, and the messages refused.
-#[derive(Debug, Default)]
-pub(super) struct Traffic {
-    pub(super) sent: AtomicU64,
-    pub(super) received: AtomicU64,
-    pub(super) refused: AtomicU64,
-}
-
-impl Traffic {
-    /// Counts a message from a peer that was dropped. Logs only a few of them, because a faulty peer would fill the
-    /// log.
-    pub(super) fn refuse(&self, peer: &ReplicaId, error: &dyn Display) {
-        if self.refused.fetch_add(1, Relaxed).is_multiple_of(REFUSED_TOLD_EVERY) {
-            tracing::warn!(%peer, %error, "a message was dropped");
-        }
-    }
 }
 
 /// Sends the node's messages through the cluster.
@@ -114,11 +95,15 @@ pub(super) struct Inbound {
     pub(super) traffic: Arc<Traffic>,
     pub(super) history: Arc<History>,
     pub(super) news: mpsc::Sender<News>,
+    pub(super) records: Arc<LiveRecords>,
+    pub(super) record_messages: mpsc::Sender<(ReplicaId, Vec<u8>)>,
 }
 
 impl Inbox for Inbound {
     fn peer_up(&self, peer: &ReplicaId, address: SocketAddr) {
         tracing::info!(%peer, %address, "peer is up");
+        // first, because the node may grant soon after it has a peer
+        self.records.peer_up(peer);
         self.driver.peer_up(peer);
         let _ = self.news.try_send(News::Up(peer.clone()));
     }
@@ -157,6 +142,10 @@ impl Inbox for Inbound {
     fn settings(&self, peer: &ReplicaId, bytes: Vec<u8>) {
         // if the channel is full, the next comparison finds what is missing
         let _ = self.news.try_send(News::Message(peer.clone(), bytes));
+    }
+
+    fn records(&self, peer: &ReplicaId, bytes: Vec<u8>) {
+        let _ = self.record_messages.try_send((peer.clone(), bytes));
     }
 
     fn too_long(&self, _: &ReplicaId) {

@@ -13,7 +13,8 @@ use spillgate_core::view::ReplicaId;
 use tokio::sync::{mpsc, watch};
 
 use super::definitions::definitions;
-use super::gossip::{News, Traffic};
+use super::gossip::News;
+use super::traffic::Traffic;
 use crate::api::ChangeView;
 use crate::cluster::{Cluster, MemberState};
 use crate::driver::Driver;

@@ -14,11 +14,13 @@ mod health;
 mod join;
 mod limits;
 mod live_config;
+mod records;
 mod reload;
 mod runtime_thread;
 mod sampling;
 mod snapshots;
 mod systemd;
+mod traffic;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -45,7 +47,8 @@ use crate::telemetry::metrics::Metrics;
 
 use control::{DaemonControl, Parts};
 use from_config::{
-    bind_cluster, central, first_hash_key, incarnation, last_run, live_limits, node_config, open_snapshots,
+    bind_cluster, central, first_hash_key, incarnation, last_run, live_limits, live_records, node_config,
+    open_snapshots,
 };
 use runtime_thread::RuntimeThread;
 use snapshots::Snapshots;
@@ -135,6 +138,7 @@ impl Daemon {
             central: central.clone(),
             snapshots: snapshots.as_ref().map(|s| s.file.clone()),
             limits,
+            records: live_records(&config, &driver, cluster.clone(), &traffic),
             traffic,
             access,
         };
@@ -207,6 +211,7 @@ impl Daemon {
         }
         self.control.begin_draining();
         self.driver.answer_waiting();
+        self.control.records.publish_bans();
         if let Some(cluster) = &self.cluster {
             // first, because the process may be killed while it waits for its peers
             if let Some(snapshots) = &self.snapshots {
@@ -263,6 +268,9 @@ impl Daemon {
     }
 
     fn start_gossip(&self, tasks: &mut JoinSet<()>, stopped: &watch::Receiver<bool>) {
+        let (records, (record_messages, received)) =
+            (self.control.records.clone(), mpsc::channel(records::MESSAGES_MAX));
+        tasks.spawn(records.clone().run(received, stopped.clone()));
         let (Some(cluster), Some(gossip_thread), Some(section)) =
             (&self.cluster, &self.gossip_thread, &self.config.cluster)
         else {
@@ -277,7 +285,14 @@ impl Daemon {
         let history = self.control.history();
         let (news, heard) = mpsc::channel(NEWS_MAX);
         tasks.spawn(self.control.limits.clone().run(heard, stopped.clone()));
-        cluster.start(Arc::new(gossip::Inbound { driver: self.driver.clone(), traffic, history, news }));
+        cluster.start(Arc::new(gossip::Inbound {
+            driver: self.driver.clone(),
+            traffic,
+            history,
+            news,
+            records,
+            record_messages,
+        }));
         let join = join::Join {
             driver: self.driver.clone(),
             cluster: cluster.clone(),

@@ -1,6 +1,7 @@
 //! The driver owns the core's node and the clock. It calls the node with the time, and sends the messages and answers
 //! that the node returns.
 
+mod bans;
 mod clock;
 mod durations;
 mod leases;
@@ -86,6 +87,7 @@ struct Shared {
     durations: Durations,
     store: OnceLock<Arc<dyn CentralStore>>,
     transport: OnceLock<Transport>,
+    bans: bans::Unpublished,
     tickets: AtomicU64,
     /// The key from which the ids of leases are derived.
     lease_key: RandomState,
@@ -128,6 +130,7 @@ impl Driver {
             durations: Durations::default(),
             store: OnceLock::new(),
             transport: OnceLock::new(),
+            bans: bans::Unpublished::default(),
             tickets: AtomicU64::new(1),
             lease_key: RandomState::new(),
             waiting: Mutex::default(),
@@ -238,12 +241,14 @@ impl Driver {
         refunded
     }
 
-    /// Gives the key its whole capacity back, at this node at once and at the peers as soon as they hear of it.
+    /// Gives the key its whole capacity back, and lifts its ban: at this node at once, and at the peers as soon as they
+    /// hear of it.
     ///
     /// # Errors
     /// [`CheckError`].
     pub fn reset(&self, limit: LimitRef<'_>, key: &str) -> Result<Refunded, CheckError> {
         let refunded = self.0.node.reset(limit, key, self.now());
+        self.lift_ban(limit, key);
         self.note_refund(limit, key);
         refunded
     }

@@ -46,6 +46,12 @@ impl<'r> Forwarded<'r> {
         self.bytes(name.as_str()).map(text_of)
     }
 
+    /// Whether the request has that header more than once.
+    #[must_use]
+    pub fn is_repeated(&self, name: &HeaderName) -> bool {
+        self.headers.get_all(name).iter().nth(1).is_some()
+    }
+
     fn bytes(&self, name: &str) -> Option<&'r [u8]> {
         self.headers.get_all(name).iter().map(HeaderValue::as_bytes).find(|value| !value.is_empty())
     }

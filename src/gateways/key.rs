@@ -57,6 +57,17 @@ impl FromStr for Part {
     }
 }
 
+impl Part {
+    /// The value in the client's request. `None` if it has none, or several: the client may have added one to that of
+    /// the gateway.
+    #[must_use]
+    pub fn single_value(&self, client: &Forwarded<'_>) -> Option<String> {
+        let is_repeated = matches!(self, Self::Header(name) if client.is_repeated(name));
+        let [value] = <[_; 1]>::try_from(texts(self, client)).ok()?;
+        (!is_repeated).then(|| value.into_owned())
+    }
+}
+
 /// The ways to build a key, in order of preference. The first one whose parts are all present in the request is used.
 /// If there is none, the key is the client's address.
 #[derive(Clone, Debug, PartialEq, Eq)]

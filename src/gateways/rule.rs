@@ -1,7 +1,7 @@
 //! A rule: what it counts for a gateway, and how spillgate responds.
 
 use super::forwarded::Forwarded;
-use super::key::Key;
+use super::key::{Key, Part};
 use super::lists::{AddressLists, Listed};
 use super::path::PathPattern;
 
@@ -66,6 +66,8 @@ pub struct RuleLimit {
     pub key: Key,
     /// Whether the keys are secrets, of which lists show only the ends.
     pub is_secret: bool,
+    /// Where the client's request names its plan.
+    pub plan: Option<Part>,
     /// Tokens that a request takes.
     pub cost: u64,
     /// The methods of the requests that it counts; all methods if empty.

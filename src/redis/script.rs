@@ -35,7 +35,7 @@ pub(super) struct Call {
 }
 
 /// The number of arguments for each key, and the index of the cost among them.
-const ARGUMENTS: usize = 12;
+const ARGUMENTS: usize = 15;
 const COST: usize = 5;
 
 impl Call {
@@ -58,6 +58,7 @@ pub(super) struct Scripts {
     fixed_window: Script,
     sliding_window: Script,
     expiring_counter: Script,
+    calendar_window: Script,
     /// All algorithms in one script, for several limits at once.
     several: Script,
     pub(super) presence: Script,
@@ -81,7 +82,15 @@ impl Scripts {
             fixed_window: script!("fixed_window"),
             sliding_window: script!("sliding_window"),
             expiring_counter: script!("expiring_counter"),
-            several: script!("token_bucket", "leaky_bucket", "fixed_window", "sliding_window", "expiring_counter"),
+            calendar_window: script!("calendar_window"),
+            several: script!(
+                "token_bucket",
+                "leaky_bucket",
+                "fixed_window",
+                "sliding_window",
+                "expiring_counter",
+                "calendar_window"
+            ),
             presence: Script::new(include_str!("scripts/presence.lua")),
         }
     }
@@ -95,6 +104,7 @@ impl Scripts {
                 Algorithm::FixedWindow => &self.fixed_window,
                 Algorithm::SlidingWindow => &self.sliding_window,
                 Algorithm::ExpiringCounter => &self.expiring_counter,
+                Algorithm::CalendarWindow => &self.calendar_window,
                 // never asked: the nodes keep leases themselves
                 Algorithm::Concurrency => &self.several,
             },
@@ -132,6 +142,8 @@ fn arguments(cost: u64, query: &StoreQuery) -> [String; ARGUMENTS] {
         StoreUsage::Bucket(used) => (used.to_string(), 0),
         StoreUsage::Window { number, current } => (current.to_string(), number),
     };
+    let boundary =
+        |ahead: u64| if rule.anchor().is_some() { rule.part_start(window + ahead) / 1000 } else { 0 }.to_string();
     let flag = |on: bool| u8::from(on).to_string();
     [
         rule.algorithm().as_str().to_owned(),
@@ -146,6 +158,9 @@ fn arguments(cost: u64, query: &StoreQuery) -> [String; ARGUMENTS] {
         window.to_string(),
         used,
         query.owed.to_string(),
+        boundary(0),
+        boundary(1),
+        boundary(2),
     ]
 }
 

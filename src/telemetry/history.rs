@@ -19,6 +19,8 @@ pub const INTERVALS_MAX: usize = 150;
 const LIMITS_MAX: usize = 200;
 
 const SERIES: usize = 3 + Reason::ALL.len();
+/// The rates that every version reports.
+const SERIES_MIN: usize = 7;
 
 /// Rates per second: tokens granted, requests allowed, requests that a dry run would have denied, and requests denied
 /// for each [`Reason`].
@@ -74,8 +76,8 @@ impl Rates {
 }
 
 const fn counts(tally: &Tally) -> [u64; SERIES] {
-    let [a, b, c, d] = tally.denied;
-    [tally.granted, tally.allowed, tally.would_deny, a, b, c, d]
+    let [a, b, c, d, e] = tally.denied;
+    [tally.granted, tally.allowed, tally.would_deny, a, b, c, d, e]
 }
 
 /// The rates of one node in one interval.
@@ -125,7 +127,10 @@ impl Report {
             let (name, numbers) = line.split_once(' ')?;
             let is_rate = |rate: &f32| rate.is_finite() && *rate >= 0.0;
             let rates: Option<Vec<f32>> = numbers.split(' ').map(|n| n.parse().ok().filter(is_rate)).collect();
-            Some((name.to_owned(), Rates(rates?.try_into().ok()?)))
+            // another version may know fewer or more reasons
+            let mut rates = rates.filter(|rates| rates.len() >= SERIES_MIN)?;
+            rates.resize(SERIES, 0.0);
+            Some((name.to_owned(), Rates(rates.try_into().ok()?)))
         };
         Some(Self { interval: interval.parse().ok()?, limits: limits.lines().map(limit).collect::<Option<_>>()? })
     }
@@ -223,8 +228,8 @@ impl History {
 mod tests {
     use super::*;
 
-    fn tally(granted: u64, allowed: u64, denied: [u64; 4]) -> Tally {
-        Tally { granted, allowed, denied, ..Tally::default() }
+    fn tally(granted: u64, allowed: u64, [a, b, c, d]: [u64; 4]) -> Tally {
+        Tally { granted, allowed, denied: [a, b, c, d, 0], ..Tally::default() }
     }
 
     fn rates(n: u64) -> Rates {

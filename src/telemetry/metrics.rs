@@ -16,6 +16,7 @@ use metrics_process::Collector;
 use spillgate_core::decision::Reason;
 use spillgate_core::lease::LeaseTally;
 use spillgate_core::node::Tally;
+use spillgate_core::records::Counts;
 use spillgate_core::view::{PeerState, PeerView};
 
 use crate::cluster::Validity;
@@ -40,6 +41,8 @@ pub struct Sample<'a> {
     pub peers: Vec<PeerView>,
     /// Keys evicted although some of their tokens were used.
     pub evictions: u64,
+    /// The keys that have settings or are banned.
+    pub records: Counts,
     /// Bytes of frames sent and received.
     pub bytes: (u64, u64),
     /// How the node decides at the moment.
@@ -179,6 +182,10 @@ fn limits(sample: &Sample<'_>) {
         gauge!("spillgate_keys", labels()).set(tally.keys as f64);
     }
     counter!("spillgate_evictions_total").absolute(sample.evictions);
+    describe_gauge!("spillgate_key_settings", "Keys that have settings of their own");
+    gauge!("spillgate_key_settings").set(sample.records.settings as f64);
+    describe_gauge!("spillgate_bans", "Keys that are banned");
+    gauge!("spillgate_bans").set(sample.records.bans as f64);
     if let Some(differing) = sample.limits_differing {
         describe_gauge!(
             "spillgate_limits_differing",

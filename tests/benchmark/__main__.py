@@ -20,9 +20,10 @@ import gossip
 import leases
 import nodes
 import page
+import settings
 from host import Setup, machine, run
 
-PARTS = {part.__name__: part.measure for part in (checks, core, gateways, gossip, leases, customers, nodes)}
+PARTS = {part.__name__: part.measure for part in (checks, core, gateways, gossip, leases, customers, settings, nodes)}
 PAGE = page.ROOT / "docs/benchmarks.md"
 PROFILE = os.environ.get("SPILLGATE_BENCH_PROFILE", "dist")
 

@@ -23,7 +23,7 @@ LOGIN = limit("login", "5/15m", 'accuracy = "strict"')
 class Daemon(Server):
     """A spillgate. Only one thread at a time may send it requests."""
 
-    def __init__(self, setup: Setup, directory: Path, settings: str, core: int | None) -> None:
+    def __init__(self, setup: Setup, directory: Path, settings: str, core: int | None, on_disk: bool) -> None:
         self.http, self.resp = free_port(), free_port()
         self.unix = directory / f"{self.http}.sock"
         self.connection = http.client.HTTPConnection("127.0.0.1", self.http, timeout=60)
@@ -33,7 +33,8 @@ class Daemon(Server):
             f'[http]\nlisten = "127.0.0.1:{self.http}"\nunix = "{self.unix}"\n'
             f'[resp]\nlisten = "127.0.0.1:{self.resp}"\n{settings}'
         )
-        super().__init__([setup.programs["spillgate"], "serve", "--config", file], core)
+        data = ["--data-dir", str(directory / str(self.http))] if on_disk else []
+        super().__init__([setup.programs["spillgate"], "serve", "--config", file, *data], core)
 
     def stop(self, how: signal.Signals = signal.SIGKILL) -> None:
         super().stop(how)
@@ -79,8 +80,8 @@ class Daemon(Server):
 class Fleet:
     """Daemons with the same limits. They end with the `with` block."""
 
-    def __init__(self, setup: Setup, limits: str) -> None:
-        self.setup, self.limits = setup, limits
+    def __init__(self, setup: Setup, limits: str, on_disk: bool = False) -> None:
+        self.setup, self.limits, self.on_disk = setup, limits, on_disk
         self.stack = contextlib.ExitStack()
         self.directory = Path(self.stack.enter_context(tempfile.TemporaryDirectory(prefix="spillgate-bench-")))
         self.nodes: list[Daemon] = []
@@ -110,7 +111,7 @@ class Fleet:
             daemon.wait_until(daemon.is_ready)
 
     def start(self, settings: str, core: int | None) -> Daemon:
-        self.nodes.append(self.stack.enter_context(Daemon(self.setup, self.directory, settings, core)))
+        self.nodes.append(self.stack.enter_context(Daemon(self.setup, self.directory, settings, core, self.on_disk)))
         return self.nodes[-1]
 
     def running(self) -> list[Daemon]:

@@ -33,6 +33,7 @@ fn describe(limit: &str, algorithm: u8) -> Describe {
         capacity: 100,
         accuracy: 1,
         overshoot_ppm: 50_000,
+        calendar: None,
     }
 }
 

@@ -256,6 +256,7 @@ fn describe() -> Describe {
         capacity: 100,
         accuracy: 0,
         overshoot_ppm: 0,
+        calendar: None,
     }
 }
 

@@ -214,6 +214,7 @@ fn write_format_1(directory: &TempDir, name: &str, cluster: Option<&str>, hash_k
             capacity: 1000,
             accuracy: u8::from(limit != "api"),
             overshoot_ppm: if limit == "api" { 0 } else { 50_000 },
+            calendar: None,
         };
         let key = node.key_id(LimitRef::Named(limit), "k").to_bytes();
         let counts = vec![(0, 100, 0), (1, 150, 10), (2, 60, 0)];

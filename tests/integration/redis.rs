@@ -40,6 +40,9 @@ name = \"expiring-counter\"
 algorithm = \"expiring-counter\"
 rate = \"60/300d\"
 [[limit]]
+name = \"calendar-window\"
+rate = \"60/100 years\"
+[[limit]]
 name = \"dry\"
 rate = \"1/h\"
 burst = 1
@@ -111,14 +114,16 @@ async fn exhaust_together(daemons: &[Daemon], limit: &'static str) -> u64 {
 async fn each_algorithm_is_one_limit_over_nodes_that_know_nothing_of_each_other() {
     let redis = Redis::start().await;
     let daemons = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
-    for limit in ["token-bucket", "leaky-bucket", "fixed-window", "sliding-window", "expiring-counter"] {
+    for limit in
+        ["token-bucket", "leaky-bucket", "fixed-window", "sliding-window", "expiring-counter", "calendar-window"]
+    {
         assert_eq!(exhaust_together(&daemons, limit).await, 60, "{limit}");
         // both nodes can know this only from Redis
         let left = [check(&daemons[0], limit, "k", 0).await, check(&daemons[1], limit, "k", 0).await];
         assert_eq!(left.map(|l| l["remaining"].as_u64().unwrap()), [0, 0], "{limit}");
     }
     let keys: Vec<String> = redis.ask(&["KEYS", "spillgate:*"]).await;
-    assert_eq!(keys.len(), 6, "five limits and the register of nodes: {keys:?}");
+    assert_eq!(keys.len(), 7, "six limits and the register of nodes: {keys:?}");
     for key in keys {
         let life: i64 = redis.ask(&["PTTL", &key]).await;
         assert!(life > 0, "{key} would stay for ever");

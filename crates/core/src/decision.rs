@@ -1,15 +1,19 @@
 //! Requests to a node and its decisions.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use crate::limit::{COST_MAX, Catalog, KEY_BYTES_MAX, Rule};
-use crate::time::Nanos;
+use crate::limit::{COST_MAX, Catalog, KEY_BYTES_MAX, Limit, NAME_BYTES_MAX, Origin, Rule, UnknownPlan};
+use crate::records::{Kind, Subject};
+use crate::time::{Nanos, Now};
 
 /// The limit of a request.
 #[derive(Clone, Copy, Debug)]
 pub enum LimitRef<'a> {
     /// A configured limit, by its name.
     Named(&'a str),
+    /// A configured limit and one of its plans, by their names.
+    Plan(&'a str, &'a str),
     /// A rule that the request itself defines, of origin [`crate::limit::Origin::Inline`].
     Inline(&'a Arc<Rule>),
 }
@@ -19,20 +23,66 @@ impl<'a> LimitRef<'a> {
     #[must_use]
     pub fn name(&self) -> &'a str {
         match self {
-            Self::Named(name) => name,
+            Self::Named(name) | Self::Plan(name, _) => name,
             Self::Inline(rule) => rule.limit(),
         }
     }
 
-    /// The rule of `key` under this limit.
-    pub(crate) fn rule(self, catalog: &'a Catalog, key: &str) -> Result<&'a Arc<Rule>, CheckError> {
-        match self {
-            Self::Named(name) => match catalog.limits.find(name) {
-                Some(limit) => Ok(limit.rule_for(key)),
-                None => Err(CheckError::UnknownLimit(name.chars().take(128).collect())),
-            },
-            Self::Inline(rule) => Ok(rule),
+    /// Where the limit comes from.
+    #[must_use]
+    #[inline]
+    pub const fn origin(self) -> Origin {
+        if matches!(self, Self::Inline(_)) { Origin::Inline } else { Origin::Configured }
+    }
+
+    /// The same limit with `plan`, unless it is inline or has a plan.
+    #[must_use]
+    pub const fn or_plan(self, plan: Option<&'a str>) -> Self {
+        match (self, plan) {
+            (Self::Named(name), Some(plan)) => Self::Plan(name, plan),
+            _ => self,
         }
+    }
+
+    /// What the ban of `key` under this limit belongs to.
+    #[must_use]
+    pub fn ban_of(self, key: &'a str) -> Subject<'a> {
+        let kind = if self.origin() == Origin::Inline { Kind::InlineBan } else { Kind::Ban };
+        Subject { kind, limit: self.name(), key }
+    }
+}
+
+impl Catalog {
+    /// The rule that a request asks for, and the configured limit that it belongs to. That is the rule of its plan, else
+    /// of an override, else of the limit.
+    pub(crate) fn asked_rule<'a>(
+        &'a self,
+        limit: LimitRef<'a>,
+        key: &str,
+    ) -> Result<(&'a Arc<Rule>, Option<&'a Limit>), CheckError> {
+        let find = |name| self.limits.find(name).ok_or_else(|| CheckError::unknown_limit(name));
+        match limit {
+            LimitRef::Named(name) => find(name).map(|limit| (limit.rule_for(key), Some(limit))),
+            LimitRef::Plan(name, plan) => find(name).and_then(|limit| Ok((limit.plan(plan)?, Some(limit)))),
+            LimitRef::Inline(rule) => Ok((rule, None)),
+        }
+    }
+
+    /// The rule of `key` now: that which the request asks for, with the key's own settings and its ban.
+    pub(crate) fn rule<'a>(
+        &'a self,
+        limit: LimitRef<'a>,
+        key: &str,
+        now: Now,
+    ) -> Result<Cow<'a, Arc<Rule>>, CheckError> {
+        let (asked, configured) = self.asked_rule(limit, key)?;
+        let own = configured.and_then(|configured| self.rule_by_settings(configured, asked, key, now));
+        let rule = own.map_or(Cow::Borrowed(asked), Cow::Owned);
+        let ban = if self.records.counts().bans > 0 { self.records.get(limit.ban_of(key), now) } else { None };
+        Ok(match ban {
+            Some(ban) => Cow::Owned(Arc::new(rule.with_ban(Some(ban.ends.unwrap_or(u64::MAX))))),
+            None => rule,
+        })
     }
 }
 
@@ -55,6 +105,9 @@ pub enum CheckError {
     /// No such limit.
     #[error("unknown limit {0:?}")]
     UnknownLimit(String),
+    /// No such plan.
+    #[error(transparent)]
+    UnknownPlan(#[from] UnknownPlan),
     /// The key is empty or too long.
     #[error("the key has {0} bytes, it must have 1 to {KEY_BYTES_MAX}")]
     KeyLength(usize),
@@ -85,6 +138,12 @@ impl Rule {
     }
 }
 
+impl CheckError {
+    pub(crate) fn unknown_limit(name: &str) -> Self {
+        Self::UnknownLimit(name.chars().take(NAME_BYTES_MAX).collect())
+    }
+}
+
 /// Why a request was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reason {
@@ -96,11 +155,13 @@ pub enum Reason {
     Partition,
     /// The cost is above the capacity: it can never be granted.
     TooLarge,
+    /// The key is banned.
+    Banned,
 }
 
 impl Reason {
     /// Every reason, in the order of its discriminant.
-    pub const ALL: [Self; 4] = [Self::OverLimit, Self::Unconfirmed, Self::Partition, Self::TooLarge];
+    pub const ALL: [Self; 5] = [Self::OverLimit, Self::Unconfirmed, Self::Partition, Self::TooLarge, Self::Banned];
 
     /// The name in answers and metrics.
     #[must_use]
@@ -110,6 +171,7 @@ impl Reason {
             Self::Unconfirmed => "unconfirmed",
             Self::Partition => "partition",
             Self::TooLarge => "too_large",
+            Self::Banned => "banned",
         }
     }
 }

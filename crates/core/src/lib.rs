@@ -26,6 +26,7 @@ pub mod limit;
 mod link;
 pub mod membership;
 pub mod node;
+pub mod records;
 pub mod slice;
 pub mod store;
 mod table;

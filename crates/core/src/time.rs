@@ -155,6 +155,12 @@ impl Now {
     pub const fn at(time: Nanos) -> Self {
         Self { at: Instant::after_start(time), wall: time.0 }
     }
+
+    /// The wall clock in milliseconds since the Unix epoch.
+    #[must_use]
+    pub const fn wall_millis(self) -> u64 {
+        self.wall / 1_000_000
+    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::decision::Reason;
+use crate::limit::Rule;
 use crate::limit::rate::Rate;
 use crate::time::Nanos;
 
@@ -86,6 +87,19 @@ pub struct ReplicaCount {
     pub demand: f64,
     /// The time since its last report; zero for this node.
     pub age: Nanos,
+}
+
+/// What a key has used, and under which rule.
+#[derive(Clone, Debug, PartialEq)]
+pub struct KeyUsage {
+    /// Its rule, with its settings and its ban.
+    pub rule: Arc<Rule>,
+    /// The plan that applies.
+    pub plan: Option<String>,
+    /// The tokens that count as used.
+    pub used: u64,
+    /// For a window, when none of them will count any more, in nanoseconds since the Unix epoch.
+    pub resets_at: Option<u64>,
 }
 
 /// The state of a key.

@@ -18,6 +18,7 @@ const LOOK_AGAIN: (Nanos, Nanos) = (Nanos::from_millis(20), Nanos::from_millis(2
 pub(crate) struct Owned {
     /// The request's own rule, or else the name of a configured limit.
     limit: Result<Arc<Rule>, Box<str>>,
+    plan: Option<Box<str>>,
     key: Box<str>,
     cost: u64,
     priority: Box<str>,
@@ -28,8 +29,9 @@ impl Owned {
         Self {
             limit: match check.limit {
                 LimitRef::Inline(rule) => Ok(Arc::clone(rule)),
-                LimitRef::Named(name) => Err(name.into()),
+                LimitRef::Named(name) | LimitRef::Plan(name, _) => Err(name.into()),
             },
+            plan: if let LimitRef::Plan(_, plan) = check.limit { Some(plan.into()) } else { None },
             key: check.key.into(),
             cost: check.cost,
             priority: check.priority.into(),
@@ -39,7 +41,7 @@ impl Owned {
     pub fn as_check(&self) -> Check<'_> {
         let limit = match &self.limit {
             Ok(rule) => LimitRef::Inline(rule),
-            Err(name) => LimitRef::Named(name),
+            Err(name) => LimitRef::Named(name).or_plan(self.plan.as_deref()),
         };
         Check { limit, key: &self.key, cost: self.cost, priority: &self.priority }
     }
@@ -96,7 +98,7 @@ impl Request {
 #[must_use]
 pub fn hold_time(decision: &Decision, wait: Nanos) -> Nanos {
     match decision.reason {
-        Some(Reason::TooLarge) | None => Nanos::ZERO,
+        Some(Reason::TooLarge | Reason::Banned) | None => Nanos::ZERO,
         // a dry run reports what an enforced limit would do, so it also waits for peers
         Some(Reason::Unconfirmed) if decision.allowed => decision.confirm_wait,
         Some(Reason::Unconfirmed) => wait.max(decision.confirm_wait),

@@ -9,7 +9,8 @@ use spillgate_sim::scenario::Scenario;
 use spillgate_sim::strategy;
 
 /// Scenarios that take a fraction of a second each.
-const QUICK: [&str; 12] = [
+const QUICK: [&str; 13] = [
+    "calendar-month",
     "crash-restart",
     "expiring-counter",
     "jobs",

@@ -5,13 +5,13 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use spillgate_core::limit::{Algorithm, CAPACITY_MAX, Origin, Rule, RuleSpec};
+use spillgate_core::limit::{CAPACITY_MAX, Origin, Rule, Zone};
 
 use super::message::{Descriptor, Override, RateLimitRequest, seconds_of};
 use crate::api::Api;
 use crate::api::envoy::grpc::{Code, Failure};
 use crate::api::request::Limit;
-use crate::gateways::ratelimit::{Domains, Grant, limit_name, rate};
+use crate::gateways::ratelimit::{Domains, Grant, limit_name, rate, window};
 use crate::gateways::{key_of, text_of};
 
 /// A descriptor, and the rule that applies to it.
@@ -110,7 +110,9 @@ fn meet(
     let has_rules = domains.has(domain);
     Ok(match &descriptor.limit {
         // if there are rule files, they determine which domains exist
-        Some(own) if has_rules || domains.is_empty() => of(bring(own, domain)?, whole(descriptor), ""),
+        Some(own) if has_rules || domains.is_empty() => {
+            of(bring(own, domain, domains.calendar.as_ref())?, whole(descriptor), "")
+        }
         None if !has_rules && api.driver.limits().find(domain).is_some() => {
             of(MatchedRule::Limit(Limit::Named(Cow::Owned(domain.to_owned()))), whole(descriptor), domain)
         }
@@ -138,12 +140,12 @@ fn warn_of_domain(domain: &str) {
 }
 
 /// Reads a rule that the request defines.
-fn bring(own: &Override, domain: &str) -> Result<MatchedRule, Failure> {
+fn bring(own: &Override, domain: &str, calendar: Option<&Zone>) -> Result<MatchedRule, Failure> {
     let invalid = |why: String| (Code::InvalidArgument, why);
     let unit = seconds_of(own.unit).ok_or_else(|| invalid(format!("there is no unit {}", own.unit)))?;
     let multiplier = own.unit_multiplier.unwrap_or(1).max(1);
     let rate = rate(own.requests_per_unit, unit, multiplier).map_err(|e| invalid(e.to_string()))?;
-    let spec = RuleSpec::new(Algorithm::FixedWindow, rate);
+    let spec = window(rate, multiplier, calendar);
     let rule =
         Rule::new(&limit_name(&[domain.to_owned()]), Origin::Inline, spec).map_err(|e| invalid(e.to_string()))?;
     Ok(MatchedRule::Limit(Limit::Inline(Arc::new(rule))))

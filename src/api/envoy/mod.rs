@@ -35,9 +35,11 @@ pub async fn should_rate_limit(api: &Api, request: RateLimitRequest) -> Result<R
     let gateways = api.control.gateways();
     let asked = find(api, &gateways.domains, &request)?;
     let mut decisions = decide(api, &asked).await?;
-    decisions.iter_mut().flatten().for_each(|decision| end_with_window(decision, api.driver.now().wall));
-    let statuses: Vec<_> =
-        asked.iter().zip(&decisions).map(|(asked, decision)| status(asked, decision.as_ref())).collect();
+    let finish = |(asked, decision): (_, &mut Option<Decision>)| {
+        let period = decision.as_mut().map(|decision| end_with_window(api, asked, decision));
+        status(asked, decision.as_ref().zip(period))
+    };
+    let statuses: Vec<_> = asked.iter().zip(&mut decisions).map(finish).collect();
     let is_over = is_over(&asked, &statuses) && !gateways.shadow_mode;
     let headers = match gateways.headers {
         EnvoyHeaders::Policy if !gateways.shadow_mode => headers::policy(api, &asked, &decisions, is_over),
@@ -52,16 +54,25 @@ pub async fn should_rate_limit(api: &Api, request: RateLimitRequest) -> Result<R
 }
 
 /// Lets what can never be granted be repeated when the window ends, as envoyproxy/ratelimit does. Envoy has no way to
-/// say "never". `wall` is the time since the Unix epoch.
-fn end_with_window(decision: &mut Decision, wall: u64) {
-    let window = decision.window.0.max(1);
-    let left = Nanos(window - wall % window);
+/// say "never". Returns the period to report, in which every month has 30 days.
+fn end_with_window(api: &Api, asked: &MatchedDescriptor, decision: &mut Decision) -> Nanos {
+    /// The shortest day. The periods of a calendar vary only if they are days or longer.
+    const DAY_MIN: Nanos = Nanos::from_secs(22 * 3600);
+    let (now, window) = (api.driver.now(), decision.window.0.max(1));
+    let check = check(asked, 0).filter(|_| decision.window >= DAY_MIN);
+    let rule =
+        check.and_then(|check| api.driver.node().usage(check.limit, check.key, now).ok()).map(|usage| usage.rule);
+    let (left, period) = match rule.filter(|rule| rule.anchor().is_some()) {
+        Some(rule) => (Nanos(rule.part_start(rule.part_at(now.wall) + 1) - now.wall), rule.window()),
+        None => (Nanos(window - now.wall % window), decision.window),
+    };
     if decision.retry_after == Nanos::MAX {
         decision.retry_after = left;
     }
     if decision.capacity == 0 {
         decision.reset_after = left;
     }
+    period
 }
 
 /// Returns a decision for each descriptor that has a limit.
@@ -130,7 +141,7 @@ fn check(asked: &MatchedDescriptor, cost: u64) -> Option<Check<'_>> {
 }
 
 /// The status of one descriptor.
-fn status(asked: &MatchedDescriptor, decision: Option<&Decision>) -> DescriptorStatus {
+fn status(asked: &MatchedDescriptor, decision: Option<(&Decision, Nanos)>) -> DescriptorStatus {
     let current = |amount: u64, seconds: u64| {
         let (unit, unit_multiplier) = unit_of(seconds);
         let requests_per_unit = u32::try_from(amount).unwrap_or(u32::MAX);
@@ -138,12 +149,12 @@ fn status(asked: &MatchedDescriptor, decision: Option<&Decision>) -> DescriptorS
     };
     let after = |seconds: u64| Some(Duration { seconds: i64::try_from(seconds).unwrap_or(i64::MAX) });
     match (&asked.met, decision) {
-        (MatchedRule::Limit(_), Some(d)) => {
+        (MatchedRule::Limit(_), Some((d, period))) => {
             let is_over = !asked.gives_back && !d.allowed && d.reason.is_some();
             let reset = if is_over { d.retry_after.max(Nanos(1)) } else { d.reset_after };
             DescriptorStatus {
                 code: if is_over { OVER_LIMIT } else { OK },
-                current_limit: current(d.capacity, d.window.as_secs_ceil()),
+                current_limit: current(d.capacity, period.as_secs_ceil()),
                 limit_remaining: u32::try_from(d.remaining).unwrap_or(u32::MAX),
                 duration_until_reset: after(reset.as_secs_ceil()),
             }

@@ -17,7 +17,7 @@ use crate::api::request::{CheckRequest, Limit, Mode};
 use crate::api::server::listen::Remote;
 use crate::api::server::rights::Need;
 use crate::api::{Api, Readiness};
-use crate::gateways::{Forwarded, GatewayRule, Listed, UNKNOWN_ADDRESS, Unavailable};
+use crate::gateways::{Forwarded, GatewayRule, Listed, RuleLimit, UNKNOWN_ADDRESS, Unavailable};
 
 /// The path before the rule's name. Some gateways append the client's path after the name.
 pub const PATH: &str = "/v1/allow/";
@@ -43,7 +43,7 @@ pub async fn answer(
     let rule = rule.ok_or_else(|| Problem::unknown_rule(name, &gateways.rules))?;
     let client = Forwarded::new(method, headers, authority, path, rule.trusted_hops);
     let listed = rule.listed(&client);
-    let wanted = if listed.is_none() { checks_of(rule, &client) } else { Vec::new() };
+    let wanted = if listed.is_none() { checks_of(api, rule, &client) } else { Vec::new() };
     let needs_address = !rule.addresses.is_empty() || wanted.iter().any(|check| check.key == UNKNOWN_ADDRESS);
     if needs_address && client.address().is_none() && api.control.note_unknown_address(name) {
         let told = headers.get_all("x-forwarded-for").iter().next_back().map(HeaderValue::as_bytes).unwrap_or_default();
@@ -62,17 +62,27 @@ pub async fn answer(
 }
 
 /// The checks that `rule` makes of a client's request.
-fn checks_of<'r>(rule: &'r GatewayRule, client: &Forwarded<'_>) -> Vec<CheckRequest<'r>> {
+fn checks_of<'r>(api: &Api, rule: &'r GatewayRule, client: &Forwarded<'_>) -> Vec<CheckRequest<'r>> {
     let counted = rule.limits.iter().filter(|counted| counted.applies(client));
     let keys = counted.flat_map(|counted| counted.key.of(client).into_iter().map(move |key| (counted, key)));
     let wanted = keys.map(|(counted, key)| CheckRequest {
-        limit: Limit::Named(Cow::Borrowed(&counted.limit)),
+        limit: limit_of(api, counted, client),
         key: Cow::Owned(key),
         cost: counted.cost,
         wait: Nanos::ZERO,
         priority: Cow::Borrowed("normal"),
     });
     wanted.collect()
+}
+
+/// The limit with the plan that the client's request names. An unknown plan means the limit's own rate.
+fn limit_of<'r>(api: &Api, counted: &'r RuleLimit, client: &Forwarded<'_>) -> Limit<'r> {
+    let is_known =
+        |plan: &String| api.driver.limits().find(&counted.limit).is_some_and(|l| l.find_plan(plan).is_some());
+    match counted.plan.as_ref().and_then(|part| part.single_value(client)).filter(is_known) {
+        Some(plan) => Limit::Plan(Cow::Borrowed(&counted.limit), Cow::Owned(plan)),
+        None => Limit::Named(Cow::Borrowed(&counted.limit)),
+    }
 }
 
 async fn decide(api: &Api, rule: &GatewayRule, wanted: &[CheckRequest<'_>]) -> Response<Bytes> {
@@ -104,7 +114,7 @@ async fn decide(api: &Api, rule: &GatewayRule, wanted: &[CheckRequest<'_>]) -> R
 
 /// Whether this node's own counts are enough for a denial, whatever other nodes have counted.
 fn is_over_limit(decision: &Decision) -> bool {
-    matches!(decision.reason, Some(Reason::OverLimit | Reason::TooLarge))
+    matches!(decision.reason, Some(Reason::OverLimit | Reason::TooLarge | Reason::Banned))
 }
 
 fn denied(rule: &GatewayRule) -> StatusCode {

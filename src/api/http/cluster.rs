@@ -74,6 +74,8 @@ struct MemberJson {
     frames_lost: u64,
     /// Limits for which the peer has a different rule than this node.
     differing_limits: Vec<String>,
+    /// Whether the peer runs an older version, which skips some kinds of data that this node sends.
+    older: bool,
     /// Always false, because all members share their counts. Clients may rely on the member.
     counts_apart: bool,
 }
@@ -95,6 +97,7 @@ impl MemberJson {
             frames_received: peer.frames_received,
             frames_lost: peer.frames_lost,
             differing_limits: peer.differing_limits,
+            older: peer.is_older,
             counts_apart: false,
         }
     }
@@ -145,6 +148,7 @@ mod tests {
         let b = MemberView {
             node: "b".into(),
             incarnation: 4,
+            is_older: false,
             address: None,
             state: PeerState::Silent,
             reachable: Some(false),

@@ -75,7 +75,7 @@ pub async fn take(api: &Api, body: &[u8], eof: Option<&Eof>) -> Answered {
     let acquired = api.driver.acquire(&request, slot.is_some(), gone).await.map_err(|e| problem(api, &e))?;
     drop(slot);
     let decision = match acquired {
-        Some(decision) => decision,
+        Some(decision) => api.driver.conclude(&request.check, decision),
         None => {
             let decision = api.check(&wanted, eof).await?;
             if decision.allowed {

@@ -82,12 +82,15 @@ fn read(name: &str, body: &[u8]) -> Result<Map<String, Value>, Problem> {
                 limit.insert(member.trim_end_matches("_ms").to_owned(), format!("{ms}ms").into());
             }
             ("confirm_wait_ms" | "max_delay_ms" | "lease_ttl_ms", Value::Null) => {}
-            ("override" | "overrides", Value::Array(overrides)) if overrides.iter().all(Value::is_object) => {
-                limit.insert("override".to_owned(), overrides.into_iter().map(without_read_only).collect());
+            ("override" | "overrides" | "plan" | "plans", Value::Array(all)) if all.iter().all(Value::is_object) => {
+                limit.insert(member.trim_end_matches('s').to_owned(), all.into_iter().map(without_read_only).collect());
             }
             ("override" | "overrides", given) if !given.is_null() => {
                 let example = r#"[{"key":"premium:*","rate":"1000/s"}]"#;
                 return Err(invalid(format!("{member} must be a list like {example}")));
+            }
+            ("plan" | "plans", given) if !given.is_null() => {
+                return Err(invalid(format!(r#"{member} must be a list like [{{"name":"gold","rate":"1000/s"}}]"#)));
             }
             (_, value) => _ = limit.insert(member, value),
         }
@@ -184,6 +187,18 @@ mod tests {
             [[limit.override]]
             key = "none"
             concurrency = 0
+            [[limit.plan]]
+            name = "more"
+            concurrency = 8
+            [[limit]]
+            name = "monthly"
+            rate = "100k/month"
+            timezone = "Asia/Tokyo"
+            starts = "2026-01-31"
+            ban = { after = 10, for = "15m" }
+            [[limit.plan]]
+            name = "Gold"
+            rate = "1M/quarter"
             [[limit]]
             name = "blocked"
             rate = "0/s"

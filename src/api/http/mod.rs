@@ -1,12 +1,14 @@
 //! The HTTP routes and their handlers.
 
 mod allow;
+mod bans;
 mod checks;
 mod cluster;
 mod connection;
 mod dashboard;
 mod guard;
 mod history;
+mod key_settings;
 mod leases;
 mod limits;
 mod openapi;
@@ -162,6 +164,10 @@ fn router(api: Arc<Api>) -> Router {
         .route("/v1/reload", post(reload))
         .route("/v1/drain", post(drain).delete(end_drain))
         .route("/v1/limits/{name}", put(set_limit).delete(delete_limit))
+        .route("/v1/limits/{name}/keys", post(key_settings::set_many))
+        .route("/v1/limits/{name}/keys/{*key}", put(key_settings::set).delete(key_settings::delete))
+        .route("/v1/ban", post(bans::set_inline))
+        .route("/v1/bans/{limit}/{*key}", put(bans::set).delete(bans::delete))
         .route("/json", post(envoy_json))
         .route_layer(from_fn(no_web_page));
     let routes = Router::new()
@@ -171,6 +177,9 @@ fn router(api: Arc<Api>) -> Router {
         .route("/v1/limits", get(every_limit))
         .route("/v1/keys/{limit}/{*key}", get(key))
         .route("/v1/leases", get(every_lease))
+        .route("/v1/limits/{name}/keys", get(key_settings::list))
+        .route("/v1/limits/{name}/keys/{*key}", get(key_settings::get))
+        .route("/v1/bans", get(bans::list))
         .route("/v1/top", get(top))
         .route("/v1/cluster", get(status::cluster))
         .route("/v1/history", get(status::history))
@@ -293,12 +302,13 @@ async fn delete_limit(State(api): Shared, name: PathResult<String>, uri: Uri) ->
 async fn key(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
     let (limit, key) = parameters::limit_and_key(path)?;
     let explanation = api.driver.explain(LimitRef::Named(&limit), &key).map_err(|e| api.problem(&e))?;
-    if let Some(explanation) = explanation {
-        return Ok(answer::json(&view::key(&limit, &key, &explanation)));
-    }
-    let limits = api.driver.limits();
-    let known = limits.find(&limit).ok_or_else(|| Problem::unknown_limit(&limit, &limits))?;
-    Ok(answer::json(&view::unknown_key(&limit, &key, known.rule_for(&key))))
+    let usage =
+        api.driver.node().usage(LimitRef::Named(&limit), &key, api.driver.now()).map_err(|e| api.problem(&e))?;
+    let state = match &explanation {
+        Some(explanation) if !usage.rule.rate().is_fixed() => view::key(&limit, &key, explanation),
+        _ => view::unknown_key(&limit, &key, &usage.rule),
+    };
+    Ok(answer::json(&view::with_usage(state, &usage)))
 }
 
 async fn every_lease(State(api): Shared, uri: Uri) -> Answered {

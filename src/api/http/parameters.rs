@@ -13,6 +13,7 @@ use crate::storage::changed_limits::BY_BYTES_MAX;
 use crate::telemetry::history::INTERVALS_MAX;
 
 const TOP_DEFAULT: usize = 20;
+const PAGE_DEFAULT: usize = 1000;
 
 /// The parameters of a path, as the router passes them.
 pub type PathResult<T> = Result<Path<T>, PathRejection>;
@@ -96,6 +97,35 @@ pub fn top(uri: &Uri) -> Result<(TopBy, usize), Problem> {
         }
     };
     Ok((by, query.n.as_deref().map_or(Ok(TOP_DEFAULT), |n| number(n, TOP_MAX))?))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PageQuery {
+    limit: Option<String>,
+    after: Option<String>,
+    n: Option<String>,
+}
+
+/// A part of a long list.
+pub struct Page {
+    /// Selects the items of one limit, unless the path does.
+    pub limit: Option<String>,
+    /// The `next` of the page before. Empty for the first page.
+    pub after: String,
+    /// The most items.
+    pub n: usize,
+}
+
+/// Which page of a list a request wants: `?after=acme&n=100`.
+///
+/// # Errors
+/// A [`Problem`] that says what is valid.
+pub fn page(uri: &Uri, max: usize) -> Result<Page, Problem> {
+    let Query(PageQuery { limit, after, n }) = Query::try_from_uri(uri)
+        .map_err(|e| Problem::new(Kind::Malformed, format!("{}; send for example ?n={PAGE_DEFAULT}", e.body_text())))?;
+    let n = n.as_deref().filter(|n| !n.is_empty()).map_or(Ok(PAGE_DEFAULT), |n| number(n, max))?;
+    Ok(Page { limit: limit.filter(|limit| !limit.is_empty()), after: after.unwrap_or_default(), n })
 }
 
 #[derive(Deserialize)]

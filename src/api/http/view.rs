@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use spillgate_core::decision::Reason;
-use spillgate_core::limit::{Accuracy, Limit, Limits, Rule};
+use spillgate_core::limit::{Accuracy, Limit, Limits, Rule, format_instant};
 use spillgate_core::time::Nanos;
-use spillgate_core::view::{Explanation, ReplicaCount, TopBy, TopKey};
+use spillgate_core::view::{Explanation, KeyUsage, ReplicaCount, TopBy, TopKey};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -48,7 +48,12 @@ pub struct LimitJson<'a> {
     max_delay_ms: Option<u64>,
     lease_ttl_ms: u64,
     reserve: BTreeMap<&'a str, f64>,
+    /// Only for calendar windows.
+    timezone: Option<&'a str>,
+    starts: Option<String>,
+    ban: Option<BanJson>,
     overrides: Vec<OverrideJson>,
+    plans: Vec<PlanJson<'a>>,
     /// `api` if the limit was set through the API, else `file`.
     source: &'static str,
     /// Only for limits that were set through the API.
@@ -57,13 +62,39 @@ pub struct LimitJson<'a> {
 }
 
 #[derive(Serialize)]
+struct BanJson {
+    after: u64,
+    r#for: String,
+}
+
+#[derive(Serialize)]
 struct OverrideJson {
     key: String,
+    #[serde(flatten)]
+    rate: RateJson,
+}
+
+#[derive(Serialize)]
+struct PlanJson<'a> {
+    name: &'a str,
+    #[serde(flatten)]
+    rate: RateJson,
+}
+
+#[derive(Serialize)]
+struct RateJson {
     rate: String,
     burst: Option<u64>,
     capacity: u64,
     window_ms: u64,
     concurrency: Option<u64>,
+}
+
+impl RateJson {
+    fn of(rule: &Rule) -> Self {
+        let (capacity, window_ms) = (rule.capacity(), window_ms(rule));
+        Self { rate: rule.rate().to_string(), burst: burst(rule), capacity, window_ms, concurrency: rule.rate().concurrency() }
+    }
 }
 
 /// All limits. `changes` has those that were set through the API.
@@ -83,14 +114,7 @@ fn burst(rule: &Rule) -> Option<u64> {
 pub fn limit<'a>(name: &'a str, limit: &'a Limit, change: Option<&'a ChangeView>) -> LimitJson<'a> {
     let rule = limit.rule();
     let spec = rule.spec();
-    let overrides = limit.overrides().into_iter().map(|(key, rule)| OverrideJson {
-        key,
-        rate: rule.rate().to_string(),
-        burst: burst(rule),
-        capacity: rule.capacity(),
-        window_ms: window_ms(rule),
-        concurrency: rule.rate().concurrency(),
-    });
+    let overrides = limit.overrides().into_iter().map(|(key, rule)| OverrideJson { key, rate: RateJson::of(rule) });
     LimitJson {
         name,
         algorithm: spec.algorithm.as_str(),
@@ -110,7 +134,11 @@ pub fn limit<'a>(name: &'a str, limit: &'a Limit, change: Option<&'a ChangeView>
         max_delay_ms: spec.max_delay.map(Nanos::as_millis_ceil),
         lease_ttl_ms: spec.lease_ttl.as_millis_ceil(),
         reserve: spec.reserve.iter().map(|r| (r.priority.as_str(), r.fraction)).collect(),
+        timezone: rule.anchor().map(|anchor| anchor.zone.name()),
+        starts: rule.anchor().map(|anchor| anchor.starts.to_string()),
+        ban: spec.ban.map(|ban| BanJson { after: ban.after, r#for: ban.time.to_string() }),
         overrides: overrides.collect(),
+        plans: limit.plans().map(|(name, rule)| PlanJson { name, rate: RateJson::of(rule) }).collect(),
         source: if change.is_some() { "api" } else { "file" },
         changed_at: change.and_then(|change| OffsetDateTime::from(change.at).format(&Rfc3339).ok()),
         changed_by: change.map(|change| change.by.as_str()),
@@ -205,6 +233,28 @@ pub fn unknown_key<'a>(limit: &'a str, key: &'a str, rule: &Rule) -> KeyJson<'a>
     }
 }
 
+/// The state of a key with what it has used.
+#[derive(Serialize)]
+pub struct KeyUsageJson<'a> {
+    #[serde(flatten)]
+    state: KeyJson<'a>,
+    plan: Option<&'a str>,
+    used: u64,
+    resets_at: Option<String>,
+    banned_until: Option<String>,
+}
+
+/// Adds the plan, the usage, the next reset and the ban of a key to its state.
+pub fn with_usage<'a>(state: KeyJson<'a>, usage: &'a KeyUsage) -> KeyUsageJson<'a> {
+    KeyUsageJson {
+        state,
+        plan: usage.plan.as_deref(),
+        used: usage.used,
+        resets_at: usage.resets_at.map(|wall| format_instant(Nanos(wall).as_millis_ceil())),
+        banned_until: usage.rule.banned_until().map(format_instant),
+    }
+}
+
 /// The most keys that `GET /v1/top` lists.
 pub const TOP_MAX: usize = 1000;
 
@@ -285,6 +335,7 @@ mod tests {
             "name": "api", "algorithm": "token-bucket", "rate": "100/s", "burst": 200, "capacity": 200,
             "window_ms": 2000, "accuracy": "bounded", "max_overshoot": 0.05, "confirm_wait_ms": 20.0,
             "on_partition": "share", "enforce": true, "max_delay_ms": null, "lease_ttl_ms": 60_000, "concurrency": null, "reserve": {"low": 0.2},
+            "timezone": null, "starts": null, "ban": null, "plans": [],
             "overrides": [{"key": "premium-*", "rate": "1000/s", "burst": 1000, "capacity": 1000, "window_ms": 1000, "concurrency": null}],
             "source": "file", "changed_at": null, "changed_by": null,
         });

@@ -1,5 +1,7 @@
 //! Bodies that are valid, that can't be parsed, and that have values out of range.
 
+use spillgate_core::limit::Accuracy;
+
 use super::*;
 
 fn problem(body: &str) -> Problem {

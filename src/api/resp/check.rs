@@ -45,7 +45,7 @@ impl Form {
         match self {
             Self::Cell => "CL.THROTTLE key max_burst count period [quantity]",
             Self::Crab => "THROTTLE key max_burst count period [quantity]",
-            Self::Check => "SPILLGATE.CHECK limit key [cost] [WAIT ms] [PRIORITY name]",
+            Self::Check => "SPILLGATE.CHECK limit key [cost] [WAIT ms] [PRIORITY name] [PLAN name]",
             Self::Increx => "INCREX key [BYINT n] UBOUND u EX seconds|PX milliseconds ENX",
         }
     }
@@ -203,6 +203,8 @@ fn check<'a>(args: &'a Args, bytes: &'a [u8]) -> Result<CheckRequest<'a>, Proble
         }
         if option.eq_ignore_ascii_case(b"wait") {
             wanted.wait = Nanos::from_millis(whole(value, "WAIT", WAIT_MS_MAX, usage)?);
+        } else if option.eq_ignore_ascii_case(b"plan") {
+            wanted.limit = wanted.limit.with_plan(Some(Cow::Borrowed(text(value, "PLAN", usage)?)))?;
         } else {
             wanted.priority = Cow::Borrowed(text(value, "PRIORITY", usage)?);
         }
@@ -212,7 +214,7 @@ fn check<'a>(args: &'a Args, bytes: &'a [u8]) -> Result<CheckRequest<'a>, Proble
 }
 
 fn is_option(arg: &[u8]) -> bool {
-    arg.eq_ignore_ascii_case(b"wait") || arg.eq_ignore_ascii_case(b"priority")
+    ["wait", "priority", "plan"].iter().any(|option| arg.eq_ignore_ascii_case(option.as_bytes()))
 }
 
 pub(super) fn malformed(what: impl fmt::Display, usage: &str) -> Problem {

@@ -5,6 +5,7 @@ pub(super) mod args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 use spillgate_core::limit::Algorithm;
+use spillgate_core::rate::Rate;
 
 use crate::cli::client::{Client, ClientError};
 use crate::cli::exit::Exit;
@@ -116,12 +117,17 @@ fn changed(known: Option<Value>, change: LimitChange<'_>) -> Value {
         limit.insert("accuracy".to_owned(), accuracy.into());
         limit.remove("max_overshoot");
     }
-    if let Some(algorithm) = change.algorithm {
+    let calendar = Algorithm::CalendarWindow.as_str();
+    let implied = change.rate.parse::<Rate>().is_ok_and(|rate| rate.months() > 0).then_some(calendar);
+    if let Some(algorithm) = change.algorithm.or(implied) {
+        limit.retain(|member, _| algorithm == calendar || !["timezone", "starts"].contains(&member.as_str()));
         limit.insert("algorithm".to_owned(), algorithm.into());
         // a window has no burst of its own: its capacity is that of the rate
         let windowed = Algorithm::ALL.iter().any(|known| known.as_str() == algorithm && known.windowed());
-        let overrides = limit.get_mut("overrides").and_then(Value::as_array_mut).filter(|_| windowed);
-        overrides.into_iter().flatten().for_each(|one| one["burst"] = Value::Null);
+        for list in ["overrides", "plans"] {
+            let all = limit.get_mut(list).and_then(Value::as_array_mut).filter(|_| windowed);
+            all.into_iter().flatten().for_each(|one| one["burst"] = Value::Null);
+        }
     }
     json!(limit)
 }

@@ -83,7 +83,7 @@ fn members_text(members: &Value) -> String {
         vec![node, format_value(&m["state"]), format_value(&m["address"]), round_trip, news_age, offset, lost]
     };
     let members = members.as_array().map_or(&[][..], Vec::as_slice);
-    let differing = members.iter().filter_map(differing_text);
+    let differing = members.iter().filter_map(differing_text).chain(members.iter().filter_map(older_text));
     std::iter::once(table(&header, members.iter().map(row).collect())).chain(differing).collect::<Vec<_>>().join("\n")
 }
 
@@ -92,6 +92,12 @@ fn differing_text(member: &Value) -> Option<String> {
     let limits = member["differing_limits"].as_array().filter(|limits| !limits.is_empty())?;
     let limits: Vec<String> = limits.iter().map(format_value).collect();
     Some(format!("{} has other settings for {}", format_value(&member["node"]), limits.join(", ")))
+}
+
+/// What `member` lacks, if it runs an older version.
+fn older_text(member: &Value) -> Option<String> {
+    let lacks = "runs an older version: it ignores calendar windows, the settings of keys, bans and leases";
+    (member["older"] == true).then(|| format!("{} {lacks}", format_value(&member["node"])))
 }
 
 fn keys_text(title: &str, keys: &Value) -> String {
@@ -141,7 +147,7 @@ mod tests {
                         "news_age_ms": null, "clock_offset_ms": null, "frames_lost": 0, "frames_sent": 0},
                     {"node": "b", "self": false, "state": "silent", "address": "10.0.0.2:8471", "round_trip_ms": 1.52,
                         "news_age_ms": 250.0, "clock_offset_ms": -2.0, "frames_lost": 1, "frames_sent": 90,
-                        "differing_limits": ["api", "login"]},
+                        "differing_limits": ["api", "login"], "older": true},
                     {"node": "c", "self": false, "state": "alive", "differing_limits": []},
                 ]},
             "limits": [{"name": "api", "algorithm": "token-bucket", "rate": "100/s", "capacity": 200,
@@ -151,6 +157,7 @@ mod tests {
         let shown = status_text(&status);
         assert!(shown.starts_with("node a, cluster prod, ready, up 5.0 s, version 0.1.0\n"), "{shown}");
         assert!(shown.contains("\nb has other settings for api, login\n") && !shown.contains("c has other"), "{shown}");
+        assert!(shown.contains("\nb runs an older version: ") && !shown.contains("c runs an"), "{shown}");
         for line in [
             vec!["a (this)", "alive", "-", "-", "-", "-", "-"],
             vec!["b", "silent", "10.0.0.2:8471", "1.5 ms", "250 ms", "-2.0 ms", "1 of 90"],

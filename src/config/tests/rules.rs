@@ -16,6 +16,7 @@ fn a_rule_has_its_defaults() {
         is_secret: false,
         limit: "api".to_owned(),
         key: Key(vec![vec![Part::Address]]),
+        plan: None,
         cost: 1,
         methods: Vec::new(),
         path: None,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ring::digest;
-use spillgate_core::limit::{Algorithm, Limit, NAME_BYTES_MAX, RuleSpec};
+use spillgate_core::limit::{Algorithm, Anchor, Limit, NAME_BYTES_MAX, RuleSpec, Zone};
 use spillgate_core::rate::{Rate, RateError};
 use spillgate_core::time::Nanos;
 
@@ -26,11 +26,13 @@ const UNITS: [(&str, u64); 7] = [
 pub(super) fn add(domains: &mut Domains, file: &File) -> Result<(), FileError> {
     let level = domains.domains.entry(file.domain.clone()).or_default();
     let (place, keys) = (vec![file.domain.clone()], vec![file.domain.clone()]);
-    Builder { limits: &mut domains.limits, place, keys }.add(level, &file.descriptors)
+    Builder { limits: &mut domains.limits, calendar: domains.calendar.as_ref(), place, keys }
+        .add(level, &file.descriptors)
 }
 
 struct Builder<'a> {
     limits: &'a mut BTreeMap<String, Limit>,
+    calendar: Option<&'a Zone>,
     /// The domain, and the places of the descriptors down to the present one.
     place: Vec<String>,
     /// The same without the values.
@@ -76,7 +78,8 @@ impl Builder<'_> {
         }
         let counted = rate_of(limit)?.map(|rate| {
             let name = limit_name(&self.place);
-            let spec = RuleSpec { enforce: !descriptor.shadow_mode, ..RuleSpec::new(Algorithm::FixedWindow, rate) };
+            let spec =
+                RuleSpec { enforce: !descriptor.shadow_mode, ..window(rate, limit.unit_multiplier, self.calendar) };
             let limit = Limit::new(&name, spec, &[]).expect("the name and the rate are made to fit");
             self.limits.insert(name.clone(), limit);
             name
@@ -115,6 +118,21 @@ pub(super) fn rate_of(limit: &RateLimit) -> Result<Option<Rate>, FileError> {
 pub fn rate(requests: u32, unit_seconds: u64, multiplier: u32) -> Result<Rate, RateError> {
     let period = Nanos::from_secs(unit_seconds).times(multiplier.into());
     if requests == 0 { format!("0/{period}").parse() } else { Rate::new(requests.into(), period) }
+}
+
+/// The settings for a `rate` whose period is `multiplier` units. Months and years follow the `calendar`, if there is one.
+#[must_use]
+pub fn window(rate: Rate, multiplier: u32, calendar: Option<&Zone>) -> RuleSpec {
+    let unit = rate.period().as_secs_ceil() / u64::from(multiplier.max(1));
+    let months = [(UNITS[5].1, 1), (UNITS[6].1, 12)].into_iter().find(|(seconds, _)| *seconds == unit);
+    let monthly = months.and_then(|(_, months)| Rate::monthly(rate.tokens(), months * u64::from(multiplier)).ok());
+    match monthly.zip(calendar) {
+        Some((rate, zone)) => RuleSpec {
+            anchor: Anchor { zone: zone.clone(), ..Anchor::default() },
+            ..RuleSpec::new(Algorithm::CalendarWindow, rate)
+        },
+        None => RuleSpec::new(Algorithm::FixedWindow, rate),
+    }
 }
 
 /// The name of the limit at `place`, like `edge:api_key`. If the place is too long or has characters that a name can't

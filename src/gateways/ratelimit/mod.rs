@@ -8,9 +8,9 @@ mod yaml;
 
 use std::collections::BTreeMap;
 
-use spillgate_core::limit::Limit;
+use spillgate_core::limit::{Limit, Zone};
 
-pub use build::{limit_name, rate};
+pub use build::{limit_name, rate, window};
 pub use files::files;
 pub use import::Import;
 pub use yaml::FileError;
@@ -25,6 +25,8 @@ pub struct Domains {
     /// The limits of the rules. Their names are derived from the positions of the rules, so they are the same on all
     /// nodes.
     limits: BTreeMap<String, Limit>,
+    /// The time zone in whose calendar months and years are counted. Without one, they have 30 and 365 days.
+    pub calendar: Option<Zone>,
 }
 
 /// One level of nested descriptors.
@@ -60,6 +62,12 @@ pub struct Grant {
 }
 
 impl Domains {
+    /// No rules yet.
+    #[must_use]
+    pub fn new(calendar: Option<Zone>) -> Self {
+        Self { calendar, ..Self::default() }
+    }
+
     /// Adds the rules of one file. Returns warnings about what has no effect.
     ///
     /// # Errors

@@ -4,7 +4,7 @@
 
 local FIELDS = {
   'tokens', 'period', 'capacity', 'delay_max', 'cost', 'reserved', 'enforced', 'first',
-  'window', 'used', 'owed',
+  'window', 'used', 'owed', 'begins', 'ends', 'next_ends',
 }
 -- how much longer than necessary a key is kept, in milliseconds, so that small differences between clocks lose nothing
 local LINGER = 1000

@@ -1,4 +1,4 @@
-//! The five algorithms.
+//! The algorithms.
 //!
 //! A [`Meter`] counts the tokens of one key, in the whole limit or in a node's slice of it. The capacity is passed with
 //! every call, because it changes when shares move between nodes. However a limit is divided, the meters of its slices
@@ -27,7 +27,7 @@ const DEBT_MAX: Amount = Amount::from_millionths(1 << 61);
 pub enum Meter {
     /// Token bucket and leaky bucket.
     Bucket(Bucket),
-    /// Fixed window: one part as long as the window.
+    /// Fixed window and calendar window: one part as long as the window.
     Fixed(Window<[Amount; 1]>),
     /// Sliding window: the current tenth of it and the ten before.
     Sliding(Window<Parts>),
@@ -41,10 +41,10 @@ impl Meter {
     pub fn full(rule: &Rule, capacity: Amount, now: Now) -> Self {
         match rule.algorithm() {
             Algorithm::TokenBucket | Algorithm::LeakyBucket => Self::Bucket(Bucket::new(capacity, now.at)),
-            Algorithm::FixedWindow | Algorithm::Concurrency => {
-                Self::Fixed(Window::new([Amount::ZERO], now.wall / rule.part()))
+            Algorithm::FixedWindow | Algorithm::CalendarWindow | Algorithm::Concurrency => {
+                Self::Fixed(Window::new([Amount::ZERO], rule.part_at(now.wall)))
             }
-            Algorithm::SlidingWindow => Self::Sliding(Window::new(Parts::default(), now.wall / rule.part())),
+            Algorithm::SlidingWindow => Self::Sliding(Window::new(Parts::default(), rule.part_at(now.wall))),
             Algorithm::ExpiringCounter => Self::Expiring(Expiring::default()),
         }
     }

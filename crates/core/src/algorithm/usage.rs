@@ -35,7 +35,7 @@ impl Reading {
         if rule.algorithm() == Algorithm::ExpiringCounter {
             return Meter::Expiring(Expiring::new(Span(self.part), self.uses.first().copied().unwrap_or_default()));
         }
-        let mut meter = Meter::full(rule, rule.whole(), Now { wall: self.part.saturating_mul(rule.part()), ..now });
+        let mut meter = Meter::full(rule, rule.whole(), Now { wall: rule.part_start(self.part), ..now });
         meter.uses_mut().1.iter_mut().zip(&self.uses).for_each(|(used, read)| *used = *read);
         meter
     }
@@ -59,7 +59,7 @@ pub fn used(meter: &Meter, rule: &Rule, now: Now, level: Amount) -> Used {
     let number = now.wall / period;
     match meter {
         Meter::Bucket(_) => Used::Bucket(rule.fill().time_for(rule.whole(), missing).0),
-        Meter::Fixed(_) => Used::Window(number, missing.ceil(), 0),
+        Meter::Fixed(_) => Used::Window(rule.part_at(now.wall), missing.ceil(), 0),
         Meter::Expiring(m) => Used::Window(m.span.0, missing.ceil(), 0),
         Meter::Sliding(m) => {
             let first = (number * period).div_ceil(rule.part());

@@ -1,4 +1,4 @@
-//! Fixed and sliding windows of wall time, aligned to the Unix epoch.
+//! Fixed and sliding windows of wall time, aligned to the Unix epoch or to a calendar.
 //!
 //! Used tokens are counted for each part of the window. A fixed window has one part. A sliding window counts the
 //! current tenth and the ten before it. So it never grants more than the limit in any time as long as the window, and
@@ -55,14 +55,14 @@ impl<U: AsRef<[Amount]> + AsMut<[Amount]>> Window<U> {
     /// How many parts have passed since [`Self::number`].
     #[inline]
     fn passed(&self, rule: &Rule, now: Now) -> u64 {
-        if self.is_current(rule, now) { 0 } else { (now.wall / rule.part()).saturating_sub(self.number) }
+        if self.is_current(rule, now) { 0 } else { rule.part_at(now.wall).saturating_sub(self.number) }
     }
 
     /// Whether the clock is in the part [`Self::number`]. It almost always is, and a multiplication is cheaper than a
     /// division.
     #[inline]
     pub(super) fn is_current(&self, rule: &Rule, now: Now) -> bool {
-        now.wall.wrapping_sub(self.number.saturating_mul(rule.part())) < rule.part()
+        (rule.part_start(self.number)..rule.part_start(self.number.saturating_add(1))).contains(&now.wall)
     }
 
     /// The number of the part that was current at the last change, and the tokens used in it and in those before.
@@ -95,9 +95,8 @@ impl<U: AsRef<[Amount]> + AsMut<[Amount]>> Window<U> {
             uses.rotate_right(gone);
             uses[..gone].fill(Amount::ZERO);
             self.number += passed;
-        } else if self.number.saturating_mul(rule.part()) > now.wall.saturating_add(CLOCK_TOLERANCE.0.max(rule.part()))
-        {
-            self.number = now.wall / rule.part();
+        } else if rule.part_start(self.number) > now.wall.saturating_add(CLOCK_TOLERANCE.0.max(rule.part())) {
+            self.number = rule.part_at(now.wall);
         }
     }
 
@@ -141,8 +140,7 @@ impl<U: AsRef<[Amount]> + AsMut<[Amount]>> Window<U> {
         for (after, i) in (1..).zip((0..parts).rev()) {
             used -= self.ago(i, passed);
             if used <= room {
-                let then = u128::from(self.number + passed + after) * u128::from(rule.part());
-                return Nanos(u64::try_from(then.saturating_sub(u128::from(now.wall))).unwrap_or(u64::MAX));
+                return Nanos(rule.part_start(self.number + passed + after)).since(Nanos(now.wall));
             }
         }
         Nanos::MAX

@@ -1,15 +1,20 @@
-//! The configured limits with their tallies, and the description of rules for peers and snapshots.
+//! The configured limits with their tallies, and the settings of single keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
+use parking_lot::Mutex;
 
-use super::limits::Limits;
-use super::rate::Rate;
-use super::rule::{Accuracy, Algorithm, Origin, Rule, RuleSpec};
+use super::describe::Describe;
+use super::limits::{Limit, Limits};
+use super::rule::{Origin, Rule};
+use super::settings::KeySettings;
 use crate::key::fnv;
-use crate::time::Nanos;
+use crate::records::{Kind, Records, Subject};
+use crate::time::Now;
+
+/// The most rules that are kept for keys with the same settings to share.
+const SHARED_RULES_MAX: usize = 16_384;
 
 /// The index of a limit's tally. Reloads don't change it.
 pub type TallyId = u16;
@@ -30,48 +35,35 @@ pub const TALLY_OTHER: TallyId = 0;
 /// The name of that tally.
 pub const TALLY_OTHER_NAME: &str = "(other)";
 
-/// A rule, as described to nodes that may not have configured it.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub struct Describe {
-    /// The limit's name.
-    pub limit: String,
-    /// Whether the rule came with a request.
-    pub inline: bool,
-    /// 0 token bucket, 1 leaky bucket, 2 fixed window, 3 sliding window, 4 expiring counter, 6 concurrency.
-    pub algorithm: u8,
-    /// Tokens a period.
-    pub tokens: u64,
-    /// Nanoseconds a period.
-    pub period: u64,
-    /// Capacity in tokens.
-    pub capacity: u64,
-    /// 0 strict, 1 bounded, 2 gossip.
-    pub accuracy: u8,
-    /// The `max_overshoot` of `bounded`, in millionths.
-    pub overshoot_ppm: u32,
-}
+/// Rules by the address of the rule that a key would otherwise have, and by its encoded settings.
+type SharedRules = BTreeMap<(usize, Vec<u8>), Arc<Rule>>;
 
 /// The configured limits, and the tally of each.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Catalog {
     /// The configured limits.
     pub limits: Arc<Limits>,
+    /// The settings and bans of single keys.
+    pub records: Arc<Records>,
     tallies: BTreeMap<String, TallyId>,
     names: Vec<String>,
+    shared: Mutex<SharedRules>,
 }
 
 impl Catalog {
     /// A catalog of these limits.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
-        let empty = Self { limits: Arc::default(), tallies: BTreeMap::new(), names: vec![TALLY_OTHER_NAME.to_owned()] };
-        empty.replaced(limits)
+        let (tallies, names) = (BTreeMap::new(), vec![TALLY_OTHER_NAME.to_owned()]);
+        Self { limits: Arc::default(), records: Arc::default(), tallies, names, shared: Mutex::default() }
+            .replaced(limits)
     }
 
     /// Replaces the limits. Limits that stay keep their tallies, and no tally is reused.
     #[must_use]
     pub fn replaced(&self, limits: Limits) -> Self {
-        let mut next = self.clone();
+        let (records, tallies, names) = (Arc::clone(&self.records), self.tallies.clone(), self.names.clone());
+        let mut next = Self { limits: Arc::default(), records, tallies, names, shared: Mutex::default() };
         for (name, _) in limits.iter() {
             // after this many names in one process, further limits share a tally
             let Ok(id) = TallyId::try_from(next.names.len()) else { break };
@@ -99,73 +91,68 @@ impl Catalog {
         }
     }
 
+    /// The encoded settings of a key.
+    fn content(&self, limit: &str, key: &str, now: Now) -> Option<Vec<u8>> {
+        let subject = Some(Subject { kind: Kind::Settings, limit, key }).filter(|_| self.records.counts().settings > 0);
+        Some(self.records.get(subject?, now)?.content)
+    }
+
+    fn settings(&self, rule: &Rule, key: &str, now: Now) -> Option<KeySettings> {
+        KeySettings::decode(&self.content(rule.limit(), key, now).filter(|_| rule.origin() == Origin::Configured)?)
+    }
+
+    /// The rule that the settings of `key` make of `asked`, which is one of the rules of `limit`. `None` if it has none.
+    pub(crate) fn rule_by_settings(&self, limit: &Limit, asked: &Arc<Rule>, key: &str, now: Now) -> Option<Arc<Rule>> {
+        let id = (Arc::as_ptr(asked).addr(), self.content(asked.limit(), key, now)?);
+        if let Some(rule) = self.shared.lock().get(&id) {
+            return Some(Arc::clone(rule));
+        }
+        let rule = Arc::new(KeySettings::decode(&id.1)?.rule(limit, asked));
+        let mut shared = self.shared.lock();
+        if shared.len() >= SHARED_RULES_MAX {
+            shared.pop_first();
+        }
+        Some(Arc::clone(shared.entry(id).or_insert(rule)))
+    }
+
+    /// The plan that applies to `key`, whose rule is `rule`.
+    #[must_use]
+    pub fn plan_of(&self, rule: &Rule, key: &str, now: Now) -> Option<String> {
+        let is_known =
+            |plan: &String| self.limits.find(rule.limit()).is_some_and(|limit| limit.find_plan(plan).is_some());
+        match self.settings(rule, key, now).unwrap_or_default() {
+            KeySettings { rate: Some(_), .. } => None,
+            KeySettings { plan, .. } => {
+                plan.filter(is_known).or_else(|| rule.asked_plan().map(|plan| plan.to_string()))
+            }
+        }
+    }
+
+    /// Whether requests for `key`, whose rule is `rule`, can choose among plans.
+    pub(crate) fn has_choice(&self, rule: &Rule, key: &str, now: Now) -> bool {
+        let limit = self.limits.find(rule.limit()).filter(|_| rule.origin() == Origin::Configured);
+        limit.is_some_and(|limit| limit.plans().next().is_some())
+            && !self.settings(rule, key, now).is_some_and(|settings| settings.has_rate())
+    }
+
     /// The rule that a peer describes. If this node has configured the limit too, its own settings apply where the peer
     /// sends none. `None` if the description is invalid.
     #[must_use]
     pub fn described(&self, describe: &Describe) -> Option<Arc<Rule>> {
         let origin = if describe.inline { Origin::Inline } else { Origin::Configured };
-        let own = self.limits.find(&describe.limit).filter(|_| !describe.inline).map(|l| l.rule());
-        let algorithm = match describe.algorithm {
-            0 => Algorithm::TokenBucket,
-            1 => Algorithm::LeakyBucket,
-            2 => Algorithm::FixedWindow,
-            3 => Algorithm::SlidingWindow,
-            4 => Algorithm::ExpiringCounter,
-            6 => Algorithm::Concurrency,
-            _ => return None,
-        };
-        let rate = match algorithm {
-            Algorithm::Concurrency => Rate::at_once(describe.tokens).ok().filter(|rate| !rate.is_blocked())?,
-            _ => Rate::new(describe.tokens, Nanos(describe.period)).ok()?,
-        };
+        let limit = self.limits.find(&describe.limit).filter(|_| !describe.inline);
         // while a limit changes between a rate and a concurrency, its settings don't fit both
-        let own = own.filter(|own| own.is_concurrency() == (algorithm == Algorithm::Concurrency));
-        if let Some(own) = own
-            && (own.algorithm(), own.rate(), own.capacity()) == (algorithm, rate, describe.capacity)
-        {
+        let limit = limit.filter(|limit| limit.rule().is_concurrency() == describe.is_concurrency());
+        let spec = describe.spec(limit.map(|limit| limit.rule().spec()))?;
+        let mut own = limit.into_iter().flat_map(|limit| [limit.rule()].into_iter().chain(limit.plans().map(|p| p.1)));
+        let same = own.find(|own| {
+            (own.algorithm(), own.rate(), own.capacity()) == (spec.algorithm, spec.rate, describe.capacity)
+        });
+        if let Some(own) = same.filter(|own| own.anchor().is_none_or(|anchor| *anchor == spec.anchor)) {
             return Some(Arc::clone(own));
         }
-        let mut spec = own.map_or_else(|| RuleSpec::new(algorithm, rate), |own| own.spec().clone());
-        spec.algorithm = algorithm;
-        spec.rate = rate;
-        spec.burst = (!algorithm.windowed()).then_some(describe.capacity);
-        if algorithm != Algorithm::LeakyBucket {
-            spec.max_delay = None;
-        }
-        spec.accuracy = match describe.accuracy {
-            0 => Accuracy::Strict,
-            1 => Accuracy::Bounded { max_overshoot: f64::from(describe.overshoot_ppm) / 1e6 },
-            2 => Accuracy::Gossip,
-            _ => return None,
-        };
         let rule = Rule::new(&describe.limit, origin, spec).ok()?;
+        let rule = rule.asked_for(same.and_then(|own| own.asked_plan().cloned()));
         (rule.capacity() == describe.capacity).then(|| Arc::new(rule))
-    }
-}
-
-/// The description of a rule for peers and snapshots.
-#[must_use]
-pub fn describe(rule: &Rule) -> Describe {
-    let (accuracy, overshoot) = match rule.spec().accuracy {
-        Accuracy::Strict => (0, 0.0),
-        Accuracy::Bounded { max_overshoot } => (1, max_overshoot),
-        Accuracy::Gossip => (2, 0.0),
-    };
-    Describe {
-        limit: rule.limit().to_owned(),
-        inline: rule.origin() == Origin::Inline,
-        algorithm: match rule.algorithm() {
-            Algorithm::TokenBucket => 0,
-            Algorithm::LeakyBucket => 1,
-            Algorithm::FixedWindow => 2,
-            Algorithm::SlidingWindow => 3,
-            Algorithm::ExpiringCounter => 4,
-            Algorithm::Concurrency => 6,
-        },
-        tokens: rule.rate().tokens(),
-        period: rule.rate().period().0,
-        capacity: rule.capacity(),
-        accuracy,
-        overshoot_ppm: (overshoot * 1e6) as u32,
     }
 }

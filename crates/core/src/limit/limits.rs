@@ -1,10 +1,10 @@
-//! Named limits with their overrides.
+//! Named limits with their overrides and plans.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::rate::Rate;
-use super::rule::{KEY_BYTES_MAX, LimitError, Origin, Rule, RuleSpec};
+use super::rule::{KEY_BYTES_MAX, LimitError, NAME_BYTES_MAX, Origin, Rule, RuleSpec, is_name};
 
 /// An override for some keys, not yet validated.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,6 +17,26 @@ pub struct OverrideSpec {
     pub burst: Option<u64>,
 }
 
+/// A plan, not yet validated.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PlanSpec {
+    /// The name that requests and the settings of keys use.
+    pub name: String,
+    /// As in [`OverrideSpec`].
+    pub rate: Option<Rate>,
+    /// As in [`OverrideSpec`].
+    pub burst: Option<u64>,
+}
+
+/// A limit has no plan of that name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("limit {limit:?} has no plan {plan:?}; it has {known}")]
+pub struct UnknownPlan {
+    limit: String,
+    plan: String,
+    known: String,
+}
+
 /// A named limit: its rule, and other rules for some keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limit {
@@ -24,6 +44,8 @@ pub struct Limit {
     exact: BTreeMap<String, Arc<Rule>>,
     /// Longest first, so that the first match wins.
     prefixes: Vec<(String, Arc<Rule>)>,
+    /// By their names in lower case.
+    plans: BTreeMap<String, Arc<Rule>>,
 }
 
 impl Limit {
@@ -42,15 +64,7 @@ impl Limit {
             if o.key.is_empty() || o.key.len() > KEY_BYTES_MAX || text.contains('*') {
                 return Err(LimitError::Pattern(o.key.chars().take(KEY_BYTES_MAX).collect()));
             }
-            let rule = Rule::new(
-                name,
-                Origin::Configured,
-                RuleSpec {
-                    rate: o.rate.unwrap_or(spec.rate),
-                    burst: o.burst.or(if o.rate.is_some() { None } else { spec.burst }),
-                    ..spec.clone()
-                },
-            )?;
+            let rule = Rule::new(name, Origin::Configured, spec.with_rate(o.rate, o.burst))?;
             let taken = if is_prefix {
                 let taken = prefixes.iter().any(|(p, _)| p == text);
                 prefixes.push((text.to_owned(), Arc::new(rule)));
@@ -64,7 +78,48 @@ impl Limit {
         }
         prefixes.sort_by_key(|(p, _)| std::cmp::Reverse(p.len()));
         let rule = Arc::new(Rule::new(name, Origin::Configured, spec)?);
-        Ok(Self { rule, exact, prefixes })
+        Ok(Self { rule, exact, prefixes, plans: BTreeMap::new() })
+    }
+
+    /// Adds a plan.
+    ///
+    /// # Errors
+    /// [`LimitError`]; the limit is unchanged then.
+    pub fn add_plan(&mut self, plan: &PlanSpec) -> Result<(), LimitError> {
+        let name = plan.name.to_ascii_lowercase();
+        if !is_name(&name) || self.plans.contains_key(&name) {
+            return Err(LimitError::PlanName(plan.name.chars().take(NAME_BYTES_MAX).collect()));
+        }
+        let rule = Rule::new(self.rule.limit(), Origin::Configured, self.rule.spec().with_rate(plan.rate, plan.burst))?;
+        self.plans.insert(name, Arc::new(rule.asked_for(Some(plan.name.as_str().into()))));
+        Ok(())
+    }
+
+    /// The rule of the plan with that name, whatever its case.
+    #[must_use]
+    pub fn find_plan(&self, name: &str) -> Option<&Arc<Rule>> {
+        self.plans.get(name).or_else(|| self.plans.get(&name.to_ascii_lowercase()))
+    }
+
+    /// Like [`Self::find_plan`].
+    ///
+    /// # Errors
+    /// [`UnknownPlan`], which names the first ten plans.
+    pub fn plan(&self, name: &str) -> Result<&Arc<Rule>, UnknownPlan> {
+        self.find_plan(name).ok_or_else(|| {
+            let known: Vec<&str> = self.plans().map(|(name, _)| name).take(10).collect();
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            UnknownPlan {
+                limit: self.rule.limit().to_owned(),
+                plan: name.chars().take(NAME_BYTES_MAX).collect(),
+                known,
+            }
+        })
+    }
+
+    /// Every plan with its rule, by name.
+    pub fn plans(&self) -> impl Iterator<Item = (&str, &Arc<Rule>)> {
+        self.plans.values().filter_map(|rule| Some((&**rule.asked_plan()?, rule)))
     }
 
     /// The rule of keys that no override matches.

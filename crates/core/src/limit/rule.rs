@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use super::anchor::Anchor;
+use super::calendar::Calendar;
 use super::fill::Fill;
-use super::rate::{CAPACITY_MAX, Rate};
+use super::rate::{CAPACITY_MAX, PERIOD_MAX, Rate};
 use crate::amount::Amount;
 use crate::time::Nanos;
 
@@ -37,19 +39,37 @@ pub enum Algorithm {
     SlidingWindow,
     /// At most `rate` tokens in a window that begins with a key's first request.
     ExpiringCounter,
+    /// At most `rate` tokens in each day, week, month, quarter or year of a time zone.
+    CalendarWindow,
     /// Leases hold at most so many tokens at once, see [`Rate::at_once`]. Its meters are windows that never end.
     Concurrency,
 }
 
 impl Algorithm {
     /// Every algorithm for a rate.
-    pub const ALL: [Self; 5] =
-        [Self::TokenBucket, Self::LeakyBucket, Self::FixedWindow, Self::SlidingWindow, Self::ExpiringCounter];
+    pub const ALL: [Self; 6] = [
+        Self::TokenBucket,
+        Self::LeakyBucket,
+        Self::FixedWindow,
+        Self::SlidingWindow,
+        Self::ExpiringCounter,
+        Self::CalendarWindow,
+    ];
+
+    /// The algorithm of a limit that names none.
+    #[must_use]
+    pub const fn default_for(rate: Rate) -> Self {
+        match rate.concurrency() {
+            Some(_) => Self::Concurrency,
+            None if rate.months() > 0 => Self::CalendarWindow,
+            None => Self::TokenBucket,
+        }
+    }
 
     /// Whether it counts by windows of wall time rather than by a refilling bucket.
     #[must_use]
     pub const fn windowed(self) -> bool {
-        matches!(self, Self::FixedWindow | Self::SlidingWindow | Self::ExpiringCounter | Self::Concurrency)
+        !matches!(self, Self::TokenBucket | Self::LeakyBucket)
     }
 
     /// The name in configuration and answers.
@@ -61,6 +81,7 @@ impl Algorithm {
             Self::FixedWindow => "fixed-window",
             Self::SlidingWindow => "sliding-window",
             Self::ExpiringCounter => "expiring-counter",
+            Self::CalendarWindow => "calendar-window",
             Self::Concurrency => "concurrency",
         }
     }
@@ -132,6 +153,15 @@ pub struct Reserve {
     pub fraction: f64,
 }
 
+/// When a key is banned for its refusals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ban {
+    /// The number of refusals for `over_limit`, at all nodes together, within one period of the rate.
+    pub after: u64,
+    /// How long the ban lasts.
+    pub time: Nanos,
+}
+
 /// Why a limit is invalid.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum LimitError {
@@ -174,6 +204,15 @@ pub enum LimitError {
     /// The life of leases is out of range.
     #[error("lease_ttl {0} must be above 0 and at most {LEASE_TTL_MAX}")]
     LeaseTtl(Nanos),
+    /// Only a calendar has months.
+    #[error("rate {0} needs the algorithm calendar-window, not {1}; for a fixed length, write 30d or 365d")]
+    MonthsOfOther(Rate, &'static str),
+    /// The name of a plan is invalid, or another plan has it in any case of its letters.
+    #[error("plan name {0:?} must be 1 to {NAME_BYTES_MAX} letters, digits, '-', '_', '.' or ':', and be given once")]
+    PlanName(String),
+    /// The number of refusals or the time of a ban is out of range.
+    #[error("a ban must come after 1 to {COST_MAX} refusals, and last from 1ms to {PERIOD_MAX}")]
+    Ban,
 }
 
 /// Where a rule comes from. Rules of different origin never share a key's state, even under the same name.
@@ -208,6 +247,10 @@ pub struct RuleSpec {
     pub reserve: Vec<Reserve>,
     /// The default and the longest life of a lease without a renewal.
     pub lease_ttl: Nanos,
+    /// Where the periods of a calendar window begin. Other algorithms ignore it.
+    pub anchor: Anchor,
+    /// When a key is banned for its refusals. `None` means never.
+    pub ban: Option<Ban>,
 }
 
 impl RuleSpec {
@@ -225,6 +268,8 @@ impl RuleSpec {
             enforce: true,
             max_delay: None,
             reserve: Vec::new(),
+            anchor: Anchor::default(),
+            ban: None,
             lease_ttl: LEASE_TTL_DEFAULT,
         }
     }
@@ -248,6 +293,17 @@ impl RuleSpec {
             Ok(())
         }
     }
+
+    /// The settings of an override, a plan or a key. If only the rate is given, the burst is the number of its tokens.
+    #[must_use]
+    pub fn with_rate(&self, rate: Option<Rate>, burst: Option<u64>) -> Self {
+        Self { rate: rate.unwrap_or(self.rate), burst: burst.or(self.burst.filter(|_| rate.is_none())), ..self.clone() }
+    }
+}
+
+/// Whether labels, headers and paths can contain the name of a limit or a plan.
+pub(super) fn is_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c))
 }
 
 /// A valid rule.
@@ -261,6 +317,11 @@ pub struct Rule {
     fill: Fill,
     window: Nanos,
     part: u64,
+    calendar: Option<Arc<Calendar>>,
+    /// The plan that a request must name to get this rule.
+    asked_plan: Option<Arc<str>>,
+    /// For the rule of a banned key, the end of the ban in milliseconds since the Unix epoch.
+    banned_until: Option<u64>,
 }
 
 impl Rule {
@@ -269,11 +330,17 @@ impl Rule {
     /// # Errors
     /// [`LimitError`] names the value that is out of range.
     pub fn new(limit: &str, origin: Origin, spec: RuleSpec) -> Result<Self, LimitError> {
-        let fits = |c: char| c.is_ascii_alphanumeric() || "-_.:".contains(c);
-        if limit.is_empty() || limit.len() > NAME_BYTES_MAX || !limit.chars().all(fits) {
+        if !is_name(limit) {
             return Err(LimitError::Name(limit.chars().take(NAME_BYTES_MAX).collect()));
         }
         spec.validate_leases()?;
+        let is_calendar = spec.algorithm == Algorithm::CalendarWindow;
+        if spec.rate.months() > 0 && !is_calendar && !spec.rate.is_blocked() {
+            return Err(LimitError::MonthsOfOther(spec.rate, spec.algorithm.as_str()));
+        }
+        if spec.ban.is_some_and(|ban| ban.after > COST_MAX || Rate::new(ban.after, ban.time).is_err()) {
+            return Err(LimitError::Ban);
+        }
         let capacity = match (spec.algorithm.windowed(), spec.burst) {
             (_, Some(b)) if spec.rate.is_fixed() => return Err(LimitError::BurstOfFixed(b, spec.rate)),
             (_, None) if spec.rate.is_unlimited() => CAPACITY_MAX,
@@ -301,7 +368,39 @@ impl Rule {
         let window = if spec.algorithm.windowed() { spec.rate.period() } else { fill.time() };
         // a tenth is rounded up, so that ten of them are never shorter than the window
         let part = if spec.algorithm == Algorithm::SlidingWindow { window.0.div_ceil(10) } else { window.0 };
-        Ok(Self { limit: limit.into(), origin, capacity, fill, window, part, spec })
+        let calendar = is_calendar.then(|| Arc::new(Calendar::new(spec.rate, &spec.anchor)));
+        let limit = limit.into();
+        Ok(Self { limit, origin, capacity, fill, window, part, spec, calendar, asked_plan: None, banned_until: None })
+    }
+
+    /// This rule for requests that name `plan`.
+    pub(super) fn asked_for(self, plan: Option<Arc<str>>) -> Self {
+        Self { asked_plan: plan, ..self }
+    }
+
+    /// The plan that a request must name to get this rule.
+    #[must_use]
+    #[inline]
+    pub const fn asked_plan(&self) -> Option<&Arc<str>> {
+        self.asked_plan.as_ref()
+    }
+
+    /// This rule for a key that is banned until then, or for one that is not.
+    pub(crate) fn with_ban(&self, until: Option<u64>) -> Self {
+        Self { banned_until: until, ..self.clone() }
+    }
+
+    /// For the rule of a banned key, the end of the ban in milliseconds since the Unix epoch.
+    #[must_use]
+    #[inline]
+    pub const fn banned_until(&self) -> Option<u64> {
+        self.banned_until
+    }
+
+    /// Where the periods of a calendar window begin. `None` for other algorithms.
+    #[must_use]
+    pub fn anchor(&self) -> Option<&Anchor> {
+        self.calendar.as_ref().map(|_| &self.spec.anchor)
     }
 
     /// The limit's name.
@@ -366,10 +465,33 @@ impl Rule {
     }
 
     /// The length of a part of a window, in nanoseconds: the whole fixed window, or a tenth of a sliding one. Tokens
-    /// that are taken in the same part expire together.
+    /// that are taken in the same part expire together. The periods of a calendar only have about this length.
     #[must_use]
     pub const fn part(&self) -> u64 {
         self.part
+    }
+
+    /// The number of the part that includes that time of the wall clock.
+    #[must_use]
+    #[inline]
+    pub fn part_at(&self, wall: u64) -> u64 {
+        self.calendar.as_ref().map_or_else(|| wall / self.part, |calendar| calendar.number_at(wall))
+    }
+
+    /// The time of the wall clock at which that part begins, at most `u64::MAX`.
+    #[must_use]
+    #[inline]
+    pub fn part_start(&self, number: u64) -> u64 {
+        self.calendar.as_ref().map_or_else(|| number.saturating_mul(self.part), |calendar| calendar.start(number))
+    }
+
+    /// Like [`Self::window`], but for a calendar the true length of the period that includes that time.
+    #[must_use]
+    #[inline]
+    pub fn window_at(&self, wall: u64) -> Nanos {
+        let Some(calendar) = &self.calendar else { return self.window };
+        let number = calendar.number_at(wall);
+        Nanos(calendar.start(number + 1) - calendar.start(number))
     }
 
     /// Whether both rules count in the same way over time: as buckets, as expiring counters, or in the same parts of
@@ -379,7 +501,7 @@ impl Rule {
         match (self.algorithm().windowed(), other.algorithm().windowed()) {
             (false, false) => true,
             _ if self.algorithm() == Algorithm::ExpiringCounter => other.algorithm() == Algorithm::ExpiringCounter,
-            _ => (self.algorithm(), self.part) == (other.algorithm(), other.part),
+            _ => (self.algorithm(), self.part, &self.calendar) == (other.algorithm(), other.part, &other.calendar),
         }
     }
 

@@ -1,6 +1,6 @@
 //! The numbers by which the two sides of a link name rules and runs.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::channel::Channel;
@@ -11,9 +11,8 @@ use crate::limit::{Rule, describe};
 /// The numbers in use on a link, in both directions.
 #[derive(Debug, Default)]
 pub struct Names {
-    /// Recent rules come first.
-    own_rules: VecDeque<(u16, Arc<Rule>)>,
-    next_rule: u16,
+    /// Each rule with its number, by its address.
+    own_rules: BTreeMap<usize, (u16, Arc<Rule>)>,
     own_runs: BTreeMap<RunIndex, RunIndex>,
     their_rules: BTreeMap<u16, Option<Arc<Rule>>>,
     their_runs: BTreeMap<RunIndex, RunIndex>,
@@ -22,13 +21,15 @@ pub struct Names {
 impl Names {
     /// The number of the rule. A new rule is described to the peer first.
     pub fn name_rule(&mut self, rule: &Arc<Rule>, channel: &mut Channel) -> u16 {
-        if let Some((number, _)) = self.own_rules.iter().find(|(_, known)| Arc::ptr_eq(known, rule)) {
+        let address = Arc::as_ptr(rule).addr();
+        if let Some((number, _)) = self.own_rules.get(&address) {
             return *number;
         }
-        let number = self.next_rule;
-        self.next_rule = (number + 1) % RULES_MAX as u16;
-        self.own_rules.push_front((number, Arc::clone(rule)));
-        self.own_rules.truncate(RULES_MAX);
+        if self.own_rules.len() >= RULES_MAX {
+            self.own_rules.clear();
+        }
+        let number = self.own_rules.len() as u16;
+        self.own_rules.insert(address, (number, Arc::clone(rule)));
         channel.queue(&Item::Rule(number, describe(rule)));
         number
     }

@@ -37,7 +37,7 @@ impl Node {
         let entry = match shard.place(id) {
             Some(place) => &*shard.at(place, now),
             None => {
-                absent = shard.absent(id, Arc::clone(limit.rule(&shard.catalog, key)?), now);
+                absent = shard.absent(id, shard.catalog.rule(limit, key, now)?.into_owned(), now);
                 &absent
             }
         };

@@ -173,7 +173,7 @@ impl Node {
         let catalog = self.catalog.read();
         checks.iter().enumerate().try_for_each(|(i, check)| {
             let whole = validate(check.key, check.cost).and_then(|()| {
-                let rule = check.limit.rule(&catalog, check.key)?;
+                let (rule, _) = catalog.asked_rule(check.limit, check.key)?;
                 rule.refuse_without_lease(check.cost)?;
                 reserved(rule, check.priority)
             });

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::decide::{decide, delay};
 use super::leases::peek;
-use super::response::{Outcome, fixed};
+use super::response::{Outcome, banned, fixed};
 use super::{Node, Standing};
 use crate::amount::Amount;
 use crate::decision::{Check, CheckError, Decision, LimitRef, Reason};
@@ -96,18 +96,21 @@ impl Node {
         shard.locate_and(id, limit, key, now, |entry| self.cover_debt(entry, now))
     }
 
-    /// Decides requests that need no entry: those under a blocked or unlimited rule, and for a key without an entry
-    /// those of cost 0 and those that can never be granted. So a flood of mistakes can't evict other keys. Also returns
-    /// the tally, and whether the rule is enforced. `None` for all other requests.
+    /// Decides requests that need no entry: those of a banned key, those under a blocked or unlimited rule, and for a key
+    /// without an entry those of cost 0 and those that can never be granted. So a flood of mistakes can't evict other
+    /// keys. Also returns the tally, and whether the rule is enforced. `None` for all other requests.
     #[inline(never)]
     pub(super) fn check_without_entry(
         &self,
         shard: &Shard,
         &Request { check, id, now, standing, .. }: &Request<'_>,
     ) -> Result<Option<(Decision, u16, bool)>, CheckError> {
-        let rule = check.limit.rule(&shard.catalog, check.key)?;
+        let rule = &*shard.rule(id, check.limit, check.key, now)?;
         let (cost, reserved) = (check.cost, reserved(rule, check.priority)?);
-        let decision = if rule.is_concurrency() {
+        let decision = if let Some(until) = rule.banned_until() {
+            rule.refuse_without_lease(cost)?;
+            banned(rule, cost, until, now)
+        } else if rule.is_concurrency() {
             peek(shard, id, rule, cost, now)?
         } else if rule.rate().is_fixed() {
             fixed(rule, cost)
@@ -176,6 +179,9 @@ impl Node {
     /// # Errors
     /// [`CheckError`]; nothing was changed then.
     pub fn count_refused(&self, check: &Check<'_>, refused: &Decision, now: Now) -> Result<Decision, CheckError> {
+        if refused.reason == Some(Reason::Banned) {
+            return Ok(*refused);
+        }
         let (own, _) = self.take_in_full(check.limit, check.key, check.cost, Some(refused), now)?;
         // a central store may have refused for grants that this node does not know of
         let is_counted = own.used > 0;
@@ -199,7 +205,9 @@ impl Node {
         validate(key, cost)?;
         let id = self.key_id(limit, key);
         let mut shard = self.shard(id).lock();
-        let rule = limit.rule(&shard.catalog, key)?;
+        let last_plan = shard.last_plan(id, limit);
+        let limit = limit.or_plan(last_plan.as_deref());
+        let rule = &*shard.rule(id, limit, key, now)?;
         rule.refuse_without_lease(1)?;
         if rule.rate().is_fixed() {
             let decision = refused.copied().unwrap_or(Decision { allowed: true, reason: None, ..fixed(rule, cost) });

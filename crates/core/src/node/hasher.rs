@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
-use crate::decision::LimitRef;
 use crate::key::KeyId;
+use crate::limit::Origin;
 
 /// Most pairs of limit name and key are at most this long, in bytes.
 const SHORT: usize = 128;
@@ -40,10 +40,10 @@ impl Hasher {
     }
 
     #[inline(always)]
-    pub fn hash(&self, limit: LimitRef<'_>, key: &str) -> KeyId {
-        let (name, key, mut hasher) = (limit.name().as_bytes(), key.as_bytes(), self.sip());
+    pub fn hash(&self, limit: &str, origin: Origin, key: &str) -> KeyId {
+        let (name, key, mut hasher) = (limit.as_bytes(), key.as_bytes(), self.sip());
         // a tag and the name's length come first, so that no two pairs of limit and key have the same bytes
-        let tag = u8::from(matches!(limit, LimitRef::Inline(_)));
+        let tag = u8::from(origin == Origin::Inline);
         let head = u32::from(tag) | u32::from(u16::try_from(name.len()).unwrap_or(u16::MAX)) << 8;
         let (mut room, named) = ([0; SHORT], HEAD + name.len());
         room[..4].copy_from_slice(&head.to_le_bytes());

@@ -26,7 +26,9 @@ impl Node {
         let id = self.key_id(limit, key);
         let cluster = self.cluster.lock();
         let mut shard = self.shard(id).lock();
-        let rule = limit.rule(&shard.catalog, key)?;
+        let last_plan = shard.last_plan(id, limit);
+        let limit = limit.or_plan(last_plan.as_deref());
+        let rule = shard.rule(id, limit, key, now)?.into_owned();
         let (is_fixed, id) = (rule.rate().is_fixed(), if rule.is_concurrency() { id.of_slots() } else { id });
         let Some(known) = shard.place(id) else { return Ok(None) };
         let place = if is_fixed { known } else { shard.locate(id, limit, key, now)? };

@@ -54,7 +54,7 @@ impl Node {
         self.finish_call(cluster, now, outbox);
     }
 
-    /// Sets whether the node must not grant anything for now, because its peers reject it.
+    /// Sets whether the node must not grant anything for now: its peers reject it, or it lacks their records.
     pub fn set_suspended(&self, suspended: bool, now: Now) {
         let mut cluster = self.cluster.lock();
         if cluster.service != Service::Leaving {

@@ -3,6 +3,7 @@
 //! Locks are always taken in the same order: the cluster, waiting requests, then shards by index.
 
 mod audit;
+mod bans;
 mod batch;
 mod check;
 mod cluster;
@@ -11,6 +12,7 @@ mod hasher;
 mod inspect;
 mod join_state;
 mod joining;
+mod keys;
 mod leases;
 mod members;
 mod receive;
@@ -31,15 +33,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use parking_lot::{Mutex, RwLock};
 
 pub use self::audit::Slice;
+pub use self::bans::BanError;
 pub use self::check::Attempt;
 use self::cluster::Cluster;
 use self::hasher::Hasher;
+pub use self::keys::{KeyChange, KeysError, Prepared};
 pub use self::snapshots::{Origin, Restored, SavedParts};
 pub use self::standing::Standing;
 use crate::decision::{Decision, LimitRef};
 use crate::gossip::Pace;
 use crate::key::KeyId;
 use crate::limit::{Catalog, Limits};
+use crate::records::Records;
 use crate::table::Shard;
 pub use crate::table::Tally;
 use crate::time::{Instant, Nanos, Now};
@@ -98,6 +103,8 @@ struct Padded(Mutex<Shard>);
 ///    [`ask_peers`](Self::ask_peers) if [`needs_peers`](Self::needs_peers), and [`retry_due`](Self::retry_due) at
 ///    [`next_due`](Self::next_due). [`peer_dead`](Self::peer_dead) and [`peer_ended`](Self::peer_ended) when peers go.
 ///    For leases, [`acquire`](Self::acquire) and [`change_lease`](Self::change_lease).
+///    [`note_refusal`](Self::note_refusal) with each final decision, if limits have bans. The caller carries the
+///    [`records`](Self::records) of settings and bans between nodes, and passes them to [`merge`](Self::merge).
 /// 4. **Stop.** [`answer_all`](Self::answer_all) and [`leave`](Self::leave), then `tick` and `receive` until
 ///    [`has_left`](Self::has_left).
 ///
@@ -171,6 +178,8 @@ pub struct Node {
     heard_all: AtomicU64,
     waiting: Mutex<Waiting>,
     catalog: RwLock<Arc<Catalog>>,
+    /// Those of the catalog, which outlive a change of limits.
+    records: Arc<Records>,
     /// Keys that need tokens from peers, see [`Node::needs_peers`].
     wanted: Mutex<Vec<KeyId>>,
     /// Whether `wanted` has keys. Checks read this without a lock.
@@ -204,6 +213,7 @@ impl Node {
             valid_until: AtomicU64::new(u64::MAX),
             heard_all: AtomicU64::new(0),
             waiting: Mutex::default(),
+            records: Arc::clone(&catalog.records),
             catalog: RwLock::new(catalog),
             wanted: Mutex::default(),
             has_wanted: AtomicBool::new(false),
@@ -222,7 +232,7 @@ impl Node {
     #[must_use]
     #[inline(always)]
     pub fn key_id(&self, limit: LimitRef<'_>, key: &str) -> KeyId {
-        self.hasher.hash(limit, key)
+        self.hasher.hash(limit.name(), limit.origin(), key)
     }
 
     fn shard_of(&self, key: KeyId) -> usize {

@@ -3,8 +3,6 @@
 //! A node counts a refund at once, as far as it knows that tokens are missing. The tokens go into its slice. What
 //! doesn't fit, and what it could not count, passes from member to member.
 
-use std::sync::Arc;
-
 use super::Node;
 use super::check::validate;
 use super::cluster::{Cluster, Passing};
@@ -31,7 +29,9 @@ impl Node {
         let id = self.key_id(limit, key);
         let mut cluster = self.config.clustered.then(|| self.cluster.lock());
         let mut shard = self.shard(id).lock();
-        let rule = Arc::clone(limit.rule(&shard.catalog, key)?);
+        let last_plan = shard.last_plan(id, limit);
+        let limit = limit.or_plan(last_plan.as_deref());
+        let rule = shard.rule(id, limit, key, now)?.into_owned();
         rule.refuse_without_lease(1)?;
         let mut refunded = Refunded { refunded: 0, capacity: rule.capacity(), remaining: rule.capacity() };
         if rule.rate().is_fixed() {
@@ -70,6 +70,9 @@ impl Node {
         }
         let stage = self.config.clustered.then(|| self.cluster.lock().reset_stage());
         let mut shard = self.shard(id).lock();
+        let last_plan = shard.last_plan(id, limit);
+        let limit = limit.or_plan(last_plan.as_deref());
+        let rule = shard.rule(id, limit, key, now)?.into_owned();
         let capacity = rule.capacity();
         // peers may have grants that they have not reported, but a flood of mistakes must not evict other keys
         if rule.rate().is_fixed() || shard.place(id).is_none() && (stage.is_none() || shard.is_full()) {

@@ -34,6 +34,20 @@ pub(super) fn fixed(rule: &Rule, cost: u64) -> Decision {
     }
 }
 
+/// The decision for a key that is banned until that millisecond since the Unix epoch.
+pub(super) fn banned(rule: &Rule, cost: u64, until: u64, now: Now) -> Decision {
+    let (left, enforced) = (Nanos::from_millis(until).since(Nanos(now.wall)), rule.spec().enforce);
+    Decision {
+        allowed: !enforced,
+        reason: Some(Reason::Banned),
+        window: if rule.is_concurrency() { Nanos::ZERO } else { rule.window_at(now.wall) },
+        remaining: 0,
+        retry_after: if enforced { left } else { Nanos::ZERO },
+        reset_after: left,
+        ..fixed(rule, cost)
+    }
+}
+
 impl Node {
     /// Makes the decision. `levels` are the tokens left after it.
     #[inline(always)]
@@ -67,7 +81,7 @@ impl Node {
             reason,
             cost,
             capacity: rule.capacity(),
-            window: rule.window(),
+            window: rule.window_at(now.wall),
             remaining,
             used: rule.capacity().saturating_sub_signed(levels.total.floor()),
             retry_after,

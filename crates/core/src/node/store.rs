@@ -26,9 +26,10 @@ impl Node {
         validate(check.key, check.cost)?;
         let id = self.key_id(check.limit, check.key);
         let mut shard = self.shard(id).lock();
-        let rule = Arc::clone(check.limit.rule(&shard.catalog, check.key)?);
+        let rule = shard.rule(id, check.limit, check.key, now)?.into_owned();
         let reserve = reserved(&rule, check.priority)?;
-        if rule.rate().is_fixed() || rule.is_concurrency() || rule.can_never_grant(check.cost, reserve) {
+        let is_decided = rule.rate().is_fixed() || rule.banned_until().is_some() || rule.is_concurrency();
+        if is_decided || rule.can_never_grant(check.cost, reserve) {
             return Ok(None);
         }
         if shard.place(id).is_none() && check.cost == 0 {
@@ -99,7 +100,7 @@ impl Node {
         }
         let enforced = query.rule.spec().enforce;
         // the limit may have been removed or blocked meanwhile
-        let rule = check.limit.rule(&shard.catalog, check.key).map(|rule| rule.rate().is_fixed());
+        let rule = shard.rule(id, check.limit, check.key, now).map(|rule| rule.rate().is_fixed());
         if let Some(entry) = shard.find_untouched(id) {
             entry.note_counted(query, granted);
         }

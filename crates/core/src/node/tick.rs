@@ -25,6 +25,7 @@ impl Node {
     /// Does the periodic work. Must be called about every [`crate::gossip::Pace::interval`], but see
     /// [`Self::may_rest`].
     pub fn tick(&self, now: Now, outbox: &mut impl Outbox) {
+        self.expire_records(now);
         let mut cluster = self.cluster.lock();
         self.rejoin_after_pause(&mut cluster, now);
         let pace = cluster.pace;

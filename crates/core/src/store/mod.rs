@@ -79,7 +79,7 @@ impl StoreUsage {
     pub fn of(rule: &Rule, level: Amount, now: Now) -> Self {
         let missing = (rule.whole() - level).max(Amount::ZERO);
         if rule.algorithm().windowed() {
-            let number = if rule.algorithm() == Algorithm::ExpiringCounter { 0 } else { now.wall / rule.part() };
+            let number = if rule.algorithm() == Algorithm::ExpiringCounter { 0 } else { rule.part_at(now.wall) };
             return Self::Window { number, current: missing.ceil() };
         }
         Self::Bucket(missing.as_f64())

@@ -10,6 +10,7 @@ mod sweep;
 mod tallies;
 mod upkeep;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 pub use self::cursor::Cursor;
@@ -158,16 +159,42 @@ impl Shard {
         entry
     }
 
-    /// Whether the entry at `place` is known to have the rule of `limit`. That rule is neither blocked nor unlimited.
+    /// Whether the entry at `place` is known to have the rule of `limit`. That rule is neither blocked nor unlimited,
+    /// and the key is not banned.
     #[inline(always)]
     pub fn has_rule(&self, place: usize, limit: LimitRef<'_>) -> bool {
         let entry = &self.entries[place];
         entry.text.is_some()
+            && entry.rule.banned_until().is_none()
             && match limit {
                 // a rule that many requests bring is recognized by its address
                 LimitRef::Inline(rule) => Arc::ptr_eq(&entry.rule, rule),
-                LimitRef::Named(_) => true,
+                LimitRef::Named(_) => entry.rule.asked_plan().is_none(),
+                LimitRef::Plan(_, plan) => entry.rule.asked_plan().is_some_and(|own| own.eq_ignore_ascii_case(plan)),
             }
+    }
+
+    /// The rule of a key now.
+    ///
+    /// # Errors
+    /// The limit or the plan is unknown.
+    pub fn rule<'a>(
+        &'a self,
+        id: KeyId,
+        limit: LimitRef<'a>,
+        key: &str,
+        now: Now,
+    ) -> Result<Cow<'a, Arc<Rule>>, CheckError> {
+        match self.place(id).filter(|place| self.has_rule(*place, limit)) {
+            Some(place) => Ok(Cow::Borrowed(&self.entries[place].rule)),
+            None => self.catalog.rule(limit, key, now),
+        }
+    }
+
+    /// The plan that the last check of a key has named, if the limit still has it.
+    pub fn last_plan(&self, id: KeyId, limit: LimitRef<'_>) -> Option<Arc<str>> {
+        let plan = self.entry(id).or_else(|| self.entry(id.of_slots()))?.rule.asked_plan()?;
+        self.catalog.limits.find(limit.name())?.find_plan(plan).map(|_| Arc::clone(plan))
     }
 
     /// Returns the index of the entry for a request at this node, and makes the entry if there is none. It gets the
@@ -192,7 +219,7 @@ impl Shard {
         if let Some(place) = known.filter(|place| self.has_rule(*place, limit)) {
             return Ok(place);
         }
-        let rule = Arc::clone(limit.rule(&self.catalog, key)?);
+        let rule = self.catalog.rule(limit, key, now)?.into_owned();
         debug_assert!(!rule.rate().is_fixed());
         let tally = self.catalog.tally(&rule);
         let place = known.unwrap_or_else(|| self.insert(id, Arc::clone(&rule), now));
@@ -209,7 +236,12 @@ impl Shard {
     pub fn entry_for(&mut self, key: KeyId, rule: &Arc<Rule>, now: Now) -> &mut Entry {
         let place = self.place(key).unwrap_or_else(|| self.insert(key, Arc::clone(rule), now));
         self.note_changed(place);
+        let Entry { rule: own, text, .. } = &self.entries[place];
+        let is_other = (own.rate(), own.capacity()) != (rule.rate(), rule.capacity());
+        let has_new_plan = is_other && text.as_ref().is_some_and(|key| self.catalog.has_choice(own, key, now));
         let entry = self.at(place, now);
+        // the peer has had a request with another plan. The next request at this node chooses again
+        entry.text.take_if(|_| has_new_plan);
         // if no request at this node has used the key, the peer's rule is the newer one
         if entry.text.is_none() && !Arc::ptr_eq(&entry.rule, rule) {
             entry.set_rule(Arc::clone(rule), now);

@@ -11,7 +11,7 @@ pub struct Tally {
     /// Tokens granted to them.
     pub granted: u64,
     /// Requests denied, by [`Reason`] in the order of `Reason::ALL`.
-    pub denied: [u64; 4],
+    pub denied: [u64; Reason::ALL.len()],
     /// Requests that a dry run would have denied.
     pub would_deny: u64,
     /// The deepest debt observed, in tokens beyond the limit.

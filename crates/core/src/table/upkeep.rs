@@ -1,6 +1,9 @@
 //! Work on all entries of a shard.
 
+use std::borrow::Cow;
 use std::sync::Arc;
+
+use arcstr::ArcStr;
 
 use super::{Entry, Shard};
 use crate::decision::LimitRef;
@@ -25,23 +28,44 @@ impl Shard {
         self.tallies.resize(catalog.tally_names().len());
         self.entries.wake_all();
         self.has_changed = true;
+        self.catalog = catalog;
         for place in 0..self.len() {
             let entry = self.at(place, now);
-            let Some(text) = entry.text.as_ref().filter(|_| entry.rule.origin() == Origin::Configured) else {
-                continue;
-            };
-            let Ok(rule) = LimitRef::Named(entry.rule.limit()).rule(&catalog, text).cloned() else {
-                // a removed limit keeps its rule until its keys are idle, but new requests for it are refused
-                entry.text = None;
-                continue;
-            };
-            entry.tally = catalog.tally(&rule);
-            // blocked and unlimited rules count nothing
-            entry.text = entry.text.take().filter(|_| entry.takes_rule(&rule));
-            entry.set_rule(rule, now);
-            visit(entry);
+            if let Some(key) = entry.text.clone().filter(|_| entry.rule.origin() == Origin::Configured) {
+                self.renew_configured(place, key, now, &mut visit);
+            }
         }
-        self.catalog = catalog;
+    }
+
+    /// Applies the settings and the ban that a key has now to its entry, if it has one. Used tokens stay used.
+    pub fn renew_rule(&mut self, id: KeyId, key: &str, now: Now, visit: impl FnMut(&mut Entry)) {
+        let Some(place) = self.place(id) else { return };
+        self.note_changed(place);
+        let entry = self.at(place, now);
+        if entry.rule.origin() == Origin::Inline {
+            // no request has a rule at this address, so the next one looks for a ban
+            entry.rule = Arc::new(entry.rule.with_ban(None));
+        } else {
+            self.renew_configured(place, key.into(), now, visit);
+        }
+    }
+
+    fn renew_configured(&mut self, place: usize, key: ArcStr, now: Now, mut visit: impl FnMut(&mut Entry)) {
+        let (id, before) = (self.entries[place].key, Arc::clone(&self.entries[place].rule));
+        let limit = LimitRef::Named(before.limit());
+        let plan = self.last_plan(id, limit);
+        let rule = self.catalog.rule(limit.or_plan(plan.as_deref()), &key, now).map(Cow::into_owned);
+        let entry = &mut self.entries[place];
+        let Ok(rule) = rule else {
+            // a removed limit keeps its rule until its keys are idle, but new requests for it are refused
+            entry.text = None;
+            return;
+        };
+        entry.tally = self.catalog.tally(&rule);
+        // blocked and unlimited rules count nothing
+        entry.text = entry.takes_rule(&rule).then_some(key);
+        entry.set_rule(rule, now);
+        visit(entry);
     }
 
     /// Adds its busiest keys to `top`.

@@ -37,7 +37,10 @@ fn a_refused_batch_takes_no_tokens() {
             assert_eq!(counts(&cluster), before, "{algorithm:?}, {accuracy:?}");
             let tallies = cluster.node(0).tallies();
             let tally = |name| tallies.iter().find(|(of, ..)| of == name).expect("configured").1;
-            assert_eq!((tally("api").allowed, tally("api").denied, tally("small").denied), (1, [0; 4], [0, 0, 0, 20]));
+            assert_eq!(
+                (tally("api").allowed, tally("api").denied, tally("small").denied),
+                (1, [0; 5], [0, 0, 0, 20, 0])
+            );
             let granted = (0..200).take_while(|_| cluster.request(0, "new", 1, 0).allowed).count();
             assert_eq!(granted, 100, "{algorithm:?}, {accuracy:?}");
         }

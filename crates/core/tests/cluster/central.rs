@@ -14,9 +14,8 @@ impl Grants {
     pub fn over(&self, rule: &Rule) -> f64 {
         let over = match rule.algorithm() {
             Algorithm::TokenBucket | Algorithm::LeakyBucket => self.over_bucket(rule),
-            Algorithm::FixedWindow => {
-                let period = rule.rate().period().0;
-                self.most(|first, at| first / period == at / period) - rule.capacity() as f64
+            Algorithm::FixedWindow | Algorithm::CalendarWindow => {
+                self.most(|first, at| rule.part_at(first) == rule.part_at(at)) - rule.capacity() as f64
             }
             Algorithm::ExpiringCounter => self.over_counter(rule),
             Algorithm::Concurrency => panic!("a check takes no token of a concurrency"),

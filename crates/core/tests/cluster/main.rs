@@ -15,6 +15,7 @@ mod mistakes;
 mod mixed;
 mod network;
 mod options;
+mod plans;
 mod quota;
 mod recount;
 mod rejoining;

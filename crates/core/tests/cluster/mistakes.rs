@@ -105,7 +105,7 @@ fn a_cost_that_can_never_be_granted_counts_as_no_demand_and_adds_no_key() {
     let explained = node.explain(LimitRef::Named("api"), "known1", now(1000)).expect("a rule").expect("known");
     assert!(explained.demand < 1.0, "{explained:?}");
     let (_, tally, _) = node.tallies().into_iter().find(|(name, ..)| name == "api").expect("configured");
-    assert_eq!((tally.allowed, tally.denied), (MAX_KEYS as u64, [0, 0, 0, 4]));
+    assert_eq!((tally.allowed, tally.denied), (MAX_KEYS as u64, [0, 0, 0, 4, 0]));
 }
 
 /// Some keys are in the batch more than once, and new keys evict others.
@@ -133,7 +133,7 @@ fn a_refused_batch_counts_only_the_check_that_was_denied() {
     let seconds: Vec<_> = decisions.iter().map(|d| d.reset_after.as_secs_ceil()).collect();
     assert_eq!(seconds, [3600, 0, 3600]);
     let (_, tally, _) = node.tallies().into_iter().find(|(name, ..)| name == "api").expect("configured");
-    assert_eq!((tally.allowed, tally.denied), (MAX_KEYS as u64, [1, 0, 0, 0]));
+    assert_eq!((tally.allowed, tally.denied), (MAX_KEYS as u64, [1, 0, 0, 0, 0]));
 }
 
 #[test]

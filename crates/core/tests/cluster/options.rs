@@ -62,7 +62,7 @@ fn a_dry_run_counts_and_reports_what_it_would_have_refused() {
     assert!(decisions.iter().all(|d| d.allowed && d.retry_after == Nanos::ZERO));
     assert_eq!(decisions.iter().position(|d| d.reason.is_some()), Some(100));
     let tally = cluster.node(0).tallies().into_iter().find(|(name, ..)| name == "api").expect("configured").1;
-    assert_eq!((tally.allowed, tally.would_deny, tally.denied), (100, 20, [0; 4]));
+    assert_eq!((tally.allowed, tally.would_deny, tally.denied), (100, 20, [0; 5]));
 }
 
 /// A cluster in which node 2 is cut off from the other two.

@@ -14,7 +14,7 @@ const NOTHING: f64 = 1e-6;
 ///
 /// - *Buckets*: each charge goes into a virtual queue, which drains at the limit's rate. The excess is what the queue
 ///   holds above the capacity.
-/// - *Fixed windows*: the excess is what a window admitted above the capacity.
+/// - *Fixed and calendar windows*: the excess is what a window admitted above the capacity.
 /// - *Expiring counters*: the same, for a window that begins with the first admission after the last window.
 /// - *Sliding windows*: the same, for any time span as long as the window.
 #[derive(Clone, Debug, PartialEq)]
@@ -87,7 +87,7 @@ impl Excess {
             self.used = if now.0 < self.since { self.used } else { 0.0 };
             return;
         }
-        let present = (WALL_AT_START + now.0) / period;
+        let present = rule.part_at(WALL_AT_START + now.0);
         if self.since != present {
             (self.used, self.since) = (0.0, present);
         }

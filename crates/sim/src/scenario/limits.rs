@@ -1,10 +1,11 @@
 //! `[[limit]]`: the limits that all strategies have to keep.
 
+use std::str::FromStr;
 use std::sync::Arc;
 
 use spillgate_core::limit::{
-    Accuracy, Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, Limit, LimitError, Limits, MAX_OVERSHOOT_DEFAULT, OnPartition,
-    OverrideSpec, Rule, RuleSpec,
+    Accuracy, Algorithm, Anchor, CAPACITY_MAX, CONCURRENCY_MAX, Limit, LimitError, Limits, MAX_OVERSHOOT_DEFAULT, OnPartition,
+    OverrideSpec, Rule, RuleSpec, TimeError,
 };
 use spillgate_core::rate::Rate;
 use spillgate_toml::Table;
@@ -96,7 +97,7 @@ fn read_limit(table: &Table<'_>) -> Option<ScenarioLimit> {
     }
     let name = table.text("name").unwrap_or("api");
     let words: Vec<&str> = Algorithm::ALL.iter().map(|a| a.as_str()).collect();
-    let algorithm = table.choice("algorithm", &words).map_or(Algorithm::TokenBucket, |i| Algorithm::ALL[i]);
+    let algorithm = table.choice("algorithm", &words).map(|i| Algorithm::ALL[i]);
     let (rate, lease_ttl) = (read_rate(table), table.duration("lease_ttl"));
     let burst = table.count("burst", 1, CAPACITY_MAX);
     let max_overshoot = table.fraction("max_overshoot").unwrap_or(MAX_OVERSHOOT_DEFAULT);
@@ -104,9 +105,16 @@ fn read_limit(table: &Table<'_>) -> Option<ScenarioLimit> {
     let max_delay = table.duration("max_delay");
     let policies = [OnPartition::Share, OnPartition::Continue, OnPartition::Deny];
     let on_partition = table.choice("on_partition", &policies.map(OnPartition::as_str));
+    let anchor = Anchor { zone: parsed(table, "timezone"), starts: parsed(table, "starts") };
     let overrides: Vec<Option<OverrideSpec>> = table.tables("override", "key").iter().map(read_override).collect();
     table.close();
-    let mut spec = RuleSpec::new(algorithm, rate?);
+    let mut spec = RuleSpec { anchor, ..RuleSpec::new(algorithm.unwrap_or(Algorithm::default_for(rate?)), rate?) };
+    if let (Some(key), false) =
+        (["timezone", "starts"].into_iter().find(|key| table.has(key)), spec.algorithm == Algorithm::CalendarWindow)
+    {
+        table
+            .report(key, &format!("{key} has no meaning for {}: only calendar-window has it", spec.algorithm.as_str()));
+    }
     spec.burst = burst;
     spec.lease_ttl = lease_ttl.unwrap_or(spec.lease_ttl);
     spec.max_delay = max_delay;
@@ -132,6 +140,12 @@ fn read_rate(table: &Table<'_>) -> Option<Rate> {
     rate.or_else(|| Rate::at_once(concurrency?).ok())
 }
 
+/// The value of `key`, or the default if it is absent or invalid.
+fn parsed<T: FromStr<Err = TimeError> + Default>(table: &Table<'_>, key: &'static str) -> T {
+    let value = table.text(key).map(str::parse).transpose();
+    value.inspect_err(|error| table.report(key, &format!("{key}: {error}"))).ok().flatten().unwrap_or_default()
+}
+
 fn read_override(table: &Table<'_>) -> Option<OverrideSpec> {
     table.require("key", "the key, or a prefix followed by *");
     let key = table.text("key");
@@ -149,6 +163,7 @@ const fn key_at_fault(error: &LimitError) -> &'static str {
         LimitError::Name(_) | LimitError::Duplicate(_) => "name",
         LimitError::Burst(_) | LimitError::BurstOfWindow(..) | LimitError::BurstOfFixed(..) => "burst",
         LimitError::DelayOfOther(_) => "max_delay",
+        LimitError::MonthsOfOther(..) | LimitError::PlanName(_) | LimitError::Ban => "rate",
         LimitError::MaxOvershoot(_) => "max_overshoot",
         LimitError::Kind(_) => "rate",
         LimitError::NotForConcurrency(setting, _) => setting,

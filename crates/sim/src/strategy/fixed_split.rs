@@ -68,7 +68,12 @@ fn part(whole: &Rule, node: u64, nodes: u64) -> Option<Rule> {
     let rate = whole.rate();
     let capacity = split(whole.capacity());
     let spec = if whole.algorithm().windowed() {
-        RuleSpec { rate: Rate::new(capacity, rate.period()).ok()?, ..whole.spec().clone() }
+        let part = if rate.months() > 0 {
+            Rate::monthly(capacity, rate.months().into())
+        } else {
+            Rate::new(capacity, rate.period())
+        };
+        RuleSpec { rate: part.ok()?, ..whole.spec().clone() }
     } else {
         let exact = Rate::new(rate.tokens(), rate.period().times(nodes));
         let rate = exact.or_else(|_| Rate::new(split(rate.tokens()), rate.period())).ok()?;

@@ -82,7 +82,7 @@ impl CommonHead {
     fn of(&mut self, answer: Answer<'_>, second: u64, windowed: impl FnOnce(LimitRef<'_>) -> bool) -> &Self {
         let (name, decision) = (answer.limit.name(), answer.decision);
         let own = match answer.limit {
-            LimitRef::Named(_) => None,
+            LimitRef::Named(_) | LimitRef::Plan(..) => None,
             LimitRef::Inline(rule) => Some(rule.algorithm().windowed()),
         };
         let known = (self.capacity, self.window, self.own, self.second);
@@ -170,7 +170,7 @@ mod tests {
         let named = ["api", "\"q\\", "api", ""].map(LimitRef::Named);
         let limits = named.into_iter().chain([&bucket, &window].map(LimitRef::Inline));
         let windowed = |limit: LimitRef<'_>| match limit {
-            LimitRef::Named(name) => name == "api",
+            LimitRef::Named(name) | LimitRef::Plan(name, _) => name == "api",
             LimitRef::Inline(rule) => rule.algorithm() == FixedWindow,
         };
         for limit in limits {

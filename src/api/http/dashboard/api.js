@@ -34,7 +34,8 @@
 /**
  * @typedef {{ limit: string, key: string, algorithm: string, accuracy: string, rate: string, capacity: number, level: number,
  *   weight: number | null, allowance: number | null, last_denied: string | null,
- *   last_denied_age_ms?: number | null, replicas: Replica[] }} Key
+ *   last_denied_age_ms?: number | null, replicas: Replica[],
+ *   plan: string | null, used: number, resets_at: string | null, banned_until: string | null }} Key
  */
 
 const TOKEN = 'spillgate-token';

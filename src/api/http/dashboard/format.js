@@ -45,6 +45,7 @@ export const REASONS = {
   unconfirmed: 'other nodes may have had tokens, but did not answer in time',
   partition: 'the nodes that answered had too few tokens, and another node is silent',
   too_large: 'its cost was above the capacity',
+  banned: 'the key is banned',
 };
 
 /**

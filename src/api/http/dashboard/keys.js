@@ -20,6 +20,12 @@ const FORGOTTEN = 0.05;
  */
 const fragment = (limit, key) => `#${encodeURIComponent(limit)}/${encodeURIComponent(key)}`;
 
+/**
+ * A time of RFC 3339 in the reader's time zone.
+ * @param {string} time
+ */
+const moment = (time) => new Date(time).toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'long' });
+
 /** The section of the page. */
 export class Keys {
   /** Tokens asked for in each second, on average. @type {Map<string, TopKey & { demand: number }>} */
@@ -169,14 +175,16 @@ export class KeyWindow {
   /** @param {Key} key */
   show(key) {
     const { capacity, level, weight, allowance, last_denied: reason, last_denied_age_ms: since } = key;
-    say(find('key-limit', HTMLElement), `limit ${key.limit}: ${key.rate}, ${key.algorithm}, ${key.accuracy}`);
+    say(find('key-limit', HTMLElement), `limit ${key.limit}${key.plan ? `, plan ${key.plan}` : ''}: ${key.rate}, ${key.algorithm}, ${key.accuracy}`);
     const last = reason && `This node last denied a request ${since ? `${age(since)} ago ` : ''}because ${REASONS[reason] ?? reason} (${reason}).`;
-    say(find('key-denial', HTMLElement), last ?? 'This node has denied no request lately.');
+    const ban = key.banned_until && `This key is banned until ${moment(key.banned_until)}.`;
+    say(find('key-denial', HTMLElement), ban ?? last ?? 'This node has denied no request lately.');
     // several nodes can grant the last token at the same moment, and costs can be charged afterwards
     const left = level > -1
       ? `${number(Math.floor(Math.max(level, 0)))} of ${number(capacity)} tokens left`
       : `Overdrawn by ${number(Math.floor(-level))} tokens`;
     say(find('key-level', HTMLElement), `${left}, on all nodes together`);
+    say(find('key-usage', HTMLElement), `${number(key.used)} used.${key.resets_at ? ` Next reset: ${moment(key.resets_at)}.` : ''}`);
     const meter = find('key-meter', HTMLMeterElement);
     [meter.max, meter.value] = [capacity, Math.max(level, 0)];
     const share = `This node holds ${number((weight ?? 0) * 100)} % of the limit, room for ${number(allowance ?? 0)} tokens.`;

@@ -1,5 +1,6 @@
 //! `GET /openapi.json`: the description of the API, built from the constants that the code itself uses.
 
+mod keys;
 mod leases;
 mod schemas;
 
@@ -13,7 +14,7 @@ use self::schemas::schemas;
 pub fn document() -> &'static Value {
     static DOCUMENT: OnceLock<Value> = OnceLock::new();
     DOCUMENT.get_or_init(|| {
-        let mut schemas = schemas();
+        let mut schemas = schemas(keys::schemas());
         if let (Value::Object(more), Value::Object(all)) = (leases::schemas(&schemas["Check"]), &mut schemas) {
             all.extend(more);
         }
@@ -39,7 +40,7 @@ const OF_BODIES: [u16; 6] = [400, 401, 408, 413, 415, 422];
 
 fn paths() -> Value {
     let mut all = Map::new();
-    for group in [of_the_api(), leases::paths(), of_files(), of_ratelimit()] {
+    for group in [of_the_api(), keys::paths(), leases::paths(), of_files(), of_ratelimit()] {
         all.extend(if let Value::Object(paths) = group { paths } else { Map::new() });
     }
     Value::Object(all)
@@ -60,9 +61,9 @@ fn of_the_api() -> Value {
         "/v1/check": with_body("Decides one check.", "Check", "Decision", &checked),
         "/v1/checks": with_body("Decides several checks.", "Batch", "Decisions", &checked),
         "/v1/charge": with_body("Charges a cost that is known only now, in full.", "Refund", "Decision", &changed),
-        "/v1/count": with_body("Decides a check, and counts its cost even if it is denied.", "Refund", "DecisionAndCount", &[&changed[..], &[503]].concat()),
+        "/v1/count": with_body("Decides a check, and counts its cost even if it is denied, unless the key is banned.", "Refund", "DecisionAndCount", &[&changed[..], &[503]].concat()),
         "/v1/refund": with_body("Gives tokens back to a key.", "Refund", "Refunded", &changed),
-        "/v1/reset": with_body("Gives a key its whole capacity back.", "Reset", "Refunded", &changed),
+        "/v1/reset": with_body("Gives a key its whole capacity back, and lifts its ban.", "Reset", "Refunded", &changed),
         "/v1/reload": { "post": without("Reads the configuration again.", "Reloaded", &[401, 403, 422, 503]) },
         "/v1/drain": {
             "post": without("Makes the node refuse all checks.", "Status", &[401]),

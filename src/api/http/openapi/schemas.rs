@@ -9,23 +9,23 @@ use crate::config::json_schema;
 
 const ACCURACIES: [&str; 3] = ["strict", "bounded", "gossip"];
 
-/// All schemas, by name.
-pub(super) fn schemas() -> Value {
+/// All schemas, by name: those of this file, and `others`.
+pub(super) fn schemas(others: Value) -> Value {
     let mut all = Map::new();
-    for group in [of_requests(), of_answers(), of_the_node(), of_its_health(), of_figures()] {
+    for group in [of_requests(), of_answers(), of_the_node(), of_its_health(), of_figures(), others] {
         all.extend(if let Value::Object(schemas) = group { schemas } else { Map::new() });
     }
     Value::Object(all)
 }
 
 /// An object that always has all its members.
-fn whole(properties: &Value) -> Value {
+pub(super) fn whole(properties: &Value) -> Value {
     let names: Vec<&String> = properties.as_object().map(|all| all.keys().collect()).unwrap_or_default();
     json!({ "type": "object", "required": names, "properties": properties })
 }
 
 /// An object in a request. Other members are refused, and `null` means the same as an absent member.
-fn sent(required: &[&str], properties: &Value) -> Value {
+pub(super) fn sent(required: &[&str], properties: &Value) -> Value {
     json!({ "type": "object", "required": required, "properties": properties, "additionalProperties": false })
 }
 
@@ -38,14 +38,14 @@ fn or_null(words: &[&str]) -> Value {
     json!({ "enum": words.iter().copied().map(Value::from).chain([Value::Null]).collect::<Vec<_>>() })
 }
 
-fn to(name: &str) -> Value {
+pub(super) fn to(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
 fn of_requests() -> Value {
     let key = json!({ "type": "string", "minLength": 1, "maxLength": KEY_BYTES_MAX, "description": "maxLength counts bytes." });
     let limit = json!({ "anyOf": [{ "type": "string", "description": "The name of a limit." }, to("Rule")] });
-    let cost = number(COST_MAX);
+    let (cost, name) = (number(COST_MAX), json!({ "type": ["string", "null"] }));
     json!({
         "Rule": sent(&["name", "rate"], &json!({
             "name": { "type": "string", "pattern": format!("^[A-Za-z0-9_.:-]{{1,{NAME_BYTES_MAX}}}$") },
@@ -54,15 +54,20 @@ fn of_requests() -> Value {
             "algorithm": or_null(&Algorithm::ALL.map(Algorithm::as_str)),
             "accuracy": or_null(&ACCURACIES),
             "max_overshoot": { "type": ["string", "number", "null"], "examples": ["5%", 0.05] },
+            "timezone": { "type": ["string", "null"], "examples": ["Europe/Berlin"] },
+            "starts": { "type": ["string", "null"], "examples": ["2026-01-31T00:00"] },
+            "ban": { "anyOf": [{ "type": "null" }, sent(&["after", "for"], &json!({
+                "after": { "type": "integer", "minimum": 1, "maximum": COST_MAX }, "for": { "type": "string", "examples": ["15m"] },
+            }))] },
         })),
         "Check": sent(&["limit", "key"], &json!({
-            "limit": limit, "key": key, "cost": cost, "wait_ms": number(WAIT_MS_MAX), "priority": { "type": ["string", "null"] },
+            "limit": limit, "key": key, "cost": cost, "wait_ms": number(WAIT_MS_MAX), "priority": name, "plan": name,
         })),
         "Batch": sent(&["checks"], &json!({
             "checks": { "type": "array", "minItems": 1, "maxItems": CHECKS_MAX, "items": to("Check") },
             "mode": { "enum": ["each", "all", null] },
         })),
-        "Refund": sent(&["limit", "key"], &json!({ "limit": limit, "key": key, "cost": cost })),
+        "Refund": sent(&["limit", "key"], &json!({ "limit": limit, "key": key, "cost": cost, "plan": name })),
         "Reset": sent(&["limit", "key"], &json!({ "limit": limit, "key": key })),
         "ConfiguredLimit": configured_limit(),
     })
@@ -143,7 +148,8 @@ fn of_the_node() -> Value {
             "enforce": { "type": "boolean" },
             "max_delay_ms": maybe("integer"),
             "reserve": { "type": "object", "additionalProperties": number },
-            "overrides": list(with_rate(json!({ "key": text }))),
+            "timezone": maybe("string"), "starts": maybe("string"), "ban": maybe("object"),
+            "overrides": list(with_rate(json!({ "key": text }))), "plans": list(with_rate(json!({ "name": text }))),
             "source": { "enum": ["file", "api"] },
             "changed_at": { "type": ["string", "null"], "format": "date-time" },
             "changed_by": maybe("string"),
@@ -164,6 +170,7 @@ fn of_the_node() -> Value {
             "window": maybe("integer"),
             "last_denied": or_null(&Reason::ALL.map(Reason::as_str)),
             "last_denied_age_ms": maybe("integer"),
+            "plan": maybe("string"), "used": { "type": "integer" }, "resets_at": maybe("string"), "banned_until": maybe("string"),
             "replicas": list(json!({ "type": "object" })),
         })),
         "Cluster": whole(&json!({

@@ -25,6 +25,8 @@ const AT_ONCE: Nanos = PERIOD_MAX.times(5);
 pub struct Rate {
     tokens: u64,
     period: Nanos,
+    /// The length of the period in calendar months, or 0 if its length is fixed.
+    months: u16,
 }
 
 /// Why a rate or a duration could not be read.
@@ -63,7 +65,7 @@ pub enum RateError {
 
 impl Rate {
     /// Grants everything.
-    pub const UNLIMITED: Self = Self { tokens: u64::MAX, period: Nanos::SECOND };
+    pub const UNLIMITED: Self = Self { tokens: u64::MAX, period: Nanos::SECOND, months: 0 };
 
     /// Whether it grants nothing at all.
     #[must_use]
@@ -96,7 +98,22 @@ impl Rate {
         if period < PERIOD_MIN || period > PERIOD_MAX {
             return Err(RateError::Period(text()));
         }
-        Ok(Self { tokens, period })
+        Ok(Self { tokens, period, months: 0 })
+    }
+
+    /// `tokens` every `months` calendar months.
+    ///
+    /// # Errors
+    /// [`RateError`] when one is out of range.
+    pub fn monthly(tokens: u64, months: u64) -> Result<Self, RateError> {
+        let days = (months / 12).saturating_mul(365).saturating_add(months % 12 * 30);
+        Ok(Self { months: months as u16, ..Self::new(tokens, Nanos::from_secs(86_400).times(days))? })
+    }
+
+    /// The length of the period in calendar months, or 0 if its length is fixed.
+    #[must_use]
+    pub const fn months(self) -> u16 {
+        self.months
     }
 
     /// A concurrency: leases may hold that many tokens at once, and time brings none back.
@@ -107,7 +124,7 @@ impl Rate {
         if tokens > CONCURRENCY_MAX {
             Err(RateError::Concurrency(tokens))
         } else {
-            Ok(Self { tokens, period: AT_ONCE })
+            Ok(Self { tokens, period: AT_ONCE, months: 0 })
         }
     }
 
@@ -123,7 +140,7 @@ impl Rate {
         self.tokens
     }
 
-    /// The period.
+    /// The period. A month counts as 30 days, and a year as 365.
     #[must_use]
     pub const fn period(self) -> Nanos {
         self.period
@@ -151,7 +168,13 @@ impl fmt::Display for Rate {
         if let Some(tokens) = self.concurrency() {
             return write!(f, "{tokens} at once");
         }
-        let period = self.period.to_string();
+        let period = match self.months {
+            0 => self.period.to_string(),
+            1 => "month".to_owned(),
+            3 => "quarter".to_owned(),
+            12 => "year".to_owned(),
+            months => format!("{months}months"),
+        };
         write!(
             f,
             "{}/{}",
@@ -164,8 +187,8 @@ impl fmt::Display for Rate {
 impl FromStr for Rate {
     type Err = RateError;
 
-    /// Reads `"100/s"`, `"5 per 15 minutes"`, `"10,000/day"`, `"1.5k/s"` and `"100 rps"`. `"0/s"` grants nothing, and
-    /// `"unlimited"` grants everything. `"4 at once"` is a concurrency.
+    /// Reads `"100/s"`, `"5 per 15 minutes"`, `"10,000/day"`, `"100k/month"` and `"100 rps"`. `"0/s"` grants nothing,
+    /// and `"unlimited"` grants everything. `"4 at once"` is a concurrency.
     fn from_str(text: &str) -> Result<Self, RateError> {
         let at_once = text.trim().strip_suffix("at once").and_then(parse_tokens);
         at_once.map_or_else(|| text::read_rate(text), Self::at_once)

@@ -91,8 +91,18 @@ fn fractions_of_a_token_are_refused_with_valid_alternatives() {
 
 #[test]
 fn months_and_years_are_refused_with_their_length_in_days() {
-    for text in ["1000/month", "1000 per year", "5/2 Months", "1/y"] {
-        assert_eq!(text.parse::<Rate>(), Err(RateError::Calendar(text.to_owned())), "{text:?}");
+    for (text, months, shown) in [
+        ("100k/month", 1, "100000/month"),
+        ("1000 per Year", 12, "1000/year"),
+        ("5/2 Months", 2, "5/2months"),
+        ("0/3mo", 3, "0/quarter"),
+        ("1/100y", 1200, "1/1200months"),
+    ] {
+        let rate: Rate = text.parse().unwrap();
+        assert_eq!((rate.months(), rate.to_string().as_str(), shown.parse()), (months, shown, Ok(rate)));
+    }
+    for text in ["1/0 months", "1/101y", "1/1.5 months", "1/1 month 2d", "1/18446744073709551615y"] {
+        assert!(text.parse::<Rate>().is_err(), "{text:?}");
     }
     let error = parse_duration("1 month").unwrap_err().to_string();
     assert_eq!(error, r#""1 month" has no fixed length: write 30d for a month, 365d for a year"#);

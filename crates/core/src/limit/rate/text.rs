@@ -17,8 +17,9 @@ const UNITS: [(u64, &[&str]); 8] = [
     (86_400_000_000_000, &["d", "day", "days"]),
     (604_800_000_000_000, &["w", "week", "weeks"]),
 ];
-/// Units of no fixed length.
-const CALENDAR_UNITS: [&str; 6] = ["mo", "month", "months", "y", "year", "years"];
+/// Units of no fixed length, in months.
+const CALENDAR_UNITS: [(u64, &[&str]); 3] =
+    [(1, &["mo", "month", "months"]), (3, &["quarter", "quarters"]), (12, &["y", "yr", "year", "years"])];
 /// Words for what a rate counts.
 const COUNTED: [&str; 7] = ["r", "req", "reqs", "request", "requests", "token", "tokens"];
 /// Abbreviations that name both what is counted and the period.
@@ -37,8 +38,7 @@ pub(super) fn read_rate(text: &str) -> Result<Rate, RateError> {
     }
     let (amount, period) = split(text).ok_or_else(malformed)?;
     let period = if period.starts_with(char::is_alphabetic) { &format!("1{period}") } else { period };
-    let period = read_duration(period).map_err(|error| match error {
-        RateError::Calendar(_) => RateError::Calendar(shown(text)),
+    let period = read_period(period).map_err(|error| match error {
         RateError::TooLong(_) => RateError::Period(shown(text)),
         _ => malformed(),
     })?;
@@ -46,27 +46,57 @@ pub(super) fn read_rate(text: &str) -> Result<Rate, RateError> {
     let tokens = amount.digits.parse::<u64>().ok().and_then(|n| n.checked_mul(amount.factor));
     let tokens = tokens.ok_or_else(|| RateError::Tokens(shown(text)))?;
     if tokens == 0 {
-        let any = Rate::new(1, period).map_err(|_| RateError::Period(shown(text)))?;
+        let any = period.rate(1, 1).map_err(|_| RateError::Period(shown(text)))?;
         return Ok(Rate { tokens, ..any });
     }
     let scale = 10u64.checked_pow(amount.decimals).ok_or_else(malformed)?;
     if amount.is_ambiguous || !tokens.is_multiple_of(scale) {
         let mut fix = format!("{:?}", part(tokens, scale, period).ok_or_else(malformed)?.to_string());
-        if let (true, Ok(whole)) = (amount.is_ambiguous, Rate::new(tokens, period)) {
+        if let (true, Ok(whole)) = (amount.is_ambiguous, period.rate(tokens, 1)) {
             fix = format!("\"{whole}\" or {fix}");
         }
         return Err(RateError::Fraction { text: shown(text), fix });
     }
-    Rate::new(tokens / scale, period).map_err(|error| match error {
+    period.rate(tokens / scale, 1).map_err(|error| match error {
         RateError::Period(_) => RateError::Period(shown(text)),
         _ => RateError::Tokens(shown(text)),
     })
 }
 
 /// `tokens / scale` in each period, as a rate with a whole number of tokens.
-fn part(tokens: u64, scale: u64, period: Nanos) -> Option<Rate> {
+fn part(tokens: u64, scale: u64, period: Period) -> Option<Rate> {
     let divisor = greatest_common_divisor(tokens, scale);
-    Rate::new(tokens / divisor, period.times(scale / divisor)).ok()
+    period.rate(tokens / divisor, scale / divisor).ok()
+}
+
+/// The period of a rate.
+#[derive(Clone, Copy)]
+enum Period {
+    Fixed(Nanos),
+    Months(u64),
+}
+
+impl Period {
+    /// The rate of `tokens` in that many periods.
+    fn rate(self, tokens: u64, periods: u64) -> Result<Rate, RateError> {
+        match self {
+            Self::Fixed(time) => Rate::new(tokens, time.times(periods)),
+            Self::Months(months) => Rate::monthly(tokens, months.saturating_mul(periods)),
+        }
+    }
+}
+
+/// Reads a duration, or a whole number of months, quarters or years.
+fn read_period(text: &str) -> Result<Period, RateError> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(0));
+    match months_of(&unit.to_lowercase()).zip(number.trim().parse::<u64>().ok()) {
+        Some((months, number)) => Ok(Period::Months(months.saturating_mul(number))),
+        None => read_duration(text).map(Period::Fixed),
+    }
+}
+
+fn months_of(unit: &str) -> Option<u64> {
+    CALENDAR_UNITS.iter().find(|(_, names)| names.contains(&unit)).map(|(months, _)| *months)
 }
 
 /// Splits a rate into the part that names the tokens and the part that names the period.
@@ -146,7 +176,7 @@ pub(super) fn read_duration(text: &str) -> Result<Nanos, RateError> {
         let (number, after) = rest.split_at(rest.find(char::is_alphabetic).ok_or_else(malformed)?);
         let (unit, after) = after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));
         let unit = unit.to_lowercase();
-        if CALENDAR_UNITS.contains(&unit.as_str()) {
+        if months_of(&unit).is_some() {
             return Err(RateError::Calendar(shown(text)));
         }
         let size = UNITS.iter().find(|(_, names)| names.contains(&unit.as_str())).map(|(size, _)| *size);

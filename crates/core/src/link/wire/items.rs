@@ -10,9 +10,9 @@ use crate::membership::{Listing, Status};
 use crate::slice::share::Share;
 use crate::table::Copied;
 
-/// How many kinds of [`Item`] and [`KeyItem`] this version understands together. A new kind is added at the end of its
-/// enum, and a new field at the end of its item.
-pub const ITEM_KINDS: u32 = 17;
+/// How many kinds of [`Item`], [`KeyItem`] and [`crate::records::Kind`] this version understands together. A new kind is
+/// added at the end of its enum, and a new field at the end of its item.
+pub const ITEM_KINDS: u32 = 20;
 
 /// An item of a message.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]

@@ -26,8 +26,9 @@ impl Node {
         cluster.leasing.booked.push((before.key, Arc::clone(&before.rule), Arc::clone(&before.record.key)));
         let mut shard = self.shard(before.key).lock();
         let record = &before.record;
-        let is_in_window =
-            shard.entry_for(before.key, &before.rule, now).counts_in(record.part, record.window_end, now);
+        // the key may have got another plan since the lease was granted
+        let rule = Arc::clone(shard.entry(before.key).map_or(&before.rule, |entry| &entry.rule));
+        let is_in_window = shard.entry_for(before.key, &rule, now).counts_in(record.part, record.window_end, now);
         let Some(place) = shard.place(before.key) else { return };
         if unbooked.granted > 0 {
             // a later window has not got what was refunded, so it only pays what exceeds the estimate

@@ -194,8 +194,8 @@ impl Node {
         Refunded { refunded, capacity: rule.capacity(), remaining: rule.capacity() }
     }
 
-    pub(super) fn rule_of(&self, limit: LimitRef<'_>, key: &str, _now: Now) -> Result<Arc<Rule>, CheckError> {
-        limit.rule(&self.catalog.read(), key).cloned()
+    pub(super) fn rule_of(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Result<Arc<Rule>, CheckError> {
+        Ok(self.catalog.read().rule(limit, key, now)?.into_owned())
     }
 
     fn add_own(&self, cluster: &mut Cluster, lease: Lease, now: Now) {

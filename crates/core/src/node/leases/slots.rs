@@ -11,6 +11,7 @@ use crate::limit::{CONFIRM_WAIT_DEFAULT, OnPartition, Rule};
 use crate::link::wire::KeyItem;
 use crate::node::check::{count, note_denial};
 use crate::node::cluster::Cluster;
+use crate::node::response::banned;
 use crate::node::search::cut;
 use crate::node::{Attempt, Node, Standing};
 use crate::slice::policy::overdraft;
@@ -129,6 +130,9 @@ impl Node {
         turn: Turn,
         now: Now,
     ) -> Decision {
+        if let Some(until) = rule.banned_until() {
+            return banned(rule, check.cost, until, now);
+        }
         let (cost, rate, held) = (check.cost, rule.rate(), cluster.leasing.leases.held(key));
         let reason = if rate.is_fixed() {
             rate.is_blocked().then_some(Reason::OverLimit)
@@ -159,7 +163,7 @@ impl Node {
         let mut shard = self.shard(key).lock();
         let tally = shard.catalog.tally(rule);
         count(&mut shard, tally, &decision, Attempt::First, rule.spec().enforce);
-        if let Some(entry) = shard.find(key, now).filter(|_| !rule.rate().is_fixed()) {
+        if let Some(entry) = shard.find(key, now).filter(|_| !rule.rate().is_fixed() && rule.banned_until().is_none()) {
             entry.text.get_or_insert_with(|| check.key.into());
             entry.slice.demand.add(now.at, check.cost);
             note_denial(entry, &decision, Attempt::First, now);

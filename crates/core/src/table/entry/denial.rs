@@ -11,7 +11,8 @@ use crate::time::{Instant, Nanos};
 #[derive(Clone, Copy, Debug)]
 pub struct Denial(NonZeroU32);
 
-const _: () = assert!(Reason::ALL.len() == 4);
+// requests for a banned key never reach its entry
+const _: () = assert!(Reason::Banned as usize == 4 && Reason::ALL.len() == 5);
 
 impl Denial {
     pub const fn reason(self) -> Reason {

@@ -104,7 +104,7 @@ impl Trial {
 
     /// Node `i` borrows tokens of more keys than the tables hold. A few windows later, each key has its whole limit.
     fn flood(&mut self, i: usize, j: usize) {
-        let (keys, plan): (Vec<String>, _) = ((0..120).map(|key| key.to_string()).collect(), Arc::clone(&self.plan));
+        let (keys, plan): (Vec<String>, _) = ((0..140).map(|key| key.to_string()).collect(), Arc::clone(&self.plan));
         for key in &keys {
             self.cluster.ask(i, &check(("flood", key), 8, &plan));
             self.cluster.run(2 * MS);

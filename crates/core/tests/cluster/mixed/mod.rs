@@ -3,6 +3,7 @@
 //! Each round has a fault or none, and requests while it lasts. Every grant must be within the central limit. Once the
 //! cluster has come to rest, every node must have the central limiter's tokens, and must be able to grant them.
 
+mod bans;
 mod faults;
 mod leases;
 mod reference;
@@ -10,19 +11,27 @@ mod reference;
 use std::sync::Arc;
 
 use spillgate_core::decision::{Check, Decision, LimitRef};
-use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, Origin, Rule, RuleSpec};
+use spillgate_core::limit::{
+    Accuracy, Algorithm, Anchor, KeySettings, Limit, Limits, Origin, PlanSpec, Rule, RuleSpec,
+};
+use spillgate_core::node::KeyChange;
 use spillgate_core::time::Nanos;
 
 use self::leases::Holders;
 use self::reference::{Account, Reference};
 use crate::network::{Cluster, EPOCH, MS, SECOND, limit};
 
-/// One quota for each algorithm, and `plan`, which comes with the request.
-const QUOTAS: [&str; 6] = ["token", "leaky", "fixed", "sliding", "counter", "plan"];
+/// One quota for each algorithm, and three whose capacity is not the limit's: the rule of `plan` comes with the request,
+/// requests for `tiers` name one of its plans, and the keys of `own` have settings.
+const QUOTAS: [&str; 9] = ["token", "leaky", "fixed", "sliding", "counter", "calendar", "plan", "tiers", "own"];
+/// The capacities of the quotas, and the plans that have them.
+const CAPACITIES: [(u64, &str); 3] = [(120, "small"), (300, "medium"), (900, "large")];
 const KEYS: [&str; 2] = ["a", "b"];
 /// Limits whose windows end during a test.
-const WINDOWS: [&str; 2] = ["window", "expiring"];
-/// The length of their windows, and of those of the limit `flood`.
+const WINDOWS: [&str; 3] = ["window", "expiring", "month"];
+/// When the month of the limit `month` ends: after 39.5 s, at 07:14 in Tokyo.
+const MONTH_ENDS: u64 = 1_700_000_040 * SECOND;
+/// The length of the other windows, and of those of the limit `flood`.
 const WINDOW: u64 = 2 * SECOND;
 /// Further seeds that have found a fault: a debt that a lowered `plan` left beside the tokens of other nodes.
 const FOUND: [u64; 1] = [163];
@@ -41,14 +50,23 @@ fn plan(capacity: u64) -> Arc<Rule> {
 
 fn limits(capacity: u64) -> Limits {
     let quotas = QUOTAS.into_iter().zip(Algorithm::ALL).map(|(name, algorithm)| (name, quota(algorithm, capacity)));
+    let anchor = Anchor { zone: "Asia/Tokyo".parse().unwrap(), starts: "2021-03-15T07:14".parse().unwrap() };
     let others = [
         ("window", spec(Algorithm::FixedWindow, "200/2s")),
         ("expiring", spec(Algorithm::ExpiringCounter, "200/2s")),
+        ("month", RuleSpec { anchor, ..spec(Algorithm::CalendarWindow, "200/month") }),
         ("flood", spec(Algorithm::FixedWindow, "10/2s")),
         ("trial", RuleSpec { enforce: false, ..quota(Algorithm::FixedWindow, 60) }),
+        ("own", quota(Algorithm::CalendarWindow, 300)),
+        ("guarded", bans::guarded()),
     ];
-    Limits::new(quotas.chain(others).chain(leases::limits()).map(|(name, spec)| Limit::new(name, spec, &[]).unwrap()))
-        .unwrap()
+    let mut tiers = Limit::new("tiers", quota(Algorithm::CalendarWindow, 10), &[]).unwrap();
+    for (capacity, name) in CAPACITIES {
+        let rate = Some(quota(Algorithm::CalendarWindow, capacity).rate);
+        tiers.add_plan(&PlanSpec { name: name.to_owned(), rate, burst: None }).unwrap();
+    }
+    let specs = quotas.chain(others).chain(leases::limits());
+    Limits::new(specs.map(|(name, spec)| Limit::new(name, spec, &[]).unwrap()).chain([tiers])).unwrap()
 }
 
 fn accounts() -> impl Iterator<Item = Account> {
@@ -56,7 +74,13 @@ fn accounts() -> impl Iterator<Item = Account> {
 }
 
 fn check<'a>((name, key): (&'a str, &'a str), cost: u64, plan: &'a Arc<Rule>) -> Check<'a> {
-    let limit = if name == "plan" { LimitRef::Inline(plan) } else { LimitRef::Named(name) };
+    let limit = match name {
+        "plan" => LimitRef::Inline(plan),
+        "tiers" => {
+            LimitRef::Plan(name, CAPACITIES.iter().find(|(capacity, _)| *capacity == plan.capacity()).unwrap().1)
+        }
+        _ => LimitRef::Named(name),
+    };
     Check { limit, key, cost, priority: "normal" }
 }
 
@@ -64,6 +88,7 @@ struct Trial {
     cluster: Cluster,
     reference: Reference,
     plan: Arc<Rule>,
+    abuser: bans::Abuser,
     /// The grants and charges of this round: time, node, account and tokens.
     taken: Vec<(u64, usize, Account, u64)>,
     /// The grants that a crash in this round may have taken along.
@@ -76,13 +101,22 @@ impl Trial {
     /// Three nodes on five machines. Their tables have room for all keys except those of a flood.
     fn new(seed: u64) -> Self {
         let mut cluster = Cluster::new(5, limits(300));
-        (cluster.random.0, cluster.max_keys) = (seed, 60);
+        (cluster.random.0, cluster.max_keys) = (seed, 80);
         cluster.delay = [(MS / 10, 0), (MS, 2 * MS), (4 * MS, 8 * MS)][seed as usize % 3];
         cluster.start_all(&vec![Default::default(); 3]);
         let mut reference = Reference::default();
         QUOTAS.into_iter().for_each(|name| reference.set_limit(name, 300, u64::MAX));
         WINDOWS.into_iter().for_each(|name| reference.set_limit(name, 200, WINDOW));
-        Self { cluster, reference, plan: plan(300), taken: Vec::new(), forgettable: Vec::new(), holders: None }
+        reference.set_limit("month", 200, MONTH_ENDS);
+        Self {
+            cluster,
+            reference,
+            plan: plan(300),
+            abuser: bans::Abuser::default(),
+            taken: Vec::new(),
+            forgettable: Vec::new(),
+holders: None,
+        }
     }
 
     fn below(&mut self, n: u64) -> u64 {
@@ -131,10 +165,11 @@ impl Trial {
         for _ in 0..1 + self.below(12) {
             let (i, account, wait) = (self.pick(nodes), self.any_quota(), self.pick(&[0, 100 * MS]));
             let (cost, other) = (1 + self.pick(&[0, 4, 30, 120]), (self.any_quota(), 1 + self.below(20)));
-            match self.below(11) {
+            match self.below(12) {
                 0..=2 => _ = self.request(i, &[(account, cost)], wait),
                 3 | 4 => _ = self.request(i, &[(("window", account.1), cost)], wait),
                 5 | 10 => _ = self.request(i, &[(("expiring", account.1), cost)], wait),
+                11 => _ = self.request(i, &[(("month", account.1), 1 + cost / 4)], wait),
                 6 => _ = self.request(i, &[(account, cost), other], wait),
                 7 | 8 => _ = self.request(i, &[(("trial", account.1), 1 + cost / 4), other], wait),
                 _ => self.charge(i, account, cost),
@@ -168,9 +203,13 @@ impl Trial {
 
     /// Changes the capacity of all quotas. A refused batch brings the new plan first.
     fn change_limits(&mut self) {
-        let (capacity, up) = (self.pick(&[120, 300, 900]), self.cluster.up());
+        let (capacity, up) = (self.pick(&CAPACITIES).0, self.cluster.up());
         (self.plan, self.cluster.limits) = (plan(capacity), limits(capacity));
         QUOTAS.into_iter().for_each(|name| self.reference.set_limit(name, capacity, u64::MAX));
+        let settings = KeySettings { rate: Some(format!("{capacity}/365d")), ..KeySettings::default() };
+        let changes = KEYS.map(|key| KeyChange { key: key.to_owned(), settings: settings.clone(), expires_at: None });
+        let prepared = self.cluster.call(up[0], |node, now, _| node.prepare_settings("own", &changes, now));
+        self.cluster.publish(prepared.unwrap().records);
         for i in up {
             self.cluster.call(i, |node, now, _| node.set_limits(limits(capacity), now));
             KEYS.into_iter().for_each(|key| assert!(!self.request(i, &[(("plan", key), 1), (("fixed", key), 901)], 0)));
@@ -221,6 +260,7 @@ impl Trial {
         self.fault();
         self.compare();
         self.compare_leases();
+        self.abuse();
         match self.below(6) {
             0 => self.change_limits(),
             1..=3 => self.drain(),

@@ -1,0 +1,120 @@
+//! The description of a rule for peers and snapshots.
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
+
+use super::anchor::Anchor;
+use super::rate::Rate;
+use super::rule::{Accuracy, Algorithm, Origin, Rule, RuleSpec};
+use crate::time::Nanos;
+
+/// The algorithms by their numbers.
+const ALGORITHMS: [Algorithm; 7] = [
+    Algorithm::TokenBucket,
+    Algorithm::LeakyBucket,
+    Algorithm::FixedWindow,
+    Algorithm::SlidingWindow,
+    Algorithm::ExpiringCounter,
+    Algorithm::CalendarWindow,
+    Algorithm::Concurrency,
+];
+/// The number of the calendar window.
+const CALENDAR: u8 = 5;
+
+/// A rule, as described to nodes that may not have configured it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Describe {
+    /// The limit's name.
+    pub limit: String,
+    /// Whether the rule came with a request.
+    pub inline: bool,
+    /// 0 token bucket, 1 leaky bucket, 2 fixed window, 3 sliding window, 4 expiring counter, 5 calendar window,
+    /// 6 concurrency.
+    pub algorithm: u8,
+    /// Tokens a period.
+    pub tokens: u64,
+    /// Nanoseconds a period.
+    pub period: u64,
+    /// Capacity in tokens.
+    pub capacity: u64,
+    /// 0 strict, 1 bounded, 2 gossip.
+    pub accuracy: u8,
+    /// The `max_overshoot` of `bounded`, in millionths.
+    pub overshoot_ppm: u32,
+    /// The months of a period, the time zone, and the start of a period. Only encoded for a calendar window, because
+    /// snapshots of format 1 have no room for further members.
+    pub calendar: Option<(u16, String, String)>,
+}
+
+impl Encode for Describe {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let Self { limit, inline, algorithm, tokens, period, capacity, accuracy, overshoot_ppm, calendar } = self;
+        (limit, inline, algorithm, tokens, period, capacity, accuracy, overshoot_ppm).encode(encoder)?;
+        if *algorithm == CALENDAR { calendar.encode(encoder) } else { Ok(()) }
+    }
+}
+
+impl<Context> Decode<Context> for Describe {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (limit, inline, algorithm, tokens, period, capacity, accuracy, overshoot_ppm) = Decode::decode(decoder)?;
+        let calendar = if algorithm == CALENDAR { Decode::decode(decoder)? } else { None };
+        Ok(Self { limit, inline, algorithm, tokens, period, capacity, accuracy, overshoot_ppm, calendar })
+    }
+}
+
+bincode::impl_borrow_decode!(Describe);
+
+impl Describe {
+    pub(super) fn is_concurrency(&self) -> bool {
+        ALGORITHMS.get(usize::from(self.algorithm)) == Some(&Algorithm::Concurrency)
+    }
+
+    /// The settings that are described, with the others from `own` or the defaults. `None` if they are invalid.
+    pub(super) fn spec(&self, own: Option<&RuleSpec>) -> Option<RuleSpec> {
+        let algorithm = *ALGORITHMS.get(usize::from(self.algorithm))?;
+        let rate = match self.calendar {
+            Some((months @ 1.., ..)) => Rate::monthly(self.tokens, months.into()),
+            _ if self.is_concurrency() && self.tokens > 0 => Rate::at_once(self.tokens),
+            _ => Rate::new(self.tokens, Nanos(self.period)),
+        };
+        let rate = rate.ok()?;
+        let mut spec = own.cloned().unwrap_or_else(|| RuleSpec::new(algorithm, rate));
+        (spec.algorithm, spec.rate) = (algorithm, rate);
+        spec.burst = (!algorithm.windowed()).then_some(self.capacity);
+        spec.max_delay = spec.max_delay.filter(|_| algorithm == Algorithm::LeakyBucket);
+        spec.accuracy = match self.accuracy {
+            0 => Accuracy::Strict,
+            1 => Accuracy::Bounded { max_overshoot: f64::from(self.overshoot_ppm) / 1e6 },
+            2 => Accuracy::Gossip,
+            _ => return None,
+        };
+        if let Some((_, zone, starts)) = &self.calendar {
+            spec.anchor = Anchor { zone: zone.parse().ok()?, starts: starts.parse().ok()? };
+        }
+        Some(spec)
+    }
+}
+
+/// The description of a rule for peers and snapshots.
+#[must_use]
+pub fn describe(rule: &Rule) -> Describe {
+    let (accuracy, overshoot) = match rule.spec().accuracy {
+        Accuracy::Strict => (0, 0.0),
+        Accuracy::Bounded { max_overshoot } => (1, max_overshoot),
+        Accuracy::Gossip => (2, 0.0),
+    };
+    let calendar = |anchor: &Anchor| (rule.rate().months(), anchor.zone.name().to_owned(), anchor.starts.to_string());
+    Describe {
+        limit: rule.limit().to_owned(),
+        inline: rule.origin() == Origin::Inline,
+        algorithm: ALGORITHMS.iter().position(|algorithm| *algorithm == rule.algorithm()).unwrap_or(0) as u8,
+        tokens: rule.rate().tokens(),
+        period: rule.rate().period().0,
+        capacity: rule.capacity(),
+        accuracy,
+        overshoot_ppm: (overshoot * 1e6) as u32,
+        calendar: rule.anchor().map(calendar),
+    }
+}

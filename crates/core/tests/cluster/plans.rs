@@ -1,0 +1,97 @@
+//! Plans and the settings of keys choose a key's rule. What it has used stays used, at every node.
+
+use spillgate_core::decision::{Check, Decision, LimitRef};
+use spillgate_core::limit::{Accuracy, Algorithm, KeySettings, Limit, Limits, OverrideSpec, PlanSpec};
+use spillgate_core::node::KeyChange;
+
+use crate::network::{Cluster, EPOCH, MS, SECOND, limit};
+
+const HOUR: i64 = 3600 * SECOND as i64;
+
+/// Three nodes with 10 tokens a day, 20 for `vip`, and the plans `Gold` with 100 a month and `free`.
+fn cluster() -> Cluster {
+    let vip = OverrideSpec { key: "vip".into(), rate: "20/d".parse().ok(), burst: None };
+    let mut api = Limit::new("api", limit(Algorithm::CalendarWindow, "10/d", Accuracy::Strict), &[vip]).unwrap();
+    for (name, rate) in [("Gold", "100/month"), ("free", "unlimited")] {
+        api.add_plan(&PlanSpec { name: name.into(), rate: rate.parse().ok(), burst: None }).unwrap();
+    }
+    Cluster::formed(3, Limits::new([api]).unwrap())
+}
+
+fn request(cluster: &mut Cluster, i: usize, key: &str, plan: Option<&str>, cost: u64) -> Decision {
+    let check = Check { limit: LimitRef::Named("api").or_plan(plan), key, cost, priority: "normal" };
+    let first = cluster.ask(i, &check);
+    let decision = cluster.wait(i, &[check], &[first], 0).map_or(first, |ticket| cluster.answer(ticket)[0]);
+    cluster.run(100 * MS);
+    decision
+}
+
+fn set(cluster: &mut Cluster, key: &str, settings: KeySettings, expires_at: Option<u64>) {
+    let change = KeyChange { key: key.into(), settings, expires_at };
+    let prepared = cluster.call(0, |node, now, _| node.prepare_settings("api", &[change], now));
+    cluster.publish(prepared.unwrap().records);
+}
+
+/// The plan, the capacity and the used tokens of a key, which must be the same at all nodes.
+fn usage(cluster: &mut Cluster, key: &str) -> (Option<String>, u64, u64) {
+    let at = |i| cluster.call(i, |node, now, _| node.usage(LimitRef::Named("api"), key, now)).unwrap();
+    let [a, b, c] = [0, 1, 2].map(at).map(|usage| (usage.plan, usage.rule.capacity(), usage.used));
+    assert!(a == b && b == c, "{a:?} {b:?} {c:?}");
+    a
+}
+
+fn set_clocks(cluster: &mut Cluster, ahead: i64) {
+    cluster.machines.iter_mut().for_each(|machine| machine.ahead = ahead);
+    cluster.run(SECOND);
+}
+
+#[test]
+fn own_settings_win_over_the_plan_of_the_request_and_that_over_an_override() {
+    let cluster = &mut cluster();
+    let capacities =
+        |cluster: &mut Cluster| [None, Some("gold")].map(|plan| request(cluster, 1, "vip", plan, 1).capacity);
+    assert_eq!(capacities(cluster), [20, 100]);
+    set(cluster, "vip", KeySettings { timezone: Some("Asia/Tokyo".into()), ..KeySettings::default() }, None);
+    assert_eq!(capacities(cluster), [20, 100]);
+    set(cluster, "vip", KeySettings { rate: Some("50/d".into()), ..KeySettings::default() }, None);
+    assert_eq!(capacities(cluster), [50, 50]);
+    assert_eq!(usage(cluster, "vip"), (None, 50, 6));
+}
+
+#[test]
+fn an_upgrade_at_one_node_keeps_the_usage_at_all_nodes_beyond_the_old_period() {
+    let cluster = &mut cluster();
+    (0..3).for_each(|i| assert!(request(cluster, i, "k", None, 3).allowed));
+    assert!(request(cluster, 0, "k", Some("GOLD"), 1).allowed);
+    set_clocks(cluster, 24 * HOUR);
+    assert_eq!(usage(cluster, "k"), (Some("Gold".into()), 100, 10));
+    // a refund names no plan, and changes none
+    cluster.call(1, |node, now, _| node.refund(LimitRef::Named("api"), "k", 2, now)).unwrap();
+    cluster.run(100 * MS);
+    assert!(request(cluster, 2, "k", Some("free"), 500).allowed);
+    assert!(!request(cluster, 2, "k", Some("gold"), 93).allowed && request(cluster, 2, "k", Some("gold"), 92).allowed);
+}
+
+#[test]
+fn a_new_start_of_the_period_keeps_the_usage_at_nodes_that_never_saw_the_key() {
+    let cluster = &mut cluster();
+    assert!(request(cluster, 0, "k", None, 7).allowed);
+    // it is 22:13 UTC, and the day now ends at 20:00
+    set(cluster, "k", KeySettings { starts: Some("2020-01-01T20:00".into()), ..KeySettings::default() }, None);
+    set_clocks(cluster, 21 * HOUR);
+    assert!(!request(cluster, 1, "k", None, 4).allowed);
+    assert_eq!(usage(cluster, "k"), (None, 10, 7));
+    set_clocks(cluster, 22 * HOUR);
+    assert!(request(cluster, 2, "k", None, 10).allowed);
+}
+
+#[test]
+fn settings_end_on_time_also_for_a_key_that_is_in_use() {
+    let cluster = &mut cluster();
+    let ends = (EPOCH + cluster.now + SECOND) / MS;
+    set(cluster, "k", KeySettings { plan: Some("gold".into()), ..KeySettings::default() }, Some(ends));
+    assert_eq!(request(cluster, 0, "k", None, 4).remaining, 96);
+    cluster.run(SECOND);
+    assert_eq!(request(cluster, 0, "k", None, 1).remaining, 5);
+    assert_eq!(usage(cluster, "k"), (None, 10, 5));
+}

@@ -1,0 +1,209 @@
+//! `/v1/limits/{limit}/keys`: the settings of single keys.
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{Request, Response, StatusCode, Uri};
+use axum::response::IntoResponse as _;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use spillgate_core::limit::{CAPACITY_MAX, CONCURRENCY_MAX, KeySettings, format_instant, parse_instant};
+use spillgate_core::node::{KeyChange, KeysError, Prepared};
+use spillgate_core::rate::Rate;
+use spillgate_core::records::{self, Kind as RecordKind, Record, Subject};
+
+use super::parameters::{self, PathResult};
+use super::{Answered, Shared, run_blocking};
+use crate::api::problem::{Kind, Problem};
+use crate::api::request::{self, Number, Object, invalid, shorten};
+use crate::api::server::body;
+use crate::api::{Api, answer};
+
+/// The most keys that one request sets or lists.
+pub const KEYS_MAX: usize = 10_000;
+
+/// The settings of a key in a request.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SettingsBody {
+    key: Option<String>,
+    plan: Option<String>,
+    rate: Option<String>,
+    burst: Option<Number>,
+    concurrency: Option<Number>,
+    timezone: Option<String>,
+    starts: Option<String>,
+    expires_at: Option<String>,
+}
+
+impl SettingsBody {
+    fn change(self) -> Result<KeyChange, Problem> {
+        let Self { key, plan, rate, burst, concurrency, timezone, starts, expires_at } = self;
+        if rate.is_some() && concurrency.is_some() {
+            return Err(invalid("concurrency and rate exclude each other: give one of them"));
+        }
+        let concurrency = concurrency.map(|tokens| tokens.whole("concurrency", CONCURRENCY_MAX)).transpose()?;
+        let rate = rate.or_else(|| Some(Rate::at_once(concurrency?).ok()?.to_string()));
+        let burst = burst.map(|burst| burst.whole("burst", CAPACITY_MAX)).transpose()?;
+        let expires_at = expires_at.as_deref().map(parse_instant).transpose();
+        Ok(KeyChange {
+            key: key.ok_or_else(|| invalid("key is missing"))?,
+            settings: KeySettings { plan, rate, burst, timezone, starts },
+            expires_at: expires_at.map_err(|error| invalid(format!("expires_at {error}")))?,
+        })
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ManyBody {
+    keys: Vec<Object<SettingsBody>>,
+    dry_run: Option<bool>,
+}
+
+/// The settings of a key in a response. What is not set is absent.
+#[derive(Serialize)]
+struct SettingsJson {
+    key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    plan: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rate: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    burst: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    concurrency: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timezone: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    starts: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at: Option<String>,
+    /// After a change, whether it is saved on this node's disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    persistent: Option<bool>,
+}
+
+impl SettingsJson {
+    fn new(key: &str, value: &records::Value) -> Self {
+        let KeySettings { plan, rate, burst, timezone, starts } =
+            KeySettings::decode(&value.content).unwrap_or_default();
+        let expires_at = value.ends.map(format_instant);
+        let concurrency = rate.as_deref().and_then(|rate| rate.parse::<Rate>().ok()?.concurrency());
+        let rate = rate.filter(|_| concurrency.is_none());
+        Self { key: key.to_owned(), plan, rate, burst, concurrency, timezone, starts, expires_at, persistent: None }
+    }
+
+    fn of(record: &Record) -> Option<Self> {
+        Some(Self::new(record.subject()?.key, &record.value().ok()?))
+    }
+}
+
+#[derive(Serialize)]
+struct ListJson {
+    keys: Vec<SettingsJson>,
+    next: Option<String>,
+}
+
+/// `PUT` of one key.
+pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    let (limit, key) = parameters::limit_and_key(path)?;
+    let mut settings: SettingsBody = request::read(&body, r#"{"plan":"gold"}"#)?;
+    if let Some(other) = settings.key.replace(key.clone()).filter(|given| *given != key) {
+        return Err(invalid(format!("key {:?} must be {:?}, as in the path", shorten(&other), shorten(&key))));
+    }
+    let change = settings.change()?;
+    run_blocking(move || {
+        let records = prepare(&api, &limit, &[change]).map_err(|(problem, _)| problem)?.records;
+        let shown = records.first().and_then(SettingsJson::of);
+        let persistent = Some(apply(&api, records)?);
+        Ok(answer::json(&shown.map(|shown| SettingsJson { persistent, ..shown })))
+    })
+    .await?
+}
+
+/// `POST` of many keys.
+pub async fn set_many(State(api): Shared, limit: PathResult<String>, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    let limit = parameters::limit(limit)?;
+    run_blocking(move || Ok(answer::json(&set_all(&api, &limit, &body)?))).await?
+}
+
+fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<Value, Problem> {
+    let ManyBody { keys, dry_run } = request::read(body, r#"{"keys":[{"key":"acme","plan":"gold"}]}"#)?;
+    if keys.len() > KEYS_MAX {
+        return Err(invalid(format!("there are {} keys, one request may have {KEYS_MAX}", keys.len())));
+    }
+    let changes = keys.into_iter().enumerate().map(|(i, item)| item.0.change().map_err(|p| p.of_item("keys", i)));
+    let prepared = prepare(api, limit, &changes.collect::<Result<Vec<_>, _>>()?);
+    let Prepared { records, new, room } = prepared.map_err(|(problem, index)| match index {
+        Some(index) => problem.of_item("keys", index),
+        None => problem,
+    })?;
+    Ok(match dry_run {
+        Some(true) => json!({ "set": 0, "new": new, "room": room }),
+        _ => json!({ "set": records.len(), "new": new, "room": room - new, "persistent": apply(api, records)? }),
+    })
+}
+
+/// Checks changes. An error has the index of the change that caused it.
+fn prepare(api: &Api, limit: &str, changes: &[KeyChange]) -> Result<Prepared, (Problem, Option<usize>)> {
+    api.driver.node().prepare_settings(limit, changes, api.driver.now()).map_err(|error| match error {
+        KeysError::Limit(error) => (api.problem(&error), None),
+        KeysError::Full { .. } => (invalid(error.to_string()), None),
+        KeysError::Key(index, _) | KeysError::Settings(index, _) | KeysError::Repeated(index) => {
+            (invalid(error.to_string()), Some(index))
+        }
+    })
+}
+
+/// Applies records at all nodes. Returns whether they are saved on this node's disk.
+fn apply(api: &Api, mut records: Vec<Record>) -> Result<bool, Problem> {
+    api.refuse_if_draining()?;
+    let merged = api.driver.node().merge(&mut records, api.driver.now());
+    let is_persistent = api.control.publish(records);
+    merged.map(|()| is_persistent).map_err(|error| invalid(error.to_string()))
+}
+
+fn find(api: &Api, limit: &str, key: &str) -> Option<records::Value> {
+    api.driver.node().records().get(Subject { kind: RecordKind::Settings, limit, key }, api.driver.now())
+}
+
+/// `GET` of one key. Settings outlive their limit, so that it can be replaced.
+pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
+    let (limit, key) = parameters::limit_and_key(path)?;
+    if let Some(value) = find(&api, &limit, &key) {
+        return Ok(answer::json(&SettingsJson::new(&key, &value)));
+    }
+    api.refuse_unknown(&limit)?;
+    Err(Problem::new(Kind::NoSettings, format!("key {:?} has no settings under limit {limit:?}", shorten(&key))))
+}
+
+/// `DELETE` of one key.
+pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
+    let (limit, key) = parameters::limit_and_key(path)?;
+    if find(&api, &limit, &key).is_none() {
+        api.refuse_unknown(&limit)?;
+    }
+    // also without settings here, because a peer that is cut off may have some
+    let record = api.driver.node().prepare_removal(&limit, &key, api.driver.now());
+    run_blocking(move || apply(&api, vec![record])).await??;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// `GET` of all keys, one page at a time.
+pub async fn list(State(api): Shared, limit: PathResult<String>, uri: Uri) -> Answered {
+    let (limit, page) = (parameters::limit(limit)?, parameters::page(&uri, KEYS_MAX)?);
+    run_blocking(move || -> Result<Response<Body>, Problem> {
+        let after = Subject { kind: RecordKind::Settings, limit: &limit, key: &page.after };
+        let within = |subject: Subject<'_>| (subject.kind, subject.limit) == (after.kind, after.limit);
+        let records = api.driver.node().records().list(after, within, page.n + 1, api.driver.now());
+        if records.is_empty() {
+            api.refuse_unknown(&limit)?;
+        }
+        let keys: Vec<_> = records.iter().take(page.n).filter_map(SettingsJson::of).collect();
+        let next = keys.last().filter(|_| records.len() > page.n).map(|last| last.key.clone());
+        Ok(answer::json(&ListJson { keys, next }))
+    })
+    .await?
+}

@@ -1,0 +1,99 @@
+//! The rules that requests define.
+
+use std::str::FromStr;
+
+use spillgate_core::limit::{
+    Accuracy, Algorithm, Anchor, Ban, CAPACITY_MAX, COST_MAX, Origin, Rule, RuleSpec, SettingsError, TimeError,
+};
+use spillgate_core::rate::Rate;
+
+use super::{Number, Object, ban_time, invalid, shorten};
+use crate::api::problem::Problem;
+
+/// A rule that a request defines.
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RuleBody {
+    name: String,
+    rate: String,
+    burst: Option<Number>,
+    algorithm: Option<String>,
+    accuracy: Option<String>,
+    max_overshoot: Option<Fraction>,
+    timezone: Option<String>,
+    starts: Option<String>,
+    ban: Option<Object<BanBody>>,
+}
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BanBody {
+    after: Number,
+    r#for: String,
+}
+
+impl RuleBody {
+    pub(super) fn rule(self) -> Result<Rule, Problem> {
+        let rate: Rate = self.rate.parse().map_err(|e| invalid(format!("{e}")))?;
+        let mut spec =
+            RuleSpec::new(self.algorithm.as_deref().map_or(Ok(Algorithm::default_for(rate)), algorithm)?, rate);
+        spec.burst = self.burst.map(|n| n.whole("burst", CAPACITY_MAX)).transpose()?;
+        spec.accuracy = accuracy(self.accuracy.as_deref(), self.max_overshoot)?;
+        if spec.algorithm != Algorithm::CalendarWindow && (self.timezone.is_some() || self.starts.is_some()) {
+            return Err(invalid(SettingsError::NoCalendar(spec.algorithm.as_str()).to_string()));
+        }
+        spec.anchor = Anchor { zone: parsed(self.timezone.as_deref())?, starts: parsed(self.starts.as_deref())? };
+        if let Some(Object(BanBody { after, r#for })) = self.ban {
+            spec.ban = Some(Ban { after: after.whole("after", COST_MAX)?, time: ban_time(&r#for)? });
+        }
+        Rule::new(&self.name, Origin::Inline, spec).map_err(|e| invalid(e.to_string()))
+    }
+}
+
+fn parsed<T: FromStr<Err = TimeError> + Default>(text: Option<&str>) -> Result<T, Problem> {
+    text.map_or_else(|| Ok(T::default()), str::parse).map_err(|error| invalid(error.to_string()))
+}
+
+fn algorithm(given: &str) -> Result<Algorithm, Problem> {
+    let all = Algorithm::ALL;
+    all.into_iter().find(|a| a.as_str() == given).ok_or_else(|| {
+        let known = all.map(Algorithm::as_str).join(", ");
+        invalid(format!("algorithm {:?} must be one of {known}", shorten(given)))
+    })
+}
+
+fn accuracy(given: Option<&str>, max_overshoot: Option<Fraction>) -> Result<Accuracy, Problem> {
+    match (given, max_overshoot) {
+        (None | Some("bounded"), None) => Ok(Accuracy::default()),
+        (None | Some("bounded"), Some(f)) => Ok(Accuracy::Bounded { max_overshoot: f.value()? }),
+        (Some("strict"), None) => Ok(Accuracy::Strict),
+        (Some("gossip"), None) => Ok(Accuracy::Gossip),
+        (Some(a @ ("strict" | "gossip")), Some(_)) => {
+            Err(invalid(format!("max_overshoot has no meaning for accuracy {a:?}; leave one of them out")))
+        }
+        (Some(other), _) => {
+            Err(invalid(format!("accuracy {:?} must be one of strict, bounded, gossip", shorten(other))))
+        }
+    }
+}
+
+/// A share of the capacity: `"5%"`, or a fraction as a number.
+#[derive(serde::Deserialize)]
+#[serde(untagged, expecting = "max_overshoot must be a percentage like \"5%\" or a fraction like 0.05")]
+enum Fraction {
+    Number(f64),
+    Text(String),
+}
+
+impl Fraction {
+    fn value(self) -> Result<f64, Problem> {
+        match self {
+            Self::Number(n) => Ok(n),
+            Self::Text(text) => {
+                let percent = text.strip_suffix('%').and_then(|n| n.trim().parse::<f64>().ok());
+                let malformed = || invalid(format!("max_overshoot {:?} is not like \"5%\" or 0.05", shorten(&text)));
+                percent.map(|p| p / 100.0).ok_or_else(malformed)
+            }
+        }
+    }
+}

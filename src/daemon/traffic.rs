@@ -1,0 +1,27 @@
+//! Counts what the node exchanges with its peers.
+
+use std::fmt::Display;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use spillgate_core::view::ReplicaId;
+
+/// Of this many refused messages, one is logged.
+const REFUSED_TOLD_EVERY: u64 = 1000;
+
+/// Counts the bytes sent and received, and the messages refused.
+#[derive(Debug, Default)]
+pub(super) struct Traffic {
+    pub(super) sent: AtomicU64,
+    pub(super) received: AtomicU64,
+    pub(super) refused: AtomicU64,
+}
+
+impl Traffic {
+    /// Counts a message from a peer that was dropped. Logs only a few of them, because a faulty peer would fill the
+    /// log.
+    pub(super) fn refuse(&self, peer: &ReplicaId, error: &dyn Display) {
+        if self.refused.fetch_add(1, Relaxed).is_multiple_of(REFUSED_TOLD_EVERY) {
+            tracing::warn!(%peer, %error, "a message was dropped");
+        }
+    }
+}
