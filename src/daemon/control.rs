@@ -17,11 +17,11 @@ use super::file_reader::FileReader;
 use super::health;
 use super::limits::LiveLimits;
 use super::live_config::{LiveConfig, Unused};
+use super::records::LiveRecords;
+use super::traffic::Traffic;
 use crate::api::{
     Access, ChangeView, Control, DeciderView, Health, MemberView, NodeView, Readiness, RespCounts, StoreView,
 };
-use super::records::LiveRecords;
-use super::traffic::Traffic;
 use crate::cluster::{Cluster, MemberState, Validity};
 use crate::config::{Config, CredentialFiles};
 use crate::config::{NEEDS_CLUSTER, limit_of_json};
@@ -31,8 +31,8 @@ use crate::redis::{Central, Mode};
 use crate::storage::snapshot::SnapshotFile;
 use crate::telemetry::history::History;
 use crate::telemetry::metrics::{Metrics, Sample};
-use spillgate_core::time::Nanos;
 use spillgate_core::records::Record;
+use spillgate_core::time::Nanos;
 use spillgate_core::view::{PeerState, ReplicaId};
 use spillgate_core::wire::ITEM_KINDS;
 

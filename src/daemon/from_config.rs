@@ -21,8 +21,8 @@ use super::limits::LiveLimits;
 use super::records::LiveRecords;
 use super::runtime_thread::RuntimeThread;
 use super::snapshots::Snapshots;
-use crate::api::{Access, AccessError, AccessSettings, TlsFiles};
 use super::traffic::Traffic;
+use crate::api::{Access, AccessError, AccessSettings, TlsFiles};
 use crate::cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials};
 use crate::config::{
     CLUSTER_NAME_DEFAULT, ClusterSection, Config, CredentialFiles, FORGET_AFTER_DEFAULT, GOSSIP_INTERVAL_DEFAULT,

@@ -224,3 +224,25 @@ async fn changes_on_both_sides_of_a_partition_merge_and_the_later_wins() {
         until("the sides have merged", async || capacities().await == [30, 40, 50]).await;
     }
 }
+
+#[tokio::test]
+async fn a_reader_sees_no_secret_key_in_the_lists_of_settings_and_bans() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    ["admin", "read"].iter().for_each(|token| std::fs::write(directory.path().join(token), token).unwrap());
+    let http = "admin_token_file = 'admin'\nread_token_file = 'read'".to_owned();
+    let daemon = Daemon::start(&directory, Setup { http, ..Setup::single(&format!("{LIMITS}secret = true")) }).await;
+    let ask = async |token: &str, method: &str, path: &str, body: &str| {
+        daemon
+            .connect()
+            .await
+            .ask(method, path, &[("authorization", &format!("Bearer {token}"))], body.as_bytes())
+            .await
+    };
+    ask("admin", "PUT", "/v1/limits/api/keys/sk_live_12345678", r#"{"plan":"gold"}"#).await;
+    ask("admin", "PUT", "/v1/bans/api/sk_live_12345678", r#"{"for":"1h"}"#).await;
+    assert_eq!(ask("read", "GET", "/v1/bans", "").await.json()["bans"][0]["key"], "…5678");
+    assert_eq!(ask("read", "GET", "/v1/limits/api/keys", "").await.status, 403);
+    assert_eq!(ask("read", "GET", "/v1/limits/bucket/keys", "").await.status, 200);
+    assert_eq!(ask("admin", "GET", "/v1/limits/api/keys", "").await.json()["keys"][0]["key"], "sk_live_12345678");
+    assert_eq!(daemon.logged("sk_live"), 0);
+}

@@ -13,7 +13,7 @@ use spillgate_core::time::{Nanos, Now};
 
 use super::key_settings::KEYS_MAX;
 use super::parameters::{self, Page, PathResult};
-use super::{Answered, Shared, run_blocking};
+use super::{Answered, Shared, guard, run_blocking};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Limit, invalid};
 use crate::api::server::body;
@@ -78,7 +78,8 @@ pub async fn set_inline(State(api): Shared, request: Request<Body>) -> Answered 
     if !matches!(target.limit, Limit::Inline(_)) {
         return Err(invalid("limit must be an object; for a configured limit, use PUT /v1/bans/{limit}/{key}"));
     }
-    ban(&api, target.limit.as_ref(), &target.key, time)
+    let (limit, key) = (target.limit.as_ref(), &target.key);
+    Ok(guard::Subject::note(limit.name(), key, ban(&api, limit, key, time)?))
 }
 
 /// `DELETE /v1/bans/{limit}/{key}`. Lifts the key's bans under the configured and the inline limit of that name.

@@ -1,7 +1,7 @@
 //! `/v1/limits/{limit}/keys`: the settings of single keys.
 
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use axum::http::{Request, Response, StatusCode, Uri};
 use axum::response::IntoResponse as _;
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,7 @@ use super::{Answered, Shared, run_blocking};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Number, Object, invalid, shorten};
 use crate::api::server::body;
+use crate::api::server::rights::{Need, Rights};
 use crate::api::{Api, answer};
 
 /// The most keys that one request sets or lists.
@@ -191,9 +192,15 @@ pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> A
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// `GET` of all keys, one page at a time.
-pub async fn list(State(api): Shared, limit: PathResult<String>, uri: Uri) -> Answered {
+/// `GET` of all keys, one page at a time. An export must have whole keys, so only an administrator may list secret ones.
+pub async fn list(
+    State(api): Shared,
+    Extension(rights): Extension<Rights>,
+    limit: PathResult<String>,
+    uri: Uri,
+) -> Answered {
     let (limit, page) = (parameters::limit(limit)?, parameters::page(&uri, KEYS_MAX)?);
+    rights.require(if api.has_secret_keys(&limit) { Need::Admin } else { Need::Read }, true)?;
     run_blocking(move || -> Result<Response<Body>, Problem> {
         let after = Subject { kind: RecordKind::Settings, limit: &limit, key: &page.after };
         let within = |subject: Subject<'_>| (subject.kind, subject.limit) == (after.kind, after.limit);
