@@ -316,7 +316,11 @@ static LIMIT: &[Key] = &[
         "Priorities that may not take the last part of the capacity: { low = 0.2 } leaves 20 % to the others. Requests \
          of priority normal are never held back.",
     ),
-    key("timezone", Kind::Text, "calendar-window: the IANA name of the time zone, like \"Europe/Berlin\". Default: UTC."),
+    key(
+        "timezone",
+        Kind::Text,
+        "calendar-window: the IANA name of the time zone, like \"Europe/Berlin\". Default: UTC.",
+    ),
     key(
         "starts",
         Kind::Text,
@@ -324,7 +328,11 @@ static LIMIT: &[Key] = &[
          January 1, the 1st of a month, or a Monday.",
     ),
     key("ban", Kind::Table(BAN), "Bans a key that is refused again and again. Default: never."),
-    key("plan", Kind::Tables(PLAN), "A named rate that a request or the settings of a key can choose, one [[limit.plan]] each."),
+    key(
+        "plan",
+        Kind::Tables(PLAN),
+        "A named rate that a request or the settings of a key can choose, one [[limit.plan]] each.",
+    ),
     key(
         "override",
         Kind::Tables(OVERRIDE),

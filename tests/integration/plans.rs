@@ -98,7 +98,8 @@ async fn leases_follow_plans_settings_and_bans() {
     let take = async |limit: &str, plan: Value| {
         daemon.post("/v1/leases", json!({"limit": limit, "key": "k", "plan": plan})).await.unwrap()
     };
-    for (plan, is_allowed) in [(Value::Null, true), (Value::Null, false), (json!("gold"), true), (json!("gold"), false)] {
+    for (plan, is_allowed) in [(Value::Null, true), (Value::Null, false), (json!("gold"), true), (json!("gold"), false)]
+    {
         assert_eq!(take("jobs", plan).await["allowed"], is_allowed);
     }
     let key = daemon.get("/v1/keys/jobs/k").await;

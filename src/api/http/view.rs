@@ -93,7 +93,13 @@ struct RateJson {
 impl RateJson {
     fn of(rule: &Rule) -> Self {
         let (capacity, window_ms) = (rule.capacity(), window_ms(rule));
-        Self { rate: rule.rate().to_string(), burst: burst(rule), capacity, window_ms, concurrency: rule.rate().concurrency() }
+        Self {
+            rate: rule.rate().to_string(),
+            burst: burst(rule),
+            capacity,
+            window_ms,
+            concurrency: rule.rate().concurrency(),
+        }
     }
 }
 

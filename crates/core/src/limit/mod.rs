@@ -19,7 +19,7 @@ pub use self::fill::Fill;
 pub use self::limits::{Limit, Limits, OverrideSpec, PlanSpec, UnknownPlan};
 pub use self::rate::{CAPACITY_MAX, CONCURRENCY_MAX};
 pub use self::rule::{
-    Accuracy, Algorithm, Ban, CONFIRM_WAIT_DEFAULT, COST_MAX, KEY_BYTES_MAX, LEASE_TTL_DEFAULT, LEASE_TTL_MAX, LimitError,
-    MAX_OVERSHOOT_DEFAULT, NAME_BYTES_MAX, OnPartition, Origin, Reserve, Rule, RuleSpec,
+    Accuracy, Algorithm, Ban, CONFIRM_WAIT_DEFAULT, COST_MAX, KEY_BYTES_MAX, LEASE_TTL_DEFAULT, LEASE_TTL_MAX,
+    LimitError, MAX_OVERSHOOT_DEFAULT, NAME_BYTES_MAX, OnPartition, Origin, Reserve, Rule, RuleSpec,
 };
 pub use self::settings::{KeySettings, SettingsError};

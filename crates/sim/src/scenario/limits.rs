@@ -4,8 +4,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use spillgate_core::limit::{
-    Accuracy, Algorithm, Anchor, CAPACITY_MAX, CONCURRENCY_MAX, Limit, LimitError, Limits, MAX_OVERSHOOT_DEFAULT, OnPartition,
-    OverrideSpec, Rule, RuleSpec, TimeError,
+    Accuracy, Algorithm, Anchor, CAPACITY_MAX, CONCURRENCY_MAX, Limit, LimitError, Limits, MAX_OVERSHOOT_DEFAULT,
+    OnPartition, OverrideSpec, Rule, RuleSpec, TimeError,
 };
 use spillgate_core::rate::Rate;
 use spillgate_toml::Table;

@@ -115,7 +115,7 @@ impl Trial {
             abuser: bans::Abuser::default(),
             taken: Vec::new(),
             forgettable: Vec::new(),
-holders: None,
+            holders: None,
         }
     }
 
