@@ -73,6 +73,8 @@ pub(super) struct Leasing {
     pub answers: Vec<(u64, Decision)>,
     /// The keys that this node has charged or refunded for a lease, with their rules and texts.
     pub booked: Vec<(KeyId, Arc<Rule>, Arc<str>)>,
+    /// After a pause of the process, the peers' renewals may be unread until then.
+    pub behind_until: Instant,
     /// How many leases have expired while this node was their keeper.
     pub expired: BTreeMap<TallyId, u64>,
 }

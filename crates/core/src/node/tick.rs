@@ -33,6 +33,9 @@ impl Node {
         if passed >= pace.stale_after {
             cluster.membership.excuse_silence(passed);
             cluster.links.iter_mut().for_each(|link| link.channel.excuse_silence(passed));
+            if self.config.clustered {
+                cluster.leasing.behind_until = now.at.plus(pace.stale_after.times(2));
+            }
         }
         // after that time, the other members may have ended this run
         self.valid_until.store(now.at.plus(pace.forget_after).minus(pace.stale_after).since_start().0, Relaxed);

@@ -182,7 +182,9 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     };
     let needed = ask.need.min(spare).max(Amount::ZERO);
     let most = enough(rule, own.share, level, demand);
-    let even = if even >= least { (even.min(share) as Share).min(most) } else { 0 };
+    // tokens of a slow limit that go back and forth between nodes that lack them are never enough at any
+    let may_even = even >= least && !(own.is_short && rule.is_slow());
+    let even = if may_even { (even.min(share) as Share).min(most) } else { 0 };
     // the peer needs enough capacity for its request, even if the tokens arrive later
     let room = if own.is_short { needed } else { ask.need };
     let give = even.max(share_for(rule.whole(), room)).min(own.share);

@@ -17,7 +17,7 @@ const FAR: Nanos = Nanos::from_millis(4);
 /// The number of peers that such a search asks at once.
 const MANY: usize = 10;
 /// How often a search may ask all peers again.
-const REPEATS_MAX: u8 = 3;
+const REPEATS_MAX: u8 = 6;
 
 /// A search for tokens of one key. It asks one peer, then twice as many each time, until there are enough tokens or all
 /// peers were asked.

@@ -160,7 +160,7 @@ fn leases_outlive_all_nodes_that_stop_in_order() {
 }
 
 #[test]
-fn under_strict_a_lease_that_is_renewed_behind_a_partition_keeps_its_token() {
+fn a_lease_that_is_renewed_behind_a_partition_keeps_its_token() {
     for (renewer, asker) in [(0, 1), (1, 0)] {
         let mut cluster = Cluster::new(4, limits(RuleSpec { lease_ttl: Nanos(SECOND), ..spec(3, Accuracy::Strict) }));
         cluster.start_all(&vec![Default::default(); 2]);
@@ -180,6 +180,24 @@ fn under_strict_a_lease_that_is_renewed_behind_a_partition_keeps_its_token() {
         cluster.run(2 * SECOND);
         assert_eq!(take_all(&mut cluster, asker).len(), 3);
     }
+}
+
+#[test]
+fn a_paused_node_reads_the_renewals_of_its_leases_before_it_frees_their_tokens() {
+    let mut cluster = cluster(3, 1);
+    let id = cluster.take(0, 1).unwrap();
+    cluster.begin_lease(0, &mut wanted("api", "k", 1, 60 * SECOND));
+    cluster.run(10 * MS);
+    cluster.pause(0, TTL + SECOND);
+    cluster.run(TTL - SECOND);
+    cluster.hold(1, 0);
+    cluster.change(1, id, Change::Renew).unwrap();
+    cluster.run(2 * SECOND + 50 * MS);
+    cluster.heal();
+    cluster.run(800 * MS);
+    assert!(cluster.answers.is_empty());
+    cluster.run(200 * MS);
+    assert!(cluster.answers[0].3[0].allowed);
 }
 
 #[test]

@@ -195,9 +195,9 @@ impl Node {
             let mut shard = self.shard(key).lock();
             let entry = slots_of(cluster, &mut shard, key, rule, now);
             let paid = entry.capacity() - entry.levels(now).own;
-            let free = entry.slice.share().saturating_sub(share_for(rule.whole(), paid));
-            let share = free.min(share_for(rule.whole(), want.need));
-            let amount = part_of(rule.whole(), share);
+            let whole = entry.rule.whole();
+            let share = entry.slice.share().saturating_sub(share_for(whole, paid)).min(share_for(whole, want.need));
+            let amount = part_of(whole, share);
             if amount == Amount::ZERO {
                 return;
             }

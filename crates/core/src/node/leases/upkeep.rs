@@ -10,7 +10,7 @@ use crate::counts::{Counted, RunId};
 use crate::decision::{Decision, LimitRef};
 use crate::key::KeyId;
 use crate::lease::{Lease, LeaseId, Queue, REMEMBERED, Record, State, Want, Wanted};
-use crate::limit::{Accuracy, Origin, Rule};
+use crate::limit::{Origin, Rule};
 use crate::link::wire::KeyItem;
 use crate::node::cluster::Cluster;
 use crate::node::{Node, Outbox};
@@ -65,17 +65,16 @@ impl Node {
         }
     }
 
-    /// Whether a lease that has expired here must keep its tokens under `strict`, because its holder is likely to be
-    /// behind a partition: the node that has granted it is silent, or most members are.
+    /// Whether a lease that has expired here must keep its tokens, because its holder may be renewing it at a node that
+    /// this one does not hear. The likely nodes are the one that has granted it, and the one that has last changed it.
     fn may_be_renewed(&self, cluster: &Cluster, lease: &Lease, now: Instant) -> bool {
-        let (run, standing) = (&lease.record.run, self.standing());
-        let is_silent = || {
-            cluster.membership.peer(&run.node, run.number).is_some()
-                && !cluster.live_members(now).any(|(place, _)| cluster.links[place].run_id() == *run)
+        let (standing, own) = (self.standing(), cluster.membership.run_id());
+        let is_heard = |run: &RunId| {
+            *run == own || cluster.live_members(now).any(|(place, _)| cluster.links[place].run_id() == *run)
         };
-        lease.takes_slots()
-            && lease.rule.spec().accuracy == Accuracy::Strict
-            && (standing.silent > standing.members / 2 || is_silent())
+        let is_near = || is_heard(&lease.record.run) && lease.source.as_ref().is_none_or(is_heard);
+        let is_cut_off = standing.silent > standing.members / 2 || now < cluster.leasing.behind_until;
+        lease.takes_slots() && (is_cut_off || standing.silent > 0 && !is_near())
     }
 
     /// Ends the leases that have expired, and the requests whose time is up.
