@@ -1,6 +1,6 @@
 apiVersion: v2
 name: spillgate
-description: A rate limiter on every node of the cluster, with one limit over all of them
+description: A distributed rate limiter, with one limit over all its pods
 type: application
 version: 0.2.0
 appVersion: 0.2.0

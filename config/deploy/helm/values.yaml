@@ -1,8 +1,11 @@
-# Limits and rules, as in spillgate.toml. Changes apply without a restart.
+# Limits and rules, as in spillgate.toml. Changes to them apply without a restart.
 config: |
   [[limit]]
   name = "api"
   rate = "100/s"
+
+# Checks `config` in a Job before each installation and upgrade. A mistake fails the command, and changes nothing.
+checkConfig: true
 
 image:
   repository: spillgate
@@ -11,23 +14,85 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
+# DaemonSet    a pod on every node, for applications that ask the pod beside them
+# Deployment   `replicas` pods, for gateways that call a Service
+# StatefulSet  the same, with a volume for each pod if `persistence` is enabled
+kind: DaemonSet
+replicas: 3
+
+# Keeps the counts on disk, so that they survive a restart of all pods. Not for a Deployment, whose pods change names.
+persistence:
+  enabled: false
+  # For a DaemonSet: the counts are in NAMESPACE/NAME below this directory of each node. The namespace must allow
+  # hostPath volumes. The pods run as root without capabilities, because Kubernetes creates the directory for root.
+  hostPath: /var/lib/spillgate
+  # For a StatefulSet. Without a name, the cluster's default class is used.
+  storageClassName: ""
+  size: 1Gi
+
 # The name of your own secret with the keys cluster.secret (`spillgate secret`) and api.token (`openssl rand -hex 32`).
 # By default, the chart creates a secret and keeps it. Set this if charts are rendered without access to the cluster
-# (Argo CD, `helm template`), because each rendering would create a new secret.
+# (Argo CD, `helm template`): each rendering then has other values, and Kubernetes refuses all but the first.
 existingSecret: ""
+
+# Whether the secret also has the keys admin.token (everything) and read.token (metrics, dashboard, status). With them,
+# api.token can't change limits or drain a pod. By default, the chart's new secret gets them, and a secret that exists
+# is used as it is. Set this to true to add them to the chart's secret, or if Helm can't see your own.
+separateTokens: null
+
+# Serves the API and the Redis protocol with TLS.
+tls:
+  # A secret with the keys tls.crt, tls.key and ca.crt, as cert-manager makes it. The certificate must name the Service,
+  # and localhost for the commands that you run in a pod.
+  secretName: ""
 
 # Also answer Redis clients, on port 8472
 redisProtocol: false
+
+service:
+  annotations: {}
+  # With Cluster, another node's pod answers while a node's own is not ready. With Local, such requests hang.
+  internalTrafficPolicy: Cluster
 
 # How many pods evictions must leave running. Must be a number: Kubernetes accepts no percentage for the pods of a
 # DaemonSet.
 minAvailable: 1
 
-# When a node stops, it first sends its counts to the others, which takes a few seconds at most.
+# How long a pod that is stopped goes on answering, while Kubernetes takes it out of the Service.
+stopDelaySeconds: 5
+# After that delay, the pod sends its counts to the others, which takes a few seconds at most.
 terminationGracePeriodSeconds: 30
 
-resources:
-  requests: { cpu: 50m, memory: 64Mi }
+# By default, the chart creates a PriorityClass, so that applications don't preempt spillgate. That needs rights for the
+# whole cluster. It creates none if you name your own.
+createPriorityClass: true
+priorityClassName: ""
 
+# A table with the default max_keys takes about 200 MB, and more while a pod joins. See docs/sizing.md.
+resources:
+  requests: { cpu: 50m, memory: 320Mi }
+
+# For the Prometheus Operator
+serviceMonitor:
+  enabled: false
+  labels: {}
+  interval: 15s
+
+# Lets only spillgate's pods reach the port for peers, and only `from` the other ports. Remember Prometheus.
+networkPolicy:
+  enabled: false
+  # as in a NetworkPolicy; an empty list allows all
+  from: []
+
+podAnnotations: {}
+podLabels: {}
+# merged into the chart's own
+podSecurityContext: {}
 nodeSelector: {}
 tolerations: []
+affinity: {}
+# default for a Deployment or StatefulSet: spread over the nodes where possible
+topologySpreadConstraints: []
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []

@@ -1,10 +1,23 @@
+{{/*
+`helm upgrade --reuse-values` keeps the values of an earlier chart, and adds no defaults. So the templates also work
+without the values that such a chart lacks.
+*/}}
+
+{{/* Leaves room for "-peers" in a Service's name, and for the hash that a StatefulSet adds in a label. */}}
 {{- define "spillgate.name" -}}
-{{- if contains "spillgate" .Release.Name }}{{ .Release.Name }}{{ else }}{{ .Release.Name }}-spillgate{{ end }}
+{{- $name := ternary .Release.Name (printf "%s-spillgate" .Release.Name) (contains "spillgate" .Release.Name) }}
+{{- if gt (len $name) (ternary 52 57 (eq (include "spillgate.kind" .) "StatefulSet")) }}
+{{- printf "%s-%s" ($name | trunc 43 | trimSuffix "-") ($name | sha256sum | trunc 8) }}
+{{- else }}{{ $name }}{{ end }}
+{{- end }}
+
+{{- define "spillgate.kind" -}}
+{{ .Values.kind | default "DaemonSet" }}
 {{- end }}
 
 {{- define "spillgate.selector" -}}
 app.kubernetes.io/name: spillgate
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "spillgate.labels" -}}
@@ -12,4 +25,41 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- end }}
+
+{{/* Labels or annotations. Quoted, because `--set` turns "true" into a boolean. */}}
+{{- define "spillgate.texts" -}}
+{{- $texts := dict }}
+{{- range $key, $value := . }}
+{{- $_ := set $texts $key (ternary $value (toJson $value) (kindIs "string" $value)) }}
+{{- end }}
+{{- toYaml $texts }}
+{{- end }}
+
+{{- define "spillgate.secretName" -}}
+{{ .Values.existingSecret | default (include "spillgate.name" .) }}
+{{- end }}
+
+{{/* Not empty if the secret has admin.token and read.token, or gets them. */}}
+{{- define "spillgate.separateTokens" -}}
+{{- $data := (lookup "v1" "Secret" .Release.Namespace (include "spillgate.secretName" .)).data }}
+{{- if kindIs "bool" .Values.separateTokens }}{{ ternary "true" "" .Values.separateTokens }}
+{{- else if $data }}{{ ternary "true" "" (and (hasKey $data "admin.token") (hasKey $data "read.token")) }}
+{{- else if not .Values.existingSecret }}true{{ end }}
+{{- end }}
+
+{{/* The name of the PriorityClass that the chart creates, if it does. Such names belong to no namespace. */}}
+{{- define "spillgate.ownPriorityClass" -}}
+{{- if and (not .Values.priorityClassName) (ne (toString .Values.createPriorityClass) "false") }}
+{{- include "spillgate.name" . }}.{{ .Release.Namespace }}
+{{- end }}
+{{- end }}
+
+{{- define "spillgate.config" -}}
+{{ .Values.config }}
+{{- if (.Values.tls).secretName }}
+[http.tls]
+cert = "/etc/spillgate/tls/tls.crt"
+key = "/etc/spillgate/tls/tls.key"
+{{ end }}
 {{- end }}

@@ -4,4 +4,4 @@ metadata:
   name: {{ include "spillgate.name" . }}
   labels: {{- include "spillgate.labels" . | nindent 4 }}
 data:
-  spillgate.toml: {{ .Values.config | quote }}
+  spillgate.toml: {{ include "spillgate.config" . | quote }}

@@ -1,6 +1,7 @@
 {{- if not .Values.existingSecret }}
 {{- $name := include "spillgate.name" . }}
-{{- $made := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
+{{- $found := lookup "v1" "Secret" .Release.Namespace $name }}
+{{- $made := $found.data | default dict }}
 apiVersion: v1
 kind: Secret
 metadata:
@@ -9,7 +10,15 @@ metadata:
   annotations:
     # with a new secret, all counts would start again
     helm.sh/resource-policy: keep
+{{- if or $found.immutable (not (or $found (lookup "v1" "Secret" .Release.Namespace ""))) }}
+# Rendered without access to the cluster. The next rendering has other values, and must not replace these.
+immutable: true
+{{- end }}
 data:
   cluster.secret: {{ get $made "cluster.secret" | default (printf "spillgate-%s" (randAlphaNum 64 | sha256sum) | b64enc) }}
-  api.token: {{ get $made "api.token" | default (randAlphaNum 48 | b64enc) }}
+  {{- range $key := list "api.token" "admin.token" "read.token" }}
+  {{- if or (eq $key "api.token") (hasKey $made $key) (include "spillgate.separateTokens" $) }}
+  {{ $key }}: {{ get $made $key | default (randAlphaNum 48 | b64enc) }}
+  {{- end }}
+  {{- end }}
 {{- end }}
