@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use clap::Args;
+use clap::{Args, FromArgMatches as _};
 use spillgate_core::limit::Limit;
 use spillgate_core::rate::parse_duration;
 use spillgate_core::time::Nanos;
@@ -93,6 +93,12 @@ pub struct ServeArgs {
 }
 
 impl ServeArgs {
+    /// The arguments that this process's variables give, or `None` if one of them is invalid.
+    pub(super) fn from_variables() -> Option<Self> {
+        let matches = Self::augment_args(clap::Command::new("serve")).try_get_matches_from(["serve"]).ok()?;
+        Self::from_arg_matches(&matches).ok()
+    }
+
     /// The settings that override the configuration file.
     #[must_use]
     pub fn overrides(&self) -> Overrides {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::command::{Outcome, run, run_in};
+use crate::command::{Outcome, command, run, run_in};
 use crate::daemon::{Daemon, Setup, meet, start_cluster, until, write_secret};
 use crate::nodes::member;
 use crate::world::World;
@@ -166,4 +166,15 @@ async fn a_node_that_is_not_there_and_one_that_asks_for_a_token() {
     let public =
         "secrets: every user of this machine may read the secret in token\n    chmod o= token\n1 thing to do.\n";
     assert_eq!((outcome.code, outcome.out.as_str()), (1, public), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn in_a_container_the_variables_complete_the_file() {
+    let daemons = start_cluster(2, LIMIT).await;
+    let (a, file) = (&daemons[0], daemons[0].directory.path().join("incomplete.toml"));
+    std::fs::write(&file, format!("[cluster]\nname = \"test\"\n{LIMIT}")).unwrap();
+    let mut doctor = command(&["doctor", "--verbose", "--addr", &format!("http://{}", a.http)]);
+    doctor.env("SPILLGATE_CONFIG", &file).env("SPILLGATE_SECRET_FILE", a.setup.secret.as_ref().unwrap());
+    let said = String::from_utf8(doctor.output().await.unwrap().stdout).unwrap();
+    assert!(said.contains("incomplete.toml has no mistake"), "{said}");
 }

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::cli::client::{ADDRESS_DEFAULT, Address};
-use crate::cli::{ClientArgs, CredentialArgs, Exit};
-use crate::config::{Config, HttpConfig, Overrides};
+use crate::cli::{ClientArgs, CredentialArgs, Exit, ServeArgs};
+use crate::config::{Config, HttpConfig};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -39,7 +39,10 @@ pub struct DoctorArgs {
 }
 
 pub(in crate::cli) fn run(args: &DoctorArgs) -> anyhow::Result<Exit> {
-    let config = args.config.as_deref().map(|path| (path, Config::check(Some(path), &Overrides::default())));
+    // in a node's own container, variables complete the file
+    let node = ServeArgs::from_variables().filter(|node| node.config == args.config);
+    let overrides = node.map(|node| node.overrides()).unwrap_or_default();
+    let config = args.config.as_deref().map(|path| (path, Config::check(Some(path), &overrides)));
     let http = config.as_ref().and_then(|(_, config)| config.as_ref().ok()).map(|config| &config.http);
     // with an administrator's token, the application's may not read
     let of_file = || http?.read_token_file.clone().or_else(|| Some(http?.token_files().next()?.1.to_owned()));
