@@ -3,9 +3,11 @@
 import argparse
 import os
 import sys
+import threading
 import time
 import traceback
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 import control
 import faults
@@ -14,24 +16,14 @@ import images
 import machines
 import programs
 import sandbox
-from basics import WORK, Failed, attempt, hold
+from basics import WORK, Failed, attempt, hold, say
 
-ALL: list[Callable[[], None]] = [
-    faults.install,
-    faults.rollouts,
-    faults.killed,
-    faults.wrong_values,
-    faults.full_node,
-    faults.cut_off,
-    faults.drained,
-    faults.vanished,
-    forms.deployment,
-    forms.on_disk,
-    forms.on_volumes,
-    forms.upgrade,
-    forms.rendered,
-]
-CASES = {case.__name__.replace("_", "-"): case for case in ALL}
+Case = Callable[[], None]
+# Most of a case is waiting. So the first two lists run side by side. The third disturbs whole machines, and runs alone.
+SHARED: list[Case] = [faults.install, faults.rollouts, faults.killed, faults.wrong_values]
+SEPARATE: list[Case] = [forms.deployment, forms.on_disk, forms.on_volumes, forms.upgrade, forms.rendered]
+LAST: list[Case] = [faults.full_node, faults.cut_off, faults.drained, faults.vanished]
+CASES = {case.__name__.replace("_", "-"): case for case in SHARED + SEPARATE + LAST}
 
 
 def arguments() -> argparse.Namespace:
@@ -57,26 +49,35 @@ def start_cluster() -> None:
     machines.start_all()
 
 
-def step(name: str, work: Callable[[], None]) -> bool:
-    print(f"== {name}", flush=True)
+def step(name: str, work: Case) -> bool:
+    threading.current_thread().name = name
     begun, is_good = time.monotonic(), True
     try:
         work()
     except Exception:  # the other cases are still to run
         is_good = False
-        traceback.print_exc(file=sys.stdout)
-        print(attempt("kubectl", "get", "pods", "--all-namespaces", "--output", "wide").stdout)
-    print(f"{'ok' if is_good else 'FAILED':6} {time.monotonic() - begun:4.0f} s  {name}", flush=True)
+        say(traceback.format_exc() + attempt("kubectl", "get", "pods", "--all-namespaces", "--output", "wide").stdout)
+    say(f"{'ok' if is_good else 'FAILED'}, in {time.monotonic() - begun:.0f} s")
     return is_good
+
+
+def run_cases(names: list[str]) -> list[str]:
+    """Returns the names of those that have failed."""
+
+    def in_turn(cases: list[Case]) -> list[str]:
+        return [name for name, case in CASES.items() if name in names and case in cases and not step(name, case)]
+
+    separate = ThreadPoolExecutor(1).submit(in_turn, SEPARATE)
+    return in_turn(SHARED) + separate.result() + in_turn(LAST)
 
 
 def inside(given: argparse.Namespace) -> int:
     begun = time.monotonic()
-    if not step("the cluster starts", start_cluster):
+    if not step("cluster", start_cluster):
         for log in sorted(WORK.glob("*.log")):
             print(f"-- {log.name}", *log.read_text(errors="replace").splitlines()[-10:], sep="\n")
         return 1
-    failed = [name for name in given.cases if not step(name, CASES[name])]
+    failed = run_cases(given.cases)
     print(f"{len(failed)} of {len(given.cases)} cases failed, in {time.monotonic() - begun:.0f} s", *failed, flush=True)
     if given.shell:
         print(f"the servers' logs are in {WORK}; everything ends with this shell", flush=True)

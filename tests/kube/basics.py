@@ -3,6 +3,7 @@
 import ipaddress
 import os
 import subprocess
+import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -30,6 +31,11 @@ class Failed(Exception):
 def hold(condition: object, text: str) -> None:
     if not condition:
         raise Failed(text)
+
+
+def say(text: str) -> None:
+    """Prints a line with the name of the thread, which is that of its case."""
+    print(f"{threading.current_thread().name:13} {text}\n", end="", flush=True)
 
 
 def with_port(address: str, port: int) -> str:

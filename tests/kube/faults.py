@@ -5,7 +5,7 @@ import signal
 from functools import cache, partial
 
 import alerts
-from basics import IPV6, hold, wait_for
+from basics import IPV6, hold, say, wait_for
 from control import apply, get, kubectl
 from load import in_application, load
 from machines import MACHINES, Machine, idle_pod, processes
@@ -14,7 +14,6 @@ from release import CONFIG, Api, Release, is_ready
 from watch import watched
 
 FIRST, SECOND, THIRD = MACHINES
-ALONE = "begins with the whole"
 
 
 @cache
@@ -51,9 +50,13 @@ def rollouts() -> None:
     """Five rollouts. No request fails, no pod begins alone, and `doctor` finds nothing afterwards."""
     release = installed()
     with watched(release):
+        waited = 0
         for _ in range(5):
             release.roll()
-            hold(ALONE not in release.logs(), "a pod began alone")
+            logs = release.logs()
+            hold(logs.count("joined the cluster and ready") == 3, f"not all pods have joined a cluster: {logs}")
+            waited += logs.count("waits for seeds that don't answer")
+        say(f"{waited} of 15 pods had to wait for addresses that answer")
         release.settle()
         for pod in release.pods():
             doctor = release.command(pod, "doctor")
@@ -93,11 +96,12 @@ def wrong_values() -> None:
         hold(in_force == CONFIG, f"the configuration has changed: {in_force}")
         release.install("--no-hooks", config=wrong)
         try:
-            alerts.wait_until_fired("SpillgateConfigurationRefused")
+            alerts.wait_until_fired(release, "SpillgateConfigurationRefused")
         finally:
             release.install()
         wait_for(
-            "the pods have the right file again", lambda: len(alerts.query("spillgate_configuration_refused == 0")) == 3
+            "the pods have the right file again",
+            lambda: len(alerts.query(release, "spillgate_configuration_refused == 0")) == 3,
         )
 
 
@@ -148,7 +152,7 @@ def vanished() -> None:
         THIRD.switch_off()
         try:
             for name in expected:
-                alerts.wait_until_fired(name)
+                alerts.wait_until_fired(release, name)
             wait_for("Kubernetes has noticed", lambda: len(release.apis("api")) == 2)
             meanwhile.verify()
         finally:
@@ -174,8 +178,8 @@ def cut_off() -> None:
                 wait_for(f"{new} has run for 50 s", lambda: status()["uptime_ms"] > 50_000)
             hold(not counts.failures and not counts.granted_again, f"{counts}, {counts.granted_again} granted again")
             for name in ("SpillgateBeganAlone", "SpillgateClusterSplit"):
-                alerts.wait_until_fired(name)
-            print(f"    {counts}; alerts: {', '.join(sorted(alerts.fired()))}", flush=True)
+                alerts.wait_until_fired(release, name)
+            say(f"{counts}; alerts: {', '.join(sorted(alerts.fired(release)))}")
     finally:
         FIRST.nft("delete table inet cut")
     release.settle()

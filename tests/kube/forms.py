@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 
-from basics import ROOT, WORK, attempt, hold, run, wait_for
+from basics import ROOT, WORK, attempt, hold, run, say, wait_for
 from control import apply, get, kubectl, namespace
 from load import in_application
 from machines import MACHINES, Machine
@@ -26,7 +26,7 @@ def running(release: Release) -> Iterator[None]:
             wait_for("the Service answers", partial(is_answered, release, machine))
         yield
     except Exception:
-        print(release.logs())
+        say(release.logs())
         raise
     finally:
         release.uninstall()

@@ -18,10 +18,12 @@ DEBIAN_IF_MISSING = ["iproute2", "nftables", "openssl", "libgpgme11", "libdevmap
 
 def fetch() -> None:
     KEPT.mkdir(parents=True, exist_ok=True)
-    if not (KEPT / "conda/bin/kubelet").exists():
+    if not (KEPT / "conda/complete").exists():
         hold(shutil.which("micromamba"), "micromamba is needed to get Kubernetes from conda-forge")
         print("getting Kubernetes from conda-forge", flush=True)
+        shutil.rmtree(KEPT / "conda", ignore_errors=True)
         run("micromamba", "create", "--quiet", "--yes", "--prefix", KEPT / "conda", "--channel", "conda-forge", *CONDA)
+        (KEPT / "conda/complete").touch()
     if not (KEPT / "debian").exists():
         print("getting containerd and Prometheus from Debian", flush=True)
         with tempfile.TemporaryDirectory(dir=KEPT) as directory:

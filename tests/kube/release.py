@@ -79,8 +79,9 @@ class Release:
     def helm(self, *flags: object, chart: Path = CHART, **changed: object) -> subprocess.CompletedProcess[str]:
         """Runs `helm upgrade --install`, with some values changed for this once."""
         values = {"config": CONFIG, "image": {"repository": images.SPILLGATE, "tag": "test"}, **self.values, **changed}
-        (WORK / "values.json").write_text(json.dumps(values))
-        where = ["--namespace", self.namespace, "--values", WORK / "values.json"]
+        file = WORK / f"values-{self.namespace}.json"
+        file.write_text(json.dumps(values))
+        where = ["--namespace", self.namespace, "--values", file]
         return attempt("helm", "upgrade", "--install", self.name, chart, *where, *flags)
 
     def install(self, *flags: object, chart: Path = CHART, **changed: object) -> None:

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 
 import alerts
-from basics import hold
+from basics import hold, say
 from load import load
 from machines import MACHINES, Machine
 from quotas import Quotas
@@ -28,8 +28,8 @@ def watched(
             yield quotas
         finally:
             counts.finish()
-            fired = alerts.fired()
-            print(f"    {counts}; alerts: {', '.join(sorted(fired)) or 'none'}", flush=True)
+            fired = alerts.fired(release)
+            say(f"{counts}; alerts: {', '.join(sorted(fired)) or 'none'}")
     hold(counts.requests > 0, "no request was sent")
     hold(counts.granted_again == 0, f"{counts.granted_again} requests were granted under a quota that was used up")
     quotas.verify()
