@@ -170,11 +170,14 @@ async fn a_node_that_is_not_there_and_one_that_asks_for_a_token() {
 
 #[tokio::test]
 async fn in_a_container_the_variables_complete_the_file() {
-    let daemons = start_cluster(2, LIMIT).await;
-    let (a, file) = (&daemons[0], daemons[0].directory.path().join("incomplete.toml"));
+    // longer than commands show it
+    let (directory, name) = (Arc::new(TempDir::new().unwrap()), "n".repeat(100));
+    let a = Daemon::start(&directory, member(&directory, &name, LIMIT)).await;
+    let file = directory.path().join("incomplete.toml");
     std::fs::write(&file, format!("[cluster]\nname = \"test\"\n{LIMIT}")).unwrap();
     let mut doctor = command(&["doctor", "--verbose", "--addr", &format!("http://{}", a.http)]);
     doctor.env("SPILLGATE_CONFIG", &file).env("SPILLGATE_SECRET_FILE", a.setup.secret.as_ref().unwrap());
+    doctor.env("SPILLGATE_NODE_ID", &name);
     let said = String::from_utf8(doctor.output().await.unwrap().stdout).unwrap();
-    assert!(said.contains("incomplete.toml has no mistake"), "{said}");
+    assert!(said.contains("incomplete.toml has no mistake") && said.contains("those of"), "{said}");
 }
