@@ -73,6 +73,7 @@ fn read_counted(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>)
     let key = section.has("key").then(|| section.list("key", PARTS, parts)).flatten();
     let plan = section.parsed::<Part>("plan");
     let cost = section.count("cost");
+    let is_secret = section.flag("secret").is_some_and(|flag| flag.value);
     let methods = section.list("method", "a method like \"POST\"", |item| {
         item.as_str()?.parse::<Method>().ok().map(|method| method.to_string())
     });
@@ -106,7 +107,7 @@ fn read_counted(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>)
     Some(RuleLimit {
         limit,
         key: Key(key.map_or_else(|| vec![vec![Part::Address]], |key| key.value)),
-        is_secret: section.flag("secret").is_some_and(|flag| flag.value),
+        is_secret,
         plan: plan.map(|plan| plan.value),
         cost: cost.map_or(1, |cost| cost.value),
         methods: methods.map_or_else(Vec::new, |methods| methods.value),

@@ -45,7 +45,7 @@ impl Absences {
             }
             match self.away.iter().position(|(away, _)| *away == node) {
                 Some(place) => drop(self.away.remove(place)),
-                None => strangers += usize::from(known.is_none()),
+                None => strangers += usize::from(known.is_none() && !is_lost),
             }
             let is_replaced = is_lost && known.is_some_and(|known| known.is_replaced);
             self.members.insert(node, Member { incarnation, is_lost, is_replaced });
