@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::decide::{decide, delay};
-use super::leases::peek;
+use super::held::peek;
 use super::response::{Outcome, banned, fixed};
 use super::{Node, Standing};
 use crate::amount::Amount;

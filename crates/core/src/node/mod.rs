@@ -9,6 +9,7 @@ mod check;
 mod cluster;
 mod decide;
 mod hasher;
+mod held;
 mod inspect;
 mod join_state;
 mod joining;

@@ -9,7 +9,6 @@ mod upkeep;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(super) use self::slots::peek;
 use super::check::{reserved, validate};
 use super::cluster::Cluster;
 use super::{Node, Outbox};

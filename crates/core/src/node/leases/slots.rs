@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use super::new_lease;
 use crate::amount::Amount;
-use crate::decision::{Check, CheckError, Decision, Reason};
+use crate::decision::{Check, Decision, Reason};
 use crate::key::KeyId;
 use crate::lease::{Acquired, LeaseRequest, Queue, Terms, Waiter, Want, Wanted};
 use crate::limit::{CONFIRM_WAIT_DEFAULT, OnPartition, Rule};
 use crate::link::wire::KeyItem;
 use crate::node::check::{count, note_denial};
 use crate::node::cluster::Cluster;
+use crate::node::held::decision;
 use crate::node::response::banned;
 use crate::node::search::cut;
 use crate::node::{Attempt, Node, Standing};
@@ -20,8 +21,6 @@ use crate::table::{Entry, Levels, Shard};
 use crate::time::{Nanos, Now};
 use crate::waiting::{Owned, hold_time};
 
-/// When a refused request should be repeated. Nobody knows when a holder will be done.
-const RETRY_AFTER: Nanos = Nanos::SECOND;
 /// A node repeats what it waits for this often, and its peers forget it after four times as long.
 pub(super) const REPEAT_EVERY: Nanos = Nanos::from_millis(250);
 
@@ -287,42 +286,4 @@ fn verdict(rule: &Rule, levels: Levels, cost: u64, turn: Turn, standing: Standin
     let may_overdraw = standing.has_share && left >= -overdraft(rule, standing.members);
     let continues = standing.has_dead && on_partition == OnPartition::Continue;
     if may_overdraw || continues { Ok(()) } else { Err(Reason::Partition) }
-}
-
-/// The decision on a request, after which `held` tokens are held.
-fn decision(rule: &Rule, cost: u64, held: Amount, reason: Option<Reason>) -> Decision {
-    let (enforced, remaining) = (rule.spec().enforce, rule.capacity().saturating_sub(held.ceil()));
-    Decision {
-        allowed: reason.is_none() || !enforced,
-        reason,
-        cost,
-        capacity: rule.capacity(),
-        window: Nanos::ZERO,
-        remaining,
-        used: held.ceil(),
-        retry_after: match reason.filter(|_| enforced) {
-            Some(Reason::TooLarge) => Nanos::MAX,
-            Some(_) if rule.rate().is_blocked() => Nanos::MAX,
-            Some(_) => RETRY_AFTER,
-            None if cost == 0 && remaining == 0 => RETRY_AFTER,
-            None => Nanos::ZERO,
-        },
-        reset_after: Nanos::ZERO,
-        delay: Nanos::ZERO,
-        confirm_wait: if reason == Some(Reason::Unconfirmed) { rule.spec().confirm_wait } else { Nanos::ZERO },
-    }
-}
-
-/// Decides a check under a concurrency limit. Only a peek is valid, because nothing would give other tokens back.
-pub(in crate::node) fn peek(
-    shard: &Shard,
-    id: KeyId,
-    rule: &Rule,
-    cost: u64,
-    now: Now,
-) -> Result<Decision, CheckError> {
-    rule.refuse_without_lease(cost)?;
-    let held = shard.entry(id.of_slots()).map_or(Amount::ZERO, |entry| entry.rule.whole() - entry.levels(now).total);
-    let is_over = rule.rate().is_blocked() || held > rule.whole();
-    Ok(decision(rule, 0, held, is_over.then_some(Reason::OverLimit)))
 }
