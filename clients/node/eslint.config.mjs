@@ -9,7 +9,7 @@ export default ts.config(
     files: ['**/*.mjs', '**/*.js'],
     languageOptions: {
       globals: Object.fromEntries([
-        'addEventListener', 'AbortSignal', 'console', 'crypto', 'fetch', 'process', 'Response', 'setTimeout', 'TextEncoder',
+        'addEventListener', 'AbortController', 'AbortSignal', 'console', 'crypto', 'fetch', 'process', 'Response', 'setTimeout', 'TextEncoder',
         'URL',
       ].map((name) => [name, 'readonly'])),
     },

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
-import { Client, SpillgateError, type ClientOptions, type Limit } from './index.js';
+import { isUnavailable } from './errors.js';
+import { Client, type ClientOptions, type Limit } from './index.js';
 
 // the daemon's bounds
 const CAPACITY_MAX = 1e12;
@@ -19,8 +20,10 @@ export interface Count {
   hits: number;
   /** The milliseconds until the count expires. 0 if the key has none. */
   ms: number;
-  /** The request is refused although the count is within the limit: other nodes did not give their tokens. */
+  /** The request is refused although the count is within the limit: other nodes did not give their tokens, or no daemon answers. */
   isUncertain?: boolean;
+  /** The key is banned, and `ms` is the time left. */
+  isBanned?: boolean;
 }
 
 /** The counters that all stores use. Their methods throw while no daemon answers; `decide` applies `unavailable`. */
@@ -41,7 +44,7 @@ export class Counters {
     } catch (error) {
       if (this.#unavailable === 'error' || !isUnavailable(error)) throw error;
       if (this.#unavailable === 'allow') return { hits: cost, ms: cost > 0 ? period(window) : 0 };
-      return { hits: Math.min(Math.max(Math.floor(limit ?? Infinity), 0) + 1, Number.MAX_SAFE_INTEGER), ms: 1000 };
+      return { hits: Math.min(Math.max(Math.floor(limit ?? Infinity), 0) + 1, Number.MAX_SAFE_INTEGER), ms: 1000, isUncertain: true };
     }
   }
 
@@ -60,8 +63,13 @@ export class Counters {
   }
 
   async get(counter: Counter): Promise<Count> {
-    const { used, reset_after_ms } = await this.#client.count(rule(counter), counter.key, 0);
-    return { hits: used, ms: reset_after_ms };
+    const { used, reset_after_ms, retry_after_ms, reason } = await this.#client.count(rule(counter), counter.key, 0);
+    return reason === 'banned' ? { hits: used, ms: Math.max(retry_after_ms ?? 0, 1), isBanned: true } : { hits: used, ms: reset_after_ms };
+  }
+
+  /** Bans the key for the length of the window. `clear` lifts the ban. */
+  async ban(counter: Counter): Promise<void> {
+    await this.#client.ban(rule(counter), counter.key, `${String(period(counter.window))}ms`);
   }
 
   /** Lowers a count, but not below zero. Returns by how much. */
@@ -76,10 +84,6 @@ export class Counters {
     await this.#client.reset(rule(counter), counter.key);
     return { hits: 0, ms: 0 };
   }
-}
-
-export function isUnavailable(error: unknown): boolean {
-  return error instanceof SpillgateError && error.unavailable;
 }
 
 /** A window as a period that the daemon accepts. Throws if it is not a number. */

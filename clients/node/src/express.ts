@@ -1,6 +1,9 @@
 import type { ClientRateLimitInfo, Options, Store } from 'express-rate-limit';
-import { Counters, isUnavailable, period, type Count, type Counter } from './counters.js';
+import { Counters, period, type Count, type Counter } from './counters.js';
+import { isUnavailable } from './errors.js';
 import type { ClientOptions } from './index.js';
+
+export { holdLease } from './express-lease.js';
 
 /** A store for express-rate-limit: `rateLimit({ windowMs: 60_000, limit: 100, store: new SpillgateStore() })`. */
 export class SpillgateStore implements Store {

@@ -1,19 +1,29 @@
 import { RateLimiterRedis, RateLimiterRes, type RateLimiterStoreAbstract } from 'rate-limiter-flexible';
 import { Counters, WINDOW_MAX, type Count, type Counter } from './counters.js';
+import { isUnavailable } from './errors.js';
 import type { ClientOptions } from './index.js';
+
+type StoreOptions = ConstructorParameters<typeof RateLimiterStoreAbstract>[0];
+type Result = Count & { isFirst?: boolean };
+type Settle = (outcome: unknown) => void;
+interface Hooks {
+  _afterConsume(resolve: Settle, reject: Settle, key: string, changed: number, result: Result): void;
+}
 
 // the package declares this class, but exports only its subclasses
 const Store = Object.getPrototypeOf(RateLimiterRedis) as typeof RateLimiterStoreAbstract;
-type StoreOptions = Omit<ConstructorParameters<typeof Store>[0], 'storeClient' | 'blockDuration' | 'blockOnConsumed'>;
-type Result = Count & { isFirst?: boolean };
 
-/** A limiter for rate-limiter-flexible. Replaces `new RateLimiterRedis({ storeClient, points, duration })`. */
+/**
+ * A limiter for rate-limiter-flexible. Replaces `new RateLimiterRedis({ storeClient, points, duration })`.
+ *
+ * The library blocks a key by replacing its count and expiry. That would take two steps, between which requests pass. So
+ * a block is a ban. It is on the key's `credit`, which every call reads first, and which is not needed during a block.
+ */
 export class RateLimiterSpillgate extends Store {
   readonly #counters: Counters;
   readonly #name: string;
 
-  constructor(options: StoreOptions & ClientOptions) {
-    if ((options as { blockDuration?: number }).blockDuration) throw new TypeError('spillgate can\'t block a key: leave out `blockDuration`');
+  constructor(options: Omit<StoreOptions, 'storeClient'> & ClientOptions) {
     super({ ...options, storeClient: undefined });
     // the insurance limiter takes over only after an error
     this.#counters = new Counters(options.insuranceLimiter ? { ...options, unavailable: 'error' } : options);
@@ -21,26 +31,45 @@ export class RateLimiterSpillgate extends Store {
     this.#name = options.keyPrefix ? 'flexible' : `flexible:${String(this.points)}:${String(this.duration)}`;
   }
 
-  override block(): Promise<RateLimiterRes> {
-    return Promise.reject(new TypeError('spillgate can\'t block a key'));
+  override penalty(key: string | number, points?: number, options?: object): Promise<RateLimiterRes> {
+    return super.penalty(key, points, { ...options, isPenalty: true });
   }
 
-  async _upsert(key: string | number, points: number, ms: number, replace: boolean): Promise<Result> {
+  /**
+   * The library blocks at the one request that crosses the limit. When nodes count at the same time, no request may seem
+   * to. So here every request beyond the limit does, until the key is blocked.
+   */
+  _afterConsume(resolve: Settle, reject: Settle, key: string, changed: number, result: Result): void {
+    const refuse = () => { reject(this._getRateLimiterRes(key, changed, result)); };
+    const base = Store.prototype as unknown as Hooks;
+    if (!(this.blockDuration > 0) || result.isBanned || result.hits <= this.points) {
+      base._afterConsume.call(this, resolve, reject, key, changed, result);
+    } else if (result.isUncertain) {
+      refuse();
+    } else {
+      // the request is above the limit even if the block fails
+      const blocked: Settle = (outcome) => { if (outcome instanceof RateLimiterRes) reject(outcome); else refuse(); };
+      base._afterConsume.call(this, resolve, blocked, key, result.hits, { ...result, isFirst: true });
+    }
+  }
+
+  async _upsert(key: string | number, points: number, ms: number, replace: boolean, options?: { isPenalty?: boolean }): Promise<Result> {
     const [counter, change] = [this.#counter(key, ms), Math.trunc(points)];
     if (Number.isNaN(change)) throw new TypeError(`the points are ${String(points)}, they must be a number`);
-    return this.#counters.decide(counter, Math.max(change, 0), this.#change(counter, change, replace));
+    const count = replace ? this.#replace(counter, change) : this.#change(counter, change, options?.isPenalty);
+    return this.#counters.decide(counter, Math.max(change, 0), count);
   }
 
   async _get(key: string | number): Promise<Result | null> {
     const counter = this.#counter(key);
-    const count = await this.#counters.decide(counter, 0, this.#lessCredit(counter, this.#counters.get(counter)));
+    const count = await this.#counters.decide(counter, 0, this.#read(counter));
     return count.ms > 0 ? { ...count, isFirst: false } : null;
   }
 
   async _delete(key: string | number): Promise<boolean> {
     const counter = this.#counter(key);
     let existed = false;
-    await this.#counters.decide(counter, 0, this.#counters.get(counter).then(({ ms }) => {
+    await this.#counters.decide(counter, 0, this.#read(counter).then(({ ms }) => {
       existed = ms > 0;
       return this.#clear(counter);
     }));
@@ -51,26 +80,78 @@ export class RateLimiterSpillgate extends Store {
     return new RateLimiterRes(Math.max(this.points - hits, 0), ms > WINDOW_MAX / 2 ? -1 : ms, hits, isFirst);
   }
 
-  async #change(counter: Counter, change: number, replace: boolean): Promise<Result> {
-    if (replace) await this.#clear(counter);
-    if (change > 0) return this.#lessCredit(counter, this.#counters.add(counter, change));
+  async #read(counter: Counter): Promise<Result> {
+    const rewarded = await this.#counters.get(credit(counter));
+    if (rewarded.isBanned) return this.#blocked(await this.#counters.get(excess(counter)), rewarded.ms);
+    return lessCredit(await this.#counters.get(counter), rewarded);
+  }
+
+  async #change(counter: Counter, change: number, isPenalty = false): Promise<Result> {
+    const rewarded = await this.#counters.get(credit(counter));
+    if (rewarded.isBanned) return this.#changeBlocked({ ...counter, window: rewarded.ms }, change);
+    if (change <= 0) return this.#reward(counter, -change);
+    const count = lessCredit(await this.#counters.add(counter, change), rewarded);
+    // after a penalty beyond the limit, the key is refused until its window ends, and no request starts a block
+    const exceeds = isPenalty && this.blockDuration > 0 && count.hits > this.points && !count.isUncertain;
+    if (exceeds) await this.#block({ ...counter, window: count.ms }, count.hits).catch(() => undefined);
+    return count;
+  }
+
+  async #reward(counter: Counter, points: number): Promise<Result> {
     const before = await this.#counters.get(counter);
     // a window begins only with a point, which is given back with the reward
     const opening = before.ms > 0 ? 0 : 1;
     const { ms } = opening ? await this.#counters.add(counter, opening) : before;
-    const reward = opening - change;
+    const reward = opening + points;
     const surplus = reward - await this.#counters.subtract(counter, Math.min(reward, before.hits + opening));
     if (reward >= before.hits + opening) {
       const rewards = { ...credit(counter), window: ms };
       await this.#counters.add(rewards, surplus + 1);
       await this.#counters.subtract(rewards, 1);
     }
-    return { ...await this.#lessCredit(counter, this.#counters.get(counter)), isFirst: before.ms === 0 };
+    return { ...await this.#read(counter), isFirst: before.ms === 0 };
   }
 
-  async #lessCredit(counter: Counter, count: Promise<Count>): Promise<Result> {
-    const [{ hits, ms }, rewarded] = await Promise.all([count, this.#counters.get(credit(counter))]);
-    return rewarded.ms > 0 ? { hits: hits - rewarded.hits, ms, isFirst: false } : { hits, ms };
+  /** The counter's window is the rest of the block. A reward that brings the count within the limit ends the block. */
+  async #changeBlocked(counter: Counter, change: number): Promise<Result> {
+    if (change > 0) return this.#blocked(await this.#counters.add(excess(counter), change), counter.window);
+    const count = this.#blocked(await this.#counters.get(excess(counter)), counter.window);
+    const hits = count.hits + change;
+    await (hits > this.points ? this.#counters.subtract(excess(counter), -change) : this.#replace(counter, hits));
+    return { ...count, hits };
+  }
+
+  async #replace(counter: Counter, hits: number): Promise<Result> {
+    try {
+      if (hits > this.points) return await this.#block(counter, hits);
+    } catch (error) {
+      // where the daemon takes no more bans, a count does the same, unless each request would block again
+      if (isUnavailable(error) || this.blockDuration > 0) throw error;
+    }
+    await this.#clear(counter);
+    return hits > 0 ? this.#counters.add(counter, hits) : this.#reward(counter, -hits);
+  }
+
+  /** Blocks a key for the counter's window. Its count begins anew afterwards. */
+  async #block(counter: Counter, hits: number): Promise<Result> {
+    const rewarded = await this.#counters.get(credit(counter));
+    if (rewarded.ms > 0 && !rewarded.isBanned) await this.#counters.clear(credit(counter));
+    const ends = Date.now() + counter.window;
+    await this.#counters.ban({ ...credit(counter), window: counter.window });
+    await this.#counters.clear(excess(counter));
+    const count = await this.#counters.add(excess(counter), hits - this.#firstRefused);
+    // a count that ends sooner stays, and refuses the requests that have not seen the ban yet
+    const { ms } = await this.#counters.get(counter);
+    if (ms > 0 && Date.now() + ms >= ends) await this.#counters.clear(counter);
+    return this.#blocked(count, counter.window);
+  }
+
+  #blocked({ hits }: Count, ms: number): Result {
+    return { hits: this.#firstRefused + hits, ms, isFirst: false, isBanned: true };
+  }
+
+  get #firstRefused(): number {
+    return Math.floor(this.points) + 1;
   }
 
   async #clear(counter: Counter): Promise<Count> {
@@ -90,4 +171,13 @@ export class RateLimiterSpillgate extends Store {
  */
 function credit(counter: Counter): Counter {
   return { ...counter, name: `${counter.name}:rewards`, limit: undefined };
+}
+
+function lessCredit(count: Count, rewarded: Count): Result {
+  return rewarded.ms > 0 ? { ...count, hits: count.hits - rewarded.hits, isFirst: false } : count;
+}
+
+/** The library goes on counting during a block. This counter has the points after the first that was too many. */
+function excess(counter: Counter): Counter {
+  return { ...counter, name: `${counter.name}:excess`, limit: undefined };
 }

@@ -1,117 +1,30 @@
-import { createHash } from 'node:crypto';
-import http from 'node:http';
-import https from 'node:https';
+import { SpillgateError } from './errors.js';
+import { take, type Lease } from './lease.js';
+import { body, Transport } from './transport.js';
+import type {
+  Ban, Check, ClientOptions, Counted, Decision, KeySettings, KeysSet, LeaseOptions, Limit, Options, Refund, Settings, Usage,
+} from './types.js';
 
-/** The name of a configured limit, or your own rule. */
-export type Limit = string | { name: string; rate: string; burst?: number; algorithm?: string; accuracy?: string };
+export { LeaseLost, Refused, SpillgateError } from './errors.js';
+export type { Lease } from './lease.js';
+export type * from './types.js';
 
-export interface Options {
-  /** How many tokens the request takes; 1 by default. 0 takes none and only shows the state. */
-  cost?: number;
-  /** How long the request may wait for tokens, in milliseconds; 0 by default. */
-  wait_ms?: number;
-  priority?: string;
-}
+/** How much longer than a check the management of keys and bans may take, in milliseconds. It can wait for a disk. */
+const MANAGEMENT_WAIT = 10_000;
 
-export interface Check extends Options {
-  limit: Limit;
-  key: string;
-}
-
-/** The daemon's answer, as docs/http-api.md describes it. */
-export interface Decision {
-  allowed: boolean;
-  limit: string;
-  key: string;
-  cost: number;
-  capacity: number;
-  remaining: number;
-  /** When to repeat a denied request; null if it can never be granted. */
-  retry_after_ms: number | null;
-  reset_after_ms: number;
-  delay_ms: number;
-  /** Why the request was denied. `unavailable`: no daemon answered, and the client decided. */
-  reason: string | null;
-}
-
-/** The answer to `count`. */
-export interface Counted extends Decision {
-  /** The key's count after this request. It can exceed `capacity`. */
-  used: number;
-}
-
-export interface Refund {
-  limit: string;
-  key: string;
-  refunded: number;
-  capacity: number;
-  remaining: number;
-}
-
-export interface ClientOptions {
-  /** `http://host:port`, `https://host`, or `unix:/path/to/socket`. */
-  url?: string;
-  /** The bearer token. Required if the daemon has a `token_file`. Of several lines, the first is sent. */
-  token?: string;
-  /** For `https://`: the authorities to trust instead of Node's, and a client certificate, as the contents of PEM files. */
-  tls?: { ca?: string | Uint8Array; cert?: string | Uint8Array; key?: string | Uint8Array; servername?: string };
-  /** How long to wait for an answer, in milliseconds; 100 by default. `wait_ms` is added to this. */
-  timeout?: number;
-  /** The result of a check if no daemon answers in time: allowed (default), denied, or a SpillgateError. */
-  unavailable?: 'allow' | 'deny' | 'error';
-}
-
-export class SpillgateError extends Error {
-  override name = 'SpillgateError';
-
-  /**
-   * `responseStatus` is the status of the daemon's answer, or undefined if there was none. It is not called `status`,
-   * because web frameworks would use that for their own response.
-   */
-  constructor(message: string, readonly responseStatus?: number, cause?: unknown) {
-    super(message, { cause });
-  }
-
-  /** Whether the daemon is gone, draining or joining. Otherwise it answered with an error that a retry does not change. */
-  get unavailable(): boolean {
-    return this.responseStatus === undefined || this.responseStatus >= 500;
-  }
-}
+type Work<T> = (lease: Lease) => T | Promise<T>;
 
 export class Client {
-  readonly #url: string;
-  readonly #http: typeof http | typeof https;
-  readonly #request: http.RequestOptions;
-  readonly #timeout: number;
-  readonly #unavailable: 'allow' | 'deny' | 'error';
+  readonly #transport: Transport;
 
-  constructor({ url = 'http://127.0.0.1:8470', token, tls, timeout = 100, unavailable = 'allow' }: ClientOptions = {}) {
-    if (!/^(https?:\/\/|unix:\/)./.test(url)) {
-      throw new TypeError(`the url is ${url}, it must be like http://host:port, https://host or unix:/path/to/socket`);
-    }
-    if (!['allow', 'deny', 'error'].includes(unavailable)) {
-      throw new TypeError(`unavailable is ${unavailable}, it must be allow, deny or error`);
-    }
-    if (tls && !url.startsWith('https:')) {
-      throw new TypeError(`the url is ${url}, but tls needs one like https://host:port`);
-    }
-    const socketPath = url.startsWith('unix:') ? url.slice('unix:'.length) : undefined;
-    this.#url = socketPath === undefined ? url.replace(/\/$/, '') : 'http://localhost';
-    this.#http = this.#url.startsWith('https:') ? https : http;
-    this.#request = {
-      method: 'POST',
-      agent: new this.#http.Agent({ ...tls as https.AgentOptions, keepAlive: true }),
-      socketPath,
-      headers: { 'content-type': 'application/json', ...(token !== undefined && { authorization: `Bearer ${token.trim().replace(/\s*\n.*/s, '')}` }) },
-    };
-    this.#timeout = timeout;
-    this.#unavailable = unavailable;
+  constructor(options: ClientOptions = {}) {
+    this.#transport = new Transport(options);
   }
 
   /** Checks whether a request is allowed, and takes its tokens if it is. */
   async check(limit: Limit, key: string, options: Options = {}): Promise<Decision> {
     const check = { ...options, limit, key };
-    return this.#post<Decision>('/v1/check', body(check), options.wait_ms).catch((error: unknown) => this.#decide(error, check));
+    return this.#post<Decision>('/v1/check', body(check), options.wait_ms).catch((error: unknown) => this.#transport.decide(error, check));
   }
 
   /** Sends several checks in one request. With mode `all`, either all are granted or none. */
@@ -119,66 +32,125 @@ export class Client {
     const wait = Math.max(0, ...checks.map((check) => check.wait_ms ?? 0));
     return this.#post<{ allowed: boolean; results: Decision[] }>('/v1/checks', { checks: checks.map(body), mode }, wait)
       .catch((error: unknown) => {
-        const results = checks.map((check) => this.#decide(error, check));
+        const results = checks.map((check) => this.#transport.decide(error, check));
         return { allowed: results.every((result) => result.allowed), results };
       });
   }
 
   /** Checks a request, and counts its cost even if it is denied. A cost of 0 only reads the count. */
-  async count(limit: Limit, key: string, cost = 1): Promise<Counted> {
-    const check = { limit, key, cost };
-    return this.#post<Counted>('/v1/count', body(check)).catch((error: unknown) => ({ ...this.#decide(error, check), used: 0 }));
+  async count(limit: Limit, key: string, cost = 1, { plan }: Pick<Options, 'plan'> = {}): Promise<Counted> {
+    const check = { limit, key, cost, plan };
+    return this.#post<Counted>('/v1/count', body(check)).catch((error: unknown) => ({ ...this.#transport.decide(error, check), used: 0 }));
   }
 
   /** Takes a cost that is known only after the request. Takes all of it, even below zero. */
-  async charge(limit: Limit, key: string, cost: number): Promise<Decision> {
-    return this.#post('/v1/charge', body({ limit, key, cost }));
+  async charge(limit: Limit, key: string, cost: number, { plan }: Pick<Options, 'plan'> = {}): Promise<Decision> {
+    return this.#post('/v1/charge', body({ limit, key, cost, plan }));
   }
 
   /** Gives tokens back. */
-  async refund(limit: Limit, key: string, cost = 1): Promise<Refund> {
-    return this.#post('/v1/refund', body({ limit, key, cost }));
+  async refund(limit: Limit, key: string, cost = 1, { plan }: Pick<Options, 'plan'> = {}): Promise<Refund> {
+    return this.#post('/v1/refund', body({ limit, key, cost, plan }));
   }
 
-  /** Gives a key its whole capacity back. */
+  /** Gives a key its whole capacity back, and lifts its ban. */
   async reset(limit: Limit, key: string): Promise<Refund> {
     return this.#post('/v1/reset', body({ limit, key }));
   }
 
-  /** Closes the idle connections; the client can still be used. */
-  close(): void {
-    (this.#request.agent as http.Agent).destroy();
+  /** Takes a lease, or throws `Refused`. End it with `await using`, or call its `end`. */
+  lease(limit: Limit, key: string, options: LeaseOptions = {}): Promise<Lease> {
+    return take(this.#transport, { ...options, limit, key });
   }
 
-  #decide(error: unknown, { limit, key, cost = 1 }: Check): Decision {
-    if (this.#unavailable === 'error' || !(error instanceof SpillgateError && error.unavailable)) throw error;
-    const allowed = this.#unavailable === 'allow';
-    const name = typeof limit === 'string' ? limit : limit.name;
-    const times = { retry_after_ms: allowed ? 0 : 1000, reset_after_ms: 0, delay_ms: 0 };
-    return { allowed, limit: name, key, cost, capacity: 0, remaining: 0, ...times, reason: 'unavailable' };
+  /** Holds a lease while `work` runs, and returns its result. Throws `Refused` if there is no lease. */
+  async withLease<T>(limit: Limit, key: string, ...rest: [work: Work<T>] | [options: LeaseOptions, work: Work<T>]): Promise<T> {
+    const [options, work] = rest.length === 1 ? [{}, rest[0]] : rest;
+    const lease = await this.lease(limit, key, options);
+    try {
+      return await work(lease);
+    } finally {
+      await lease.end();
+    }
+  }
+
+  /** What a key has used of a configured limit, with its plan, its next reset and its ban. */
+  async usage(limit: string, key: string): Promise<Usage> {
+    return this.#manage('GET', `/v1/keys/${encodeURIComponent(limit)}/${segment(key)}`);
+  }
+
+  /** Replaces the settings of a key on all nodes. */
+  async setKey(limit: string, key: string, settings: Settings): Promise<KeySettings & { persistent: boolean }> {
+    return this.#manage('PUT', `${keysOf(limit)}/${segment(key)}`, settings);
+  }
+
+  /** Replaces the settings of up to 10,000 keys, all or none. A dry run only checks them. */
+  async setKeys(limit: string, keys: KeySettings[], { dry_run }: { dry_run?: boolean } = {}): Promise<KeysSet> {
+    return this.#manage('POST', keysOf(limit), { keys: keys.map(body), dry_run });
+  }
+
+  /** The settings of a key, or null if it has none. */
+  async getKey(limit: string, key: string): Promise<KeySettings | null> {
+    return this.#manage<KeySettings>('GET', `${keysOf(limit)}/${segment(key)}`).catch((error: unknown) => {
+      if (error instanceof SpillgateError && error.problem === 'no-settings') return null;
+      throw error;
+    });
+  }
+
+  /** Removes the settings of a key. What it has used stays used. */
+  async deleteKey(limit: string, key: string): Promise<void> {
+    await this.#manage('DELETE', `${keysOf(limit)}/${segment(key)}`);
+  }
+
+  /** All keys of a limit that have settings, in order. */
+  listKeys(limit: string): AsyncGenerator<KeySettings> {
+    return this.#list(keysOf(limit), 'keys', {});
+  }
+
+  /** Bans a key on all nodes for a time like `15m`, in place of any earlier ban. */
+  async ban(limit: Limit, key: string, duration: string): Promise<Ban> {
+    // applications ban while they handle a request, so it has the timeout of a check
+    if (typeof limit !== 'string') return this.#post('/v1/ban', body({ limit, key, for: duration }));
+    return this.#manage('PUT', `/v1/bans/${encodeURIComponent(limit)}/${segment(key)}`, { for: duration });
+  }
+
+  /** Lifts the ban of a key, and keeps its count. */
+  async unban(limit: Limit, key: string): Promise<void> {
+    await this.#manage('DELETE', `/v1/bans/${encodeURIComponent(typeof limit === 'string' ? limit : limit.name)}/${segment(key)}`);
+  }
+
+  /** The bans of the limit with that name, or of all limits. */
+  listBans(limit = ''): AsyncGenerator<Ban> {
+    return this.#list('/v1/bans', 'bans', { limit });
+  }
+
+  /** Closes the idle connections; the client can still be used. */
+  close(): void {
+    this.#transport.close();
   }
 
   async #post<T>(path: string, content: object, wait = 0): Promise<T> {
-    let status: number | undefined;
-    let text = '';
-    try {
-      const signal = AbortSignal.timeout(this.#timeout + wait);
-      const response = await new Promise<http.IncomingMessage>((resolve, reject) => {
-        this.#http.request(this.#url + path, { ...this.#request, signal }, resolve).on('error', reject).end(JSON.stringify(content));
-      });
-      for await (const chunk of response.setEncoding('utf8')) text += chunk as string;
-      status = response.statusCode;
-      if (status === 200) return JSON.parse(text) as T;
-    } catch (error) {
-      throw new SpillgateError(`no answer from spillgate at ${this.#url}: ${String(error)}`, undefined, error);
+    return (await this.#transport.send<T>('POST', path, content, { timeout: this.#transport.timeout + wait })).content;
+  }
+
+  async #manage<T>(method: string, path: string, content?: object): Promise<T> {
+    return (await this.#transport.send<T>(method, path, content, { timeout: this.#transport.timeout + MANAGEMENT_WAIT })).content;
+  }
+
+  async *#list<T>(path: string, member: 'keys' | 'bans', query: Record<string, string>): AsyncGenerator<T> {
+    for (let after: string | null = ''; after !== null;) {
+      const page: Record<typeof member, T[]> & { next: string | null } = await this.#manage('GET', `${path}?${String(new URLSearchParams({ ...query, after }))}`);
+      yield* page[member];
+      after = page.next;
     }
-    throw new SpillgateError(`spillgate answered ${String(status)}: ${text}`, status);
   }
 }
 
-/** Allows any text as a key. The daemon refuses an empty one or more than 1024 bytes, so a hash replaces these. */
-function body<T extends { key: string }>(content: T): T {
-  const bytes = Buffer.from(content.key);
-  const fits = bytes.length > 0 && bytes.length <= 1024;
-  return { ...content, key: fits ? bytes.toString() : createHash('sha256').update(bytes).digest('hex') };
+function keysOf(limit: string): string {
+  return `/v1/limits/${encodeURIComponent(limit)}/keys`;
+}
+
+/** A key as a part of a path. */
+function segment(key: string): string {
+  return encodeURIComponent(body({ key }).key);
 }

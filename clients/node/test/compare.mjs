@@ -21,7 +21,7 @@ function picker(seed) {
 // The calls of the stores pass through here, so that the test knows which counts to wait for.
 const calls = { open: 0, changed: new Map(), isClustered: false };
 const { count } = Client.prototype;
-for (const name of ['count', 'refund', 'reset']) {
+for (const name of ['count', 'refund', 'reset', 'ban']) {
   const method = Client.prototype[name];
   Client.prototype[name] = async function (limit, key, cost) {
     if (cost !== 0) calls.changed.set(`${limit.name} ${key}`, [limit, key]);
@@ -30,7 +30,7 @@ for (const name of ['count', 'refund', 'reset']) {
     // On a busy machine a node can wait in vain for a peer, and a peer that was busy in a short window can keep its last
     // token. The count then says what the node would have decided.
     const mayLackTokens = response.reason === 'unconfirmed' || calls.isClustered && limit.rate.endsWith(`/${SHORT}ms`);
-    return mayLackTokens && response.allowed === false ? { ...response, allowed: response.used <= response.capacity } : response;
+    return mayLackTokens && response.allowed === false && response.reason !== 'banned' ? { ...response, allowed: response.used <= response.capacity } : response;
   };
 }
 
@@ -41,7 +41,8 @@ async function settle(clients) {
     await until(`the nodes agree on ${key}`, async () => {
       const began = Date.now();
       const [first, ...others] = await Promise.all(clients.map((client) => count.call(client, limit, key, 0)));
-      const isSame = ({ used, reset_after_ms: ms }) => used === first.used && Math.abs(ms - first.reset_after_ms) <= Date.now() - began + 2;
+      const isSame = ({ used, reason, reset_after_ms: ms }) => used === first.used && (reason === 'banned') === (first.reason === 'banned')
+        && Math.abs(ms - first.reset_after_ms) <= Date.now() - began + 2;
       return others.every(isSame);
     });
   }
@@ -49,20 +50,22 @@ async function settle(clients) {
 }
 
 /**
- * `make(options)` starts the library with spillgate's store, or without options with its own. `step(pick)` chooses a call,
- * and returns its description and a function that makes it. The call's result is compared exactly, except for its `ms`, a
+ * `make(options)` starts the library with spillgate's store, or without options with its own. `step(pick, era)` chooses a
+ * call, and returns its description and a function that makes it. The call's result is compared exactly, except for its `ms`, a
  * time in multiples of `unit`. With `expires`, the calls pause for that long now and then, so that all windows end.
+ * `era` changes after a call that came near such an end, so that keys with a longer memory can be left behind. With `drifts`,
+ * any call may move the end of a window by its own duration.
  */
-export async function compare(urls, { make, step, unit = 1, expires }) {
+export async function compare(urls, { make, step, unit = 1, expires, drifts }) {
   const options = urls.map((url) => ({ url, timeout: 20_000, unavailable: 'error' }));
   const [memory, ours] = [await make(), await Promise.all(options.map(make))];
   const [clients, pick, log] = [options.map((each) => new Client(each)), picker(SEED), []];
   calls.isClustered = urls.length > 1;
-  let [roundBegan, slowest, compared] = [Date.now(), 0, 0];
+  let [roundBegan, slowest, compared, era] = [Date.now(), 0, 0, 0];
   await until(`${STEPS} calls are compared`, async () => {
-    const [[text, call], node, began] = [step(pick), pick(...urls.keys()), Date.now()];
+    const [[text, call], node, began] = [step(pick, era), pick(...urls.keys()), Date.now()];
     const [{ ms: wantedMs, ...wanted }, { ms, ...got }] = [await call(memory), await call(ours[node])];
-    slowest = Math.max(slowest, Date.now() - began);
+    slowest = drifts ? slowest + Date.now() - began + 1 : Math.max(slowest, Date.now() - began);
     // near a window's end, both results are right
     const isOver = Date.now() - roundBegan > expires - 20;
     log.push(`${text} at node ${node}: ${JSON.stringify({ ...got, ms })}`);
@@ -76,7 +79,7 @@ export async function compare(urls, { make, step, unit = 1, expires }) {
     if (expires && (isOver || log.length % 15 === 0)) {
       await sleep(expires + 20);
       log.push('all windows have ended');
-      roundBegan = Date.now();
+      [roundBegan, era] = [Date.now(), era + Number(isOver)];
     }
     return compared >= STEPS;
   }, 120_000);

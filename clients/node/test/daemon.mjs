@@ -37,6 +37,15 @@ export async function daemon(t, ...args) {
   };
 }
 
+/** Starts a daemon with this configuration. `leases()` returns those that are held. */
+export async function daemonWith(t, config, ...args) {
+  const folder = mkdtempSync(join(tmpdir(), 'spillgate-'));
+  t.after(() => rmSync(folder, { recursive: true }));
+  writeFileSync(join(folder, 'spillgate.toml'), config);
+  const started = await daemon(t, '--config', join(folder, 'spillgate.toml'), ...args);
+  return { ...started, leases: async () => (await (await fetch(`${started.url}/v1/leases`)).json()).leases };
+}
+
 /**
  * Starts a daemon with TLS and the tokens `new` and `old`. Also returns a folder with the files `token`, `ca.pem`,
  * `client.pem` and `client.key`.

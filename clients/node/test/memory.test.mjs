@@ -21,6 +21,8 @@ const KEYS = ['ann', 42, '', 'né "\n'.repeat(300)];
 /** Mostly the first key, so that it reaches its limit. */
 const pickKey = (pick) => pick(0, 0, pick(...KEYS.keys()));
 
+const keyIn = (era, key) => era ? `${era} ${KEYS[key]}` : KEYS[key];
+
 const ofExpress = (t, name, { windowMs = HOUR, ...settings }) => ({
   expires: windowMs === SHORT ? SHORT : undefined,
   async make(options) {
@@ -81,19 +83,20 @@ const ofFastify = (t, name, { timeWindow = HOUR, ...settings }) => ({
   },
 });
 
-const ofFlexible = (_t, name, { costs = [0, 1, 1, 2, 7], durations = [], ...settings }) => ({
-  expires: settings.duration === SHORT / 1000 ? SHORT : undefined,
+const ofFlexible = (_t, name, { costs = [0, 1, 1, 2, 7], durations = [], blocks = [], ...settings }) => ({
+  expires: [settings.duration, settings.blockDuration].includes(SHORT / 1000) ? SHORT : undefined,
+  drifts: settings.blockDuration > 0,
   make(options) {
     const all = { points: 5, duration: 3600, keyPrefix: name, ...settings };
     return options ? new RateLimiterSpillgate({ ...all, ...options }) : new RateLimiterMemory(all);
   },
-  step(pick) {
-    const method = pick('consume', 'consume', 'consume', 'penalty', 'reward', 'get', pick('get', 'delete', 'set'));
+  step(pick, era) {
+    const method = pick('consume', 'consume', 'consume', 'penalty', 'reward', 'get', pick('get', 'delete', 'set'), ...blocks.length ? ['block'] : []);
     const key = pickKey(pick), duration = pick(undefined, ...durations);
-    const rest = { get: [], delete: [], set: [pick(...costs), duration ?? settings.duration ?? 3600] }[method] ?? [pick(...costs), { customDuration: duration }];
+    const rest = { get: [], delete: [], block: blocks.length && [pick(...blocks)], set: [pick(...costs), duration ?? settings.duration ?? 3600] }[method] ?? [pick(...costs), { customDuration: duration }];
     return [`${method} ${key} ${JSON.stringify(rest)}`, async (limiter) => {
       let isRefused = false;
-      const result = await limiter[method](KEYS[key], ...rest).catch((refusal) => {
+      const result = await limiter[method](keyIn(era, key), ...rest).catch((refusal) => {
         assert.ok(refusal instanceof RateLimiterRes, refusal);
         isRefused = true;
         return refusal;
@@ -114,10 +117,10 @@ const ofNest = (t, name, { limit = 3, ttl = HOUR, blockDuration = ttl, ...times 
     t.after(() => storage.onApplicationShutdown?.());
     return storage;
   },
-  step(pick) {
+  step(pick, era) {
     const key = pickKey(pick);
     return [`increment ${key}`, async (storage) => {
-      const { totalHits, isBlocked, timeToExpire, timeToBlockExpire } = await storage.increment(KEYS[key], ttl, limit, blockDuration, name);
+      const { totalHits, isBlocked, timeToExpire, timeToBlockExpire } = await storage.increment(keyIn(era, key), ttl, limit, blockDuration, name);
       // after a short block, the memory storage still reports the end of the window before it
       const seconds = isBlocked ? timeToBlockExpire : blockDuration < ttl ? 0 : timeToExpire;
       return { totalHits, isBlocked, ms: seconds * 1000 };
@@ -143,6 +146,9 @@ const cases = [
   [ofFlexible, 'flexible: no points', { points: 0 }],
   [ofFlexible, 'flexible: bytes', { points: 5e9, costs: [1, 1e9, 2.5e9] }],
   [ofFlexible, 'flexible: short window', { duration: SHORT / 1000 }],
+  [ofFlexible, 'flexible: long block', { points: 3, blockDuration: 86_400 }],
+  [ofFlexible, 'flexible: short block', { points: 3, blockDuration: SHORT / 1000 }],
+  [ofFlexible, 'flexible: blocks by hand', { blocks: [600, 86_400, 0] }],
   [ofNest, 'nestjs: /any name', {}],
   [ofNest, 'nestjs: limit of 0, long block', { limit: 0, blockDuration: 24 * HOUR }],
   // old versions round times down, so they end a window or block in its last second

@@ -154,7 +154,7 @@ test('flexible: without spillgate, every method follows `unavailable`', async (t
   await spillgate.die();
   const [allow, deny, error] = ['allow', 'deny', 'error'].map((unavailable) => new RateLimiterSpillgate({ url: spillgate.url, points: 3, duration: 60, unavailable }));
   assert.deepEqual([await allow.get('ann'), (await deny.get('ann')).consumedPoints], [null, 4]);
-  for (const method of ['get', 'penalty', 'reward', 'set', 'delete']) {
+  for (const method of ['get', 'penalty', 'reward', 'set', 'block', 'delete']) {
     await Promise.all([allow[method]('ann', 1), deny[method]('ann', 1)]);
     await assert.rejects(error[method]('ann', 1), { name: 'SpillgateError' }, method);
   }
@@ -167,8 +167,6 @@ test('options that spillgate can\'t support are refused when the store is made',
   await assert.rejects(async () => register({ timeWindow: 'soon' }), /window is undefined/);
   const app = await register({});
   assert.throws(() => app.get('/', { config: { rateLimit: { exponentialBackoff: true } } }, () => 'ok'), /exponentialBackoff/);
-  assert.throws(() => new RateLimiterSpillgate({ url, points: 3, duration: 60, blockDuration: 60 }), /blockDuration/);
-  await assert.rejects(new RateLimiterSpillgate({ url, points: 3, duration: 60 }).block('ann', 60), /can't block/);
   assert.throws(() => new SpillgateStore({ url, unavailable: 'alow' }), /must be allow/);
 });
 
@@ -184,4 +182,51 @@ test('a count of the sliding window goes on in the counter', async (t) => {
   const { url } = await daemon(t);
   await new Client({ url, timeout }).check({ name: 'express:3:60000', rate: '3/60000ms', algorithm: 'sliding-window' }, 'ann', { cost: 2 });
   assert.deepEqual(await statuses(await apps.express(t, url), 'ann', 2), [200, 429]);
+});
+
+test('a block or ban that one node has seen holds at all nodes', async (t) => {
+  const options = (await cluster(t, 3)).map((url) => ({ url, timeout: 20_000, unavailable: 'error' }));
+  const limiters = options.map((each) => new RateLimiterSpillgate({ ...each, points: 6, duration: 3600, blockDuration: 86_400 }));
+  await until('a flood is blocked', async () => {
+    await Promise.allSettled(Array.from({ length: 30 }, (_, i) => limiters[i % 3].consume('ann')));
+    return (await limiters[0].get('ann')).msBeforeNext > 3_600_000;
+  });
+  await limiters[0].block('bob', 86_400);
+  for (const [limiter, key] of limiters.flatMap((limiter) => [[limiter, 'ann'], [limiter, 'bob']])) {
+    await until(`${key} is blocked`, async () => (await limiter.get(key))?.msBeforeNext > 3_600_000);
+    await assert.rejects(limiter.consume(key), (refusal) => refusal.msBeforeNext > 3_600_000);
+  }
+
+  const storages = options.map((each) => new SpillgateStorage(each));
+  const increment = (storage, limit) => storage.increment('ann', 60_000, limit, 86_400_000, 'default');
+  await until('NestJS blocks', async () => (await increment(storages[0], 1)).timeToBlockExpire > 60);
+  // with this limit, only the first node's block can refuse
+  for (const storage of storages) await until('the block has arrived', async () => (await increment(storage, 1e6)).timeToBlockExpire > 60);
+
+  const gateways = await Promise.all(options.map(async (each) => {
+    const app = Fastify();
+    await app.register(rateLimitOfFastify, { max: 1, ban: 2, timeWindow: '1 hour', store: spillgateStore(each) });
+    return app.get('/', () => 'ok');
+  }));
+  await until('Fastify bans', async () => (await gateways[0].inject('/')).statusCode === 403);
+  for (const [i, gateway] of gateways.entries()) {
+    const rule = { name: 'fastify', rate: '1/3600000ms', algorithm: 'expiring-counter' };
+    await until('the count has arrived', async () => (await new Client(options[i]).count(rule, '127.0.0.1', 0)).used > 3);
+    assert.equal((await gateway.inject('/')).statusCode, 403);
+  }
+});
+
+test('flexible: a refusal for want of an answer starts no block', async (t) => {
+  const spillgate = await daemon(t);
+  await spillgate.die();
+  const limiter = new RateLimiterSpillgate({ url: spillgate.url, points: 3, duration: 60, blockDuration: 900, unavailable: 'deny' });
+  await assert.rejects(limiter.consume('ann'), (refusal) => refusal.msBeforeNext === 1000);
+});
+
+test('flexible: `blockOnConsumed` puts the block off', { skip: process.env.LIBRARIES === 'oldest' }, async (t) => {
+  const { url } = await daemon(t);
+  const limiter = new RateLimiterSpillgate({ url, timeout: 20_000, points: 1, duration: 3600, blockDuration: 86_400, blockOnConsumed: 3 });
+  const seen = [];
+  for (let i = 0; i < 4; i++) seen.push(await limiter.consume('ann').catch((refusal) => refusal));
+  assert.deepEqual(seen.map((each) => [each.consumedPoints, each.msBeforeNext > 3_600_000]), [[1, false], [2, false], [3, true], [4, true]]);
 });

@@ -2,9 +2,10 @@
 import rateLimitOfFastify from '@fastify/rate-limit';
 import { ThrottlerModule } from '@nestjs/throttler';
 import { rateLimit } from 'express-rate-limit';
+import createApp, { type Request } from 'express';
 import Fastify from 'fastify';
 import { Client, type Decision } from 'spillgate';
-import { SpillgateStore } from 'spillgate/express';
+import { holdLease, SpillgateStore } from 'spillgate/express';
 import { spillgateStore } from 'spillgate/fastify';
 import { RateLimiterSpillgate } from 'spillgate/flexible';
 import { SpillgateStorage } from 'spillgate/nestjs';
@@ -15,3 +16,11 @@ export const express = rateLimit({ limit: 100, store: new SpillgateStore({ name:
 export const fastify = Fastify().register(rateLimitOfFastify, { max: 100, store: spillgateStore() });
 export const consumed: number = (await new RateLimiterSpillgate({ points: 100, duration: 60 }).consume('user:42')).consumedPoints;
 export const nestjs = ThrottlerModule.forRoot({ throttlers: [{ ttl: 60_000, limit: 100 }], storage: new SpillgateStorage() });
+export const blocking = new RateLimiterSpillgate({ points: 5, duration: 60, blockDuration: 900 });
+
+const client = new Client();
+export const result: string = await client.withLease('jobs', 'acme', { wait_ms: 5000 }, (lease) => lease.decision.key);
+export const isBanned: boolean = (await client.check('api', 'ann', { plan: 'gold' })).reason === 'banned';
+await using lease = await client.lease('tokens', 'acme', { cost: 4000 });
+await lease.settle(1200);
+createApp().use(holdLease(client, (request: Request) => ({ limit: 'streams', key: request.get('x-customer') ?? '' })));

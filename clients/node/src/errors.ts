@@ -1,0 +1,44 @@
+import type { Decision } from './types.js';
+
+export class SpillgateError extends Error {
+  override name = 'SpillgateError';
+
+  /**
+   * `responseStatus` is the status of the daemon's answer, or undefined if there was none. It is not called `status`,
+   * because web frameworks would use that for their own response. `problem` is the kind of the error, like `unknown-limit`.
+   */
+  constructor(message: string, readonly responseStatus?: number, cause?: unknown, readonly problem?: string) {
+    super(message, { cause });
+  }
+
+  /** Whether the daemon is gone, draining or joining. Otherwise it answered with an error that a retry does not change. */
+  get unavailable(): boolean {
+    return this.responseStatus === undefined || this.responseStatus >= 500;
+  }
+}
+
+/** A lease was not granted. Express and Fastify turn `status` and `headers` into their response. */
+export class Refused extends Error {
+  override name = 'Refused';
+  readonly status = 429;
+  readonly headers: Record<string, string>;
+
+  constructor(readonly decision: Decision, headers: Record<string, string> = {}) {
+    super(`the limit ${decision.limit} refused the request: ${String(decision.reason)}`);
+    const wait = decision.retry_after_ms;
+    this.headers = { ...headers, ...(wait !== null && { 'retry-after': String(Math.max(Math.ceil(wait / 1000), 1)) }) };
+  }
+}
+
+/** A lease was ended elsewhere, or could not be renewed in time. Others may have its tokens now. */
+export class LeaseLost extends Error {
+  override name = 'LeaseLost';
+}
+
+export function isUnavailable(error: unknown): boolean {
+  return error instanceof SpillgateError && error.unavailable;
+}
+
+export function hasStatus(error: unknown, status: number): boolean {
+  return error instanceof SpillgateError && error.responseStatus === status;
+}

@@ -1,0 +1,136 @@
+/** The name of a configured limit, or your own rule. */
+export type Limit = string | Rule;
+
+/** A limit that the caller defines. */
+export interface Rule {
+  name: string;
+  rate: string;
+  burst?: number;
+  algorithm?: string;
+  accuracy?: string;
+  /** For a calendar window: a name like `Europe/Berlin`. */
+  timezone?: string;
+  /** For a calendar window: the local time at which any one period starts. */
+  starts?: string;
+  /** Bans a key for a time like `15m` after so many refusals. */
+  ban?: { after: number; for: string };
+}
+
+export interface Options {
+  /** How many tokens the request takes; 1 by default. 0 takes none and only shows the state. */
+  cost?: number;
+  /** How long the request may wait for tokens, in milliseconds; 0 by default. */
+  wait_ms?: number;
+  priority?: string;
+  /** One of the limit's plans. */
+  plan?: string;
+}
+
+export interface Check extends Options {
+  limit: Limit;
+  key: string;
+}
+
+/** `unavailable`: no daemon answered, and the client decided. A later daemon may have more reasons. */
+export type Reason = 'over_limit' | 'banned' | 'too_large' | 'unconfirmed' | 'partition' | 'unavailable' | (string & {});
+
+/** The daemon's answer, as docs/http-api.md describes it. */
+export interface Decision {
+  allowed: boolean;
+  limit: string;
+  key: string;
+  cost: number;
+  capacity: number;
+  remaining: number;
+  /** When to repeat a denied request; null if it can never be granted. */
+  retry_after_ms: number | null;
+  reset_after_ms: number;
+  delay_ms: number;
+  /** Why the request was denied. */
+  reason: Reason | null;
+}
+
+/** The answer to `count`. */
+export interface Counted extends Decision {
+  /** The key's count after this request. It can exceed `capacity`. */
+  used: number;
+}
+
+export interface Refund {
+  limit: string;
+  key: string;
+  refunded: number;
+  capacity: number;
+  remaining: number;
+}
+
+/** What a key has used at all nodes. Times are in the form of RFC 3339. */
+export interface Usage {
+  limit: string;
+  key: string;
+  plan: string | null;
+  rate: string;
+  capacity: number;
+  used: number;
+  resets_at: string | null;
+  banned_until: string | null;
+}
+
+/** The settings of one key, as docs/plans.md describes them. */
+export interface Settings {
+  plan?: string;
+  rate?: string;
+  burst?: number;
+  concurrency?: number;
+  timezone?: string;
+  starts?: string;
+  expires_at?: string;
+}
+
+export interface KeySettings extends Settings {
+  key: string;
+}
+
+/** The answer to `setKeys`. */
+export interface KeysSet {
+  set: number;
+  /** How many of the keys had no settings before. */
+  new: number;
+  /** How many more keys can have settings. */
+  room: number;
+  /** Whether the change is on the node's disk. Absent in a dry run. */
+  persistent?: boolean;
+}
+
+export interface Ban {
+  limit: string;
+  /** Whether requests define the limit. */
+  inline: boolean;
+  key: string;
+  until: string;
+  ends_in_ms: number;
+}
+
+export interface LeaseOptions extends Options {
+  /** The life without a renewal, in milliseconds; by default and at most the limit's `lease_ttl`. */
+  ttl_ms?: number;
+  /** A label that shows who holds the lease. */
+  holder?: string;
+  /** Under a rate: what happens to the estimate if the lease is never settled; `keep` by default. */
+  on_expiry?: 'keep' | 'refund';
+  /** Ends the wait for the lease. Afterwards, it aborts the lease's own `signal`. */
+  signal?: AbortSignal;
+}
+
+export interface ClientOptions {
+  /** `http://host:port`, `https://host`, or `unix:/path/to/socket`. */
+  url?: string;
+  /** The bearer token. Required if the daemon has a `token_file`. Of several lines, the first is sent. */
+  token?: string;
+  /** For `https://`: the authorities to trust instead of Node's, and a client certificate, as the contents of PEM files. */
+  tls?: { ca?: string | Uint8Array; cert?: string | Uint8Array; key?: string | Uint8Array; servername?: string };
+  /** How long to wait for an answer, in milliseconds; 100 by default. `wait_ms` is added to this. */
+  timeout?: number;
+  /** The result of a check if no daemon answers in time: allowed (default), denied, or a SpillgateError. */
+  unavailable?: 'allow' | 'deny' | 'error';
+}
