@@ -1,40 +1,20 @@
 --- Asks spillgate whether to allow a request. Kong, APISIX and any NGINX with the Lua module can load this.
 local cjson = require "cjson.safe"
+local http = require "spillgate.http"
+local leases = require "spillgate.leases"
 
 local M = {}
 
 --- The headers for clients: the names that spillgate sends, and their usual spelling.
 local HEADERS = { ["ratelimit"] = "RateLimit", ["ratelimit-policy"] = "RateLimit-Policy", ["retry-after"] = "Retry-After" }
 
-local function receive(socket)
-  local line, err = socket:receive()
-  if not line then return nil, err end
-  local status = tonumber(line:match("^HTTP/1%.1 (%d+)"))
-  local headers = {}
-  repeat
-    line, err = socket:receive()
-    if not line then return nil, err end
-    local name, value = line:match("^([^:]+):%s*(.-)%s*$")
-    if name then headers[name:lower()] = value end
-  until line == ""
-  local body
-  body, err = socket:receive(tonumber(headers["content-length"]) or 0)
-  if not body then return nil, err end
-  return { status = status, headers = headers, body = body }
-end
+--- How long a node may ask its peers for a free slot, in milliseconds.
+local CONFIRM_WAIT = 500
 
---- The scheme, the host and the port of a URL; nothing if it has another form.
-local function split(url)
-  local scheme, host, port = url:match("^(https?)://(%[[%x:.]+%]):?(%d*)/*$")
-  if scheme then return scheme, host, port end
-  return url:match("^(https?)://([%w._-]+):?(%d*)/*$")
-end
+--- Kong has `ngx.null` for a setting that is absent.
+local function is_set(value) return value ~= nil and value ~= ngx.null end
 
---- Returns true, or false and the mistake, like the validators of Kong's and APISIX's schemas.
-function M.check_url(url)
-  if split(url) then return true end
-  return false, ("url %q must be like http://127.0.0.1:8470"):format(url)
-end
+M.check_url = http.check_url
 
 --- Returns true, or false and the mistake.
 function M.check_key_part(part)
@@ -42,33 +22,10 @@ function M.check_key_part(part)
   return false, ("key %q must be consumer, address or header:NAME"):format(part)
 end
 
-local function post(conf, path, body)
-  local scheme, host, port = split(conf.url)
-  if not scheme then return nil, select(2, M.check_url(conf.url)) end
-  -- a token file usually ends with a newline
-  local token = conf.token and conf.token:match("%S+")
-  local socket = ngx.socket.tcp()
-  socket:settimeout(conf.timeout)
-  local ok, err = socket:connect(host, tonumber(port) or (scheme == "https" and 443 or 80))
-  if ok and scheme == "https" and socket:getreusedtimes() == 0 then
-    -- some versions of lua-resty-core raise an error if the certificate is not trusted
-    local returned
-    returned, ok, err = pcall(socket.sslhandshake, socket, nil, host, true)
-    if not returned then ok, err = false, "the TLS handshake failed: " .. tostring(ok) end
-  end
-  if not ok then return nil, err end
-  ok, err = socket:send({
-    "POST ", path, " HTTP/1.1\r\nHost: ", host, "\r\nContent-Type: application/json\r\nContent-Length: ", #body, "\r\n",
-    token and "Authorization: Bearer " .. token .. "\r\n" or "", "\r\n", body,
-  })
-  local response
-  if ok then response, err = receive(socket) end
-  if not response then
-    socket:close()
-    return nil, err
-  end
-  socket:setkeepalive(60000, 100)
-  return response
+--- Returns true, or false and the mistake.
+function M.check_plan(plan)
+  if plan:find("^header:[%w_.-]+$") or plan:find("^[%w_.-]+$") then return true end
+  return false, ("plan %q must be the name of a plan or header:NAME"):format(plan)
 end
 
 --- The beginnings of IPv6 addresses that end with one of IPv4: from a listener for both, and from NAT64.
@@ -109,18 +66,51 @@ local function key_of(conf, request)
   return address()
 end
 
---- Returns whether to allow the request, and headers for the response. `request` has the gateway's `consumer` and a
---- function `header`. While spillgate can't decide, `conf.unavailable` applies.
-function M.check(conf, request)
-  local response, err = post(conf, "/v1/check", cjson.encode({ limit = conf.limit, key = key_of(conf, request) }))
+--- The plan of the request. A header that comes twice names none, because the client may have written either.
+local function plan_of(conf)
+  local header = is_set(conf.plan) and conf.plan:match("^header:(.+)")
+  if not header then return is_set(conf.plan) and conf.plan or nil end
+  local value = ngx.req.get_headers(0)[header:lower()]
+  return type(value) == "string" and value ~= "" and value or nil
+end
+
+--- Returns spillgate's decision and the headers for the client. While spillgate can't decide, `conf.unavailable` applies.
+local function ask(conf, path, check, wait)
+  local response, err = http.send(conf, "POST", path, cjson.encode(check), wait)
+  if check.plan and response and (response.status == 400 or response.status == 422) then
+    -- an unknown plan means the limit's own rate
+    check.plan = nil
+    return ask(conf, path, check, wait)
+  end
   local decision = response and response.status == 200 and cjson.decode(response.body)
   if not decision then
     ngx.log(ngx.ERR, "spillgate did not decide: ", err or response.body)
-    return conf.unavailable == "allow", {}
+    return { allowed = conf.unavailable == "allow" }, {}
   end
   local headers = {}
   for name, usual in pairs(HEADERS) do headers[usual] = response.headers[name] end
-  return decision.allowed, headers
+  return decision, headers
 end
+
+--- Returns whether to allow the request, headers for the response, and the lease if `conf.concurrency_limit` gave one.
+--- `request` has the gateway's `consumer` and a function `header`. Keep the lease in the request's context, and pass it
+--- to `release` in the log phase, also if the request is not allowed.
+function M.check(conf, request)
+  local key, plan = key_of(conf, request), plan_of(conf)
+  local decision, headers, lease = { allowed = true }, {}, nil
+  -- the slot comes first, because it can be given back
+  if is_set(conf.concurrency_limit) then
+    local wait = is_set(conf.wait) and conf.wait or 0
+    local check = { limit = conf.concurrency_limit, key = key, plan = plan, wait_ms = wait, holder = ngx.var.hostname }
+    decision, headers = ask(conf, "/v1/leases", check, wait + CONFIRM_WAIT)
+    lease = decision.lease and leases.hold(conf, decision.lease, decision.expires_in_ms / 1000)
+  end
+  if not decision.allowed or not is_set(conf.limit) then return decision.allowed, headers, lease end
+  local rate, more = ask(conf, "/v1/check", { limit = conf.limit, key = key, plan = plan })
+  for name, value in pairs(more) do headers[name] = headers[name] and name ~= "Retry-After" and value .. ", " .. headers[name] or value end
+  return rate.allowed, headers, lease
+end
+
+M.release = leases.release
 
 return M

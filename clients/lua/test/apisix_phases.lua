@@ -5,7 +5,8 @@ local M = {}
 
 function M.access(conf)
   assert(plugin.check_schema(conf))
-  local code, body = plugin.access(conf, { consumer_name = ngx.var.arg_consumer })
+  ngx.ctx.api_ctx = { consumer_name = ngx.var.arg_consumer }
+  local code, body = plugin.access(conf, ngx.ctx.api_ctx)
   if not code then return end
   ngx.status = code
   ngx.say(cjson.encode(body))
@@ -13,5 +14,7 @@ function M.access(conf)
 end
 
 function M.header_filter() end
+
+function M.log() plugin.log(nil, ngx.ctx.api_ctx or {}) end
 
 return M

@@ -27,7 +27,8 @@ local M = {}
 
 function M.access(settings)
   local conf = {}
-  for _, field in ipairs(require("kong.plugins.spillgate.schema").fields[1].config.fields) do
+  local schema = require "kong.plugins.spillgate.schema"
+  for _, field in ipairs(schema.fields[1].config.fields) do
     local name, rule = next(field)
     conf[name] = settings[name] or rule.default
     assert(conf[name] or not rule.required, name)
@@ -36,9 +37,14 @@ function M.access(settings)
       assert(validate(value))
     end
   end
+  local names, given = schema.entity_checks[1].at_least_one_of, false
+  for _, name in ipairs(names) do given = given or conf[name:match("^config%.(.+)")] end
+  assert(given, "limit or concurrency_limit is required")
   handler:access(conf)
 end
 
 function M.header_filter() handler:header_filter() end
+
+function M.log() handler:log() end
 
 return M

@@ -1,67 +1,14 @@
 // Tests both plugins in NGINX with its Lua module, called as Kong and APISIX do.
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { readFile, writeFile } from 'node:fs/promises';
 import http from 'node:http';
-import { createServer } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
-import { fileURLToPath } from 'node:url';
-import { daemon, daemonWithTls } from '../../node/test/daemon.mjs';
+import { daemon, daemonWith, daemonWithTls } from '../../node/test/daemon.mjs';
+import { GATEWAYS, nginx, temporary } from './nginx.mjs';
 
-const here = fileURLToPath(new URL('.', import.meta.url));
-const installed = process.env.LUA_TREE ?? join(here, '..');
-
-async function freePort() {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address();
-  server.close();
-  return port;
-}
-
-async function temporary(t) {
-  const folder = await mkdtemp(join(tmpdir(), 'spillgate-'));
-  t.after(() => rm(folder, { recursive: true }));
-  return folder;
-}
-
-/** Starts NGINX with a location for each of these settings of a plugin, written in Lua. */
-async function nginx(t, phases, settings, logs, directives = '') {
-  const folder = logs ?? await temporary(t);
-  const port = await freePort();
-  const locations = Object.entries(settings).map(([name, conf]) => `
-    location /${name} {
-      access_by_lua_block { require("${phases}").access({ ${conf} }) }
-      header_filter_by_lua_block { require("${phases}").header_filter() }
-      content_by_lua_block { ngx.say("ok") }
-    }`);
-  await writeFile(join(folder, 'nginx.conf'), `
-    load_module /usr/lib/nginx/modules/ndk_http_module.so;
-    load_module /usr/lib/nginx/modules/ngx_http_lua_module.so;
-    daemon off; master_process off; pid nginx.pid; error_log nginx.log;
-    events {}
-    http {
-      access_log off; ${directives}
-      client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
-      lua_package_path "${installed}/?.lua;${here}?.lua;;";
-      server { listen 127.0.0.1:${port}; listen [::1]:${port};
-        set_real_ip_from 127.0.0.1; real_ip_header x-client; ${locations.join('')} }
-    }`);
-  const child = spawn('nginx', ['-p', folder, '-c', 'nginx.conf', '-e', 'nginx.log'], { stdio: 'inherit' });
-  t.after(() => child.kill('SIGKILL'));
-  const url = `http://127.0.0.1:${port}`;
-  while (!await fetch(url).catch(() => false)) {
-    assert.equal(child.exitCode, null, 'NGINX ended');
-    await sleep(10);
-  }
-  return url;
-}
-
-for (const [name, phases] of Object.entries({ Kong: 'kong_pdk', APISIX: 'apisix_phases' })) {
+for (const [name, phases] of Object.entries(GATEWAYS)) {
   test(`${name}: allows and refuses, by header, consumer or address`, async (t) => {
     const token = join(await temporary(t), 'token');
     await writeFile(token, 'secret');
@@ -92,13 +39,28 @@ for (const [name, phases] of Object.entries({ Kong: 'kong_pdk', APISIX: 'apisix_
     assert.equal(keys.includes('eve'), name === 'Kong');
   });
 
+  test(`${name}: names the plan, and an unknown one means the limit's own rate`, async (t) => {
+    const { url } = await daemonWith(t, '[[limit]]\nname = "api"\nrate = "100/d"\nplan = [{ name = "gold", rate = "900/d" }]');
+    const common = `url = "${url}", timeout = 20000, limit = "api"`;
+    const gateway = await nginx(t, phases, { header: `${common}, plan = "header:X-Plan"`, fixed: `${common}, plan = "gold"` });
+    const quota = async (path, plan) => {
+      const [response] = await once(http.get(`${gateway}/${path}`, { headers: plan === undefined ? {} : { 'x-plan': plan } }), 'response');
+      return Number(/q=(\d+)/.exec(response.resume().headers['ratelimit-policy'])?.[1]);
+    };
+    assert.deepEqual([await quota('fixed'), await quota('header', 'gold'), await quota('header', 'Gold')], [900, 900, 900]);
+    for (const plan of [undefined, '', 'platinum', 'caf\u00e9', '"', 'x'.repeat(4000), ['gold', 'free']]) assert.equal(await quota('header', plan), 100, plan);
+  });
+
   test(`${name}: refuses settings that would switch the limit off`, async (t) => {
     const logs = await temporary(t);
     const gateway = await nginx(t, phases, {
       part: 'limit = "api", key = { "headers:x" }',
       url: 'limit = "api", url = "127.0.0.1:1"',
+      plan: 'limit = "api", url = "http://127.0.0.1:1", plan = "headers:x"',
+      none: 'url = "http://127.0.0.1:1"',
     }, logs);
-    for (const [path, mistake] of [['part', /key "headers:x" must be consumer/], ['url', /url "127.0.0.1:1" must be like/]]) {
+    const mistakes = { part: /key "headers:x" must be consumer/, url: /url "127.0.0.1:1" must be like/, plan: /plan "headers:x" must be/, none: /limit is required/ };
+    for (const [path, mistake] of Object.entries(mistakes)) {
       assert.equal((await fetch(`${gateway}/${path}`)).status, 500);
       assert.match(await readFile(join(logs, 'nginx.log'), 'utf8'), mistake);
     }

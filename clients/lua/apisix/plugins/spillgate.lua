@@ -7,11 +7,13 @@ local schema = {
     url = { type = "string", default = "http://127.0.0.1:8470" },
     token = { type = "string" },
     limit = { type = "string" },
+    concurrency_limit = { type = "string" },
+    wait = { type = "integer", minimum = 0, maximum = 60000, default = 0 },
+    plan = { type = "string" },
     key = { type = "array", items = { type = "string" }, default = { "consumer", "address" } },
     timeout = { type = "integer", minimum = 1, default = 100 },
     unavailable = { type = "string", enum = { "allow", "deny" }, default = "allow" },
   },
-  required = { "limit" },
   encrypt_fields = { "token" },
 }
 
@@ -22,6 +24,11 @@ function M.check_schema(conf)
   -- this also fills in the defaults
   local ok, err = core.schema.check(schema, conf)
   if not ok then return false, err end
+  if not conf.limit and not conf.concurrency_limit then return false, "limit or concurrency_limit is required" end
+  if conf.plan then
+    ok, err = spillgate.check_plan(conf.plan)
+    if not ok then return false, err end
+  end
   for _, part in ipairs(conf.key) do
     ok, err = spillgate.check_key_part(part)
     if not ok then return false, err end
@@ -30,12 +37,19 @@ function M.check_schema(conf)
 end
 
 function M.access(conf, ctx)
-  local allowed, headers = spillgate.check(conf, {
+  local allowed, headers, lease = spillgate.check(conf, {
     consumer = ctx.consumer_name,
     header = function(name) return core.request.header(ctx, name) end,
   })
+  -- a global rule and a route can both have the plugin
+  ctx.spillgate_leases = ctx.spillgate_leases or {}
+  if lease then table.insert(ctx.spillgate_leases, lease) end
   core.response.set_header(headers)
   if not allowed then return 429, { error_msg = "rate limit exceeded" } end
+end
+
+function M.log(_, ctx)
+  for _, lease in ipairs(ctx.spillgate_leases or {}) do spillgate.release(lease) end
 end
 
 return M

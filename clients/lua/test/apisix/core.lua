@@ -5,7 +5,7 @@ function M.schema.check(schema, conf)
   for name, rule in pairs(schema.properties) do
     if conf[name] == nil then conf[name] = rule.default end
   end
-  for _, name in ipairs(schema.required) do
+  for _, name in ipairs(schema.required or {}) do
     if conf[name] == nil then return false, name .. " is required" end
   end
   return true

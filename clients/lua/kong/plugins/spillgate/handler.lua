@@ -6,16 +6,21 @@ local Handler = { PRIORITY = 910, VERSION = "0.2.0" }
 function Handler:access(conf)
   -- some plugins, such as that for LDAP, authenticate a credential without a consumer
   local consumer = kong.client.get_consumer() or kong.client.get_credential()
-  local allowed, headers = spillgate.check(conf, {
+  local allowed, headers, lease = spillgate.check(conf, {
     consumer = consumer and consumer.id,
     header = kong.request.get_header,
   })
+  kong.ctx.plugin.lease = lease
   if not allowed then return kong.response.exit(429, { message = "API rate limit exceeded" }, headers) end
   kong.ctx.plugin.headers = headers
 end
 
 function Handler:header_filter()
   if kong.ctx.plugin.headers then kong.response.set_headers(kong.ctx.plugin.headers) end
+end
+
+function Handler:log()
+  spillgate.release(kong.ctx.plugin.lease)
 end
 
 return Handler

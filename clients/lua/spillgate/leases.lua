@@ -1,0 +1,75 @@
+--- Renews the leases of a worker's requests, and releases them. The log phase can't use sockets, so a timer does both.
+--- All leases share one timer, because NGINX allows only 1024, and none can be cancelled.
+local http = require "spillgate.http"
+
+local M = {}
+
+-- in seconds
+local TICK = 0.05
+local RETRY_PAUSE = 0.25
+--- How much longer than a check a renewal or release may take, in milliseconds. No request waits for them.
+local PATIENCE = 1000
+
+--- The leases that are not released yet, by id.
+local held = {}
+--- What each request keeps of its lease. An internal redirect can drop that before the log phase.
+local handles = setmetatable({}, { __mode = "v" })
+local is_ticking = false
+
+local function attend(id, lease)
+  local is_over, sent = lease.is_over or not handles[id], ngx.now()
+  local response = http.send(lease.conf, is_over and "DELETE" or "POST", "/v1/leases/" .. id .. (is_over and "" or "/renew"), "", PATIENCE)
+  local status = response and response.status
+  if status == 200 and not is_over then
+    lease.expires, lease.due = sent + lease.ttl, lease.is_over and 0 or sent + lease.ttl / 3
+  elseif status == 200 or status == 410 or ngx.now() >= lease.expires then
+    held[id] = nil
+    if not is_over then ngx.log(ngx.WARN, "spillgate: a request goes on although its lease is lost") end
+  else
+    lease.due = ngx.now() + math.min(RETRY_PAUSE, lease.ttl / 10)
+  end
+end
+
+local function tick()
+  repeat
+    local due = {}
+    for id, lease in pairs(held) do
+      if lease.due <= ngx.now() then due[id] = lease end
+    end
+    for id, lease in pairs(due) do
+      local ok, err = pcall(attend, id, lease)
+      if not ok then
+        held[id] = nil
+        ngx.log(ngx.ERR, "spillgate: ", err)
+      end
+    end
+    is_ticking = next(held) ~= nil
+    -- a worker that is exiting gets no new timer, but still has requests
+    if not is_ticking or ngx.timer.at(TICK, tick) then return end
+    ngx.sleep(TICK)
+  until false
+end
+
+--- Keeps renewing a lease that lives for `ttl` seconds. Returns the argument for `release`.
+function M.hold(conf, id, ttl)
+  local handle = { id = id }
+  handles[id] = handle
+  held[id] = { conf = conf, ttl = ttl, expires = ngx.now() + ttl, due = ngx.now() + ttl / 3 }
+  is_ticking = is_ticking or ngx.timer.at(0, tick)
+  return handle
+end
+
+local function release_now(_, id, lease)
+  if held[id] then attend(id, lease) end
+end
+
+--- Releases a lease in the background. Works in any phase, and accepts nil.
+function M.release(handle)
+  local lease = handle and held[handle.id]
+  if not lease or lease.is_over then return end
+  lease.is_over = true
+  -- the shared timer would keep the next request waiting, so it only takes over if this one fails
+  lease.due = ngx.timer.at(0, release_now, handle.id, lease) and ngx.now() + RETRY_PAUSE or 0
+end
+
+return M

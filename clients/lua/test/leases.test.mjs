@@ -1,0 +1,80 @@
+// Tests the plugins' limits on concurrent requests.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import http from 'node:http';
+import { describe, test } from 'node:test';
+import { daemonWith, until } from '../../node/test/daemon.mjs';
+import { GATEWAYS, nginx } from './nginx.mjs';
+
+const CONFIG = `
+[[limit]]
+name = "streams"
+concurrency = 1
+lease_ttl = "1h"
+[[limit]]
+name = "brief"
+concurrency = 1
+lease_ttl = "4s"
+[[limit]]
+name = "api"
+rate = "2/d"
+`;
+
+/** Opens a response that never ends. */
+async function stream(t, url) {
+  const [response] = await once(http.get(`${url}?stream=1`, { agent: false }), 'response');
+  t.after(() => response.destroy());
+  assert.equal(response.resume().statusCode, 200);
+  return response;
+}
+
+async function start(t, phases) {
+  const spillgate = await daemonWith(t, CONFIG);
+  const common = `url = "${spillgate.url}", timeout = 20000`;
+  const gateway = await nginx(t, phases, {
+    slot: `${common}, concurrency_limit = "streams"`,
+    both: `${common}, concurrency_limit = "streams", limit = "api"`,
+    wait: `${common}, concurrency_limit = "streams", wait = 60000`,
+    brief: `${common}, concurrency_limit = "brief"`,
+    deny: `${common}, concurrency_limit = "streams", unavailable = "deny"`,
+  });
+  const free = () => until('the slot is free', async () => (await spillgate.leases()).length === 0);
+  return { spillgate, gateway, free, status: async (path) => (await fetch(`${gateway}/${path}`)).status };
+}
+
+describe('leases', { concurrency: true }, () => {
+  for (const [name, phases] of Object.entries(GATEWAYS)) {
+    test(`${name}: holds a slot until a request is answered, fails, is refused or is abandoned`, async (t) => {
+      const { spillgate, gateway, free, status } = await start(t, phases);
+      const open = await stream(t, `${gateway}/slot`);
+      const refused = await fetch(`${gateway}/both`);
+      assert.deepEqual([refused.status, refused.headers.get('retry-after')], [429, '1']);
+      const waiting = status('wait');
+      open.destroy();
+      assert.equal(await waiting, 200);
+      await free();
+      assert.match((await fetch(`${gateway}/both`)).headers.get('ratelimit-policy'), /^"api";.*, "streams";q=1/);
+      for (const [path, expected] of [['slot?fail=1', 500], ['both', 200], ['both', 429]]) {
+        await free();
+        assert.equal(await status(path), expected, path);
+      }
+      await free();
+      await spillgate.die();
+      assert.deepEqual([await status('slot'), await status('deny')], [200, 429]);
+    });
+  }
+
+  test('renews the lease of a long request', async (t) => {
+    const { spillgate, gateway, status } = await start(t, 'kong_pdk');
+    await stream(t, `${gateway}/brief`);
+    await status('collect');
+    await until('the lease has outlived its first term', async () => (await spillgate.leases())[0].age_ms > 4100);
+    assert.equal(await status('brief'), 429);
+  });
+
+  test('stops renewing a lease that an internal redirect has dropped', async (t) => {
+    const { spillgate, status } = await start(t, 'kong_pdk');
+    assert.equal(await status('brief?redirect=1'), 200);
+    await until('the slot is free', async () => await status('collect') && (await spillgate.leases()).length === 0);
+  });
+});

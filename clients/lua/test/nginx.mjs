@@ -1,0 +1,67 @@
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
+
+const here = fileURLToPath(new URL('.', import.meta.url));
+const installed = process.env.LUA_TREE ?? join(here, '..');
+
+async function freePort() {
+  const server = createServer().listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const { port } = server.address();
+  server.close();
+  return port;
+}
+
+export async function temporary(t) {
+  const folder = await mkdtemp(join(tmpdir(), 'spillgate-'));
+  t.after(() => rm(folder, { recursive: true }));
+  return folder;
+}
+
+export const GATEWAYS = { Kong: 'kong_pdk', APISIX: 'apisix_phases' };
+
+/** Starts NGINX with a location for each of these settings of a plugin, written in Lua. With `?stream=1`, a response never ends. */
+export async function nginx(t, phases, settings, logs, directives = '') {
+  const folder = logs ?? await temporary(t);
+  const port = await freePort();
+  const locations = Object.entries(settings).map(([name, conf]) => `
+    location /${name} {
+      access_by_lua_block { require("${phases}").access({ ${conf} }) }
+      header_filter_by_lua_block { require("${phases}").header_filter() }
+      log_by_lua_block { require("${phases}").log() }
+      content_by_lua_block {
+        if ngx.var.arg_fail then error("as asked") end
+        if ngx.var.arg_redirect then return ngx.exec("/collect") end
+        while ngx.var.arg_stream and ngx.say("more") and ngx.flush(true) do ngx.sleep(0.02) end
+        ngx.say("ok")
+      }
+    }`);
+  await writeFile(join(folder, 'nginx.conf'), `
+    load_module /usr/lib/nginx/modules/ndk_http_module.so;
+    load_module /usr/lib/nginx/modules/ngx_http_lua_module.so;
+    daemon off; master_process off; pid nginx.pid; error_log nginx.log;
+    events {}
+    http {
+      access_log off; ${directives}
+      client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
+      lua_package_path "${installed}/?.lua;${here}?.lua;;";
+      server { listen 127.0.0.1:${port}; listen [::1]:${port};
+        set_real_ip_from 127.0.0.1; real_ip_header x-client; ${locations.join('')}
+        location /collect { content_by_lua_block { collectgarbage() } } }
+    }`);
+  const child = spawn('nginx', ['-p', folder, '-c', 'nginx.conf', '-e', 'nginx.log'], { stdio: 'inherit' });
+  t.after(() => child.kill('SIGKILL'));
+  const url = `http://127.0.0.1:${port}`;
+  while (!await fetch(url).catch(() => false)) {
+    assert.equal(child.exitCode, null, 'NGINX ended');
+    await sleep(10);
+  }
+  return url;
+}
