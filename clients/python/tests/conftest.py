@@ -30,9 +30,18 @@ class Daemon:
         self.url = f"http://{self.address}"
 
     def has_met(self, size: int) -> bool:
-        with urllib.request.urlopen(f"{self.url}/v1/cluster") as response:
-            cluster = json.load(response)
+        cluster = self.get("/v1/cluster")
         return cluster["state"] == "ready" and [member["state"] for member in cluster["members"]] == ["alive"] * size
+
+    def get(self, path: str):
+        with urllib.request.urlopen(self.url + path) as response:
+            return json.load(response)
+
+    def leases(self) -> list:
+        return self.get("/v1/leases")["leases"]
+
+    def used(self, limit: str, key: str) -> int:
+        return self.get(f"/v1/keys/{limit}/{key}")["used"]
 
     def drain(self) -> None:
         urllib.request.urlopen(urllib.request.Request(f"{self.url}/v1/drain", method="POST")).close()
@@ -63,6 +72,17 @@ def daemon() -> Iterator[Callable[..., Daemon]]:
     yield start
     for started in daemons:
         started.die()
+
+
+@pytest.fixture
+def configured(daemon, tmp_path) -> Callable[..., Daemon]:
+    """Start a daemon with this configuration."""
+
+    def start(config: str, *arguments: str, **options: str) -> Daemon:
+        (tmp_path / "spillgate.toml").write_text(config)
+        return daemon("--config", str(tmp_path / "spillgate.toml"), *arguments, **options)
+
+    return start
 
 
 def until(what: str, holds: Callable[[], bool]) -> None:

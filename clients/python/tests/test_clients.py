@@ -16,7 +16,11 @@ class Awaited:
         self.client = AsyncClient(*arguments, **options)
 
     def __getattr__(self, name):
-        return lambda *arguments, **options: self.runner.run(getattr(self.client, name)(*arguments, **options))
+        async def call(*arguments, **options):
+            result = getattr(self.client, name)(*arguments, **options)
+            return [item async for item in result] if name.startswith("list_") else await result
+
+        return lambda *arguments, **options: self.runner.run(call(*arguments, **options))
 
 
 @pytest.fixture(params=[Client, AsyncClient])
@@ -110,3 +114,55 @@ def test_asks_over_a_unix_socket(daemon, client, tmp_path):
     daemon("--config", str(config))
     asker = client(f"unix:{tmp_path}/api.sock", timeout=5, unavailable="error")
     assert [asker.check("api", "ann")["allowed"] for _ in range(2)] == [True, False]
+
+
+PLANS = '[[limit]]\nname = "api"\nrate = "100/month"\nplan = [{ name = "gold", rate = "900/month" }]'
+
+
+def test_names_the_plan(configured, client):
+    asker = client(configured(PLANS).url, timeout=20, unavailable="error")
+    assert asker.check("api", "check", plan="gold")["capacity"] == 900
+    assert asker.checks([{"limit": "api", "key": "checks", "plan": "gold"}])["results"][0]["capacity"] == 900
+    for method in ["count", "charge", "refund"]:
+        assert getattr(asker, method)("api", method, 1, plan="gold")["capacity"] == 900, method
+    with pytest.raises(SpillgateError, match="platinum"):
+        asker.check("api", "ann", plan="platinum")
+
+
+def test_sets_reads_and_deletes_the_settings_of_any_key(configured, client):
+    asker = client(configured(PLANS).url, timeout=20, unavailable="error")
+    for key in ["ann", "a/b?c#d&e=%41+", "..", "né \n", "", "x" * 1025]:
+        assert asker.get_key("api", key) is None
+        asker.check("api", key, cost=80)
+        asker.set_key("api", key, plan="gold", timezone="Asia/Tokyo")
+        assert asker.get_key("api", key)["plan"] == "gold"
+        usage = asker.usage("api", key)
+        assert (usage["plan"], usage["capacity"], usage["used"]) == ("gold", 900, 80), repr(key)
+        asker.delete_key("api", key)
+        assert asker.check("api", key)["remaining"] == 19
+    with pytest.raises(SpillgateError, match="apj"):
+        asker.get_key("apj", "ann")
+
+
+def test_sets_and_lists_many_keys(configured, client):
+    asker = client(configured(PLANS).url, timeout=20, unavailable="error")
+    keys = [{"key": f"a&b+ {i:04}", "plan": "gold"} for i in range(1001)]
+    assert asker.set_keys("api", keys, dry_run=True)["set"] == 0
+    assert asker.set_keys("api", iter(keys))["set"] == 1001
+    assert list(asker.list_keys("api")) == keys
+
+
+def test_bans(configured, client):
+    asker = client(configured(PLANS).url, timeout=20, unavailable="error")
+    own = {"name": "own", "rate": "1/year", "timezone": "Asia/Tokyo", "starts": "2026-01-31T00:00"}
+    own["ban"] = {"after": 1, "for": "1h"}
+    assert [asker.check(own, "eve")["reason"] for _ in range(3)] == [None, "over_limit", "banned"]
+    for limit in ["api", own]:
+        assert asker.ban(limit, "a/b", "1h")["key"] == "a/b"
+        assert asker.check(limit, "a/b")["reason"] == "banned"
+    assert asker.usage("api", "a/b")["banned_until"]
+    assert [ban["key"] for ban in asker.list_bans("own")] == ["a/b", "eve"]
+    for limit in ["api", own]:
+        asker.unban(limit, "a/b")
+        assert asker.check(limit, "a/b")["allowed"]
+    assert [ban["key"] for ban in asker.list_bans()] == ["eve"]

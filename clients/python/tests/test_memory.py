@@ -19,7 +19,7 @@ from limits import parse
 from limits.storage import storage_from_string
 
 import spillgate.limits  # noqa: F401 - registers the URI scheme
-from spillgate import AsyncClient, Client, base
+from spillgate import AsyncClient, Client, calls
 
 SEED = int(os.environ.get("SEED", "1"))
 STEPS = int(os.environ.get("STEPS", "60"))
@@ -60,7 +60,7 @@ class Cluster:
     def settle(self):
         while self.changed:
             key, rule = self.changed.popitem()
-            peek = base.body({"limit": rule, "key": key, "cost": 0})
+            peek = calls.body({"limit": rule, "key": key, "cost": 0})
             until(f"the nodes agree on {key}", lambda peek=peek: self.agrees(peek))
 
     def agrees(self, peek):

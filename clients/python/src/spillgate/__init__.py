@@ -1,7 +1,51 @@
 """A client of the rate limiter spillgate."""
 
 from .aio import AsyncClient
+from .aio_lease import AsyncLease
 from .client import Client
-from .types import Check, Counted, Decision, Decisions, Refund, Rule, SpillgateError
+from .lease import Lease
+from .types import (
+    Ban,
+    BanRule,
+    Check,
+    Counted,
+    Decision,
+    Decisions,
+    KeySet,
+    KeySettings,
+    KeysSet,
+    LeaseOptions,
+    LeaseRequest,
+    Reason,
+    Refund,
+    Refused,
+    Rule,
+    Settings,
+    SpillgateError,
+    Usage,
+)
 
-__all__ = ["AsyncClient", "Check", "Client", "Counted", "Decision", "Decisions", "Refund", "Rule", "SpillgateError"]
+__all__ = [
+    "AsyncClient",
+    "AsyncLease",
+    "Ban",
+    "BanRule",
+    "Check",
+    "Client",
+    "Counted",
+    "Decision",
+    "Decisions",
+    "KeySet",
+    "KeySettings",
+    "KeysSet",
+    "Lease",
+    "LeaseOptions",
+    "LeaseRequest",
+    "Reason",
+    "Refund",
+    "Refused",
+    "Rule",
+    "Settings",
+    "SpillgateError",
+    "Usage",
+]

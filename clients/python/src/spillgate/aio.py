@@ -2,13 +2,33 @@
 
 import asyncio
 import json
-import re
-from typing import Any, Literal
+from collections.abc import AsyncIterator, Callable, Iterable
+from functools import partial
+from typing import Any, Literal, Unpack
 
-from .base import Base, answer, body
-from .types import Check, Counted, Decision, Decisions, Refund, Rule, SpillgateError
+from . import calls
+from .aio_lease import AsyncLease
+from .base import Base, answer
+from .calls import Call, Reply, body
+from .types import (
+    Ban,
+    Check,
+    Counted,
+    Decision,
+    Decisions,
+    KeySet,
+    KeySettings,
+    KeysSet,
+    LeaseOptions,
+    Refund,
+    Rule,
+    Settings,
+    SpillgateError,
+    Usage,
+)
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+Response = tuple[int, bytes, dict[str, str]]
 MOST_IDLE = 100
 
 
@@ -18,10 +38,24 @@ class AsyncClient(Base):
     _loop: asyncio.AbstractEventLoop | None = None
 
     async def check(
-        self, limit: str | Rule, key: str, *, cost: int = 1, wait_ms: int = 0, priority: str = "normal"
+        self,
+        limit: str | Rule,
+        key: str,
+        *,
+        cost: int = 1,
+        wait_ms: int = 0,
+        priority: str = "normal",
+        plan: str | None = None,
     ) -> Decision:
         """Check whether a request is allowed, and take its tokens if it is. A cost of 0 only shows the state."""
-        check: Check = {"limit": limit, "key": key, "cost": cost, "wait_ms": wait_ms, "priority": priority}
+        check: Check = {
+            "limit": limit,
+            "key": key,
+            "cost": cost,
+            "wait_ms": wait_ms,
+            "priority": priority,
+            "plan": plan,
+        }
         try:
             decision: Decision = await self._post("/v1/check", body(check), wait_ms)
         except SpillgateError as error:
@@ -38,47 +72,121 @@ class AsyncClient(Base):
             return self._decide_all(error, checks)
         return decisions
 
-    async def count(self, limit: str | Rule, key: str, cost: int = 1) -> Counted:
+    async def count(self, limit: str | Rule, key: str, cost: int = 1, *, plan: str | None = None) -> Counted:
         """Check a request, and count its cost even if it is denied. A cost of 0 only reads the count."""
-        check: Check = {"limit": limit, "key": key, "cost": cost}
+        check: Check = {"limit": limit, "key": key, "cost": cost, "plan": plan}
         try:
             counted: Counted = await self._post("/v1/count", body(check))
         except SpillgateError as error:
             return {**self._decide(error, check), "used": 0}
         return counted
 
-    async def charge(self, limit: str | Rule, key: str, cost: int) -> Decision:
+    async def charge(self, limit: str | Rule, key: str, cost: int, *, plan: str | None = None) -> Decision:
         """Take a cost that is known only after the request. Take all of it, even below zero."""
-        decision: Decision = await self._post("/v1/charge", body({"limit": limit, "key": key, "cost": cost}))
+        decision: Decision = await self._post(
+            "/v1/charge", body({"limit": limit, "key": key, "cost": cost, "plan": plan})
+        )
         return decision
 
-    async def refund(self, limit: str | Rule, key: str, cost: int = 1) -> Refund:
+    async def refund(self, limit: str | Rule, key: str, cost: int = 1, *, plan: str | None = None) -> Refund:
         """Give tokens back."""
-        refund: Refund = await self._post("/v1/refund", body({"limit": limit, "key": key, "cost": cost}))
+        refund: Refund = await self._post("/v1/refund", body({"limit": limit, "key": key, "cost": cost, "plan": plan}))
         return refund
 
     async def reset(self, limit: str | Rule, key: str) -> Refund:
-        """Give a key its whole capacity back."""
+        """Give a key its whole capacity back, and lift its ban."""
         refund: Refund = await self._post("/v1/reset", body({"limit": limit, "key": key}))
         return refund
+
+    async def usage(self, limit: str, key: str) -> Usage:
+        """Return what a key has used of a configured limit, with its plan, its next reset and its ban."""
+        usage: Usage = await self._content(calls.usage(limit, key))
+        return usage
+
+    async def set_key(self, limit: str, key: str, **settings: Unpack[Settings]) -> KeySet:
+        """Replace the settings of a key on all nodes."""
+        result: KeySet = await self._content(calls.settings("PUT", limit, key, settings))
+        return result
+
+    async def set_keys(self, limit: str, keys: Iterable[KeySettings], *, dry_run: bool = False) -> KeysSet:
+        """Replace the settings of up to 10,000 keys, all or none. A dry run only checks them."""
+        result: KeysSet = await self._content(calls.set_keys(limit, keys, dry_run))
+        return result
+
+    async def get_key(self, limit: str, key: str) -> KeySettings | None:
+        """Return the settings of a key, or None if it has none."""
+        try:
+            settings: KeySettings = await self._content(calls.settings("GET", limit, key))
+        except SpillgateError as error:
+            if error.problem == "no-settings":
+                return None
+            raise
+        return settings
+
+    async def delete_key(self, limit: str, key: str) -> None:
+        """Remove the settings of a key. What it has used stays used."""
+        await self._content(calls.settings("DELETE", limit, key))
+
+    def list_keys(self, limit: str) -> AsyncIterator[KeySettings]:
+        """Iterate over all keys of a limit that have settings, in order."""
+        return self._list("keys", partial(calls.list_keys, limit))
+
+    async def ban(self, limit: str | Rule, key: str, duration: str) -> Ban:
+        """Ban a key on all nodes for a time like `15m`, in place of any earlier ban."""
+        ban: Ban = await self._content(calls.ban(limit, key, duration))
+        return ban
+
+    async def unban(self, limit: str | Rule, key: str) -> None:
+        """Lift the ban of a key, and keep its count."""
+        await self._content(calls.unban(limit, key))
+
+    def list_bans(self, limit: str = "") -> AsyncIterator[Ban]:
+        """Iterate over the bans of the limit with that name, or of all limits."""
+        return self._list("bans", partial(calls.list_bans, limit))
+
+    def lease(
+        self,
+        limit: str | Rule,
+        key: str,
+        *,
+        on_lost: Callable[[], object] | None = None,
+        **options: Unpack[LeaseOptions],
+    ) -> AsyncLease:
+        """Hold a lease for the length of an `async with` block. Entering it raises `Refused` if there is none."""
+        return AsyncLease(self, {**options, "limit": limit, "key": key}, on_lost)
 
     def close(self) -> None:
         """Close the idle connections; the client can still be used."""
         while self._idle:
             self._idle.pop()[1].close()
 
+    async def _list(self, member: str, page_after: Callable[[str], Call]) -> AsyncIterator[Any]:
+        after = ""
+        while after is not None:
+            page = await self._content(page_after(after))
+            for item in page[member]:
+                yield item
+            after = page["next"]
+
     async def _post(self, path: str, content: dict[str, Any], wait_ms: int = 0) -> Any:
-        text = json.dumps(content).encode()
+        return await self._content(Call("POST", path, content, wait_ms / 1000))
+
+    async def _content(self, call: Call) -> Any:
+        return (await self._call(call)).content
+
+    async def _call(self, call: Call) -> Reply:
+        text = b"" if call.content is None else json.dumps(call.content).encode()
         headers = {"Host": self._address.netloc or "localhost", **self._headers, "Content-Length": len(text)}
-        head = f"POST {path} HTTP/1.1\r\n" + "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+        head = f"{call.method} {call.path} HTTP/1.1\r\n"
+        head += "".join(f"{name}: {value}\r\n" for name, value in headers.items())
         try:
-            async with asyncio.timeout(self._timeout + wait_ms / 1000):
-                status, received = await self._send(head.encode() + b"\r\n" + text)
+            async with asyncio.timeout(call.timeout(self._timeout)):
+                response = await self._send(head.encode() + b"\r\n" + text)
         except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as error:
             raise SpillgateError(f"no answer from spillgate at {self.url}: {error!r}") from error
-        return answer(status, received)
+        return answer(call, *response)
 
-    async def _send(self, request: bytes) -> tuple[int, bytes]:
+    async def _send(self, request: bytes) -> Response:
         loop = asyncio.get_running_loop()
         if loop is not self._loop:  # connections belong to the loop that opened them
             self._loop, self._idle = loop, []
@@ -89,16 +197,17 @@ class AsyncClient(Base):
                 pass  # the daemon has restarted since the last request
         return await self._exchange(await self._connect(), request)
 
-    async def _exchange(self, connection: Connection, request: bytes) -> tuple[int, bytes]:
+    async def _exchange(self, connection: Connection, request: bytes) -> Response:
         """Send a request and read the answer. HTTP libraries take longer for that than the daemon for its decision."""
         reader, writer = connection
         try:
             writer.write(request)
-            head = await reader.readuntil(b"\r\n\r\n")
-            length = re.search(rb"\r\ncontent-length: *(\d+)\r\n", head, re.IGNORECASE)
-            if not length:
+            first, *lines = (await reader.readuntil(b"\r\n\r\n"))[:-4].decode("latin-1").split("\r\n")
+            status = int(first.partition(" ")[2][:3])
+            headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
+            if status != 204 and "content-length" not in headers:
                 raise ValueError("the answer has no Content-Length")
-            received = await reader.readexactly(int(length[1]))
+            received = await reader.readexactly(int(headers.get("content-length", 0)))
         except BaseException:  # a cancelled request leaves a part of the answer unread
             writer.close()
             raise
@@ -106,7 +215,7 @@ class AsyncClient(Base):
             self._idle.append(connection)
         else:
             writer.close()
-        return int(head.split(maxsplit=2)[1]), received
+        return status, received, headers
 
     async def _connect(self) -> Connection:
         if self._address.scheme == "unix":

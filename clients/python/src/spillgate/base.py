@@ -1,14 +1,13 @@
 """The common parts of both clients: their options, and their decisions while no daemon answers."""
 
-import hashlib
 import json
+import re
 import ssl
 from typing import Any, get_args
 from urllib.parse import urlsplit
 
-from .types import Check, Decision, Decisions, SpillgateError, Unavailable
-
-LONGEST_KEY = 1024
+from .calls import Call, Reply
+from .types import Check, Decision, Decisions, LeaseRequest, SpillgateError, Unavailable
 
 
 class Base:
@@ -49,7 +48,7 @@ class Base:
         self._unavailable = unavailable
         self._idle: list[Any] = []
 
-    def _decide(self, error: SpillgateError, check: Check) -> Decision:
+    def _decide(self, error: SpillgateError, check: Check | LeaseRequest) -> Decision:
         if self._unavailable == "error" or not error.unavailable:
             raise error
         allowed = self._unavailable == "allow"
@@ -72,17 +71,12 @@ class Base:
         return {"allowed": all(result["allowed"] for result in results), "results": results}
 
 
-def body(check: Check) -> dict[str, Any]:
-    """Allow any text as a key: if it is empty or too long for the daemon, its hash replaces it."""
-    key = check["key"].encode(errors="replace")
-    fits = 0 < len(key) <= LONGEST_KEY
-    return {**check, "key": key.decode() if fits else hashlib.sha256(key).hexdigest()}
-
-
-def answer(status: int, content: bytes) -> Any:
-    if status != 200:
-        raise SpillgateError(f"spillgate answered {status}: {content.decode(errors='replace')}", status)
+def answer(call: Call, status: int, content: bytes, headers: dict[str, str]) -> Reply:
+    if status != 200 and (status, call.method) != (204, "DELETE"):
+        text = content.decode(errors="replace")
+        problem = re.search(r'"urn:spillgate:problem:([\w-]+)"', text)
+        raise SpillgateError(f"spillgate answered {status}: {text}", status, problem[1] if problem else None)
     try:
-        return json.loads(content)
+        return Reply(json.loads(content) if status == 200 else None, headers)
     except ValueError as error:
         raise SpillgateError(f"the answer is not one of spillgate: {content[:100]!r}") from error

@@ -4,11 +4,31 @@ import json
 import os
 import socket
 import ssl
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
-from typing import Any, Literal
+from typing import Any, Literal, Unpack
 
-from .base import Base, answer, body
-from .types import Check, Counted, Decision, Decisions, Refund, Rule, SpillgateError
+from . import calls
+from .base import Base, answer
+from .calls import Call, Reply, body
+from .lease import Lease
+from .types import (
+    Ban,
+    Check,
+    Counted,
+    Decision,
+    Decisions,
+    KeySet,
+    KeySettings,
+    KeysSet,
+    LeaseOptions,
+    Refund,
+    Rule,
+    Settings,
+    SpillgateError,
+    Usage,
+)
 
 
 class Client(Base):
@@ -17,10 +37,24 @@ class Client(Base):
     _process = 0
 
     def check(
-        self, limit: str | Rule, key: str, *, cost: int = 1, wait_ms: int = 0, priority: str = "normal"
+        self,
+        limit: str | Rule,
+        key: str,
+        *,
+        cost: int = 1,
+        wait_ms: int = 0,
+        priority: str = "normal",
+        plan: str | None = None,
     ) -> Decision:
         """Check whether a request is allowed, and take its tokens if it is. A cost of 0 only shows the state."""
-        check: Check = {"limit": limit, "key": key, "cost": cost, "wait_ms": wait_ms, "priority": priority}
+        check: Check = {
+            "limit": limit,
+            "key": key,
+            "cost": cost,
+            "wait_ms": wait_ms,
+            "priority": priority,
+            "plan": plan,
+        }
         try:
             decision: Decision = self._post("/v1/check", body(check), wait_ms)
         except SpillgateError as error:
@@ -36,38 +70,108 @@ class Client(Base):
             return self._decide_all(error, checks)
         return decisions
 
-    def count(self, limit: str | Rule, key: str, cost: int = 1) -> Counted:
+    def count(self, limit: str | Rule, key: str, cost: int = 1, *, plan: str | None = None) -> Counted:
         """Check a request, and count its cost even if it is denied. A cost of 0 only reads the count."""
-        check: Check = {"limit": limit, "key": key, "cost": cost}
+        check: Check = {"limit": limit, "key": key, "cost": cost, "plan": plan}
         try:
             counted: Counted = self._post("/v1/count", body(check))
         except SpillgateError as error:
             return {**self._decide(error, check), "used": 0}
         return counted
 
-    def charge(self, limit: str | Rule, key: str, cost: int) -> Decision:
+    def charge(self, limit: str | Rule, key: str, cost: int, *, plan: str | None = None) -> Decision:
         """Take a cost that is known only after the request. Take all of it, even below zero."""
-        decision: Decision = self._post("/v1/charge", body({"limit": limit, "key": key, "cost": cost}))
+        decision: Decision = self._post("/v1/charge", body({"limit": limit, "key": key, "cost": cost, "plan": plan}))
         return decision
 
-    def refund(self, limit: str | Rule, key: str, cost: int = 1) -> Refund:
+    def refund(self, limit: str | Rule, key: str, cost: int = 1, *, plan: str | None = None) -> Refund:
         """Give tokens back."""
-        refund: Refund = self._post("/v1/refund", body({"limit": limit, "key": key, "cost": cost}))
+        refund: Refund = self._post("/v1/refund", body({"limit": limit, "key": key, "cost": cost, "plan": plan}))
         return refund
 
     def reset(self, limit: str | Rule, key: str) -> Refund:
-        """Give a key its whole capacity back."""
+        """Give a key its whole capacity back, and lift its ban."""
         refund: Refund = self._post("/v1/reset", body({"limit": limit, "key": key}))
         return refund
+
+    def usage(self, limit: str, key: str) -> Usage:
+        """Return what a key has used of a configured limit, with its plan, its next reset and its ban."""
+        usage: Usage = self._content(calls.usage(limit, key))
+        return usage
+
+    def set_key(self, limit: str, key: str, **settings: Unpack[Settings]) -> KeySet:
+        """Replace the settings of a key on all nodes."""
+        result: KeySet = self._content(calls.settings("PUT", limit, key, settings))
+        return result
+
+    def set_keys(self, limit: str, keys: Iterable[KeySettings], *, dry_run: bool = False) -> KeysSet:
+        """Replace the settings of up to 10,000 keys, all or none. A dry run only checks them."""
+        result: KeysSet = self._content(calls.set_keys(limit, keys, dry_run))
+        return result
+
+    def get_key(self, limit: str, key: str) -> KeySettings | None:
+        """Return the settings of a key, or None if it has none."""
+        try:
+            settings: KeySettings = self._content(calls.settings("GET", limit, key))
+        except SpillgateError as error:
+            if error.problem == "no-settings":
+                return None
+            raise
+        return settings
+
+    def delete_key(self, limit: str, key: str) -> None:
+        """Remove the settings of a key. What it has used stays used."""
+        self._content(calls.settings("DELETE", limit, key))
+
+    def list_keys(self, limit: str) -> Iterator[KeySettings]:
+        """Iterate over all keys of a limit that have settings, in order."""
+        return self._list("keys", partial(calls.list_keys, limit))
+
+    def ban(self, limit: str | Rule, key: str, duration: str) -> Ban:
+        """Ban a key on all nodes for a time like `15m`, in place of any earlier ban."""
+        ban: Ban = self._content(calls.ban(limit, key, duration))
+        return ban
+
+    def unban(self, limit: str | Rule, key: str) -> None:
+        """Lift the ban of a key, and keep its count."""
+        self._content(calls.unban(limit, key))
+
+    def list_bans(self, limit: str = "") -> Iterator[Ban]:
+        """Iterate over the bans of the limit with that name, or of all limits."""
+        return self._list("bans", partial(calls.list_bans, limit))
+
+    def lease(
+        self,
+        limit: str | Rule,
+        key: str,
+        *,
+        on_lost: Callable[[], object] | None = None,
+        **options: Unpack[LeaseOptions],
+    ) -> Lease:
+        """Hold a lease for the length of a `with` block. Entering it raises `Refused` if there is none."""
+        return Lease(self, {**options, "limit": limit, "key": key}, on_lost)
 
     def close(self) -> None:
         """Close the idle connections; the client can still be used."""
         while self._idle:
             self._idle.pop().close()
 
+    def _list(self, member: str, page_after: Callable[[str], Call]) -> Iterator[Any]:
+        after = ""
+        while after is not None:
+            page = self._content(page_after(after))
+            yield from page[member]
+            after = page["next"]
+
     def _post(self, path: str, content: dict[str, Any], wait_ms: int = 0) -> Any:
-        text = json.dumps(content)
-        timeout = self._timeout + wait_ms / 1000
+        return self._content(Call("POST", path, content, wait_ms / 1000))
+
+    def _content(self, call: Call) -> Any:
+        return self._call(call).content
+
+    def _call(self, call: Call) -> Reply:
+        text = None if call.content is None else json.dumps(call.content)
+        timeout = call.timeout(self._timeout)
         if self._process != os.getpid():  # connections belong to the process that opened them
             self._process, self._idle = os.getpid(), []
         while True:
@@ -79,7 +183,7 @@ class Client(Base):
                 connection.timeout = timeout
                 if connection.sock:
                     connection.sock.settimeout(timeout)
-                connection.request("POST", path, text, self._headers)
+                connection.request(call.method, call.path, text, self._headers)
                 response = connection.getresponse()
                 received = response.read()
             except (OSError, HTTPException) as error:
@@ -87,8 +191,12 @@ class Client(Base):
                 if idle and isinstance(error, ConnectionError | ssl.SSLEOFError | ssl.SSLZeroReturnError):
                     continue  # the daemon has restarted since the last request
                 raise SpillgateError(f"no answer from spillgate at {self.url}: {error!r}") from error
+            except BaseException:  # an interrupted request leaves a part of the answer unread
+                connection.close()
+                raise
             self._idle.append(connection)
-            return answer(response.status, received)
+            headers = {name.lower(): value for name, value in response.getheaders()}
+            return answer(call, response.status, received, headers)
 
     def _connection(self) -> HTTPConnection:
         if self._address.scheme == "unix":

@@ -1,6 +1,13 @@
 """The types of requests and answers; docs/http-api.md explains the members."""
 
+import math
 from typing import Literal, NotRequired, TypedDict
+
+BanRule = TypedDict("BanRule", {"after": int, "for": str})
+"""Bans a key for a time like `15m` after so many refusals."""
+
+Reason = Literal["over_limit", "banned", "too_large", "unconfirmed", "partition", "unavailable"] | str
+"""Why a request was denied. A later daemon may have more reasons."""
 
 
 class Rule(TypedDict):
@@ -11,6 +18,9 @@ class Rule(TypedDict):
     burst: NotRequired[int]
     algorithm: NotRequired[str]
     accuracy: NotRequired[str]
+    timezone: NotRequired[str]
+    starts: NotRequired[str]
+    ban: NotRequired[BanRule]
 
 
 class Check(TypedDict):
@@ -19,6 +29,22 @@ class Check(TypedDict):
     cost: NotRequired[int]
     wait_ms: NotRequired[int]
     priority: NotRequired[str]
+    plan: NotRequired[str | None]
+
+
+class LeaseOptions(TypedDict, total=False):
+    cost: int
+    wait_ms: int
+    priority: str
+    plan: str | None
+    ttl_ms: int
+    holder: str
+    on_expiry: Literal["keep", "refund"]
+
+
+class LeaseRequest(LeaseOptions):
+    limit: str | Rule
+    key: str
 
 
 class Decision(TypedDict):
@@ -31,7 +57,7 @@ class Decision(TypedDict):
     retry_after_ms: int | None
     reset_after_ms: int
     delay_ms: int
-    reason: str | None
+    reason: Reason | None
 
 
 class Counted(Decision):
@@ -51,18 +77,81 @@ class Refund(TypedDict):
     remaining: int
 
 
+class Usage(TypedDict):
+    limit: str
+    key: str
+    plan: str | None
+    rate: str
+    capacity: int
+    used: int
+    resets_at: str | None
+    banned_until: str | None
+
+
+class Settings(TypedDict, total=False):
+    """The settings of one key; docs/plans.md explains them."""
+
+    plan: str
+    rate: str
+    burst: int
+    concurrency: int
+    timezone: str
+    starts: str
+    expires_at: str
+
+
+class KeySettings(Settings):
+    key: str
+
+
+class KeySet(KeySettings):
+    persistent: bool
+
+
+class KeysSet(TypedDict):
+    set: int
+    new: int
+    room: int
+    persistent: NotRequired[bool]
+
+
+class Ban(TypedDict):
+    limit: str
+    inline: bool
+    key: str
+    until: str
+    ends_in_ms: int
+
+
 Unavailable = Literal["allow", "deny", "error"]
 
 
 class SpillgateError(Exception):
     """No daemon answered in time, or the daemon answered with an error."""
 
-    def __init__(self, message: str, status: int | None = None) -> None:
+    def __init__(self, message: str, status: int | None = None, problem: str | None = None) -> None:
         super().__init__(message)
         self.status = status
         """The status of the daemon's answer, or None if there was none."""
+        self.problem = problem
+        """The kind of the error in the daemon's answer, like `unknown-limit`."""
 
     @property
     def unavailable(self) -> bool:
         """Whether the daemon is gone, draining or joining. Otherwise a retry does not help."""
         return self.status is None or self.status >= 500
+
+
+class Refused(Exception):
+    """A lease was not granted."""
+
+    def __init__(self, decision: Decision, headers: dict[str, str] | None = None) -> None:
+        super().__init__(decision, headers)
+        self.decision = decision
+        self.headers = dict(headers or {})
+        """The headers for a response with status 429."""
+        if (wait := decision["retry_after_ms"]) is not None:
+            self.headers["retry-after"] = str(max(math.ceil(wait / 1000), 1))
+
+    def __str__(self) -> str:
+        return f"the limit {self.decision['limit']} refused the request: {self.decision['reason']}"

@@ -1,0 +1,92 @@
+"""Leases for threads."""
+
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import TYPE_CHECKING, Self
+
+from .calls import Call, Reply
+from .holding import Holding, Steps, log
+from .types import LeaseRequest, SpillgateError
+
+if TYPE_CHECKING:
+    from .client import Client
+
+
+class Lease(Holding):
+    """A lease for the length of a `with` block. A thread renews it.
+
+    The end of the block frees a slot. It keeps an estimate as used, unless `on_expiry` is `refund`.
+    """
+
+    def __init__(self, client: "Client", request: LeaseRequest, on_lost: Callable[[], object] | None) -> None:
+        super().__init__(client, request, on_lost)
+        self._client = client
+        self._left = threading.Event()
+        self.lost = threading.Event()
+        """Set if the lease was ended elsewhere or could not be renewed in time. Others may have its tokens then."""
+
+    def __enter__(self) -> Self:
+        sent: Future[Reply] = Future()
+        call = self._taking()
+        try:
+            _start(self._take, call, sent)
+            reply = sent.result(self._client._timeout + self._wait)
+        except BaseException as error:
+            sent.add_done_callback(lambda _: sent.exception() or self._give_back(sent.result()))
+            if not isinstance(error, SpillgateError | TimeoutError):
+                raise
+            reply = self._without_answer(error)
+        self._accept(reply)
+        if self.id is not None:
+            _start(self._run, self._renewing(self.lost.set), self._left.wait)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        try:
+            self._run(self._ending())
+        finally:
+            self._left.set()
+
+    def settle(self, cost: int) -> None:
+        """Under a rate: replace the estimate by the real cost. Only the first `settle` or `release` counts.
+
+        If the lease has already expired or ended, what the cost exceeds the estimate by is charged.
+        """
+        self._run(self._settling(cost))
+
+    def release(self) -> None:
+        """Give all tokens back now: the slot, or the whole estimate."""
+        self._run(self._finishing(0))
+
+    def _take(self, call: Call, sent: Future[Reply]) -> None:
+        try:
+            sent.set_result(self._client._call(call))
+        except Exception as error:
+            sent.set_exception(error)
+
+    def _in_background(self, steps: Steps) -> None:
+        def run() -> None:
+            try:
+                self._run(steps)
+            except SpillgateError as error:
+                log.warning("a lease was not ended: %s", error)
+
+        _start(run)
+
+    def _run(self, steps: Steps, pause: Callable[[float], object] = time.sleep) -> None:
+        with suppress(StopIteration):
+            step = next(steps)
+            while True:
+                try:
+                    result = self._client._call(step) if isinstance(step, Call) else pause(step)
+                except SpillgateError as error:
+                    step = steps.throw(error)
+                else:
+                    step = steps.send(result)
+
+
+def _start(function: Callable[..., None], *arguments: object) -> None:
+    threading.Thread(target=function, args=arguments, name="spillgate lease", daemon=True).start()

@@ -1,0 +1,147 @@
+"""Tests the middleware for leases, and the gateway of docs/llm-gateway.md, in uvicorn."""
+
+import asyncio
+import os
+import socket
+import threading
+from pathlib import Path
+from urllib.parse import parse_qsl
+
+import httpx2 as httpx
+import pytest
+import uvicorn
+from conftest import until
+from fastapi import BackgroundTasks, FastAPI, Request, WebSocket
+from fastapi.responses import StreamingResponse
+from fastapi.testclient import TestClient
+from starlette.testclient import WebSocketDenialResponse
+from test_leases import CONFIG
+
+from spillgate import AsyncClient, Client
+from spillgate.asgi import HoldLease
+
+
+@pytest.fixture
+def serve():
+    """Return a function that serves an app, and returns a client for it."""
+    servers = []
+
+    def start(app):
+        listener = socket.create_server(("127.0.0.1", 0))
+        server = uvicorn.Server(uvicorn.Config(app, log_level="critical", timeout_graceful_shutdown=1))
+        servers.append((server, threading.Thread(target=server.run, args=[[listener]])))
+        servers[-1][1].start()
+        # uvicorn closes a connection after an exception
+        url, headers = f"http://127.0.0.1:{listener.getsockname()[1]}", {"connection": "close"}
+        return httpx.Client(base_url=url, headers=headers, timeout=30, trust_env=False)
+
+    yield start
+    for server, thread in servers:
+        server.should_exit = True
+        thread.join()
+
+
+def app_with_leases(url, **options):
+    async def choose(scope):
+        query = dict(parse_qsl(scope["query_string"].decode()))
+        return None if "free" in query else {"limit": "jobs", "key": "acme", **query}
+
+    app = FastAPI()
+    app.add_middleware(HoldLease, client=AsyncClient(url, timeout=20, **options), choose=choose)
+    app.get("/")(lambda: "ok")
+    app.get("/fail")(lambda: 1 / 0)
+
+    @app.get("/stream")
+    def stream():
+        async def chunks():
+            while True:
+                yield "more"
+                await asyncio.sleep(0.02)
+
+        return StreamingResponse(chunks())
+
+    @app.get("/settle")
+    def settle(request: Request, tasks: BackgroundTasks):
+        tasks.add_task(request.state.lease.settle, 7)
+
+    @app.get("/background")
+    def background(tasks: BackgroundTasks):
+        tasks.add_task(asyncio.sleep, 3600)
+
+    @app.websocket("/socket")
+    async def echo(connection: WebSocket):
+        await connection.accept()
+        await connection.receive()
+
+    return app
+
+
+def test_holds_a_lease_for_a_response_that_is_sent_streamed_abandoned_or_fails(configured, serve):
+    spillgate = configured(CONFIG)
+    web = serve(app_with_leases(spillgate.url))
+    with web.stream("GET", "/stream"):
+        refused = web.get("/")
+        assert (refused.status_code, refused.headers["retry-after"]) == (429, "1")
+        assert '"jobs";q=1' in refused.headers["ratelimit-policy"]
+        assert web.get("/?free=1").status_code == 200
+    cases = {"/": 200, "/fail": 500, "/?limit=jobz": 500, "/settle?limit=tokens": 200, "/background": 200}
+    for path, status in cases.items():
+        until("the slot is free", lambda: spillgate.leases() == [])
+        assert web.get(path).status_code == status, path
+    until("the slot is free", lambda: spillgate.leases() == [])
+    assert spillgate.used("tokens", "acme") == 7
+
+
+def test_holds_a_lease_for_a_websocket(configured):
+    spillgate = configured(CONFIG)
+    with TestClient(app_with_leases(spillgate.url)) as web:
+        with (
+            web.websocket_connect("/socket"),
+            pytest.raises(WebSocketDenialResponse) as refused,
+            web.websocket_connect("/socket"),
+        ):
+            pass
+        assert refused.value.status_code == 429
+        until("the slot is free", lambda: spillgate.leases() == [])
+
+
+@pytest.mark.parametrize(("unavailable", "status"), [("allow", 200), ("deny", 429), ("error", 500)])
+def test_follows_unavailable(configured, unavailable, status):
+    spillgate = configured(CONFIG)
+    spillgate.die()
+    web = TestClient(app_with_leases(spillgate.url, unavailable=unavailable), raise_server_exceptions=False)
+    assert web.get("/").status_code == status
+
+
+def test_the_gateway_of_the_recipe(daemon, serve):
+    docs = Path(os.environ["DOCS"])
+    spillgate = daemon("--config", str(docs / "../config/llm-gateway.toml"))
+    code = (docs / "llm-gateway.md").read_text().split("```python\n")[1].split("```")[0]
+    gateway = {"__name__": __name__}
+    exec(code.replace('"http://127.0.0.1:8470", timeout=1', f"{spillgate.url!r}, timeout=20"), gateway)
+    assert gateway["spillgate"].url == spillgate.url
+    web, client = serve(gateway["app"]), Client(spillgate.url, timeout=20)
+
+    def chat(customer, words, **more):
+        content = {"prompt": "a " * words, **more}
+        return web.stream("POST", "/chat", json=content, headers={"x-customer": customer})
+
+    def refusal(customer):
+        with chat(customer, 1) as response:
+            response.read()
+            return response.status_code == 429 and response.json()["error"].split()[2]
+
+    with chat("whole", 3) as response:
+        assert response.read() == b"a\na\na\n"
+    with chat("left", 6000, max_tokens=6000), chat("left", 6000, max_tokens=6000):
+        assert spillgate.used("tokens", "left") == 2 * 9000
+        assert refusal("left") == "streams"
+        client.set_key("streams", "left", plan="pro")
+        assert not refusal("left")
+    client.charge("tokens", "spent", 99_500)
+    assert refusal("spent") == "tokens"
+    client.charge("requests", "fast", 1000)
+    assert refusal("fast") == "requests"
+    until("all leases have ended", lambda: spillgate.leases() == [])
+    assert spillgate.used("tokens", "whole") == 6
+    assert 2 * 6000 < spillgate.used("tokens", "left") < 2 * 9000
