@@ -21,7 +21,9 @@ pub fn json_schema() -> Value {
     schema.insert("title".to_owned(), json!("spillgate.toml"));
     schema.insert("description".to_owned(), json!("Configuration of a spillgate node."));
     schema.extend(table(ROOT));
-    Value::Object(schema)
+    let mut schema = Value::Object(schema);
+    schema["properties"]["limit"]["items"]["anyOf"] = json!([{"required": ["rate"]}, {"required": ["concurrency"]}]);
+    schema
 }
 
 fn table(keys: &[Key]) -> Map<String, Value> {

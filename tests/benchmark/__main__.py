@@ -46,7 +46,8 @@ def arguments() -> argparse.Namespace:
 def build() -> dict[str, Path]:
     """Builds all programs, and returns their paths by name."""
     command = ["cargo", "build", "--profile", PROFILE, "--locked", "--workspace"]
-    command += ["--bin=spillgate", "--example=load", "--bench=check", "--message-format=json-render-diagnostics"]
+    command += ["--bin=spillgate", "--example=load", "--bench=check", "--bench=lease"]
+    command += ["--message-format=json-render-diagnostics"]
     messages = map(json.loads, subprocess.check_output(command, text=True).splitlines())
     programs = {m["target"]["name"]: Path(m["executable"]) for m in messages if m.get("executable")}
     return programs | {"throttlecrab": Path(os.environ["SPILLGATE_BENCH_CACHE"], "bin/throttlecrab-server")}

@@ -10,7 +10,7 @@ from typing import Any
 
 from checks import KEYS, RATE, http_load
 from fleet import Daemon, Fleet, limit
-from host import SERVER_CORE, Setup
+from host import SERVER_CORE, Setup, run
 from page import number, table
 
 SLOTS, JOB_SECONDS, WORKERS_EACH = 3, 0.1, 4
@@ -76,7 +76,9 @@ def usage(setup: Setup, nodes: int) -> list[str]:
 
 
 def measure(setup: Setup) -> str:
-    costs = [["a single node", *cost(setup, 1)], ["3 nodes", *cost(setup, 3)]]
+    costs = [["a single node, over HTTP", *cost(setup, 1)], ["3 nodes, over HTTP", *cost(setup, 3)]]
+    core: Any = json.loads(run([setup.programs["lease"], "--bench"], core=None))
+    costs.append(["the core alone", number(core["check"] / 1000), number(core["lease"] / core["check"]), ""])
     usages = [[f"{nodes} nodes", *usage(setup, nodes)] for nodes in (3, 5)]
     return "\n\n".join(
         [

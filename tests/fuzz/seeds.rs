@@ -4,9 +4,10 @@ use spillgate_core::algorithm::Span;
 use spillgate_core::amount::Amount;
 use spillgate_core::counts::{Count, Counted, Lineage, Progress, RunId, RunIndex, Slot};
 use spillgate_core::decision::LimitRef;
+use spillgate_core::lease::{Booking, End, LeaseId, Record, Want};
 use spillgate_core::membership::{Listed, Listing, Run, RunState, Stage, Status, TableOf, first_run};
 use spillgate_core::time::{Nanos, Now};
-use spillgate_core::wire::saved::{Part, SavedKey, encode_part};
+use spillgate_core::wire::saved::{Part, SavedKey, SavedLease, encode_leases, encode_part};
 use spillgate_core::wire::{
     self, Copied, CopyHead, Describe, Header, Item, KeyItem, Piece, Reading, Refund, Reports, Used,
 };
@@ -61,6 +62,30 @@ fn abouts(algorithm: u8) -> Vec<KeyItem> {
     ]
 }
 
+/// Leases that are held, settled, and booked twice, each with the nanoseconds for which it is remembered.
+fn leases() -> [(Record, u64); 3] {
+    let held = Record {
+        id: LeaseId(1),
+        key: "k".into(),
+        holder: Some("worker".into()),
+        run: run("c"),
+        division: 1,
+        cost: 9,
+        is_counted: true,
+        refunds_on_expiry: true,
+        ttl: 60_000_000_000,
+        granted: 1_700_000_000_000_000_000,
+        part: MINUTE,
+        window_end: u64::MAX,
+        renewed: 0,
+        end: None,
+        bookings: Vec::new(),
+    };
+    let settled = Record { id: LeaseId(2), end: Some(End { at: 1, cost: Some(20) }), ..held.clone() };
+    let bookings = [1, 2].map(|run| Booking { run, counted: Counted::grant(11) }).to_vec();
+    [(held, 600_100_000_000), (settled.clone(), 1), (Record { bookings, ..settled }, 600_000_000_000)]
+}
+
 fn run(node: &str) -> RunId {
     RunId { node: node.into(), number: first_run(7) }
 }
@@ -113,6 +138,12 @@ fn messages() -> Vec<Vec<u8>> {
         message(&[status(u64::MAX, Stage::Ready, RunState::Ended), last(u64::MAX >> 2), last(u64::MAX)]),
     ];
     messages.extend(keys.into_iter().map(|item| message(&[&names[..], &[member(Stage::Prepared), item]].concat())));
+    for (limit, algorithm) in [("fixed", 2), ("sliding", 3), ("jobs", 6)] {
+        let want = KeyItem::Want(Want { since: 1, cost: 2, need: Amount::tokens(2) });
+        let abouts = leases().map(|(record, kept)| KeyItem::Lease(Box::new(record), kept)).into_iter().chain([want]);
+        let items: Vec<Item> = abouts.map(|about| Item::Key { key: key(limit), rule: 9, about }).collect();
+        messages.push(message(&[&names[..], &recount, &[Item::Rule(9, describe(limit, algorithm))], &items].concat()));
+    }
     messages
 }
 
@@ -152,5 +183,9 @@ fn parts() -> Vec<Vec<u8>> {
     let mut parts = vec![encode_part(&part(vec![])), encode_part(&part(keys.clone()))];
     parts.push(encode_part(&part(EDGES.map(|(i, used)| SavedKey { used, ..keys[i].clone() }).to_vec())));
     parts.extend(keys.into_iter().map(|key| encode_part(&part(vec![key]))));
+    for (limit, algorithm) in [("fixed", 2), ("jobs", 6)] {
+        let leases = leases().map(|(record, kept)| SavedLease { key: key(limit), rule: 0, record, kept });
+        parts.push(encode_leases(&Part { rules: vec![describe(limit, algorithm)], ..part(vec![]) }, &leases));
+    }
     parts
 }

@@ -10,6 +10,7 @@ const EXAMPLES: &str = "\
 Examples:
   spillgate limit set api 50/s                 all nodes apply it within a second
   spillgate limit set api 50/s:200 --accuracy strict
+  spillgate limit set jobs --concurrency 4     four leases of a key at a time
   spillgate limit delete api                   the configuration file's limit applies again
   spillgate limit list                         what is in force, and who set it";
 
@@ -39,8 +40,11 @@ pub struct SetArgs {
     /// The limit's name.
     pub name: String,
     /// Tokens per period, and optionally the capacity of a full bucket, like 100/s or 100/s:200.
-    #[arg(value_name = "RATE[:BURST]")]
-    pub rate: String,
+    #[arg(value_name = "RATE[:BURST]", required_unless_present = "concurrency")]
+    pub rate: Option<String>,
+    /// Instead of a rate: how many tokens leases may hold at once.
+    #[arg(long, value_name = "TOKENS", conflicts_with_all = ["rate", "burst", "algorithm"])]
+    pub concurrency: Option<u64>,
     /// Capacity of a full bucket in tokens, instead of :BURST.
     #[arg(long, value_name = "TOKENS")]
     pub burst: Option<u64>,
@@ -78,7 +82,8 @@ pub struct CommonArgs {
 
 pub(in crate::cli) fn run(args: &LimitArgs) -> anyhow::Result<Exit> {
     match &args.command {
-        LimitCommand::Set(SetArgs { name, rate, burst, accuracy, algorithm, common }) => {
+        LimitCommand::Set(SetArgs { name, rate, concurrency, burst, accuracy, algorithm, common }) => {
+            let rate = concurrency.map(|tokens| format!("{tokens} at once")).or(rate.clone()).unwrap_or_default();
             let (rate, said) = rate.split_once(':').map_or((rate.as_str(), None), |(rate, burst)| (rate, Some(burst)));
             anyhow::ensure!(said.is_none() || burst.is_none(), "the burst is given twice: in the rate and as --burst");
             let burst = burst.map(|burst| burst.to_string());

@@ -17,7 +17,7 @@ use crate::cli::terminal_text::{format_value, printable, rows, table};
 pub struct LimitChange<'a> {
     /// The limit's name.
     pub name: &'a str,
-    /// Tokens per period, like `100/s`.
+    /// Tokens per period, like `100/s`, or a concurrency, like `4 at once`.
     pub rate: &'a str,
     /// The capacity of a full bucket; `None` takes it from the rate.
     pub burst: Option<&'a str>,
@@ -111,6 +111,14 @@ fn changed(known: Option<Value>, change: LimitChange<'_>) -> Value {
         Some(Value::Object(members)) => members,
         _ => Map::new(),
     };
+    let was_concurrency = limit.remove("concurrency").is_some_and(|concurrency| !concurrency.is_null());
+    let is_concurrency = change.rate.ends_with("at once");
+    // a concurrency implies its algorithm, and has another default for the wait
+    limit.retain(|member, _| match member.as_str() {
+        "algorithm" => !was_concurrency && !is_concurrency,
+        "confirm_wait_ms" => was_concurrency == is_concurrency,
+        _ => true,
+    });
     limit.insert("rate".to_owned(), change.rate.into());
     limit.insert("burst".to_owned(), change.burst.into());
     if let Some(accuracy) = change.accuracy {

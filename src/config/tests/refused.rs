@@ -25,6 +25,24 @@ fn cluster(more: &str) -> String {
 }
 
 #[test]
+fn what_does_not_work_with_a_concurrency_is_refused_with_the_reason() {
+    let jobs = |more: &str| format!("[[limit]]\nname = 'jobs'\nconcurrency = 4\n{more}\n");
+    for (more, line, part) in [
+        ("rate = '5/s'", 3, "exclude each other"),
+        ("algorithm = 'fixed-window'", 4, "no meaning for a concurrency"),
+        ("burst = 5", 4, "burst does not work with concurrency"),
+        ("accuracy = 'gossip'", 4, "would grant each free token"),
+        ("reserve = { low = 0.2 }", 4, "in order of arrival"),
+        ("lease_ttl = '8d'", 4, "to 7d"),
+        ("[[limit.override]]\nkey = 'k'\nrate = '5/s'", 6, "5/s does not fit this limit"),
+        ("[[rule]]\nname = 'web'\nlimits = [{ limit = 'jobs' }]", 6, "does not say when a request has ended"),
+        ("[redis]\nurl = 'redis://127.0.0.1'", 4, "Redis keeps no leases"),
+    ] {
+        refused(&jobs(more), line, &[part]);
+    }
+}
+
+#[test]
 fn text_that_is_no_toml() {
     refused("[node]\nid = 'a'\nid = 'b'\n", 3, &["not TOML: duplicate key", "at id"]);
     refused("[node]\n\n[node]\n", 3, &["not TOML: duplicate key"]);

@@ -206,7 +206,7 @@ fn the_schema_explains_every_key_and_states_every_default() {
     assert_eq!(properties["node.max_keys"]["default"], 1_000_000);
     assert_eq!(properties["http.listen"]["default"], "127.0.0.1:8470");
     assert_eq!(properties["limit.enforce"]["default"], true);
-    assert_eq!(json_schema()["properties"]["limit"]["items"]["required"], serde_json::json!(["name", "rate"]));
+    assert_eq!(json_schema()["properties"]["limit"]["items"]["required"], serde_json::json!(["name"]));
 }
 
 #[test]

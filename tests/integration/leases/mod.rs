@@ -87,6 +87,20 @@ async fn a_lease_is_taken_listed_renewed_and_released() {
 }
 
 #[tokio::test]
+async fn the_command_changes_a_concurrency_and_keeps_its_overrides() {
+    let daemon = single(JOBS).await;
+    let address = daemon.http.to_string();
+    for (name, overrides) in [("jobs", 1), ("new", 0)] {
+        let outcome =
+            crate::command::run(&["limit", "set", name, "--concurrency", "7", "--json", "--addr", &address]).await;
+        assert_eq!(outcome.code, 0, "{}", outcome.err);
+        let limit: Value = serde_json::from_str(&outcome.out).unwrap();
+        assert_eq!((&limit["concurrency"], limit["overrides"].as_array().unwrap().len()), (&json!(7), overrides));
+        assert_eq!(take(&daemon, json!({"limit": name, "key": "k", "cost": 7})).await["allowed"], true);
+    }
+}
+
+#[tokio::test]
 async fn mistakes_are_named_and_change_nothing() {
     let daemon = single(&format!("{JOBS}{QUOTA}")).await;
     let lease = take(&daemon, json!({"limit": "jobs", "key": "k"})).await;

@@ -77,7 +77,6 @@ fn of_requests() -> Value {
 fn configured_limit() -> Value {
     let mut limit = json_schema()["properties"]["limit"]["items"].take();
     limit["required"] = json!([]);
-    limit["anyOf"] = json!([{ "required": ["rate"] }, { "required": ["concurrency"] }]);
     limit["description"] = json!("The keys of [[limit]]. Members of Limit are accepted as well.");
     limit
 }
