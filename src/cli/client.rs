@@ -114,6 +114,8 @@ pub enum ClientError {
         status: StatusCode,
         /// The daemon's explanation: what is wrong, and what to do.
         detail: String,
+        /// The whole response.
+        problem: Box<Value>,
     },
     /// The token file can't be read or contains no valid token.
     #[error(transparent)]
@@ -223,7 +225,29 @@ impl Client {
         self.ask(Method::DELETE, path, Vec::new(), Duration::ZERO).await
     }
 
-    async fn ask(&self, method: Method, path: &str, body: Vec<u8>, wait: Duration) -> Result<Value, ClientError> {
+    /// The client that this one uses.
+    pub(super) const fn inner(&self) -> &spillgate_client::Client {
+        &self.inner
+    }
+
+    /// Words an error of [`Client::inner`] for the user.
+    pub(super) fn explain(&self, error: spillgate_client::Error) -> anyhow::Error {
+        if let spillgate_client::Error::Refused { status, detail } = &error
+            && let Err(refusal) = self.interpret(*status, detail.as_bytes())
+        {
+            return refusal.into();
+        }
+        anyhow::Error::from(error).context(self.address.to_string())
+    }
+
+    /// Sends a request with a body of JSON, which may be empty.
+    pub(super) async fn ask(
+        &self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+        wait: Duration,
+    ) -> Result<Value, ClientError> {
         let response = self.inner.request(method, path, body, wait).await.map_err(|error| {
             let address = self.address.clone();
             match error {
@@ -237,18 +261,22 @@ impl Client {
 
     /// The JSON of a successful response, or the error that the response describes.
     fn interpret(&self, status: StatusCode, body: &[u8]) -> Result<Value, ClientError> {
+        if status == StatusCode::NO_CONTENT {
+            return Ok(Value::Null);
+        }
         let value = serde_json::from_slice::<Value>(body);
         let foreign = |reason| ClientError::Exchange { address: self.address.clone(), reason };
         if status.is_success() {
             return value.map_err(|error| foreign(error.to_string()));
         }
-        let detail = value.ok().and_then(|v| v["detail"].as_str().map(str::to_owned));
-        match detail {
+        let problem = Box::new(value.unwrap_or_default());
+        match problem["detail"].as_str().map(str::to_owned) {
             Some(detail) if status == StatusCode::UNAUTHORIZED => Err(ClientError::Refused {
                 status,
                 detail: format!("{detail}; commands read that file with --token-file"),
+                problem,
             }),
-            Some(detail) => Err(ClientError::Refused { status, detail }),
+            Some(detail) => Err(ClientError::Refused { status, detail, problem }),
             None => Err(foreign(format!("status {status}"))),
         }
     }

@@ -15,6 +15,8 @@ pub enum Exit {
     Usage,
     /// The daemon could not start.
     NotStarted,
+    /// `spillgate run` ends with this code, usually that of its command.
+    Code(u8),
 }
 
 impl Exit {
@@ -26,6 +28,7 @@ impl Exit {
             Self::Negative => 1,
             Self::Usage => 2,
             Self::NotStarted => 3,
+            Self::Code(code) => code,
         }
     }
 

@@ -1,5 +1,6 @@
 //! The command line: its commands, and the text of errors.
 
+mod ban;
 mod check;
 pub mod client;
 mod completions;
@@ -8,8 +9,11 @@ mod credentials;
 pub mod demo;
 mod doctor;
 mod exit;
+mod key;
 mod limit;
 mod output;
+mod paging;
+mod run;
 mod secret;
 mod serve;
 mod simulate;
@@ -23,13 +27,16 @@ use clap::{Parser, Subcommand};
 use spillgate_core::rate::{RateError, parse_duration};
 use spillgate_core::time::Nanos;
 
+pub use ban::{BanArgs, BanCommand};
 pub use check::args::{CheckArgs, ClientArgs, PeekArgs, RefundArgs, ResetArgs};
 pub use completions::CompletionsArgs;
 pub use config::{ConfigArgs, ConfigCommand};
 pub use credentials::CredentialArgs;
 pub use demo::args::{AccuracyName, DemoArgs};
 pub use doctor::args::DoctorArgs;
+pub use key::args::{KeyArgs, KeyCommand};
 pub use limit::args::{LimitArgs, LimitCommand};
+pub use run::RunArgs;
 pub use serve::ServeArgs;
 pub use simulate::SimulateArgs;
 pub use status::args::StatusArgs;
@@ -74,8 +81,14 @@ pub enum Command {
     Refund(RefundArgs),
     /// Give a key its whole capacity back, cluster-wide.
     Reset(ResetArgs),
+    /// Run a command under a lease, like flock across machines.
+    Run(RunArgs),
     /// Set or delete a limit on all nodes while they run.
     Limit(LimitArgs),
+    /// Give single keys a plan, a rate or a calendar of their own, also from a CSV file.
+    Key(KeyArgs),
+    /// Ban a key on all nodes, lift a ban, or list the bans.
+    Ban(BanArgs),
     /// Show the nodes, limits and busiest keys that a running node knows.
     Status(StatusArgs),
     /// Watch a running node and its cluster: rates, busiest and most denied keys, round trips.
@@ -106,6 +119,9 @@ pub fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Refund(args) => check::args::refund(&args),
         Command::Reset(args) => check::args::reset(&args),
         Command::Limit(args) => limit::args::run(&args),
+        Command::Run(args) => run::run(&args),
+        Command::Key(args) => key::run(&args),
+        Command::Ban(args) => ban::run(&args),
         Command::Status(args) => status::args::run(&args),
         Command::Top(args) => top::args::run(&args),
         Command::Doctor(args) => doctor::args::run(&args),

@@ -55,7 +55,8 @@ pub async fn run_in(directory: &Path, args: &[&str]) -> Outcome {
     finish(command).await
 }
 
-async fn finish(mut command: Command) -> Outcome {
+/// Runs a command to its end.
+pub async fn finish(mut command: Command) -> Outcome {
     let ended = timeout(DEADLINE, command.output()).await.expect("it does not end").unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     Outcome { code: ended.status.code().expect("no signal"), out: text(ended.stdout), err: text(ended.stderr) }

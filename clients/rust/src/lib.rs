@@ -5,6 +5,9 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
+use std::time::Duration;
+
+use spillgate_client::{Check, Client, Unavailable};
 
 /// The token that the daemon's API requires.
 pub const TOKEN: &str = "secret\n";
@@ -23,10 +26,20 @@ pub struct Daemon {
 
 impl Daemon {
     pub fn start(limit: &str) -> Self {
+        Self::serve(&["--limit", limit])
+    }
+
+    /// Starts a daemon with the limits in `tests/limits.toml`.
+    pub fn with_limits() -> Self {
+        Self::serve(&["--config", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/limits.toml")])
+    }
+
+    fn serve(args: &[&str]) -> Self {
         let program = std::env::var("SPILLGATE").expect("SPILLGATE names the daemon to test with");
         let mut process = Command::new(program)
-            .args(["serve", "--http", "127.0.0.1:0", "--limit", limit, "--token-file"])
+            .args(["serve", "--http", "127.0.0.1:0", "--token-file"])
             .arg(&*TOKEN_FILE)
+            .args(args)
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
@@ -36,6 +49,16 @@ impl Daemon {
             .find_map(|line| Some(line.split_once("http=\"")?.1.split_once('"')?.0.to_owned()))
             .expect("the daemon says where it listens");
         Self { process, url: format!("http://{address}") }
+    }
+
+    /// A patient client, for which a missing response is an error.
+    pub fn client(&self) -> Client {
+        Client::new(&self.url).unwrap().token(TOKEN).timeout(Duration::from_secs(30)).unavailable(Unavailable::Error)
+    }
+
+    /// Continues after [`Daemon::hang`].
+    pub fn resume(&self) {
+        assert!(Command::new("kill").args(["-CONT", &self.process.id().to_string()]).status().unwrap().success());
     }
 
     pub fn drain(&self) {
@@ -68,4 +91,19 @@ impl Drop for Daemon {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+/// The tokens that the key `k` has left.
+pub async fn left(client: &Client, limit: &str) -> i64 {
+    client.check(&Check::new(limit, "k").cost(0)).await.unwrap().remaining
+}
+
+/// Waits until the key `k` has so many tokens left. That must happen before a lease of `jobs` expires.
+pub async fn until_left(client: &Client, limit: &str, tokens: i64) {
+    let waiting = async {
+        while left(client, limit).await != tokens {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), waiting).await.unwrap_or_else(|_| panic!("not {tokens} left"));
 }

@@ -76,8 +76,8 @@ pub struct Client {
     pool: Pool,
     url: String,
     token: Option<HeaderValue>,
-    timeout: Duration,
-    unavailable: Unavailable,
+    pub(crate) timeout: Duration,
+    pub(crate) unavailable: Unavailable,
 }
 
 impl Client {
@@ -213,13 +213,30 @@ impl Client {
         content: &impl Serialize,
         wait_ms: u64,
     ) -> Result<(T, HeaderMap), Error> {
+        self.send(Method::POST, path, Some(content), Duration::from_millis(wait_ms)).await
+    }
+
+    /// A copy that shares no connections with this client.
+    pub(crate) fn reconnected(&self) -> Self {
+        Self { pool: self.pool.emptied(), ..self.clone() }
+    }
+
+    /// Sends a request, and parses the body of a successful response. An empty body is `null`.
+    pub(crate) async fn send<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        content: Option<&impl Serialize>,
+        wait: Duration,
+    ) -> Result<(T, HeaderMap), Error> {
         let unavailable = |cause: &dyn std::fmt::Display| Error::Unavailable(cause.to_string());
-        let json = serde_json::to_vec(content).map_err(|error| unavailable(&error))?;
-        let response = self.request(Method::POST, path, json, Duration::from_millis(wait_ms)).await;
+        let json = content.map_or(Ok(Vec::new()), serde_json::to_vec).map_err(|error| unavailable(&error))?;
+        let response = self.request(method, path, json, wait).await;
         let (head, body) = response.map_err(|error| unavailable(&error))?.into_parts();
         let detail = || String::from_utf8_lossy(&body).into_owned();
         match head.status {
             StatusCode::OK => Ok((serde_json::from_slice(&body).map_err(|error| unavailable(&error))?, head.headers)),
+            StatusCode::NO_CONTENT => Ok((serde_json::from_str("null").map_err(|e| unavailable(&e))?, head.headers)),
             status if status.is_server_error() => Err(Error::Unavailable(format!("{status}: {}", detail()))),
             status => Err(Error::Refused { status, detail: detail() }),
         }

@@ -79,23 +79,29 @@ where
                     copy(&told, response.headers_mut());
                     Ok(response)
                 }
-                Ok((decision, told)) => {
-                    let mut response = refusal(grpc, StatusCode::TOO_MANY_REQUESTS, "8");
-                    copy(&told, response.headers_mut());
-                    if let Some(wait) = decision.retry_after_ms {
-                        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(wait.div_ceil(1000)));
-                    }
-                    Ok(response)
-                }
-                Err(error) => {
-                    tracing::error!(%error, "a request was not let through");
-                    Ok(match error {
-                        Error::Unavailable(_) => refusal(grpc, StatusCode::SERVICE_UNAVAILABLE, "14"),
-                        Error::Url(_) | Error::Refused { .. } => refusal(grpc, StatusCode::INTERNAL_SERVER_ERROR, "13"),
-                    })
-                }
+                Ok((decision, told)) => Ok(denial(grpc, &decision, &told)),
+                Err(error) => Ok(failure(grpc, &error)),
             }
         })
+    }
+}
+
+/// The response to a denied request. `told` are the daemon's headers.
+pub(crate) fn denial<R: Default>(grpc: bool, decision: &Decision, told: &HeaderMap) -> Response<R> {
+    let mut response = refusal(grpc, StatusCode::TOO_MANY_REQUESTS, "8");
+    copy(told, response.headers_mut());
+    if let Some(wait) = decision.retry_after_ms {
+        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(wait.div_ceil(1000)));
+    }
+    response
+}
+
+/// The response to a request that could not be decided.
+pub(crate) fn failure<R: Default>(grpc: bool, error: &Error) -> Response<R> {
+    tracing::error!(%error, "a request was not let through");
+    match error {
+        Error::Unavailable(_) => refusal(grpc, StatusCode::SERVICE_UNAVAILABLE, "14"),
+        Error::Url(_) | Error::Refused { .. } => refusal(grpc, StatusCode::INTERNAL_SERVER_ERROR, "13"),
     }
 }
 
@@ -111,7 +117,7 @@ pub fn address_key(address: IpAddr) -> String {
     }
 }
 
-fn is_grpc(headers: &HeaderMap) -> bool {
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
@@ -127,7 +133,7 @@ fn refusal<R: Default>(grpc: bool, status: StatusCode, grpc_status: &'static str
     response
 }
 
-fn copy(told: &HeaderMap, headers: &mut HeaderMap) {
+pub(crate) fn copy(told: &HeaderMap, headers: &mut HeaderMap) {
     for name in ["ratelimit", "ratelimit-policy"] {
         if let Some(value) = told.get(name) {
             headers.insert(name, value.clone());

@@ -1,4 +1,4 @@
-//! A client of the rate limiter spillgate, and a tower layer for axum and tonic.
+//! A client of the rate limiter spillgate, and tower layers for axum and tonic.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), spillgate_client::Error> {
@@ -11,14 +11,18 @@
 //! ```
 
 mod client;
+mod keys;
 mod layer;
+mod lease;
 mod message;
 mod pool;
 #[cfg(feature = "tls")]
 mod tls;
 
 pub use client::{Client, Error, NoResponse, Unavailable};
+pub use keys::{Ban, BanPage, KeyPage, KeySettings};
 pub use layer::{RateLimit, RateLimited, address_key};
+pub use lease::{HoldLease, HoldingLease, Lease, LeaseRequest, Leased, LeasedBody};
 pub use message::{Check, Counted, Decision, Decisions, Limit, Mode, Refund, Rule};
 #[cfg(feature = "tls")]
 pub use tls::{Tls, TlsError};

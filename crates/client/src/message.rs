@@ -54,13 +54,15 @@ pub struct Check {
     wait_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     priority: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    plan: Option<String>,
 }
 
 impl Check {
     /// Creates a check for one token. Any text can be a key: an empty one, or one above 1024 bytes, is replaced by its
     /// hash.
     pub fn new(limit: impl Into<Limit>, key: &str) -> Self {
-        Self { limit: limit.into(), key: fitting(key), cost: 1, wait_ms: None, priority: None }
+        Self { limit: limit.into(), key: fitting(key), cost: 1, wait_ms: None, priority: None, plan: None }
     }
 
     /// Sets how many tokens to take. With 0, the check takes none and only reports the key's state.
@@ -81,6 +83,13 @@ impl Check {
     #[must_use]
     pub fn priority(mut self, priority: impl Into<String>) -> Self {
         self.priority = Some(priority.into());
+        self
+    }
+
+    /// Selects one of the limit's plans. Settings of the key win over it.
+    #[must_use]
+    pub fn plan(mut self, plan: impl Into<String>) -> Self {
+        self.plan = Some(plan.into());
         self
     }
 

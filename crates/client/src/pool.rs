@@ -11,11 +11,11 @@ use hyper_util::rt::TokioExecutor;
 /// A pool of connections. Its clones share them.
 #[derive(Clone, Debug)]
 pub(crate) enum Pool {
-    Tcp(Client<HttpConnector, Full<Bytes>>),
+    Tcp(Client<HttpConnector, Full<Bytes>>, HttpConnector),
     #[cfg(feature = "tls")]
-    Tls(Client<crate::tls::Connector, Full<Bytes>>),
+    Tls(Client<crate::tls::Connector, Full<Bytes>>, crate::tls::Connector),
     #[cfg(unix)]
-    Unix(Client<unix::Connector, Full<Bytes>>),
+    Unix(Client<unix::Connector, Full<Bytes>>, unix::Connector),
 }
 
 impl Pool {
@@ -25,7 +25,8 @@ impl Pool {
         let builder = Client::builder(TokioExecutor::new());
         #[cfg(unix)]
         if let Some(path) = url.strip_prefix("unix:").filter(|path| !path.is_empty()) {
-            return Some((Self::Unix(builder.build(unix::Connector(path.into()))), "http://localhost"));
+            let connector = unix::Connector(path.into());
+            return Some((Self::Unix(builder.build(connector.clone()), connector), "http://localhost"));
         }
         #[cfg(feature = "tls")]
         if url.starts_with("https:") {
@@ -34,7 +35,19 @@ impl Pool {
         url.parse::<Uri>().ok().filter(|uri| uri.scheme() == Some(&Scheme::HTTP))?;
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
-        Some((Self::Tcp(builder.build(connector)), url.trim_end_matches('/')))
+        Some((Self::Tcp(builder.build(connector.clone()), connector), url.trim_end_matches('/')))
+    }
+
+    /// A pool for the same daemon that has no connections yet.
+    pub(crate) fn emptied(&self) -> Self {
+        let builder = Client::builder(TokioExecutor::new());
+        match self {
+            Self::Tcp(_, connector) => Self::Tcp(builder.build(connector.clone()), connector.clone()),
+            #[cfg(feature = "tls")]
+            Self::Tls(_, connector) => Self::Tls(builder.build(connector.clone()), connector.clone()),
+            #[cfg(unix)]
+            Self::Unix(_, connector) => Self::Unix(builder.build(connector.clone()), connector.clone()),
+        }
     }
 
     /// Like [`Self::new`], for `https://host:port`.
@@ -44,17 +57,20 @@ impl Pool {
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);
         tcp.enforce_http(false);
-        let client = Client::builder(TokioExecutor::new()).build(crate::tls::Connector(tcp, tls.clone()));
-        Some((Self::Tls(client), url.trim_end_matches('/')))
+        let connector = crate::tls::Connector(tcp, tls.clone());
+        Some((
+            Self::Tls(Client::builder(TokioExecutor::new()).build(connector.clone()), connector),
+            url.trim_end_matches('/'),
+        ))
     }
 
     pub(crate) fn send(&self, request: Request<Full<Bytes>>) -> ResponseFuture {
         match self {
-            Self::Tcp(client) => client.request(request),
+            Self::Tcp(client, _) => client.request(request),
             #[cfg(feature = "tls")]
-            Self::Tls(client) => client.request(request),
+            Self::Tls(client, _) => client.request(request),
             #[cfg(unix)]
-            Self::Unix(client) => client.request(request),
+            Self::Unix(client, _) => client.request(request),
         }
     }
 }

@@ -4,8 +4,9 @@ use clap::Args;
 use spillgate_core::limit::COST_MAX;
 use spillgate_core::time::Nanos;
 
+use super::Whose;
 use crate::cli::CredentialArgs;
-use crate::cli::client::{Client, ClientError};
+use crate::cli::client::Client;
 use crate::cli::output::Output;
 use crate::cli::{Exit, duration};
 
@@ -38,14 +39,14 @@ pub struct ClientArgs {
 
 impl ClientArgs {
     /// Creates a client and runs `ask`, which sends the requests and prints the responses.
-    pub(in crate::cli) fn ask(
+    pub(in crate::cli) fn ask<E: Into<anyhow::Error>>(
         &self,
-        ask: impl AsyncFnOnce(&Client, &mut Output<'_>) -> Result<Exit, ClientError>,
+        ask: impl AsyncFnOnce(&Client, &mut Output<'_>) -> Result<Exit, E>,
     ) -> anyhow::Result<Exit> {
         let client = self.credentials.client(&self.addr)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let mut output = Output { to: &mut std::io::stdout().lock(), json: self.json };
-        Ok(runtime.block_on(ask(&client, &mut output))?)
+        runtime.block_on(ask(&client, &mut output)).map_err(Into::into)
     }
 }
 
@@ -66,6 +67,9 @@ pub struct CheckArgs {
     /// The request's priority, for limits that reserve tokens by priority [default: normal].
     #[arg(long, value_name = "NAME")]
     pub priority: Option<String>,
+    /// One of the limit's plans.
+    #[arg(long, value_name = "NAME")]
+    pub plan: Option<String>,
     /// How to reach the node.
     #[command(flatten)]
     pub client: ClientArgs,
@@ -79,6 +83,9 @@ pub struct PeekArgs {
     pub limit: String,
     /// The key that is counted, for example a user or an address.
     pub key: String,
+    /// One of the limit's plans.
+    #[arg(long, value_name = "NAME")]
+    pub plan: Option<String>,
     /// How to reach the node.
     #[command(flatten)]
     pub client: ClientArgs,
@@ -115,14 +122,15 @@ pub struct ResetArgs {
 
 pub(in crate::cli) fn check(args: &CheckArgs) -> anyhow::Result<Exit> {
     let wait = args.wait.unwrap_or(Nanos::ZERO).into();
-    let priority = args.priority.as_deref();
+    let whose = Whose { limit: &args.limit, key: &args.key, plan: args.plan.as_deref() };
     args.client.ask(async |client, output| {
-        super::check(client, &args.limit, &args.key, args.cost, wait, priority, output).await
+        super::check(client, whose, args.cost, wait, args.priority.as_deref(), output).await
     })
 }
 
 pub(in crate::cli) fn peek(args: &PeekArgs) -> anyhow::Result<Exit> {
-    args.client.ask(async |client, output| super::peek(client, &args.limit, &args.key, output).await)
+    let whose = Whose { limit: &args.limit, key: &args.key, plan: args.plan.as_deref() };
+    args.client.ask(async |client, output| super::peek(client, whose, output).await)
 }
 
 pub(in crate::cli) fn refund(args: &RefundArgs) -> anyhow::Result<Exit> {

@@ -14,21 +14,44 @@ use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::cli::terminal_text::format_millis;
 
+/// Whose tokens a check is about.
+#[derive(Clone, Copy, Debug)]
+pub struct Whose<'a> {
+    /// The limit's name.
+    pub limit: &'a str,
+    /// The key.
+    pub key: &'a str,
+    /// One of the limit's plans.
+    pub plan: Option<&'a str>,
+}
+
+impl Whose<'_> {
+    /// The body of a check. It has `plan` only if there is one, because older nodes refuse that member.
+    fn check(self, cost: u64) -> Value {
+        let mut body = json!({"limit": self.limit, "key": self.key, "cost": cost});
+        if let Some(plan) = self.plan {
+            body["plan"] = plan.into();
+        }
+        body
+    }
+}
+
 /// Requests `cost` tokens and waits up to `wait` for them. Exits with 0 if the check is allowed, and with 1 if denied.
 ///
 /// # Errors
 /// [`ClientError`], with exit code 2.
 pub async fn check(
     client: &Client,
-    limit: &str,
-    key: &str,
+    whose: Whose<'_>,
     cost: u64,
     wait: Duration,
     priority: Option<&str>,
     output: &mut Output<'_>,
 ) -> Result<Exit, ClientError> {
     let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-    let body = json!({"limit": limit, "key": key, "cost": cost, "wait_ms": wait_ms, "priority": priority});
+    let mut body = whose.check(cost);
+    body["wait_ms"] = wait_ms.into();
+    body["priority"] = priority.into();
     // the daemon refuses a `wait_ms` above 60 s at once
     let answer = client.post("/v1/check", &body, wait.min(Duration::from_secs(60))).await?;
     output.print(&answer, check_text)?;
@@ -39,9 +62,8 @@ pub async fn check(
 ///
 /// # Errors
 /// [`ClientError`], with exit code 2.
-pub async fn peek(client: &Client, limit: &str, key: &str, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let body = json!({"limit": limit, "key": key, "cost": 0});
-    let answer = client.post("/v1/check", &body, Duration::ZERO).await?;
+pub async fn peek(client: &Client, whose: Whose<'_>, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    let answer = client.post("/v1/check", &whose.check(0), Duration::ZERO).await?;
     output.print(&answer, left_text)?;
     Ok(Exit::Ok)
 }
@@ -142,7 +164,8 @@ mod tests {
         for (cost, code) in [(1, Exit::Ok), (158, Exit::Negative)] {
             let mut printed = Vec::new();
             let mut output = Output { to: &mut printed, json: true };
-            let exit = check(&client, "api", "k", cost, Duration::ZERO, None, &mut output).await.unwrap();
+            let whose = Whose { limit: "api", key: "k", plan: None };
+            let exit = check(&client, whose, cost, Duration::ZERO, None, &mut output).await.unwrap();
             assert_eq!(format!("{exit:?}"), format!("{code:?}"));
             let printed: Value = serde_json::from_slice(&printed).unwrap();
             assert_eq!(printed["allowed"], cost == 1);

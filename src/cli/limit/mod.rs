@@ -2,7 +2,6 @@
 
 pub(super) mod args;
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 use spillgate_core::limit::Algorithm;
 use spillgate_core::rate::Rate;
@@ -10,6 +9,7 @@ use spillgate_core::rate::Rate;
 use crate::cli::client::{Client, ClientError};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
+use crate::cli::paging::escape;
 use crate::cli::terminal_text::{format_value, printable, rows, table};
 
 /// A change to a limit.
@@ -100,7 +100,6 @@ pub(super) fn limits_text(limits: &Value) -> String {
 }
 
 fn path(name: &str, by: Option<&str>) -> String {
-    let escape = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
     let by = by.filter(|by| !by.is_empty()).map_or_else(String::new, |by| format!("?by={}", escape(by)));
     format!("/v1/limits/{}{by}", escape(name))
 }

@@ -1,0 +1,51 @@
+//! Tests plans, settings for single keys, and bans.
+
+use std::time::Duration;
+
+use spillgate_client::{Check, Error, KeySettings};
+use spillgate_client_tests::Daemon;
+
+fn gold(key: &str) -> KeySettings {
+    KeySettings { plan: Some("gold".into()), ..KeySettings::new(key) }
+}
+
+#[tokio::test]
+async fn settings_are_set_read_listed_and_deleted() {
+    let daemon = Daemon::with_limits();
+    let client = daemon.client();
+    let capacity = async |check: Check| client.check(&check.cost(0)).await.unwrap().capacity;
+    assert_eq!(capacity(Check::new("tokens", "k").plan("gold")).await, 5000);
+    for key in ["a/b?c#d %41+ü", "..", &"x".repeat(2000)] {
+        assert_eq!(client.key("tokens", key).await.unwrap(), None);
+        assert_eq!(client.set_key("tokens", &gold(key)).await.unwrap(), gold(key));
+        assert_eq!(client.key("tokens", key).await.unwrap(), Some(gold(key)));
+        assert_eq!(capacity(Check::new("tokens", key)).await, 5000);
+        client.delete_key("tokens", key).await.unwrap();
+        assert_eq!(client.key("tokens", key).await.unwrap(), None);
+    }
+    assert!(matches!(client.key("token", "k").await, Err(Error::Refused { .. })));
+
+    let all = ["a&n=1", "b+c", "c"].map(gold);
+    let wrong = KeySettings { plan: Some("lead".into()), ..gold("d") };
+    assert!(matches!(client.set_keys("tokens", &[gold("e"), wrong]).await, Err(Error::Refused { .. })));
+    client.set_keys("tokens", &all).await.unwrap();
+    let first = client.keys("tokens", None, 2).await.unwrap();
+    let second = client.keys("tokens", first.next.as_deref(), 2).await.unwrap();
+    let mut listed = [first.keys, second.keys].concat();
+    listed.sort_by(|a, b| a.key.cmp(&b.key));
+    assert_eq!((&listed[..], second.next), (&all[..], None));
+}
+
+#[tokio::test]
+async fn a_ban_holds_until_it_is_lifted() {
+    let daemon = Daemon::with_limits();
+    let client = daemon.client();
+    let reason = async || client.check(&Check::new("tokens", "a/b")).await.unwrap().reason;
+    let ban = client.ban("tokens", "a/b", Duration::from_secs(3600)).await.unwrap();
+    assert!((3_000_000..=3_601_000).contains(&ban.ends_in_ms), "{ban:?}");
+    assert_eq!(reason().await.as_deref(), Some("banned"));
+    assert_eq!(client.bans(None, None, 10).await.unwrap().bans[0].key, "a/b");
+    assert!(client.bans(Some("jobs"), None, 10).await.unwrap().bans.is_empty());
+    client.unban("tokens", "a/b").await.unwrap();
+    assert_eq!(reason().await, None);
+}

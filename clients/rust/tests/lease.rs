@@ -1,0 +1,133 @@
+//! Tests the guard of a lease. A lease of `jobs` lives longer than a test, so only the guard can end it.
+
+use std::time::Duration;
+
+use axum::http::Method;
+use spillgate_client::{Check, Client, Error, Lease, LeaseRequest, Leased, Unavailable};
+use spillgate_client_tests::{Daemon, left, until_left};
+use tokio::time::{sleep, timeout};
+
+const DEADLINE: Duration = Duration::from_secs(60);
+
+fn job() -> LeaseRequest {
+    Check::new("jobs", "k").into()
+}
+
+fn estimate() -> LeaseRequest {
+    Check::new("tokens", "k").cost(100).into()
+}
+
+async fn granted(client: &Client, request: LeaseRequest) -> Lease {
+    match client.lease(request).await.unwrap() {
+        Leased::Granted(lease) => lease,
+        Leased::Denied(decision) => panic!("{decision:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_slot_is_freed_on_every_way_out() {
+    let daemon = Daemon::with_limits();
+    let client = daemon.client();
+    let (first, second) = (granted(&client, job().holder(&"ü".repeat(200))).await, granted(&client, job()).await);
+    let Leased::Denied(decision) = client.lease(job()).await.unwrap() else { panic!("a third slot") };
+    assert_eq!(decision.reason.as_deref(), Some("over_limit"));
+    first.release().await.unwrap();
+    assert_eq!(left(&client, "jobs").await, 1);
+    drop(second);
+    until_left(&client, "jobs", 2).await;
+
+    let (first, second) = (granted(&client, job()).await, granted(&client, job()).await);
+    let cancelled = tokio::spawn(async move { first.lost().await });
+    cancelled.abort();
+    let panicking = std::thread::spawn(move || panic!("on a thread without a runtime, with {:?}", second.id()));
+    assert!(panicking.join().is_err());
+    until_left(&client, "jobs", 2).await;
+
+    // slots have no cost to settle
+    let refused = granted(&client, job()).await.settle(1).await;
+    assert!(matches!(refused, Err(Error::Refused { .. })), "{refused:?}");
+    assert_eq!(left(&client, "jobs").await, 2);
+}
+
+#[test]
+fn a_slot_is_freed_when_the_runtime_ends() {
+    let daemon = Daemon::with_limits();
+    let runtime = || tokio::runtime::Runtime::new().unwrap();
+    let free = || runtime().block_on(left(&daemon.client(), "jobs"));
+    let at_the_end_of_main = async { drop(granted(&daemon.client(), job()).await) };
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(at_the_end_of_main);
+    assert_eq!(free(), 2);
+    let outliving = runtime().block_on(granted(&daemon.client(), job()));
+    assert_eq!(free(), 1);
+    drop(outliving);
+    assert_eq!(free(), 2);
+}
+
+#[tokio::test]
+async fn an_estimate_is_settled_kept_or_refunded() {
+    let daemon = Daemon::with_limits();
+    let client = daemon.client();
+    let lease = granted(&client, estimate()).await;
+    assert_eq!(lease.decision().remaining, 900);
+    lease.settle(30).await.unwrap();
+    assert_eq!(left(&client, "tokens").await, 970);
+    granted(&client, estimate()).await.settle(170).await.unwrap();
+    granted(&client, estimate()).await.release().await.unwrap();
+    granted(&client, estimate().refund_on_expiry()).await.end().await.unwrap();
+    assert_eq!(left(&client, "tokens").await, 800);
+    granted(&client, estimate()).await.end().await.unwrap();
+    assert!(granted(&client, estimate()).await.settle(u64::MAX).await.is_err());
+    assert_eq!(left(&client, "tokens").await, 600);
+}
+
+#[tokio::test]
+async fn a_lease_outlives_its_ttl_until_it_is_ended_elsewhere() {
+    let daemon = Daemon::with_limits();
+    let client = daemon.client();
+    let lease = granted(&client, job().ttl_ms(6000)).await;
+    assert!(timeout(Duration::from_secs(7), lease.lost()).await.is_err());
+    assert_eq!(left(&client, "jobs").await, 1);
+    let path = format!("/v1/leases/{}", lease.id().unwrap());
+    assert_eq!(client.request(Method::DELETE, &path, Vec::new(), Duration::ZERO).await.unwrap().status(), 200);
+    timeout(DEADLINE, lease.lost()).await.unwrap();
+    lease.end().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_caller_that_gives_up_keeps_no_slot() {
+    let daemon = Daemon::with_limits();
+    let client = daemon.client();
+    let both = granted(&client, Check::new("jobs", "k").cost(2).into()).await;
+    let waiting = client.lease(Check::new("jobs", "k").wait_ms(60_000));
+    assert!(timeout(Duration::from_millis(200), waiting).await.is_err());
+    both.release().await.unwrap();
+    // this one waits behind the abandoned request
+    let again = granted(&client, Check::new("jobs", "k").cost(2).wait_ms(60_000).into()).await;
+    assert_eq!(again.decision().remaining, 0);
+}
+
+#[tokio::test]
+async fn a_settlement_is_repeated_until_the_daemon_responds() {
+    let daemon = Daemon::with_limits();
+    let lease = granted(&daemon.client().timeout(Duration::from_secs(5)), estimate()).await;
+    daemon.hang();
+    assert!(matches!(lease.settle(7).await, Err(Error::Unavailable(_))));
+    sleep(Duration::from_millis(10)).await;
+    daemon.resume();
+    until_left(&daemon.client(), "tokens", 993).await;
+}
+
+#[tokio::test]
+async fn without_a_daemon_a_lease_is_lost_and_the_client_decides() {
+    let mut daemon = Daemon::with_limits();
+    let lease = granted(&daemon.client(), job().ttl_ms(500)).await;
+    daemon.hang();
+    timeout(DEADLINE, lease.lost()).await.unwrap();
+    daemon.kill();
+    let with = |unavailable| daemon.client().unavailable(unavailable);
+    let own = granted(&with(Unavailable::Allow), job()).await;
+    assert_eq!((own.id(), own.decision().reason.as_deref()), (None, Some("unavailable")));
+    own.settle(1).await.unwrap();
+    assert!(matches!(with(Unavailable::Deny).lease(job()).await, Ok(Leased::Denied(_))));
+    assert!(matches!(with(Unavailable::Error).lease(job()).await, Err(Error::Unavailable(_))));
+}

@@ -1,0 +1,98 @@
+//! `spillgate ban`: bans by hand.
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use spillgate_core::time::Nanos;
+
+use super::client::{Client, ClientError};
+use super::key::args::OneKey;
+use super::output::Output;
+use super::paging::{PageArgs, escape, more};
+use super::terminal_text::{format_millis, format_value, printable, rows, table};
+use super::{ClientArgs, Exit, duration};
+
+const EXAMPLES: &str = "\
+Examples:
+  spillgate ban set api 203.0.113.9 --for 1h    all nodes refuse the key within a second
+  spillgate ban delete api 203.0.113.9
+  spillgate ban list";
+
+/// Arguments of `spillgate ban`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct BanArgs {
+    /// What to do.
+    #[command(subcommand)]
+    pub command: BanCommand,
+}
+
+/// The subcommands of `spillgate ban`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum BanCommand {
+    /// Refuse a key on all nodes for some time.
+    Set {
+        /// The key.
+        #[command(flatten)]
+        which: OneKey,
+        /// How long, like 15m or 7d.
+        #[arg(long = "for", value_name = "TIME", value_parser = duration)]
+        length: Nanos,
+    },
+    /// Lift a ban. The tokens that the key has used stay used.
+    Delete(OneKey),
+    /// Show the bans that are in force.
+    List {
+        /// The limit's name [default: all limits].
+        limit: Option<String>,
+        /// Which page.
+        #[command(flatten)]
+        page: PageArgs,
+        /// How to reach the node.
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+}
+
+pub(super) fn run(args: &BanArgs) -> anyhow::Result<Exit> {
+    match &args.command {
+        BanCommand::Set { which, length } => {
+            which.client.ask(async |client, output| set(client, which, *length, output).await)
+        }
+        BanCommand::Delete(which) => which.client.ask(async |client, output| delete(client, which, output).await),
+        BanCommand::List { limit, page, client } => {
+            client.ask(async |client, output| list(client, limit.as_deref(), page, output).await)
+        }
+    }
+}
+
+fn path(which: &OneKey) -> String {
+    format!("/v1/bans/{}/{}", escape(&which.limit), escape(&which.key))
+}
+
+async fn set(client: &Client, which: &OneKey, length: Nanos, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    let ban = client.put(&path(which), &json!({ "for": length.to_string() })).await?;
+    output.print(&ban, |ban| format!("{} is banned until {}", printable(&which.key), format_value(&ban["until"])))?;
+    Ok(Exit::Ok)
+}
+
+async fn delete(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    let answer = client.delete(&path(which)).await?;
+    output.print(&answer, |_| format!("{} is not banned now", printable(&which.key)))?;
+    Ok(Exit::Ok)
+}
+
+async fn list(
+    client: &Client,
+    limit: Option<&str>,
+    page: &PageArgs,
+    output: &mut Output<'_>,
+) -> Result<Exit, ClientError> {
+    let limit = limit.map(|limit| format!("&limit={}", escape(limit))).unwrap_or_default();
+    let page = client.get(&format!("/v1/bans?{}{limit}", page.query())).await?;
+    let row = |ban: &Value| {
+        let [limit, key, until] = ["limit", "key", "until"].map(|member| format_value(&ban[member]));
+        vec![limit, key, until, format_millis(&ban["ends_in_ms"])]
+    };
+    output.print(&page, |page| table(&["LIMIT", "KEY", "UNTIL", "LEFT"], rows(&page["bans"], row)) + &more(page))?;
+    Ok(Exit::Ok)
+}

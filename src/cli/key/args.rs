@@ -1,0 +1,150 @@
+//! The arguments of `spillgate key`.
+
+use std::path::PathBuf;
+
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
+use clap::{ArgGroup, Args, Subcommand};
+use encoding_rs::Encoding;
+use spillgate_core::rate::parse_tokens;
+
+use super::cells::SETTINGS;
+use crate::cli::ClientArgs;
+use crate::cli::paging::PageArgs;
+
+const EXAMPLES: &str = "\
+Examples:
+  spillgate key set api acme --plan gold       all nodes apply it within a second
+  spillgate key set api acme --rate 500/s --expires-at 2030-01-31T00:00:00Z
+  spillgate key get api acme                   exits with 1 if the key has no settings
+  spillgate key import api customers.csv       a header like key,plan and a row for each key
+  spillgate key export api customers.csv";
+
+/// Arguments of `spillgate key`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct KeyArgs {
+    /// What to do.
+    #[command(subcommand)]
+    pub command: KeyCommand,
+}
+
+/// The subcommands of `spillgate key`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum KeyCommand {
+    /// Change settings of a key on all nodes. Its other settings stay.
+    Set(SetArgs),
+    /// Show the settings of a key.
+    Get(OneKey),
+    /// Remove all settings of a key.
+    Delete(OneKey),
+    /// Show the keys that have settings.
+    List(ListArgs),
+    /// Replace the settings of the keys in a CSV file. If it has a mistake, nothing is changed.
+    Import(ImportArgs),
+    /// Write the settings of all keys as CSV.
+    Export(ExportArgs),
+}
+
+/// One key of a limit.
+#[derive(Args, Clone, Debug)]
+pub struct OneKey {
+    /// The limit's name.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub limit: String,
+    /// The key that is counted, for example a user or an address.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub key: String,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// Arguments of `spillgate key set`.
+#[derive(Args, Clone, Debug)]
+#[command(override_usage = "spillgate key set [OPTIONS] <LIMIT> <KEY>")]
+#[command(group = ArgGroup::new("settings").args(SETTINGS).arg("unset").required(true).multiple(true))]
+pub struct SetArgs {
+    /// One of the limit's plans. Replaces the key's own rate, burst and concurrency.
+    #[arg(long, value_name = "NAME")]
+    pub plan: Option<String>,
+    /// Tokens per period, like 100/s. Replaces the key's plan and burst.
+    #[arg(long)]
+    pub rate: Option<String>,
+    /// Capacity of a full bucket.
+    #[arg(long, value_name = "TOKENS", value_parser = tokens)]
+    pub burst: Option<u64>,
+    /// Tokens that may be held at once, under a limit on concurrency. Replaces the key's plan.
+    #[arg(long, value_name = "TOKENS", value_parser = tokens)]
+    pub concurrency: Option<u64>,
+    /// Time zone of the key's calendar, like Europe/Berlin.
+    #[arg(long, value_name = "ZONE")]
+    pub timezone: Option<String>,
+    /// Any start of one of the key's periods, in local time, like 2026-01-31.
+    #[arg(long, value_name = "TIME")]
+    pub starts: Option<String>,
+    /// When all settings of the key end, like 2030-01-31T00:00:00Z.
+    #[arg(long, value_name = "TIME")]
+    pub expires_at: Option<String>,
+    /// A setting to remove. May be repeated.
+    #[arg(long, value_name = "SETTING", value_parser = PossibleValuesParser::new(SETTINGS))]
+    pub unset: Vec<String>,
+    /// The key.
+    #[command(flatten)]
+    pub which: OneKey,
+}
+
+/// Arguments of `spillgate key list`.
+#[derive(Args, Clone, Debug)]
+pub struct ListArgs {
+    /// The limit's name.
+    pub limit: String,
+    /// Which page.
+    #[command(flatten)]
+    pub page: PageArgs,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// Arguments of `spillgate key import`.
+#[derive(Args, Clone, Debug)]
+pub struct ImportArgs {
+    /// The limit's name.
+    pub limit: String,
+    /// The CSV file, or - for standard input.
+    pub file: PathBuf,
+    /// Check the file, and change nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// A column that is no setting, such as the customer's name. May be repeated.
+    #[arg(long, value_name = "NAME")]
+    pub skip_column: Vec<String>,
+    /// The file's encoding, like windows-1251 or shift_jis [default: UTF-8, UTF-16 or windows-1252].
+    #[arg(long, value_name = "NAME", value_parser = encoding)]
+    pub encoding: Option<&'static Encoding>,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// Arguments of `spillgate key export`.
+#[derive(Args, Clone, Debug)]
+#[command(mut_arg("json", |json| json.hide(true)))]
+pub struct ExportArgs {
+    /// The limit's name.
+    pub limit: String,
+    /// The file to write [default: standard output].
+    pub file: Option<PathBuf>,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+fn tokens(text: &str) -> Result<u64, &'static str> {
+    parse_tokens(text).ok_or("it must be a whole number like 200")
+}
+
+fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label_no_replacement(name.as_bytes())
+        .ok_or("it must be like utf-8, windows-1250, windows-1251, macintosh, shift_jis or gbk")
+}

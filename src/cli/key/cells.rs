@@ -1,0 +1,107 @@
+//! How values are written in the cells of a CSV file, so that a spreadsheet neither runs nor changes them.
+
+use std::borrow::Cow;
+use std::net::Ipv4Addr;
+
+/// The names of a key's settings: in JSON, as columns, and in the order of the export.
+pub(super) const SETTINGS: [&str; 7] = ["plan", "rate", "burst", "concurrency", "timezone", "starts", "expires_at"];
+
+/// The most digits that a spreadsheet shows and saves as they are.
+const DIGITS_MAX: usize = 11;
+
+/// Writes text as a cell. An apostrophe before it keeps a spreadsheet from taking it for a formula or a number.
+pub(super) fn write(text: &str, csv: &mut String) {
+    // spreadsheets split at any of these, depending on the user's language
+    let quote = if text.contains(['"', ',', ';', '|', '\t', ' ', '\r', '\n']) { "\"" } else { "" };
+    let mark = if needs_mark(text) { "'" } else { "" };
+    csv.extend([quote, mark, &text.replace('"', "\"\""), quote]);
+}
+
+/// Reads the text of a cell. This is the inverse of [`write()`], and drops the padding that people add.
+pub(super) fn read(cell: &str) -> &str {
+    if let Some(marked) = cell.strip_prefix('\'').filter(|marked| needs_mark(marked)) {
+        return marked;
+    }
+    let text = cell.trim_matches(is_padding);
+    // after a space, the parser takes quotes for text
+    let quoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
+    quoted.filter(|_| cell.starts_with(' ')).unwrap_or(text)
+}
+
+fn is_padding(c: char) -> bool {
+    c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}')
+}
+
+fn needs_mark(text: &str) -> bool {
+    let text = text.trim_start_matches('\'');
+    let is_formula = text.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
+    let is_padded = text.trim_matches(is_padding) != text;
+    is_formula || is_padded || is_converted(text) || is_rounded(text) || is_total(text)
+}
+
+/// Whether a spreadsheet may save `text` in another form, because it reads it as a number, a date or a truth value.
+fn is_converted(text: &str) -> bool {
+    if text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return text.len() > DIGITS_MAX || text.len() > 1 && text.starts_with('0');
+    }
+    let is_numeric = text.starts_with(|c: char| c.is_ascii_digit() || ".($".contains(c))
+        && text.chars().all(|c| c.is_ascii_digit() || ".,:/+-eE%()$ ".contains(c));
+    is_numeric && text.parse::<Ipv4Addr>().is_err() || ["true", "false"].iter().any(|t| t.eq_ignore_ascii_case(text))
+}
+
+/// Whether a cell is a long number that a spreadsheet has rounded, like `1.23457E+15`.
+pub(super) fn is_rounded(cell: &str) -> bool {
+    let digits =
+        |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || b".,".contains(&byte));
+    cell.trim().split_once("E+").is_some_and(|(number, exponent)| digits(number) && digits(exponent))
+}
+
+/// Whether a cell is the usual label of a row of sums.
+pub(super) fn is_total(cell: &str) -> bool {
+    let label = cell.trim().trim_end_matches(':');
+    ["total", "totals", "subtotal", "grand total", "sum"].iter().any(|known| known.eq_ignore_ascii_case(label))
+}
+
+/// Reads a whole number, with groups of three digits or with zeros after the decimal mark. Returns `None` if it has a
+/// fraction, or if three digits follow the decimal mark, because they may be a group.
+pub(super) fn count(text: &str, decimal_mark: char) -> Option<u64> {
+    let (whole, fraction) = text.split_once(decimal_mark).unwrap_or((text, ""));
+    let groups: Vec<&str> = whole.split(|c: char| c.is_whitespace() || ".,'’_".contains(c)).collect();
+    let is_whole = fraction.len() != 3 && fraction.bytes().all(|byte| byte == b'0');
+    (is_whole && groups[1..].iter().all(|group| group.len() == 3)).then(|| groups.concat().parse().ok())?
+}
+
+/// Rewrites a date with an optional time in the form of ISO 8601. Text of an unknown form stays as it is.
+///
+/// # Errors
+/// Advice, if the order of day and month or the century is unknown.
+pub(super) fn time(text: &str) -> Result<Cow<'_, str>, &'static str> {
+    let (date, clock) = text.split_once([' ', 'T']).unwrap_or((text, ""));
+    let parts: Vec<&str> = date.split(['-', '/', '.']).collect();
+    let numbers: Option<Vec<u16>> = parts.iter().map(|part| part.parse().ok()).collect();
+    let Some(&[a, b, c]) = numbers.as_deref() else { return Ok(text.into()) };
+    let (year, month, day) = match (parts[0].len(), parts[2].len()) {
+        (4, _) => (a, b, c),
+        (_, 4) if b > 12 => (c, a, b),
+        (_, 4) if a > 12 || a == b || date.contains('.') => (c, b, a),
+        (_, 4) => return Err("can be read with the day or with the month first: write it like 2026-01-31"),
+        _ => return Err("has no year of four digits: write it like 2026-01-31"),
+    };
+    let clock = clock.trim();
+    let clock = if clock.is_empty() { String::new() } else { format!("T{}", of_24_hours(clock)) };
+    Ok(format!("{year:04}-{month:02}-{day:02}{clock}").into())
+}
+
+/// Rewrites times like `9:30` and `9:30:00 PM`.
+fn of_24_hours(clock: &str) -> String {
+    let clock = clock.to_ascii_uppercase();
+    let Some((Ok(hour), rest)) = clock.split_once(':').map(|(hour, rest)| (hour.parse::<u8>(), rest)) else {
+        return clock;
+    };
+    let (hour, rest) = match (rest.strip_suffix("AM"), rest.strip_suffix("PM")) {
+        (Some(rest), _) if hour <= 12 => (hour % 12, rest),
+        (_, Some(rest)) if hour <= 12 => (hour % 12 + 12, rest),
+        _ => (hour, rest),
+    };
+    format!("{hour:02}:{}", rest.replace("UTC", "Z").replace(char::is_whitespace, ""))
+}

@@ -1,0 +1,173 @@
+//! `spillgate run`: runs a command under a lease.
+
+mod child;
+
+use std::ffi::OsString;
+use std::io::{ErrorKind, Write as _, stderr};
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use rustix::process::Signal;
+use spillgate_client::{Check, Error, Lease, LeaseRequest, Leased, Unavailable};
+use spillgate_core::limit::COST_MAX;
+use spillgate_core::time::Nanos;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use self::child::Child;
+use super::client::Client;
+use super::{ClientArgs, Exit, duration};
+
+/// The exit code after a lost lease: `EX_TEMPFAIL` of sysexits.h.
+const LOST: u8 = 75;
+/// The longest wait that the daemon accepts in one request.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// The least time from one request for the lease to the next.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+const EXAMPLES: &str = "\
+Examples:
+  spillgate run jobs acme -- ./render scene.blend    waits for a free slot, then runs the command
+  spillgate run jobs backup --no-wait -- ./backup    unless it runs already, on any machine
+
+Exits with the command's code, or 128 plus the signal that ended it. Otherwise: 1 if there was no
+lease in time, 2 if the node can't be reached or refuses the request, 75 if the command was stopped
+because the lease was lost, 126 if it can't be run, 127 if it is not found.";
+
+/// Arguments of `spillgate run`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = EXAMPLES, mut_arg("json", |json| json.hide(true)))]
+pub struct RunArgs {
+    /// The limit's name.
+    pub limit: String,
+    /// The key that is counted, for example a customer or the name of a job.
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub key: String,
+    /// The command and its arguments.
+    #[arg(last = true, required = true)]
+    pub command: Vec<OsString>,
+    /// How long to wait for the lease, like 10m [default: without end].
+    #[arg(short, long, value_name = "TIME", value_parser = duration)]
+    pub wait: Option<Nanos>,
+    /// Don't wait for the lease.
+    #[arg(short, long, conflicts_with = "wait")]
+    pub no_wait: bool,
+    /// The exit code if there is no lease in time.
+    #[arg(short = 'E', long, value_name = "CODE", default_value_t = 1)]
+    pub conflict_exit_code: u8,
+    /// Tokens to hold.
+    #[arg(long, value_name = "TOKENS", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=COST_MAX))]
+    pub cost: u64,
+    /// One of the limit's plans.
+    #[arg(long, value_name = "NAME")]
+    pub plan: Option<String>,
+    /// How long the lease lives without a renewal [default and maximum: the limit's lease_ttl].
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub ttl: Option<Nanos>,
+    /// A label for the lists of holders [default: the host, the process id and the program].
+    #[arg(long, value_name = "TEXT")]
+    pub holder: Option<String>,
+    /// What happens to the command if the lease is lost.
+    #[arg(long, value_name = "ACTION", value_enum, default_value_t = OnLost::Stop)]
+    pub on_lost: OnLost,
+    /// How long a command that is stopped may take before it gets SIGKILL.
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10s")]
+    pub kill_after: Nanos,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// What happens to the command if the lease is lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum OnLost {
+    /// It gets SIGTERM.
+    Stop,
+    /// It goes on, although others may get its tokens.
+    Continue,
+}
+
+pub(super) fn run(args: &RunArgs) -> anyhow::Result<Exit> {
+    args.client.ask(async |client, _| -> anyhow::Result<Exit> {
+        let Some(lease) = take(client, args).await? else { return Ok(Exit::Code(args.conflict_exit_code)) };
+        let (code, ended) = match Child::start(&args.command, args.on_lost == OnLost::Stop) {
+            Ok(child) => (supervise(child, &lease, args).await?, lease.end().await),
+            Err(error) => {
+                say(&format!("cannot run {:?}: {error}", args.command[0]));
+                (if error.kind() == ErrorKind::NotFound { 127 } else { 126 }, lease.release().await)
+            }
+        };
+        if let Err(error @ Error::Unavailable(_)) = ended {
+            say(&format!("the lease is counted until it expires: {error}"));
+        }
+        Ok(Exit::Code(code))
+    })
+}
+
+/// Writes a line to standard error. The command must be watched even if that fails.
+fn say(text: &str) {
+    let _ = writeln!(stderr(), "spillgate: {text}");
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn request(args: &RunArgs, wait: Duration) -> LeaseRequest {
+    let check = Check::new(args.limit.as_str(), &args.key).cost(args.cost).wait_ms(millis(wait));
+    let check = args.plan.iter().fold(check, Check::plan);
+    let holder = args.holder.clone().unwrap_or_else(|| {
+        format!("{} {} {}", gethostname::gethostname().display(), std::process::id(), args.command[0].display())
+    });
+    args.ttl
+        .iter()
+        .fold(LeaseRequest::from(check).holder(&holder), |request, ttl| request.ttl_ms(millis((*ttl).into())))
+}
+
+/// Waits for the lease. Returns `None` if the time is up.
+async fn take(client: &Client, args: &RunArgs) -> anyhow::Result<Option<Lease>> {
+    let asking = client.inner().clone().unavailable(Unavailable::Error);
+    let wait = if args.no_wait { Some(Nanos::ZERO) } else { args.wait };
+    let deadline = wait.map(|wait| Instant::now() + wait.into());
+    // The first request does not wait. A node that has answered it may then restart without ending the wait.
+    let mut is_first = true;
+    loop {
+        let sent = Instant::now();
+        let left = deadline.map_or(WAIT_MAX, |deadline| (deadline - sent).min(WAIT_MAX));
+        let answer = asking.lease(request(args, if is_first { Duration::ZERO } else { left })).await;
+        let is_last = left.is_zero();
+        match answer {
+            Ok(Leased::Granted(lease)) => return Ok(Some(lease)),
+            Ok(Leased::Denied(decision)) if is_last || decision.retry_after_ms.is_none() => {
+                say(&format!("no lease ({}), so the command was not run", decision.reason.unwrap_or_default()));
+                return Ok(None);
+            }
+            Ok(Leased::Denied(_)) => {}
+            Err(Error::Unavailable(_)) if !is_first && !is_last => {}
+            Err(error) => return Err(client.explain(error)),
+        }
+        if !std::mem::take(&mut is_first) {
+            sleep_until(sent + RETRY_INTERVAL.min(left)).await;
+        }
+    }
+}
+
+/// Waits for the command's end, and stops it if the lease is lost. Returns the exit code.
+async fn supervise(mut child: Child, lease: &Lease, args: &RunArgs) -> std::io::Result<u8> {
+    tokio::select! {
+        biased;
+        code = child.wait() => return code,
+        () = lease.lost() => {}
+    }
+    let lost = "the lease is lost, because it was ended elsewhere or could not be renewed";
+    if args.on_lost == OnLost::Continue {
+        say(&format!("{lost}; the command goes on"));
+        return child.wait().await;
+    }
+    say(&format!("{lost}; stopping the command"));
+    child.signal(Signal::TERM);
+    if timeout(args.kill_after.into(), child.wait()).await.is_err() {
+        child.signal(Signal::KILL);
+        child.wait().await?;
+    }
+    Ok(LOST)
+}
