@@ -73,8 +73,7 @@ fn every_value_of_a_limit_arrives() {
         enforce: false,
         max_delay: Some(Nanos::from_millis(500)),
         reserve: reserve.to_vec(),
-        anchor: Default::default(),
-        ban: None,
+        ..RuleSpec::new(Algorithm::LeakyBucket, "1/s".parse().unwrap())
     };
     assert_eq!(*limit.rule().spec(), expected);
     let capacities = ["vip", "tenant:1", "other"].map(|key| limit.rule_for(key).capacity());

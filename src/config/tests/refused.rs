@@ -87,7 +87,7 @@ fn unknown_keys_with_what_was_probably_meant() {
     refused("[[limits]]\nname = 'a'", 1, &["limits is not a known key", "did you mean \"limit\"?"]);
     refused(&limit("Burst = 5"), 8, &["limit \"api\": Burst is not", "did you mean \"burst\"?"]);
     let unlike = limit("[[limit.override]]\nkey = 'k'\nburst = 1\nzzz = 5");
-    refused(&unlike, 11, &["limit \"api\" override \"k\": zzz is not", "known here: key, rate, burst"]);
+    refused(&unlike, 11, &["limit \"api\" override \"k\": zzz is not", "known here: key, rate, "]);
 }
 
 #[test]

@@ -78,7 +78,7 @@ async function refresh() {
  * @param {number} took how long the last answers took
  */
 async function pause(took) {
-  await new Promise((resolve) => setTimeout(resolve, Math.max(EVERY_MS, 5 * took)));
+  await new Promise((resolve) => setTimeout(resolve, Math.max(EVERY_MS, Math.min(5 * took, 5 * EVERY_MS))));
   while (document.hidden) {
     await new Promise((resolve) => document.addEventListener('visibilitychange', resolve, { once: true }));
   }
