@@ -36,6 +36,9 @@ impl Node {
             let cost = if is_in_window { unbooked.granted } else { unbooked.granted.min(beyond) };
             let levels = shard.at(place, now).levels(now);
             shard.grant(place, cost, Amount::tokens(cost), levels, now);
+            let timing = shard.timing(place);
+            // if two keepers have refunded the same tokens, the bucket may not have had room for both
+            shard.at(place, now).pay_from_credit(Amount::tokens(cost), timing, now);
             self.cover_debt(shard.at(place, now), now);
         } else if is_in_window {
             self.refund_lease(cluster, &mut shard, place, &before, unbooked, now);

@@ -198,6 +198,17 @@ impl Entry {
         amount
     }
 
+    /// Lets that credit pay for up to `amount`, which this node has just charged. Its peers do the same.
+    pub fn pay_from_credit(&mut self, amount: Amount, timing: Timing, now: Now) {
+        let paid = amount - self.after_credit(amount, now);
+        if paid > Amount::ZERO {
+            self.take(Use { part: 0, amount: -paid, floor: None }, timing, now);
+            if timing == Timing::Open {
+                self.slice.give_back(&self.rule, now, paid);
+            }
+        }
+    }
+
     pub(super) fn credit(&self, now: Now) -> Amount {
         let credit = self.rare().map(|rare| rare.credit).filter(|(_, at)| now.at.since(*at) < DELAY_MAX);
         credit.unwrap_or_default().0
