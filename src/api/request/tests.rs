@@ -88,7 +88,7 @@ fn a_rule_that_a_request_defines_is_validated() {
         let body = format!("{{\"limit\":{{\"name\":\"own\",{members}}},\"key\":\"k\"}}");
         check(body.as_bytes()).map(|w| match w.limit {
             Limit::Inline(rule) => rule,
-            Limit::Named(name) => panic!("named {name}"),
+            Limit::Named(name) | Limit::Plan(name, _) => panic!("named {name}"),
         })
     };
     let plain = rule(r#""rate":"10/s""#).unwrap();

@@ -161,8 +161,10 @@ impl Records {
 
     /// All records, one bucket at a time.
     pub fn chunks(&self) -> impl Iterator<Item = Vec<Record>> {
-        let record = |(name, value): (&Box<[u8]>, &Box<[u8]>)| Record { name: name.clone(), value: value.clone() };
-        self.buckets.iter().map(move |bucket| bucket.read().records.iter().map(record).collect())
+        self.buckets.iter().map(|bucket| {
+            let bucket = bucket.read();
+            bucket.records.iter().map(|(name, value)| Record { name: name.clone(), value: value.clone() }).collect()
+        })
     }
 
     /// A hash of all records. Nodes with the same records have the same digest.

@@ -6,7 +6,7 @@ use spillgate_core::node::KeyChange;
 
 use crate::network::{Cluster, EPOCH, MS, SECOND, limit};
 
-const HOUR: i64 = 3600 * SECOND as i64;
+const HOUR: i64 = 3600 * SECOND.cast_signed();
 
 /// Three nodes with 10 tokens a day, 20 for `vip`, and the plans `Gold` with 100 a month and `free`.
 fn cluster() -> Cluster {

@@ -12,7 +12,7 @@ const ACCURACIES: [&str; 3] = ["strict", "bounded", "gossip"];
 /// All schemas, by name: those of this file, and `others`.
 pub(super) fn schemas(others: Value) -> Value {
     let mut all = Map::new();
-    for group in [of_requests(), of_answers(), of_the_node(), of_its_health(), of_figures(), others] {
+    for group in [of_requests(), of_answers(), of_limits(), of_the_node(), of_its_health(), of_figures(), others] {
         all.extend(if let Value::Object(schemas) = group { schemas } else { Map::new() });
     }
     Value::Object(all)
@@ -112,7 +112,7 @@ fn of_answers() -> Value {
     })
 }
 
-fn of_the_node() -> Value {
+fn of_limits() -> Value {
     let (text, number) = (json!({ "type": "string" }), json!({ "type": "number" }));
     let maybe = |kind: &str| json!({ "type": [kind, "null"] });
     let list = |items: Value| json!({ "type": "array", "items": items });
@@ -126,7 +126,6 @@ fn of_the_node() -> Value {
         whole(&properties)
     };
     json!({
-        "Status": whole(&json!({ "status": text })),
         "Reloaded": whole(&json!({ "reloaded": { "type": "boolean" }, "changes": text })),
         "Limits": whole(&json!({ "limits": list(to("Limit")) })),
         "SetLimit": { "allOf": [to("Limit"), whole(&json!({
@@ -172,6 +171,14 @@ fn of_the_node() -> Value {
             "plan": maybe("string"), "used": { "type": "integer" }, "resets_at": maybe("string"), "banned_until": maybe("string"),
             "replicas": list(json!({ "type": "object" })),
         })),
+    })
+}
+
+fn of_the_node() -> Value {
+    let text = json!({ "type": "string" });
+    let maybe = |kind: &str| json!({ "type": [kind, "null"] });
+    json!({
+        "Status": whole(&json!({ "status": text })),
         "Cluster": whole(&json!({
             "cluster": maybe("string"),
             "node": text,
@@ -183,7 +190,7 @@ fn of_the_node() -> Value {
             "mode": text,
             "redis": maybe("object"),
             "health": to("Health"),
-            "members": list(json!({ "type": "object", "required": ["node", "self", "state"] })),
+            "members": { "type": "array", "items": { "type": "object", "required": ["node", "self", "state"] } },
         })),
     })
 }
