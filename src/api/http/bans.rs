@@ -58,7 +58,7 @@ fn ban(api: &Api, limit: LimitRef<'_>, key: &str, time: Nanos) -> Answered {
     api.refuse_if_draining()?;
     let record = api.driver.ban(limit, key, time).map_err(|error| match error {
         BanError::Check(error) => api.problem(&error),
-        BanError::Full => invalid(error.to_string()),
+        BanError::Full(_) => invalid(error.to_string()),
     })?;
     Ok(answer::json(&BanJson::of(&record, api.driver.now())))
 }

@@ -21,9 +21,12 @@ pub enum BanError {
     #[error(transparent)]
     Check(#[from] CheckError),
     /// There is no room for another ban.
-    #[error("{BANS_MAX} keys are banned already; lift some bans, or deny whole networks in a rule")]
-    Full,
+    #[error("{0} keys are banned already; lift some bans, or deny whole networks in a rule")]
+    Full(usize),
 }
+
+/// Automatic bans and those of applications end at this number, so that a flood leaves room for bans by hand.
+const AUTOMATIC_MAX: usize = BANS_MAX / 2;
 
 /// The key under which the refusals of `key` are counted.
 const fn refusals_of(key: KeyId) -> KeyId {
@@ -46,8 +49,9 @@ impl Node {
     pub fn ban(&self, limit: LimitRef<'_>, key: &str, time: Nanos, now: Now) -> Result<Record, BanError> {
         validate(key, 0)?;
         let is_banned = self.catalog.read().rule(limit, key, now)?.banned_until().is_some();
-        if !is_banned && self.records.counts().bans >= BANS_MAX {
-            return Err(BanError::Full);
+        let most = if matches!(limit, LimitRef::Inline(_)) { AUTOMATIC_MAX } else { BANS_MAX };
+        if !is_banned && self.records.counts().bans >= most {
+            return Err(BanError::Full(most));
         }
         Ok(self.set_ban(limit, key, now.wall_millis() + time.as_millis_ceil(), now))
     }
@@ -78,8 +82,7 @@ impl Node {
             let ban = rule.spec().ban.filter(|_| rule.banned_until().is_none())?;
             (ban, counter_for(&rule, ban)?)
         };
-        // the other half is for bans by hand
-        if !self.count_refusal(refusals_of(id), &counter, now) || self.records.counts().bans >= BANS_MAX / 2 {
+        if !self.count_refusal(refusals_of(id), &counter, now) || self.records.counts().bans >= AUTOMATIC_MAX {
             return None;
         }
         self.forget_refusals(id, now);

@@ -1,8 +1,12 @@
 //! Plans and the settings of keys choose a key's rule. What it has used stays used, at every node.
 
+use std::sync::Arc;
+
 use spillgate_core::decision::{Check, Decision, LimitRef};
-use spillgate_core::limit::{Accuracy, Algorithm, KeySettings, Limit, Limits, OverrideSpec, PlanSpec};
-use spillgate_core::node::KeyChange;
+use spillgate_core::limit::{Accuracy, Algorithm, KeySettings, Limit, Limits, Origin, OverrideSpec, PlanSpec, Rule};
+use spillgate_core::node::{BanError, KeyChange};
+use spillgate_core::records::BANS_MAX;
+use spillgate_core::time::Nanos;
 
 use crate::network::{Cluster, EPOCH, MS, SECOND, limit};
 
@@ -94,4 +98,17 @@ fn settings_end_on_time_also_for_a_key_that_is_in_use() {
     cluster.run(SECOND);
     assert_eq!(request(cluster, 0, "k", None, 1).remaining, 5);
     assert_eq!(usage(cluster, "k"), (None, 10, 5));
+}
+
+#[test]
+fn a_flood_of_bans_from_an_application_leaves_room_for_bans_by_hand() {
+    let spec = limit(Algorithm::FixedWindow, "5/m", Accuracy::Strict);
+    let login = Arc::new(Rule::new("login", Origin::Inline, spec).unwrap());
+    cluster().call(0, |node, now, _| {
+        let ban = |limit, key: &str| node.ban(limit, key, Nanos::from_secs(60), now).map(drop);
+        (0..BANS_MAX / 2).for_each(|i| ban(LimitRef::Inline(&login), &i.to_string()).unwrap());
+        assert_eq!(ban(LimitRef::Inline(&login), "next"), Err(BanError::Full(BANS_MAX / 2)));
+        assert_eq!(ban(LimitRef::Inline(&login), "0"), Ok(()));
+        assert_eq!(ban(LimitRef::Named("api"), "next"), Ok(()));
+    });
 }

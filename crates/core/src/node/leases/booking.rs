@@ -10,7 +10,10 @@ use crate::link::wire::Refund;
 use crate::node::Node;
 use crate::node::cluster::{Cluster, Passing};
 use crate::table::{Shard, Urgency};
-use crate::time::{Instant, Now};
+use crate::time::{Instant, Nanos, Now};
+
+/// Up to this age, the refund of another node's lease waits for the counts of its grant.
+const COUNTS_AWAITED: Nanos = Nanos::from_secs(60);
 
 impl Node {
     /// Books what is missing of a lease. Only its keeper may.
@@ -19,6 +22,9 @@ impl Node {
         let Some(lease) = cluster.leasing.leases.get_mut(id) else { return };
         let unbooked = lease.unbooked(now.at);
         let before = lease.clone();
+        if before.record.run != run && self.precedes_its_grant(&before, unbooked.refunded, now) {
+            return;
+        }
         if !lease.record.book(fnv(run.number, run.node.bytes()), unbooked) {
             return;
         }
@@ -49,6 +55,21 @@ impl Node {
             cluster.report_shard(&mut shard, Urgency::Urgent, now);
             cluster.end_report();
         }
+    }
+
+    /// Whether a bucket is too full to have counted the grant that is to be refunded. After a fault, a lease can arrive
+    /// before its counts. The bucket would drop the refund, and then take the grant.
+    fn precedes_its_grant(&self, lease: &Lease, refund: u64, now: Now) -> bool {
+        let (rule, age) = (&lease.rule, Nanos(now.wall.saturating_sub(lease.record.granted)));
+        if rule.algorithm().windowed() || !rule.is_slow() || age > COUNTS_AWAITED {
+            return false;
+        }
+        let mut shard = self.shard(lease.key).lock();
+        let missing = shard.place(lease.key).map_or(Amount::ZERO, |place| {
+            let entry = shard.at(place, now);
+            entry.rule.whole() - entry.levels(now).total
+        });
+        (missing + rule.fill().refilled(rule.whole(), age)).ceil() < refund
     }
 
     fn refund_lease(&self, cluster: &mut Cluster, shard: &mut Shard, place: usize, of: &Lease, it: Counted, now: Now) {
