@@ -94,7 +94,8 @@ impl Join {
                 };
                 tracing::warn!(?waited, peers, silent = standing.silent, "this node is not ready yet: {why}");
             }
-            sleep(LOOK_EVERY * (1 + u32::from(peers) / 5)).await;
+            // a long wait must leave the processor to the handshakes, also when many nodes share a machine
+            sleep((LOOK_EVERY * (1 + u32::from(peers) / 5)).max((waited / 10).min(LOOK_LATER))).await;
         }
     }
 
