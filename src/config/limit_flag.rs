@@ -172,7 +172,7 @@ mod tests {
             ),
             ("api=100/s,burst=many", "a burst follows the rate and a colon, like \"api=100/s:200\""),
             ("api=100/s,burst=200", "\"burst=200\" is no option"),
-            ("api=100/s,algorithm=fixed_window", "expiring-counter; did you mean \"fixed-window\"?"),
+            ("api=100/s,algorithm=fixed_window", "calendar-window; did you mean \"fixed-window\"?"),
             ("api=100/s,accuracy=exact", "accuracy \"exact\" must be one of strict, bounded, gossip"),
             ("api=100/s,accuracy=5%", "accuracy \"5%\" must be one of strict, bounded, gossip"),
             ("api=100/s:5,algorithm=fixed-window", "burst 5 has no meaning for fixed-window"),

@@ -271,7 +271,7 @@ async fn limits_and_keys_are_explained() {
     assert_eq!(limits["limits"][0], expected);
     // a key without requests is full, by its own rule
     let unknown = daemon.get_raw("/v1/keys/api/vip-x").await;
-    let expected = r#"{"limit":"api","key":"vip-x","algorithm":"token-bucket","accuracy":"bounded","rate":"1/h","capacity":500,"level":500.0,"unacked":0.0,"allowance":null,"weight":null,"demand":0.0,"bound":null,"window":null,"last_denied":null,"last_denied_age_ms":null,"replicas":[]}"#;
+    let expected = r#"{"limit":"api","key":"vip-x","algorithm":"token-bucket","accuracy":"bounded","rate":"1/h","capacity":500,"level":500.0,"unacked":0.0,"allowance":null,"weight":null,"demand":0.0,"bound":null,"window":null,"last_denied":null,"last_denied_age_ms":null,"replicas":[],"plan":null,"used":0,"resets_at":null,"banned_until":null}"#;
     assert_eq!(unknown.text(), expected);
     daemon.check("ü/x", 25).await;
     let known = good(&daemon.get_raw("/v1/keys/api/%C3%BC/x").await);
@@ -333,8 +333,8 @@ async fn the_cluster_is_described() {
     let cluster = two[0].get("/v1/cluster").await;
     let members: Vec<&str> = cluster.as_object().unwrap().keys().map(String::as_str).collect();
     assert_eq!(
-        members,
-        ["cluster", "node", "incarnation", "version", "uptime_ms", "state", "mode", "redis", "health", "members"]
+        members.join(" "),
+        "cluster node incarnation version uptime_ms state began_alone mode redis health members"
     );
     let [this, other] = [&cluster["members"][0], &cluster["members"][1]];
     assert_eq!((&cluster["cluster"], &this["self"], &other["self"]), (&json!("test"), &json!(true), &json!(false)));

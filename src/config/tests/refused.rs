@@ -262,7 +262,7 @@ fn a_value_of_the_wrong_type_is_noticed_at_every_key() {
     fn see(header: &str, keys: &[Key], seen: &mut usize) {
         for key in keys {
             *seen += 1;
-            let text = format!("{header}\n{} = 1979-05-27\n", key.name);
+            let text = format!("{header}\n{} = 07:32:00\n", key.name);
             let problems = problems_with(&text, &Overrides::default());
             let line = text.lines().count();
             let own =
@@ -270,6 +270,9 @@ fn a_value_of_the_wrong_type_is_noticed_at_every_key() {
             assert!(own.text().contains(key.name), "{own:?}");
             let path = format!("{}{}", header.trim_matches(['[', ']', '\n']), if header.is_empty() { "" } else { "." });
             match key.kind {
+                Kind::Table(keys) if header.starts_with("[[") => {
+                    see(&format!("{header}\n[{path}{}]", key.name), keys, seen);
+                }
                 Kind::Table(keys) => see(&format!("[{path}{}]", key.name), keys, seen),
                 Kind::Tables(keys) if header.is_empty() => see(&format!("[[{}]]", key.name), keys, seen),
                 Kind::Tables(keys) => see(&format!("{header}\n[[{path}{}]]", key.name), keys, seen),

@@ -143,7 +143,8 @@ fn a_switched_off_setting_shows_its_default_or_says_that_it_is_an_example() {
                 let default = keys().into_iter().filter(|(_, k)| k.name == key).filter_map(|(_, k)| k.default);
                 let (_, value) = setting.split_once(" = ").unwrap();
                 let is_default = default.into_iter().any(|d| d == value);
-                let is_example = defaults[key].is_none() && comment.trim_end().ends_with("example:");
+                let is_example =
+                    defaults.get(key).is_none_or(Option::is_none) && comment.trim_end().ends_with("example:");
                 assert!(is_default || is_example, "{line}");
                 comment.clear();
             }
