@@ -274,8 +274,11 @@ async fn a_request_of_http_1_1_has_exactly_one_host() {
 async fn a_web_page_can_not_drain_a_node_or_give_tokens_back() {
     let mut subject = Subject::start().await;
     for path in ["/v1/drain", "/v1/reload", "/v1/reset", "/v1/refund"] {
-        let answer = subject.connection.ask("POST", path, &[("origin", "http://evil.example")], b"{}").await;
-        answer.assert_problem(403, "forbidden", &["Origin"]);
+        for (host, cause) in [("127.0.0.1", "Origin"), ("evil.example", "hosts in [http]")] {
+            let head = format!("POST {path} HTTP/1.1\r\nhost: {host}\r\norigin: http://evil.example\r\n");
+            subject.connection.send(format!("{head}content-length: 2\r\n\r\n{{}}")).await;
+            subject.connection.answer().await.assert_problem(403, "forbidden", &[cause]);
+        }
     }
     subject.assert_untouched().await;
 }
