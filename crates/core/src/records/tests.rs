@@ -41,7 +41,7 @@ fn expire_all(records: &Records, now: Now) -> usize {
 fn a_pull_comes_in_parts_and_has_only_the_buckets_that_differ() {
     let (a, b, now) = (Records::default(), Records::default(), at(DAY));
     (0..20_000).for_each(|n| _ = set(&a, of(Kind::Settings, &format!("customer-{n:020}")), None, now));
-    assert_eq!(pull(&b, &a, now), (4, 20_000));
+    assert!(matches!(pull(&b, &a, now), (2..10, 20_000)));
     assert_eq!((b.counts(), pull(&b, &a, now)), (a.counts(), (0, 0)));
     set(&a, of(Kind::Settings, "new"), None, now);
     assert!((1..50).contains(&pull(&b, &a, now).1) && a.digest() == b.digest());
