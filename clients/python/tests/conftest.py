@@ -1,18 +1,39 @@
 """Starts real daemons for the tests that need them."""
 
+import asyncio
 import json
 import os
 import re
 import signal
+import ssl
 import subprocess
+import threading
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
 
 import django
 import pytest
 from django.conf import settings
+
+from spillgate import AsyncClient, Client
+
+# a lease that leaks outlasts every test
+CONFIG = """
+[[limit]]
+name = "jobs"
+concurrency = 1
+lease_ttl = "1h"
+plan = [{ name = "gold", concurrency = 2 }]
+[[limit]]
+name = "tokens"
+rate = "1000/year"
+lease_ttl = "1h"
+"""
 
 
 class Daemon:
@@ -90,6 +111,85 @@ def until(what: str, holds: Callable[[], bool]) -> None:
     while not holds():
         assert time.monotonic() < end, f"never: {what}"
         time.sleep(0.002)
+
+
+@pytest.fixture
+def run():
+    """Return a function that runs a coroutine in an event loop, which goes on between the calls."""
+    loop = asyncio.new_event_loop()
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+
+    async def finish():
+        for task in (others := asyncio.all_tasks() - {asyncio.current_task()}):
+            task.cancel()
+        await asyncio.gather(*others, return_exceptions=True)
+
+    yield lambda coroutine: asyncio.run_coroutine_threadsafe(coroutine, loop).result()
+    asyncio.run_coroutine_threadsafe(finish(), loop).result()
+    loop.call_soon_threadsafe(loop.stop)
+    thread.join()
+    loop.close()
+
+
+def make_certificates(folder: Path) -> None:
+    """Write an authority `ca`, and the certificates `api` and `client` that it has signed."""
+    new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+    leaf = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
+    for name, more in [("ca", "-addext keyUsage=keyCertSign"), ("api", leaf), ("client", leaf)]:
+        command = f"{new} -subj /CN={name} -out {name}.pem -keyout {name}.key {more}"
+        subprocess.run(command.split(), cwd=folder, check=True, capture_output=True)
+
+
+@pytest.fixture(params=["name", "tls", "unix"])
+def route(request, configured, tmp_path) -> SimpleNamespace:
+    """A `daemon` with CONFIG, and the `url` and `options` of a client that reaches it in each way in turn."""
+    options = {"timeout": 20}
+    if request.param == "tls":
+        make_certificates(tmp_path)
+        options["tls"] = ssl.create_default_context(cafile=tmp_path / "ca.pem")
+    http = {"name": "", "tls": "tls = { cert = 'api.pem', key = 'api.key' }", "unix": f"unix = '{tmp_path}/s'"}
+    started = configured(f"[http]\n{http[request.param]}\n{CONFIG}")
+    by_name = started.url.replace("127.0.0.1", "localhost")
+    url = {"name": by_name, "tls": f"https://{started.address}", "unix": f"unix:{tmp_path}/s"}[request.param]
+    return SimpleNamespace(daemon=started, url=url, options=options)
+
+
+def sockets() -> set[str]:
+    """Return the sockets that this process has open."""
+    links = set()
+    for descriptor in Path("/proc/self/fd").iterdir():
+        with suppress(FileNotFoundError):
+            links.add(os.readlink(descriptor))
+    return {link for link in links if link.startswith("socket:")}
+
+
+@pytest.fixture(params=["threads", "asyncio"])
+def checker(request, run) -> Callable[..., SimpleNamespace]:
+    """Make a client of each kind in turn. Any thread can call its `check`, and `many` makes checks at once."""
+
+    def of_threads(*arguments, **options):
+        client = Client(*arguments, **options)
+
+        def many(checks):
+            start = threading.Barrier(len(checks))
+            with ThreadPoolExecutor(len(checks)) as threads:
+                return list(threads.map(lambda check: (start.wait(), client.check(*check))[1], checks))
+
+        return SimpleNamespace(client=client, check=client.check, many=many)
+
+    def of_asyncio(*arguments, **options):
+        client = AsyncClient(*arguments, **options)
+
+        async def many(checks):
+            return await asyncio.gather(*(client.check(*check) for check in checks))
+
+        def check(*arguments, **options):
+            return run(client.check(*arguments, **options))
+
+        return SimpleNamespace(client=client, check=check, many=lambda checks: run(many(checks)))
+
+    return of_threads if request.param == "threads" else of_asyncio
 
 
 @pytest.fixture(scope="module", params=[1, 3], ids=["one node", "three nodes"])

@@ -4,18 +4,20 @@ import asyncio
 import os
 import socket
 import threading
+from concurrent.futures import ThreadPoolExecutor
+from hashlib import sha256
 from pathlib import Path
 from urllib.parse import parse_qsl
 
 import httpx2 as httpx
 import pytest
 import uvicorn
-from conftest import until
+from conftest import CONFIG, until
 from fastapi import BackgroundTasks, FastAPI, Request, WebSocket
 from fastapi.responses import StreamingResponse
 from fastapi.testclient import TestClient
 from starlette.testclient import WebSocketDenialResponse
-from test_leases import CONFIG
+from test_leases import WAITER, is_queued
 
 from spillgate import AsyncClient, Client
 from spillgate.asgi import HoldLease
@@ -90,6 +92,59 @@ def test_holds_a_lease_for_a_response_that_is_sent_streamed_abandoned_or_fails(c
         assert web.get(path).status_code == status, path
     until("the slot is free", lambda: spillgate.leases() == [])
     assert spillgate.used("tokens", "acme") == 7
+
+
+def app_that_waits(url, handled):
+    app = FastAPI()
+    wanted = {"limit": "jobs", "key": "acme", **WAITER}
+    app.add_middleware(HoldLease, client=AsyncClient(url, timeout=20), choose=lambda _: wanted)
+
+    @app.middleware("http")
+    async def outer(request, call_next):
+        response = await call_next(request)
+        handled.append(response.status_code)
+        return response
+
+    @app.post("/")
+    async def digest(request: Request):
+        handled.append("handler")
+        return sha256(await request.body()).hexdigest()
+
+    @app.websocket("/")
+    async def echo(connection: WebSocket):
+        await connection.accept()
+        await connection.send_text(await connection.receive_text())
+
+    return app
+
+
+def test_a_request_whose_caller_has_left_while_it_waited_is_not_handled(configured, serve):
+    spillgate, handled = configured(CONFIG), []
+    web, client = serve(app_that_waits(spillgate.url, handled)), Client(spillgate.url, timeout=20)
+    with client.lease("jobs", "acme", plan="gold"):
+        with socket.create_connection(("127.0.0.1", web.base_url.port)) as caller:
+            caller.sendall(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 200000\r\n\r\n" + b"x" * 200_000)
+            until("the request waits", lambda: is_queued(client))
+        until("the request has left", lambda: not is_queued(client))
+    until("the request has ended", lambda: handled)
+    assert handled == [429]
+
+
+@pytest.mark.parametrize("size", [0, 100_000, 5_000_000])
+def test_a_request_that_has_waited_has_its_whole_body(configured, serve, size):
+    spillgate, content = configured(CONFIG), os.urandom(size)
+    web, client = serve(app_that_waits(spillgate.url, [])), Client(spillgate.url, timeout=20)
+    with ThreadPoolExecutor() as threads:
+        with client.lease("jobs", "acme", plan="gold"):
+            response = threads.submit(web.post, "/", content=content)
+            until("the request waits", lambda: is_queued(client))
+        assert response.result().json() == sha256(content).hexdigest()
+
+
+def test_a_websocket_that_may_wait_has_all_its_messages(configured):
+    with TestClient(app_that_waits(configured(CONFIG).url, [])) as web, web.websocket_connect("/") as connection:
+        connection.send_text("first")
+        assert connection.receive_text() == "first"
 
 
 def test_holds_a_lease_for_a_websocket(configured):

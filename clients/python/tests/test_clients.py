@@ -2,6 +2,8 @@
 
 import asyncio
 import functools
+from datetime import UTC, datetime, timedelta, timezone
+from decimal import Decimal
 
 import pytest
 
@@ -71,6 +73,37 @@ def test_any_text_is_a_key_of_its_own(daemon, client):
         assert [asker.check("api", key)["allowed"] for _ in range(2)] == [True, False], repr(key)
 
 
+def test_a_number_is_the_same_key_as_its_text(configured, client):
+    spillgate = configured(PLANS)
+    asker = client(spillgate.url, timeout=20)
+    keys = [42, "42", 42.0, Decimal(42)]
+    assert [asker.check("api", key)["remaining"] for key in keys] == [99, 98, 97, 96]
+    assert [asker.check("api", key)["key"] for key in [0, -1.5, 10**30]] == ["0", "-1.5", str(10**30)]
+    asker.set_keys("api", [{"key": 42, "plan": "gold"}])
+    assert (asker.usage("api", 42)["capacity"], asker.ban("api", 42, "1h")["key"]) == (900, "42")
+    for wrong in [None, True, b"42", ("a", 1)]:
+        with pytest.raises(TypeError, match=f"{type(wrong).__name__}, it must be text or a number"):
+            asker.check("api", wrong)
+    spillgate.die()
+    assert asker.check("api", 42)["key"] == "42"
+
+
+def test_takes_a_datetime_for_a_time(configured, client):
+    asker = client(configured(PLANS).url, timeout=20, unavailable="error")
+    local, aware = datetime(2026, 1, 31, 8, 30, 0, 123), datetime(2026, 1, 30, 23, 30, tzinfo=UTC)
+    ends = datetime(2400, 1, 1, 9, tzinfo=timezone(timedelta(hours=9)))
+    asker.set_key("api", "ann", timezone="Asia/Tokyo", starts=local, expires_at=ends)
+    asker.set_keys("api", [{"key": "bob", "timezone": "Asia/Tokyo", "starts": aware, "expires_at": ends}])
+    times = [(each["starts"], each["expires_at"]) for each in asker.list_keys("api")]
+    assert times == [("2026-01-31T08:30", "2400-01-01T00:00:00Z")] * 2
+    rules = [{"name": "own", "rate": "5/year", "starts": starts} for starts in (local, "2026-01-31T08:30")]
+    assert [asker.check(rule, "ann")["remaining"] for rule in rules] == [4, 3]
+    with pytest.raises(ValueError, match="with a time zone"):
+        asker.set_key("api", "ann", expires_at=local)
+    with pytest.raises(ValueError, match="needs a timezone"):
+        asker.set_key("api", "ann", starts=aware)
+
+
 @pytest.mark.parametrize("state", ["drain", "hang", "die"])
 def test_decides_as_told_while_no_daemon_answers(daemon, client, state):
     gone = daemon("--limit", "api=1/h")
@@ -101,9 +134,11 @@ def test_a_mistake_is_an_error(daemon, client, tmp_path):
         with pytest.raises(SpillgateError) as error:
             client(url, token=token, timeout=5).check(limit, "ann")
         assert (error.value.status, error.value.unavailable) == (status, False)
-    for wrong in ["localhost:8470", "127.0.0.1", "ftp://localhost", "unix:", ""]:
+    for wrong in ["localhost:8470", "127.0.0.1", "ftp://localhost", "unix:", "", "http://a b", "http://localhost:port"]:
         with pytest.raises(ValueError, match="must be like http"):
             client(wrong)
+    with pytest.raises(ValueError, match="control character"):
+        client(url, token="right\rX-Other: 1")
     with pytest.raises(ValueError, match="must be allow"):
         client(url, unavailable="alow")
 

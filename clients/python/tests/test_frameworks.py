@@ -12,6 +12,7 @@ from flask_limiter import Limiter as FlaskLimiter
 from limits import parse
 from limits.errors import StorageError
 from limits.storage import storage_from_string
+from limits.storage.base import TimestampedSlidingWindow
 from limits.strategies import STRATEGIES
 from slowapi import Limiter, _rate_limit_exceeded_handler
 from slowapi.errors import RateLimitExceeded
@@ -85,7 +86,7 @@ class TestLimits:
         spillgate.hang()
         assert statuses() == [200, 429, 500]
         spillgate.wake()
-        assert statuses() == [429, 429, 429]
+        until("the storages ask again", lambda: statuses() == [429, 429, 429])
         spillgate.drain()
         assert statuses() == [200, 429, 500]
         spillgate.die()
@@ -110,6 +111,29 @@ def test_a_reset_reaches_other_storages_with_the_same_prefix(daemon):
     storages[0].reset()
     until("the reset is noticed", lambda: second.test(limit, "ann"))
     assert storage_from_string(uri, timeout=5, key_prefix="blog").get(limit.key_for("ann")) == 1
+
+
+@pytest.mark.parametrize("strategy", STRATEGIES)
+def test_a_reset_returns_the_number_of_keys(daemon, strategy):
+    storage = storage_from_string(f"spillgate://{daemon().address}", timeout=20)
+    assert isinstance(storage, TimestampedSlidingWindow)
+    limiter, limit = STRATEGIES[strategy](storage), parse("5/year")
+    for key in ["ann", "ann", "bob", "eve"]:
+        limiter.hit(limit, key)
+    limiter.test(limit, "only tested")
+    limiter.clear(limit, "eve")
+    storage.incr("brief", 0.05)
+    counted = time.monotonic()
+    until("the brief count has ended", lambda: time.monotonic() > counted + 0.051)
+    assert [storage.reset(), storage.reset()] == [2, 0]
+
+
+def test_a_storage_reports_its_decisions_without_the_daemon(daemon, caplog):
+    spillgate, errors = daemon(), []
+    storage = storage_from_string(f"spillgate://{spillgate.address}", on_unavailable=errors.append)
+    spillgate.die()
+    assert all(STRATEGIES["fixed-window"](storage).hit(parse("1/hour"), "ann") for _ in range(3))
+    assert (storage.unavailable_count, len(errors), caplog.text.count("without spillgate")) == (3, 3, 1)
 
 
 def test_a_storage_counts_any_key_and_reports_errors(daemon):

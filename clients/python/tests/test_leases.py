@@ -6,41 +6,10 @@ import threading
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from conftest import until
+from conftest import CONFIG, sockets, until
 
 from spillgate import AsyncClient, Client, Refused, SpillgateError
-
-# a lease that leaks outlasts every test
-CONFIG = """
-[[limit]]
-name = "jobs"
-concurrency = 1
-lease_ttl = "1h"
-plan = [{ name = "gold", concurrency = 2 }]
-[[limit]]
-name = "tokens"
-rate = "1000/year"
-lease_ttl = "1h"
-"""
-
-
-@pytest.fixture
-def run():
-    """Return a function that runs a coroutine in an event loop, which goes on between the calls."""
-    loop = asyncio.new_event_loop()
-    thread = threading.Thread(target=loop.run_forever)
-    thread.start()
-
-    async def finish():
-        for task in (others := asyncio.all_tasks() - {asyncio.current_task()}):
-            task.cancel()
-        await asyncio.gather(*others, return_exceptions=True)
-
-    yield lambda coroutine: asyncio.run_coroutine_threadsafe(coroutine, loop).result()
-    asyncio.run_coroutine_threadsafe(finish(), loop).result()
-    loop.call_soon_threadsafe(loop.stop)
-    thread.join()
-    loop.close()
+from spillgate.calls import Call
 
 
 class Awaited:
@@ -174,22 +143,97 @@ def test_a_settlement_waits_for_a_daemon_that_restarts(configured, leases, tmp_p
     until("the estimate is settled", lambda: spillgate.used("tokens", "acme") == 30)
 
 
-def test_an_interrupted_wait_leaves_no_lease(configured):
+def is_queued(client):
+    """Whether a request for two slots waits, which keeps others from the free one."""
+    try:
+        with client.lease("jobs", "acme", plan="gold"):
+            return False
+    except Refused:
+        return True
+
+
+WAITER = {"plan": "gold", "cost": 2, "wait_ms": 60_000}
+
+
+def test_an_interrupted_wait_leaves_the_queue(route):
+    client, main = Client(route.url, **route.options), threading.get_ident()
+
+    def interrupt():
+        until("the request waits", lambda: is_queued(client))
+        signal.pthread_kill(main, signal.SIGINT)
+
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    with client.lease("jobs", "acme", plan="gold"):
+        threading.Thread(target=interrupt).start()
+        with pytest.raises(KeyboardInterrupt), client.lease("jobs", "acme", **WAITER):
+            pass
+        until("the request has left", lambda: not is_queued(client))
+    signal.signal(signal.SIGINT, before)
+
+
+def test_a_cancelled_task_leaves_the_queue_and_keeps_no_socket(route, run):
+    client, other = AsyncClient(route.url, **route.options), Client(route.url, **route.options)
+
+    async def wait():
+        return asyncio.create_task(client.lease("jobs", "acme", **WAITER).__aenter__())
+
+    with other.lease("jobs", "acme", plan="gold"):
+        until("the other client has its connections", lambda: not is_queued(other))
+        before, task = sockets(), run(wait())
+        until("the request waits", lambda: is_queued(other))
+        task.get_loop().call_soon_threadsafe(task.cancel)
+        until("the request has left", lambda: not is_queued(other))
+        until("the socket is closed", lambda: sockets() <= before)
+
+
+def test_a_grant_that_comes_after_the_timeout_is_given_back(route, leases):
+    lease = leases(route.url, **{**route.options, "timeout": 0.5})
+    with lease("jobs", "first"):
+        pass
+    route.daemon.hang()
+    with lease("tokens", "acme", cost=5) as unheld:
+        assert unheld.id is None
+    route.daemon.wake()
+    client = Client(route.url, **route.options)
+    until("the lease is granted", lambda: "acme" in str(client._content(Call("GET", "/v1/top"))))
+    until("the lease is given back", lambda: client.usage("tokens", "acme")["used"] == 0)
+
+
+@pytest.mark.parametrize("then", ["ends", "goes on", "daemon is dead"])
+def test_a_holder_whose_loop_was_blocked_learns_of_the_loss(configured, run, then):
+    spillgate, calls = configured(CONFIG), []
+    other = Client(spillgate.url, timeout=20)
+
+    def block():
+        with other.lease("jobs", "acme", wait_ms=20_000):
+            pass
+        if then == "daemon is dead":
+            spillgate.die()
+
+    async def hold():
+        client = AsyncClient(spillgate.url, timeout=20)
+        async with client.lease("jobs", "acme", ttl_ms=200, on_lost=lambda: calls.append(1)) as lease:
+            block()
+            if then == "goes on":
+                await asyncio.wait_for(lease.lost.wait(), 20)
+        return lease.lost.is_set()
+
+    assert (run(hold()), calls) == (True, [1])
+
+
+def test_a_holder_whose_loop_was_blocked_for_less_keeps_its_lease(configured, run):
     spillgate = configured(CONFIG)
-    client = Client(spillgate.url, timeout=20)
-    before = signal.signal(signal.SIGALRM, signal.default_int_handler)
-    with client.lease("jobs", "acme"):
-        waiting = client.lease("jobs", "acme", wait_ms=60_000)
 
-        def wait():
-            signal.setitimer(signal.ITIMER_REAL, 0.5)
-            waiting.__enter__()
+    def age():
+        return spillgate.leases()[0]["age_ms"]
 
-        with pytest.raises(KeyboardInterrupt):
-            wait()
-    signal.signal(signal.SIGALRM, before)
-    with client.lease("jobs", "acme", wait_ms=20_000) as slot:
-        assert slot.id
+    async def hold():
+        async with AsyncClient(spillgate.url, timeout=20).lease("jobs", "acme", ttl_ms=6000) as lease:
+            until("two thirds of the term are over", lambda: age() > 4100)
+            await asyncio.to_thread(until, "the term is over", lambda: age() > 6200)
+        return lease.lost.is_set()
+
+    assert not run(hold())
 
 
 @pytest.mark.parametrize("turns", [1, 2, 5, 20, None], ids=str)

@@ -2,23 +2,19 @@
 
 import asyncio
 import ssl
-import subprocess
 
 import pytest
+from conftest import make_certificates
 
 from spillgate import AsyncClient, Client, SpillgateError
 
-NEW = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
-LEAF = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
 CONFIG = "[http]\ntoken_file = 'token'\ntls = { cert = 'api.pem', key = 'api.key', client_ca = 'ca.pem' }"
 TOKEN = "new\r\nold\r\n"
 
 
 @pytest.mark.parametrize("kind", [Client, AsyncClient])
 def test_with_a_token_or_a_certificate_and_after_a_restart(kind, daemon, tmp_path):
-    for name, more in [("ca", "-addext keyUsage=keyCertSign"), ("api", LEAF), ("client", LEAF)]:
-        command = f"{NEW} -subj /CN={name} -out {name}.pem -keyout {name}.key {more}"
-        subprocess.run(command.split(), cwd=tmp_path, check=True, capture_output=True)
+    make_certificates(tmp_path)
     (tmp_path / "token").write_text(TOKEN)
     (tmp_path / "a.toml").write_text(CONFIG)
     arguments = ["--config", str(tmp_path / "a.toml"), "--limit", "api=5/d"]

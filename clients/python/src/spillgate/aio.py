@@ -1,25 +1,29 @@
 """The client for asyncio."""
 
 import asyncio
-import json
+import os
 from collections.abc import AsyncIterator, Callable, Iterable
 from functools import partial
 from typing import Any, Literal, Unpack
 
 from . import calls
 from .aio_lease import AsyncLease
-from .base import Base, answer
-from .calls import Call, Reply, body
+from .aio_pool import Pool
+from .base import Base
+from .calls import Call, body
+from .response import Response
 from .types import (
     Ban,
     Check,
     Counted,
     Decision,
     Decisions,
+    Key,
     KeySet,
     KeySettings,
     KeysSet,
     LeaseOptions,
+    NewKeySettings,
     Refund,
     Rule,
     Settings,
@@ -27,20 +31,14 @@ from .types import (
     Usage,
 )
 
-Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
-Response = tuple[int, bytes, dict[str, str]]
-MOST_IDLE = 100
-
 
 class AsyncClient(Base):
-    """A client with persistent connections. Tasks can share it."""
-
-    _loop: asyncio.AbstractEventLoop | None = None
+    """A client with persistent connections. Tasks can share it, also those of several event loops."""
 
     async def check(
         self,
         limit: str | Rule,
-        key: str,
+        key: Key,
         *,
         cost: int = 1,
         wait_ms: int = 0,
@@ -72,7 +70,7 @@ class AsyncClient(Base):
             return self._decide_all(error, checks)
         return decisions
 
-    async def count(self, limit: str | Rule, key: str, cost: int = 1, *, plan: str | None = None) -> Counted:
+    async def count(self, limit: str | Rule, key: Key, cost: int = 1, *, plan: str | None = None) -> Counted:
         """Check a request, and count its cost even if it is denied. A cost of 0 only reads the count."""
         check: Check = {"limit": limit, "key": key, "cost": cost, "plan": plan}
         try:
@@ -81,39 +79,41 @@ class AsyncClient(Base):
             return {**self._decide(error, check), "used": 0}
         return counted
 
-    async def charge(self, limit: str | Rule, key: str, cost: int, *, plan: str | None = None) -> Decision:
+    async def charge(self, limit: str | Rule, key: Key, cost: int, *, plan: str | None = None) -> Decision:
         """Take a cost that is known only after the request. Take all of it, even below zero."""
         decision: Decision = await self._post(
             "/v1/charge", body({"limit": limit, "key": key, "cost": cost, "plan": plan})
         )
         return decision
 
-    async def refund(self, limit: str | Rule, key: str, cost: int = 1, *, plan: str | None = None) -> Refund:
+    async def refund(self, limit: str | Rule, key: Key, cost: int = 1, *, plan: str | None = None) -> Refund:
         """Give tokens back."""
         refund: Refund = await self._post("/v1/refund", body({"limit": limit, "key": key, "cost": cost, "plan": plan}))
         return refund
 
-    async def reset(self, limit: str | Rule, key: str) -> Refund:
+    async def reset(self, limit: str | Rule, key: Key) -> Refund:
         """Give a key its whole capacity back, and lift its ban."""
         refund: Refund = await self._post("/v1/reset", body({"limit": limit, "key": key}))
         return refund
 
-    async def usage(self, limit: str, key: str) -> Usage:
+    async def usage(self, limit: str, key: Key) -> Usage:
         """Return what a key has used of a configured limit, with its plan, its next reset and its ban."""
         usage: Usage = await self._content(calls.usage(limit, key))
         return usage
 
-    async def set_key(self, limit: str, key: str, **settings: Unpack[Settings]) -> KeySet:
+    async def set_key(self, limit: str, key: Key, **settings: Unpack[Settings]) -> KeySet:
         """Replace the settings of a key on all nodes."""
         result: KeySet = await self._content(calls.settings("PUT", limit, key, settings))
         return result
 
-    async def set_keys(self, limit: str, keys: Iterable[KeySettings], *, dry_run: bool = False) -> KeysSet:
+    async def set_keys(
+        self, limit: str, keys: Iterable[KeySettings | NewKeySettings], *, dry_run: bool = False
+    ) -> KeysSet:
         """Replace the settings of up to 10,000 keys, all or none. A dry run only checks them."""
         result: KeysSet = await self._content(calls.set_keys(limit, keys, dry_run))
         return result
 
-    async def get_key(self, limit: str, key: str) -> KeySettings | None:
+    async def get_key(self, limit: str, key: Key) -> KeySettings | None:
         """Return the settings of a key, or None if it has none."""
         try:
             settings: KeySettings = await self._content(calls.settings("GET", limit, key))
@@ -123,7 +123,7 @@ class AsyncClient(Base):
             raise
         return settings
 
-    async def delete_key(self, limit: str, key: str) -> None:
+    async def delete_key(self, limit: str, key: Key) -> None:
         """Remove the settings of a key. What it has used stays used."""
         await self._content(calls.settings("DELETE", limit, key))
 
@@ -131,12 +131,12 @@ class AsyncClient(Base):
         """Iterate over all keys of a limit that have settings, in order."""
         return self._list("keys", partial(calls.list_keys, limit))
 
-    async def ban(self, limit: str | Rule, key: str, duration: str) -> Ban:
+    async def ban(self, limit: str | Rule, key: Key, duration: str) -> Ban:
         """Ban a key on all nodes for a time like `15m`, in place of any earlier ban."""
         ban: Ban = await self._content(calls.ban(limit, key, duration))
         return ban
 
-    async def unban(self, limit: str | Rule, key: str) -> None:
+    async def unban(self, limit: str | Rule, key: Key) -> None:
         """Lift the ban of a key, and keep its count."""
         await self._content(calls.unban(limit, key))
 
@@ -147,7 +147,7 @@ class AsyncClient(Base):
     def lease(
         self,
         limit: str | Rule,
-        key: str,
+        key: Key,
         *,
         on_lost: Callable[[], object] | None = None,
         **options: Unpack[LeaseOptions],
@@ -157,8 +157,10 @@ class AsyncClient(Base):
 
     def close(self) -> None:
         """Close the idle connections; the client can still be used."""
-        while self._idle:
-            self._idle.pop()[1].close()
+        if self._process == os.getpid():
+            self._hang.end()
+            for pool in self._pools.copy().values():
+                pool.idle.close()
 
     async def _list(self, member: str, page_after: Callable[[str], Call]) -> AsyncIterator[Any]:
         after = ""
@@ -172,53 +174,26 @@ class AsyncClient(Base):
         return await self._content(Call("POST", path, content, wait_ms / 1000))
 
     async def _content(self, call: Call) -> Any:
-        return (await self._call(call)).content
+        return self._read(call, await self._call(call))
 
-    async def _call(self, call: Call) -> Reply:
-        text = b"" if call.content is None else json.dumps(call.content).encode()
-        headers = {"Host": self._address.netloc or "localhost", **self._headers, "Content-Length": len(text)}
-        head = f"{call.method} {call.path} HTTP/1.1\r\n"
-        head += "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+    async def _call(self, call: Call) -> Response:
+        if self._process != os.getpid():
+            self._begin()
+        request, loop = self._request(call), asyncio.get_running_loop()
+        pool = self._pools.get(loop) or self._add_pool(loop)
         try:
-            async with asyncio.timeout(call.timeout(self._timeout)):
-                response = await self._send(head.encode() + b"\r\n" + text)
-        except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as error:
-            raise SpillgateError(f"no answer from spillgate at {self.url}: {error!r}") from error
-        return answer(call, *response)
+            if call.wait:
+                return await pool.alone(request, call.timeout(self._timeout), call.late)
+            return await pool.share(request)
+        except OSError as error:
+            raise self._no_answer(error) from error
 
-    async def _send(self, request: bytes) -> Response:
-        loop = asyncio.get_running_loop()
-        if loop is not self._loop:  # connections belong to the loop that opened them
-            self._loop, self._idle = loop, []
-        while self._idle:
-            try:
-                return await self._exchange(self._idle.pop(), request)
-            except (ConnectionError, EOFError):
-                pass  # the daemon has restarted since the last request
-        return await self._exchange(await self._connect(), request)
+    def _add_pool(self, loop: asyncio.AbstractEventLoop) -> Pool:
+        """Connections belong to the loop that opened them. Those of closed loops are dropped."""
+        for other in self._pools.copy():
+            if other.is_closed():
+                self._pools.pop(other, None)
+        return self._pools.setdefault(loop, Pool(self._endpoint, self._timeout, self._hang))
 
-    async def _exchange(self, connection: Connection, request: bytes) -> Response:
-        """Send a request and read the answer. HTTP libraries take longer for that than the daemon for its decision."""
-        reader, writer = connection
-        try:
-            writer.write(request)
-            first, *lines = (await reader.readuntil(b"\r\n\r\n"))[:-4].decode("latin-1").split("\r\n")
-            status = int(first.partition(" ")[2][:3])
-            headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
-            if status != 204 and "content-length" not in headers:
-                raise ValueError("the answer has no Content-Length")
-            received = await reader.readexactly(int(headers.get("content-length", 0)))
-        except BaseException:  # a cancelled request leaves a part of the answer unread
-            writer.close()
-            raise
-        if len(self._idle) < MOST_IDLE:
-            self._idle.append(connection)
-        else:
-            writer.close()
-        return status, received, headers
-
-    async def _connect(self) -> Connection:
-        if self._address.scheme == "unix":
-            return await asyncio.open_unix_connection(self._address.path)
-        port = self._address.port or (443 if self._tls else 80)
-        return await asyncio.open_connection(self._address.hostname, port, ssl=self._tls)
+    def _forget_connections(self) -> None:
+        self._pools: dict[asyncio.AbstractEventLoop, Pool] = {}

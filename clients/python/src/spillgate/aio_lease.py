@@ -1,56 +1,50 @@
 """Leases for asyncio."""
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Self
 
-from .calls import Call, Reply
-from .holding import Holding, Steps, log
+from .aio_pool import start
+from .calls import Call
+from .holding import Holding, Steps
+from .outage import log
 from .types import LeaseRequest, SpillgateError
 
 if TYPE_CHECKING:
     from .aio import AsyncClient
 
-T = TypeVar("T")
-_running: set[asyncio.Task[Any]] = set()
-"""The event loop keeps only weak references to its tasks."""
-
 
 class AsyncLease(Holding):
     """A lease for the length of an `async with` block. A task renews it.
 
-    The end of the block frees a slot. It keeps an estimate as used, unless `on_expiry` is `refund`. Each request has a
-    task of its own, so that it is completed even if the caller is cancelled.
+    The end of the block frees a slot. It keeps an estimate as used, unless `on_expiry` is `refund`. A request that ends
+    the lease has a task of its own, so that it is completed even if the caller is cancelled.
     """
 
     def __init__(self, client: "AsyncClient", request: LeaseRequest, on_lost: Callable[[], object] | None) -> None:
-        super().__init__(client, request, on_lost)
         self._client = client
         self._renewal: asyncio.Task[None] | None = None
         self._reports: list[asyncio.Task[None]] = []
         self.lost = asyncio.Event()
         """Set if the lease was ended elsewhere or could not be renewed in time. Others may have its tokens then."""
+        super().__init__(client, request, self.lost, on_lost)
 
     async def __aenter__(self) -> Self:
-        sent = _start(self._client._call(self._taking()))
         try:
-            async with asyncio.timeout(self._client._timeout + self._wait):
-                reply = await asyncio.shield(sent)
-        except BaseException as error:
-            sent.add_done_callback(self._abandon)
-            if not isinstance(error, SpillgateError | TimeoutError):
-                raise
-            reply = self._without_answer(error)
-        self._accept(reply)
+            self._accept(await self._client._call(self._taking()))
+        except SpillgateError as error:
+            self._do_without(error)
         if self.id is not None:
-            self._renewal = _start(self._run(self._renewing(self.lost.set)))
+            self._renewal = start(self._run(self._renewing()))
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        if self._is_inherited:
+            return
         if self._renewal:
             self._renewal.cancel()
-        self._reports.append(_start(self._run(self._ending())))
+        self._reports.append(start(self._run(self._ending())))
         await asyncio.wait(self._reports)
 
     async def settle(self, cost: int) -> None:
@@ -65,12 +59,10 @@ class AsyncLease(Holding):
         await self._report(self._finishing(0))
 
     async def _report(self, steps: Steps) -> None:
-        self._reports.append(_start(self._run(steps)))
+        if self._is_inherited:
+            return
+        self._reports.append(start(self._run(steps)))
         await asyncio.shield(self._reports[-1])
-
-    def _abandon(self, sent: asyncio.Task[Reply]) -> None:
-        if not sent.cancelled() and not sent.exception():
-            self._give_back(sent.result())
 
     def _in_background(self, steps: Steps) -> None:
         async def run() -> None:
@@ -79,22 +71,15 @@ class AsyncLease(Holding):
             except SpillgateError as error:
                 log.warning("a lease was not ended: %s", error)
 
-        _start(run())
+        start(run())
 
     async def _run(self, steps: Steps) -> None:
         with suppress(StopIteration):
             step = next(steps)
             while True:
                 try:
-                    result = await (self._client._call(step) if isinstance(step, Call) else asyncio.sleep(step))
+                    result = await (self._client._content(step) if isinstance(step, Call) else asyncio.sleep(step))
                 except SpillgateError as error:
                     step = steps.throw(error)
                 else:
                     step = steps.send(result)
-
-
-def _start(coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-    task = asyncio.create_task(coroutine, name="spillgate lease")
-    _running.add(task)
-    task.add_done_callback(_running.discard)
-    return task

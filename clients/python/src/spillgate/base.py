@@ -1,13 +1,21 @@
 """The common parts of both clients: their options, and their decisions while no daemon answers."""
 
 import json
+import os
 import re
 import ssl
-from typing import Any, get_args
-from urllib.parse import urlsplit
+from collections.abc import Callable
+from typing import Any
 
-from .calls import Call, Reply
+from .calls import Call, key_text
+from .endpoint import Endpoint
+from .hang import Hang
+from .outage import Outage
+from .response import Response
 from .types import Check, Decision, Decisions, LeaseRequest, SpillgateError, Unavailable
+
+DECIDING = {"/v1/check", "/v1/checks", "/v1/count", "/v1/charge", "/v1/leases"}
+_encode = json.JSONEncoder(separators=(",", ":")).encode
 
 
 class Base:
@@ -19,64 +27,79 @@ class Base:
         tls: ssl.SSLContext | None = None,
         timeout: float = 0.1,
         unavailable: Unavailable = "allow",
+        on_unavailable: Callable[[SpillgateError], object] | None = None,
     ) -> None:
         """Create a client. It connects when it sends the first request.
 
         url: `http://host:port`, `https://host` or `unix:/path/to/socket`.
         token: the content of the daemon's `token_file`. Of several lines, the first is sent.
         tls: for `https://`, the authorities to trust and a client certificate; by default the system's authorities.
-        timeout: how long to wait for an answer, in seconds; `wait_ms` is added to this.
+        timeout: how long the daemon may be silent, in seconds; `wait_ms` is added to this.
         unavailable: the result of a check if no daemon answers in time: allowed, denied, or a SpillgateError.
+        on_unavailable: a function that gets the error whenever a request is allowed or denied without the daemon.
         """
         self.url = url
-        self._address = urlsplit(url)
-        place = self._address.path if self._address.scheme == "unix" else self._address.netloc
-        if self._address.scheme not in ("http", "https", "unix") or not place:
-            raise ValueError(
-                f"the url is {url!r}, it must be like http://host:port, https://host or unix:/path/to/socket"
-            )
-        if unavailable not in get_args(Unavailable):
-            raise ValueError(f"unavailable is {unavailable!r}, it must be allow, deny or error")
-        if tls and self._address.scheme != "https":
-            raise ValueError(f"the url is {url!r}, but tls needs one like https://host:port")
-        # made once, because loading the system's authorities takes longer than a check may
-        self._tls = (tls or ssl.create_default_context()) if self._address.scheme == "https" else None
-        self._headers = {"Content-Type": "application/json"}
-        if token is not None:
-            self._headers["Authorization"] = "Bearer " + token.removeprefix("\ufeff").strip().partition("\n")[0].strip()
+        self._endpoint = Endpoint(url, token, tls)
+        self._outage = Outage(unavailable, on_unavailable)
         self._timeout = timeout
-        self._unavailable = unavailable
-        self._idle: list[Any] = []
+        self._begin()
+
+    @property
+    def unavailable_count(self) -> int:
+        """How many calls were allowed or denied without the daemon."""
+        return self._outage.count
+
+    def _begin(self) -> None:
+        """Make the state that belongs to one process. A forked child has no use for its parent's."""
+        self._hang = Hang(self._endpoint, self._timeout)
+        self._forget_connections()
+        self._process = os.getpid()
+
+    def _forget_connections(self) -> None:
+        raise NotImplementedError
+
+    def _request(self, call: Call) -> bytes:
+        return self._endpoint.request(call.method, call.path, "" if call.content is None else _encode(call.content))
+
+    def _no_answer(self, error: OSError) -> SpillgateError:
+        return SpillgateError(f"no answer from spillgate at {self.url}: {error!r}")
+
+    def _read(self, call: Call, response: Response) -> Any:
+        """Return the JSON of a response, or raise its error."""
+        status = response.status
+        if status == 204 and call.method == "DELETE":
+            return None
+        text = response.content.decode(errors="replace")
+        if status != 200:
+            problem = re.search(r'"urn:spillgate:problem:([\w-]+)"', text)
+            raise SpillgateError(f"spillgate answered {status}: {text}", status, problem[1] if problem else None)
+        try:
+            content = json.loads(text)
+        except ValueError:
+            content = None
+        if not isinstance(content, dict) or (call.path in DECIDING and "allowed" not in content):
+            raise SpillgateError(f"the answer is not one of spillgate: {response.content[:100]!r}")
+        return content
 
     def _decide(self, error: SpillgateError, check: Check | LeaseRequest) -> Decision:
-        if self._unavailable == "error" or not error.unavailable:
-            raise error
-        allowed = self._unavailable == "allow"
-        limit = check["limit"]
-        return {
-            "allowed": allowed,
-            "limit": limit if isinstance(limit, str) else limit["name"],
-            "key": check["key"],
-            "cost": check.get("cost", 1),
-            "capacity": 0,
-            "remaining": 0,
-            "retry_after_ms": 0 if allowed else 1000,
-            "reset_after_ms": 0,
-            "delay_ms": 0,
-            "reason": "unavailable",
-        }
+        return _decision(check, self._outage.allows(error))
 
     def _decide_all(self, error: SpillgateError, checks: list[Check]) -> Decisions:
-        results = [self._decide(error, check) for check in checks]
-        return {"allowed": all(result["allowed"] for result in results), "results": results}
+        allowed = self._outage.allows(error)
+        return {"allowed": allowed, "results": [_decision(check, allowed) for check in checks]}
 
 
-def answer(call: Call, status: int, content: bytes, headers: dict[str, str]) -> Reply:
-    if status != 200 and (status, call.method) != (204, "DELETE"):
-        text = content.decode(errors="replace")
-        problem = re.search(r'"urn:spillgate:problem:([\w-]+)"', text)
-        raise SpillgateError(f"spillgate answered {status}: {text}", status, problem[1] if problem else None)
-    try:
-        return Reply(json.loads(content) if status == 200 else None, headers)
-    except ValueError as error:
-        raise SpillgateError(f"the answer is not one of spillgate: {content[:100]!r}") from error
+def _decision(check: Check | LeaseRequest, allowed: bool) -> Decision:
+    limit = check["limit"]
+    return {
+        "allowed": allowed,
+        "limit": limit if isinstance(limit, str) else limit["name"],
+        "key": key_text(check["key"]),
+        "cost": check.get("cost", 1),
+        "capacity": 0,
+        "remaining": 0,
+        "retry_after_ms": 0 if allowed else 1000,
+        "reset_after_ms": 0,
+        "delay_ms": 0,
+        "reason": "unavailable",
+    }

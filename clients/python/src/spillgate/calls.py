@@ -3,10 +3,13 @@
 import hashlib
 import math
 from collections.abc import Iterable, Mapping
+from numbers import Number
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
-from .types import KeySettings, Rule, Settings
+from .sharing import Late
+from .times import with_times
+from .types import Key, KeySettings, NewKeySettings, Rule, Settings
 
 LONGEST_KEY = 1024
 MANAGEMENT_WAIT = 10
@@ -18,39 +21,45 @@ class Call(NamedTuple):
     path: str
     content: Mapping[str, Any] | None = None
     wait: float = 0
-    """The seconds that the call may take beyond the client's timeout."""
+    """The seconds that the call may take beyond the client's timeout. Only calls without them share a connection."""
     within: float = math.inf
     """The most seconds that it may take in all."""
+    late: Late | None = None
 
     def timeout(self, of_client: float) -> float:
         return min(of_client + self.wait, self.within)
 
 
-class Reply(NamedTuple):
-    content: Any
-    headers: dict[str, str]
+def key_text(key: object) -> str:
+    if isinstance(key, str):
+        return key
+    if isinstance(key, bool) or not isinstance(key, Number):
+        raise TypeError(f"the key is of the type {type(key).__name__}, it must be text or a number")
+    return str(int(key) if isinstance(key, int) or (isinstance(key, float) and key.is_integer()) else key)
 
 
 def body(check: Mapping[str, Any]) -> dict[str, Any]:
-    """Allow any text as a key: if it is empty or too long for the daemon, its hash replaces it."""
-    key = check["key"].encode(errors="replace")
+    """Allow any text or number as a key: if it is empty or too long for the daemon, its hash replaces it."""
+    key = key_text(check["key"]).encode(errors="replace")
     fits = 0 < len(key) <= LONGEST_KEY
     content = {**check, "key": key.decode() if fits else hashlib.sha256(key).hexdigest()}
     if content.get("plan") is None:  # daemons without plans refuse the member
         content.pop("plan", None)
+    if isinstance(rule := content.get("limit"), dict) and "starts" in rule:
+        content["limit"] = with_times(rule)
     return content
 
 
-def usage(limit: str, key: str) -> Call:
+def usage(limit: str, key: Key) -> Call:
     return Call("GET", f"/v1/keys/{_name(limit)}/{_key(key)}", None, MANAGEMENT_WAIT)
 
 
-def settings(method: str, limit: str, key: str, content: Settings | None = None) -> Call:
-    return Call(method, f"/v1/limits/{_name(limit)}/keys/{_key(key)}", content, MANAGEMENT_WAIT)
+def settings(method: str, limit: str, key: Key, content: Settings | None = None) -> Call:
+    return Call(method, f"/v1/limits/{_name(limit)}/keys/{_key(key)}", content and with_times(content), MANAGEMENT_WAIT)
 
 
-def set_keys(limit: str, keys: Iterable[KeySettings], dry_run: bool) -> Call:
-    content = {"keys": [*map(body, keys)], "dry_run": dry_run}
+def set_keys(limit: str, keys: Iterable[KeySettings | NewKeySettings], dry_run: bool) -> Call:
+    content = {"keys": [body(with_times(key)) for key in keys], "dry_run": dry_run}
     return Call("POST", f"/v1/limits/{_name(limit)}/keys", content, MANAGEMENT_WAIT)
 
 
@@ -58,14 +67,14 @@ def list_keys(limit: str, after: str) -> Call:
     return Call("GET", f"/v1/limits/{_name(limit)}/keys?after={quote(after)}", None, MANAGEMENT_WAIT)
 
 
-def ban(limit: str | Rule, key: str, duration: str) -> Call:
+def ban(limit: str | Rule, key: Key, duration: str) -> Call:
     if isinstance(limit, str):
         return Call("PUT", f"/v1/bans/{_name(limit)}/{_key(key)}", {"for": duration}, MANAGEMENT_WAIT)
     # applications ban while they handle a request, so it has the timeout of a check
     return Call("POST", "/v1/ban", body({"limit": limit, "key": key, "for": duration}))
 
 
-def unban(limit: str | Rule, key: str) -> Call:
+def unban(limit: str | Rule, key: Key) -> Call:
     return Call("DELETE", f"/v1/bans/{_name(limit)}/{_key(key)}", None, MANAGEMENT_WAIT)
 
 
@@ -77,5 +86,5 @@ def _name(limit: str | Rule) -> str:
     return quote(limit if isinstance(limit, str) else limit["name"], safe="")
 
 
-def _key(key: str) -> str:
+def _key(key: Key) -> str:
     return quote(body({"key": key})["key"], safe="")

@@ -1,28 +1,28 @@
 """The client for threads."""
 
-import json
 import os
-import socket
-import ssl
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any, Literal, Unpack
 
 from . import calls
-from .base import Base, answer
-from .calls import Call, Reply, body
+from .base import Base
+from .calls import Call, body
 from .lease import Lease
+from .pool import Pool
+from .response import Response
 from .types import (
     Ban,
     Check,
     Counted,
     Decision,
     Decisions,
+    Key,
     KeySet,
     KeySettings,
     KeysSet,
     LeaseOptions,
+    NewKeySettings,
     Refund,
     Rule,
     Settings,
@@ -34,12 +34,10 @@ from .types import (
 class Client(Base):
     """A client with persistent connections. Threads can share it."""
 
-    _process = 0
-
     def check(
         self,
         limit: str | Rule,
-        key: str,
+        key: Key,
         *,
         cost: int = 1,
         wait_ms: int = 0,
@@ -70,7 +68,7 @@ class Client(Base):
             return self._decide_all(error, checks)
         return decisions
 
-    def count(self, limit: str | Rule, key: str, cost: int = 1, *, plan: str | None = None) -> Counted:
+    def count(self, limit: str | Rule, key: Key, cost: int = 1, *, plan: str | None = None) -> Counted:
         """Check a request, and count its cost even if it is denied. A cost of 0 only reads the count."""
         check: Check = {"limit": limit, "key": key, "cost": cost, "plan": plan}
         try:
@@ -79,37 +77,37 @@ class Client(Base):
             return {**self._decide(error, check), "used": 0}
         return counted
 
-    def charge(self, limit: str | Rule, key: str, cost: int, *, plan: str | None = None) -> Decision:
+    def charge(self, limit: str | Rule, key: Key, cost: int, *, plan: str | None = None) -> Decision:
         """Take a cost that is known only after the request. Take all of it, even below zero."""
         decision: Decision = self._post("/v1/charge", body({"limit": limit, "key": key, "cost": cost, "plan": plan}))
         return decision
 
-    def refund(self, limit: str | Rule, key: str, cost: int = 1, *, plan: str | None = None) -> Refund:
+    def refund(self, limit: str | Rule, key: Key, cost: int = 1, *, plan: str | None = None) -> Refund:
         """Give tokens back."""
         refund: Refund = self._post("/v1/refund", body({"limit": limit, "key": key, "cost": cost, "plan": plan}))
         return refund
 
-    def reset(self, limit: str | Rule, key: str) -> Refund:
+    def reset(self, limit: str | Rule, key: Key) -> Refund:
         """Give a key its whole capacity back, and lift its ban."""
         refund: Refund = self._post("/v1/reset", body({"limit": limit, "key": key}))
         return refund
 
-    def usage(self, limit: str, key: str) -> Usage:
+    def usage(self, limit: str, key: Key) -> Usage:
         """Return what a key has used of a configured limit, with its plan, its next reset and its ban."""
         usage: Usage = self._content(calls.usage(limit, key))
         return usage
 
-    def set_key(self, limit: str, key: str, **settings: Unpack[Settings]) -> KeySet:
+    def set_key(self, limit: str, key: Key, **settings: Unpack[Settings]) -> KeySet:
         """Replace the settings of a key on all nodes."""
         result: KeySet = self._content(calls.settings("PUT", limit, key, settings))
         return result
 
-    def set_keys(self, limit: str, keys: Iterable[KeySettings], *, dry_run: bool = False) -> KeysSet:
+    def set_keys(self, limit: str, keys: Iterable[KeySettings | NewKeySettings], *, dry_run: bool = False) -> KeysSet:
         """Replace the settings of up to 10,000 keys, all or none. A dry run only checks them."""
         result: KeysSet = self._content(calls.set_keys(limit, keys, dry_run))
         return result
 
-    def get_key(self, limit: str, key: str) -> KeySettings | None:
+    def get_key(self, limit: str, key: Key) -> KeySettings | None:
         """Return the settings of a key, or None if it has none."""
         try:
             settings: KeySettings = self._content(calls.settings("GET", limit, key))
@@ -119,7 +117,7 @@ class Client(Base):
             raise
         return settings
 
-    def delete_key(self, limit: str, key: str) -> None:
+    def delete_key(self, limit: str, key: Key) -> None:
         """Remove the settings of a key. What it has used stays used."""
         self._content(calls.settings("DELETE", limit, key))
 
@@ -127,12 +125,12 @@ class Client(Base):
         """Iterate over all keys of a limit that have settings, in order."""
         return self._list("keys", partial(calls.list_keys, limit))
 
-    def ban(self, limit: str | Rule, key: str, duration: str) -> Ban:
+    def ban(self, limit: str | Rule, key: Key, duration: str) -> Ban:
         """Ban a key on all nodes for a time like `15m`, in place of any earlier ban."""
         ban: Ban = self._content(calls.ban(limit, key, duration))
         return ban
 
-    def unban(self, limit: str | Rule, key: str) -> None:
+    def unban(self, limit: str | Rule, key: Key) -> None:
         """Lift the ban of a key, and keep its count."""
         self._content(calls.unban(limit, key))
 
@@ -143,7 +141,7 @@ class Client(Base):
     def lease(
         self,
         limit: str | Rule,
-        key: str,
+        key: Key,
         *,
         on_lost: Callable[[], object] | None = None,
         **options: Unpack[LeaseOptions],
@@ -153,8 +151,9 @@ class Client(Base):
 
     def close(self) -> None:
         """Close the idle connections; the client can still be used."""
-        while self._idle:
-            self._idle.pop().close()
+        if self._process == os.getpid():
+            self._hang.end()
+            self._pool.idle.close()
 
     def _list(self, member: str, page_after: Callable[[str], Call]) -> Iterator[Any]:
         after = ""
@@ -167,51 +166,18 @@ class Client(Base):
         return self._content(Call("POST", path, content, wait_ms / 1000))
 
     def _content(self, call: Call) -> Any:
-        return self._call(call).content
+        return self._read(call, self._call(call))
 
-    def _call(self, call: Call) -> Reply:
-        text = None if call.content is None else json.dumps(call.content)
-        timeout = call.timeout(self._timeout)
-        if self._process != os.getpid():  # connections belong to the process that opened them
-            self._process, self._idle = os.getpid(), []
-        while True:
-            try:
-                connection, idle = self._idle.pop(), True
-            except IndexError:
-                connection, idle = self._connection(), False
-            try:
-                connection.timeout = timeout
-                if connection.sock:
-                    connection.sock.settimeout(timeout)
-                connection.request(call.method, call.path, text, self._headers)
-                response = connection.getresponse()
-                received = response.read()
-            except (OSError, HTTPException) as error:
-                connection.close()
-                if idle and isinstance(error, ConnectionError | ssl.SSLEOFError | ssl.SSLZeroReturnError):
-                    continue  # the daemon has restarted since the last request
-                raise SpillgateError(f"no answer from spillgate at {self.url}: {error!r}") from error
-            except BaseException:  # an interrupted request leaves a part of the answer unread
-                connection.close()
-                raise
-            self._idle.append(connection)
-            headers = {name.lower(): value for name, value in response.getheaders()}
-            return answer(call, response.status, received, headers)
+    def _call(self, call: Call) -> Response:
+        if self._process != os.getpid():
+            self._begin()
+        request = self._request(call)
+        try:
+            if call.wait:
+                return self._pool.alone(request, call.timeout(self._timeout), call.late)
+            return self._pool.share(request)
+        except OSError as error:
+            raise self._no_answer(error) from error
 
-    def _connection(self) -> HTTPConnection:
-        if self._address.scheme == "unix":
-            return UnixConnection(self._address.path)
-        if self._tls:
-            return HTTPSConnection(self._address.netloc, context=self._tls)
-        return HTTPConnection(self._address.netloc)
-
-
-class UnixConnection(HTTPConnection):
-    def __init__(self, path: str) -> None:
-        super().__init__("localhost")
-        self._path = path
-
-    def connect(self) -> None:
-        self.sock = socket.socket(socket.AF_UNIX)
-        self.sock.settimeout(self.timeout)
-        self.sock.connect(self._path)
+    def _forget_connections(self) -> None:
+        self._pool = Pool(self._endpoint, self._timeout, self._hang)

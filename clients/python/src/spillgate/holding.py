@@ -1,13 +1,16 @@
 """The life of a lease, for both clients. It is written as generators that yield calls to make and seconds to pause."""
 
-import logging
+import os
 import time
 from collections.abc import Callable, Generator
 from contextlib import suppress
-from typing import Any
+from typing import Any, Protocol
+from urllib.parse import quote
 
 from .base import Base
-from .calls import Call, Reply, body
+from .calls import Call, body
+from .outage import log
+from .response import Response
 from .types import Decision, LeaseRequest, Refused, SpillgateError
 
 # in seconds
@@ -18,7 +21,11 @@ PATIENCE = 10
 RETRY_PAUSE = 0.25
 
 Steps = Generator[Call | float, Any, None]
-log = logging.getLogger("spillgate")
+
+
+class Event(Protocol):
+    def set(self) -> None: ...
+    def is_set(self) -> bool: ...
 
 
 class Holding:
@@ -30,60 +37,77 @@ class Holding:
     is_slot = False
     """Whether the limit is one on concurrency."""
 
-    def __init__(self, client: Base, request: LeaseRequest, on_lost: Callable[[], object] | None) -> None:
-        self._base, self._request, self._on_lost = client, request, on_lost
-        self._wait = request.get("wait_ms", 0) / 1000 + CONFIRM_WAIT
-        self._ttl = self._expires = 0.0
-        self._is_used = self._has_ended = self._is_settled = False
+    def __init__(self, client: Base, request: LeaseRequest, lost: Event, on_lost: Callable[[], object] | None) -> None:
+        self._base, self._request, self._lost, self._on_lost = client, request, lost, on_lost
+        self._ttl = self._asked = self._expires = 0.0
+        self._process: int | None = None
+        self._has_ended = self._is_settled = False
 
     def _in_background(self, steps: Steps) -> None:
         raise NotImplementedError
 
+    @property
+    def _is_inherited(self) -> bool:
+        """Whether this process was forked within the block. The lease then stays that of the parent."""
+        return self._process not in (None, os.getpid())
+
     def _taking(self) -> Call:
-        """Return the request for the lease. It outlasts the caller's wait, so that a late grant can be given back."""
-        if self._is_used:
+        if self._process is not None:
             raise RuntimeError("a lease can be entered only once; call lease() again")
-        self._is_used = True
-        return Call("POST", "/v1/leases", body(self._request), self._wait + PATIENCE)
+        self._process, self._asked = os.getpid(), time.monotonic()
+        wait = self._request.get("wait_ms", 0) / 1000 + CONFIRM_WAIT
+        self._take = Call("POST", "/v1/leases", body(self._request), wait, late=self._give_back)
+        return self._take
 
-    def _without_answer(self, error: SpillgateError | TimeoutError) -> Reply:
-        if isinstance(error, TimeoutError):
-            error = SpillgateError(f"no answer from spillgate at {self._base.url}: the timeout has passed")
-        return Reply(self._base._decide(error, self._request), {})
-
-    def _accept(self, reply: Reply) -> None:
-        self.id, self._ttl = reply.content.pop("lease", None), reply.content.pop("expires_in_ms", 0) / 1000
-        self.decision, self._expires = reply.content, time.monotonic() + self._ttl
-        self.is_slot = 'qu="concurrent-requests"' in reply.headers.get("ratelimit-policy", "")
+    def _accept(self, response: Response) -> None:
+        content, headers = self._base._read(self._take, response), response.headers()
+        self.id, self._ttl = content.pop("lease", None), content.pop("expires_in_ms", 0) / 1000
+        self.decision, self._expires = content, time.monotonic() + self._ttl
+        self.is_slot = 'qu="concurrent-requests"' in headers.get("ratelimit-policy", "")
         if not self.decision["allowed"]:
-            raise Refused(self.decision, {name: text for name, text in reply.headers.items() if "ratelimit" in name})
+            raise Refused(self.decision, {name: text for name, text in headers.items() if "ratelimit" in name})
 
-    def _give_back(self, late: Reply) -> None:
-        def release() -> Steps:
-            yield Call("DELETE", f"/v1/leases/{late.content['lease']}", None, PATIENCE)
+    def _do_without(self, error: SpillgateError) -> None:
+        self.decision = self._base._decide(error, self._request)
+        if not self.decision["allowed"]:
+            raise Refused(self.decision)
 
-        if "lease" in late.content:
-            self._in_background(release())
+    def _give_back(self, late: Response) -> None:
+        """Release a lease that was granted after its caller had gone."""
+        with suppress(SpillgateError):
+            content = self._base._read(self._take, late)
+            if lease := content.get("lease"):
+                expires = time.monotonic() + content.get("expires_in_ms", 0) / 1000
+                self._in_background(self._retrying(lease, 0, expires, pause=0))
 
-    def _renewing(self, set_lost: Callable[[], None]) -> Steps:
-        pause = self._ttl / 3
+    def _renewing(self) -> Steps:
+        # The lease may be as old as its request, because the application may have read the grant late.
+        due = self._asked + self._ttl / 3
         while True:
-            yield max(min(pause, self._expires - time.monotonic()), 0.0)
+            yield max(min(due, self._expires) - time.monotonic(), 0.0)
             sent = time.monotonic()
-            if self._has_ended or sent >= self._expires:
+            if self._has_ended or self._is_inherited or sent >= self._expires:
                 break
             try:
-                yield Call("POST", f"/v1/leases/{self.id}/renew", None, PATIENCE, self._expires - sent)
-                self._expires, pause = sent + self._ttl, self._ttl / 3
+                yield Call("POST", f"{_path(self.id)}/renew", None, PATIENCE, self._expires - sent)
+                self._expires, due = sent + self._ttl, sent + self._ttl / 3
             except SpillgateError as error:
                 if error.status == 410:
                     break
-                pause = min(RETRY_PAUSE, self._ttl / 10)
-        if not self._has_ended:
-            log.warning("a lease of the limit %s is lost", self.decision["limit"])
-            set_lost()
-            if self._on_lost:
+                due = time.monotonic() + min(RETRY_PAUSE, self._ttl / 10)
+        if not (self._has_ended or self._is_inherited):
+            self._lose()
+
+    def _lose(self) -> None:
+        if self._lost.is_set():
+            return
+        self._lost.set()
+        log.warning("a lease of the limit %s is lost", self.decision["limit"])
+        if self._on_lost:
+            try:
                 self._on_lost()
+            except Exception:
+                log.exception("on_lost has failed")
 
     @property
     def _kept(self) -> int:
@@ -101,13 +125,13 @@ class Holding:
         return self._finishing(cost)
 
     def _finishing(self, cost: int) -> Steps:
-        if self._is_settled:
+        if self._is_settled or self._is_inherited:
             return
         self._is_settled = True
         try:
             yield from self._reporting(cost)
         except SpillgateError as error:
-            if not error.unavailable or self._base._unavailable == "error":
+            if not error.unavailable or self._base._outage.policy == "error":
                 raise
 
     def _ending(self) -> Steps:
@@ -117,43 +141,52 @@ class Holding:
 
     def _reporting(self, cost: int) -> Steps:
         """End the lease with that cost. Without an answer, go on trying in the background until it expires."""
-        is_held, self._has_ended = self.id is not None and not self._has_ended, True
-        try:
-            is_held = is_held and (yield from self._closing(cost, 0))
-        except SpillgateError as error:
-            if error.unavailable:
-                self._in_background(self._retrying(cost))
-            raise
-        if not is_held:
-            yield from self._charging(cost)
-
-    def _retrying(self, cost: int) -> Steps:
-        while True:
-            yield RETRY_PAUSE
+        lease, self._has_ended = None if self._has_ended else self.id, True
+        if lease:
             try:
-                was_held = yield from self._closing(cost, PATIENCE)
+                if (yield from self._closing(lease, cost, 0)):
+                    return
+            except SpillgateError as error:
+                if error.unavailable:
+                    self._in_background(self._retrying(lease, cost, self._expires))
+                    if time.monotonic() >= self._expires:
+                        self._lose()
+                raise
+            self._lose()
+        yield from self._charging(cost)
+
+    def _retrying(self, lease: str, cost: int, expires: float, pause: float = RETRY_PAUSE) -> Steps:
+        while True:
+            yield pause
+            try:
+                was_held = yield from self._closing(lease, cost, PATIENCE)
                 break
             except SpillgateError:
-                if time.monotonic() >= self._expires:
+                if time.monotonic() >= expires:
                     raise
+                pause = RETRY_PAUSE
         if not was_held:
             yield from self._charging(cost)
 
-    def _closing(self, cost: int, wait: float) -> Generator[Call, Any, bool]:
+    def _closing(self, lease: str, cost: int, wait: float) -> Generator[Call, Any, bool]:
         """Return whether the daemon still had the lease."""
-        path = f"/v1/leases/{self.id}"
+        path = _path(lease)
         try:
             yield Call("POST", f"{path}/settle", {"cost": cost}, wait) if cost else Call("DELETE", path, None, wait)
         except SpillgateError as error:
             if error.status == 410:
                 return False
             if error.status == 422 and 0 < cost == self._kept:  # a slot whose grant did not say what it is
-                return (yield from self._closing(0, wait))
+                return (yield from self._closing(lease, 0, wait))
             raise
         return True
 
     def _charging(self, cost: int) -> Steps:
         """Charge what an ended lease has not counted. That is not safe to repeat, so it has one attempt."""
-        if cost > self._kept:
+        if cost and cost > self._kept:
             target = {name: self._request.get(name) for name in ("limit", "key", "plan")}
             yield Call("POST", "/v1/charge", body({**target, "cost": cost - self._kept}))
+
+
+def _path(lease: object) -> str:
+    return f"/v1/leases/{quote(str(lease), safe='')}"

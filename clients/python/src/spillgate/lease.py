@@ -3,12 +3,12 @@
 import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import Future
 from contextlib import suppress
 from typing import TYPE_CHECKING, Self
 
-from .calls import Call, Reply
-from .holding import Holding, Steps, log
+from .calls import Call
+from .holding import Holding, Steps
+from .outage import log
 from .types import LeaseRequest, SpillgateError
 
 if TYPE_CHECKING:
@@ -22,29 +22,24 @@ class Lease(Holding):
     """
 
     def __init__(self, client: "Client", request: LeaseRequest, on_lost: Callable[[], object] | None) -> None:
-        super().__init__(client, request, on_lost)
         self._client = client
         self._left = threading.Event()
         self.lost = threading.Event()
         """Set if the lease was ended elsewhere or could not be renewed in time. Others may have its tokens then."""
+        super().__init__(client, request, self.lost, on_lost)
 
     def __enter__(self) -> Self:
-        sent: Future[Reply] = Future()
-        call = self._taking()
         try:
-            _start(self._take, call, sent)
-            reply = sent.result(self._client._timeout + self._wait)
-        except BaseException as error:
-            sent.add_done_callback(lambda _: sent.exception() or self._give_back(sent.result()))
-            if not isinstance(error, SpillgateError | TimeoutError):
-                raise
-            reply = self._without_answer(error)
-        self._accept(reply)
+            self._accept(self._client._call(self._taking()))
+        except SpillgateError as error:
+            self._do_without(error)
         if self.id is not None:
-            _start(self._run, self._renewing(self.lost.set), self._left.wait)
+            _start(self._run, self._renewing(), self._left.wait)
         return self
 
     def __exit__(self, *_: object) -> None:
+        if self._is_inherited:
+            return
         try:
             self._run(self._ending())
         finally:
@@ -61,12 +56,6 @@ class Lease(Holding):
         """Give all tokens back now: the slot, or the whole estimate."""
         self._run(self._finishing(0))
 
-    def _take(self, call: Call, sent: Future[Reply]) -> None:
-        try:
-            sent.set_result(self._client._call(call))
-        except Exception as error:
-            sent.set_exception(error)
-
     def _in_background(self, steps: Steps) -> None:
         def run() -> None:
             try:
@@ -81,7 +70,7 @@ class Lease(Holding):
             step = next(steps)
             while True:
                 try:
-                    result = self._client._call(step) if isinstance(step, Call) else pause(step)
+                    result = self._client._content(step) if isinstance(step, Call) else pause(step)
                 except SpillgateError as error:
                     step = steps.throw(error)
                 else:

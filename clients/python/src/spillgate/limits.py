@@ -4,14 +4,17 @@ After the import of this module, these packages accept `storage_uri="spillgate:/
 asyncio take a storage from `async+spillgate://127.0.0.1:8470`.
 """
 
+from collections.abc import Callable
 from typing import Any, TypeVar, cast
 from urllib.parse import urlsplit
 
 from limits import storage
 from limits.aio import storage as aio
+from limits.storage.base import TimestampedSlidingWindow
 
 from .aio import AsyncClient
 from .client import Client
+from .outage import Outage
 from .strategies import Steps, Strategies
 from .types import SpillgateError, Unavailable
 
@@ -19,13 +22,20 @@ T = TypeVar("T")
 C = TypeVar("C", Client, AsyncClient)
 
 
-class SpillgateStorage(storage.Storage, storage.MovingWindowSupport, storage.SlidingWindowCounterSupport):
+class SpillgateStorage(
+    storage.Storage, storage.MovingWindowSupport, storage.SlidingWindowCounterSupport, TimestampedSlidingWindow
+):
     STORAGE_SCHEME = ["spillgate"]
 
     def __init__(self, uri: str, wrap_exceptions: bool = False, **options: Any) -> None:
         """Accept `spillgate://host:port` or `spillgate:///path/to/socket`, `key_prefix` and a client's options."""
         super().__init__(uri, wrap_exceptions=wrap_exceptions)
         self._client, self._strategies = connect(Client, uri, **options)
+
+    @property
+    def unavailable_count(self) -> int:
+        """How many calls were decided without the daemon."""
+        return self._strategies.outage.count
 
     @property
     def base_exceptions(self) -> type[Exception]:
@@ -61,8 +71,8 @@ class SpillgateStorage(storage.Storage, storage.MovingWindowSupport, storage.Sli
     def check(self) -> bool:
         return self._run(self._strategies.check())
 
-    def reset(self) -> None:
-        self._run(self._strategies.reset())
+    def reset(self) -> int:
+        return self._run(self._strategies.reset())
 
     def _run(self, steps: Steps[T]) -> T:
         try:
@@ -78,13 +88,20 @@ class SpillgateStorage(storage.Storage, storage.MovingWindowSupport, storage.Sli
             return cast(T, end.value)
 
 
-class AsyncSpillgateStorage(aio.Storage, aio.MovingWindowSupport, aio.SlidingWindowCounterSupport):
+class AsyncSpillgateStorage(
+    aio.Storage, aio.MovingWindowSupport, aio.SlidingWindowCounterSupport, TimestampedSlidingWindow
+):
     STORAGE_SCHEME = ["async+spillgate"]
 
     def __init__(self, uri: str, wrap_exceptions: bool = False, **options: Any) -> None:
         """Accept what SpillgateStorage does, with the scheme `async+spillgate`."""
         super().__init__(uri, wrap_exceptions=wrap_exceptions)
         self._client, self._strategies = connect(AsyncClient, uri, **options)
+
+    @property
+    def unavailable_count(self) -> int:
+        """How many calls were decided without the daemon."""
+        return self._strategies.outage.count
 
     @property
     def base_exceptions(self) -> type[Exception]:
@@ -120,8 +137,8 @@ class AsyncSpillgateStorage(aio.Storage, aio.MovingWindowSupport, aio.SlidingWin
     async def check(self) -> bool:
         return await self._run(self._strategies.check())
 
-    async def reset(self) -> None:
-        await self._run(self._strategies.reset())
+    async def reset(self) -> int:
+        return await self._run(self._strategies.reset())
 
     async def _run(self, steps: Steps[T]) -> T:
         try:
@@ -138,10 +155,15 @@ class AsyncSpillgateStorage(aio.Storage, aio.MovingWindowSupport, aio.SlidingWin
 
 
 def connect(
-    kind: type[C], uri: str, *, key_prefix: str = "", unavailable: Unavailable = "allow", **options: Any
+    kind: type[C],
+    uri: str,
+    *,
+    key_prefix: str = "",
+    unavailable: Unavailable = "allow",
+    on_unavailable: Callable[[SpillgateError], object] | None = None,
+    **options: Any,
 ) -> tuple[C, Strategies]:
     address = urlsplit(uri)
     url = f"http://{address.netloc}" if address.netloc else f"unix:{address.path}"
-    # the strategies decide while no daemon answers; a misspelt value is passed on, for the client to refuse
-    client = kind(url, unavailable="error" if unavailable in ("allow", "deny") else unavailable, **options)
-    return client, Strategies(key_prefix, unavailable)
+    # The client only raises, because the strategies decide while no daemon answers.
+    return kind(url, unavailable="error", **options), Strategies(key_prefix, Outage(unavailable, on_unavailable))

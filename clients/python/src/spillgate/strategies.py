@@ -4,16 +4,23 @@ Each method is a generator that yields calls and is sent their results. So the s
 asyncio share it.
 """
 
+# Otherwise each call would evaluate the annotations of its inner function.
+from __future__ import annotations
+
 import math
 import time
+from collections import OrderedDict
 from collections.abc import Callable, Generator
+from functools import lru_cache
 from typing import Any, TypeVar
 
 from limits.limits import GRANULARITIES
+from limits.storage.base import TimestampedSlidingWindow
 
 from .aio import AsyncClient
 from .client import Client
-from .types import Check, Counted, Decision, Rule, SpillgateError, Unavailable
+from .outage import Outage
+from .types import Check, Counted, Decision, Rule, SpillgateError
 from .windows import CAPACITY_MAX, COST_MAX, SECONDS_MAX, pieces, window
 
 T = TypeVar("T")
@@ -23,14 +30,19 @@ NAME = "limits"
 RESETS = window("limits:resets", "expiring-counter", CAPACITY_MAX, SECONDS_MAX)
 # how long a storage may take to notice that another one has reset all keys, in seconds
 RESETS_AGE_MAX = 1
+KEYS_KEPT = 10_000
+"""How many of its latest keys a storage remembers for the result of `reset`."""
+period_keys = TimestampedSlidingWindow.sliding_window_keys
 
 
 class Strategies:
-    def __init__(self, prefix: str, unavailable: Unavailable) -> None:
+    def __init__(self, prefix: str, outage: Outage) -> None:
         self._prefix = f"{prefix}:" if prefix else ""
-        self._unavailable = unavailable
+        self.outage = outage
         self._resets = 0
         self._resets_read = -math.inf
+        self._ends = OrderedDict[int, float]()
+        """When the count of a key ends, by the hash of the key."""
 
     def _decide(self, steps: Steps[T], *, allow: T, deny: T) -> Steps[T]:
         """Take the steps. If no daemon answers, return the result that `unavailable` chooses."""
@@ -39,9 +51,7 @@ class Strategies:
                 yield from self._count_resets(0)
             return (yield from steps)
         except SpillgateError as error:
-            if self._unavailable == "error" or not error.unavailable:
-                raise
-            return allow if self._unavailable == "allow" else deny
+            return allow if self.outage.allows(error) else deny
 
     # all strategies
 
@@ -55,13 +65,30 @@ class Strategies:
     def clear(self, key: str) -> Steps[None]:
         return self._decide(self._clear(counter(*limit_of(key)), key), allow=None, deny=None)
 
-    def reset(self) -> Steps[None]:
-        """Begin all counts anew. The number of resets is a part of every key, and the old keys expire."""
-        return self._decide(self._count_resets(1), allow=None, deny=None)
+    def reset(self) -> Steps[int]:
+        """Begin all counts anew. The number of resets is a part of every key, and the old keys expire.
+
+        The daemon can't tell how many keys that ends, so the result is the number of those that this storage knows.
+        """
+
+        def steps() -> Steps[int]:
+            ends, now = self._ends, time.monotonic()
+            yield from self._count_resets(1)
+            return sum(end > now for end in list(ends.values()))
+
+        return self._decide(steps(), allow=0, deny=0)
 
     def _count_resets(self, more: int) -> Steps[None]:
         counted: Counted = yield lambda client: client.count(RESETS, self._prefix or ":", more)
+        if counted["used"] != self._resets:
+            self._ends = OrderedDict()
         self._resets, self._resets_read = counted["used"], time.monotonic()
+
+    def _remember(self, key: str, decision: Decision) -> None:
+        ends = self._ends
+        ends[hash(key)] = time.monotonic() + decision["reset_after_ms"] / 1000
+        if len(ends) > KEYS_KEPT:
+            ends.popitem(last=False)
 
     def _key(self, key: str) -> str:
         return f"{self._resets}#{self._prefix}{key}" if self._resets else self._prefix + key
@@ -69,10 +96,13 @@ class Strategies:
     def _clear(self, rule: Rule, *keys: str) -> Steps[None]:
         for key in keys:
             yield call("reset", rule, self._key(key))
+            self._ends.pop(hash(key), None)
 
     def _count(self, rule: Rule, key: str, cost: int) -> Steps[Counted]:
         for piece in pieces(cost):
             counted: Counted = yield call("count", rule, self._key(key), piece)
+        if cost > 0:
+            self._remember(key, counted)
         return counted
 
     def _take(self, rule: Rule, key: str, cost: int) -> Steps[Decision]:
@@ -82,6 +112,7 @@ class Strategies:
             decision: Decision = yield lambda client: client.check(rule, checks[0]["key"], cost=checks[0]["cost"])
         else:
             decision = (yield lambda client: client.checks(checks, "all"))["results"][-1]
+        self._remember(key, decision)
         return decision
 
     # "fixed-window"
@@ -179,15 +210,15 @@ def counter(limit: int, seconds: float) -> Rule:
     return window(NAME, "expiring-counter", limit, seconds)
 
 
-def period_keys(key: str, expiry: int, now: float) -> tuple[str, str]:
-    number = int(now // expiry)
-    return f"{key}/{number - 1}", f"{key}/{number}"
-
-
 def limit_of(key: str) -> tuple[int, int]:
     """Read amount and seconds from a key such as `LIMITER/127.0.0.1/index/10/1/minute`. Other keys have no limit."""
+    return _limit(*key.rsplit("/", 3)[1:])
+
+
+@lru_cache(256)
+def _limit(*words: str) -> tuple[int, int]:
     try:
-        amount, multiples, unit = key.rsplit("/", 3)[1:]
+        amount, multiples, unit = words
         item = GRANULARITIES[unit](int(amount), int(multiples))
     except (KeyError, ValueError):
         return CAPACITY_MAX, SECONDS_MAX

@@ -1,7 +1,11 @@
 """The types of requests and answers; docs/http-api.md explains the members."""
 
 import math
+from datetime import datetime
 from typing import Literal, NotRequired, TypedDict
+
+Key = str | int | float
+"""Who is counted. A number is the same key as its text."""
 
 BanRule = TypedDict("BanRule", {"after": int, "for": str})
 """Bans a key for a time like `15m` after so many refusals."""
@@ -19,13 +23,13 @@ class Rule(TypedDict):
     algorithm: NotRequired[str]
     accuracy: NotRequired[str]
     timezone: NotRequired[str]
-    starts: NotRequired[str]
+    starts: NotRequired[str | datetime]
     ban: NotRequired[BanRule]
 
 
 class Check(TypedDict):
     limit: str | Rule
-    key: str
+    key: Key
     cost: NotRequired[int]
     wait_ms: NotRequired[int]
     priority: NotRequired[str]
@@ -44,7 +48,7 @@ class LeaseOptions(TypedDict, total=False):
 
 class LeaseRequest(LeaseOptions):
     limit: str | Rule
-    key: str
+    key: Key
 
 
 class Decision(TypedDict):
@@ -88,20 +92,33 @@ class Usage(TypedDict):
     banned_until: str | None
 
 
-class Settings(TypedDict, total=False):
-    """The settings of one key; docs/plans.md explains them."""
-
+class _Terms(TypedDict, total=False):
     plan: str
     rate: str
     burst: int
     concurrency: int
     timezone: str
-    starts: str
-    expires_at: str
 
 
-class KeySettings(Settings):
+class Settings(_Terms, total=False):
+    """The settings of one key; docs/plans.md explains them."""
+
+    starts: str | datetime
+    expires_at: str | datetime
+
+
+class NewKeySettings(Settings):
+    """A key with its settings, as `set_keys` takes them."""
+
+    key: Key
+
+
+class KeySettings(_Terms):
+    """A key with its settings, as the daemon returns them."""
+
     key: str
+    starts: NotRequired[str]
+    expires_at: NotRequired[str]
 
 
 class KeySet(KeySettings):

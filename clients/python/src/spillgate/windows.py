@@ -1,6 +1,7 @@
 """The limits of frameworks as rules within the daemon's bounds."""
 
 import math
+from functools import lru_cache
 
 from .types import Rule
 
@@ -9,6 +10,7 @@ COST_MAX = 10**9
 SECONDS_MAX = 36_500 * 86_400
 
 
+@lru_cache(256)
 def window(name: str, algorithm: str, limit: float, seconds: float) -> Rule:
     """Return a rule for `limit` tokens in `seconds`. It has at least one token, so the caller refuses a limit of 0."""
     capacity = int(min(max(limit, 1), CAPACITY_MAX))
@@ -18,5 +20,7 @@ def window(name: str, algorithm: str, limit: float, seconds: float) -> Rule:
 
 def pieces(cost: float) -> list[int]:
     """Split a cost into those that one request may have. There is at least one."""
+    if 0 <= cost <= COST_MAX:
+        return [math.ceil(cost)]
     whole = math.ceil(min(cost, CAPACITY_MAX + 1))
     return [min(whole - start, COST_MAX) for start in range(0, whole, COST_MAX)] or [0]

@@ -1,0 +1,126 @@
+"""The connections of a client for asyncio, in one event loop."""
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Coroutine
+from contextlib import closing, suppress
+from typing import Any, TypeVar
+
+from .aio_connection import Connection
+from .endpoint import Endpoint
+from .hang import Hang
+from .response import Response
+from .sharing import LATE_TIMEOUT, SHARED_MAX, Idle, Late, take_batch
+
+T = TypeVar("T")
+Queue = deque[tuple[bytes, asyncio.Future[Response]]]
+_running: set[asyncio.Task[Any]] = set()
+"""The event loop keeps only weak references to its tasks."""
+
+
+class Pool:
+    """Checks are queued. A few tasks send them, each with one write for all that are waiting."""
+
+    def __init__(self, endpoint: Endpoint, timeout: float, hang: Hang) -> None:
+        self._endpoint, self._timeout, self._hang = endpoint, timeout, hang
+        self.idle = Idle[Connection]()
+        self._queue = Queue()
+        self._senders = 0
+
+    def share(self, request: bytes) -> asyncio.Future[Response]:
+        """Send a request that the daemon answers at once."""
+        future = asyncio.get_running_loop().create_future()
+        self._queue.append((request, future))
+        if len(self._queue) == 1 and self._senders < SHARED_MAX:
+            self._add_sender()
+        return future
+
+    async def alone(self, request: bytes, timeout: float, late: Late | None) -> Response:
+        """Send a request on a connection that carries no other meanwhile."""
+        began, connection = time.monotonic(), None
+        try:
+            connection = await self._connection(timeout)
+            connection.send(request)
+            response = await connection.receive(timeout)
+        except (Exception, asyncio.CancelledError) as error:
+            if connection:
+                _abandon(connection, late)
+            self._hang.note(error, began)
+            raise
+        self._hang.answered = time.monotonic()
+        self.idle.put(connection, response)
+        return response
+
+    async def _connection(self, timeout: float) -> Connection:
+        if self._hang.is_on:
+            await asyncio.sleep(0)  # A caller that repeats its request must not starve the loop.
+            self._hang.refuse()
+        return self.idle.take() or await Connection.open(self._endpoint, timeout)
+
+    def _add_sender(self) -> None:
+        self._senders += 1
+        start(self._send_queue()).add_done_callback(self._remove_sender)
+
+    def _remove_sender(self, _: object) -> None:
+        self._senders -= 1
+        if self._queue:  # The sender was cancelled, or a request came just after its end.
+            self._add_sender()
+
+    async def _send_queue(self) -> None:
+        while batch := take_batch(self._queue):
+            began = time.monotonic()
+            try:
+                while batch:
+                    await self._send(batch)
+            except asyncio.CancelledError:
+                _fail(batch, ConnectionAbortedError("the task that sent the request was cancelled"))
+                raise
+            except Exception as error:
+                self._hang.note(error, began)
+                _fail(batch, error)
+
+    async def _send(self, batch: Queue) -> None:
+        """Send requests in one write, and remove those that are answered. The daemon has handled none that is left."""
+        connection = await self._connection(self._timeout)
+        try:
+            connection.send(b"".join(request for request, _ in batch))
+            while True:
+                response = await connection.receive(self._timeout)
+                self._hang.answered = time.monotonic()
+                if not (future := batch.popleft()[1]).done():
+                    future.set_result(response)
+                if response.closes or not batch:
+                    break
+        except BaseException:
+            connection.close()
+            raise
+        self.idle.put(connection, response)
+
+
+def start(coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    """Start a task that goes on even if nothing else refers to it."""
+    task = asyncio.create_task(coroutine, name="spillgate")
+    _running.add(task)
+    task.add_done_callback(_running.discard)
+    return task
+
+
+def _fail(batch: Queue, error: Exception) -> None:
+    for _, future in batch:
+        if not future.done():
+            future.set_exception(error)
+
+
+def _abandon(connection: Connection, late: Late | None) -> None:
+    """End the wait of a request at the daemon. Pass a response that comes all the same to `late`."""
+
+    async def finish(late: Late) -> None:
+        with closing(connection), suppress(OSError):
+            late(await connection.receive(LATE_TIMEOUT))
+
+    connection.end_output()
+    if late:
+        start(finish(late))
+    else:
+        connection.close()

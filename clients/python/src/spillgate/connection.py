@@ -1,0 +1,104 @@
+"""A connection for threads."""
+
+import os
+import select
+import socket
+import ssl
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from .endpoint import Address, Endpoint
+from .response import Reader, Response
+
+T = TypeVar("T")
+READ_BYTES = 64 << 10
+
+
+class Connection:
+    """Each wait for the daemon has the whole timeout, and ends with a look at the socket.
+
+    So the time that other threads or greenlets take is never held against the daemon. The timeouts of sockets don't
+    promise that under TLS or gevent.
+    """
+
+    def __init__(self, endpoint: Endpoint, timeout: float) -> None:
+        self._reader = Reader()
+        *others, last = endpoint.addresses()
+        for address in others:
+            with suppress(OSError):
+                self._open(endpoint, address, timeout)
+                return
+        self._open(endpoint, last, timeout)
+
+    def send(self, data: bytes, timeout: float) -> None:
+        while data:
+            data = data[self._attempt(timeout, True, self._socket.send, data) :]
+
+    def receive(self, timeout: float) -> Response:
+        reader = self._reader
+        while (response := reader.next()) is None:
+            # TLS keeps no input of its own, because a read has room for a whole record.
+            self._wait(False, timeout)
+            data = self._attempt(timeout, False, self._socket.recv, READ_BYTES)
+            reader.input += data
+            reader.has_ended = not data
+        return response
+
+    def is_spent(self) -> bool:
+        """Whether an idle connection was closed by the other end, or has input that no request has asked for."""
+        return bool(self._reader.input) or is_ready(self._socket.fileno(), False, 0)
+
+    def end_output(self) -> None:
+        """Tell the daemon that the caller has gone, even if a forked process has the socket too."""
+        with suppress(OSError):
+            # The method of an `SSLSocket` would also end the decryption of the input.
+            socket.socket.shutdown(self._socket, socket.SHUT_WR)
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def _open(self, endpoint: Endpoint, address: Address, timeout: float) -> None:
+        self._socket = socket.socket(address[0])
+        try:
+            self._socket.setblocking(False)
+            if not endpoint.path:
+                self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            with suppress(BlockingIOError):
+                self._socket.connect(address[1])
+            self._wait(True, timeout)
+            if code := self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+                raise OSError(code, os.strerror(code))
+            if endpoint.tls:
+                self._socket = endpoint.tls.wrap_socket(
+                    self._socket, server_hostname=endpoint.host, do_handshake_on_connect=False
+                )
+                self._attempt(timeout, False, self._socket.do_handshake)
+        except BaseException:
+            self.close()
+            raise
+
+    def _attempt(self, timeout: float, writes: bool, operation: Callable[..., T], *arguments: Any) -> T:
+        while True:
+            try:
+                return operation(*arguments)
+            except BlockingIOError:
+                needs_room = writes
+            except (ssl.SSLWantReadError, ssl.SSLWantWriteError) as error:
+                needs_room = isinstance(error, ssl.SSLWantWriteError)
+            self._wait(needs_room, timeout)
+
+    def _wait(self, writes: bool, timeout: float) -> None:
+        descriptor = self._socket.fileno()
+        if not (is_ready(descriptor, writes, timeout) or is_ready(descriptor, writes, 0)):
+            raise TimeoutError("the timeout has passed")
+
+
+def is_ready(descriptor: int, writes: bool, timeout: float) -> bool:
+    """Wait until a socket can be written or read, or has failed."""
+    if not hasattr(select, "poll"):  # Windows and eventlet lack it.
+        one = [descriptor]
+        return any(select.select([] if writes else one, one if writes else [], one, timeout))
+    poll = select.poll()
+    poll.register(descriptor, select.POLLOUT if writes else select.POLLIN)
+    return bool(poll.poll(min(max(timeout, 0) * 1000, 2**31 - 1)))

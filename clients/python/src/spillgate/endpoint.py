@@ -1,0 +1,47 @@
+"""Where the daemon is, and how requests for it are written."""
+
+import re
+import socket
+import ssl
+from typing import Any
+from urllib.parse import urlsplit
+
+Address = tuple[socket.AddressFamily, Any]
+"""A family of sockets, and an address in it."""
+
+
+class Endpoint:
+    def __init__(self, url: str, token: str | None, tls: ssl.SSLContext | None) -> None:
+        mistake = f"the url is {url!r}, it must be like http://host:port, https://host or unix:/path/to/socket"
+        try:
+            parts = urlsplit(url)
+            self.path = parts.path if parts.scheme == "unix" else ""
+            """The path of a Unix socket, or nothing for TCP."""
+            self.host = "localhost" if self.path else (parts.hostname or "").encode("idna").decode()
+            self.port = parts.port or (443 if parts.scheme == "https" else 80)
+        except ValueError as error:
+            raise ValueError(mistake) from error
+        if not (self.path or (parts.scheme in ("http", "https") and re.fullmatch("[!-~]+", self.host))):
+            raise ValueError(mistake)
+        if tls and parts.scheme != "https":
+            raise ValueError(f"the url is {url!r}, but tls needs one like https://host:port")
+        # The context is made once, because loading the system's authorities takes longer than a check may.
+        self.tls = (tls or ssl.create_default_context()) if parts.scheme == "https" else None
+        host = f"[{self.host.partition('%')[0]}]" if ":" in self.host else self.host
+        self._headers = f"Host: {host}{f':{parts.port}' if parts.port else ''}\r\nContent-Type: application/json\r\n"
+        if token is not None:
+            token = token.removeprefix("\ufeff").strip().partition("\n")[0].strip()
+            if not token.replace("\t", "").isprintable():
+                raise ValueError("the token has a control character, which no header can carry")
+            self._headers += f"Authorization: Bearer {token}\r\n"
+
+    def request(self, method: str, path: str, content: str = "") -> bytes:
+        """Return a whole request. The path must be escaped, and the content must be ASCII."""
+        return f"{method} {path} HTTP/1.1\r\n{self._headers}Content-Length: {len(content)}\r\n\r\n{content}".encode()
+
+    def addresses(self, flags: int = 0) -> list[Address]:
+        """Return the addresses to try, in order. This blocks while the name of a host is looked up."""
+        if self.path:
+            return [(socket.AF_UNIX, self.path)]
+        found = socket.getaddrinfo(self.host.encode(), self.port, type=socket.SOCK_STREAM, flags=flags)
+        return [(family, address) for family, _, _, _, address in found]

@@ -1,0 +1,72 @@
+"""Remembers that the daemon hangs, so that later requests don't wait for it."""
+
+import socket
+import threading
+import time
+import weakref
+from contextlib import closing
+
+from .connection import Connection
+from .endpoint import Endpoint
+
+PROBE_TIMEOUT = 1
+"""After how many seconds a probe is repeated on a new connection, because another daemon may have the address."""
+
+
+class Hang:
+    """While the daemon hangs, a thread probes it. The thread serves asyncio too, whose loop may not be running."""
+
+    def __init__(self, endpoint: Endpoint, timeout: float) -> None:
+        self._endpoint, self._timeout = endpoint, timeout
+        self._probe: threading.Event | None = None
+        """The event that ends the current probe."""
+        self._lock = threading.Lock()
+        self.answered = 0.0
+        """When the last response was read."""
+
+    @property
+    def is_on(self) -> bool:
+        return self._probe is not None and not self._probe.is_set()
+
+    def refuse(self) -> None:
+        """Raise the error of a request that is not sent because of the hang, if there is one."""
+        if self.is_on:
+            raise TimeoutError("it has not answered since an earlier request timed out")
+
+    def note(self, error: BaseException, began: float) -> None:
+        """Take note of a request that has failed. It shows a hang only if no other request was answered lately."""
+        with self._lock:
+            if self.is_on or not _is_silence(error, max(began, self.answered), self._timeout):
+                return
+            ended = self._probe = threading.Event()
+        arguments = (weakref.ref(self), ended, self._endpoint, self._timeout)
+        try:
+            threading.Thread(target=_probe, args=arguments, name="spillgate probe", daemon=True).start()
+        except RuntimeError:  # The process can start no more threads.
+            ended.set()
+
+    def end(self) -> None:
+        if self._probe:
+            self._probe.set()
+
+
+def _is_silence(error: BaseException, since: float, timeout: float) -> bool:
+    return isinstance(error, TimeoutError | socket.gaierror) and time.monotonic() - since >= timeout / 2
+
+
+def _probe(hang: weakref.ref[Hang], ended: threading.Event, endpoint: Endpoint, timeout: float) -> None:
+    """Set `ended` once the daemon answers or fails without delay. Stop early if the client is gone."""
+    patience = max(timeout, PROBE_TIMEOUT)
+    try:
+        while hang() and not ended.is_set():
+            began = time.monotonic()
+            try:
+                with closing(Connection(endpoint, patience)) as connection:
+                    connection.send(endpoint.request("GET", "/healthz"), patience)
+                    connection.receive(patience)
+                return
+            except OSError as error:
+                if not _is_silence(error, began, timeout):
+                    return
+    finally:
+        ended.set()

@@ -1,0 +1,129 @@
+"""The connections of a client for threads."""
+
+import threading
+import time
+from collections import deque
+from concurrent.futures import Future, InvalidStateError
+from contextlib import closing, suppress
+
+from .connection import Connection
+from .endpoint import Endpoint
+from .hang import Hang
+from .response import Response
+from .sharing import LATE_TIMEOUT, SHARED_MAX, Idle, Late, take_batch
+
+Queue = deque[tuple[bytes, Future[Response]]]
+
+
+class Pool:
+    """A few threads at a time send their checks themselves. Further checks are queued.
+
+    One thread sends the queued checks together. It is none of the callers, whom a signal or gevent may interrupt.
+    """
+
+    def __init__(self, endpoint: Endpoint, timeout: float, hang: Hang) -> None:
+        self._endpoint, self._timeout, self._hang = endpoint, timeout, hang
+        self.idle = Idle[Connection]()
+        self._turns = [None] * (SHARED_MAX - 1)
+        """One item for each further thread that may send its check itself."""
+        self._queue = Queue()
+        self._lock = threading.Lock()
+        self._has_sender = False
+
+    def share(self, request: bytes) -> Response:
+        """Send a request that the daemon answers at once."""
+        try:
+            self._turns.pop()
+        except IndexError:
+            pass
+        else:
+            try:
+                return self.alone(request, self._timeout, None)
+            finally:
+                self._turns.append(None)
+        return self._enqueue(request)
+
+    def alone(self, request: bytes, timeout: float, late: Late | None) -> Response:
+        """Send a request on a connection that carries no other meanwhile."""
+        began, connection = time.monotonic(), None
+        try:
+            connection = self._connection(timeout)
+            connection.send(request, timeout)
+            response = connection.receive(timeout)
+        except BaseException as error:
+            if connection:
+                _abandon(connection, late)
+            self._hang.note(error, began)
+            raise
+        self._hang.answered = time.monotonic()
+        self.idle.put(connection, response)
+        return response
+
+    def _connection(self, timeout: float) -> Connection:
+        if self._hang.is_on:
+            time.sleep(0)  # Under gevent, the probe runs only if the callers yield.
+            self._hang.refuse()
+        return self.idle.take() or Connection(self._endpoint, timeout)
+
+    def _enqueue(self, request: bytes) -> Response:
+        future = Future[Response]()
+        with self._lock:
+            self._queue.append((request, future))
+            had_sender, self._has_sender = self._has_sender, True
+        try:
+            if not had_sender:
+                try:
+                    threading.Thread(target=self._send_queue, name="spillgate checks", daemon=True).start()
+                except RuntimeError:  # The process can start no more threads.
+                    self._send_queue()
+            return future.result()
+        finally:
+            future.cancel()
+
+    def _send_queue(self) -> None:
+        while True:
+            with self._lock:
+                batch = take_batch(self._queue)
+                if not batch:
+                    self._has_sender = False
+                    return
+            began = time.monotonic()
+            try:
+                while batch:
+                    self._send(batch)
+            except Exception as error:
+                self._hang.note(error, began)
+                for _, future in batch:
+                    with suppress(InvalidStateError):
+                        future.set_exception(error)
+
+    def _send(self, batch: Queue) -> None:
+        """Send requests in one write, and remove those that are answered. The daemon has handled none that is left."""
+        connection = self._connection(self._timeout)
+        try:
+            connection.send(b"".join(request for request, _ in batch), self._timeout)
+            while True:
+                response = connection.receive(self._timeout)
+                self._hang.answered = time.monotonic()
+                with suppress(InvalidStateError):
+                    batch.popleft()[1].set_result(response)
+                if response.closes or not batch:
+                    break
+        except BaseException:
+            connection.close()
+            raise
+        self.idle.put(connection, response)
+
+
+def _abandon(connection: Connection, late: Late | None) -> None:
+    """End the wait of a request at the daemon. Pass a response that comes all the same to `late`."""
+
+    def finish(late: Late) -> None:
+        with closing(connection), suppress(OSError):
+            late(connection.receive(LATE_TIMEOUT))
+
+    connection.end_output()
+    if late:
+        threading.Thread(target=finish, args=[late], name="spillgate lease", daemon=True).start()
+    else:
+        connection.close()

@@ -1,0 +1,75 @@
+"""How both clients share connections between requests."""
+
+import asyncio
+import concurrent.futures
+import time
+from collections import deque
+from collections.abc import Callable
+from typing import Generic, Protocol, TypeVar
+
+from .response import Response
+
+SHARED_MAX = 4
+"""How many connections carry checks at once. The daemon decides the requests of one connection in turn."""
+BATCH_BYTES_MAX = 16 << 10
+"""The most bytes in one write. They fit in the buffers of a socket, so the write ends before anything is read."""
+IDLE_MAX = 32
+IDLE_SECONDS_MAX = 30
+"""An older connection is not used, because a firewall may have dropped it silently."""
+LATE_TIMEOUT = 10
+"""How many seconds the client still waits for a response whose caller has gone."""
+
+Late = Callable[[Response], None]
+"""Takes the response to a request whose caller has gone."""
+
+
+class Reusable(Protocol):
+    def is_spent(self) -> bool: ...
+    def close(self) -> None: ...
+
+
+C = TypeVar("C", bound=Reusable)
+F = TypeVar("F", asyncio.Future[Response], concurrent.futures.Future[Response])
+
+
+class Idle(Generic[C]):
+    """The connections that are not in use. Threads can share them."""
+
+    def __init__(self) -> None:
+        self._connections: list[tuple[C, float]] = []
+
+    def take(self) -> C | None:
+        """Return a connection that is still open. A request that was written to a closed one can't be repeated."""
+        while found := self._pop():
+            connection, since = found
+            if time.monotonic() - since < IDLE_SECONDS_MAX and not connection.is_spent():
+                return connection
+            connection.close()
+        return None
+
+    def put(self, connection: C, last: Response) -> None:
+        if last.closes or len(self._connections) >= IDLE_MAX:
+            connection.close()
+        else:
+            self._connections.append((connection, time.monotonic()))
+
+    def close(self) -> None:
+        while found := self._pop():
+            found[0].close()
+
+    def _pop(self) -> tuple[C, float] | None:
+        try:
+            return self._connections.pop()
+        except IndexError:
+            return None
+
+
+def take_batch(queue: deque[tuple[bytes, F]]) -> deque[tuple[bytes, F]]:
+    """Remove the requests for one write from the queue. Those whose callers have gone are dropped."""
+    batch, size = deque[tuple[bytes, F]](), 0
+    while queue and (not batch or size + len(queue[0][0]) <= BATCH_BYTES_MAX):
+        request, future = queue.popleft()
+        if not future.cancelled():
+            batch.append((request, future))
+            size += len(request)
+    return batch
