@@ -3,17 +3,20 @@
 import asyncio
 import ctypes
 import json
+import os
+import resource
 import subprocess
 import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 import uvloop
 from conftest import sockets, until
 
-from spillgate import AsyncClient, Client
+from spillgate import AsyncClient, Client, Refused
 
 # The daemon answers within the timeout even on a busy machine, and the application blocks for longer.
 TIMEOUT, BLOCK = 0.3, 0.35
@@ -26,6 +29,33 @@ def test_many_checks_at_once_keep_the_limit_on_few_connections(daemon, checker, 
     assert [decision["key"] for decision in decisions] == ["0", "1"] * 400
     assert sum(decision["allowed"] for decision in decisions) == 20
     assert len(sockets() - before) <= 4
+
+
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+def test_more_leases_at_once_than_file_descriptors_keep_the_limit(daemon, kind):
+    client, start = kind(daemon().url, timeout=20, unavailable="error"), threading.Barrier(400)
+
+    def in_thread(_):
+        start.wait()
+        with suppress(Refused), client.lease(TEN, "ann") as lease:
+            return lease.id
+
+    async def in_task():
+        with suppress(Refused):
+            async with client.lease(TEN, "ann") as lease:
+                return lease.id
+
+    async def in_tasks():
+        return await asyncio.gather(*(in_task() for _ in range(start.parties)))
+
+    before = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (len(os.listdir("/proc/self/fd")) + 50, before[1]))
+    try:
+        with ThreadPoolExecutor(start.parties) as threads:
+            ids = list(threads.map(in_thread, range(start.parties))) if kind is Client else asyncio.run(in_tasks())
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, before)
+    assert len([*filter(None, ids)]) == 10
 
 
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])

@@ -3,6 +3,7 @@
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import nullcontext
 from functools import partial
 from typing import Any, Literal, Unpack
 
@@ -182,9 +183,10 @@ class AsyncClient(Base):
         request, loop = self._request(call), asyncio.get_running_loop()
         pool = self._pools.get(loop) or self._add_pool(loop)
         try:
-            if call.wait:
+            if not call.wait:
+                return await pool.share(request)
+            async with pool.lanes[call.lane] if call.lane else nullcontext():
                 return await pool.alone(request, call.timeout(self._timeout), call.late)
-            return await pool.share(request)
         except OSError as error:
             raise self._no_answer(error) from error
 

@@ -5,13 +5,13 @@ import time
 from collections import deque
 from collections.abc import Coroutine
 from contextlib import closing, suppress
-from typing import Any, TypeVar
+from typing import Any, TypeVar, get_args
 
 from .aio_connection import Connection
 from .endpoint import Endpoint
 from .hang import Hang
 from .response import Response
-from .sharing import LATE_TIMEOUT, SHARED_MAX, Idle, Late, take_batch
+from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, Idle, Lane, Late, take_batch
 
 T = TypeVar("T")
 Queue = deque[tuple[bytes, asyncio.Future[Response]]]
@@ -25,6 +25,7 @@ class Pool:
     def __init__(self, endpoint: Endpoint, timeout: float, hang: Hang) -> None:
         self._endpoint, self._timeout, self._hang = endpoint, timeout, hang
         self.idle = Idle[Connection]()
+        self.lanes = {lane: asyncio.Semaphore(LANE_MAX) for lane in get_args(Lane)}
         self._queue = Queue()
         self._senders = 0
 

@@ -7,7 +7,7 @@ from numbers import Number
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
-from .sharing import Late
+from .sharing import Lane, Late
 from .times import with_times
 from .types import Key, KeySettings, NewKeySettings, Rule, Settings
 
@@ -25,6 +25,7 @@ class Call(NamedTuple):
     within: float = math.inf
     """The most seconds that it may take in all."""
     late: Late | None = None
+    lane: Lane | None = None
 
     def timeout(self, of_client: float) -> float:
         return min(of_client + self.wait, self.within)

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import nullcontext
 from functools import partial
 from typing import Any, Literal, Unpack
 
@@ -173,9 +174,10 @@ class Client(Base):
             self._begin()
         request = self._request(call)
         try:
-            if call.wait:
+            if not call.wait:
+                return self._pool.share(request)
+            with self._pool.lanes[call.lane] if call.lane else nullcontext():
                 return self._pool.alone(request, call.timeout(self._timeout), call.late)
-            return self._pool.share(request)
         except OSError as error:
             raise self._no_answer(error) from error
 

@@ -11,6 +11,7 @@ from .base import Base
 from .calls import Call, body
 from .outage import log
 from .response import Response
+from .sharing import Lane
 from .types import Decision, LeaseRequest, Refused, SpillgateError
 
 # in seconds
@@ -55,8 +56,11 @@ class Holding:
         if self._process is not None:
             raise RuntimeError("a lease can be entered only once; call lease() again")
         self._process, self._asked = os.getpid(), time.monotonic()
-        wait = self._request.get("wait_ms", 0) / 1000 + CONFIRM_WAIT
-        self._take = Call("POST", "/v1/leases", body(self._request), wait, late=self._give_back)
+        wait = self._request.get("wait_ms", 0) / 1000
+        lane: Lane | None = None if wait else "taking"
+        self._take = Call(
+            "POST", "/v1/leases", body(self._request), wait + CONFIRM_WAIT, late=self._give_back, lane=lane
+        )
         return self._take
 
     def _accept(self, response: Response) -> None:
@@ -89,7 +93,7 @@ class Holding:
             if self._has_ended or self._is_inherited or sent >= self._expires:
                 break
             try:
-                yield Call("POST", f"{_path(self.id)}/renew", None, PATIENCE, self._expires - sent)
+                yield Call("POST", f"{_path(self.id)}/renew", None, PATIENCE, self._expires - sent, lane="keeping")
                 self._expires, due = sent + self._ttl, sent + self._ttl / 3
             except SpillgateError as error:
                 if error.status == 410:
@@ -170,9 +174,9 @@ class Holding:
 
     def _closing(self, lease: str, cost: int, wait: float) -> Generator[Call, Any, bool]:
         """Return whether the daemon still had the lease."""
-        path = _path(lease)
+        method, path, content = ("POST", "/settle", {"cost": cost}) if cost else ("DELETE", "", None)
         try:
-            yield Call("POST", f"{path}/settle", {"cost": cost}, wait) if cost else Call("DELETE", path, None, wait)
+            yield Call(method, _path(lease) + path, content, wait, lane="keeping")
         except SpillgateError as error:
             if error.status == 410:
                 return False

@@ -5,12 +5,13 @@ import time
 from collections import deque
 from concurrent.futures import Future, InvalidStateError
 from contextlib import closing, suppress
+from typing import get_args
 
 from .connection import Connection
 from .endpoint import Endpoint
 from .hang import Hang
 from .response import Response
-from .sharing import LATE_TIMEOUT, SHARED_MAX, Idle, Late, take_batch
+from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, Idle, Lane, Late, take_batch
 
 Queue = deque[tuple[bytes, Future[Response]]]
 
@@ -24,6 +25,7 @@ class Pool:
     def __init__(self, endpoint: Endpoint, timeout: float, hang: Hang) -> None:
         self._endpoint, self._timeout, self._hang = endpoint, timeout, hang
         self.idle = Idle[Connection]()
+        self.lanes = {lane: threading.Semaphore(LANE_MAX) for lane in get_args(Lane)}
         self._turns = [None] * (SHARED_MAX - 1)
         """One item for each further thread that may send its check itself."""
         self._queue = Queue()
