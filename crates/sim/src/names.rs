@@ -94,4 +94,6 @@ pub const MEASURES: &[&str] = &[
     "unanswered",
     "forgotten",
     "holders_max",
+    "refused",
+    "refused_worst_percent",
 ];

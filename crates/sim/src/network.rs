@@ -13,12 +13,15 @@ use crate::scenario::{Endpoint, Latency, LinkChange, LinkState, Profile, Scenari
 const RESEND_FIRST: Nanos = Nanos::from_millis(5);
 /// A stream gives up its connection when it would have to wait longer than this.
 const RESEND_LAST: Nanos = Nanos::from_secs(3);
+/// A stream needs acknowledgements. As in the daemon, it carries nothing once the way back has been cut for this long.
+const UNACKNOWLEDGED_MAX: Nanos = Nanos::from_secs(5);
 
 /// The present state of a link.
 #[derive(Clone, Copy, Debug)]
 struct Link {
     profile: u16,
-    cut: bool,
+    /// Since when all messages are lost.
+    cut: Option<Nanos>,
     /// Messages are held back until then.
     clogged: Nanos,
 }
@@ -28,6 +31,7 @@ struct Link {
 struct Active {
     id: u64,
     change: LinkChange,
+    since: Nanos,
     until: Nanos,
 }
 
@@ -107,7 +111,7 @@ impl Links {
     /// Computes the state of every link from `base` and the changes in effect, applied in the order in which they
     /// began.
     fn apply(&mut self) {
-        let plain = |profile: &u16| Link { profile: *profile, cut: false, clogged: Nanos::ZERO };
+        let plain = |profile: &u16| Link { profile: *profile, cut: None, clogged: Nanos::ZERO };
         self.now = self.base.iter().map(plain).collect();
         self.profiles.truncate(1 + usize::from(self.base.iter().copied().max().unwrap_or(0)));
         for active in &self.active {
@@ -121,7 +125,7 @@ impl Links {
             for (from, to) in &active.change.links {
                 let link = &mut self.now[from * self.endpoints + to];
                 match active.change.how {
-                    LinkState::Cut => link.cut = true,
+                    LinkState::Cut => link.cut = link.cut.or(Some(active.since)),
                     LinkState::Clogged => link.clogged = link.clogged.max(active.until),
                     LinkState::Changed(_) => link.profile = changed,
                 }
@@ -130,8 +134,8 @@ impl Links {
     }
 
     /// Applies a change that [`Links::restore`] ends. If it holds back messages, they travel at `until`.
-    pub fn change(&mut self, id: u64, change: LinkChange, until: Nanos) {
-        self.active.push(Active { id, change, until });
+    pub fn change(&mut self, id: u64, change: LinkChange, since: Nanos, until: Nanos) {
+        self.active.push(Active { id, change, since, until });
         self.apply();
     }
 
@@ -153,7 +157,13 @@ impl Links {
     /// Whether all messages in this direction are lost.
     #[must_use]
     pub fn cut(&self, from: Endpoint, to: Endpoint) -> bool {
-        self.now[from * self.endpoints + to].cut
+        self.now[from * self.endpoints + to].cut.is_some()
+    }
+
+    /// Whether some link is clogged, or has another profile than at the start.
+    #[must_use]
+    pub fn are_degraded(&self) -> bool {
+        self.active.iter().any(|active| active.change.how != LinkState::Cut)
     }
 
     /// Whether messages get through in both directions.
@@ -186,7 +196,8 @@ impl Links {
             let pause = RESEND_FIRST.plus(typical(&profile).times(3)).times(1 << tries.min(16));
             (channel == Channel::Stream && pause <= RESEND_LAST).then(|| now.plus(pause))
         };
-        if link.cut {
+        let way_back = self.now[to * self.endpoints + from].cut.filter(|_| channel == Channel::Stream);
+        if link.cut.is_some() || way_back.is_some_and(|since| now.since(since) >= UNACKNOWLEDGED_MAX) {
             return Journey { resend: resend(), ..Journey::with_fate(Fate::Cut) };
         }
         let random = &mut self.random[from];

@@ -195,6 +195,21 @@ pub enum Fault {
     },
 }
 
+/// What a node can reach of a key that nobody has borrowed.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Reach {
+    /// Whether the node says that it is ready.
+    pub is_ready: bool,
+    /// Whether the node and the peers that it can talk to are a majority of its members.
+    pub has_majority: bool,
+    /// The sum of the shares of the node and of those peers, from 0 to 1.
+    pub shares: f64,
+    /// The largest such sum at the node or at one of those peers.
+    pub shares_nearby: f64,
+    /// The division that the node's slices belong to.
+    pub division: Option<u64>,
+}
+
 /// Something that happened in a run.
 #[derive(Clone, Copy, Debug)]
 pub enum Observation<'a> {
@@ -296,6 +311,15 @@ pub enum Observation<'a> {
         sides: usize,
         /// How often a node has taken its first share before all nodes that it counts as members had heard of it.
         too_early: usize,
+    },
+    /// What a node can reach. This is reported with every sample.
+    Reach {
+        /// When it was sampled.
+        at: Nanos,
+        /// The node.
+        node: Endpoint,
+        /// `None` if the node does not serve, or if links are degraded, so that nobody knows whom it hears.
+        reach: Option<Reach>,
     },
     /// Grants that have died with a node, because no survivor had their counts.
     Forgotten {

@@ -393,7 +393,7 @@ impl<'s, M: Clone> World<'s, M> {
         let at = self.stage.scenario_time();
         self.observe(&Observation::Links { at, label: &change.label, over: false });
         let until = lasts.map_or(Nanos::MAX, |lasts| self.stage.now.plus(lasts));
-        self.stage.links.change(id, change.clone(), until);
+        self.stage.links.change(id, change.clone(), self.stage.now, until);
         if lasts.is_some() {
             self.queue.push(until, Event::Restore(id));
         }

@@ -52,6 +52,12 @@ impl Node {
         (Arc::clone(cluster.membership.list()), cluster.membership.run())
     }
 
+    /// The division that this node's slices belong to. `None` while they are closed, or if it has none.
+    #[must_use]
+    pub fn division(&self) -> Option<u64> {
+        self.cluster.lock().membership.division()
+    }
+
     /// The counts in this node's table that none of `others` has, by key. They are forgotten if this node crashes now,
     /// unless messages in transit still arrive. Counts in folded slots and from snapshots are left out.
     #[must_use]

@@ -24,13 +24,15 @@ const KEY_BYTES: u64 = 64;
 const LOSS_MAX: f64 = 0.5;
 /// A node hears from each peer at least this often. So a silence can begin this long before the fault that causes it.
 const HEARD_WITHIN: Nanos = Nanos::SECOND;
+/// While a recount is due, a member may be ended after a silence of this length.
+const ENDED_EARLY_AFTER: Nanos = Nanos::from_secs(3);
 
 /// The state of the cluster, as far as promises depend on it.
 ///
 /// A limit can be exceeded in these cases:
 /// - Two running nodes are apart, so each side has all that was left. This happens when a running peer was silent for
-///   `forget_after` and counts as ended, and when a process reaches no other node and begins alone after
-///   `join_timeout`.
+///   `forget_after` and counts as ended, or for a few seconds while the members changed. It also happens when a process
+///   reaches no other node and begins alone after `join_timeout`.
 /// - Grants have died with their node.
 /// - A node without room for all keys has evicted some, which begin anew.
 ///
@@ -42,6 +44,8 @@ pub(super) struct ClusterState<'s> {
     disturbed: Nanos,
     /// When the last fault or change of links happened.
     troubled: Nanos,
+    /// When a process last began or ended after the start of the workload.
+    changed: Option<Nanos>,
     /// The last sample at which the cluster had settled after all faults.
     calm: Nanos,
     settling: Option<Nanos>,
@@ -68,6 +72,10 @@ pub(super) struct ClusterState<'s> {
     /// Whether running nodes may be apart, because one was silent for too long or started when it could not reach all
     /// others.
     may_part: bool,
+    /// How many nodes have a clock that is not exact, see [`wrong_clocks`].
+    wrong_clocks: usize,
+    /// Whether a node has ever been the only one with a share, or the only one of its side. Nothing corrects its clock.
+    was_alone: bool,
 }
 
 impl<'s> ClusterState<'s> {
@@ -76,6 +84,7 @@ impl<'s> ClusterState<'s> {
             scenario,
             disturbed: Nanos::ZERO,
             troubled: Nanos::ZERO,
+            changed: None,
             calm: Nanos::ZERO,
             settling: settling(scenario),
             way: way(scenario),
@@ -91,6 +100,8 @@ impl<'s> ClusterState<'s> {
             sides: (0, 0),
             most_sides: 1,
             may_part: false,
+            wrong_clocks: wrong_clocks(scenario),
+            was_alone: false,
         }
     }
 
@@ -101,6 +112,7 @@ impl<'s> ClusterState<'s> {
             Observation::Fault { at, fault } => self.fault(*at, *fault),
             Observation::Sides { at, with_share, apart, sides, .. } => {
                 self.most_sides = self.most_sides.max(*sides);
+                self.was_alone |= *with_share <= 1 || *sides > 1;
                 if self.sides != (*with_share, *apart) {
                     (self.disturbed, self.troubled) = (*at, *at);
                 }
@@ -122,6 +134,9 @@ impl<'s> ClusterState<'s> {
 
     fn fault(&mut self, at: Nanos, fault: Fault) {
         (self.disturbed, self.troubled) = (at, at);
+        if at > Nanos::ZERO && matches!(fault, Fault::Up(_) | Fault::Crashed(_) | Fault::Gone(_)) {
+            self.changed = Some(at);
+        }
         match fault {
             Fault::Up(node) => {
                 self.evictions.0.remove(&node);
@@ -184,7 +199,23 @@ impl<'s> ClusterState<'s> {
         let (silent, forget_after) = (at.since(self.since).plus(HEARD_WITHIN), self.scenario.nodes.forget_after);
         // so many messages are lost that none may arrive in that time
         let by_loss = worst_loss(self.scenario) > 0.0 && self.way() >= forget_after;
-        self.may_part || by_loss || self.troubles > 0 && silent >= forget_after
+        let ended_after = if self.was_recount_due() { forget_after.min(ENDED_EARLY_AFTER) } else { forget_after };
+        self.may_part || by_loss || self.troubles > 0 && silent >= ended_after
+    }
+
+    /// Whether a recount may have been due at some time since the present troubles began.
+    fn was_recount_due(&self) -> bool {
+        let forgetting = if self.missing.is_empty() { Nanos::ZERO } else { self.scenario.nodes.forget_after };
+        let lasts = self.settling.unwrap_or(Nanos::MAX).plus(forgetting);
+        self.scenario.is_crowded() || self.changed.is_some_and(|changed| changed.plus(lasts) >= self.since)
+    }
+
+    /// Whether nodes may be in different windows of the rule. The others correct one wrong clock, but only to within a
+    /// round trip. So a window must not end during the run.
+    pub fn windows_differ(&self, rule: &Rule) -> bool {
+        let may_end = Nanos(rule.part()) <= self.scenario.duration.plus(self.scenario.settle);
+        let is_corrected = self.wrong_clocks == 1 && !self.was_alone && !may_end;
+        rule.algorithm().windowed() && self.wrong_clocks > 0 && !is_corrected
     }
 
     /// How many pairs of nodes are apart at this time.
@@ -203,8 +234,8 @@ impl<'s> ClusterState<'s> {
         let continues = rule.spec().on_partition == OnPartition::Continue && self.any_dead;
         let sides = if continues { self.scenario.nodes.all.len() } else { self.most_sides };
         // nodes that are in different windows each keep the limit in their own
-        let windows_differ = rule.algorithm().windowed() && clocks_differ(self.scenario);
-        if self.may_shift(rule) { 2 * sides - 1 } else { sides - 1 + usize::from(windows_differ) }
+        let windows = if self.windows_differ(rule) { 1 + wall_jumps(self.scenario) } else { 0 };
+        if self.may_shift(rule) { 2 * sides - 1 + windows } else { sides - 1 + windows }
     }
 
     /// Whether the windows of an expiring counter may begin at other times than those of a central one. A node may not
@@ -295,9 +326,22 @@ fn way(scenario: &Scenario) -> Nanos {
     told.times((1.0 / ((1.0 - loss) * (1.0 - loss))).ceil() as u64)
 }
 
-pub(super) fn clocks_differ(scenario: &Scenario) -> bool {
-    let changed = scenario.events.iter().any(|e| matches!(e.what, EventKind::Clock { .. }));
-    changed || scenario.nodes.all.iter().any(|n| n.clock_ppm != 0 || n.wall_offset != 0)
+/// How many nodes have a clock that jumps or changes its speed. If a clock is wrong from the start, all nodes count,
+/// because any may begin the cluster.
+fn wrong_clocks(scenario: &Scenario) -> usize {
+    if scenario.nodes.all.iter().any(|n| n.clock_ppm != 0 || n.wall_offset != 0) {
+        return usize::MAX;
+    }
+    let changed = scenario.events.iter().filter_map(|e| match e.what {
+        EventKind::Clock { node, .. } => Some(node),
+        _ => None,
+    });
+    changed.collect::<BTreeSet<_>>().len()
+}
+
+/// How often a wall clock jumps. Each jump may begin a window.
+fn wall_jumps(scenario: &Scenario) -> usize {
+    scenario.events.iter().filter(|e| matches!(e.what, EventKind::Clock { jump, .. } if jump != 0)).count()
 }
 
 fn profiles(scenario: &Scenario) -> impl Iterator<Item = &Profile> {

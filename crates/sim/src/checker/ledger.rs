@@ -39,8 +39,8 @@ impl Shares {
 ///
 /// Nodes that are apart have shares of different whole limits (see [`ClusterState`]), so their shares are not added up. Once
 /// they have met again, the sum must be right at once. They may be apart only for a reason: a silence of
-/// `forget_after`, or a start when not all nodes could be reached. A node must not take its first share before all
-/// nodes that it counts as members have heard of it.
+/// `forget_after`, a shorter one while the members change, or a start when not all nodes could be reached. A node must
+/// not take its first share before all nodes that it counts as members have heard of it.
 pub(super) struct Ledger<'s> {
     ground: ClusterState<'s>,
     shares: BTreeMap<(LimitIndex, KeyIndex), Shares>,

@@ -1,6 +1,7 @@
 //! Checkers watch a run for things that must never happen. Each has its own file, which explains why its rule holds.
 
 mod agreement;
+mod available;
 mod forgotten;
 mod ground;
 mod holders;
@@ -89,7 +90,11 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         return Vec::new();
     }
     if scenario.has_leases() {
-        return vec![Box::new(holders::NeverMore::new(scenario, strategy)), Box::new(memory::Memory::new(scenario))];
+        return vec![
+            Box::new(holders::NeverMore::new(scenario, strategy)),
+            Box::new(available::Available::new(scenario)),
+            Box::new(memory::Memory::new(scenario)),
+        ];
     }
     vec![
         Box::new(promise::Promise::new(scenario, strategy)),
@@ -99,6 +104,7 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         Box::new(nothing_lost::NothingLost::new(scenario)),
         Box::new(agreement::Agreement::new(scenario)),
         Box::new(not_for_good::NotForGood::new(scenario, strategy)),
+        Box::new(available::Available::new(scenario)),
         Box::new(memory::Memory::new(scenario)),
     ]
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use spillgate_core::limit::Rule;
 use spillgate_core::time::{Instant, Nanos, Now};
 
-use super::ground::{ClusterState, clocks_differ, fastest, named};
+use super::ground::{ClusterState, fastest, named};
 use super::{Checker, Finding};
 use crate::bucket::Bucket;
 use crate::cluster::WALL_AT_START;
@@ -38,9 +38,9 @@ struct Account {
 /// - The slices then hold at least the central level. A piece in transit is in no slice, so only a lasting lack counts.
 ///
 /// Windows are exact. A bucket may be off by its refill: counts are taken late, and a full slice gains nothing. That
-/// says little about a fast bucket, which `not-for-good` checks. Nodes whose wall clocks differ are in different
-/// windows, so no central window can be compared with them. The same goes for an expiring counter whose windows may
-/// have shifted.
+/// says little about a fast bucket, which `not-for-good` checks. No central window can be compared with nodes that
+/// may be in different windows (see [`ClusterState::windows_differ`]). The same goes for an expiring counter whose
+/// windows may have shifted.
 pub(super) struct NothingLost<'s> {
     ground: ClusterState<'s>,
     accounts: BTreeMap<Key, Account>,
@@ -59,9 +59,7 @@ impl<'s> NothingLost<'s> {
             let central = Bucket::full(scenario.rule(limit, key), central_time(Nanos::ZERO));
             ((limit, key), Account { central, levels: Vec::new(), slices: BTreeMap::new(), short_since: None })
         };
-        let is_comparable =
-            |(limit, key): &Key| !(scenario.rule(*limit, *key).algorithm().windowed() && clocks_differ(scenario));
-        let accounts = scenario.watched().into_iter().filter(is_comparable).map(account).collect();
+        let accounts = scenario.watched().into_iter().map(account).collect();
         Self { ground: ClusterState::new(scenario), accounts, at: Nanos::ZERO, found: None }
     }
 
@@ -88,7 +86,7 @@ impl Account {
         let (central, tolerance) = (self.central.level(rule, central_time(at)), tolerance(ground.scenario, rule, at));
         let levels = std::mem::take(&mut self.levels);
         let (low, high) = levels.iter().fold((f64::MAX, f64::MIN), |(low, high), l| (low.min(*l), high.max(*l)));
-        if ground.may_shift(rule) {
+        if ground.may_shift(rule) || ground.windows_differ(rule) {
             return None;
         }
         if low < central - tolerance {

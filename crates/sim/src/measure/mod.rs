@@ -3,6 +3,7 @@
 mod durations;
 mod excess;
 mod holders;
+mod refused;
 mod results;
 mod stated;
 mod timeline;
@@ -15,6 +16,7 @@ use spillgate_core::time::{Instant, Nanos, Now};
 pub use durations::{Durations, Spread};
 pub use excess::Excess;
 pub use holders::Holders;
+pub use refused::Refused;
 pub use results::{KeyClass, LimitMeasures, Measures, Volume};
 pub use stated::{Stated, Uncovered};
 pub use timeline::{Slice, Span, slice_length};
@@ -261,6 +263,7 @@ impl<'s> Measure<'s> {
             // all plots of a scenario have the same length, whatever was observed last
             let last = Nanos(end.0.saturating_sub(1));
             self.slice(limit, last);
+            self.measures.limits[limit].refused = Refused::of(&self.measures.limits[limit].slices, self.slice);
         }
         let counts = Reason::ALL.iter().zip(self.reasons);
         let over = self.accounts.iter().flatten().map(|a| a.admitted.saturating_sub(a.central)).sum();

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::durations::Spread;
+use super::refused::Refused;
 use super::timeline::{Slice, Span};
 use crate::names::MEASURES;
 use crate::observe::Reason;
@@ -82,6 +83,9 @@ pub struct LimitMeasures {
     /// Under a concurrency, the most tokens that clients held of one key at a time.
     #[serde(default)]
     pub holders_max: u64,
+    /// For how long, and to what part, requests were refused that a central limiter grants.
+    #[serde(default)]
+    pub refused: Refused,
     /// The key that exceeded the limit most, if any did.
     pub worst_key: Option<String>,
     /// Tokens admitted.
@@ -134,6 +138,8 @@ impl Measures {
             "overshoot_percent" => most(|l| l.overshoot_percent),
             "forgotten" => most(|l| l.forgotten as f64),
             "holders_max" => most(|l| l.holders_max as f64),
+            "refused" => most(|l| l.refused.seconds),
+            "refused_worst_percent" => most(|l| l.refused.percent),
             "utilisation_percent" => self.utilisation() * 100.0,
             "over_admitted" => self.over_admitted as f64,
             "false_refusals" => self.false_refusals.count as f64,

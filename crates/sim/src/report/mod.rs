@@ -20,11 +20,13 @@ pub use html::html;
 pub use rivals::{Rival, SPILLGATE_STRATEGIES, rivals};
 
 /// Columns of the terminal's table: heading, measure and number of decimals.
-const COLUMNS: [(&str, &str, usize); 7] = [
+const COLUMNS: [(&str, &str, usize); 9] = [
     ("over tokens", "overshoot", 1),
     ("over %", "overshoot_percent", 1),
     ("forgotten", "forgotten", 0),
     ("util %", "utilisation_percent", 1),
+    ("refused s", "refused", 0),
+    ("refused %", "refused_worst_percent", 0),
     ("conv p99 ms", "convergence_p99_ms", 1),
     ("wait p99 ms", "wait_p99_ms", 1),
     ("B/node/s", "bytes_per_node_second", 0),
@@ -38,7 +40,7 @@ pub fn terminal(results: &[RunResult]) -> String {
     let width = results.iter().map(|r| r.strategy.len()).max().unwrap_or(0).max(8);
     for results in results.chunk_by(|a, b| a.scenario == b.scenario) {
         let heads = COLUMNS.map(|(head, ..)| format!("{head:>11}")).join("  ");
-        let _ = writeln!(out, "{}\n  {:width$}  seed  {heads}  refused", results[0].scenario, "strategy");
+        let _ = writeln!(out, "{}\n  {:width$}  seed  {heads}  reasons", results[0].scenario, "strategy");
         for result in results {
             let values = COLUMNS.map(|(_, name, digits)| format!("{:>11.digits$}", value(&result.measures, name)));
             let (values, refused) = (values.join("  "), refusals(&result.measures));

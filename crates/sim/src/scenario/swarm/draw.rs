@@ -1,5 +1,7 @@
 //! Draws a scenario's text from a seed.
 
+mod outages;
+
 use std::fmt::Write as _;
 
 use spillgate_core::limit::Algorithm;
@@ -7,14 +9,18 @@ use spillgate_core::limit::Algorithm;
 use super::Swarm;
 use crate::random::{Purpose, Random};
 
-/// When faults start and end, in milliseconds since the start of the workload.
+/// When faults start, in milliseconds since the start of the workload.
 const FAULTS_FROM: u64 = 300;
+/// When they end in a short run, and in a run with outages.
 const FAULTS_UNTIL: u64 = 3300;
-/// When all faults have been healed, in milliseconds.
-const HEALED_AT: u64 = 3400;
-/// How long requests come, in milliseconds. After the faults, nodes need time under load to reconnect, join and
-/// exchange messages.
-const DURATION: u64 = 5000;
+const OUTAGES_UNTIL: u64 = 18_300;
+/// How long after that all links are healed, in milliseconds.
+const HEALED_AFTER: u64 = 100;
+/// How long after that requests still come, in milliseconds. Nodes need time under load to reconnect, join and exchange
+/// messages.
+const LOAD_AFTER: u64 = 1700;
+/// One of this many seeds draws outages: faults that last until the nodes have to act on them.
+const OUTAGES_EVERY: u64 = 3;
 
 /// The part of the limits that are daily quotas.
 const QUOTAS: f64 = 0.4;
@@ -27,6 +33,8 @@ struct Draw {
     /// Nodes that join later.
     joiners: u64,
     algorithm: Option<Algorithm>,
+    /// When the faults end, in milliseconds.
+    until: u64,
     text: String,
 }
 
@@ -34,20 +42,24 @@ struct Draw {
 pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
     let mut random = Random::new(seed, Purpose::Swarm);
     let nodes = random.between(swarm.nodes.0, swarm.nodes.1);
-    let mut draw = Draw { random, nodes, joiners: 0, algorithm: swarm.algorithm, text: String::new() };
+    let has_outages = seed.is_multiple_of(OUTAGES_EVERY) && swarm.faults.1 > 0;
+    let until = if has_outages { OUTAGES_UNTIL } else { FAULTS_UNTIL };
+    let mut draw = Draw { random, nodes, joiners: 0, algorithm: swarm.algorithm, until, text: String::new() };
+    let (duration, healed) = (draw.duration(), until + HEALED_AFTER);
     let strategies = swarm.strategies.join("\", \"");
     draw.line(format_args!("question = \"what does the swarm find under seed {seed}?\"\nseed = {seed}"));
     draw.line(format_args!("strategies = [\"{strategies}\"]"));
-    draw.line(format_args!("duration = \"{DURATION}ms\"\nwarmup = \"2s\"\nsettle = \"3s\""));
+    draw.line(format_args!("duration = \"{duration}ms\"\nwarmup = \"2s\"\nsettle = \"3s\""));
     draw.cluster();
     draw.network();
     let limits = draw.limits();
-    draw.workloads(&limits, swarm.rate_max);
+    // a long run has no more requests than a short one
+    draw.workloads(&limits, (swarm.rate_max * FAULTS_UNTIL / until).max(10));
     let windowed = limits.iter().any(|limit| limit.windowed);
-    for _ in 0..draw.random.between(swarm.faults.0, swarm.faults.1) {
-        draw.fault(windowed);
+    for n in 0..draw.random.between(swarm.faults.0.max(has_outages.into()), swarm.faults.1) {
+        if has_outages && n % 2 == 0 { draw.outage() } else { draw.fault(windowed) }
     }
-    draw.line(format_args!("\n[[event]]\nat = \"{HEALED_AT}ms\"\nkind = \"heal\""));
+    draw.line(format_args!("\n[[event]]\nat = \"{healed}ms\"\nkind = \"heal\""));
     draw.text
 }
 
@@ -59,6 +71,11 @@ struct Limit {
 }
 
 impl Draw {
+    /// How long requests come, in milliseconds.
+    const fn duration(&self) -> u64 {
+        self.until + LOAD_AFTER
+    }
+
     fn line(&mut self, line: std::fmt::Arguments<'_>) {
         // writing to a string can't fail
         let _ = self.text.write_fmt(line);
@@ -93,7 +110,10 @@ impl Draw {
         self.line(format_args!("\n[nodes]\ncount = {nodes}"));
         let interval = self.one_of(&[5, 10, 10, 10, 20]);
         self.line(format_args!("gossip_interval = \"{interval}ms\""));
-        if self.random.happens(0.15) {
+        if self.until == OUTAGES_UNTIL {
+            let seconds = self.one_of(&[2, 5, 5, 60, 60]);
+            self.line(format_args!("forget_after = \"{seconds}s\""));
+        } else if self.random.happens(0.15) {
             // if a partition lasts longer, both sides go on with the whole limit
             self.line(format_args!("forget_after = \"600ms\""));
         }
@@ -153,7 +173,7 @@ impl Draw {
 
     /// A limit that hardly refills during the run. Requests at `rate` use it up by the end of the workload.
     fn quota(&mut self, i: u64, algorithm: &str, rate: u64) -> Limit {
-        let capacity = rate * DURATION / 1000;
+        let capacity = rate * self.duration() / 1000;
         self.line(format_args!("\n[[limit]]\nname = \"l{i}\"\nalgorithm = \"{algorithm}\"\nrate = \"{capacity}/d\""));
         Limit { windowed: !algorithm.ends_with("bucket"), rate, capacity }
     }
@@ -194,7 +214,7 @@ impl Draw {
                 self.line(format_args!("shape = \"on-off\"\non = \"{on}ms\"\noff = \"{off}ms\""));
             }
             1 => {
-                let (at, lasts) = (self.random.between(0, DURATION), self.magnitude(50, 2000));
+                let (at, lasts) = (self.random.between(0, self.duration()), self.magnitude(50, 2000));
                 self.line(format_args!("shape = \"flash\"\nsurge_at = \"{at}ms\"\nsurge_for = \"{lasts}ms\""));
                 self.line(format_args!("surge_factor = 5"));
             }
@@ -219,8 +239,8 @@ impl Draw {
     }
 
     fn fault(&mut self, windowed: bool) {
-        let at = self.random.between(FAULTS_FROM, FAULTS_UNTIL - 100);
-        let lasts = self.magnitude(20, FAULTS_UNTIL - at);
+        let at = self.random.between(FAULTS_FROM, self.until - 100);
+        let lasts = self.magnitude(20, self.until - at);
         let (node, other) = (self.node(), self.node());
         if self.joiners < JOINERS_MAX && self.random.happens(0.15) {
             return self.join(at);

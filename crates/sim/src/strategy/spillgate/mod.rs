@@ -2,6 +2,7 @@
 //! the daemon. This module only gives it a clock, a network and callers.
 
 mod holders;
+mod reach;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -217,6 +218,7 @@ impl Strategy for Spillgate {
 
     fn sample(&mut self, world: &mut World<'_, PeerMessage>) {
         self.tell_sides(world);
+        self.tell_reach(world);
         (0..self.processes.len()).for_each(|node| self.tell_slices(world, node));
         let at = world.stage().scenario_time();
         let scenario = world.scenario();

@@ -1,0 +1,53 @@
+//! Finds the shares that each node can reach over the links that work.
+
+use spillgate_core::decision::LimitRef;
+use spillgate_core::slice::share::WHOLE;
+
+use super::{PeerMessage, Process, Spillgate};
+use crate::observe::{Observation, Reach};
+use crate::scenario::Endpoint;
+use crate::world::World;
+
+/// No workload has this key, so every node has the share of it that the last division has given it.
+const UNUSED_KEY: &str = "\0unused";
+
+impl Spillgate {
+    /// Reports what each node can reach, if some limit is divided equally among all nodes.
+    pub(super) fn tell_reach(&self, world: &mut World<'_, PeerMessage>) {
+        let (scenario, stage, nodes) = (world.scenario(), world.stage(), self.processes.len());
+        let equal = scenario.limits.iter().find(|limit| limit.own_rule().capacity() >= nodes as u64);
+        let Some(limit) = equal.filter(|_| self.sliced) else { return };
+        let serving = |node: Endpoint| {
+            let is_awake = !stage.cluster.nodes[node].paused && !stage.links.are_degraded();
+            self.processes[node].as_ref().filter(|process| is_awake && !process.leaving)
+        };
+        let share = |node: Endpoint| {
+            let Process { node: core, .. } = serving(node).filter(|process| process.node.standing().may_grant())?;
+            let slice = core.slice(LimitRef::Named(limit.name()), UNUSED_KEY, world.clock(node)).ok()?;
+            Some(f64::from(slice.share) / f64::from(WHOLE))
+        };
+        let is_member = |node: Endpoint| {
+            serving(node)
+                .map(|process| process.node.members())
+                .is_some_and(|(list, run)| list.has(&self.names[node], run))
+        };
+        let members: Vec<Endpoint> = (0..nodes).filter(|node| is_member(*node)).collect();
+        let near = |node: Endpoint| members.iter().copied().filter(move |peer| stage.links.talk(node, *peer));
+        let shares: Vec<f64> = (0..nodes).map(|node| share(node).unwrap_or(0.0)).collect();
+        let sums: Vec<f64> = (0..nodes).map(|node| near(node).map(|peer| shares[peer]).sum()).collect();
+        let reach = |node: Endpoint| {
+            let Process { node: core, ready, .. } = serving(node)?;
+            Some(Reach {
+                is_ready: *ready,
+                has_majority: is_member(node) && 2 * near(node).count() > core.members().0.members().count(),
+                shares: sums[node],
+                shares_nearby: near(node).map(|peer| sums[peer]).fold(0.0, f64::max),
+                division: core.division(),
+            })
+        };
+        let (at, all): (_, Vec<_>) = (stage.scenario_time(), (0..nodes).map(reach).collect());
+        for (node, reach) in all.into_iter().enumerate() {
+            world.observe(&Observation::Reach { at, node, reach });
+        }
+    }
+}
