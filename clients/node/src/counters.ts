@@ -30,11 +30,16 @@ export interface Count {
 export class Counters {
   readonly #client: Client;
   readonly #unavailable: ClientOptions['unavailable'];
+  #last: { counter: Counter; rule: Limit } | undefined;
 
   constructor({ unavailable = 'allow', ...options }: ClientOptions) {
     // a misspelt value is passed on, for the client to refuse
     this.#client = new Client({ ...options, unavailable: ['allow', 'deny'].includes(unavailable) ? 'error' : unavailable });
     this.#unavailable = unavailable;
+  }
+
+  get unavailableCount(): number {
+    return this.#client.unavailableCount;
   }
 
   /** Waits for the count of a request that adds `cost`. If no daemon answers, returns one that has the effect of `unavailable`. */
@@ -53,9 +58,9 @@ export class Counters {
    * holds for all nodes. So the result is above the limit if and only if the daemon refuses.
    */
   async add(counter: Counter, cost: number): Promise<Count> {
-    const [last, ...others] = pieces(cost);
-    for (const piece of others) await this.#client.count(rule(counter), counter.key, piece);
-    const { allowed, used, reset_after_ms: ms } = await this.#client.count(rule(counter), counter.key, last);
+    let last = Math.min(cost, CAPACITY_MAX + 1);
+    for (; last > COST_MAX; last -= COST_MAX) await this.#client.count(this.#rule(counter), counter.key, COST_MAX);
+    const { allowed, used, reset_after_ms: ms } = await this.#client.count(this.#rule(counter), counter.key, last);
     const limit = Math.floor(counter.limit ?? 0);
     if (!(limit >= 1 && limit <= CAPACITY_MAX)) return { hits: used, ms };
     if (allowed) return { hits: Math.min(used, limit), ms };
@@ -63,26 +68,34 @@ export class Counters {
   }
 
   async get(counter: Counter): Promise<Count> {
-    const { used, reset_after_ms, retry_after_ms, reason } = await this.#client.count(rule(counter), counter.key, 0);
+    const { used, reset_after_ms, retry_after_ms, reason } = await this.#client.count(this.#rule(counter), counter.key, 0);
     return reason === 'banned' ? { hits: used, ms: Math.max(retry_after_ms ?? 0, 1), isBanned: true } : { hits: used, ms: reset_after_ms };
   }
 
   /** Bans the key for the length of the window. `clear` lifts the ban. */
   async ban(counter: Counter): Promise<void> {
-    await this.#client.ban(rule(counter), counter.key, `${String(period(counter.window))}ms`);
+    await this.#client.ban(this.#rule(counter), counter.key, `${String(period(counter.window))}ms`);
   }
 
   /** Lowers a count, but not below zero. Returns by how much. */
   async subtract(counter: Counter, cost: number): Promise<number> {
     let refunded = 0;
-    if (cost === 0) return refunded;
-    for (const piece of pieces(cost)) refunded += (await this.#client.refund(rule(counter), counter.key, piece)).refunded;
+    for (let rest = Math.min(cost, CAPACITY_MAX + 1); rest > 0; rest -= COST_MAX) {
+      refunded += (await this.#client.refund(this.#rule(counter), counter.key, Math.min(rest, COST_MAX))).refunded;
+    }
     return refunded;
   }
 
   async clear(counter: Counter): Promise<Count> {
-    await this.#client.reset(rule(counter), counter.key);
+    await this.#client.reset(this.#rule(counter), counter.key);
     return { hits: 0, ms: 0 };
+  }
+
+  /** Most stores ask under the same rule each time, so the last one is kept. */
+  #rule(counter: Counter): Limit {
+    const last = this.#last;
+    if (last?.counter.name === counter.name && last.counter.limit === counter.limit && last.counter.window === counter.window) return last.rule;
+    return (this.#last = { counter, rule: rule(counter) }).rule;
   }
 }
 
@@ -107,10 +120,4 @@ function rule({ name, limit, window }: Counter): Limit {
 function fitting(name: string): string {
   if (/^[\w.:-]{1,128}$/.test(name)) return name;
   return `${name.replace(/[^\w.:-]/g, '_').slice(0, 100)}:${createHash('sha256').update(name).digest('hex').slice(0, 16)}`;
-}
-
-/** Splits a cost into those that one request may have. There is at least one. */
-function pieces(cost: number): number[] {
-  const all = Math.min(cost, CAPACITY_MAX + 1);
-  return Array.from({ length: Math.max(Math.ceil(all / COST_MAX), 1) }, (_, i) => Math.min(all - i * COST_MAX, COST_MAX));
 }

@@ -18,6 +18,11 @@ export class SpillgateStore implements Store {
     this.#counters = new Counters(options);
   }
 
+  /** How many calls the daemon has not answered. */
+  get unavailableCount(): number {
+    return this.#counters.unavailableCount;
+  }
+
   init({ limit, windowMs }: { limit: Options['limit'] | string; windowMs: number }): void {
     // a limit from an environment variable is text, which the library compares as a number
     this.#limit = typeof limit === 'function' ? undefined : Number(limit);

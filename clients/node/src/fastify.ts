@@ -14,17 +14,27 @@ interface Settings {
   routeInfo?: { method?: string | string[]; url?: string };
 }
 
+type StoreClass = FastifyRateLimitStoreCtor & { readonly unavailableCount: number };
+
 /** A store for @fastify/rate-limit: `register(rateLimit, { max: 100, store: spillgateStore() })`. */
-export function spillgateStore({ name = 'fastify', ...options }: ClientOptions & { name?: string } = {}): FastifyRateLimitStoreCtor {
+export function spillgateStore({ name = 'fastify', ...options }: ClientOptions & { name?: string } = {}): StoreClass {
   const counters = new Counters(options);
+  const unwarned = new Set(['continueExceeding', 'exponentialBackoff'] as const);
 
   return class SpillgateStore implements FastifyRateLimitStore {
     #prefixes = new Prefixes();
     #prefix = '';
 
+    /** How many calls the daemon has not answered. */
+    static get unavailableCount(): number {
+      return counters.unavailableCount;
+    }
+
     constructor(settings: Settings = {}) {
-      for (const option of ['continueExceeding', 'exponentialBackoff'] as const) {
-        if (settings[option]) throw new TypeError(`spillgate can't extend a window: leave out \`${option}\``);
+      for (const option of unwarned) {
+        if (!settings[option]) continue;
+        unwarned.delete(option);
+        process.emitWarning(`\`${option}\` has no effect, because spillgate can't extend a window`, 'SpillgateWarning');
       }
       if ('timeWindow' in settings && typeof settings.timeWindow !== 'function') period(settings.timeWindow as number);
     }

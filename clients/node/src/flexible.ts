@@ -31,6 +31,11 @@ export class RateLimiterSpillgate extends Store {
     this.#name = options.keyPrefix ? 'flexible' : `flexible:${String(this.points)}:${String(this.duration)}`;
   }
 
+  /** How many calls the daemon has not answered. */
+  get unavailableCount(): number {
+    return this.#counters.unavailableCount;
+  }
+
   override penalty(key: string | number, points?: number, options?: object): Promise<RateLimiterRes> {
     return super.penalty(key, points, { ...options, isPenalty: true });
   }

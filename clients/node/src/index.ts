@@ -1,8 +1,8 @@
 import { SpillgateError } from './errors.js';
 import { take, type Lease } from './lease.js';
-import { body, Transport } from './transport.js';
+import { body, keyText, Transport } from './transport.js';
 import type {
-  Ban, Check, ClientOptions, Counted, Decision, KeySettings, KeysSet, LeaseOptions, Limit, Options, Refund, Settings, Usage,
+  Ban, Check, ClientOptions, Counted, Decision, Key, KeySettings, KeysSet, LeaseOptions, Limit, Options, Refund, Settings, Usage,
 } from './types.js';
 
 export { LeaseLost, Refused, SpillgateError } from './errors.js';
@@ -21,50 +21,54 @@ export class Client {
     this.#transport = new Transport(options);
   }
 
+  /** How many calls the daemon has not answered. Calls that manage keys and bans are not counted. */
+  get unavailableCount(): number {
+    return this.#transport.outages.count;
+  }
+
   /** Checks whether a request is allowed, and takes its tokens if it is. */
-  async check(limit: Limit, key: string, options: Options = {}): Promise<Decision> {
+  async check(limit: Limit, key: Key, options: Options = {}): Promise<Decision> {
     const check = { ...options, limit, key };
-    return this.#post<Decision>('/v1/check', body(check), options.wait_ms).catch((error: unknown) => this.#transport.decide(error, check));
+    return this.#post<Decision>('/v1/check', body(check), options.wait_ms, (error) => this.#transport.decide(error, check));
   }
 
   /** Sends several checks in one request. With mode `all`, either all are granted or none. */
   async checks(checks: Check[], mode: 'each' | 'all' = 'each'): Promise<{ allowed: boolean; results: Decision[] }> {
     const wait = Math.max(0, ...checks.map((check) => check.wait_ms ?? 0));
-    return this.#post<{ allowed: boolean; results: Decision[] }>('/v1/checks', { checks: checks.map(body), mode }, wait)
-      .catch((error: unknown) => {
-        const results = checks.map((check) => this.#transport.decide(error, check));
-        return { allowed: results.every((result) => result.allowed), results };
-      });
+    return this.#post('/v1/checks', { checks: checks.map(body), mode }, wait, (error) => {
+      const results = checks.map((check) => this.#transport.decide(error, check));
+      return { allowed: results.every((result) => result.allowed), results };
+    });
   }
 
   /** Checks a request, and counts its cost even if it is denied. A cost of 0 only reads the count. */
-  async count(limit: Limit, key: string, cost = 1, { plan }: Pick<Options, 'plan'> = {}): Promise<Counted> {
+  async count(limit: Limit, key: Key, cost = 1, { plan }: Pick<Options, 'plan'> = {}): Promise<Counted> {
     const check = { limit, key, cost, plan };
-    return this.#post<Counted>('/v1/count', body(check)).catch((error: unknown) => ({ ...this.#transport.decide(error, check), used: 0 }));
+    return this.#post<Counted>('/v1/count', body(check), 0, (error) => ({ ...this.#transport.decide(error, check), used: 0 }));
   }
 
   /** Takes a cost that is known only after the request. Takes all of it, even below zero. */
-  async charge(limit: Limit, key: string, cost: number, { plan }: Pick<Options, 'plan'> = {}): Promise<Decision> {
+  async charge(limit: Limit, key: Key, cost: number, { plan }: Pick<Options, 'plan'> = {}): Promise<Decision> {
     return this.#post('/v1/charge', body({ limit, key, cost, plan }));
   }
 
   /** Gives tokens back. */
-  async refund(limit: Limit, key: string, cost = 1, { plan }: Pick<Options, 'plan'> = {}): Promise<Refund> {
+  async refund(limit: Limit, key: Key, cost = 1, { plan }: Pick<Options, 'plan'> = {}): Promise<Refund> {
     return this.#post('/v1/refund', body({ limit, key, cost, plan }));
   }
 
   /** Gives a key its whole capacity back, and lifts its ban. */
-  async reset(limit: Limit, key: string): Promise<Refund> {
+  async reset(limit: Limit, key: Key): Promise<Refund> {
     return this.#post('/v1/reset', body({ limit, key }));
   }
 
   /** Takes a lease, or throws `Refused`. End it with `await using`, or call its `end`. */
-  lease(limit: Limit, key: string, options: LeaseOptions = {}): Promise<Lease> {
+  lease(limit: Limit, key: Key, options: LeaseOptions = {}): Promise<Lease> {
     return take(this.#transport, { ...options, limit, key });
   }
 
   /** Holds a lease while `work` runs, and returns its result. Throws `Refused` if there is no lease. */
-  async withLease<T>(limit: Limit, key: string, ...rest: [work: Work<T>] | [options: LeaseOptions, work: Work<T>]): Promise<T> {
+  async withLease<T>(limit: Limit, key: Key, ...rest: [work: Work<T>] | [options: LeaseOptions, work: Work<T>]): Promise<T> {
     const [options, work] = rest.length === 1 ? [{}, rest[0]] : rest;
     const lease = await this.lease(limit, key, options);
     try {
@@ -75,22 +79,22 @@ export class Client {
   }
 
   /** What a key has used of a configured limit, with its plan, its next reset and its ban. */
-  async usage(limit: string, key: string): Promise<Usage> {
+  async usage(limit: string, key: Key): Promise<Usage> {
     return this.#manage('GET', `/v1/keys/${encodeURIComponent(limit)}/${segment(key)}`);
   }
 
   /** Replaces the settings of a key on all nodes. */
-  async setKey(limit: string, key: string, settings: Settings): Promise<KeySettings & { persistent: boolean }> {
+  async setKey(limit: string, key: Key, settings: Settings): Promise<KeySettings & { persistent: boolean }> {
     return this.#manage('PUT', `${keysOf(limit)}/${segment(key)}`, settings);
   }
 
   /** Replaces the settings of up to 10,000 keys, all or none. A dry run only checks them. */
-  async setKeys(limit: string, keys: KeySettings[], { dry_run }: { dry_run?: boolean } = {}): Promise<KeysSet> {
+  async setKeys(limit: string, keys: (Settings & { key: Key })[], { dry_run }: { dry_run?: boolean } = {}): Promise<KeysSet> {
     return this.#manage('POST', keysOf(limit), { keys: keys.map(body), dry_run });
   }
 
   /** The settings of a key, or null if it has none. */
-  async getKey(limit: string, key: string): Promise<KeySettings | null> {
+  async getKey(limit: string, key: Key): Promise<KeySettings | null> {
     return this.#manage<KeySettings>('GET', `${keysOf(limit)}/${segment(key)}`).catch((error: unknown) => {
       if (error instanceof SpillgateError && error.problem === 'no-settings') return null;
       throw error;
@@ -98,7 +102,7 @@ export class Client {
   }
 
   /** Removes the settings of a key. What it has used stays used. */
-  async deleteKey(limit: string, key: string): Promise<void> {
+  async deleteKey(limit: string, key: Key): Promise<void> {
     await this.#manage('DELETE', `${keysOf(limit)}/${segment(key)}`);
   }
 
@@ -108,14 +112,14 @@ export class Client {
   }
 
   /** Bans a key on all nodes for a time like `15m`, in place of any earlier ban. */
-  async ban(limit: Limit, key: string, duration: string): Promise<Ban> {
+  async ban(limit: Limit, key: Key, duration: string): Promise<Ban> {
     // applications ban while they handle a request, so it has the timeout of a check
     if (typeof limit !== 'string') return this.#post('/v1/ban', body({ limit, key, for: duration }));
     return this.#manage('PUT', `/v1/bans/${encodeURIComponent(limit)}/${segment(key)}`, { for: duration });
   }
 
   /** Lifts the ban of a key, and keeps its count. */
-  async unban(limit: Limit, key: string): Promise<void> {
+  async unban(limit: Limit, key: Key): Promise<void> {
     await this.#manage('DELETE', `/v1/bans/${encodeURIComponent(typeof limit === 'string' ? limit : limit.name)}/${segment(key)}`);
   }
 
@@ -129,12 +133,19 @@ export class Client {
     this.#transport.close();
   }
 
-  async #post<T>(path: string, content: object, wait = 0): Promise<T> {
-    return (await this.#transport.send<T>('POST', path, content, { timeout: this.#transport.timeout + wait })).content;
+  /** Sends a request for which the application's own request waits. `otherwise` replaces an error by a result. */
+  async #post<T>(path: string, content: object, wait = 0, otherwise?: (error: unknown) => T): Promise<T> {
+    try {
+      return wait > 0 ? (await this.#transport.send<T>('POST', path, content, wait)).content : await this.#transport.post<T>(path, content);
+    } catch (error) {
+      this.#transport.record(error);
+      if (otherwise) return otherwise(error);
+      throw error;
+    }
   }
 
   async #manage<T>(method: string, path: string, content?: object): Promise<T> {
-    return (await this.#transport.send<T>(method, path, content, { timeout: this.#transport.timeout + MANAGEMENT_WAIT })).content;
+    return (await this.#transport.send<T>(method, path, content, MANAGEMENT_WAIT)).content;
   }
 
   async *#list<T>(path: string, member: 'keys' | 'bans', query: Record<string, string>): AsyncGenerator<T> {
@@ -151,6 +162,6 @@ function keysOf(limit: string): string {
 }
 
 /** A key as a part of a path. */
-function segment(key: string): string {
-  return encodeURIComponent(body({ key }).key);
+function segment(key: Key): string {
+  return encodeURIComponent(keyText(key));
 }

@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { PATIENCE } from './connection.js';
 import { hasStatus, isUnavailable, LeaseLost, Refused } from './errors.js';
 import { body, type Reply, type Transport } from './transport.js';
 import type { Check, Decision, LeaseOptions } from './types.js';
@@ -6,8 +7,6 @@ import type { Check, Decision, LeaseOptions } from './types.js';
 // in milliseconds
 /** How long a node may ask its peers for a free slot. */
 const CONFIRM_WAIT = 500;
-/** How long a request that nobody waits for may take. */
-const PATIENCE = 10_000;
 const RETRY_PAUSE = 250;
 
 type Request = Check & LeaseOptions;
@@ -16,28 +15,19 @@ type Grant = Reply<Decision & { lease?: string; expires_in_ms?: number }>;
 /** Requests a lease. One that is granted after the caller has stopped waiting is given back. */
 export async function take(transport: Transport, { signal, ...request }: Request): Promise<Lease> {
   signal?.throwIfAborted();
-  const timeout = transport.timeout + (request.wait_ms ?? 0) + CONFIRM_WAIT;
-  const leave = new AbortController();
-  const sent: Promise<Grant> = transport.send('POST', '/v1/leases', body(request), { timeout: timeout + PATIENCE, leave: leave.signal });
-  let stop!: () => void;
-  const stopped = new Promise<never>((_, reject) => { stop = () => { reject(transport.silence('the timeout has passed')); }; });
-  const timer = setTimeout(stop, timeout);
-  signal?.addEventListener('abort', stop);
+  const asked = performance.now();
+  const late = (grant: Grant) => { new Lease(transport, request, grant, asked).release().catch(() => undefined); };
   let grant: Grant;
   try {
-    grant = await Promise.race([sent, stopped]);
+    grant = await transport.send('POST', '/v1/leases', body(request), (Number(request.wait_ms) || 0) + CONFIRM_WAIT, { signal, late });
   } catch (error) {
-    leave.abort();
-    sent.then((late) => new Lease(transport, request, late).release()).catch(() => undefined);
     signal?.throwIfAborted();
+    transport.record(error);
     grant = { content: transport.decide(error, request), headers: {} };
-  } finally {
-    clearTimeout(timer);
-    signal?.removeEventListener('abort', stop);
   }
-  if (grant.content.allowed) return new Lease(transport, { ...request, signal }, grant);
+  if (grant.content.allowed) return new Lease(transport, { ...request, signal }, grant, asked);
   const headers = Object.entries(grant.headers).filter(([name]) => name.startsWith('ratelimit'));
-  throw new Refused(grant.content, Object.fromEntries(headers) as Record<string, string>);
+  throw new Refused(grant.content, Object.fromEntries(headers));
 }
 
 /** A slot under a limit on concurrency, or an estimate under a rate. It renews itself until it ends. */
@@ -45,29 +35,40 @@ export class Lease implements AsyncDisposable {
   /** Undefined if no daemon answered, and `unavailable` allowed the work. */
   readonly id: string | undefined;
   readonly decision: Decision;
+  /** @internal The life without a renewal, in milliseconds. */
+  readonly ttl: number;
   readonly #transport: Transport;
   readonly #request: Request;
   readonly #isSlot: boolean;
   readonly #interrupted = new AbortController();
   readonly #ended = new AbortController();
-  #expires: number;
+  #expires = 0;
+  #expiry: NodeJS.Timeout | undefined;
+  #isRenewing = false;
+  /** Why the last renewal has failed. */
+  #failure: unknown;
+  #isLost = false;
   #isSettled = false;
   #ending: Promise<unknown> = Promise.resolve();
 
   /** Use `Client.lease`. */
-  constructor(transport: Transport, request: Request, { content, headers }: Grant) {
+  constructor(transport: Transport, request: Request, { content, headers }: Grant, asked: number) {
     const { lease, expires_in_ms: ttl = 0, ...decision } = content;
     [this.id, this.decision, this.#transport, this.#request] = [lease, decision, transport, request];
     this.#isSlot = String(headers['ratelimit-policy']).includes('qu="concurrent-requests"');
-    this.#expires = performance.now() + ttl;
+    this.ttl = ttl;
     const { signal } = request;
     if (signal?.aborted) this.#interrupted.abort(signal.reason);
     signal?.addEventListener('abort', () => { this.#interrupted.abort(signal.reason); }, { signal: this.#ended.signal });
-    if (lease !== undefined) void this.#renew(ttl);
+    if (lease === undefined) return;
+    this.#live(performance.now() + ttl);
+    // The grant may be as old as the request, if the application has read it late.
+    void this.#renew(asked + ttl / 3 - performance.now());
   }
 
   /** Aborts when the work should stop: with a `LeaseLost`, or as the `signal` in the lease's options does. */
   get signal(): AbortSignal {
+    this.#notice();
     return this.#interrupted.signal;
   }
 
@@ -108,28 +109,56 @@ export class Lease implements AsyncDisposable {
     return Math.ceil(this.#expires - performance.now());
   }
 
-  async #renew(ttl: number): Promise<void> {
+  /** Renews the lease until it ends or is lost. The first renewal is after `pause` milliseconds. */
+  async #renew(pause: number): Promise<void> {
     const { signal } = this.#ended;
-    let cause: unknown;
-    for (let pause = ttl / 3; await sleep(Math.max(Math.min(pause, this.#left), 0), true, { signal, ref: false }).catch(() => false);) {
-      const [sent, left] = [performance.now(), this.#left];
-      if (left <= 0) break;
+    while (await sleep(Math.max(pause, 0), true, { signal, ref: false }).catch(() => false)) {
+      this.#notice();
+      if (this.#isLost) return;
+      const sent = performance.now();
+      this.#isRenewing = true;
       try {
-        await this.#change('POST', '/renew', undefined, Math.min(PATIENCE, left));
-        [this.#expires, pause] = [sent + ttl, ttl / 3];
+        await this.#change('POST', '/renew', undefined, PATIENCE);
+        this.#live(sent + this.ttl);
+        [this.#failure, pause] = [undefined, sent + this.ttl / 3 - performance.now()];
       } catch (error) {
-        [cause, pause] = [error, Math.min(RETRY_PAUSE, ttl / 10)];
-        if (hasStatus(error, 410)) break;
+        [this.#failure, pause] = [error, Math.min(RETRY_PAUSE, this.ttl / 10)];
+        if (hasStatus(error, 410)) this.#lose('has ended', error);
       }
+      this.#isRenewing = false;
     }
-    const what = hasStatus(cause, 410) ? 'has ended' : 'was not renewed in time';
-    if (!signal.aborted) this.#interrupted.abort(new LeaseLost(`the lease of the limit ${this.decision.limit} ${what}`, { cause }));
+  }
+
+  /** Sets when the lease is lost unless it is renewed. */
+  #live(until: number): void {
+    this.#expires = until;
+    clearTimeout(this.#expiry);
+    // The event loop reads its sockets before an immediate runs, so a renewal that has arrived counts.
+    const expire = () => setImmediate(() => { if (this.#expires === until) this.#lose('was not renewed in time', this.#failure); });
+    if (!this.#ended.signal.aborted) this.#expiry = setTimeout(expire, Math.max(this.#left, 0)).unref();
+  }
+
+  /** Notices an expiry while a blocked event loop keeps the timer from running. */
+  #notice(): void {
+    if (this.id !== undefined && !this.#isRenewing && this.#left <= 0) this.#lose('was not renewed in time', this.#failure);
+  }
+
+  #lose(what: string, cause: unknown): void {
+    if (this.#ended.signal.aborted) return;
+    this.#isLost = true;
+    this.#tell(what, cause);
+  }
+
+  #tell(what: string, cause: unknown): void {
+    this.#interrupted.abort(new LeaseLost(`the lease of the limit ${this.decision.limit} ${what}`, { cause }));
   }
 
   /** Ends the lease with that cost. Without an answer, goes on trying in the background until the lease expires. */
   async #finish(cost: number, isAsked: boolean): Promise<void> {
     const wasOpen = !this.#ended.signal.aborted;
+    this.#notice();
     this.#ended.abort();
+    clearTimeout(this.#expiry);
     const attempt = this.#report(cost, wasOpen);
     this.#ending = Promise.all([this.#ending, attempt.catch(() => undefined)]);
     try {
@@ -143,7 +172,9 @@ export class Lease implements AsyncDisposable {
   async #report(cost: number, isOpen: boolean): Promise<boolean> {
     if (this.id === undefined || !isOpen) return false;
     try {
-      return await this.#close(cost, this.#transport.timeout);
+      const wasHeld = await this.#close(cost, 0);
+      if (!wasHeld) this.#tell('has ended', undefined);
+      return wasHeld;
     } catch (error) {
       if (isUnavailable(error)) this.#retry(cost).catch(() => undefined);
       throw error;
@@ -159,14 +190,14 @@ export class Lease implements AsyncDisposable {
     } while (this.#left > 0);
   }
 
-  async #close(cost: number, timeout: number): Promise<boolean> {
+  async #close(cost: number, wait: number): Promise<boolean> {
     try {
-      await (cost > 0 ? this.#change('POST', '/settle', { cost }, timeout) : this.#change('DELETE', '', undefined, timeout));
+      await (cost > 0 ? this.#change('POST', '/settle', { cost }, wait) : this.#change('DELETE', '', undefined, wait));
       return true;
     } catch (error) {
       if (hasStatus(error, 410)) return false;
       // a slot whose grant did not say what it is
-      if (hasStatus(error, 422) && cost === this.#kept) return this.#close(0, timeout);
+      if (hasStatus(error, 422) && cost === this.#kept) return this.#close(0, wait);
       throw error;
     }
   }
@@ -174,10 +205,10 @@ export class Lease implements AsyncDisposable {
   /** A charge is not safe to repeat, so it has one attempt. */
   async #chargeRest(cost: number): Promise<void> {
     const { limit, key, plan } = this.#request;
-    if (cost > this.#kept) await this.#transport.send('POST', '/v1/charge', body({ limit, key, plan, cost: cost - this.#kept }));
+    if (cost > this.#kept) await this.#transport.post('/v1/charge', body({ limit, key, plan, cost: cost - this.#kept }));
   }
 
-  #change(method: string, action: string, content: object | undefined, timeout: number): Promise<unknown> {
-    return this.#transport.send(method, `/v1/leases/${String(this.id)}${action}`, content, { timeout });
+  #change(method: string, action: string, content: object | undefined, wait: number): Promise<unknown> {
+    return this.#transport.send(method, `/v1/leases/${encodeURIComponent(String(this.id))}${action}`, content, wait);
   }
 }

@@ -10,6 +10,11 @@ export class SpillgateStorage implements ThrottlerStorage {
     this.#counters = new Counters(options);
   }
 
+  /** How many calls the daemon has not answered. */
+  get unavailableCount(): number {
+    return this.#counters.unavailableCount;
+  }
+
   async increment(key: string | number, ttl: number, limit: number | string, blockDuration: number, name: string) {
     const counter = { name: `nestjs:${name}`, key: String(key), limit: Number(limit), window: ttl };
     const count = blockDuration > 0 ? this.#addOrBlock(counter, blockDuration) : this.#counters.add(counter, 1);

@@ -1,5 +1,10 @@
+import type { SpillgateError } from './errors.js';
+
 /** The name of a configured limit, or your own rule. */
 export type Limit = string | Rule;
+
+/** Who is counted. A number is the same key as its text. */
+export type Key = string | number | bigint;
 
 /** A limit that the caller defines. */
 export interface Rule {
@@ -28,7 +33,7 @@ export interface Options {
 
 export interface Check extends Options {
   limit: Limit;
-  key: string;
+  key: Key;
 }
 
 /** `unavailable`: no daemon answered, and the client decided. A later daemon may have more reasons. */
@@ -129,8 +134,10 @@ export interface ClientOptions {
   token?: string;
   /** For `https://`: the authorities to trust instead of Node's, and a client certificate, as the contents of PEM files. */
   tls?: { ca?: string | Uint8Array; cert?: string | Uint8Array; key?: string | Uint8Array; servername?: string };
-  /** How long to wait for an answer, in milliseconds; 100 by default. `wait_ms` is added to this. */
+  /** How long the daemon may be silent, in milliseconds; 100 by default. `wait_ms` is added to this. */
   timeout?: number;
   /** The result of a check if no daemon answers in time: allowed (default), denied, or a SpillgateError. */
   unavailable?: 'allow' | 'deny' | 'error';
+  /** Called for each call that `unavailableCount` counts, with the cause. */
+  onUnavailable?: (error: SpillgateError) => unknown;
 }

@@ -54,6 +54,21 @@ test('any text is a key of its own', async (t) => {
   }
 });
 
+test('a number is the same key as its text, in every method', async (t) => {
+  const client = new Client({ url: (await daemon(t, '--limit', 'api=9/d:9')).url, timeout: 5000, unavailable: 'error' });
+  for (const key of [0, 42, -1.5, 2n ** 64n]) {
+    await client.check('api', key);
+    await client.checks([{ limit: 'api', key }]);
+    await client.charge('api', key, 2);
+    await client.withLease('api', key, () => undefined);
+    assert.equal((await client.check('api', String(key))).remaining, 3);
+    await client.setKeys('api', [{ key, rate: '5/d' }]);
+    assert.equal((await client.getKey('api', key)).key, String(key));
+    assert.equal((await client.ban('api', key, '1h')).key, String(key));
+  }
+  for (const key of [undefined, null, {}, true]) await assert.rejects(client.check('api', key), /must be text or a number/);
+});
+
 test('decides as told while no daemon answers', async (t) => {
   const draining = await daemon(t, '--limit', 'api=1/h');
   await draining.drain();
@@ -80,10 +95,13 @@ test('a mistake is an error, whatever the client does without a daemon', async (
   assert.equal((await ask('right\n', 'api')).reason, null);
   await assert.rejects(ask('wrong', 'api'), { name: 'SpillgateError', responseStatus: 401 });
   await assert.rejects(ask('right', 'apj'), { responseStatus: 404, message: /apj/ });
-  for (const wrong of ['localhost:8470', '127.0.0.1', 'ftp://localhost', 'unix:', '']) {
+  for (const wrong of ['localhost:8470', '127.0.0.1', 'ftp://localhost', 'unix:', '', 'http://[']) {
     assert.throws(() => new Client({ url: wrong }), /must be like http/, wrong);
   }
   assert.throws(() => new Client({ unavailable: 'alow' }), /must be allow/);
+  assert.throws(() => new Client({ timeout: 'soon' }), /timeout is soon/);
+  assert.throws(() => new Client({ token: 'a\rx-other: b' }), /control character/);
+  assert.equal((await ask('right\r\nauthorization: Bearer wrong', 'api')).limit, 'api');
 });
 
 test('asks over a Unix socket, and from CommonJS', async (t) => {

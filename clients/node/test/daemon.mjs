@@ -89,3 +89,15 @@ export async function cluster(t, size) {
 export async function until(what, holds, ms = 20_000) {
   for (const end = Date.now() + ms; !await holds(); await sleep(2)) assert.ok(Date.now() < end, `never: ${what}`);
 }
+
+/** Blocks the event loop, as a handler does that computes. */
+export function compute(ms) {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+}
+
+/** Returns a list that gets the texts of this process's warnings until the test ends. */
+export function warnings(t) {
+  const texts = [];
+  t.mock.method(process, 'emitWarning', (text) => texts.push(String(text)));
+  return texts;
+}

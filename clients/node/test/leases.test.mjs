@@ -6,7 +6,7 @@ import { describe, test } from 'node:test';
 import express from 'express';
 import { Client, LeaseLost, Refused } from 'spillgate';
 import { holdLease } from 'spillgate/express';
-import { daemonWith, until } from './daemon.mjs';
+import { compute, daemonWith, until } from './daemon.mjs';
 
 // a lease that leaks outlasts every test
 const CONFIG = `
@@ -30,6 +30,21 @@ async function start(t, options) {
 }
 
 const aborted = ({ signal }) => until('the signal aborts', () => signal.aborted);
+
+test('a holder that has computed for longer than the lease lives learns that it is lost', async (t) => {
+  const { client } = await start(t);
+  const looked = await client.withLease('jobs', 'looked', { ttl_ms: 300 }, (lease) => {
+    compute(400);
+    return lease.signal.aborted;
+  });
+  const signal = await client.withLease('jobs', 'ended', { ttl_ms: 300 }, (lease) => {
+    const { signal } = lease;
+    compute(400);
+    return signal;
+  });
+  assert.deepEqual([looked, signal.reason instanceof LeaseLost], [true, true]);
+  assert.equal(await client.withLease('jobs', 'kept', (lease) => lease.signal).then(({ aborted }) => aborted), false);
+});
 
 describe('leases', { concurrency: true }, () => {
   test('a scope holds a slot, and frees it on every way out', async (t) => {

@@ -14,7 +14,7 @@ import { SpillgateStore } from 'spillgate/express';
 import { spillgateStore } from 'spillgate/fastify';
 import { RateLimiterSpillgate } from 'spillgate/flexible';
 import { SpillgateStorage } from 'spillgate/nestjs';
-import { cluster, daemon, until } from './daemon.mjs';
+import { cluster, daemon, until, warnings } from './daemon.mjs';
 
 // long enough for a busy machine; tests wait this long only if the daemon hangs
 const timeout = 1000;
@@ -97,7 +97,7 @@ for (const [name, start] of Object.entries(apps)) {
     await spillgate.hang();
     assert.deepEqual(await all(), [200, 429, 500], 'hanging');
     spillgate.wake();
-    assert.deepEqual(await all(), [429, 429, 429], 'awake again');
+    await until('the daemon decides again', async () => String(await all()) === '429,429,429');
     await spillgate.drain();
     assert.deepEqual(await all(), [200, 429, 500], 'draining');
     await spillgate.die();
@@ -160,14 +160,19 @@ test('flexible: without spillgate, every method follows `unavailable`', async (t
   }
 });
 
-test('options that spillgate can\'t support are refused when the store is made', async () => {
+test('options with a mistake are refused when the store is made', async () => {
   const url = 'unix:/nonexistent/never-asked.sock';
   const register = (settings) => Fastify().register(rateLimitOfFastify, { store: spillgateStore({ url }), ...settings });
-  await assert.rejects(async () => register({ continueExceeding: true }), /continueExceeding/);
   await assert.rejects(async () => register({ timeWindow: 'soon' }), /window is undefined/);
-  const app = await register({});
-  assert.throws(() => app.get('/', { config: { rateLimit: { exponentialBackoff: true } } }, () => 'ok'), /exponentialBackoff/);
   assert.throws(() => new SpillgateStore({ url, unavailable: 'alow' }), /must be allow/);
+});
+
+test('fastify: options that extend a window have no effect, and warn once', async (t) => {
+  const [app, warned] = [Fastify(), warnings(t)];
+  await app.register(rateLimitOfFastify, { max: 1, continueExceeding: true, store: spillgateStore({ url: (await daemon(t)).url, timeout }) });
+  for (const path of ['/', '/other']) app.get(path, { config: { rateLimit: { exponentialBackoff: true } } }, () => 'ok');
+  assert.deepEqual([(await app.inject('/')).statusCode, (await app.inject('/')).statusCode], [200, 429]);
+  assert.deepEqual(warned.map((text) => /`(\w+)` has no effect/.exec(text)?.[1]), ['continueExceeding', 'exponentialBackoff']);
 });
 
 test('requests that reach three nodes at once stay within the limit\'s bound', async (t) => {

@@ -21,6 +21,8 @@ export const blocking = new RateLimiterSpillgate({ points: 5, duration: 60, bloc
 const client = new Client();
 export const result: string = await client.withLease('jobs', 'acme', { wait_ms: 5000 }, (lease) => lease.decision.key);
 export const isBanned: boolean = (await client.check('api', 'ann', { plan: 'gold' })).reason === 'banned';
+export const byNumber: Decision = await client.check('api', 42);
+export const missed: number = client.unavailableCount + spillgateStore({ onUnavailable: (error) => error.message }).unavailableCount;
 await using lease = await client.lease('tokens', 'acme', { cost: 4000 });
 await lease.settle(1200);
 createApp().use(holdLease(client, (request: Request) => ({ limit: 'streams', key: request.get('x-customer') ?? '' })));

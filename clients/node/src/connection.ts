@@ -1,0 +1,161 @@
+import type { Socket } from 'node:net';
+import { clearInterval, setImmediate, setInterval } from 'node:timers';
+import type { Endpoint } from './endpoint.js';
+import { Reader, type Response } from './wire.js';
+
+/** How long a request that nobody waits for may take, in milliseconds. */
+export const PATIENCE = 10_000;
+/**
+ * A timeout passes in this many ticks of a timer. While the application computes, at most one of them passes. So the
+ * application's own delay can't use up the timeout.
+ */
+const TICKS = 4;
+/** The longest delay that a timer accepts, in milliseconds. */
+const DELAY_MAX = 2 ** 31 - 1;
+
+export interface Request {
+  text: string;
+  /** Gets the response. If `awaitsLate` is set, it can be called after `fail`. */
+  answer(response: Response): void;
+  fail(cause: unknown): void;
+  /** Whether the response is still read after the timeout. */
+  awaitsLate?: boolean;
+}
+
+export interface Owner {
+  /** The connection has answered all its requests, and can take more. */
+  idle(connection: Connection): void;
+  /** The connection takes no more requests. The server has said that it won't handle those in `unhandled`. */
+  closed(connection: Connection, unhandled: Request[]): void;
+  /** The timeout has passed without a byte from the server. */
+  silent(cause: Error): void;
+}
+
+/** A connection that sends a batch of requests with one write, and takes the next batch when all are answered. */
+export class Connection {
+  readonly #socket: Socket;
+  readonly #reader = new Reader();
+  #owner: Owner | undefined;
+  #requests: Request[] = [];
+  #answered = 0;
+  #timer: NodeJS.Timeout | undefined;
+  #timeout = 0;
+  #ticks = 0;
+
+  constructor(endpoint: Endpoint, owner: Owner) {
+    this.#owner = owner;
+    const progress = () => { this.#progress(); };
+    // Only the timer of a batch keeps the process alive.
+    this.#socket = endpoint.connect((bytes) => { this.#receive(bytes, false); }).unref()
+      .on('connect', progress).on('secureConnect', progress)
+      .on('end', () => {
+        this.#receive('', true);
+        this.destroy(new Error('the connection was closed'));
+      })
+      .on('error', (error) => { this.destroy(error); });
+  }
+
+  /** The requests fail if the server is silent for `timeout` milliseconds. In the background, they let the process exit. */
+  send(requests: Request[], timeout: number, isBackground = false): void {
+    this.#requests = requests;
+    this.#answered = 0;
+    let text = '';
+    for (const request of requests) text += request.text;
+    this.#socket.write(text);
+    this.#watch(timeout, isBackground);
+  }
+
+  /** Fails the requests, and tells the daemon to stop waiting for tokens. Late responses are still read. */
+  leave(cause: unknown): void {
+    // A request is not sent before the connection is open, and need not be now.
+    if (this.#socket.connecting || !this.#requests[this.#answered]?.awaitsLate || !this.#owner) {
+      this.destroy(cause);
+      return;
+    }
+    this.#retire([]);
+    for (const request of this.#requests) request.fail(cause);
+    this.#socket.end();
+    this.#watch(PATIENCE, false);
+  }
+
+  /** Closes the connection. Its open requests fail. */
+  destroy(cause?: unknown): void {
+    const open = this.#takeOpen();
+    this.#stopTimer();
+    this.#socket.destroy();
+    this.#retire([]);
+    for (const request of open) request.fail(cause);
+  }
+
+  #receive(bytes: string, isClosed: boolean): void {
+    this.#reader.push(bytes);
+    try {
+      for (let response; (response = this.#reader.next(isClosed));) {
+        const request = this.#requests[this.#answered++];
+        if (!request) throw new Error('a response has come without a request');
+        request.answer(response);
+        if (response.isLast) {
+          this.#retire(this.#takeOpen());
+          this.destroy();
+          return;
+        }
+      }
+    } catch (error) {
+      this.destroy(error);
+      return;
+    }
+    if (this.#answered < this.#requests.length) this.#progress();
+    else if (!this.#owner || isClosed || !this.#reader.isEmpty) this.destroy();
+    else if (this.#answered > 0) {
+      this.#takeOpen();
+      this.#owner.idle(this);
+    }
+  }
+
+  /** Ends the batch, and returns its requests that have no response. */
+  #takeOpen(): Request[] {
+    const open = this.#requests.slice(this.#answered);
+    this.#requests = [];
+    this.#answered = 0;
+    this.#timer?.unref();
+    return open;
+  }
+
+  #retire(unhandled: Request[]): void {
+    const owner = this.#owner;
+    this.#owner = undefined;
+    owner?.closed(this, unhandled);
+  }
+
+  /** Starts the timeout. The last batch's timer is used again, because a new one would add a tenth to the cost of a check. */
+  #watch(timeout: number, isBackground: boolean): void {
+    if (timeout !== this.#timeout) this.#stopTimer();
+    this.#timeout = timeout;
+    this.#progress();
+    this.#timer ??= setInterval(this.#tick, Math.min(Math.ceil(timeout / TICKS), DELAY_MAX));
+    if (isBackground) this.#timer.unref();
+    else this.#timer.ref();
+  }
+
+  #stopTimer(): void {
+    clearInterval(this.#timer);
+    this.#timer = undefined;
+  }
+
+  #progress(): void {
+    this.#ticks = 0;
+    this.#timer?.refresh();
+  }
+
+  readonly #tick = (): void => {
+    if (this.#requests.length === 0) this.#stopTimer();
+    if (++this.#ticks !== TICKS) return;
+    // The event loop reads its sockets between the timers and this callback.
+    setImmediate(() => {
+      if (this.#ticks < TICKS || this.#requests.length === 0) return;
+      const cause = new Error(`it was silent for ${String(this.#timeout)} ms`);
+      this.#owner?.silent(cause);
+      this.leave(cause);
+    });
+  };
+}
