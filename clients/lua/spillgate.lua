@@ -5,11 +5,19 @@ local leases = require "spillgate.leases"
 
 local M = {}
 
+--- How many times this worker has decided without spillgate.
+M.unavailable_count = 0
+--- A function that the gateway may set. It gets the cause and the plugin's settings at each of those decisions.
+M.on_unavailable = nil
+
 --- The headers for clients: the names that spillgate sends, and their usual spelling.
 local HEADERS = { ["ratelimit"] = "RateLimit", ["ratelimit-policy"] = "RateLimit-Policy", ["retry-after"] = "Retry-After" }
 
 --- How long a node may ask its peers for a free slot, in milliseconds.
 local CONFIRM_WAIT = 500
+
+--- The least time between two messages about one subject, in seconds.
+local LOG_PAUSE = 60
 
 --- Kong has `ngx.null` for a setting that is absent.
 local function is_set(value) return value ~= nil and value ~= ngx.null end
@@ -60,7 +68,7 @@ local function key_of(conf, request)
     local value = header and request.header(header) or part == "consumer" and request.consumer
     -- a header with several lines
     if type(value) == "table" then value = value[1] end
-    if value and value ~= "" then return text(value) end
+    if value and value ~= "" then return text(tostring(value)) end
     if part == "address" then break end
   end
   return address()
@@ -74,6 +82,26 @@ local function plan_of(conf)
   return type(value) == "string" and value ~= "" and value or nil
 end
 
+local logged_at = {}
+
+local function log_rarely(subject, ...)
+  if ngx.now() < (logged_at[subject] or 0) + LOG_PAUSE then return end
+  logged_at[subject] = ngx.now()
+  -- The default level of NGINX's log hides warnings.
+  ngx.log(ngx.ERR, ...)
+end
+
+--- Decides as `conf.unavailable` says, and makes that visible.
+local function undecided(conf, limit, cause)
+  M.unavailable_count = M.unavailable_count + 1
+  log_rarely(conf.url .. " " .. limit, "spillgate did not decide: ", cause, " (", M.unavailable_count, " times so far in this worker)")
+  if M.on_unavailable then
+    local ok, err = pcall(M.on_unavailable, cause, conf)
+    if not ok then log_rarely("callback", "spillgate: on_unavailable has failed: ", tostring(err)) end
+  end
+  return { allowed = conf.unavailable == "allow" }, {}
+end
+
 --- Returns spillgate's decision and the headers for the client. While spillgate can't decide, `conf.unavailable` applies.
 local function ask(conf, path, check, wait)
   local response, err = http.send(conf, "POST", path, cjson.encode(check), wait)
@@ -83,9 +111,8 @@ local function ask(conf, path, check, wait)
     return ask(conf, path, check, wait)
   end
   local decision = response and response.status == 200 and cjson.decode(response.body)
-  if not decision then
-    ngx.log(ngx.ERR, "spillgate did not decide: ", err or response.body)
-    return { allowed = conf.unavailable == "allow" }, {}
+  if type(decision) ~= "table" or type(decision.allowed) ~= "boolean" then
+    return undecided(conf, check.limit, err or ("status %d: %s"):format(response.status, response.body))
   end
   local headers = {}
   for name, usual in pairs(HEADERS) do headers[usual] = response.headers[name] end

@@ -1,19 +1,46 @@
 --- Sends requests to spillgate.
+local hang = require "spillgate.hang"
+
 local M = {}
 
-local function receive(socket)
-  local line, err = socket:receive()
+--- The second attempt to connect may take this many times as long as the first has.
+local BUSY_FACTOR = 4
+
+local function is_timeout(err)
+  return err ~= nil and err:find("timeout$") ~= nil
+end
+
+--- NGINX counts a timeout from its cached time, which is old after the worker has computed.
+local function set_timeout(socket, timeout)
+  ngx.update_time()
+  socket:settimeout(timeout)
+end
+
+--- Reads a line, or `length` bytes. NGINX may report a timeout before it looks at the socket again, so this looks once more.
+local function read(socket, timeout, length)
+  set_timeout(socket, timeout)
+  local data, err, part = socket:receive(length or "*l")
+  if err ~= "timeout" then return data, err end
+  part = part or ""
+  socket:settimeout(1)
+  data, err = socket:receive(length and length - #part or "*l")
+  return data and part .. data, err
+end
+
+local function receive(socket, timeout)
+  local line, err = read(socket, timeout)
   if not line then return nil, err end
-  local status = tonumber(line:match("^HTTP/1%.1 (%d+)"))
+  local status = tonumber(line:match("^HTTP/1%.[01] (%d+)"))
+  if not status then return nil, ("the response is not HTTP, it begins with %q"):format(line:sub(1, 40)) end
   local headers = {}
   repeat
-    line, err = socket:receive()
+    line, err = read(socket, timeout)
     if not line then return nil, err end
     local name, value = line:match("^([^:]+):%s*(.-)%s*$")
     if name then headers[name:lower()] = value end
   until line == ""
   local body
-  body, err = socket:receive(tonumber(headers["content-length"]) or 0)
+  body, err = read(socket, timeout, tonumber(headers["content-length"]) or 0)
   if not body then return nil, err end
   return { status = status, headers = headers, body = body }
 end
@@ -31,35 +58,65 @@ function M.check_url(url)
   return false, ("url %q must be like http://127.0.0.1:8470"):format(url)
 end
 
---- Returns the response with `status`, `headers` and `body`, or nil and the cause. `wait` adds milliseconds to the timeout.
-function M.send(conf, method, path, body, wait)
-  local scheme, host, port = split(conf.url)
-  if not scheme then return nil, select(2, M.check_url(conf.url)) end
-  -- a token file usually ends with a newline
-  local token = conf.token and conf.token:match("%S+")
+--- Returns a socket from the pool or a new one, or nil and the cause.
+local function open(scheme, host, port, timeout)
   local socket = ngx.socket.tcp()
-  socket:settimeout(conf.timeout)
+  set_timeout(socket, timeout)
   local ok, err = socket:connect(host, tonumber(port) or (scheme == "https" and 443 or 80))
   if ok and scheme == "https" and socket:getreusedtimes() == 0 then
+    set_timeout(socket, timeout)
     -- some versions of lua-resty-core raise an error if the certificate is not trusted
     local returned
     returned, ok, err = pcall(socket.sslhandshake, socket, nil, host, true)
     if not returned then ok, err = false, "the TLS handshake failed: " .. tostring(ok) end
   end
-  if not ok then return nil, err end
-  ok, err = socket:send({
+  return ok and socket or nil, err
+end
+
+--- Like `open`. A timeout closes the socket, even if only the worker was slow. So a worker that was busy tries again.
+local function connect(scheme, host, port, timeout)
+  ngx.update_time()
+  local began, computed = ngx.now(), os.clock()
+  local socket, err = open(scheme, host, port, timeout)
+  if socket or not is_timeout(err) then return socket, err end
+  local passed = (ngx.now() - began) * 1000
+  local was_busy = passed > 1.25 * timeout or (os.clock() - computed) * 1000 > timeout / 2
+  if not was_busy then return nil, err end
+  return open(scheme, host, port, math.ceil(BUSY_FACTOR * passed))
+end
+
+local function exchange(conf, timeout, method, path, body, wait)
+  local scheme, host, port = split(conf.url)
+  if not scheme then return nil, select(2, M.check_url(conf.url)) end
+  -- a token file usually ends with a newline
+  local token = type(conf.token) == "string" and conf.token:match("%S+")
+  local socket, err = connect(scheme, host, port, timeout)
+  if not socket then return nil, err end
+  local sent, response
+  sent, err = socket:send({
     method, " ", path, " HTTP/1.1\r\nHost: ", host, "\r\nContent-Type: application/json\r\nContent-Length: ", #body, "\r\n",
     token and "Authorization: Bearer " .. token .. "\r\n" or "", "\r\n", body,
   })
-  local response
-  socket:settimeout(conf.timeout + (wait or 0))
-  if ok then response, err = receive(socket) end
+  if sent then response, err = receive(socket, timeout + wait) end
   if not response then
     socket:close()
     return nil, err
   end
   socket:setkeepalive(60000, 100)
   return response
+end
+
+--- Returns the response with `status`, `headers` and `body`, or nil and the cause. `wait` adds milliseconds to the timeout.
+--- After a timeout, it fails at once until the daemon answers again.
+function M.send(conf, method, path, body, wait)
+  if hang.is_known(conf.url) then return nil, "it has not answered since a timeout" end
+  local response, err = exchange(conf, conf.timeout, method, path, body, wait or 0)
+  if response then
+    hang.note_answer(conf.url)
+  elseif is_timeout(err) then
+    hang.begin(conf.url, conf.timeout, function(timeout) return is_timeout(select(2, exchange(conf, timeout, "GET", "/healthz", "", 0))) end)
+  end
+  return response, err
 end
 
 return M

@@ -1,10 +1,12 @@
 // Tests the plugins' limits on concurrent requests.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import { readFile } from 'node:fs/promises';
 import http from 'node:http';
+import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { daemonWith, until } from '../../node/test/daemon.mjs';
-import { GATEWAYS, nginx } from './nginx.mjs';
+import { GATEWAYS, nginx, run, temporary } from './nginx.mjs';
 
 const CONFIG = `
 [[limit]]
@@ -28,7 +30,7 @@ async function stream(t, url) {
   return response;
 }
 
-async function start(t, phases) {
+async function start(t, phases, ...more) {
   const spillgate = await daemonWith(t, CONFIG);
   const common = `url = "${spillgate.url}", timeout = 20000`;
   const gateway = await nginx(t, phases, {
@@ -37,7 +39,7 @@ async function start(t, phases) {
     wait: `${common}, concurrency_limit = "streams", wait = 60000`,
     brief: `${common}, concurrency_limit = "brief"`,
     deny: `${common}, concurrency_limit = "streams", unavailable = "deny"`,
-  });
+  }, ...more);
   const free = () => until('the slot is free', async () => (await spillgate.leases()).length === 0);
   return { spillgate, gateway, free, status: async (path) => (await fetch(`${gateway}/${path}`)).status };
 }
@@ -70,6 +72,35 @@ describe('leases', { concurrency: true }, () => {
     await status('collect');
     await until('the lease has outlived its first term', async () => (await spillgate.leases())[0].age_ms > 4100);
     assert.equal(await status('brief'), 429);
+  });
+
+  test('renews and releases after NGINX has dropped timers', async (t) => {
+    const logs = await temporary(t);
+    const { spillgate, gateway } = await start(t, 'kong_pdk', logs, 'lua_max_running_timers 1;');
+    await run(gateway, 'ngx.timer.at(0, function() while not package.loaded.is_over do ngx.sleep(0.01) end end)');
+    await stream(t, `${gateway}/brief`);
+    (await stream(t, `${gateway}/slot`)).destroy();
+    await until('timers are dropped', async () => (await readFile(join(logs, 'nginx.log'), 'utf8')).split('lua_max_running_timers').length > 3);
+    await run(gateway, 'package.loaded.is_over = true');
+    await until('one lease is renewed, and the other released', async () => {
+      const leases = await spillgate.leases();
+      return leases.length === 1 && leases[0].limit === 'brief' && leases[0].age_ms > 4100;
+    });
+  });
+
+  test('Kong: a request that waits during a reload gives its slot back', async (t) => {
+    const logs = await temporary(t);
+    const { spillgate, gateway, free, status } = await start(t, 'kong_pdk', logs, 'init_by_lua_block { require "kong_timers" }', true);
+    const post = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"limit":"streams","key":"127.0.0.1"}' };
+    const { lease } = await (await fetch(`${spillgate.url}/v1/leases`, post)).json();
+    const [worker, waiting] = [await run(gateway, 'return ngx.worker.pid()'), status('wait')];
+    await until('the request waits', async () => await run(gateway, 'return package.loaded.spillgate ~= nil') === 'true');
+    process.kill(Number(await readFile(join(logs, 'nginx.pid'), 'utf8')), 'SIGHUP');
+    await until('the worker is exiting', async () => (await readFile(`/proc/${worker}/cmdline`, 'utf8')).includes('shutting down'));
+    await fetch(`${spillgate.url}/v1/leases/${lease}`, { method: 'DELETE' });
+    assert.equal(await waiting, 200);
+    await free();
+    await until('the worker has ended', () => readFile(`/proc/${worker}/cmdline`).then(() => false, () => true));
   });
 
   test('stops renewing a lease that an internal redirect has dropped', async (t) => {

@@ -27,8 +27,11 @@ export async function temporary(t) {
 
 export const GATEWAYS = { Kong: 'kong_pdk', APISIX: 'apisix_phases' };
 
-/** Starts NGINX with a location for each of these settings of a plugin, written in Lua. With `?stream=1`, a response never ends. */
-export async function nginx(t, phases, settings, logs, directives = '') {
+/**
+ * Starts NGINX with a location for each of these settings of a plugin, written in Lua. With `?stream=1`, a response never ends.
+ * `/run` runs the Lua in its argument `code`. With `isMaster`, NGINX has a master process, and so can reload.
+ */
+export async function nginx(t, phases, settings, logs, directives = '', isMaster = false) {
   const folder = logs ?? await temporary(t);
   const port = await freePort();
   const locations = Object.entries(settings).map(([name, conf]) => `
@@ -46,7 +49,7 @@ export async function nginx(t, phases, settings, logs, directives = '') {
   await writeFile(join(folder, 'nginx.conf'), `
     load_module /usr/lib/nginx/modules/ndk_http_module.so;
     load_module /usr/lib/nginx/modules/ngx_http_lua_module.so;
-    daemon off; master_process off; pid nginx.pid; error_log nginx.log;
+    daemon off; master_process ${isMaster ? 'on' : 'off'}; ${process.getuid() === 0 ? 'user root;' : ''} pid nginx.pid; error_log nginx.log;
     events {}
     http {
       access_log off; ${directives}
@@ -54,14 +57,22 @@ export async function nginx(t, phases, settings, logs, directives = '') {
       lua_package_path "${installed}/?.lua;${here}?.lua;;";
       server { listen 127.0.0.1:${port}; listen [::1]:${port};
         set_real_ip_from 127.0.0.1; real_ip_header x-client; ${locations.join('')}
+        location /run { content_by_lua_block { ngx.print(tostring((assert(loadstring(ngx.unescape_uri(ngx.var.arg_code)))()))) } }
         location /collect { content_by_lua_block { collectgarbage() } } }
     }`);
-  const child = spawn('nginx', ['-p', folder, '-c', 'nginx.conf', '-e', 'nginx.log'], { stdio: 'inherit' });
-  t.after(() => child.kill('SIGKILL'));
+  const child = spawn('nginx', ['-p', folder, '-c', 'nginx.conf', '-e', 'nginx.log'], { stdio: 'inherit', detached: isMaster });
+  t.after(() => isMaster ? process.kill(-child.pid, 'SIGKILL') : child.kill('SIGKILL'));
   const url = `http://127.0.0.1:${port}`;
   while (!await fetch(url).catch(() => false)) {
     assert.equal(child.exitCode, null, 'NGINX ended');
     await sleep(10);
   }
   return url;
+}
+
+/** Runs Lua in the worker, and returns its result as text. */
+export async function run(gateway, code) {
+  const response = await fetch(`${gateway}/run?code=${encodeURIComponent(code)}`);
+  assert.equal(response.status, 200, code);
+  return response.text();
 }

@@ -5,7 +5,7 @@ import { readFile, writeFile } from 'node:fs/promises';
 import http from 'node:http';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { daemon, daemonWith, daemonWithTls } from '../../node/test/daemon.mjs';
+import { daemon, daemonWith, daemonWithTls, until } from '../../node/test/daemon.mjs';
 import { GATEWAYS, nginx, temporary } from './nginx.mjs';
 
 for (const [name, phases] of Object.entries(GATEWAYS)) {
@@ -78,6 +78,7 @@ for (const [name, phases] of Object.entries(GATEWAYS)) {
     await spillgate.hang();
     assert.deepEqual(await statuses(), [200, 429], 'hanging');
     spillgate.wake();
+    await until('the daemon decides again', async () => (await fetch(`${gateway}/deny`)).status === 200);
     await spillgate.drain();
     assert.deepEqual(await statuses(), [200, 429], 'draining');
     await spillgate.die();
