@@ -112,9 +112,11 @@ def test_decides_as_told_while_no_daemon_answers(daemon, client, state):
     assert (allowed["allowed"], allowed["reason"]) == (True, "unavailable")
     denied = client(gone.url, unavailable="deny").checks([{"limit": "api", "key": "ann"}])
     assert (denied["allowed"], denied["results"][0]["reason"]) == (False, "unavailable")
+    errors = []
     with pytest.raises(SpillgateError) as error:
-        client(gone.url, unavailable="error").check("api", "ann")
+        client(gone.url, unavailable="error", on_unavailable=errors.append).check("api", "ann")
     assert error.value.unavailable
+    assert errors == [error.value]
 
 
 def test_a_restarted_daemon_is_asked_at_once(daemon, client):
@@ -132,7 +134,7 @@ def test_a_mistake_is_an_error(daemon, client, tmp_path):
     assert client(url, token="\ufeffright\n", timeout=5).check("api", "ann")["reason"] is None
     for token, limit, status in [("wrong", "api", 401), ("right", "apj", 404)]:
         with pytest.raises(SpillgateError) as error:
-            client(url, token=token, timeout=5).check(limit, "ann")
+            client(url, token=token, timeout=5, on_unavailable=pytest.fail).check(limit, "ann")
         assert (error.value.status, error.value.unavailable) == (status, False)
     for wrong in ["localhost:8470", "127.0.0.1", "ftp://localhost", "unix:", "", "http://a b", "http://localhost:port"]:
         with pytest.raises(ValueError, match="must be like http"):

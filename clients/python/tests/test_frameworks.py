@@ -133,7 +133,7 @@ def test_a_storage_reports_its_decisions_without_the_daemon(daemon, caplog):
     storage = storage_from_string(f"spillgate://{spillgate.address}", on_unavailable=errors.append)
     spillgate.die()
     assert all(STRATEGIES["fixed-window"](storage).hit(parse("1/hour"), "ann") for _ in range(3))
-    assert (storage.unavailable_count, len(errors), caplog.text.count("without spillgate")) == (3, 3, 1)
+    assert (storage.unavailable_count, len(errors), caplog.text.count("`unavailable` decides")) == (3, 3, 1)
 
 
 def test_a_storage_counts_any_key_and_reports_errors(daemon):

@@ -131,6 +131,9 @@ def test_follows_unavailable_and_a_daemon_that_hung_keeps_no_slot(configured, le
         pass
     with pytest.raises(SpillgateError), error("jobs", "acme"):
         pass
+    errors = []
+    with leases(spillgate.url, on_unavailable=errors.append)("jobs", "acme"):
+        assert len(errors) == 1
 
 
 def test_a_settlement_waits_for_a_daemon_that_restarts(configured, leases, tmp_path):

@@ -53,7 +53,7 @@ def test_a_daemon_is_stopped_killed_and_restarted_under_load(daemon, checker, ca
             for worker in workers:
                 worker.result()
     assert asker.client.unavailable_count == len(errors) == sum(counts["unavailable"] for counts in reasons)
-    assert caplog.text.count("requests are denied without spillgate") == 1
+    assert caplog.text.count("`unavailable` decides") == 1
 
 
 def test_a_hang_costs_one_wait_and_its_end_is_noticed_without_a_request(route, checker):
@@ -64,6 +64,13 @@ def test_a_hang_costs_one_wait_and_its_end_is_noticed_without_a_request(route, c
     route.daemon.wake()
     until("the probe has ended", lambda: probes() <= before)
     assert asker.check(HUGE, "unsent")["remaining"] == 10**9 - 1
+
+
+def test_a_hang_is_noticed_while_a_large_request_is_written(route, checker):
+    asker = checker(route.url, **{**route.options, "timeout": 0.5})
+    assert asker.check(HUGE, "ann")["allowed"]
+    route.daemon.hang()
+    assert asker.check("x" * 20_000_000, "ann")["reason"] == "unavailable"
 
 
 @pytest.mark.parametrize("how", ["closed", "dropped"])
@@ -86,10 +93,10 @@ def test_the_warning_is_repeated_and_a_callback_that_fails_changes_nothing(daemo
     asker = checker(spillgate.url, on_unavailable=lambda _: 1 / 0)
     assert all(asker.check(HUGE, "ann")["allowed"] for _ in range(3))
     assert len(caplog.records) == 2
-    assert f"allowed without spillgate (1 so far): no answer from spillgate at {spillgate.url}" in caplog.text
+    assert f"no answer from spillgate at {spillgate.url}: ConnectionRefusedError" in caplog.text
     assert "ZeroDivisionError" in caplog.text
     monkeypatch.setattr("spillgate.outage.WARNING_PAUSE", 0)
     asker.check(HUGE, "ann")
-    assert "(4 so far)" in caplog.text
+    assert "(calls so far: 4)" in caplog.text
     with pytest.raises(TypeError, match="must be a function"):
         checker(on_unavailable="log")

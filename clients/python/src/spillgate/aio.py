@@ -172,7 +172,12 @@ class AsyncClient(Base):
             after = page["next"]
 
     async def _post(self, path: str, content: dict[str, Any], wait_ms: int = 0) -> Any:
-        return await self._content(Call("POST", path, content, wait_ms / 1000))
+        call = Call("POST", path, content, wait_ms / 1000)
+        try:
+            return self._read(call, await self._call(call))
+        except SpillgateError as error:
+            self._outage.record(error)
+            raise
 
     async def _content(self, call: Call) -> Any:
         return self._read(call, await self._call(call))

@@ -5,7 +5,7 @@ import os
 import re
 import ssl
 from collections.abc import Callable
-from typing import Any
+from typing import Any, get_args
 
 from .calls import Call, key_text
 from .endpoint import Endpoint
@@ -15,7 +15,8 @@ from .response import Response
 from .types import Check, Decision, Decisions, LeaseRequest, SpillgateError, Unavailable
 
 DECIDING = {"/v1/check", "/v1/checks", "/v1/count", "/v1/charge", "/v1/leases"}
-_encode = json.JSONEncoder(separators=(",", ":")).encode
+_encode = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
+_decode = json.JSONDecoder().raw_decode
 
 
 class Base:
@@ -36,17 +37,20 @@ class Base:
         tls: for `https://`, the authorities to trust and a client certificate; by default the system's authorities.
         timeout: how long the daemon may be silent, in seconds; `wait_ms` is added to this.
         unavailable: the result of a check if no daemon answers in time: allowed, denied, or a SpillgateError.
-        on_unavailable: a function that gets the error whenever a request is allowed or denied without the daemon.
+        on_unavailable: a function that gets the error of each check, charge, refund, reset or lease without an answer.
         """
         self.url = url
         self._endpoint = Endpoint(url, token, tls)
-        self._outage = Outage(unavailable, on_unavailable)
+        if unavailable not in get_args(Unavailable):
+            raise ValueError(f"unavailable is {unavailable!r}, it must be allow, deny or error")
+        self._unavailable = unavailable
+        self._outage = Outage(on_unavailable)
         self._timeout = timeout
         self._begin()
 
     @property
     def unavailable_count(self) -> int:
-        """How many calls were allowed or denied without the daemon."""
+        """How many checks, charges, refunds, resets and requests for leases got no answer."""
         return self._outage.count
 
     def _begin(self) -> None:
@@ -74,18 +78,24 @@ class Base:
             problem = re.search(r'"urn:spillgate:problem:([\w-]+)"', text)
             raise SpillgateError(f"spillgate answered {status}: {text}", status, problem[1] if problem else None)
         try:
-            content = json.loads(text)
+            content = _decode(text.lstrip())[0]
         except ValueError:
             content = None
         if not isinstance(content, dict) or (call.path in DECIDING and "allowed" not in content):
             raise SpillgateError(f"the answer is not one of spillgate: {response.content[:100]!r}")
         return content
 
+    def _allows(self, error: SpillgateError) -> bool:
+        """Return whether a request that has failed with this error is allowed, or raise the error."""
+        if self._unavailable == "error" or not error.unavailable:
+            raise error
+        return self._unavailable == "allow"
+
     def _decide(self, error: SpillgateError, check: Check | LeaseRequest) -> Decision:
-        return _decision(check, self._outage.allows(error))
+        return _decision(check, self._allows(error))
 
     def _decide_all(self, error: SpillgateError, checks: list[Check]) -> Decisions:
-        allowed = self._outage.allows(error)
+        allowed = self._allows(error)
         return {"allowed": allowed, "results": [_decision(check, allowed) for check in checks]}
 
 

@@ -164,7 +164,12 @@ class Client(Base):
             after = page["next"]
 
     def _post(self, path: str, content: dict[str, Any], wait_ms: int = 0) -> Any:
-        return self._content(Call("POST", path, content, wait_ms / 1000))
+        call = Call("POST", path, content, wait_ms / 1000)
+        try:
+            return self._read(call, self._call(call))
+        except SpillgateError as error:
+            self._outage.record(error)
+            raise
 
     def _content(self, call: Call) -> Any:
         return self._read(call, self._call(call))

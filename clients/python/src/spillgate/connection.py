@@ -34,6 +34,8 @@ class Connection:
     def send(self, data: bytes, timeout: float) -> None:
         while data:
             data = data[self._attempt(timeout, True, self._socket.send, data) :]
+            if data:
+                self._wait(True, timeout)
 
     def receive(self, timeout: float) -> Response:
         reader = self._reader

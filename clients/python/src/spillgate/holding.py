@@ -72,6 +72,7 @@ class Holding:
             raise Refused(self.decision, {name: text for name, text in headers.items() if "ratelimit" in name})
 
     def _do_without(self, error: SpillgateError) -> None:
+        self._base._outage.record(error)
         self.decision = self._base._decide(error, self._request)
         if not self.decision["allowed"]:
             raise Refused(self.decision)
@@ -135,7 +136,7 @@ class Holding:
         try:
             yield from self._reporting(cost)
         except SpillgateError as error:
-            if not error.unavailable or self._base._outage.policy == "error":
+            if not error.unavailable or self._base._unavailable == "error":
                 raise
 
     def _ending(self) -> Steps:

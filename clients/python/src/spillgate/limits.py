@@ -4,7 +4,6 @@ After the import of this module, these packages accept `storage_uri="spillgate:/
 asyncio take a storage from `async+spillgate://127.0.0.1:8470`.
 """
 
-from collections.abc import Callable
 from typing import Any, TypeVar, cast
 from urllib.parse import urlsplit
 
@@ -14,7 +13,6 @@ from limits.storage.base import TimestampedSlidingWindow
 
 from .aio import AsyncClient
 from .client import Client
-from .outage import Outage
 from .strategies import Steps, Strategies
 from .types import SpillgateError, Unavailable
 
@@ -34,8 +32,8 @@ class SpillgateStorage(
 
     @property
     def unavailable_count(self) -> int:
-        """How many calls were decided without the daemon."""
-        return self._strategies.outage.count
+        """How many calls to the daemon got no answer."""
+        return self._client.unavailable_count
 
     @property
     def base_exceptions(self) -> type[Exception]:
@@ -100,8 +98,8 @@ class AsyncSpillgateStorage(
 
     @property
     def unavailable_count(self) -> int:
-        """How many calls were decided without the daemon."""
-        return self._strategies.outage.count
+        """How many calls to the daemon got no answer."""
+        return self._client.unavailable_count
 
     @property
     def base_exceptions(self) -> type[Exception]:
@@ -155,15 +153,10 @@ class AsyncSpillgateStorage(
 
 
 def connect(
-    kind: type[C],
-    uri: str,
-    *,
-    key_prefix: str = "",
-    unavailable: Unavailable = "allow",
-    on_unavailable: Callable[[SpillgateError], object] | None = None,
-    **options: Any,
+    kind: type[C], uri: str, *, key_prefix: str = "", unavailable: Unavailable = "allow", **options: Any
 ) -> tuple[C, Strategies]:
     address = urlsplit(uri)
     url = f"http://{address.netloc}" if address.netloc else f"unix:{address.path}"
-    # The client only raises, because the strategies decide while no daemon answers.
-    return kind(url, unavailable="error", **options), Strategies(key_prefix, Outage(unavailable, on_unavailable))
+    # the strategies decide while no daemon answers; a misspelt value is passed on, for the client to refuse
+    client = kind(url, unavailable="error" if unavailable in ("allow", "deny") else unavailable, **options)
+    return client, Strategies(key_prefix, unavailable)

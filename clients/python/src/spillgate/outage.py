@@ -1,13 +1,12 @@
-"""Makes the decisions without the daemon visible."""
+"""Makes the calls without an answer visible."""
 
 import inspect
 import logging
 import math
 import time
 from collections.abc import Callable
-from typing import get_args
 
-from .types import SpillgateError, Unavailable
+from .types import SpillgateError
 
 WARNING_PAUSE = 60
 """The least seconds between two warnings. A daemon that comes and goes must not flood the log either."""
@@ -16,32 +15,29 @@ log = logging.getLogger("spillgate")
 
 
 class Outage:
-    """Decides as the option `unavailable` says, and reports that with a warning, a counter and a callback."""
+    """Reports calls without an answer with a warning, a counter and a callback."""
 
-    def __init__(self, policy: Unavailable, on_unavailable: Callable[[SpillgateError], object] | None) -> None:
-        if policy not in get_args(Unavailable):
-            raise ValueError(f"unavailable is {policy!r}, it must be allow, deny or error")
+    def __init__(self, on_unavailable: Callable[[SpillgateError], object] | None) -> None:
         if on_unavailable is not None and (not callable(on_unavailable) or inspect.iscoroutinefunction(on_unavailable)):
             raise TypeError(f"on_unavailable is {on_unavailable!r}, it must be a function that is not async")
-        self.policy, self._callback = policy, on_unavailable
+        self._callback = on_unavailable
         self.count = 0
         self._logged = {"outage": -math.inf, "callback": -math.inf}
 
-    def allows(self, error: SpillgateError) -> bool:
-        """Return whether a request that has failed with this error is allowed, or raise the error."""
-        if self.policy == "error" or not error.unavailable:
-            raise error
+    def record(self, error: SpillgateError) -> None:
+        """Take note of a call that has failed, unless the daemon has rejected it."""
+        if not error.unavailable:
+            return
         self.count += 1
         if self._is_due("outage"):
-            verb = "allowed" if self.policy == "allow" else "denied"
-            log.warning("requests are %s without spillgate (%d so far): %s", verb, self.count, str(error))
+            # The log gets only the text, because a handler that keeps the error would keep the client too.
+            log.warning("%s; the option `unavailable` decides (calls so far: %d)", str(error), self.count)
         if self._callback:
             try:
                 self._callback(error)
             except Exception:
                 if self._is_due("callback"):
                     log.exception("on_unavailable has failed")
-        return self.policy == "allow"
 
     def _is_due(self, kind: str) -> bool:
         now = time.monotonic()

@@ -19,8 +19,7 @@ from limits.storage.base import TimestampedSlidingWindow
 
 from .aio import AsyncClient
 from .client import Client
-from .outage import Outage
-from .types import Check, Counted, Decision, Rule, SpillgateError
+from .types import Check, Counted, Decision, Rule, SpillgateError, Unavailable
 from .windows import CAPACITY_MAX, COST_MAX, SECONDS_MAX, pieces, window
 
 T = TypeVar("T")
@@ -36,9 +35,9 @@ period_keys = TimestampedSlidingWindow.sliding_window_keys
 
 
 class Strategies:
-    def __init__(self, prefix: str, outage: Outage) -> None:
+    def __init__(self, prefix: str, unavailable: Unavailable) -> None:
         self._prefix = f"{prefix}:" if prefix else ""
-        self.outage = outage
+        self._unavailable = unavailable
         self._resets = 0
         self._resets_read = -math.inf
         self._ends = OrderedDict[int, float]()
@@ -51,7 +50,9 @@ class Strategies:
                 yield from self._count_resets(0)
             return (yield from steps)
         except SpillgateError as error:
-            return allow if self.outage.allows(error) else deny
+            if self._unavailable == "error" or not error.unavailable:
+                raise
+            return allow if self._unavailable == "allow" else deny
 
     # all strategies
 
