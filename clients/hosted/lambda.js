@@ -1,5 +1,5 @@
 // A Lambda authorizer for Amazon API Gateway: REST APIs (type REQUEST) and HTTP APIs (simple responses).
-import { check, keyHeader, timeout } from './spillgate.js';
+import { check, keyHeader } from './spillgate.js';
 
 const settings = /** @type {import('./spillgate.js').Settings} */ (/** @type {unknown} */ (process.env));
 
@@ -15,8 +15,7 @@ export async function handler(event) {
   const [, lines] = all.find(([name]) => name.toLowerCase() === keyHeader(settings)) ?? [];
   const [header] = [lines].flat();
   const { http, identity } = event.requestContext;
-  const signal = AbortSignal.timeout(timeout(settings));
-  const { allowed, headers } = await check(settings, header, (http ?? identity).sourceIp, { signal });
+  const { allowed, headers } = await check(settings, header, (http ?? identity).sourceIp);
   const context = { retryAfter: headers['retry-after'] ?? '0' };
   if (event.version === '2.0') return { isAuthorized: allowed, context };
   const statement = { Action: 'execute-api:Invoke', Effect: allowed ? 'Allow' : 'Deny', Resource: resource(event.methodArn) };

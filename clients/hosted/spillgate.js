@@ -1,4 +1,5 @@
 // Asks a remote spillgate whether to allow a request. Cloudflare, Fastly and AWS run this file unchanged.
+/* global clearTimeout */
 
 /**
  * @typedef {object} Settings
@@ -10,26 +11,55 @@
  * @property {string} [SPILLGATE_UNAVAILABLE] what happens while spillgate can't decide: "allow" (default) or "deny"
  */
 
+/** @typedef {(work: Promise<unknown>) => void} WaitUntil */
+
+// in milliseconds
+/** The least time between two messages about one subject. */
+const LOG_PAUSE = 60_000;
+/** How long a daemon counts as hanging, unless it answers a probe. */
+const HANG = 5000;
+const PROBE_PAUSE = 1000;
+/** A timeout passes in this many steps. While the program computes or is frozen, at most one of them passes. */
+const STEPS = 4;
+
+/** The decisions that this instance of the program has made without spillgate. */
+export const outages = {
+  unavailableCount: 0,
+  /** Gets the cause of each, if it is set. @type {((cause: unknown) => unknown) | undefined} */
+  onUnavailable: undefined,
+};
+
+/** @type {Map<string, number>} */
+const loggedAt = new Map();
+/** For each URL: when it has last answered, and until when it counts as hanging. @type {Map<string, Health>} */
+const healths = new Map();
+
+/** @typedef {{ answeredAt: number, hangsUntil: number }} Health */
+
+class Silence extends Error {}
+
 /**
  * @param {Settings} settings
- * @param {string | null | undefined} header the value of the header that the settings name
+ * @param {string | number | null | undefined} header the value of the header that the settings name
  * @param {string} address the client's address
- * @param {object} options more options for `fetch`, such as a signal that aborts it
+ * @param {object} [options] more options for `fetch`
+ * @param {WaitUntil} [waitUntil] keeps work running after the response, on a platform that can
  * @returns {Promise<{ allowed: boolean, headers: Record<string, string> }>} the decision, and headers for the response
  */
-export async function check(settings, header, address, options) {
+export async function check(settings, header, address, options = {}, waitUntil = undefined) {
   try {
-    const key = header ? await text(header) : network(address);
+    const key = header || header === 0 ? await text(String(header)) : network(address);
     // values that were pasted or read from a file often end with a newline
     const url = settings.SPILLGATE_URL.trim().replace(/\/+$/, '');
-    const response = await fetch(`${url.includes('://') ? '' : 'https://'}${url}/v1/check`, {
+    const request = {
       method: 'POST',
       headers: { 'content-type': 'application/json', authorization: `Bearer ${settings.SPILLGATE_TOKEN?.trim().split(/\s/)[0]}` },
       body: JSON.stringify({ limit: settings.SPILLGATE_LIMIT.trim(), key }),
-      ...options,
-    });
-    if (response.status !== 200) throw new Error(`status ${response.status}: ${await response.text()}`);
-    const { allowed } = await response.json();
+    };
+    const { response, body } = await ask(url.includes('://') ? url : `https://${url}`, request, timeout(settings), options, waitUntil);
+    if (response.status !== 200) throw new Error(`status ${response.status}: ${body}`);
+    const allowed = JSON.parse(body)?.allowed;
+    if (typeof allowed !== 'boolean') throw new Error(`the response is no decision: ${body.slice(0, 100)}`);
     const names = ['ratelimit', 'ratelimit-policy', 'retry-after'].filter((name) => response.headers.has(name));
     return { allowed, headers: Object.fromEntries(names.map((name) => [name, response.headers.get(name) ?? ''])) };
   } catch (error) {
@@ -38,13 +68,82 @@ export async function check(settings, header, address, options) {
 }
 
 /**
- * Logs why spillgate did not decide, and decides as the settings say.
+ * Sends a check. After a timeout, it throws at once until the daemon answers a probe.
+ * @param {string} url @param {object} request @param {number} millis @param {object} options @param {WaitUntil} [waitUntil]
+ */
+async function ask(url, request, millis, options, waitUntil) {
+  const health = healths.get(url) ?? { answeredAt: -Infinity, hangsUntil: 0 };
+  healths.set(url, health);
+  const probe = () => {
+    health.hangsUntil = Date.now() + HANG;
+    // A connection that fails ends the hang too, because it costs requests no wait.
+    const probing = send(`${url}/healthz`, options, HANG).catch((error) => error).then((outcome) => {
+      if (!(outcome instanceof Silence)) health.hangsUntil = 0;
+    });
+    waitUntil?.(probing);
+  };
+  const left = health.hangsUntil - Date.now();
+  if (left > 0) {
+    // Without `waitUntil` a probe may never finish. The hang then runs out, and a check finds out itself.
+    if (waitUntil && left < HANG - PROBE_PAUSE) probe();
+    throw new Silence('no answer since a timeout');
+  }
+  try {
+    const answer = await send(`${url}/v1/check`, { ...request, ...options }, millis);
+    health.answeredAt = Date.now();
+    return answer;
+  } catch (error) {
+    // A daemon that answers other requests has only held this one.
+    if (error instanceof Silence && Date.now() >= Math.max(health.hangsUntil, health.answeredAt + millis / 2)) probe();
+    throw error;
+  }
+}
+
+/** Returns a response and its body, or throws `Silence` after the timeout. @param {string} url @param {object} request @param {number} millis */
+async function send(url, request, millis) {
+  // Fastly Compute can't abort a request.
+  const Controller = Reflect.get(globalThis, 'AbortController');
+  const stop = Controller && new Controller();
+  const answer = fetch(url, { ...stop && { signal: stop.signal }, ...request }).then(async (response) => ({ response, body: await response.text() }));
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  let timer;
+  /** @type {Promise<never>} */
+  const silence = new Promise((_, reject) => {
+    const step = (/** @type {number} */ left) => {
+      if (left < 0) reject(new Silence('no answer in time'));
+      // The last step is short. It lets the platform deliver a response that has arrived.
+      else timer = setTimeout(() => { step(left - 1); }, left > 0 ? millis / STEPS : 1);
+    };
+    step(STEPS);
+  });
+  try {
+    return await Promise.race([answer, silence]);
+  } catch (error) {
+    stop?.abort();
+    throw error;
+  } finally {
+    if (timer !== undefined) clearTimeout(timer);
+  }
+}
+
+/**
+ * Makes it visible that spillgate did not decide, and decides as the settings say.
  * @param {Settings} settings
  * @param {unknown} cause
  */
 export function undecided(settings, cause) {
-  console.error(`spillgate did not decide: ${cause}`);
+  logRarely(`spillgate did not decide: ${cause} (${++outages.unavailableCount} times so far)`, `url ${settings.SPILLGATE_URL}`);
+  // A callback that fails must not change the decision.
+  new Promise((resolve) => { resolve(outages.onUnavailable?.(cause)); })
+    .catch((error) => { logRarely(`onUnavailable has failed: ${error}`, 'callback'); });
   return { allowed: settings.SPILLGATE_UNAVAILABLE?.trim().toLowerCase() !== 'deny', headers: {} };
+}
+
+/** @param {string} message @param {string} subject */
+function logRarely(message, subject = message) {
+  if (Date.now() < (loggedAt.get(subject) ?? -Infinity) + LOG_PAUSE) return;
+  loggedAt.set(subject, Date.now());
+  console.error(message);
 }
 
 /** The name of the header to count by, in lower case. @param {Settings} settings */
@@ -57,7 +156,7 @@ export function timeout({ SPILLGATE_TIMEOUT: setting }) {
   const [, number, unit] = /^([\d.]+) *(ms|s)?$/.exec(String(setting).trim()) ?? [];
   const millis = Math.ceil(Number(number) * (unit === 's' ? 1000 : 1));
   if (millis > 0) return millis;
-  if (setting) console.error(`SPILLGATE_TIMEOUT ${JSON.stringify(setting)} must be a number of milliseconds; using 500`);
+  if (setting) logRarely(`SPILLGATE_TIMEOUT ${JSON.stringify(setting)} must be a number of milliseconds; using 500`);
   return 500;
 }
 

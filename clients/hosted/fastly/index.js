@@ -1,8 +1,7 @@
 // A Fastly Compute program in front of the backend `origin`. It asks the backend `spillgate`.
-/* global clearTimeout */
 import { ConfigStore } from 'fastly:config-store';
 import { SecretStore } from 'fastly:secret-store';
-import { check, keyHeader, timeout, undecided } from '../spillgate.js';
+import { check, keyHeader } from '../spillgate.js';
 
 /** @returns {Promise<import('../spillgate.js').Settings>} */
 async function read() {
@@ -24,13 +23,7 @@ async function answer({ request, client }) {
   const settings = await read();
   const field = keyHeader(settings);
   const header = field && request.headers.get(field);
-  // Compute can't abort a request
-  let timer = 0;
-  const late = new Promise((resolve) => {
-    timer = setTimeout(() => { resolve(undecided(settings, 'no answer in time')); }, timeout(settings));
-  });
-  const { allowed, headers } = await Promise.race([check(settings, header, client.address, { backend: 'spillgate' }), late]);
-  clearTimeout(timer);
+  const { allowed, headers } = await check(settings, header, client.address, { backend: 'spillgate' });
   const response = allowed ? await fetch(request, { backend: 'origin' }) : new Response('Too many requests\n', { status: 429 });
   for (const [name, value] of Object.entries(headers)) response.headers.set(name, value);
   return response;

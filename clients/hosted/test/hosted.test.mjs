@@ -7,9 +7,10 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { setImmediate as turn, setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
-import { daemon } from '../../node/test/daemon.mjs';
+import { compute, daemon } from '../../node/test/daemon.mjs';
+import { LIMIT, outages, TIMEOUT } from '../../node/test/outage.mjs';
 
 const token = 'secret';
 
@@ -28,7 +29,7 @@ async function listen(t, server) {
 }
 
 /** Runs the Worker in workerd, and returns a function that requests a page of the origin through it. */
-async function worker(t, url, unavailable) {
+async function worker(t, url, unavailable, timeout) {
   const origin = await listen(t, http.createServer((_, response) => response.end('from the origin')));
   const free = createServer();
   const port = await listen(t, free);
@@ -36,7 +37,7 @@ async function worker(t, url, unavailable) {
   const config = fileURLToPath(new URL('workerd.capnp', import.meta.url));
   const child = spawn('workerd', ['serve', config, '--socket-addr', `http=127.0.0.1:${port}`], {
     stdio: ['ignore', 'ignore', 'ignore'],
-    env: { ...process.env, SPILLGATE_URL: url, SPILLGATE_TOKEN: token, SPILLGATE_UNAVAILABLE: unavailable },
+    env: { ...process.env, SPILLGATE_URL: url, SPILLGATE_TOKEN: token, SPILLGATE_UNAVAILABLE: unavailable, SPILLGATE_TIMEOUT: timeout },
   });
   t.after(() => child.kill('SIGKILL'));
   const get = (headers) => new Promise((resolve, reject) => {
@@ -127,6 +128,44 @@ test('AWS: counts with settings as people paste them, whatever the client sends'
     assert.deepEqual(effects, ['Allow', 'Allow', 'Deny'], String(request));
   }
   assert.equal(await ask([], '::ffff:192.0.2.2'), 'Allow');
+});
+
+test('Cloudflare: goes on under load while the daemon hangs, dies and restarts', async (t) => {
+  const spillgate = await daemon(t, ...LIMIT);
+  const get = await worker(t, spillgate.url, 'allow', TIMEOUT);
+  await outages(t, spillgate, LIMIT, async () => {
+    const { body, headers } = await get({});
+    assert.equal(body, 'from the origin');
+    return 'ratelimit' in headers;
+  });
+});
+
+/** Returns a function that calls the authorizer. It returns whether the daemon has allowed the request. */
+async function authorizer(url, timeout) {
+  Object.assign(process.env, { SPILLGATE_URL: url, SPILLGATE_LIMIT: 'api', SPILLGATE_TIMEOUT: timeout, SPILLGATE_UNAVAILABLE: 'deny' });
+  const { handler } = await import('../lambda.js');
+  return async () => (await handler({ version: '2.0', requestContext: { http: { sourceIp: '192.0.2.1' } } })).isAuthorized;
+}
+
+test('AWS: goes on under load while the daemon hangs, dies and restarts, and makes that visible', async (t) => {
+  const [spillgate, program] = [await daemon(t, ...LIMIT), await import('../spillgate.js')];
+  const [logged, before, isAllowed] = [t.mock.method(console, 'error', () => {}).mock, program.outages.unavailableCount, await authorizer(spillgate.url, TIMEOUT)];
+  let calls = 0;
+  program.outages.onUnavailable = () => { throw new Error(`call ${++calls}`); };
+  t.after(() => { program.outages.onUnavailable = undefined; });
+  const undecided = await outages(t, spillgate, LIMIT, () => turn().then(isAllowed));
+  assert.deepEqual([program.outages.unavailableCount - before, calls], [undecided, undecided]);
+  assert.deepEqual(logged.calls.map((call) => /no answer in time|has failed/.exec(call.arguments[0])?.[0]), ['no answer in time', 'has failed']);
+});
+
+test('time in which the program computes is not part of the timeout', async (t) => {
+  const isAllowed = await authorizer((await daemon(t, ...LIMIT)).url, 400);
+  for (const connection of ['new', 'open']) {
+    let isDone = false;
+    const allowed = isAllowed().finally(() => { isDone = true; });
+    for (; !isDone; await turn()) compute(420);
+    assert.equal(await allowed, true, connection);
+  }
 });
 
 test('settings with a mistake are logged, and mean their default', async (t) => {

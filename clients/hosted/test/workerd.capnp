@@ -15,6 +15,7 @@ const worker :Workerd.Worker = (
     (name = "SPILLGATE_TOKEN", fromEnvironment = "SPILLGATE_TOKEN"),
     (name = "SPILLGATE_LIMIT", text = "api"),
     (name = "SPILLGATE_KEY_HEADER", text = "x-api-key"),
+    (name = "SPILLGATE_TIMEOUT", fromEnvironment = "SPILLGATE_TIMEOUT"),
     (name = "SPILLGATE_UNAVAILABLE", fromEnvironment = "SPILLGATE_UNAVAILABLE"),
   ],
   compatibilityDate = "2026-01-01",
