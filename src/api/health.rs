@@ -1,6 +1,7 @@
 //! What may need an operator's attention: `health` in the response to `GET /v1/cluster`.
 
 use serde::Serialize;
+use spillgate_core::view::BrokenLink;
 
 /// What the node has found. `None` means that the value is unknown or doesn't apply.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -17,6 +18,8 @@ pub struct Health {
     pub seeds_refusing: Vec<String>,
     /// Peers that vanished without leaving in the last day, and have neither returned nor been replaced.
     pub members_away: Vec<String>,
+    /// Running nodes that can't hear each other, although a third hears both.
+    pub broken_links: Vec<LinkHealth>,
     /// The time since a member last came, went or restarted.
     pub members_changed_ms: Option<u64>,
     /// The size of the system's buffer for packets from peers.
@@ -49,6 +52,23 @@ pub struct SeedHealth {
     pub state: &'static str,
     /// Why the state is `silent` or `refused`.
     pub reason: Option<String>,
+}
+
+/// A link between two running nodes that does not work.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct LinkHealth {
+    /// The node at one end.
+    pub node: String,
+    /// The member that it does not hear.
+    pub peer: String,
+    /// Whether `node` stays out of the cluster because of it, and is not ready.
+    pub stays_out: bool,
+}
+
+impl From<BrokenLink> for LinkHealth {
+    fn from(BrokenLink { node, peer, is_out }: BrokenLink) -> Self {
+        Self { node: node.to_string(), peer: peer.to_string(), stays_out: is_out }
+    }
 }
 
 /// How long a certificate of this node is accepted.

@@ -25,7 +25,7 @@ use crate::driver::Driver;
 use crate::gateways::Gateways;
 use crate::telemetry::history::History;
 
-pub use self::health::{CertificateHealth, Health, SeedHealth};
+pub use self::health::{CertificateHealth, Health, LinkHealth, SeedHealth};
 pub use self::http::{Http, Reader};
 pub use self::resp::{Resp, RespCounts};
 pub use self::server::access::{Access, AccessError, AccessSettings};

@@ -193,6 +193,11 @@ impl DaemonControl {
         let _ = self.readiness.compare_exchange(from, to, Relaxed, Relaxed);
     }
 
+    /// Whether the node can get tokens now, from its cluster or from Redis.
+    fn can_grant(&self) -> bool {
+        self.driver.node().standing().is_ready() || !self.driver.decides_alone()
+    }
+
     pub(super) fn begin_draining(&self) {
         self.readiness.store(DRAINING, Relaxed);
     }
@@ -203,7 +208,7 @@ impl Control for DaemonControl {
         match self.readiness.load(Relaxed) {
             _ if self.is_drained.load(Relaxed) => Readiness::Draining,
             JOINING => Readiness::Joining,
-            READY if self.central.as_ref().is_some_and(Central::is_awaited) => Readiness::Joining,
+            READY if !self.can_grant() || self.central.as_ref().is_some_and(Central::is_awaited) => Readiness::Joining,
             READY => Readiness::Ready,
             _ => Readiness::Draining,
         }
@@ -304,6 +309,7 @@ impl Control for DaemonControl {
             began_alone: self.began_alone.load(Relaxed),
             api_certificate: validity.map(|validity| health::certificate(validity, SystemTime::now())),
             members_away,
+            broken_links: self.driver.node().broken_links(self.driver.now().at).into_iter().map(Into::into).collect(),
             members_changed_ms: changed_at.map(|at| millis(at.elapsed())),
             keys_evicted: self.driver.node().evictions(),
             snapshots_fail: self.snapshots.as_ref().is_some_and(|file| file.is_failing()),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use spillgate_core::view::BrokenLink;
 use tokio::time::{Instant, sleep};
 
 use super::control::DaemonControl;
@@ -36,8 +37,9 @@ impl Join {
     pub(super) async fn run(self) {
         self.control.began_alone.store(self.join().await, Relaxed);
         self.control.become_ready();
-        let (mut refused, mut hash_key) = (false, self.restored_key);
+        let (mut refused, mut hash_key, mut is_out) = (false, self.restored_key, false);
         loop {
+            self.log_staying_out(&mut is_out);
             self.follow_hash_key(&mut hash_key);
             sleep(LOOK_LATER).await;
             if self.driver.node().standing().members > 1 || self.cluster.others() == Others::None {
@@ -52,6 +54,23 @@ impl Join {
         }
     }
 
+    /// Logs when the node steps out of the cluster because a link is broken, and when it comes back.
+    fn log_staying_out(&self, was_out: &mut bool) {
+        let node = self.driver.node();
+        if node.standing().is_ready() && !*was_out {
+            return;
+        }
+        let mut links = node.broken_links(self.driver.now().at).into_iter();
+        let link = links.find(|link| link.is_out && link.node == node.replica().node);
+        match (std::mem::replace(was_out, link.is_some()), link) {
+            (false, Some(BrokenLink { peer, .. })) => {
+                tracing::error!(%peer, "this node can't reach a peer that others reach: it is not ready until it can");
+            }
+            (true, None) => tracing::info!("this node joins the cluster again"),
+            _ => {}
+        }
+    }
+
     /// Warns if the node has taken over a table with another key of the hash. Its own counts mean nothing under that key.
     fn follow_hash_key(&self, own: &mut Option<[u8; 16]>) {
         let Some(origin) = self.driver.node().origin() else { return };
@@ -63,7 +82,7 @@ impl Join {
         }
     }
 
-    /// Returns when the node may grant. Returns whether it began alone although its seeds name others.
+    /// Returns when the node can grant. Returns whether it began alone although its seeds name others.
     async fn join(&self) -> bool {
         let start = Instant::now();
         let (mut waiting_since, mut has_warned, mut was_meeting) = (start, false, true);
@@ -79,7 +98,7 @@ impl Join {
             }
             let standing = self.driver.node().standing();
             let peers = standing.members.saturating_sub(1);
-            if standing.may_grant() {
+            if standing.is_ready() {
                 match peers {
                     0 => self.warn_alone(waited),
                     _ => tracing::info!(peers, after_ms = start.elapsed().as_millis(), "joined the cluster and ready"),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use rand::seq::IteratorRandom as _;
@@ -101,10 +101,10 @@ impl LiveLimits {
         by: Option<&str>,
         make: impl FnOnce(&mut ChangedLimits, Author<'_>) -> Result<Change, E>,
     ) -> Result<bool, E> {
-        let node = self.driver.node().replica().node.clone();
+        let (node, now) = (self.driver.node().replica().node.clone(), self.driver.now().wall_millis());
         let change = {
             let mut state = self.state.lock();
-            let change = make(&mut state.changed, Author { node: &node, by: by.unwrap_or(&node), now: now() })?;
+            let change = make(&mut state.changed, Author { node: &node, by: by.unwrap_or(&node), now })?;
             self.enforce(&state);
             change
         };
@@ -224,11 +224,6 @@ impl LiveLimits {
             self.send(Some(peer), &Message { changes, digest: None });
         }
     }
-}
-
-/// The current time in milliseconds since 1970.
-fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// The settings of a limit, with only the number of its overrides. Their keys may be secrets.

@@ -30,7 +30,7 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
 fn readiness(cluster: &Value) -> Check {
     let finding = match cluster["state"].as_str() {
         Some("joining") => Some(Finding::new(
-            "the node is not ready yet: it waits for its cluster, or for Redis",
+            "the node is not ready: it waits for its cluster, or for Redis",
             "Look again after `join_timeout`: 5 s by default, or 60 s if its seeds do not answer. The log says why it waits.",
         )),
         Some("draining") => Some(Finding::new(

@@ -9,8 +9,8 @@ use crate::text::{format_millis, format_value};
 
 /// How long a peer must be silent to be reported, in milliseconds. Before that, it may just be busy.
 const SILENT_MS: f64 = 1000.0;
-/// The largest difference between two clocks that is not reported, in milliseconds. With larger ones, windows begin at
-/// different times.
+/// The largest difference between two clocks that is not reported, in milliseconds. The cluster corrects one
+/// wrong clock, but not most of them.
 const CLOCKS_MS: f64 = 1000.0;
 /// The largest part of a limit's requests that may be refused only because peers answer late, without a finding.
 const UNCONFIRMED_PART: f64 = 0.01;
@@ -49,6 +49,10 @@ fn reach(facts: &Facts) -> Check {
         let reason =
             peer["unreached"].as_str().map(|_| format!(" ({})", one_line(&peer["unreached"]))).unwrap_or_default();
         let port = address.rsplit_once(':').map_or("-", |(_, port)| port);
+        let is_cut_off = |link: &Value| link["node"] == facts.cluster["node"] && link["peer"] == peer["node"];
+        if members(&facts.health()["broken_links"]).any(is_cut_off) {
+            return None;
+        }
         if peer["state"] == "silent" && peer["news_age_ms"].as_f64() > Some(SILENT_MS) {
             let cause =
                 format!("{node} at {address} has been silent for {}{reason}", format_millis(&peer["news_age_ms"]));
@@ -75,10 +79,21 @@ fn reach(facts: &Facts) -> Check {
              good, this ends when a new node joins, or after a day.",
         )
     };
-    Check::new(
-        "peers",
-        fine,
-        facts.peers().filter_map(finding).chain(members(&facts.health()["members_away"]).map(away)),
+    let links = members(&facts.health()["broken_links"]).map(broken_link);
+    let findings = links.chain(facts.peers().filter_map(finding));
+    Check::new("peers", fine, findings.chain(members(&facts.health()["members_away"]).map(away)))
+}
+
+fn broken_link(link: &Value) -> Finding {
+    let (node, peer) = (format_value(&link["node"]), format_value(&link["peer"]));
+    let effect = if link["stays_out"] == true {
+        format!("Until then, {node} stays out of the cluster and is not ready. The other nodes have the whole limit.")
+    } else {
+        "After `forget_after`, one of them stays out of the cluster until the link works.".to_owned()
+    };
+    Finding::new(
+        format!("the link between {node} and {peer} is broken: both run, and other nodes hear both"),
+        format!("Let the cluster's UDP port through between the two, in both directions. {effect}"),
     )
 }
 
@@ -172,7 +187,7 @@ fn clocks(facts: &Facts) -> Check {
             format_millis(&offset.abs().into()),
             side(*offset)
         );
-        Finding::new(cause, format!("{remedy}. Until then, windows begin and end at different times."))
+        Finding::new(cause, format!("{remedy}. Until then, windows go by the time that most nodes have."))
     };
     let widest = offsets.iter().map(|(_, offset)| offset.abs()).fold(0.0, f64::max);
     Check::new("clocks", format!("at most {} apart", format_millis(&widest.into())), apart.iter().map(finding))

@@ -6,14 +6,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustix::time::{ClockId, clock_gettime};
 use spillgate_core::time::{Instant, Nanos, Now};
 
-/// The monotonic clock since the start, including the time for which the machine was suspended, and the wall clock as
-/// it was last read.
+/// The longest time between the readings of two clocks that belong together.
+const READING_MAX: Nanos = Nanos::from_millis(10);
+
+/// The monotonic clock since the start, including the time for which the machine was suspended.
 pub(super) struct Clock {
     monotonic: quanta::Clock,
     /// The raw reading of `monotonic` at the start.
     start: u64,
-    /// The wall time at the start in nanoseconds since the epoch, calculated from the last reading of the wall clock.
-    wall_at_start: AtomicU64,
     /// How long the machine had been suspended before the start, and since then, in nanoseconds.
     suspended_before: u64,
     suspended: AtomicU64,
@@ -22,32 +22,26 @@ pub(super) struct Clock {
 impl Clock {
     pub(super) fn new() -> Self {
         let monotonic = quanta::Clock::new();
-        let clock = Self {
-            start: monotonic.raw(),
-            monotonic,
-            wall_at_start: AtomicU64::new(0),
-            suspended_before: suspended(),
-            suspended: AtomicU64::new(0),
-        };
-        clock.look();
-        clock
+        Self { start: monotonic.raw(), monotonic, suspended_before: suspended(), suspended: AtomicU64::new(0) }
     }
 
-    fn at(&self) -> Nanos {
+    pub(super) fn at(&self) -> Instant {
         let passed = Nanos(self.monotonic.delta_as_nanos(self.start, self.monotonic.raw()));
-        passed.plus(Nanos(self.suspended.load(Relaxed)))
-    }
-
-    pub(super) fn now(&self) -> Now {
-        let at = self.at();
-        Now { at: Instant::after_start(at), wall: self.wall_at_start.load(Relaxed).saturating_add(at.0) }
+        Instant::after_start(passed.plus(Nanos(self.suspended.load(Relaxed))))
     }
 
     /// Reads the wall clock and the suspended time. This happens once a tick, so that a check reads only one clock.
-    pub(super) fn look(&self) {
+    pub(super) fn look(&self) -> Now {
         self.suspended.store(suspended().saturating_sub(self.suspended_before), Relaxed);
-        let wall = Nanos::from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO));
-        self.wall_at_start.store(wall.since(self.at()).0, Relaxed);
+        loop {
+            let before = self.at();
+            let wall = Nanos::from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO));
+            let now = Now { at: self.at(), wall: wall.0 };
+            // a pause between the readings would look like a jump of the wall clock
+            if now.at.since(before) < READING_MAX {
+                return now;
+            }
+        }
     }
 }
 

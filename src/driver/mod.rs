@@ -120,9 +120,11 @@ impl Driver {
     /// Creates a node with these limits.
     #[must_use]
     pub fn new(config: NodeConfig, limits: Limits) -> Self {
+        let (node, clock) = (Node::new(config, limits), Clock::new());
+        node.set_clock(clock.look());
         Self(Arc::new(Shared {
-            node: Node::new(config, limits),
-            clock: Clock::new(),
+            node,
+            clock,
             urgent: Notify::new(),
             is_resting: AtomicBool::new(false),
             woken: Notify::new(),
@@ -173,10 +175,10 @@ impl Driver {
         &self.0.durations
     }
 
-    /// The current time.
+    /// The current time. Its wall clock is the cluster's time.
     #[must_use]
     pub fn now(&self) -> Now {
-        self.0.clock.now()
+        self.0.node.now(self.0.clock.at())
     }
 
     /// Decides at once and at this node, even while another decider is active.
@@ -340,7 +342,7 @@ impl Driver {
 
     /// Reads the clocks, and lets the node do its regular work.
     pub fn tick(&self) {
-        self.0.clock.look();
+        self.0.node.set_clock(self.0.clock.look());
         self.0.node.tick(self.now(), &mut &*self.0);
     }
 

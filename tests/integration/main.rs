@@ -44,6 +44,7 @@ mod listeners;
 mod metrics;
 mod multi;
 mod openapi;
+mod outages;
 mod overload;
 mod persistence;
 mod plans;

@@ -17,6 +17,7 @@
 
 pub mod algorithm;
 pub mod amount;
+mod clock;
 pub mod counts;
 pub mod decision;
 pub mod gossip;

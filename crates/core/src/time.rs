@@ -163,5 +163,32 @@ impl Now {
     }
 }
 
+/// A wall clock, as what it would have shown at the node's start. That stays the same until the clock jumps or drifts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WallClock(pub i64);
+
+impl WallClock {
+    /// The wall clock of that reading.
+    pub fn of(now: Now) -> Self {
+        Self(i64::try_from(now.wall).unwrap_or(i64::MAX).saturating_sub_unsigned(now.at.0))
+    }
+
+    /// What it shows at that instant.
+    #[inline]
+    pub const fn read(self, at: Instant) -> Now {
+        Now { at, wall: at.0.saturating_add_signed(self.0) }
+    }
+
+    /// By how many nanoseconds it is ahead of `other`. Negative if it is behind.
+    pub const fn ahead_of(self, other: Self) -> i64 {
+        self.0.saturating_sub(other.0)
+    }
+
+    /// How far it is ahead of `other`, or behind.
+    pub const fn distance(self, other: Self) -> Nanos {
+        Nanos(self.0.abs_diff(other.0))
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -60,7 +60,7 @@ pub struct PeerView {
     pub round_trip: Option<Nanos>,
     /// The time since its last message. `None` before the first one.
     pub news_age: Option<Nanos>,
-    /// Its wall clock minus this node's, in seconds. `None` before the first estimate.
+    /// Its machine's wall clock minus this one's, in seconds. `None` before the first estimate.
     pub clock_offset: Option<f64>,
     /// Messages sent to it.
     pub frames_sent: u64,
@@ -70,6 +70,17 @@ pub struct PeerView {
     pub frames_lost: u64,
     /// How many kinds of items it understands. `None` before it has said so.
     pub item_kinds: Option<u32>,
+}
+
+/// Two running nodes that can't hear each other, although a third hears both.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BrokenLink {
+    /// The node that has told of it.
+    pub node: Arc<str>,
+    /// The member that this node does not hear.
+    pub peer: Arc<str>,
+    /// Whether `node` stays out of the cluster because of it.
+    pub is_out: bool,
 }
 
 /// The counters of one node for a key.

@@ -302,7 +302,7 @@ impl<'s, M: Clone> World<'s, M> {
         }
     }
 
-    /// Sends no requests to a node that has just started, until [`World::admit_traffic`].
+    /// Sends no requests to a node that is not ready, until [`World::admit_traffic`].
     pub fn hold_traffic(&mut self, node: Endpoint) {
         self.stage.cluster.nodes[node].serving = false;
     }

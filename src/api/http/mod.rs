@@ -355,9 +355,10 @@ async fn readyz(State(api): Shared) -> Answered {
     match api.control.readiness() {
         Readiness::Ready if api.control.is_leaving() => Err(Problem::new(Kind::Draining, "this node stops soon")),
         Readiness::Ready => Ok(answer::json(&Status { status: Readiness::Ready.as_str() })),
-        Readiness::Joining => {
-            Err(Problem::new(Kind::Joining, "this node is still joining its cluster, or waiting for Redis"))
-        }
+        Readiness::Joining => Err(Problem::new(
+            Kind::Joining,
+            "this node is joining its cluster, can't reach all of it, or is waiting for Redis",
+        )),
         Readiness::Draining => Err(draining()),
     }
 }

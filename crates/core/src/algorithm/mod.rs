@@ -73,6 +73,23 @@ impl Meter {
         }
     }
 
+    /// Moves a window to the part that the wall clock is in, however little the clock was set back.
+    pub fn move_back(&mut self, rule: &Rule, now: Now) {
+        match self {
+            Self::Bucket(_) | Self::Expiring(_) => {}
+            Self::Fixed(m) => m.move_back(rule, now),
+            Self::Sliding(m) => m.move_back(rule, now),
+        }
+    }
+
+    /// Whether this meter of a whole window has used tokens that count at that time, and are not from a later one.
+    #[must_use]
+    pub fn counts_at(&self, rule: &Rule, now: Now) -> bool {
+        let has_begun =
+            self.span().map_or_else(|| self.uses().0 <= rule.part_at(now.wall), |s| !s.is_too_far(rule, now));
+        has_begun && self.level(rule, rule.whole(), now) < rule.whole()
+    }
+
     /// Takes `amount`, even if the slice holds less. `level` must be what [`Self::level`] returns for `now`.
     #[inline(always)]
     pub fn spend(&mut self, rule: &Rule, capacity: Amount, now: Now, level: Amount, amount: Amount) {

@@ -100,6 +100,11 @@ impl<U: AsRef<[Amount]> + AsMut<[Amount]>> Window<U> {
         }
     }
 
+    /// Moves to the part that the clock is in, if that is an earlier one. Used tokens stay used.
+    pub(super) fn move_back(&mut self, rule: &Rule, now: Now) {
+        self.number = self.number.min(rule.part_at(now.wall));
+    }
+
     /// The number of the current part.
     pub(super) fn present(&self, rule: &Rule, now: Now) -> u64 {
         self.number + self.passed(rule, now)

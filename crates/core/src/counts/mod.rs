@@ -12,4 +12,4 @@ pub use self::counter::{Count, Counted, RunIndex, Slot};
 pub(crate) use self::lineage::Addition;
 pub use self::lineage::{ANCESTORS_MAX, Lineage};
 pub(crate) use self::runs::Runs;
-pub use self::runs::{Progress, RUNS_KEPT, RunId};
+pub use self::runs::{AWAY_MAX, Progress, RUNS_KEPT, RunId};

@@ -11,8 +11,9 @@ use crate::time::{Instant, Nanos};
 
 /// The most runs that a node remembers, unless more have counts that not all members have.
 pub const RUNS_KEPT: usize = 8192;
-/// The slots of a settled run are folded after this time at the latest. The run is forgotten after twice this time.
-const FOLD_WITHIN: Nanos = Nanos::from_secs(86_400);
+/// A node that has been away for up to this long can bring its counts. So the slots of a settled run are folded after this
+/// time at the latest. The run is forgotten after twice this time.
+pub const AWAY_MAX: Nanos = Nanos::from_secs(86_400);
 
 /// A run of a node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -190,7 +191,7 @@ impl Runs {
     pub fn settle(&mut self, is_member: impl Fn(&RunId) -> bool, may_fold: bool, now: Instant) {
         for known in self.known.values_mut().filter(|known| !is_member(&known.id)) {
             if let State::Open { .. } = known.state {
-                known.state = State::Settled { forgotten: now.plus(FOLD_WITHIN.times(2)) };
+                known.state = State::Settled { forgotten: now.plus(AWAY_MAX.times(2)) };
             }
         }
         self.fold(if may_fold { Instant::NEVER } else { now });
@@ -213,7 +214,7 @@ impl Runs {
     fn fold(&mut self, time: Instant) {
         for known in self.known.values_mut() {
             if let State::Settled { forgotten } = known.state
-                && forgotten.minus(FOLD_WITHIN) <= time
+                && forgotten.minus(AWAY_MAX) <= time
             {
                 known.state = State::Folded { forgotten };
                 self.folds = self.folds.wrapping_add(1);

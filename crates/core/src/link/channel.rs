@@ -10,11 +10,13 @@
 use std::collections::VecDeque;
 
 use super::wire::{self, Header, Item, MESSAGE_BYTES, Reports};
-use crate::time::{Instant, Nanos, Now};
+use crate::time::{Instant, Nanos, Now, WallClock};
 use crate::view::{PeerState, PeerView, ReplicaId};
 
 /// The longest time between two probes of a peer that does not respond.
 const PAUSE_MAX: Nanos = Nanos::SECOND;
+/// The most that a measurement loses because headers have whole microseconds.
+const ROUNDING: Nanos = Nanos(4000);
 
 /// How often a channel without items sends a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +45,8 @@ pub struct Channel {
     owes_response: bool,
     /// The shortest recent round trip.
     trip: Option<Nanos>,
-    clock_offset: Option<f64>,
+    /// The peer's wall clock.
+    wall: Option<WallClock>,
     /// Messages sent, received, and sent again.
     messages: (u64, u64, u64),
     /// Encoded items that wait to be sent. The complete messages in `full` go first.
@@ -88,6 +91,11 @@ impl Channel {
     /// The shortest recent round trip.
     pub const fn trip(&self) -> Option<Nanos> {
         self.trip
+    }
+
+    /// The peer's wall clock. `None` before the first round trip.
+    pub const fn wall(&self) -> Option<WallClock> {
+        self.wall
     }
 
     /// When the peer's last message arrived.
@@ -135,6 +143,19 @@ impl Channel {
         self.lost = self.kept.len();
     }
 
+    /// Drops all items that the peer has not confirmed. Returns the number of its unconfirmed messages, which
+    /// [`Self::resume`] needs.
+    pub fn suspend(&mut self) -> u64 {
+        (self.items, self.full, self.lost, self.backlog) = Default::default();
+        std::mem::take(&mut self.kept).len() as u64
+    }
+
+    /// Sends the `unconfirmed` messages again without their items, because the peer needs every number.
+    pub fn resume(&mut self, unconfirmed: u64) {
+        self.kept = (self.sent + 1 - unconfirmed..=self.sent).map(|n| (n, Instant::START, Vec::new())).collect();
+        self.resend();
+    }
+
     /// Whether [`Self::next`] has a message: items, a response or a probe.
     pub fn has_next(&self, now: Instant, probing: Probing) -> bool {
         self.is_due || self.lost > 0 || self.has_items() || now.since(self.sent_at) >= self.pause(probing)
@@ -151,7 +172,7 @@ impl Channel {
         waited.map_or(probing.resting, |waited| waited.min(probing.resting))
     }
 
-    /// The next message to send.
+    /// The next message to send. `now` has the wall clock of this machine.
     pub fn next(&mut self, reports: Reports, probing: Probing, now: Now) -> Vec<u8> {
         let (echo, came) = self.echo;
         let (at, echo) = (micros(now.at.since_start()), (echo, micros(now.at.since(came))));
@@ -182,7 +203,7 @@ impl Channel {
     }
 
     /// Processes the header of a received message. Returns false if its items must not be processed, because they
-    /// already were, or because an earlier message is missing.
+    /// already were, or because an earlier message is missing. `now` has the wall clock of this machine.
     pub fn receive(&mut self, header: &Header, now: Now) -> bool {
         self.messages.1 += 1;
         (self.heard, self.awaited) = (Some(now.at), None);
@@ -201,7 +222,7 @@ impl Channel {
         is_next
     }
 
-    /// Measures the round trip and the difference between the wall clocks.
+    /// Measures the round trip and the peer's wall clock.
     fn measure(&mut self, header: &Header, now: Now) {
         self.echo = (header.at, now.at);
         let (echo, held) = header.echo;
@@ -212,9 +233,11 @@ impl Channel {
         let trip = Nanos(trip.saturating_mul(1000).max(1));
         // the shortest recent one, because longer ones include waiting
         self.trip = Some(self.trip.map_or(trip, |known| trip.min(Nanos(known.0 + known.0 / 16))));
-        let theirs = header.wall as f64 / 1e6 + trip.as_secs_f64() / 2.0;
-        let offset = theirs - now.wall as f64 / 1e9;
-        self.clock_offset = Some(self.clock_offset.map_or(offset, |known| known + (offset - known) / 8.0));
+        // The message has taken at most this round trip. So a late message can't disprove an estimate, but a jump does.
+        let after = |time: Nanos| WallClock::of(Now { wall: Nanos(header.wall).times(1000).plus(time).0, ..now });
+        let possible = after(Nanos::ZERO)..=after(trip.plus(ROUNDING));
+        let known = [Some(WallClock::of(now)), self.wall].into_iter().flatten().find(|wall| possible.contains(wall));
+        self.wall = Some(known.unwrap_or_else(|| after(Nanos(trip.0 / 2))));
     }
 
     /// Whether the peer responds.
@@ -228,7 +251,7 @@ impl Channel {
         self.awaited = self.awaited.map(|since| since.plus(pause));
     }
 
-    /// How this node sees the peer.
+    /// How this node sees the peer, without the offset of its clock.
     pub fn view(&self, replica: ReplicaId, now: Instant, stale_after: Nanos, probing: Probing) -> PeerView {
         let unheard_since = |heard| if probing.is_constant() { heard } else { self.awaited.unwrap_or(now) };
         PeerView {
@@ -240,7 +263,7 @@ impl Channel {
             },
             round_trip: self.trip,
             news_age: self.heard.map(|heard| now.since(unheard_since(heard))),
-            clock_offset: self.clock_offset,
+            clock_offset: None,
             frames_sent: self.messages.0,
             frames_received: self.messages.1,
             frames_lost: self.messages.2,

@@ -2,6 +2,7 @@
 
 mod channel;
 mod feed;
+mod gone;
 mod names;
 pub mod wire;
 
@@ -10,12 +11,13 @@ use std::sync::Arc;
 use self::channel::Channel;
 pub use self::channel::Probing;
 pub use self::feed::{Feed, Flow, Gap, Wanted};
+pub use self::gone::GoneLinks;
 use self::names::Names;
 use self::wire::{ITEM_KINDS, Item, KeyItem};
 use crate::counts::{RunId, Runs};
 use crate::key::KeyId;
 use crate::limit::Rule;
-use crate::membership::{Essentials, List, Membership, Peer, first_run};
+use crate::membership::{Essentials, Hearing, List, Membership, Peer, first_run};
 use crate::time::Instant;
 use crate::view::ReplicaId;
 
@@ -32,6 +34,10 @@ pub struct Link {
     pub list: Arc<List>,
     /// How many kinds of items the peer understands.
     pub item_kinds: Option<u32>,
+    /// Whom the peer does not hear. `None` for a node of version 0.2.0, which does not say.
+    pub hearing: Option<Arc<Hearing>>,
+    /// How many milliseconds the peer adds to its wall clock to get the cluster's time.
+    pub correction: i64,
     /// Whether the membership protocol considers it dead.
     pub is_dead: bool,
     pub channel: Channel,
@@ -39,6 +45,9 @@ pub struct Link {
     pub feed: Feed,
     /// The version of this node's status that was last queued, with its list and its essentials.
     told: (u64, Arc<List>, Essentials),
+    /// What the peer takes for this node's hearing and for the correction of its clock. `None` if that is unknown.
+    told_hearing: Option<Arc<Hearing>>,
+    told_correction: Option<i64>,
 }
 
 impl Link {
@@ -51,11 +60,15 @@ impl Link {
             made: now,
             list: Arc::default(),
             item_kinds: None,
+            hearing: None,
+            correction: 0,
             is_dead: false,
             channel,
             names: Names::default(),
             feed: Feed::default(),
             told: Default::default(),
+            told_hearing: Some(Arc::default()),
+            told_correction: Some(0),
         }
     }
 
@@ -90,6 +103,17 @@ impl Link {
         let listing = (!Arc::ptr_eq(list, &self.told.1)).then(|| list.listing(now));
         self.channel.queue(&Item::Status(listing, Box::new(membership.status())));
         self.told = (membership.version(), Arc::clone(list), membership.essentials());
+    }
+
+    /// Queues this node's hearing and the correction of its clock, unless the peer has them.
+    pub fn tell_health(&mut self, hearing: &Arc<Hearing>, correction: i64) {
+        if self.told_hearing.as_ref() != Some(hearing) {
+            self.told_hearing = Some(Arc::clone(hearing));
+            self.channel.queue(&Item::Hearing(Hearing::clone(hearing)));
+        }
+        if self.told_correction.replace(correction) != Some(correction) {
+            self.channel.queue(&Item::ClockCorrection(correction));
+        }
     }
 
     /// Queues an item about a key with this rule. Its slots name their runs as `runs` does.

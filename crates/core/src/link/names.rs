@@ -49,6 +49,11 @@ impl Names {
         }
     }
 
+    /// Forgets the numbers that this node has assigned, so that it describes each rule and run again.
+    pub fn forget_own(&mut self) {
+        (self.own_rules, self.own_runs) = Default::default();
+    }
+
     /// Records a rule that the peer describes. `None` stands for an invalid one.
     pub fn learn_rule(&mut self, number: u16, rule: Option<Arc<Rule>>) {
         self.their_rules.insert(number, rule);

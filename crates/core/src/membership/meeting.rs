@@ -19,14 +19,15 @@ pub enum Verdict {
 impl Membership {
     /// Takes in the status and the list of a peer.
     pub fn receive(&mut self, node: &str, status: &Status, theirs: &Arc<List>, now: Instant) -> Verdict {
-        if self.has_left() {
+        if self.phase == Phase::Left {
             return Verdict::Taken;
         }
         let is_leaving = theirs.has_ended(node, status.run);
         let (peer_ended, self_ended) =
             (self.list.has_ended(node, status.run), theirs.has_ended(&self.me, self.own.run));
         let outranks = match (self.own.table, status.table) {
-            _ if is_leaving && peer_ended => return Verdict::Taken,
+            _ if (is_leaving || self.is_out()) && peer_ended => return Verdict::Taken,
+            _ if self.is_out() => return self.take_status(node, status, theirs, now),
             (Some(own), Some(other)) if own.cluster != other.cluster => own.rank() > other.rank() || is_leaving,
             _ if peer_ended && self_ended => {
                 if theirs.members().any(|(node, run)| self.list.has(node, run)) {
@@ -37,16 +38,18 @@ impl Membership {
                 if tables.0 == tables.1 { self.list.outranks(theirs) } else { tables.0 }
             }
             _ if peer_ended || self_ended => peer_ended,
-            _ => {
-                self.adopt(theirs, now);
-                if let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.status.run == status.run) {
-                    peer.agrees = theirs.is_same(&self.list, now);
-                    (peer.status, peer.list) = (status.clone(), Arc::clone(theirs));
-                }
-                return Verdict::Taken;
-            }
+            _ => return self.take_status(node, status, theirs, now),
         };
         if outranks { Verdict::Outdated } else { Verdict::Rejoin }
+    }
+
+    fn take_status(&mut self, node: &str, status: &Status, theirs: &Arc<List>, now: Instant) -> Verdict {
+        self.adopt(theirs, now);
+        if let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.status.run == status.run) {
+            peer.agrees = theirs.is_same(&self.list, now);
+            (peer.status, peer.list) = (status.clone(), Arc::clone(theirs));
+        }
+        Verdict::Taken
     }
 
     /// Begins a new run without a table, under the list of the side that this node joins. `saved` is the wall clock at
@@ -60,6 +63,7 @@ impl Membership {
         (self.phase, self.slices, self.divided) = (Phase::Joining, Slices::None, None);
         // this side's view of the others is void, and so is the time of their silence
         self.peers.clear();
+        self.recount_due = None;
         self.replace_list(ended.with(&self.me, Run::member(self.own.run), now), now);
     }
 

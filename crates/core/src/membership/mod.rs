@@ -7,6 +7,7 @@
 mod list;
 mod meeting;
 mod recount;
+mod silence;
 mod status;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 pub use self::list::{List, Listed, Listing, Run, RunState, first_run, process_of, run_after};
 pub(crate) use self::meeting::Verdict;
 pub(crate) use self::recount::Action;
+pub use self::silence::Hearing;
 pub use self::status::{Stage, Status, TableOf};
 use crate::counts::RunId;
 use crate::slice::portion::Portion;
@@ -39,6 +41,8 @@ enum Phase {
     Settled,
     /// Its run has ended.
     Left,
+    /// It has ended its run because a link is broken, see `silence.rs`.
+    Out,
 }
 
 /// The state of a node's slices. A new list does not change it.
@@ -65,6 +69,8 @@ pub(crate) struct Peer {
     pub agrees: bool,
     /// When its run last sent a message, or became a member.
     heard: Instant,
+    /// Whom it does not hear. `None` before its first status, and for a node of version 0.2.0.
+    hearing: Option<Arc<Hearing>>,
 }
 
 /// A node's membership.
@@ -84,6 +90,12 @@ pub(crate) struct Membership {
     lost_peer: Option<Instant>,
     /// When the list last changed.
     listed: Instant,
+    /// How long a silent member keeps its share.
+    forget_after: Nanos,
+    /// Since when a recount has been due. For a run that has ended, that counts from its last message.
+    recount_due: Option<Instant>,
+    /// Since when some member has been silent here and heard elsewhere.
+    link_broken: Option<Instant>,
     /// Whether some tokens are in no slice.
     wants_recount: bool,
     /// Changes with every change of the list or the status.
@@ -92,7 +104,7 @@ pub(crate) struct Membership {
 
 impl Membership {
     /// For a process that has met no other.
-    pub fn new(me: Arc<str>, incarnation: u64) -> Self {
+    pub fn new(me: Arc<str>, incarnation: u64, forget_after: Nanos) -> Self {
         let run = first_run(incarnation);
         Self {
             list: Arc::new(List::default().with(&me, Run::member(run), Instant::START)),
@@ -104,6 +116,9 @@ impl Membership {
             divided: None,
             lost_peer: None,
             listed: Instant::START,
+            forget_after,
+            recount_due: None,
+            link_broken: None,
             wants_recount: false,
             version: 1,
         }
@@ -138,7 +153,7 @@ impl Membership {
 
     pub fn status(&self) -> Status {
         let stage = match self.phase {
-            Phase::Joining | Phase::Changed | Phase::Left => Stage::Absent,
+            Phase::Joining | Phase::Changed | Phase::Left | Phase::Out => Stage::Absent,
             Phase::Prepared => Stage::Prepared,
             Phase::Synced(_) => Stage::Synced,
             Phase::Ready => Stage::Ready,
@@ -203,8 +218,9 @@ impl Membership {
         self.phase == Phase::Settled
     }
 
-    pub fn has_left(&self) -> bool {
-        self.phase == Phase::Left
+    /// Whether this node's run has ended, because the node leaves or has stepped out.
+    pub const fn has_left(&self) -> bool {
+        matches!(self.phase, Phase::Left | Phase::Out)
     }
 
     /// Records a message of that run.
@@ -222,18 +238,6 @@ impl Membership {
     /// This process was paused for that time, so it has missed the peers' messages.
     pub fn excuse_silence(&mut self, pause: Nanos) {
         self.peers.values_mut().for_each(|peer| peer.heard = peer.heard.plus(pause));
-    }
-
-    /// Ends the runs of members that have been silent for `forget_after`.
-    pub fn forget_silent(&mut self, forget_after: Nanos, now: Instant) {
-        let mut silent = self.peers.iter().filter(|(_, peer)| now.since(peer.heard) >= forget_after).peekable();
-        if silent.peek().is_some() {
-            let ended = |list: List, (node, peer): (_, &Peer)| {
-                list.with(node, Run { number: peer.status.run, state: RunState::Silent }, now)
-            };
-            let list = silent.fold(List::default(), ended);
-            self.adopt(&list, now);
-        }
     }
 
     /// Ends a run of a process that has ended.
@@ -259,10 +263,11 @@ impl Membership {
     }
 
     fn replace_list(&mut self, list: List, now: Instant) {
-        self.peers.retain(|node, peer| list.has(node, peer.status.run));
+        let ended = self.peers.extract_if(.., |node, peer| !list.has(node, peer.status.run));
+        self.recount_due = ended.map(|(_, peer)| peer.heard).chain([self.recount_due.unwrap_or(now)]).min();
         for (node, run) in list.members().filter(|(node, _)| **node != self.me) {
             let status = Status { run, is_meeting: true, ..Status::default() };
-            let new = Peer { status, list: Arc::default(), agrees: false, heard: now };
+            let new = Peer { status, list: Arc::default(), agrees: false, heard: now, hearing: None };
             let peer = self.peers.entry(Arc::clone(node)).or_insert(new);
             peer.agrees = peer.list.is_same(&list, now);
         }
@@ -270,7 +275,7 @@ impl Membership {
             self.lost_peer = Some(now);
         }
         (self.list, self.listed) = (Arc::new(list), now);
-        if !matches!(self.phase, Phase::Joining | Phase::Left) {
+        if self.phase != Phase::Joining && !self.has_left() {
             self.phase = Phase::Changed;
         }
         self.version += 1;

@@ -22,7 +22,7 @@ use super::{Membership, Peer, Phase, Slices, Stage, TableOf};
 use crate::counts::Progress;
 use crate::key::fnv;
 use crate::limit::LimitId;
-use crate::slice::portion::{Portion, is_small};
+use crate::slice::portion::Portion;
 use crate::slice::{Change, Step};
 use crate::time::{Instant, Nanos, Now};
 
@@ -143,11 +143,12 @@ impl Membership {
         for (limit, capacity) in statuses.flat_map(|status| &status.capacities) {
             largest.entry(*limit).and_modify(|known| *known = *capacity.max(known)).or_insert(*capacity);
         }
-        largest.retain(|_, capacity| is_small(*capacity, self.members()));
         let mut names: Vec<Arc<str>> = self.peers.keys().cloned().collect();
         let own = names.partition_point(|name| *name < self.me);
         names.insert(own, Arc::clone(&self.me));
-        Arc::new(Portion::new(names, own, largest.into_keys().collect()))
+        // a node of version 0.2.0 gives every small limit three holders
+        let has_whole_tokens = self.peers.values().all(|peer| peer.hearing.is_some());
+        Arc::new(Portion::new(names, own, largest, has_whole_tokens))
     }
 
     fn widen(&mut self, now: Now) -> Option<Action> {
@@ -174,6 +175,7 @@ impl Membership {
         debug_assert!(matches!(self.slices, Slices::Closed { recount, .. } if recount == self.own.recount));
         let division = self.next_division();
         (self.phase, self.slices, self.divided) = (Phase::Divided, Slices::Open(division), Some(now.at));
+        self.recount_due = None;
         let members = u16::try_from(self.members()).unwrap_or(u16::MAX);
         self.own.table = self.own.table.map(|table| TableOf { members, ..table });
         (self.own.patience, self.own.ended) = (PATIENCE.as_millis_ceil(), Vec::new());

@@ -59,7 +59,7 @@ pub struct Status {
     /// See [`crate::counts::Lineage::ancestors`].
     pub ancestors: Vec<(u64, u64)>,
     /// The largest capacity that the node knows of each limit that is or was small. The members divide a limit among
-    /// three holders if all its capacities are below their number.
+    /// a few holders if all its capacities are below their number.
     pub capacities: Vec<(LimitId, u64)>,
     /// The division that the node's slices belong to. `None` while they are closed, or if it has none.
     pub division: Option<u64>,

@@ -58,6 +58,12 @@ impl Node {
         self.cluster.lock().membership.division()
     }
 
+    /// The number of links that this node probes and feeds.
+    #[must_use]
+    pub fn links(&self) -> usize {
+        self.cluster.lock().links.len()
+    }
+
     /// The counts in this node's table that none of `others` has, by key. They are forgotten if this node crashes now,
     /// unless messages in transit still arrive. Counts in folded slots and from snapshots are left out.
     #[must_use]

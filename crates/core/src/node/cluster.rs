@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::NodeConfig;
 use super::join_state::Joining;
 use crate::amount::Amount;
+use crate::clock::Clock;
 use crate::counts::{Lineage, RunIndex, Runs};
 use crate::decision::Decision;
 use crate::gossip::Pace;
@@ -13,9 +14,9 @@ use crate::key::KeyId;
 use crate::lease::{Queue, Registry};
 use crate::limit::{LimitId, Rule, TallyId};
 use crate::link::wire::{KeyItem, Refund, Reports};
-use crate::link::{Link, Probing};
-use crate::membership::{Membership, Peer};
-use crate::time::{Instant, Nanos, Now};
+use crate::link::{GoneLinks, Link, Probing};
+use crate::membership::{Hearing, Membership, Peer};
+use crate::time::{Instant, Nanos, Now, WallClock};
 use crate::view::{PeerView, ReplicaId};
 
 /// While a node leaves, it waits this long for a silent peer.
@@ -28,8 +29,6 @@ const PROBE_EVERY: Nanos = Nanos::from_millis(200);
 /// In a larger cluster, a node announces a list once it has stayed the same for this long for each member. When many
 /// nodes start at once, every node would otherwise send every intermediate list to every other.
 const CALM_PER_MEMBER: Nanos = Nanos::from_millis(5);
-/// How often a node probes a process that is dead and no member. Most never come back.
-const PROBE_GONE_EVERY: Nanos = Nanos::from_secs(5);
 
 /// The state of a node that is not about single keys.
 #[derive(Debug)]
@@ -38,6 +37,11 @@ pub(super) struct Cluster {
     pub membership: Membership,
     /// The links to processes that have made contact.
     pub links: Vec<Link>,
+    /// The links to those that have vanished.
+    pub gone: GoneLinks,
+    /// What the peers are told of the members that this node does not hear.
+    pub hearing: Arc<Hearing>,
+    pub clock: Clock,
     pub runs: Runs,
     /// This node's run.
     pub own: RunIndex,
@@ -47,6 +51,8 @@ pub(super) struct Cluster {
     pub lineage: Lineage,
     /// The way to a table, until the node has one.
     pub joining: Option<Joining>,
+    /// The parts of the restored snapshot with counts that the cluster may lack, each with its wall clock.
+    pub unsent: Vec<(u64, Vec<u8>)>,
     /// Refunds that have yet to reach the slices.
     pub refunds: Vec<Passing>,
     /// The capacities of limits that searches have noticed, see `small.rs`.
@@ -112,6 +118,7 @@ pub(super) struct Timers {
     pub slow_report: Instant,
     pub full_report: Instant,
     pub returned: Instant,
+    pub hearing: Instant,
     /// When the last sweep began.
     pub swept: Instant,
     /// The shard that a sweep under way has reached, and how many of its entries are left.
@@ -121,17 +128,22 @@ pub(super) struct Timers {
 impl Cluster {
     /// For a node that has met no other.
     pub fn new(config: &NodeConfig) -> Self {
-        let membership = Membership::new(Arc::clone(&config.replica.node), config.replica.incarnation);
+        let ReplicaId { node, incarnation } = config.replica.clone();
+        let membership = Membership::new(node, incarnation, config.pace.forget_after);
         let mut runs = Runs::default();
         Self {
             pace: config.pace,
             own: runs.index(&membership.run_id()),
             membership,
             links: Vec::new(),
+            gone: GoneLinks::default(),
+            hearing: Arc::default(),
+            clock: Clock::default(),
             runs,
             serial: 0,
             lineage: Lineage::default(),
             joining: config.clustered.then(Joining::default),
+            unsent: Vec::new(),
             refunds: Vec::new(),
             capacities: BTreeMap::new(),
             leasing: Leasing::default(),
@@ -154,7 +166,7 @@ impl Cluster {
         self.place(replica).unwrap_or_else(|| {
             self.links
                 .retain(|link| link.replica.node != replica.node || link.replica.incarnation > replica.incarnation);
-            self.links.push(Link::new(replica.clone(), now));
+            self.links.push(self.gone.take(replica).unwrap_or_else(|| Link::new(replica.clone(), now)));
             self.links.len() - 1
         })
     }
@@ -216,6 +228,10 @@ impl Cluster {
         let is_calm = |time| members <= WATCHED_MEMBERS_MAX || time >= CALM_PER_MEMBER.times(members as u64);
         let may_wait = !membership.announcing_for(now).is_none_or(is_calm);
         let is_due = |link: &&mut Link| !(link.is_told(membership) || may_wait && link.is_told_essentials(membership));
+        for link in self.links.iter_mut().filter(|link| link.channel.is_live(now, self.pace.stale_after)) {
+            // first, because a peer that joins needs the cluster's time before it asks for the table
+            link.tell_health(&self.hearing, self.clock.correction_millis());
+        }
         for link in self.links.iter_mut().filter(is_due) {
             let is_live = link.channel.is_live(now, self.pace.stale_after);
             if is_live || !link.has_told() || link.peer(&self.membership).is_some() {
@@ -235,23 +251,17 @@ impl Cluster {
     }
 
     fn send(&mut self, is_wanted: impl Fn(&Link) -> bool, now: Now, mut send: impl FnMut(&ReplicaId, Vec<u8>)) {
+        let (probing, now) = (self.probing(), self.clock.machine_time(now));
         for place in 0..self.links.len() {
             if !is_wanted(&self.links[place]) {
                 continue;
             }
-            let gone = Probing { waiting: PROBE_GONE_EVERY, resting: PROBE_GONE_EVERY };
-            let probing = if self.is_gone(&self.links[place]) { gone } else { self.probing() };
             while self.links[place].channel.has_next(now.at, probing) {
                 let reports = self.reports_for(&self.links[place]);
                 let link = &mut self.links[place];
                 send(&link.replica, link.channel.next(reports, probing, now));
             }
         }
-    }
-
-    /// Whether the process behind a link has probably ended.
-    fn is_gone(&self, link: &Link) -> bool {
-        link.is_dead && link.peer(&self.membership).is_none()
     }
 
     /// How often peers are probed.
@@ -279,13 +289,15 @@ impl Cluster {
     /// The peers as this node sees them, without those that have ended.
     pub fn views(&self, now: Instant) -> Vec<PeerView> {
         let (list, stale_after) = (self.membership.list(), self.pace.stale_after);
-        // the list drops an ended run after a day, but the link stays, because the process may still come back
+        let own = self.timers.tick.map(|tick| WallClock::of(self.clock.machine_time(tick)));
+        // the list drops an ended run after a day, but its process may still run
         let is_there = |link: &&Link| match link.peer(&self.membership) {
             Some(_) => true,
             None => !list.has_ended(&link.replica.node, link.run) && self.expects(link, now),
         };
         let view = |link: &Link| PeerView {
             item_kinds: link.item_kinds,
+            clock_offset: link.channel.wall().zip(own).map(|(theirs, own)| theirs.ahead_of(own) as f64 / 1e9),
             ..link.channel.view(link.replica.clone(), now, stale_after, self.probing())
         };
         let mut views: Vec<PeerView> = self.links.iter().filter(is_there).map(view).collect();

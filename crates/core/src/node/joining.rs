@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::Node;
 use super::cluster::Cluster;
 use super::join_state::{Earlier, Joining, Stage};
+use super::unsent::Brought;
 use crate::counts::{Addition, Lineage, Progress, Slot};
 use crate::key::{KeyId, fnv};
 use crate::lease::Registry;
@@ -17,7 +18,7 @@ use crate::link::wire::{Copied, CopyHead, Item};
 use crate::link::{Feed, Link, Wanted};
 use crate::membership::{List, TableOf, first_run};
 use crate::slice::Step;
-use crate::table::{Entry, Timing, Urgency};
+use crate::table::{Entry, Urgency};
 use crate::time::Now;
 
 /// How many entries of the node's own table are added in one call.
@@ -27,7 +28,8 @@ impl Node {
     /// Takes the next steps toward a table, if the node has none.
     pub(super) fn join(&self, cluster: &mut Cluster, now: Now) {
         let Some(mut joining) = cluster.joining.take_if(|_| !cluster.membership.has_left()) else { return };
-        if !matches!(joining.stage, Stage::Adding(..)) {
+        // under a wrong time, the table would lose its windows
+        if !matches!(joining.stage, Stage::Adding(..)) && cluster.clock.follows(&cluster.votes()) {
             // a peer that has just come up may have a table
             let is_unknown = |link: &Link| link.list.members().next().is_none() && cluster.expects(link, now.at);
             if cluster.membership.must_found(cluster.pace.stale_after, now.at) && !cluster.links.iter().any(is_unknown)
@@ -39,6 +41,8 @@ impl Node {
         }
         if let Stage::Adding(table, addition) = joining.stage
             && self.add_earlier(cluster, &mut joining, addition, now)
+            // a node that begins a cluster may still meet the one that lacks these counts
+            && (table.members == 0 || self.add_unsent(cluster, now))
         {
             self.divide_slots(cluster, now);
             return cluster.membership.set_table(table);
@@ -152,11 +156,12 @@ impl Node {
     /// Adds some entries of the table that was set aside. Returns whether all have been added.
     fn add_earlier(&self, cluster: &mut Cluster, joining: &mut Joining, addition: Addition, now: Now) -> bool {
         let Some(earlier) = joining.earlier.as_mut().filter(|_| addition != Addition::Nothing) else { return true };
+        let began = earlier.lineage.cluster;
         for _ in 0..ADDED_PER_CALL {
             let Some(shard) = earlier.shards.last_mut() else { break };
             match shard.pop() {
                 Some(entry) if entry.rule.is_concurrency() => {}
-                Some(entry) => self.add_entry(cluster, entry, addition, now),
+                Some(entry) => self.add_entry(cluster, entry, addition, began, now),
                 None => drop(earlier.shards.pop()),
             }
         }
@@ -174,10 +179,12 @@ impl Node {
         } else if addition != Addition::Slots && joining.saved > 0 {
             cluster.lineage.include_table(&earlier.lineage, joining.saved);
         }
+        joining.earlier = None;
         true
     }
 
-    fn add_entry(&self, cluster: &mut Cluster, mut earlier: Entry, addition: Addition, now: Now) {
+    /// Adds an entry of a table whose cluster `began` at about that time of the wall clock.
+    fn add_entry(&self, cluster: &mut Cluster, mut earlier: Entry, addition: Addition, began: u64, now: Now) {
         earlier.roll(now);
         if addition == Addition::Usage {
             earlier.fold_all();
@@ -189,24 +196,13 @@ impl Node {
         if counts.is_empty() && bases.is_empty() && earlier.unreported() == Default::default() {
             return;
         }
-        let mut shard = self.shard(earlier.key).lock();
-        let entry = shard.entry_for(earlier.key, &earlier.rule, now);
-        for (part, tokens) in bases {
-            entry.raise_base(&earlier.rule, part, tokens, now);
-        }
-        for count in counts {
-            cluster.runs.note(count.slot.run, count.slot.report);
-            if entry.follow_reset(count.reset, cluster.reset_stage(), now) {
-                let complete = cluster.runs.complete(count.slot.run);
-                entry.count(&count, &earlier.rule, complete, Timing::Open, self.standing().members, now);
-            }
-        }
-        entry.take_unreported(&earlier, now);
-        shard.news.add(earlier.key, Urgency::Urgent);
+        let (key, rule, reset) = (earlier.key, &earlier.rule, earlier.last_reset());
+        self.add_brought(cluster, Brought { key, rule, reset, began, bases, counts }, now);
+        self.shard(key).lock().entry_for(key, rule, now).take_unreported(&earlier, now);
     }
 
-    /// Begins a new run, which joins the members of `list`. The table was current when the wall clock showed `saved`.
-    pub(super) fn rejoin(&self, cluster: &mut Cluster, list: &List, saved: u64, now: Now) {
+    /// Stops granting, and reports this run's last counts. The table was current when the wall clock showed `saved`.
+    pub(super) fn end_run(&self, cluster: &mut Cluster, saved: u64, now: Now) {
         // the next run passes the counts of this one on
         let had_table = cluster.membership.table().is_some();
         self.take_step(cluster, &Step::uniform(0, now));
@@ -218,11 +214,16 @@ impl Node {
         if !matches!(joining.stage, Stage::Adding(..)) {
             joining.stage = Stage::Looking;
         }
-        cluster.membership.rejoin(list, joining.saved, now.at);
-        cluster.own = cluster.runs.index(&cluster.membership.run_id());
-        cluster.links.iter_mut().for_each(|link| link.feed = Feed::default());
         cluster.refunds.clear();
         cluster.measured = None;
+    }
+
+    /// Begins a new run, which joins the members of `list`. The table was current when the wall clock showed `saved`.
+    pub(super) fn rejoin(&self, cluster: &mut Cluster, list: &List, saved: u64, now: Now) {
+        self.end_run(cluster, saved, now);
+        cluster.membership.rejoin(list, cluster.joining.as_ref().map_or(0, |joining| joining.saved), now.at);
+        cluster.own = cluster.runs.index(&cluster.membership.run_id());
+        cluster.links.iter_mut().for_each(|link| link.feed = Feed::default());
         self.publish(cluster, now.at);
     }
 }

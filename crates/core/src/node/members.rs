@@ -7,7 +7,7 @@ use parking_lot::MutexGuard;
 use super::cluster::{Cluster, Passing, Service};
 use super::{Node, Outbox, Standing};
 use crate::link::Link;
-use crate::membership::{Action, first_run};
+use crate::membership::{Action, Peer, first_run};
 use crate::slice::{Change, Step};
 use crate::table::Urgency;
 use crate::time::{Instant, Nanos, Now};
@@ -41,8 +41,8 @@ impl Node {
     /// A peer's process has ended: it has left, or another process has replaced it.
     pub fn peer_ended(&self, peer: &ReplicaId, now: Now, outbox: &mut impl Outbox) {
         let mut cluster = self.cluster.lock();
-        let run =
-            cluster.place(peer).map_or_else(|| first_run(peer.incarnation), |place| cluster.links.remove(place).run);
+        let link = cluster.place(peer).map(|place| cluster.links.remove(place)).or_else(|| cluster.gone.take(peer));
+        let run = link.map_or_else(|| first_run(peer.incarnation), |link| link.run);
         cluster.membership.end(&peer.node, run, now.at);
         self.finish_call(cluster, now, outbox);
     }
@@ -165,13 +165,15 @@ impl Node {
         let (membership, count) = (&cluster.membership, |n: usize| u16::try_from(n).unwrap_or(u16::MAX));
         let live: Vec<usize> = cluster.live_members(now).map(|(place, _)| place).collect();
         let is_serving = cluster.service == Service::Serving;
-        let is_guest = !membership.has_share() && membership.division().is_some();
+        let is_guest = is_serving && !membership.has_share() && membership.division().is_some();
+        let can_lend = |(_, peer): (_, &Peer)| membership.shares_division_with(peer) && peer.has_open_share();
         let standing = Standing {
             members: count(membership.members()).max(membership.table().map_or(0, |table| table.members)),
             silent: count((membership.members() - 1).saturating_sub(live.len())),
             has_dead: cluster.links.iter().any(|link| link.is_dead && link.peer(membership).is_some()),
             has_share: is_serving && membership.has_share(),
-            is_guest: is_serving && is_guest,
+            is_guest,
+            has_lender: is_guest && cluster.live_members(now).any(can_lend),
             is_recounting: !membership.is_settled(),
             is_closed: membership.is_closed(),
             trip_ms: cluster.longest_trip(live.into_iter()).as_millis_ceil().min(Standing::TRIP_MS_MAX) as u16,

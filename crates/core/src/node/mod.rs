@@ -6,6 +6,7 @@ mod audit;
 mod bans;
 mod batch;
 mod check;
+mod clock;
 mod cluster;
 mod decide;
 mod hasher;
@@ -21,15 +22,17 @@ mod refund;
 mod report;
 mod response;
 mod search;
+mod silence;
 mod small;
 mod snapshots;
 mod standing;
 mod store;
 mod tick;
+mod unsent;
 mod wait;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, RwLock};
 
@@ -95,10 +98,11 @@ struct Padded(Mutex<Shard>);
 ///
 /// 1. **Start.** [`new`](Self::new), then [`restore`](Self::restore) and [`restore_origin`](Self::restore_origin) if
 ///    there is a snapshot. From now on, [`tick`](Self::tick) once every [`Pace::interval`]. A node without peers is
-///    ready.
+///    ready. To be safe from wrong wall clocks, call [`set_clock`](Self::set_clock) first and before each tick, and take
+///    the time for all other calls from [`now`](Self::now).
 /// 2. **Join.** [`peer_up`](Self::peer_up) for each peer that is found, and [`receive`](Self::receive) for each message.
-///    [`set_meeting`](Self::set_meeting) with `false` once no more peers are expected. The node is ready when
-///    [`Standing::may_grant`] says so.
+///    [`set_meeting`](Self::set_meeting) with `false` once no more peers are expected. The node is ready while
+///    [`Standing::is_ready`] says so.
 /// 3. **Serve.** [`check`](Self::check), [`check_all`](Self::check_all), [`charge`](Self::charge),
 ///    [`refund`](Self::refund), [`reset`](Self::reset). After a refusal, [`wait`](Self::wait). After any call,
 ///    [`ask_peers`](Self::ask_peers) if [`needs_peers`](Self::needs_peers), and [`retry_due`](Self::retry_due) at
@@ -177,6 +181,8 @@ pub struct Node {
     valid_until: AtomicU64,
     /// Up to when all members have been heard, on the same clock.
     heard_all: AtomicU64,
+    /// The cluster's time, as a [`crate::time::WallClock`].
+    wall: AtomicI64,
     waiting: Mutex<Waiting>,
     catalog: RwLock<Arc<Catalog>>,
     /// Those of the catalog, which outlive a change of limits.
@@ -213,6 +219,7 @@ impl Node {
             ),
             valid_until: AtomicU64::new(u64::MAX),
             heard_all: AtomicU64::new(0),
+            wall: AtomicI64::new(0),
             waiting: Mutex::default(),
             records: Arc::clone(&catalog.records),
             catalog: RwLock::new(catalog),
@@ -272,12 +279,12 @@ impl Node {
 
     /// Replaces the limits. Used tokens stay used.
     pub fn set_limits(&self, limits: Limits, now: Now) {
-        let catalog = {
+        let (before, catalog) = {
             let mut catalog = self.catalog.write();
-            *catalog = Arc::new(catalog.replaced(limits));
-            Arc::clone(&catalog)
+            let replaced = Arc::new(catalog.replaced(limits));
+            (std::mem::replace(&mut *catalog, Arc::clone(&replaced)), replaced)
         };
-        self.cluster.lock().capacities.clear();
+        self.cluster.lock().notice_limits(&before, &catalog);
         for shard in &self.shards {
             // a smaller limit may leave a debt here while peers still hold tokens
             shard.0.lock().set_catalog(Arc::clone(&catalog), now, |entry| self.cover_debt(entry, now));

@@ -12,7 +12,7 @@ use crate::counts::{Count, RUNS_KEPT, RunIndex};
 use crate::key::KeyId;
 use crate::limit::Rule;
 use crate::link::Feed;
-use crate::link::wire::{self, DecodeError, Item, KeyItem, MESSAGE_BYTES, Refund, Reports};
+use crate::link::wire::{self, DecodeError, Item, KINDS_WITHOUT_HEARING, KeyItem, MESSAGE_BYTES, Refund, Reports};
 use crate::membership::{List, Listing, Status, Verdict};
 use crate::slice::policy::{self, Ask};
 use crate::table::{Timing, Urgency};
@@ -48,8 +48,9 @@ impl Node {
         self.rejoin_after_pause(&mut cluster, now);
         let place = cluster.meet(from, now.at);
         let was_live = cluster.is_live(&cluster.links[place], now.at);
+        let machine_time = cluster.clock.machine_time(now);
         let (mut changed, mut is_news, mut result) = (Vec::new(), !was_live, Ok(()));
-        if cluster.links[place].channel.receive(&header, now) {
+        if cluster.links[place].channel.receive(&header, machine_time) {
             result = items.try_for_each(|item| {
                 let item = item?;
                 is_news |= !matches!(item, Item::Key { .. } | Item::Reported { .. });
@@ -78,7 +79,12 @@ impl Node {
     fn handle(&self, cluster: &mut Cluster, place: usize, item: Item, now: Now, changed: &mut Vec<KeyId>) {
         let link = &mut cluster.links[place];
         match item {
-            Item::Hello(kinds) => link.item_kinds = Some(kinds),
+            Item::Hello(kinds) => {
+                link.item_kinds = Some(kinds);
+                link.hearing = link.hearing.take().or_else(|| (kinds > KINDS_WITHOUT_HEARING).then(Arc::default));
+            }
+            Item::Hearing(hearing) => cluster.take_hearing(place, hearing, now.at),
+            Item::ClockCorrection(millis) => link.correction = millis,
             Item::Rule(number, rule) => link.names.learn_rule(number, self.catalog.read().described(&rule)),
             Item::Run(number, id) => {
                 let run =
@@ -121,6 +127,7 @@ impl Node {
                 cluster.membership.receive(&node, status, &list, now.at);
             }
         }
+        cluster.membership.set_hearing(&node, status.run, cluster.links[place].hearing.as_ref());
         if cluster.shares_counts(&cluster.links[place]) {
             cluster.lineage.include(status.ancestors.iter().copied());
         }

@@ -74,6 +74,7 @@ impl Node {
         let limit = limit.or_plan(last_plan.as_deref());
         let rule = shard.rule(id, limit, key, now)?.into_owned();
         let capacity = rule.capacity();
+        shard.forget_periods(id);
         // peers may have grants that they have not reported, but a flood of mistakes must not evict other keys
         if rule.rate().is_fixed() || shard.place(id).is_none() && (stage.is_none() || shard.is_full()) {
             return Ok(Refunded { refunded: 0, capacity, remaining: capacity });

@@ -99,6 +99,8 @@ impl Cluster {
         if keys.peek().is_none() {
             return;
         }
+        // a snapshot keeps the slots that peers lack
+        shard.has_changed = true;
         let most = self.backlog_max();
         for link in &mut self.links {
             let is_live = link.channel.is_live(now.at, self.pace.stale_after);
@@ -195,6 +197,8 @@ impl Cluster {
         if matches!(wanted, Wanted::Copy) && !entry.rule.is_concurrency() {
             entry.fold(&self.runs);
             let mut copied = entry.copy(now);
+            // a node of version 0.2.0 would send the mark again
+            copied.reset.take_if(|(_, left)| *left == 0 && self.links[place].hearing.is_none());
             while copied.slots.len() > SLOTS_MAX {
                 let slots = copied.slots.split_off(copied.slots.len() - SLOTS_MAX);
                 self.queue(

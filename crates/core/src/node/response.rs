@@ -102,7 +102,20 @@ impl Node {
                 let waited = if search.open > 0 { now.at.since(search.began) } else { Nanos::ZERO };
                 Nanos::from_millis(standing.trip_ms.max(1).into()).max(waited)
             }
-            _ => self.wait_for(entry, outcome.cost, outcome.reserved, now, standing).max(Nanos(1)),
+            reason => {
+                let wait = self.wait_for(entry, outcome.cost, outcome.reserved, now, standing).max(Nanos(1));
+                self.at_most_until_forgotten(wait, reason, now)
+            }
+        }
+    }
+
+    /// Shortens the `wait` after a refusal for `partition`: the tokens are back when the silent member is forgotten.
+    pub(super) fn at_most_until_forgotten(&self, wait: Nanos, reason: Option<Reason>, now: Now) -> Nanos {
+        match self.heard_all().plus(self.config.pace.forget_after).since(now.at) {
+            _ if reason != Some(Reason::Partition) => wait,
+            // only a link is broken, and nobody knows for how long
+            Nanos::ZERO => wait.min(Nanos::SECOND),
+            left => wait.min(left),
         }
     }
 

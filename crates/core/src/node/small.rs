@@ -2,7 +2,7 @@
 //!
 //! Each member announces capacities of limits when it prepares a recount. A limit is small if the largest capacity that
 //! any member has announced for it is. The configuration names some limits. Those that come with requests are noticed
-//! when this node first searches for their tokens.
+//! when this node first searches for their tokens, or is asked for a lease.
 
 use std::collections::BTreeMap;
 
@@ -15,19 +15,20 @@ use crate::slice::portion::{Portion, is_small};
 const NOTICED_MAX: usize = CAPACITIES_MAX / 4;
 
 impl Cluster {
-    /// Asks for a recount if the last division has taken the rule's limit for small and it is not, or the reverse.
+    /// Asks for a recount if the last division has given the rule's limit too few owners, or too many.
     pub(super) fn notice_capacity(&mut self, rule: &Rule, portion: &Portion, catalog: &Catalog) {
-        let (members, has_holders) = (self.membership.members(), portion.has_holders(rule));
-        if is_small(rule.capacity(), members) == has_holders || !self.membership.is_settled() {
+        let owners = portion.owners(rule);
+        if portion.owners_for(rule.capacity()) == owners || !self.membership.is_settled() {
             return;
         }
         // an override for a few keys does not make its limit small
         let limit = catalog.limits.find(rule.limit()).filter(|_| rule.origin() == Origin::Configured);
         let capacity = rule.capacity().max(limit.map_or(0, |limit| limit.rule().capacity()));
         let is_full = self.capacities.len().max(portion.small_limits()) >= NOTICED_MAX;
+        let (wanted, is_equal) = (portion.owners_for(capacity), owners == self.membership.members());
         let is_news = match self.capacities.get(&rule.limit_id()) {
-            Some(known) => has_holders && is_small(*known, members),
-            None => has_holders || !is_full && is_small(capacity, members),
+            Some(known) => wanted > owners.max(portion.owners_for(*known)),
+            None => wanted > owners || wanted < owners && is_equal && !is_full,
         };
         if is_news {
             self.capacities.insert(rule.limit_id(), capacity);
@@ -35,9 +36,17 @@ impl Cluster {
         }
     }
 
+    /// Asks for a recount if the new limits of `catalog` are to be divided in another way than the old ones.
+    pub(super) fn notice_limits(&mut self, before: &Catalog, catalog: &Catalog) {
+        self.capacities.clear();
+        if self.announced_capacities(before) != self.announced_capacities(catalog) {
+            self.membership.request_recount();
+        }
+    }
+
     /// The capacities that this node announces.
     pub(super) fn announced_capacities(&self, catalog: &Catalog) -> Vec<(LimitId, u64)> {
-        let rules = catalog.limits.iter().map(|(_, limit)| limit.rule());
+        let rules = catalog.limits.iter().map(|(_, limit)| limit.rule()).filter(|rule| !rule.rate().is_fixed());
         let small = rules.filter(|rule| rule.is_sliced() && is_small(rule.capacity(), self.membership.members()));
         let mut all: BTreeMap<LimitId, u64> =
             small.map(|rule| (rule.limit_id(), rule.capacity())).take(CAPACITIES_MAX / 2).collect();

@@ -1,7 +1,7 @@
 //! Saves the table to snapshots and restores it.
 //!
 //! A snapshot has the level of each key, the leases, and the [`Origin`] of the table. A single node continues from there. So does a
-//! node that begins a cluster. A node that joins one adds what the cluster lacks, see `joining.rs`.
+//! node that begins a cluster. A node that joins one adds what the cluster lacks, see `joining.rs` and `unsent.rs`.
 
 use std::sync::Arc;
 
@@ -12,7 +12,9 @@ use crate::key::KeyId;
 use crate::lease::LeaseId;
 use crate::limit::{Rule, describe};
 use crate::link::wire::DecodeError;
-use crate::link::wire::saved::{KEYS_MAX, Part, SavedKey, SavedLease, decode_with_leases, encode_leases, encode_part};
+use crate::link::wire::saved::{
+    self, KEYS_MAX, Part, SavedKey, SavedLease, SavedSlots, Unsent, encode_leases, encode_part,
+};
 use crate::table::Cursor;
 use crate::time::{Nanos, Now};
 
@@ -44,6 +46,8 @@ pub struct SavedParts<'a> {
     cursor: Cursor,
     /// The last lease that was saved.
     lease: Option<LeaseId>,
+    /// How far the table has been searched for unsent counts, and how many restored parts with such counts were saved.
+    unsent: (Cursor, usize),
 }
 
 impl SavedParts<'_> {
@@ -70,10 +74,32 @@ impl SavedParts<'_> {
                 return Some(encode_part(&part));
             }
         }
-        self.next_leases(now)
+        self.next_leases(now).or_else(|| self.next_unsent(now))
     }
 
-    /// Leases come last. A refund between two parts is then missing in the snapshot, and is never made twice.
+    /// Unsent counts come last, because version 0.2.0 stops reading there.
+    fn next_unsent(&mut self, now: Now) -> Option<Vec<u8>> {
+        let (node, (cursor, restored)) = (self.node, &mut self.unsent);
+        while let Some(shard) = node.shards.get(cursor.shard()).filter(|_| node.config.clustered) {
+            let mut part = Part { wall: now.wall, replicas: Vec::new(), rules: Vec::new(), keys: Vec::new() };
+            let (cluster, mut rules, mut keys) = (node.cluster.lock(), Vec::new(), Vec::new());
+            let (mut shard, whose) = (shard.0.lock(), (&*node.config.replica.node, cluster.may_be_split(now)));
+            for place in cursor.advance(shard.len(), KEYS_MAX) {
+                let entry = shard.at(place, now);
+                if let Some((reset, counts)) = cluster.unsent_of(entry, whose, &mut part, now) {
+                    let rule = number(&entry.rule, &mut rules, &mut part);
+                    keys.push(SavedSlots { key: entry.key.to_bytes(), rule, reset, counts });
+                }
+            }
+            if !keys.is_empty() {
+                return Some(saved::encode_unsent(&part, &Unsent { lineage: cluster.lineage.clone(), keys }));
+            }
+        }
+        *restored += 1;
+        node.cluster.lock().unsent.get(*restored - 1).map(|(_, bytes)| bytes.clone())
+    }
+
+    /// Leases follow the keys. A refund between two parts is then missing in the snapshot, and is never made twice.
     fn next_leases(&mut self, now: Now) -> Option<Vec<u8>> {
         let mut part = Part { wall: now.wall, replicas: Vec::new(), rules: Vec::new(), keys: Vec::new() };
         let (cluster, mut rules, mut leases) = (self.node.cluster.lock(), Vec::new(), Vec::new());
@@ -117,7 +143,7 @@ impl Node {
     /// Encodes the table for a snapshot.
     #[must_use]
     pub const fn saved_parts(&self) -> SavedParts<'_> {
-        SavedParts { node: self, cursor: Cursor::START, lease: None }
+        SavedParts { node: self, cursor: Cursor::START, lease: None, unsent: (Cursor::START, 0) }
     }
 
     /// Restores the lineage of a snapshot that was begun when the wall clock showed `saved`. Must be called before the
@@ -142,7 +168,11 @@ impl Node {
     /// # Errors
     /// [`DecodeError`]; nothing was changed then.
     pub fn restore(&self, bytes: &[u8], now: Now) -> Result<Restored, DecodeError> {
-        let (part, leases) = decode_with_leases(bytes)?;
+        let (part, leases, unsent) = saved::decode_all(bytes)?;
+        if unsent.is_some() {
+            self.cluster.lock().unsent.push((part.wall, bytes.to_vec()));
+            return Ok(Restored::default());
+        }
         self.note_saved(part.wall);
         let passed = Nanos(now.wall.saturating_sub(part.wall));
         let catalog = Arc::clone(&self.catalog.read());
@@ -154,9 +184,13 @@ impl Node {
                 window @ Used::Window(..) => window,
             };
             let rule = rules.get(usize::from(saved.rule)).and_then(Option::as_ref);
+            let (key, then) = (KeyId::from_bytes(saved.key), Now { wall: part.wall, ..now });
+            if let Some((rule, level)) = rule.and_then(|rule| Some((rule, usage::meter_for(rule, then, used)?))) {
+                // the clock may be wrong at the start, and be set right later
+                self.shard(key).lock().keep_period(key, rule, &level, (then, now));
+            }
             match rule.and_then(|rule| Some((rule, usage::meter_for(rule, now, used)?))) {
                 Some((rule, level)) if level.level(rule, rule.whole(), now) < rule.whole() => {
-                    let key = KeyId::from_bytes(saved.key);
                     self.shard(key).lock().entry_for(key, rule, now).restore(level, now);
                     restored.keys += 1;
                 }

@@ -13,6 +13,8 @@ pub struct Standing {
     pub has_share: bool,
     /// Whether it has none yet because a member is silent, and borrows pieces from the others.
     pub is_guest: bool,
+    /// Whether it is a guest, and hears a member that has a share to lend.
+    pub has_lender: bool,
     /// Whether some members have yet to divide by the current list.
     pub is_recounting: bool,
     /// Whether this node's slices are closed, so that they neither give nor take pieces.
@@ -31,6 +33,12 @@ impl Standing {
         self.has_share || self.is_guest
     }
 
+    /// Whether the node can get tokens, so that requests should be sent to it.
+    #[must_use]
+    pub const fn is_ready(self) -> bool {
+        self.has_share || self.has_lender
+    }
+
     pub(super) const fn pack(self) -> u64 {
         self.members as u64
             | (self.silent as u64) << 16
@@ -40,6 +48,7 @@ impl Standing {
             | (self.is_guest as u64) << 50
             | (self.is_recounting as u64) << 51
             | (self.is_closed as u64) << 52
+            | (self.has_lender as u64) << 53
     }
 
     #[inline]
@@ -53,6 +62,7 @@ impl Standing {
             is_guest: word >> 50 & 1 == 1,
             is_recounting: word >> 51 & 1 == 1,
             is_closed: word >> 52 & 1 == 1,
+            has_lender: word >> 53 & 1 == 1,
         }
     }
 }

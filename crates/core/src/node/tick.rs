@@ -40,7 +40,7 @@ impl Node {
         // after that time, the other members may have ended this run
         self.valid_until.store(now.at.plus(pace.forget_after).minus(pace.stale_after).since_start().0, Relaxed);
         cluster.hear_resting(now.at);
-        cluster.membership.forget_silent(pace.forget_after, now.at);
+        self.act_on_silence(&mut cluster, now);
         self.advance(&mut cluster, now);
         let urgency = cluster.urgency(now);
         self.report(&mut cluster, urgency, now);
@@ -103,6 +103,7 @@ impl Node {
         if cluster.timers.sweep.is_none() && now.at.since(cluster.timers.swept) >= SWEEP_EVERY {
             (cluster.timers.sweep, cluster.timers.swept) = (Some((0, None)), now.at);
             cluster.runs.expire(now.at);
+            cluster.expire_unsent(now);
         }
         let mut visited = 0;
         while let Some((place, left)) = cluster.timers.sweep.filter(|_| visited < SWEPT_PER_TICK) {

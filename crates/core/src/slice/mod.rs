@@ -73,6 +73,11 @@ impl Slice {
         self.meter.roll(rule, now);
     }
 
+    /// See [`Meter::move_back`].
+    pub fn move_back(&mut self, rule: &Rule, now: Now) {
+        self.meter.move_back(rule, now);
+    }
+
     /// See [`Meter::set_span`].
     pub fn set_span(&mut self, span: Span) {
         self.meter.set_span(span);

@@ -53,22 +53,22 @@ pub fn is_low(level: Amount, capacity: Amount, trip_ms: u16, demand: impl FnOnce
 }
 
 /// How far a node may go into debt under `bounded` when a peer that may have tokens does not respond: its part of
-/// `max_overshoot`, or one token if that is more.
+/// [`overshoot_max`].
 #[must_use]
 pub fn overdraft(rule: &Rule, members: u16) -> Amount {
-    match rule.spec().accuracy {
-        Accuracy::Bounded { max_overshoot } => {
-            let all = Amount::from_f64(max_overshoot * rule.whole().as_f64());
-            all.scaled(1, members.max(1).into()).max(Amount::TOKEN)
-        }
-        Accuracy::Strict | Accuracy::Gossip => Amount::ZERO,
-    }
+    overshoot_max(rule, members).scaled(1, members.max(1).into())
 }
 
-/// The overdrafts of all members together.
+/// The overdrafts of all members together: `max_overshoot` of the capacity, or one token for each member if that is
+/// more. Under a concurrency it is rounded down instead, or a lock could have one holder at each node.
 #[must_use]
 pub fn overshoot_max(rule: &Rule, members: u16) -> Amount {
-    overdraft(rule, members).scaled(members.max(1).into(), 1)
+    let Accuracy::Bounded { max_overshoot } = rule.spec().accuracy else { return Amount::ZERO };
+    let all = Amount::from_f64(max_overshoot * rule.whole().as_f64());
+    match rule.is_concurrency() {
+        true => Amount::tokens(all.floor().unsigned_abs()),
+        false => all.max(Amount::tokens(members.max(1).into())),
+    }
 }
 
 /// How much of a borrowed share a node keeps: what its demand needs, and nothing after a while without requests.

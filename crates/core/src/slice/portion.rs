@@ -2,23 +2,25 @@
 //!
 //! Most limits are divided equally. That would leave no node a whole token of a **small** limit, which has fewer tokens
 //! than the cluster has members. So each key of such a limit is divided among three **holders**, which its hash selects.
-//! Other nodes ask those first.
+//! A limit of one or two tokens has one holder for each token, because a token in thirds is out of reach as soon as any of
+//! three nodes is silent. Other nodes ask the holders first.
 //!
 //! The members agree on the small limits in each recount. Shares therefore add up to the whole, whichever rule each node
 //! has for a key.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::share::{Share, WHOLE};
 use crate::key::KeyId;
 use crate::limit::{LimitId, Rule};
 
-/// The number of members that share a key of a small limit.
-const HOLDERS: usize = 3;
+/// The most members that share a key of a small limit.
+const HOLDERS_MAX: usize = 3;
 
 /// Whether a limit of that capacity is small in a cluster of that size.
 pub const fn is_small(capacity: u64, members: usize) -> bool {
-    members > HOLDERS && capacity < members as u64
+    capacity < members as u64
 }
 
 /// A node's share of each key.
@@ -29,8 +31,10 @@ pub struct Portion {
     /// The members in the order of their names, and the index of this node.
     members: Vec<Arc<str>>,
     own: usize,
-    /// The small limits, sorted.
-    small: Vec<LimitId>,
+    /// The small limits with the numbers of their holders, sorted.
+    small: Vec<(LimitId, usize)>,
+    /// Whether a limit of one or two tokens has only that many holders.
+    has_whole_tokens: bool,
 }
 
 impl Portion {
@@ -39,10 +43,28 @@ impl Portion {
         Self { equal: share, ..Self::default() }
     }
 
-    /// The portion of the member with the index `own`. `small` must be sorted.
-    pub fn new(members: Vec<Arc<str>>, own: usize, small: Vec<LimitId>) -> Self {
-        debug_assert!(own < members.len() && small.is_sorted() && (small.is_empty() || members.len() > HOLDERS));
-        Self { equal: equal_share(own, members.len()), members, own, small }
+    /// The portion of the member with the index `own`. `capacities` has the largest capacity of each limit that may be
+    /// small.
+    pub fn new(members: Vec<Arc<str>>, own: usize, capacities: BTreeMap<LimitId, u64>, has_whole_tokens: bool) -> Self {
+        debug_assert!(own < members.len());
+        let portion =
+            Self { equal: equal_share(own, members.len()), members, own, small: Vec::new(), has_whole_tokens };
+        let holders = capacities.into_iter().map(|(limit, capacity)| (limit, portion.owners_for(capacity)));
+        Self { small: holders.filter(|(_, holders)| *holders < portion.members.len()).collect(), ..portion }
+    }
+
+    /// Among how many members a limit of that capacity should be divided.
+    pub fn owners_for(&self, capacity: u64) -> usize {
+        match (is_small(capacity, self.members.len()), self.has_whole_tokens) {
+            (false, _) => self.members.len(),
+            (true, true) => (capacity as usize).clamp(1, HOLDERS_MAX),
+            (true, false) => HOLDERS_MAX.min(self.members.len()),
+        }
+    }
+
+    /// Among how many members the keys of the rule's limit are divided.
+    pub fn owners(&self, rule: &Rule) -> usize {
+        self.holder_count(rule).unwrap_or(self.members.len())
     }
 
     /// The number of members that have divided. 0 without a recount.
@@ -56,32 +78,29 @@ impl Portion {
         self.small.len()
     }
 
-    /// Whether the keys of the rule's limit are divided among holders.
+    /// The number of holders of each key, if the rule's limit is small.
     #[inline]
-    pub fn has_holders(&self, rule: &Rule) -> bool {
-        !self.small.is_empty() && self.small.binary_search(&rule.limit_id()).is_ok()
+    fn holder_count(&self, rule: &Rule) -> Option<usize> {
+        let found = self.small.binary_search_by(|(limit, _)| limit.cmp(&rule.limit_id()));
+        found.ok().map(|place| self.small[place].1)
     }
 
     /// This node's share of a key.
     #[inline]
     pub fn share(&self, key: KeyId, rule: &Rule) -> Share {
-        if !self.has_holders(rule) {
-            return self.equal;
-        }
-        self.holder_places(key).position(|place| place == self.own).map_or(0, |rank| equal_share(rank, HOLDERS))
+        let Some(holders) = self.holder_count(rule) else { return self.equal };
+        let rank = self.holder_places(key, holders).position(|place| place == self.own);
+        rank.map_or(0, |rank| equal_share(rank, holders))
     }
 
     /// The names of a key's holders. Empty unless its limit is small.
     pub fn holders(&self, key: KeyId, rule: &Rule) -> Vec<&str> {
-        if !self.has_holders(rule) {
-            return Vec::new();
-        }
-        self.holder_places(key).map(|place| &*self.members[place]).collect()
+        self.holder_places(key, self.holder_count(rule).unwrap_or(0)).map(|place| &*self.members[place]).collect()
     }
 
-    fn holder_places(&self, key: KeyId) -> impl Iterator<Item = usize> {
+    fn holder_places(&self, key: KeyId, holders: usize) -> impl Iterator<Item = usize> {
         let first = (key.0 >> 32) as u32 as usize;
-        (first..first + HOLDERS).map(|place| place % self.members.len())
+        (first..first + holders).map(|place| place % self.members.len())
     }
 }
 
@@ -100,15 +119,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_shares_of_all_members_add_up_to_the_whole(members in 4..40usize, key: u128, is_small: bool) {
+        fn the_shares_of_all_members_add_up_to_the_whole(
+            members in 1..40usize, capacity in 1..6u64, key: u128, has_whole_tokens: bool,
+        ) {
             let spec = RuleSpec::new(Algorithm::TokenBucket, "2/s".parse().expect("a rate"));
             let rule = Rule::new("login", Origin::Inline, spec).expect("a rule");
             let names: Vec<Arc<str>> = (0..members).map(|n| format!("n{n:02}").into()).collect();
-            let small: Vec<LimitId> = is_small.then(|| rule.limit_id()).into_iter().collect();
-            let share = |own| Portion::new(names.clone(), own, small.clone()).share(KeyId(key), &rule);
+            let portion = |own| Portion::new(names.clone(), own, [(rule.limit_id(), capacity)].into(), has_whole_tokens);
+            let share = |own| portion(own).share(KeyId(key), &rule);
             let shares: Vec<u64> = (0..members).map(share).map(u64::from).filter(|share| *share > 0).collect();
             prop_assert_eq!(shares.iter().sum::<u64>(), u64::from(WHOLE));
-            prop_assert_eq!(shares.len(), if is_small { HOLDERS } else { members });
+            let holders = if has_whole_tokens { capacity.min(3) as usize } else { 3.min(members) };
+            prop_assert_eq!(shares.len(), if capacity < members as u64 { holders } else { members });
         }
     }
 }

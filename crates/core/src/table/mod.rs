@@ -6,6 +6,7 @@ mod entry;
 mod eviction;
 mod index;
 mod news;
+mod periods;
 mod sweep;
 mod tallies;
 mod upkeep;
@@ -15,9 +16,10 @@ use std::sync::Arc;
 
 pub use self::cursor::Cursor;
 use self::entries::Entries;
-pub use self::entry::{Copied, Denial, Entry, Levels, Reporter, Timing};
+pub use self::entry::{Copied, Denial, Entry, LastReset, Levels, Reporter, Timing};
 use self::eviction::Eviction;
 pub use self::news::{News, Urgency};
+use self::periods::LeftPeriods;
 pub use self::sweep::Sweep;
 pub use self::tallies::{Tallies, Tally};
 use crate::amount::Amount;
@@ -49,6 +51,7 @@ pub struct Shard {
     /// Keys of which this node has borrowed a share.
     pub surplus: Vec<KeyId>,
     eviction: Eviction,
+    periods: LeftPeriods,
     /// The value of [`crate::counts::Runs::folds`] at the last sweep.
     folds: u32,
     /// Whether the sweep under way folds slots.
@@ -76,6 +79,7 @@ impl Shard {
             entries_max: entries_max.max(1),
             surplus: Vec::new(),
             eviction: Eviction::default(),
+            periods: LeftPeriods::default(),
             folds: 0,
             must_fold: false,
             has_woken_all: false,

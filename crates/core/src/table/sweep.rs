@@ -26,6 +26,7 @@ pub struct Sweep<'a> {
 impl Shard {
     /// Begins a sweep. Returns the number of entries that it has to look at, which is 0 if none is due.
     pub fn begin_sweep(&mut self, sweep: Sweep<'_>) -> usize {
+        self.periods.expire(sweep.now.at);
         self.must_fold = std::mem::replace(&mut self.folds, sweep.runs.folds()) != sweep.runs.folds();
         if self.must_fold {
             self.entries.wake_all();

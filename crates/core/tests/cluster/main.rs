@@ -4,10 +4,12 @@
 mod batches;
 mod central;
 mod charges;
+mod clocks;
 mod concurrency;
 mod counters;
 mod crashes;
 mod expiring;
+mod faults;
 mod holders;
 mod large;
 mod members;
@@ -15,6 +17,7 @@ mod mistakes;
 mod mixed;
 mod network;
 mod options;
+mod outages;
 mod plans;
 mod quota;
 mod recount;
@@ -23,6 +26,7 @@ mod reload;
 mod reservations;
 mod shares;
 mod snapshots;
+mod unsent;
 mod waiting;
 
 use proptest::prelude::ProptestConfig;

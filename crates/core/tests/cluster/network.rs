@@ -13,7 +13,7 @@ use spillgate_core::view::{Explanation, ReplicaId};
 
 pub const MS: u64 = 1_000_000;
 pub const SECOND: u64 = 1000 * MS;
-/// Nodes forget a silent node after this time.
+/// Nodes forget a silent node after this time, unless a test sets another.
 pub const FORGET: u64 = 5 * SECOND;
 const LEAVE_MAX: u64 = 3 * SECOND;
 const TICK: u64 = 10 * MS;
@@ -107,6 +107,7 @@ pub struct Cluster {
     pub sent: (u64, u64),
     pub limits: Limits,
     pub max_keys: usize,
+    pub forget_after: u64,
     /// The key of the hash that a node derives from its secret.
     pub hash_key: [u8; 16],
     /// The incarnation of the last process. The daemon takes it from the wall clock.
@@ -127,6 +128,7 @@ impl Cluster {
             sent: (0, 0),
             limits,
             max_keys: 10_000,
+            forget_after: FORGET,
             hash_key: [7; 16],
             wires: BTreeMap::new(),
             incarnations: 0,
@@ -174,7 +176,8 @@ impl Cluster {
 
     fn boot(&mut self, i: usize, saved: &Snapshot) {
         self.incarnations += 1;
-        let pace = Pace { interval: Nanos(TICK), stale_after: Nanos::from_millis(200), forget_after: Nanos(FORGET) };
+        let forget_after = Nanos(self.forget_after);
+        let pace = Pace { interval: Nanos(TICK), stale_after: Nanos::from_millis(200), forget_after };
         let config = NodeConfig {
             replica: ReplicaId { node: format!("n{i}").into(), incarnation: self.incarnations },
             hash_key: saved.origin.as_ref().map_or(self.hash_key, |(origin, _)| origin.hash_key),
@@ -184,11 +187,12 @@ impl Cluster {
             pace,
         };
         let node = Node::new(config, self.limits.clone());
+        node.set_clock(self.clock(i));
         if let Some((origin, at)) = &saved.origin {
             node.restore_origin(origin.lineage.clone(), *at);
         }
         for part in &saved.parts {
-            node.restore(part, self.present(i)).expect("a part");
+            node.restore(part, self.clock(i)).expect("a part");
         }
         let ticks = self.now + self.random.below(TICK);
         let ahead = self.machines[i].ahead;
@@ -204,7 +208,13 @@ impl Cluster {
         self.machines[i].node.as_ref().expect("the node runs")
     }
 
+    /// The cluster's time at the machine's node.
     pub fn present(&self, i: usize) -> Now {
+        self.machines[i].node.as_ref().map_or(self.clock(i), |node| node.now(self.clock(i).at))
+    }
+
+    /// The machine's own clocks.
+    fn clock(&self, i: usize) -> Now {
         Now {
             at: Instant::after_start(Nanos(self.now)),
             wall: (EPOCH + self.now).saturating_add_signed(self.machines[i].ahead),
@@ -388,6 +398,7 @@ impl Cluster {
                 }
             } else if self.machines[i].ticks <= at {
                 self.machines[i].ticks = at + TICK;
+                self.node(i).set_clock(self.clock(i));
                 self.call(i, Node::tick);
                 match self.machines[i].ends_by {
                     Some(latest) if at >= latest || self.node(i).has_left(self.present(i).at) => self.end(i),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use spillgate_core::membership::List;
+use spillgate_core::node::Standing;
 
 use crate::scenario::Endpoint;
 
@@ -19,6 +20,8 @@ pub(super) struct Side {
     pub cluster: Option<u64>,
     /// Whether the node has a share.
     pub has_share: bool,
+    /// Whether it has none, and borrows from those that have.
+    pub is_guest: bool,
 }
 
 /// The membership of all running nodes.
@@ -26,7 +29,8 @@ pub(super) struct Side {
 pub(super) struct Sides {
     all: Vec<Option<Side>>,
     /// Pairs of nodes that both have a share, although one does not count the other as a member, or their tables are
-    /// those of two clusters. A node that has changed sides can tell one side of the members of the other.
+    /// those of two clusters. A node that has changed sides can tell one side of the members of the other. A guest is
+    /// only apart from nodes of another cluster, and from those that have ended it or that it has ended.
     apart: BTreeSet<(Endpoint, Endpoint)>,
     /// How often a node has taken its first share before a node that it counts as a member had heard of it.
     too_early: usize,
@@ -38,8 +42,16 @@ impl Sides {
     }
 
     /// Whether the node's membership is still what was last [`set`](Self::set).
-    pub fn is(&self, node: Endpoint, list: &Arc<List>, run: u64, has_share: bool) -> bool {
-        let is_same = |side: &Side| Arc::ptr_eq(&side.list, list) && side.run == run && side.has_share == has_share;
+    pub fn is(
+        &self,
+        node: Endpoint,
+        list: &Arc<List>,
+        run: u64,
+        Standing { has_share, is_guest, .. }: Standing,
+    ) -> bool {
+        let is_same = |side: &Side| {
+            Arc::ptr_eq(&side.list, list) && (side.run, side.has_share, side.is_guest) == (run, has_share, is_guest)
+        };
         self.all[node].as_ref().is_some_and(is_same)
     }
 
@@ -55,8 +67,11 @@ impl Sides {
         for other in (0..self.all.len()).filter(|other| *other != node) {
             let pair = (node.min(other), node.max(other));
             let is_apart = match (&self.all[node], &self.all[other]) {
-                (Some(a), Some(b)) => {
-                    a.has_share && b.has_share && !(a.counts(b) && b.counts(a) && a.cluster == b.cluster)
+                (Some(a), Some(b)) if a.has_share && b.has_share => {
+                    !(a.counts(b) && b.counts(a) && a.cluster == b.cluster)
+                }
+                (Some(a), Some(b)) if a.may_grant() && b.may_grant() => {
+                    a.has_ended(b) || b.has_ended(a) || a.cluster != b.cluster
                 }
                 _ => false,
             };
@@ -80,7 +95,7 @@ impl Sides {
     /// How many sides there are, each with its own whole limit. This counts nodes of which every two are apart.
     pub fn count(&self) -> usize {
         let mut first: Vec<Endpoint> = Vec::new();
-        for node in (0..self.all.len()).filter(|node| self.all[*node].as_ref().is_some_and(|side| side.has_share)) {
+        for node in (0..self.all.len()).filter(|node| self.all[*node].as_ref().is_some_and(Side::may_grant)) {
             if first.iter().all(|other| self.apart.contains(&(*other, node))) {
                 first.push(node);
             }
@@ -95,6 +110,14 @@ impl Sides {
 }
 
 impl Side {
+    const fn may_grant(&self) -> bool {
+        self.has_share || self.is_guest
+    }
+
+    fn has_ended(&self, other: &Self) -> bool {
+        self.list.has_ended(&other.name, other.run)
+    }
+
     fn counts(&self, other: &Self) -> bool {
         self.list.has(&other.name, other.run)
     }

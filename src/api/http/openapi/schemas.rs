@@ -213,6 +213,7 @@ fn of_its_health() -> Value {
             "api_certificate": { "type": ["object", "null"] },
             "seeds_refusing": list(text.clone()),
             "members_away": list(text.clone()),
+            "broken_links": list(whole(&json!({ "node": text, "peer": text, "stays_out": { "type": "boolean" } }))),
             "members_changed_ms": maybe("integer"),
             "packet_buffer_bytes": maybe("integer"),
             "packets_dropped": maybe("integer"),

@@ -6,13 +6,15 @@ use crate::amount::Amount;
 use crate::counts::{Count, Lineage, Progress, RunId, RunIndex};
 use crate::lease::{Record, Want};
 use crate::limit::Describe;
-use crate::membership::{Listing, Status};
+use crate::membership::{Hearing, Listing, Status};
 use crate::slice::share::Share;
 use crate::table::Copied;
 
 /// How many kinds of [`Item`], [`KeyItem`] and [`crate::records::Kind`] this version understands together. A new kind is
 /// added at the end of its enum, and a new field at the end of its item.
-pub const ITEM_KINDS: u32 = 20;
+pub const ITEM_KINDS: u32 = 22;
+/// The [`ITEM_KINDS`] of version 0.2.0, which sends no [`Item::Hearing`].
+pub(crate) const KINDS_WITHOUT_HEARING: u32 = 20;
 
 /// An item of a message.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -49,6 +51,10 @@ pub enum Item {
     BeginCopy(Box<CopyHead>),
     /// Ends the copy.
     EndCopy,
+    /// Whom the sender does not hear. It replaces the last such item. Until the first, the sender hears all members.
+    Hearing(Hearing),
+    /// How many milliseconds the sender adds to its wall clock to get the cluster's time. Until the first such item, none.
+    ClockCorrection(i64),
 }
 
 /// What a copy has beside its keys.

@@ -14,6 +14,7 @@ use bincode::config::{Configuration, Limit};
 use bincode::error::DecodeError as Bincode;
 use bincode::{Decode, Encode};
 
+pub(crate) use self::items::KINDS_WITHOUT_HEARING;
 pub use self::items::{CopyHead, ITEM_KINDS, Item, KeyItem, Piece, Refund};
 pub use crate::algorithm::usage::{Reading, Used};
 use crate::amount::Amount;
@@ -57,7 +58,7 @@ pub struct Header {
     pub at: u64,
     /// [`Self::at`] of the last message received, and how long ago that arrived, in microseconds.
     pub echo: (u64, u64),
-    /// The sender's wall clock, in microseconds since the epoch. Only used to show the clock offset.
+    /// The wall clock of the sender's machine, in microseconds since the epoch.
     pub wall: u64,
     /// What the two runs have of each other's reports.
     pub reports: Reports,
@@ -203,7 +204,8 @@ fn validate(item: &Item) -> Result<(), DecodeError> {
             at_most("ancestors", head.lineage.ancestors.len(), ANCESTORS_MAX)?;
             validate_digest(&head.digest)
         }
-        Item::Hello(_) | Item::AskCopy(_) | Item::EndCopy => Ok(()),
+        Item::Hearing(hearing) => at_most("members", hearing.unheard.len(), MEMBERS_MAX),
+        Item::Hello(_) | Item::AskCopy(_) | Item::EndCopy | Item::ClockCorrection(_) => Ok(()),
     }
 }
 

@@ -1,12 +1,15 @@
-//! The binary format of snapshots. A part of a snapshot has some keys with their usage, or some leases.
+//! The binary format of snapshots. A part of a snapshot has some keys with their usage, some leases, or some counts that
+//! were not sent.
 
 use bincode::config::{Configuration, Limit};
 use bincode::{Decode, Encode};
 
-use super::{COUNT_MAX, DecodeError, at_most, validate_lease};
+use super::{COUNT_MAX, DecodeError, at_most, is_slot, validate_lease, within};
 use crate::algorithm::usage::Used;
+use crate::counts::{ANCESTORS_MAX, Count, Lineage};
 use crate::lease::Record;
 use crate::limit::Describe;
+pub use crate::table::LastReset;
 
 /// The longest part accepted, in bytes: enough for [`KEYS_MAX`] keys with the counters of a thousand nodes.
 pub const PART_BYTES_MAX: usize = 16 << 20;
@@ -18,7 +21,8 @@ pub const KEYS_MAX: usize = 512;
 pub struct Part {
     /// When it was taken, in nanoseconds since the Unix epoch.
     pub wall: u64,
-    /// The name and incarnation of each process that counters may refer to. The first one wrote the snapshot.
+    /// The name and incarnation of each process that counters may refer to. The first one wrote the snapshot. Before
+    /// [`Unsent`], the name and number of each run that its slots refer to.
     pub replicas: Vec<(String, u64)>,
     /// The rules of its keys.
     pub rules: Vec<Describe>,
@@ -54,6 +58,28 @@ pub struct SavedLease {
     pub kept: u64,
 }
 
+/// Counts that the cluster may lack. They follow an encoded [`Part`] and an empty list of leases.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Unsent {
+    /// The lineage of the table that they come from.
+    pub lineage: Lineage,
+    /// The keys.
+    pub keys: Vec<SavedSlots>,
+}
+
+/// The unsent counts of one key. Their runs are indices in [`Part::replicas`].
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct SavedSlots {
+    /// Hash of limit and key.
+    pub key: [u8; 16],
+    /// The index of its rule in [`Part::rules`].
+    pub rule: u16,
+    /// The last reset that the counts follow.
+    pub reset: LastReset,
+    /// The counts.
+    pub counts: Vec<Count>,
+}
+
 const PART: Configuration<bincode::config::LittleEndian, bincode::config::Varint, Limit<PART_BYTES_MAX>> =
     bincode::config::standard().with_limit::<PART_BYTES_MAX>();
 
@@ -73,28 +99,37 @@ pub fn encode_leases(part: &Part, leases: &[SavedLease]) -> Vec<u8> {
     out
 }
 
-/// Decodes a part, without its leases.
-///
-/// # Errors
-/// As [`decode_with_leases`].
-pub fn decode_part(bytes: &[u8]) -> Result<Part, DecodeError> {
-    decode_with_leases(bytes).map(|(part, _)| part)
+/// Encodes a part with unsent counts.
+#[must_use]
+pub fn encode_unsent(part: &Part, unsent: &Unsent) -> Vec<u8> {
+    let mut out = encode_leases(part, &[]);
+    super::append(unsent, &mut out);
+    out
 }
 
-/// Decodes a part and its leases.
+/// Decodes a part, without what follows it.
+///
+/// # Errors
+/// As [`decode_all`].
+pub fn decode_part(bytes: &[u8]) -> Result<Part, DecodeError> {
+    decode_all(bytes).map(|(part, ..)| part)
+}
+
+/// Decodes a part with its leases and its unsent counts.
 ///
 /// # Errors
 /// [`DecodeError`]; no input panics or allocates more than a small multiple of [`PART_BYTES_MAX`].
-pub fn decode_with_leases(bytes: &[u8]) -> Result<(Part, Vec<SavedLease>), DecodeError> {
+pub fn decode_all(bytes: &[u8]) -> Result<(Part, Vec<SavedLease>, Option<Unsent>), DecodeError> {
     if bytes.is_empty() || bytes.len() > PART_BYTES_MAX {
         return Err(DecodeError::Length(bytes.len(), PART_BYTES_MAX));
     }
     let (part, used): (Part, usize) =
         bincode::decode_from_slice(bytes, PART).map_err(|e| DecodeError::Malformed(e.to_string()))?;
     let rest = &bytes[used..];
-    let leases = match bincode::decode_from_slice::<Vec<SavedLease>, _>(rest, PART) {
-        _ if rest.is_empty() => Vec::new(),
-        Ok((leases, used)) if used == rest.len() && !leases.is_empty() => leases,
+    let (leases, unsent) = match bincode::decode_from_slice::<Vec<SavedLease>, _>(rest, PART) {
+        _ if rest.is_empty() => (Vec::new(), None),
+        Ok((leases, used)) if used == rest.len() && !leases.is_empty() => (leases, None),
+        Ok((leases, used)) if leases.is_empty() => (leases, Some(decode_unsent(&rest[used..], &part)?)),
         _ => return Err(DecodeError::Trailing(rest.len())),
     };
     at_most("leases", leases.len(), KEYS_MAX)?;
@@ -111,5 +146,17 @@ pub fn decode_with_leases(bytes: &[u8]) -> Result<(Part, Vec<SavedLease>), Decod
             return Err(DecodeError::Value("used"));
         }
     }
-    Ok((part, leases))
+    Ok((part, leases, unsent))
+}
+
+fn decode_unsent(bytes: &[u8], part: &Part) -> Result<Unsent, DecodeError> {
+    let decoded = bincode::decode_from_slice::<Unsent, _>(bytes, PART).ok().filter(|(_, used)| *used == bytes.len());
+    let (unsent, _) = decoded.ok_or(DecodeError::Trailing(bytes.len() + 1))?;
+    at_most("keys", unsent.keys.len(), KEYS_MAX)?;
+    at_most("ancestors", unsent.lineage.ancestors.len(), ANCESTORS_MAX)?;
+    at_most("runs", part.replicas.len(), super::RUNS_MAX)?;
+    within("a run", part.replicas.iter().all(|(_, number)| *number <= COUNT_MAX))?;
+    let is_valid = |count: &Count| is_slot(&count.slot) && count.increase.is_none();
+    within("counts", unsent.keys.iter().flat_map(|key| &key.counts).all(is_valid))?;
+    Ok(unsent)
 }

@@ -45,6 +45,10 @@ impl Node {
     ) -> Acquired {
         let LeaseRequest { check, wait, terms } = request;
         let key = self.key_id(check.limit, check.key).of_slots();
+        if !rule.rate().is_fixed() {
+            let shard = self.shard(key).lock();
+            cluster.notice_capacity(rule, shard.portion(), &shard.catalog);
+        }
         let turn = cluster.leasing.queues.get(&key).map_or_else(Turn::default, |queue| Turn {
             here: queue.waiters.iter().map(|waiter| waiter.refused.cost).sum(),
             elsewhere: self.wanted_before(cluster, queue, now.wall, now),
@@ -145,7 +149,8 @@ impl Node {
             verdict(rule, levels, cost, turn, self.standing_at(now)).err()
         };
         let taken = if reason.is_none() && !rate.is_fixed() { Amount::tokens(cost) } else { Amount::ZERO };
-        decision(rule, cost, held + taken, reason)
+        let decision = decision(rule, cost, held + taken, reason);
+        Decision { retry_after: self.at_most_until_forgotten(decision.retry_after, reason, now), ..decision }
     }
 
     /// Counts a final decision, and grants the lease if it allows.

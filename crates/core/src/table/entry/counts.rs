@@ -94,7 +94,9 @@ impl Entry {
             let unheard = if shared.reported >= reporter.heard { shared.unheard } else { 0 };
             let granted = if is_restored { 0 } else { u32::try_from(counted.granted).unwrap_or(u32::MAX) };
             (shared.unheard, shared.reported) = (unheard.saturating_add(granted), now.at);
-            send(self, Count { increase: Some(counted), ..self.count_of(&slot, now) });
+            let count = Count { increase: Some(counted), ..self.count_of(&slot, now) };
+            self.note_carrier(&count);
+            send(self, count);
         }
     }
 
@@ -111,13 +113,14 @@ impl Entry {
     }
 
     /// What the counts have taken from the whole limit.
-    pub(super) fn missing(&self, now: Now) -> Amount {
+    pub fn missing(&self, now: Now) -> Amount {
         self.rule.whole() - self.level.level(&self.rule, self.rule.whole(), now)
     }
 
     /// Takes in a count of another run, which its sender has under the rule `of`. This node has all reports of that run
     /// up to `complete`.
     pub fn count(&mut self, count: &Count, of: &Rule, complete: u64, timing: Timing, members: u16, now: Now) {
+        self.note_carrier(count);
         let Some(part) = self.part_for(count.slot.part, of, count.slot.counted, now) else { return };
         let (present, is_bucket) = (self.part(), !self.rule.algorithm().windowed());
         let has_expired = part <= present && !is_bucket && self.level.used_in(part).is_none();

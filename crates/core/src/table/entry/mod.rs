@@ -16,6 +16,7 @@ use arcstr::ArcStr;
 pub use self::counts::Reporter;
 pub use self::denial::Denial;
 pub use self::level::Timing;
+pub use self::reset::LastReset;
 use self::reset::Reset;
 pub use self::transfer::Copied;
 use crate::algorithm::Meter;
@@ -188,6 +189,11 @@ impl Entry {
             true => self.slice.wait_for(&self.rule, now, amount),
             false => self.known().wait_for(&self.rule, self.rule.whole(), now, amount),
         }
+    }
+
+    /// The meter of the counts.
+    pub const fn level(&self) -> &Meter {
+        &self.level
     }
 
     /// The meter that best describes the whole limit.

@@ -2,7 +2,9 @@
 
 use super::Entry;
 use super::level::Use;
+use crate::algorithm::Meter;
 use crate::amount::Amount;
+use crate::limit::Rule;
 use crate::slice::share::Share;
 use crate::slice::{Change, Step, Steps};
 use crate::time::Now;
@@ -44,6 +46,34 @@ impl Entry {
         }
         if let Some(search) = self.shared.as_mut().and_then(|shared| shared.search.as_mut()) {
             search.forget_results();
+        }
+    }
+
+    /// Moves a window back to the part that the wall clock is in. Its tokens stay used, and its slots are folded.
+    pub fn move_back(&mut self, now: Now) {
+        let before = self.part();
+        self.level.move_back(&self.rule, now);
+        self.slice.move_back(&self.rule, now);
+        let part = self.part();
+        if part == before {
+            return;
+        }
+        self.fold_all();
+        self.forget_stored();
+        if let Some(rare) = self.shared.as_mut().and_then(|shared| shared.rare.as_mut()) {
+            rare.pending.iter_mut().for_each(|pending| pending.part = part);
+            rare.next.iter_mut().for_each(|(_, next)| next.move_back(&self.rule, now));
+        }
+    }
+
+    /// Takes up a `level` under the rule `of`, whose period the clock has returned to, if it has more usage.
+    pub fn return_to(&mut self, of: &Rule, mut level: Meter, now: Now) {
+        level.roll(of, now);
+        if self.rule.has_same_parts(of) && level.level(of, of.whole(), now) <= of.whole() - self.missing(now) {
+            self.move_back(now);
+            self.restore(level, now);
+            self.forget_stored();
+            self.share_window();
         }
     }
 

@@ -4,54 +4,105 @@
 //! can tell whether they come from before or after a reset, by whichever path the reset reaches it.
 //!
 //! A node forgets a mark in stages, each long enough for all members to hear of the one before. First it accepts counts
-//! without the mark again. Then it stops sending the mark. Then it may drop the entry.
+//! without the mark again. Then it stops sending the mark.
+//!
+//! Only a node that joins can bring counts from before the reset after that: it was cut off, or it has a snapshot. So the
+//! entry stays with its mark for as long as such counts matter, and the node compares the marks when it joins.
+
+use bincode::{Decode, Encode};
 
 use super::Entry;
 use crate::algorithm::Meter;
 use crate::amount::Amount;
-use crate::counts::{Counted, Counter};
+use crate::counts::{AWAY_MAX, Count, Counted, Counter, RunIndex};
+use crate::limit::{Algorithm, Rule};
 use crate::time::{Instant, Nanos, Now};
 
 /// The last reset of a key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct LastReset {
+    /// About the cluster's time at the reset, in milliseconds since the Unix epoch. 0 if there has been none.
+    pub mark: u64,
+    /// The run and the number of the first report that had the mark here. A node with that report has heard of the reset.
+    pub carrier: Option<(RunIndex, u64)>,
+}
+
+/// A reset, and how this node forgets it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reset {
-    pub mark: u64,
-    /// When this node begins to forget it.
-    pub fades: Instant,
+    pub last: LastReset,
+    /// When the last of the four stages ends.
+    pub ends: Instant,
     /// The length of a stage.
     pub stage: Nanos,
 }
 
+impl LastReset {
+    /// Whether tokens from before the reset would still count under the rule, and a node could still bring them.
+    pub fn matters(self, rule: &Rule, now: Now) -> bool {
+        if self.mark == 0 {
+            return false;
+        }
+        let made = Nanos::from_millis(self.mark);
+        let counted_until = match rule.algorithm() {
+            Algorithm::FixedWindow | Algorithm::CalendarWindow => {
+                Nanos(rule.part_start(rule.part_at(made.0).saturating_add(1)))
+            }
+            _ => made.plus(rule.window()),
+        };
+        Nanos(now.wall) < counted_until.min(made.plus(AWAY_MAX))
+    }
+}
+
 impl Entry {
     /// The last reset, unless that many stages of forgetting it have passed.
-    pub(super) fn reset_within(&self, stages: u64, now: Now) -> Option<Reset> {
-        self.rare()?.reset.filter(|reset| now.at < reset.fades.plus(reset.stage.times(stages)))
+    fn reset_within(&self, stages: u64, now: Now) -> Option<Reset> {
+        self.rare()?.reset.filter(|reset| now.at.plus(reset.stage.times(3 - stages)) < reset.ends)
     }
 
-    /// Whether the entry must stay for its last reset. Peers would ignore counts without the mark.
+    /// The last reset that the entry knows of, however long ago that was.
+    pub fn last_reset(&self) -> LastReset {
+        self.rare().and_then(|rare| rare.reset).map(|reset| reset.last).unwrap_or_default()
+    }
+
+    /// Whether the entry must stay for its last reset. Peers would ignore counts without the mark, or a node that joins
+    /// could bring counts from before it.
     pub fn was_reset(&self, now: Now) -> bool {
-        self.reset_within(3, now).is_some()
+        self.reset_within(3, now).is_some() || self.last_reset().matters(&self.rule, now)
+    }
+
+    /// Notes which report has brought the last reset, if `count` is the first with its mark.
+    pub(super) fn note_carrier(&mut self, count: &Count) {
+        let reset = self.shared.as_mut().and_then(|shared| shared.rare.as_mut()?.reset.as_mut());
+        if let Some(Reset { last, .. }) = reset.filter(|reset| reset.last.mark == count.reset) {
+            last.carrier.get_or_insert((count.slot.run, count.slot.report));
+        }
     }
 
     /// The mark to send to peers.
     pub fn reset_mark(&self, now: Now) -> u64 {
-        self.reset_within(1, now).map_or(0, |reset| reset.mark)
+        self.reset_within(1, now).map_or(0, |reset| reset.last.mark)
     }
 
     /// Resets the key at a node with peers. They hear of it with the next report.
     pub fn announce_reset(&mut self, stage: Nanos, now: Now) {
-        let last = self.rare().and_then(|rare| rare.reset).map_or(0, |reset| reset.mark);
-        self.follow_reset(last.saturating_add(1).max(now.wall / 1_000_000), stage, now);
+        self.repeat_reset(self.last_reset().mark.saturating_add(1).max(now.wall_millis()), stage, now);
+    }
+
+    /// Like [`Self::announce_reset`], for a reset that was made where the peers could not hear of it.
+    pub fn repeat_reset(&mut self, mark: u64, stage: Nanos, now: Now) {
+        self.follow_reset(mark, stage, now);
         self.add_pending(self.part(), Counted::default(), false);
     }
 
     /// Resets the key if `mark` is new. Returns false if a count or a piece with that mark precedes the last reset.
     pub fn follow_reset(&mut self, mark: u64, stage: Nanos, now: Now) -> bool {
-        if mark > self.rare().and_then(|rare| rare.reset).map_or(0, |reset| reset.mark) {
+        if mark > self.last_reset().mark {
             self.fill(now);
-            self.rare_mut().reset = Some(Reset { mark, fades: now.at.plus(stage), stage });
+            let (last, ends) = (LastReset { mark, carrier: None }, now.at.plus(stage.times(4)));
+            self.rare_mut().reset = Some(Reset { last, ends, stage });
         }
-        self.reset_within(0, now).is_none_or(|reset| mark >= reset.mark)
+        self.reset_within(0, now).is_none_or(|reset| mark >= reset.last.mark)
     }
 
     /// Fills the key, and drops its counts.

@@ -7,7 +7,7 @@ use bincode::{Decode, Encode};
 use crdts::CvRDT as _;
 
 use super::level::Use;
-use super::reset::Reset;
+use super::reset::{LastReset, Reset};
 use super::{Entry, Pending, Timing};
 use crate::algorithm::Meter;
 use crate::algorithm::usage::Reading;
@@ -21,7 +21,7 @@ use crate::time::{Nanos, Now};
 pub struct Copied {
     /// The key's level.
     pub level: Reading,
-    /// The mark of a recent reset, and the milliseconds until the node may drop the entry.
+    /// The mark of a recent reset, and the milliseconds until its last stage ends.
     pub reset: Option<(u64, u64)>,
     /// The slots that the level includes.
     pub slots: Vec<Slot>,
@@ -31,10 +31,10 @@ impl Entry {
     /// The key's counts. This node's own must all be reported.
     pub fn copy(&self, now: Now) -> Copied {
         debug_assert!(self.pending().next().is_none());
-        let left = |reset: &Reset| reset.fades.plus(reset.stage.times(3)).since(now.at).as_millis_ceil();
+        let reset = self.rare().and_then(|rare| rare.reset).filter(|_| self.was_reset(now));
         Copied {
             level: Reading::of(&self.level, &self.rule, now),
-            reset: self.reset_within(3, now).map(|reset| (reset.mark, left(&reset))),
+            reset: reset.map(|reset| (reset.last.mark, reset.ends.since(now.at).as_millis_ceil())),
             slots: self.slots().iter().map(|slot| Slot { changed: 0, ..*slot }).collect(),
         }
     }
@@ -49,8 +49,8 @@ impl Entry {
         let slots = copied.slots.iter().map(|slot| slot.changed(now.at)).collect();
         self.shared.get_or_insert_default().counter.merge(slots);
         if let Some((mark, left)) = copied.reset {
-            let fades = now.at.plus(Nanos::from_millis(left)).minus(stage.times(3));
-            self.rare_mut().reset = Some(Reset { mark, fades, stage });
+            let (last, ends) = (LastReset { mark, carrier: None }, now.at.plus(Nanos::from_millis(left)));
+            self.rare_mut().reset = Some(Reset { last, ends, stage });
         }
         self.roll(now);
         let rule = Arc::clone(&self.rule);

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use spillgate_core::decision::Check;
+
 use super::{Trial, WINDOW, accounts, check};
 use crate::network::{FORGET, MS, SECOND};
 
@@ -17,7 +19,7 @@ impl Trial {
         let others: Vec<usize> = up.iter().copied().filter(|other| *other != i).collect();
         let j = self.pick(&others);
         self.refund(j);
-        match self.below(14) {
+        match self.below(19) {
             0 | 1 => self.crash(i, &others),
             2 => self.replace(i, &others),
             3 => self.partition(i, &others, SECOND),
@@ -29,6 +31,11 @@ impl Trial {
                 self.cluster.lose(i, j);
                 self.traffic(&up);
             }
+            8 => self.restart_beside_a_dead_node(i, &others),
+            9 => self.break_link(i, j),
+            10 => self.wrong_clock(i, j),
+            11 => self.restart_while_cut_off(i),
+            12 => self.reset_while_cut_off(i, j),
             _ => self.traffic(&up),
         }
     }
@@ -91,6 +98,64 @@ impl Trial {
             }
         }
         self.traffic(&self.cluster.up());
+        self.cluster.heal();
+    }
+
+    fn restart_beside_a_dead_node(&mut self, i: usize, others: &[usize]) {
+        self.cluster.run(200 * MS);
+        self.cluster.crash(i);
+        for other in others {
+            self.cluster.restart(*other);
+            let time = self.pick(&[500 * MS, 3 * SECOND]);
+            self.cluster.run(time);
+            self.traffic(others);
+        }
+        self.cluster.start(i);
+    }
+
+    /// Two nodes lose each other for so long that one steps out.
+    fn break_link(&mut self, i: usize, j: usize) {
+        self.cluster.cut_link(i, j);
+        self.traffic(&self.cluster.up());
+        self.cluster.run(FORGET + SECOND);
+        assert_eq!(self.cluster.ready().len(), 2);
+        self.traffic(&self.cluster.up());
+        self.cluster.heal();
+    }
+
+    /// The clock of node `i` is in another year for a while, and node `j` restarts meanwhile.
+    fn wrong_clock(&mut self, i: usize, j: usize) {
+        self.cluster.machines[i].ahead = self.pick(&[-400, 400]) * 86_400 * SECOND.cast_signed();
+        self.traffic(&self.cluster.up());
+        self.cluster.restart(j);
+        self.cluster.run(500 * MS);
+        self.traffic(&self.cluster.up());
+        self.cluster.machines[i].ahead = 0;
+    }
+
+    /// A node grants from quotas while it is cut off, and only its snapshot has these grants.
+    fn restart_while_cut_off(&mut self, i: usize) {
+        self.cluster.run(600 * MS);
+        self.cluster.isolate(i);
+        for _ in 0..5 {
+            let wanted = (self.any_quota(), 1 + self.below(30));
+            self.request(i, &[wanted], 0);
+        }
+        let saved = self.cluster.stop(i);
+        self.cluster.heal();
+        self.cluster.start_from(i, &saved);
+    }
+
+    /// One side of a long partition resets a quota that the other side has just granted from.
+    fn reset_while_cut_off(&mut self, i: usize, j: usize) {
+        self.cluster.run(600 * MS);
+        self.cluster.isolate(i);
+        let (account, (granting, resetting)) = (self.any_quota(), self.pick(&[(i, j), (j, i)]));
+        self.request(granting, &[(account, 5)], 0);
+        let Check { limit, key, .. } = check(account, 0, &self.plan);
+        self.cluster.call(resetting, |node, now, _| node.reset(limit, key, now)).unwrap();
+        self.reference.reset(account);
+        self.cluster.run(9 * FORGET);
         self.cluster.heal();
     }
 

@@ -32,8 +32,8 @@ impl Spillgate {
         wait: Nanos,
     ) {
         let terms = Terms { id: lease_of(request), ..Terms::default() };
-        let (mut out, now) = (Out::default(), world.clock(request.node));
         let process = self.processes[request.node].as_mut().expect("requests are sent to nodes that run");
+        let (mut out, now) = (Out::default(), super::time(world, request.node, &process.node));
         match process.node.acquire(&LeaseRequest { check, wait, terms }, Some(request.id), now, &mut out) {
             Ok(Acquired::Decided(decision)) => out.answers.push((request.id, vec![decision])),
             Ok(Acquired::Waiting(_)) => {}

@@ -11,7 +11,7 @@ use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Accuracy, Limits};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
-use spillgate_core::time::{Instant, Nanos};
+use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 
 use self::holders::Holder;
@@ -53,7 +53,7 @@ struct Process {
     waiting: BTreeMap<u64, Request>,
     /// When the timer for them expires.
     due: Option<Instant>,
-    /// Whether it accepts requests.
+    /// Whether it has stopped waiting for its peers after its start.
     ready: bool,
     /// Until when it waits for its peers, while it joins or leaves.
     patience: Instant,
@@ -136,8 +136,8 @@ impl Strategy for Spillgate {
         if scenario.has_leases() {
             return self.acquire(world, request, check, wait);
         }
-        let now = world.clock(request.node);
         let process = self.processes[request.node].as_mut().expect("requests are sent to nodes that run");
+        let now = time(world, request.node, &process.node);
         let decision = process.node.check(&check, now, Attempt::First);
         let decision = decision.expect("limit, key and cost were checked when the scenario was read");
         if decision.reason.is_some() && process.node.wait(request.id, &[check], &[decision], wait, now) {
@@ -168,7 +168,9 @@ impl Strategy for Spillgate {
         match token {
             _ if node == world.store() => self.work(world, token),
             TICK => {
+                self.processes[node].iter().for_each(|process| process.node.set_clock(world.clock(node)));
                 self.call(world, node, Node::tick);
+                self.route_traffic(world, node);
                 world.timer(node, self.pace.interval, TICK);
             }
             LOOK => self.look(world, node),
@@ -238,7 +240,7 @@ impl Strategy for Spillgate {
             world.observe(&Observation::Table { at, node, keys, evictions });
             for (limit, key) in self.watched.iter().copied() {
                 let name = LimitRef::Named(scenario.limits[limit].name());
-                let explained = core.explain(name, scenario.keys.text(key), world.clock(node));
+                let explained = core.explain(name, scenario.keys.text(key), time(world, node, core));
                 let explanation = explained.ok().flatten();
                 world.observe(&Observation::Known { at, node, limit, key, explanation: explanation.as_ref() });
             }
@@ -272,8 +274,10 @@ impl Spillgate {
         let nodes = &world.scenario().nodes;
         let alone = nodes.initial() <= 1 && nodes.all[node].initial;
         let patience = if alone { self.join_timeout.min(ALONE_MAX) } else { self.join_timeout };
+        let core = Node::new(config, self.limits.clone());
+        core.set_clock(world.clock(node));
         self.processes[node] = Some(Process {
-            node: Node::new(config, self.limits.clone()),
+            node: core,
             waiting: BTreeMap::new(),
             due: None,
             ready: !clustered,
@@ -299,12 +303,12 @@ impl Spillgate {
             return self.tell_lost_leases(world, node);
         }
         let survivors: Vec<&Node> = self.processes.iter().flatten().map(|process| &process.node).collect();
-        for (limit, key, tokens) in forgotten(world.scenario(), &dying, &survivors, world.clock(node)) {
+        for (limit, key, tokens) in forgotten(world.scenario(), &dying, &survivors, time(world, node, &dying)) {
             world.observe(&Observation::Forgotten { at, node, limit, key, tokens });
         }
     }
 
-    /// Lets a joining node accept requests once it can grant any, and ends a leaving node's process once its peers have
+    /// Lets a joining node accept requests once it is ready, and ends a leaving node's process once its peers have
     /// its counts. Both stop waiting when `patience` is over.
     fn look(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let Some(process) = &self.processes[node] else { return };
@@ -321,21 +325,21 @@ impl Spillgate {
         let meeting = !is_over && (world.is_meeting(node) || process.node.standing().members < 2);
         self.call(world, node, |node, now, out| node.set_meeting(meeting, now, out));
         let Some(process) = &mut self.processes[node] else { return };
-        let standing = process.node.standing();
-        process.ready = is_over || standing.may_grant();
-        if process.ready { world.admit_traffic(node) } else { world.timer(node, LOOK_EVERY, LOOK) }
+        process.ready = is_over || process.node.standing().is_ready();
+        if process.ready { self.route_traffic(world, node) } else { world.timer(node, LOOK_EVERY, LOOK) }
+    }
+
+    /// Sends requests to a node only while it says that it is ready, as a load balancer does.
+    fn route_traffic(&self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
+        let Some(process) = self.processes[node].as_ref().filter(|process| process.ready) else { return };
+        if process.node.standing().is_ready() { world.admit_traffic(node) } else { world.hold_traffic(node) }
     }
 
     /// Calls the node, then sends its messages and answers.
-    fn call(
-        &mut self,
-        world: &mut World<'_, PeerMessage>,
-        at: Endpoint,
-        call: impl FnOnce(&Node, spillgate_core::time::Now, &mut Out),
-    ) {
+    fn call(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, call: impl FnOnce(&Node, Now, &mut Out)) {
         let Some(process) = &self.processes[at] else { return };
         let mut out = Out::default();
-        call(&process.node, world.clock(at), &mut out);
+        call(&process.node, time(world, at, &process.node), &mut out);
         // first, because the responses may come from slices of the new side
         self.tell_side(world, at);
         self.carry(world, at, out);
@@ -345,11 +349,12 @@ impl Spillgate {
     /// Reports the members that the node counts, if they have changed.
     fn tell_side(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let Some(process) = &self.processes[node] else { return };
-        let ((list, run), has_share) = (process.node.members(), process.node.standing().has_share);
-        if !self.sides.is(node, &list, run, has_share) {
+        let ((list, run), standing) = (process.node.members(), process.node.standing());
+        if !self.sides.is(node, &list, run, standing) {
+            let (has_share, is_guest) = (standing.has_share, standing.is_guest);
             let name = Arc::clone(&self.names[node]);
             let cluster = process.node.origin().map(|origin| origin.lineage.cluster);
-            self.sides.set(node, Some(Side { name, list, run, cluster, has_share }));
+            self.sides.set(node, Some(Side { name, list, run, cluster, has_share, is_guest }));
             self.tell_sides(world);
         }
     }
@@ -363,7 +368,7 @@ impl Spillgate {
     /// Reports what the node holds of the watched keys.
     fn tell_slices(&self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let (Some(process), true) = (&self.processes[node], self.sliced) else { return };
-        let (at, now, scenario) = (world.stage().scenario_time(), world.clock(node), world.scenario());
+        let (at, now, scenario) = (world.stage().scenario_time(), time(world, node, &process.node), world.scenario());
         for (limit, key) in self.watched.iter().copied() {
             let name = LimitRef::Named(scenario.limits[limit].name());
             if let Ok(slice) = process.node.slice(name, scenario.keys.text(key), now) {
@@ -373,8 +378,8 @@ impl Spillgate {
     }
 
     fn carry(&mut self, world: &mut World<'_, PeerMessage>, from: Endpoint, mut out: Out) {
-        let now = world.clock(from);
         let Some(process) = &mut self.processes[from] else { return };
+        let now = time(world, from, &process.node);
         while process.node.needs_peers() {
             process.node.ask_peers(now, &mut out);
         }
@@ -400,6 +405,11 @@ impl Spillgate {
             }
         }
     }
+}
+
+/// The cluster's time at a node. As in the daemon, it follows the machine's wall clock with each tick.
+fn time(world: &World<'_, PeerMessage>, at: Endpoint, node: &Node) -> Now {
+    node.now(world.clock(at).at)
 }
 
 /// Converts a decision of the core.

@@ -3,7 +3,7 @@
 use spillgate_core::decision::LimitRef;
 use spillgate_core::slice::share::WHOLE;
 
-use super::{PeerMessage, Process, Spillgate};
+use super::{PeerMessage, Process, Spillgate, time};
 use crate::observe::{Observation, Reach};
 use crate::scenario::Endpoint;
 use crate::world::World;
@@ -23,7 +23,7 @@ impl Spillgate {
         };
         let share = |node: Endpoint| {
             let Process { node: core, .. } = serving(node).filter(|process| process.node.standing().may_grant())?;
-            let slice = core.slice(LimitRef::Named(limit.name()), UNUSED_KEY, world.clock(node)).ok()?;
+            let slice = core.slice(LimitRef::Named(limit.name()), UNUSED_KEY, time(world, node, core)).ok()?;
             Some(f64::from(slice.share) / f64::from(WHOLE))
         };
         let is_member = |node: Endpoint| {
@@ -36,9 +36,9 @@ impl Spillgate {
         let shares: Vec<f64> = (0..nodes).map(|node| share(node).unwrap_or(0.0)).collect();
         let sums: Vec<f64> = (0..nodes).map(|node| near(node).map(|peer| shares[peer]).sum()).collect();
         let reach = |node: Endpoint| {
-            let Process { node: core, ready, .. } = serving(node)?;
+            let Process { node: core, .. } = serving(node)?;
             Some(Reach {
-                is_ready: *ready,
+                is_ready: core.standing().is_ready(),
                 has_majority: is_member(node) && 2 * near(node).count() > core.members().0.members().count(),
                 shares: sums[node],
                 shares_nearby: near(node).map(|peer| sums[peer]).fold(0.0, f64::max),

@@ -1,0 +1,172 @@
+//! The cluster's time, which windows, bans and resets go by.
+//!
+//! It is the median of the members' wall clocks. Of two middle clocks, the one counts that is closer to the time so far.
+//! So one wrong clock changes nothing, even among two nodes. A node without a table takes the time from the members that
+//! have one.
+
+use crate::time::{Instant, Nanos, Now, WallClock};
+
+/// A node goes by its own clock while the cluster's time is this close. The estimates of other clocks are no better.
+const AGREEING: Nanos = Nanos::from_millis(50);
+/// A larger change of a clock is a jump.
+const JUMP: Nanos = Nanos::SECOND;
+/// A jump that ends this close to an earlier clock returns to it.
+const SAME: Nanos = Nanos::from_secs(10);
+/// How many earlier clocks a node remembers.
+const LEFT_MAX: usize = 8;
+/// By this time after a jump, no call has a time from before it any more.
+const SETTLED_AFTER: Nanos = Nanos::from_millis(100);
+/// For this long after its last peer has gone, a node keeps the cluster's time against its own clock.
+const KEPT_ALONE: Nanos = Nanos::from_secs(86_400);
+
+/// The clocks of the other members.
+#[derive(Clone, Debug)]
+pub enum Votes {
+    /// Their wall clocks. This node's counts too.
+    Members(Vec<WallClock>),
+    /// The cluster's time at the members that have a table, while this node has none.
+    Hosts(Vec<WallClock>),
+}
+
+/// A jump of the cluster's time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Jump {
+    /// Whether it undoes an earlier jump, so that the time in between was wrong.
+    pub is_return: bool,
+    /// Whether windows must follow it backwards. Otherwise they wait for the clock, so that none is granted twice. Peers
+    /// can't wait, because some may never have been in the later window.
+    pub moves_back: bool,
+}
+
+/// A node's view of the cluster's time.
+#[derive(Debug, Default)]
+pub struct Clock {
+    /// The machine's wall clock and the cluster's time. `None` before the first reading.
+    clocks: Option<(WallClock, WallClock)>,
+    /// Until when the node would keep the cluster's time without peers.
+    kept_until: Instant,
+    /// What the time was before its last jumps.
+    left: Vec<WallClock>,
+    /// The last jump, until it has settled.
+    jump: Option<(Instant, Jump)>,
+}
+
+impl Clock {
+    /// Takes a reading of the machine's clocks. Returns the cluster's time, and its jump if it has made one.
+    pub fn set(&mut self, machine: Now, votes: &Votes) -> (WallClock, Option<Jump>) {
+        let own = WallClock::of(machine);
+        let (own_before, before) = self.clocks.unwrap_or((own, own));
+        let voted = vote(own, before, votes);
+        if own.distance(own_before) > JUMP || own_before == before {
+            self.kept_until = Instant::START;
+        }
+        let time = voted.unwrap_or(if machine.at < self.kept_until { before } else { own });
+        if voted.is_some() && time != own {
+            self.kept_until = machine.at.plus(KEPT_ALONE);
+        }
+        self.clocks = Some((own, time));
+        (time, (time.distance(before) > JUMP).then(|| self.note_jump(before, time, voted.is_some(), machine.at)))
+    }
+
+    fn note_jump(&mut self, from: WallClock, to: WallClock, has_peers: bool, now: Instant) -> Jump {
+        let earlier = self.left.iter().position(|left| left.distance(to) < SAME.min(left.distance(from)));
+        match earlier {
+            Some(place) => self.left.truncate(place),
+            None if self.left.len() < LEFT_MAX => self.left.push(from),
+            None => self.left = vec![from],
+        }
+        let jump = Jump { is_return: earlier.is_some(), moves_back: to < from && (earlier.is_some() || has_peers) };
+        let moves_back = jump.moves_back || self.jump.is_some_and(|(_, last)| last.moves_back);
+        self.jump = Some((now, Jump { moves_back, ..jump }));
+        jump
+    }
+
+    /// Returns the last jump once, when no call has a time from before it any more.
+    pub fn take_settled(&mut self, now: Instant) -> Option<Jump> {
+        self.jump.take_if(|(at, _)| now.since(*at) >= SETTLED_AFTER).map(|(_, jump)| jump)
+    }
+
+    /// Whether the time is what these votes say, and its last jump has settled. Always true before the first reading.
+    pub fn follows(&self, votes: &Votes) -> bool {
+        self.clocks.is_none_or(|(own, time)| {
+            let unvoted = matches!(votes, Votes::Members(_));
+            self.jump.is_none() && vote(own, time, votes).map_or(unvoted, |voted| voted.distance(time) <= JUMP)
+        })
+    }
+
+    /// That instant by the machine's own wall clock.
+    pub fn machine_time(&self, now: Now) -> Now {
+        self.clocks.map_or(now, |(own, _)| own.read(now.at))
+    }
+
+    /// By how many milliseconds the cluster's time is ahead of the machine's clock. It is rounded, so that it rarely
+    /// changes.
+    pub fn correction_millis(&self) -> i64 {
+        self.clocks.map_or(0, |(own, time)| time.ahead_of(own).saturating_add(10_000_000).div_euclid(20_000_000) * 20)
+    }
+}
+
+/// The time that the votes give. `None` if there are none.
+fn vote(own: WallClock, before: WallClock, votes: &Votes) -> Option<WallClock> {
+    let (Votes::Members(others) | Votes::Hosts(others)) = votes;
+    let mut all = Some(others).filter(|others| !others.is_empty())?.clone();
+    all.extend(matches!(votes, Votes::Members(_)).then_some(own));
+    all.sort_unstable();
+    let middle = [all[(all.len() - 1) / 2], all[all.len() / 2]];
+    let time = middle.into_iter().min_by_key(|clock| clock.distance(before))?;
+    Some(if time.distance(own) <= AGREEING { own } else { time })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: i64 = 3_600_000_000_000;
+
+    fn clock(hours: i64) -> WallClock {
+        WallClock((1000 + hours) * HOUR)
+    }
+
+    /// Sets the clock at that second. This node's wall clock and those of its peers are that many hours ahead.
+    fn set(time: &mut Clock, second: u64, own: i64, peers: &[i64]) -> (i64, Option<Jump>) {
+        let machine = clock(own).read(Instant::after_start(Nanos::from_secs(second)));
+        let (time, jump) = time.set(machine, &Votes::Members(peers.iter().copied().map(clock).collect()));
+        (time.ahead_of(clock(0)) / HOUR, jump)
+    }
+
+    #[test]
+    fn one_wrong_clock_changes_nothing_among_two_nodes_or_more() {
+        for (own, peers) in [(2, &[0][..]), (0, &[2]), (-2, &[0, 0]), (0, &[0, 2]), (2, &[0, 0, 0])] {
+            let mut time = Clock::default();
+            set(&mut time, 0, 0, &vec![0; peers.len()]);
+            assert_eq!(set(&mut time, 1, own, peers), (0, None), "{own} {peers:?}");
+        }
+    }
+
+    #[test]
+    fn the_time_follows_most_clocks_there_and_back() {
+        let mut time = Clock::default();
+        set(&mut time, 0, 0, &[0, 0]);
+        assert_eq!(set(&mut time, 1, 0, &[5, 5]), (5, Some(Jump { is_return: false, moves_back: false })));
+        assert_eq!(set(&mut time, 2, 0, &[5, 0]), (0, Some(Jump { is_return: true, moves_back: true })));
+    }
+
+    #[test]
+    fn an_outvoted_node_keeps_the_time_alone_until_its_clock_is_set_or_a_day_has_passed() {
+        for (second, own, expected) in [(80_000, 2, 0), (90_000, 2, 2), (9, 7, 7)] {
+            let mut time = Clock::default();
+            set(&mut time, 0, 2, &[0, 0]);
+            assert_eq!((set(&mut time, 1, 2, &[]).0, set(&mut time, second, own, &[]).0), (0, expected));
+        }
+    }
+
+    #[test]
+    fn a_joiner_waits_for_the_time_of_its_hosts() {
+        let (mut time, hosts) = (Clock::default(), Votes::Hosts(vec![clock(0)]));
+        set(&mut time, 0, 2, &[]);
+        assert!(!time.follows(&Votes::Hosts(Vec::new())) && !time.follows(&hosts));
+        assert_eq!(time.set(clock(2).read(Instant::START), &hosts).0, clock(0));
+        assert!(!time.follows(&hosts) && time.take_settled(Instant::START).is_none());
+        assert!(time.take_settled(Instant::after_start(SETTLED_AFTER)).is_some() && time.follows(&hosts));
+    }
+}

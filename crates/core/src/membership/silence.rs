@@ -1,0 +1,134 @@
+//! What a node does about members that it does not hear.
+//!
+//! A silent member keeps its share for `forget_after`. Meanwhile no recount can end, so the share of each run that ends
+//! goes to nobody. A node that hears a majority therefore acts after [`EARLY`] in two cases:
+//!
+//! 1. **Too little is left.** Fewer than half of the runs of the last division still have their shares and respond.
+//! 2. **The recount is overdue.** It has been due for `forget_after`.
+//!
+//! If no peer hears the member either, the node ends the member's run. Otherwise only a link is broken, and one of its
+//! two ends **steps out**: it ends its own run, and begins a new one when it hears all members again. That is the end
+//! with more broken links, or else the younger run.
+
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+
+use super::{List, Membership, Peer, Phase, Run, RunState, Slices};
+use crate::counts::RunId;
+use crate::time::{Instant, Nanos};
+
+/// The shortest silence that a node acts on before `forget_after`.
+const EARLY: Nanos = Nanos::from_secs(3);
+/// A node tells its peers of a member that has been silent for this long, or for a third of `forget_after`.
+const UNHEARD_AFTER: Nanos = Nanos::SECOND;
+
+/// What a node tells its peers, so that they can tell a dead member from a broken link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Hearing {
+    /// The members that the node does not hear.
+    pub unheard: Vec<RunId>,
+    /// Whether the node has no share of its own, and borrows in the division that its status names.
+    pub is_guest: bool,
+}
+
+impl Peer {
+    /// Whether the peer has a share of its own, and can lend from it.
+    pub fn has_open_share(&self) -> bool {
+        self.status.division.is_some() && !self.hearing.as_ref().is_some_and(|hearing| hearing.is_guest)
+    }
+
+    /// Whether the peer has said that it does not hear that run.
+    fn misses(&self, node: &str, run: u64) -> bool {
+        let mut unheard = self.hearing.iter().flat_map(|hearing| &hearing.unheard);
+        unheard.any(|unheard| unheard.number == run && *unheard.node == *node)
+    }
+}
+
+impl Membership {
+    /// Records what a member has told this node.
+    pub fn set_hearing(&mut self, node: &str, run: u64, hearing: Option<&Arc<Hearing>>) {
+        if let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.status.run == run) {
+            peer.hearing = hearing.cloned();
+        }
+    }
+
+    /// What this node tells its peers. A member that a peer misses is unheard as soon as it has no link that `responds`.
+    /// Otherwise a node that has just joined would seem to hear a dead member.
+    pub fn hearing(&self, responds: impl Fn(&str, u64) -> bool, now: Instant) -> Hearing {
+        let is_missed = |node, run| self.heard_peers(now).any(|peer| peer.misses(node, run));
+        let unheard = self.peers.iter().filter(|(node, peer)| {
+            !self.is_heard(peer, now) || !responds(node, peer.status.run) && is_missed(node, peer.status.run)
+        });
+        Hearing {
+            unheard: unheard.map(|(node, peer)| RunId { node: Arc::clone(node), number: peer.status.run }).collect(),
+            is_guest: !self.has_share() && self.division().is_some(),
+        }
+    }
+
+    /// Whether a peer that this node hears still hears that member.
+    pub fn is_heard_elsewhere(&self, node: &str, run: u64, now: Instant) -> bool {
+        let mut others = self.peers.iter().filter(|(name, peer)| ***name != *node && self.is_heard(peer, now));
+        others.any(|(_, peer)| peer.hearing.is_some() && peer.list.has(node, run) && !peer.misses(node, run))
+    }
+
+    /// Ends the runs of members that have been silent for too long. Returns whether this node has to step out.
+    /// A peer may take the time `news` to tell that it misses a member too.
+    pub fn act_on_silence(&mut self, news: Nanos, now: Instant) -> bool {
+        let unheard = self.peers.iter().filter(|(_, peer)| !self.has_left() && !self.is_heard(peer, now));
+        let (cut_off, gone): (Vec<_>, Vec<_>) =
+            unheard.partition(|(node, peer)| self.is_heard_elsewhere(node, peer.status.run, now));
+        if cut_off.is_empty() && gone.is_empty() {
+            self.link_broken = None;
+            return false;
+        }
+        let longest = if self.must_hurry(now) { self.forget_after.min(EARLY) } else { self.forget_after };
+        let is_due = |peer: &Peer| now.since(peer.heard) >= longest;
+        let own = (cut_off.len(), self.own.run, &self.me);
+        let is_worse_off = cut_off.iter().all(|(node, peer)| {
+            let broken = 1 + self.heard_peers(now).filter(|other| other.misses(node, peer.status.run)).count();
+            own > (broken, peer.status.run, node)
+        });
+        let must_step_out = is_worse_off && cut_off.iter().any(|(_, peer)| is_due(peer));
+        let ended = gone.into_iter().filter(|(_, peer)| is_due(peer)).fold(None, |list: Option<List>, (node, peer)| {
+            Some(list.unwrap_or_default().with(node, Run { number: peer.status.run, state: RunState::Silent }, now))
+        });
+        self.link_broken = (!cut_off.is_empty()).then(|| self.link_broken.unwrap_or(now));
+        if let Some(list) = ended {
+            self.adopt(&list, now);
+        }
+        must_step_out && self.link_broken.is_some_and(|since| now.since(since) >= news.plus(UNHEARD_AFTER))
+    }
+
+    /// Ends this node's run and its use of the table, until [`Self::rejoin`]. It goes on following the list.
+    pub fn step_out(&mut self, now: Instant) {
+        (self.phase, self.slices, self.divided, self.own.table) = (Phase::Out, Slices::None, None, None);
+        // the node may come back with more counts
+        self.adopt(&List::default().with(&self.me, Run { number: self.own.run, state: RunState::Silent }, now), now);
+    }
+
+    /// Whether this node has stepped out.
+    pub fn is_out(&self) -> bool {
+        self.phase == Phase::Out
+    }
+
+    /// Whether silent members must not wait for `forget_after`. A peer of version 0.2.0 does not say whom it hears, so
+    /// no member is ended early beside one.
+    fn must_hurry(&self, now: Instant) -> bool {
+        let heard = self.heard_peers(now).try_fold(1, |heard, peer| peer.hearing.as_ref().map(|_| heard + 1));
+        let table = self.own.table.or_else(|| self.peers.values().find_map(|peer| peer.status.table));
+        let divided_among = table.map_or(0, |table| usize::from(table.members));
+        let holders = self.peers.values().filter(|peer| now.since(peer.heard) < EARLY && peer.has_open_share()).count();
+        let holders = holders + usize::from(self.has_share() && !self.is_closed());
+        let is_overdue = self.recount_due.is_some_and(|since| now.since(since) >= self.forget_after);
+        heard.is_some_and(|heard| 2 * heard > self.members()) && (2 * holders < divided_among.max(1) || is_overdue)
+    }
+
+    fn is_heard(&self, peer: &Peer, now: Instant) -> bool {
+        now.since(peer.heard) < UNHEARD_AFTER.min(Nanos(self.forget_after.0 / 3))
+    }
+
+    fn heard_peers(&self, now: Instant) -> impl Iterator<Item = &Peer> {
+        self.peers.values().filter(move |peer| self.is_heard(peer, now))
+    }
+}

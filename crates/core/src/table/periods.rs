@@ -1,0 +1,121 @@
+//! Keeps the usage of windows that the clock has left by a jump, in case it comes back.
+//!
+//! A period that the clock returns to has its count again, plus what the key has used in between.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::Shard;
+use crate::algorithm::Meter;
+use crate::amount::Amount;
+use crate::clock::Jump;
+use crate::key::KeyId;
+use crate::limit::Rule;
+use crate::time::{Instant, Nanos, Now};
+
+/// The most periods that are kept for one key.
+const PERIODS_MAX: usize = 4;
+/// How often the periods that have ended are dropped.
+const EXPIRE_EVERY: Nanos = Nanos::from_secs(60);
+
+/// The level that a key had when the clock left its period.
+#[derive(Debug)]
+struct Period {
+    rule: Arc<Rule>,
+    level: Meter,
+    /// How much of the key's present usage `level` includes.
+    included: Amount,
+    /// When the period would have ended without the jump.
+    until: Instant,
+}
+
+impl Period {
+    /// Adds what the key has used since the last call. It has `used` that much now.
+    fn catch_up(&mut self, used: Amount) {
+        let part = self.level.uses().0;
+        if let Some(tokens) = self.level.used_in(part) {
+            *tokens += (used - self.included).max(Amount::ZERO);
+        }
+        self.included = used;
+    }
+}
+
+/// The periods that the clock has left, by key, the oldest first.
+#[derive(Debug, Default)]
+pub(super) struct LeftPeriods {
+    by_key: BTreeMap<KeyId, Vec<Period>>,
+    /// When they were last searched for those that have ended.
+    expired: Instant,
+}
+
+impl LeftPeriods {
+    /// Drops the periods that would have ended by now, unless that was done recently.
+    pub fn expire(&mut self, now: Instant) {
+        if now.since(self.expired) < EXPIRE_EVERY {
+            return;
+        }
+        self.expired = now;
+        self.by_key.retain(|_, periods| {
+            periods.retain(|period| now < period.until);
+            !periods.is_empty()
+        });
+    }
+}
+
+impl Shard {
+    /// Keeps the `level` that a key had at the time `before`, if the time `after` is in another part of its window.
+    /// The key's entry still counts the tokens that `level` has at that time.
+    pub fn keep_period(&mut self, key: KeyId, rule: &Arc<Rule>, level: &Meter, (before, after): (Now, Now)) {
+        let (whole, is_left) = (rule.whole(), level.is_current(rule, before) && !level.is_current(rule, after));
+        let until = after.at.plus(level.wait_for(rule, whole, before, whole));
+        if !is_left || rule.is_concurrency() || until == after.at || self.periods.by_key.len() >= self.entries_max {
+            return;
+        }
+        let periods = self.periods.by_key.entry(key).or_default();
+        periods.drain(..periods.len().saturating_sub(PERIODS_MAX - 1));
+        let included = whole - level.level(rule, whole, after);
+        periods.push(Period { rule: Arc::clone(rule), level: level.clone(), included, until });
+    }
+
+    /// Forgets the periods of a key, because it is reset.
+    pub fn forget_periods(&mut self, key: KeyId) {
+        self.periods.by_key.remove(&key);
+    }
+
+    /// Must be called before any entry is touched with the time `after` a jump.
+    pub fn leave_periods(&mut self, jump: Jump, before: Now, after: Now) {
+        for place in 0..self.len() {
+            let entry = self.at(place, before);
+            let (key, rule, level) = (entry.key, Arc::clone(&entry.rule), entry.level().clone());
+            for period in self.periods.by_key.get_mut(&key).into_iter().flatten() {
+                period.catch_up(rule.whole() - level.level(&rule, rule.whole(), before));
+                period.included = rule.whole() - level.level(&rule, rule.whole(), after);
+            }
+            if !jump.is_return {
+                self.keep_period(key, &rule, &level, (before, after));
+            }
+        }
+    }
+
+    /// Gives the keys their counts back if the clock has returned to their periods. Must be called after a jump, when no
+    /// entry will be touched with the earlier time any more.
+    pub fn return_to_periods(&mut self, jump: Jump, now: Now) {
+        self.entries.wake_all();
+        self.has_changed = true;
+        if jump.moves_back {
+            (0..self.len()).for_each(|place| self.at(place, now).move_back(now));
+        }
+        for (key, mut periods) in std::mem::take(&mut self.periods.by_key) {
+            let counts = |period: &Period| now.at < period.until && period.level.counts_at(&period.rule, now);
+            let Some(found) = periods.iter().position(counts) else {
+                self.periods.by_key.insert(key, periods);
+                continue;
+            };
+            let mut period = periods.swap_remove(found);
+            let place = self.place(key).unwrap_or_else(|| self.insert(key, Arc::clone(&period.rule), now));
+            let entry = self.at(place, now);
+            period.catch_up(entry.missing(now));
+            entry.return_to(&period.rule, period.level, now);
+        }
+    }
+}

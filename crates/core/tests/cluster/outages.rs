@@ -1,0 +1,194 @@
+//! Tests that a dead machine or a broken link stops no other node.
+
+use spillgate_core::decision::{LimitRef, Reason};
+use spillgate_core::limit::{Accuracy, Algorithm, Limits};
+use spillgate_core::time::Nanos;
+
+use crate::holders::wanted;
+use crate::network::{Cluster, MS, SECOND, Snapshot, limit, limits};
+
+const MINUTE: u64 = 60 * SECOND;
+
+/// That many nodes on 16 machines, which forget each other after a minute.
+fn patient(nodes: usize, limits: Limits) -> Cluster {
+    let mut cluster = Cluster::new(16, limits);
+    cluster.forget_after = MINUTE;
+    cluster.start_all(&vec![Snapshot::default(); nodes]);
+    cluster
+}
+
+fn quota(nodes: usize) -> Cluster {
+    patient(nodes, limits(limit(Algorithm::FixedWindow, "900/365d", Accuracy::Strict)))
+}
+
+fn slots(concurrency: u64, accuracy: Accuracy) -> Limits {
+    limits(limit(Algorithm::FixedWindow, &format!("{concurrency} at once"), accuracy))
+}
+
+#[test]
+fn a_rolling_restart_beside_a_dead_node_ends_it_early_and_keeps_the_counts() {
+    for (nodes, gap) in [(3, 0), (3, 4 * SECOND), (5, 0), (5, SECOND), (9, 500 * MS)] {
+        let mut cluster = quota(nodes);
+        assert!(cluster.request(nodes - 1, "k", 300, SECOND).allowed);
+        cluster.run(SECOND);
+        cluster.crash(nodes - 1);
+        for i in 0..nodes - 1 {
+            cluster.restart(i);
+            cluster.run(500 * MS + gap);
+        }
+        cluster.run(3 * SECOND);
+        assert_eq!((cluster.ready(), cluster.exhaust(&[0], "k")), (cluster.up(), 600), "{nodes} nodes, {gap} ns");
+    }
+}
+
+#[test]
+fn a_silent_member_keeps_its_share_while_half_of_the_shares_answer() {
+    let mut cluster = quota(6);
+    cluster.isolate(5);
+    cluster.restart(0);
+    cluster.restart(1);
+    cluster.run(50 * SECOND);
+    assert_eq!([cluster.exhaust(&[0, 1, 2, 3, 4], "k"), cluster.exhaust(&[5], "k")], [450, 150]);
+}
+
+#[test]
+fn a_minority_ends_nobody_early_and_its_guests_without_a_lender_are_not_ready() {
+    let mut cluster = quota(5);
+    [0, 1].into_iter().for_each(|i| (2..5).for_each(|other| cluster.cut_link(i, other)));
+    cluster.restart(0);
+    cluster.run(2 * SECOND);
+    assert_eq!(cluster.ready(), [0, 1, 2, 3, 4]);
+    cluster.leave(1);
+    cluster.run(30 * SECOND);
+    assert_eq!((cluster.ready(), cluster.exhaust(&[0], "k")), (vec![2, 3, 4], 0));
+}
+
+#[test]
+fn no_share_is_out_of_reach_for_much_longer_than_forget_after_while_machines_vanish() {
+    for is_replaced in [false, true] {
+        let mut cluster = quota(10);
+        for n in 0..5 {
+            cluster.crash(n);
+            is_replaced.then(|| cluster.start(10 + n));
+            cluster.run(39 * SECOND);
+            let granted = cluster.exhaust(&[9], &format!("new{n}"));
+            // only the machine that has just vanished may be missing
+            assert!(granted >= 750, "{granted} after {n} machines");
+            cluster.run(SECOND);
+        }
+    }
+}
+
+#[test]
+fn one_end_of_a_broken_link_stays_out_until_the_link_works() {
+    for nodes in [3, 4, 8] {
+        let mut cluster = quota(nodes);
+        assert!(cluster.request(2, "k", 300, SECOND).allowed);
+        cluster.cut_link(0, 2);
+        cluster.run(55 * SECOND);
+        assert_eq!(cluster.ready().len(), nodes);
+        for n in 0..6 {
+            cluster.run(30 * SECOND);
+            assert_eq!(cluster.ready(), (0..nodes).filter(|i| *i != 2).collect::<Vec<_>>());
+            assert_eq!(cluster.exhaust(&[0, 2], &format!("new{n}")), 900);
+        }
+        for i in [1, 2] {
+            let links = cluster.node(i).broken_links(cluster.present(i).at);
+            let named: Vec<_> = links.iter().map(|link| (&*link.node, &*link.peer, link.is_out)).collect();
+            assert_eq!(named, [("n2", "n0", true)], "at node {i}");
+        }
+        cluster.heal();
+        cluster.settle();
+        assert_eq!((cluster.ready().len(), cluster.exhaust(&[2], "k")), (nodes, 600));
+    }
+}
+
+#[test]
+fn the_end_with_more_broken_links_stays_out_although_it_is_the_oldest() {
+    let mut cluster = quota(7);
+    (2..7).for_each(|other| cluster.cut_link(0, other));
+    cluster.run(3 * MINUTE);
+    assert_eq!((cluster.ready(), cluster.exhaust(&[6], "k")), (vec![1, 2, 3, 4, 5, 6], 900));
+}
+
+#[test]
+fn a_node_that_stays_out_comes_back_with_its_counts_when_the_others_die() {
+    let mut cluster = quota(3);
+    assert!(cluster.request(0, "k", 300, SECOND).allowed);
+    cluster.run(SECOND);
+    cluster.cut_link(0, 2);
+    cluster.run(2 * MINUTE);
+    [0, 1].into_iter().for_each(|i| cluster.crash(i));
+    cluster.run(MINUTE + 5 * SECOND);
+    assert_eq!(cluster.exhaust(&[2], "k"), 600);
+}
+
+#[test]
+fn a_retry_after_a_partition_is_due_when_the_silent_member_is_forgotten() {
+    let mut cluster = quota(3);
+    cluster.crash(2);
+    cluster.run(50 * SECOND);
+    let refused = cluster.request(0, "k", 800, 50 * MS);
+    assert!(refused.reason == Some(Reason::Partition) && refused.retry_after <= Nanos(10 * SECOND), "{refused:?}");
+    cluster.run(refused.retry_after.0);
+    assert!(cluster.request(0, "k", 800, 100 * MS).allowed);
+}
+
+#[test]
+fn a_partition_exceeds_a_concurrency_only_by_its_overshoot_rounded_down() {
+    for (nodes, concurrency, most) in [(3, 1, 1), (2, 1, 1), (3, 2, 2), (5, 1, 1), (3, 19, 19), (3, 60, 63)] {
+        let mut cluster = patient(nodes, slots(concurrency, Accuracy::default()));
+        (0..nodes).for_each(|i| cluster.isolate(i));
+        cluster.run(2 * SECOND);
+        for key in ["a", "b", "c", "d"] {
+            let requests = (0..nodes).cycle().take(nodes * (concurrency as usize + 2));
+            let held = requests.filter(|i| cluster.lease(*i, wanted("api", key, 1, 0)).is_ok()).count() as u64;
+            let least = if concurrency < 3 { concurrency } else { most - 1 };
+            assert!((least..=most).contains(&held), "{held} of {concurrency} on {nodes} nodes");
+        }
+    }
+}
+
+/// How many of 60 free locks node 0 grants after node 2 has died.
+fn locks_beside_a_dead_node(cluster: &mut Cluster) -> usize {
+    cluster.crash(2);
+    cluster.run(2 * SECOND);
+    (0..60).filter(|key| cluster.lease(0, wanted("api", &key.to_string(), 1, 0)).is_ok()).count()
+}
+
+#[test]
+fn a_dead_node_blocks_only_its_part_of_the_locks() {
+    let mut cluster = patient(3, slots(1, Accuracy::Strict));
+    assert!((30..50).contains(&locks_beside_a_dead_node(&mut cluster)));
+
+    let mut cluster = patient(3, slots(30, Accuracy::Strict));
+    (0..3).for_each(|i| cluster.call(i, |node, now, _| node.set_limits(slots(1, Accuracy::Strict), now)));
+    cluster.run(3 * SECOND);
+    assert!((30..50).contains(&locks_beside_a_dead_node(&mut cluster)), "the limit was lowered to a lock");
+}
+
+#[test]
+fn a_rate_of_one_or_two_tokens_is_owned_in_whole_tokens() {
+    for (nodes, tokens) in [(2, 1), (3, 1), (3, 2), (7, 2)] {
+        let cluster = patient(nodes, limits(limit(Algorithm::FixedWindow, &format!("{tokens}/d"), Accuracy::Strict)));
+        let held = |i: usize| cluster.node(i).slice(LimitRef::Named("api"), "k", cluster.present(i)).unwrap().level;
+        assert_eq!((0..nodes).map(|i| held(i).floor()).sum::<i64>(), tokens, "{nodes} nodes");
+    }
+}
+
+#[test]
+fn the_link_to_a_vanished_machine_is_freed_and_works_if_it_returns() {
+    let mut cluster = quota(3);
+    cluster.isolate(2);
+    let gone = cluster.node(2).replica().clone();
+    (0..2).for_each(|i| cluster.call(i, |node, now, _| node.peer_dead(&gone, now)));
+    for key in 0..50 {
+        assert!([0, 2].into_iter().all(|i| cluster.request(i, &key.to_string(), 10, 0).allowed));
+        cluster.run(2 * SECOND);
+    }
+    assert_eq!([0, 1].map(|i| cluster.node(i).links()), [1, 1]);
+    cluster.heal();
+    cluster.settle();
+    assert!((0..3).all(|i| (0..50).all(|key| cluster.remaining(i, &key.to_string()) == 880)));
+    assert_eq!(cluster.exhaust(&[2], "7"), 880);
+}
