@@ -1,5 +1,7 @@
 //! Starts a real daemon for a test.
 
+mod relay;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
@@ -8,6 +10,11 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use spillgate_client::{Check, Client, Unavailable};
+
+pub use relay::Relay;
+
+/// How long a test waits for a condition.
+pub const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The token that the daemon's API requires.
 pub const TOKEN: &str = "secret\n";
@@ -26,18 +33,27 @@ pub struct Daemon {
 
 impl Daemon {
     pub fn start(limit: &str) -> Self {
-        Self::serve(&["--limit", limit])
+        Self::serve("127.0.0.1:0", &["--limit", limit])
     }
 
     /// Starts a daemon with the limits in `tests/limits.toml`.
     pub fn with_limits() -> Self {
-        Self::serve(&["--config", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/limits.toml")])
+        Self::serve("127.0.0.1:0", &["--config", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/limits.toml")])
     }
 
-    fn serve(args: &[&str]) -> Self {
+    /// Starts another daemon at the address of this one, which must have been killed.
+    pub fn restart(&mut self, limit: &str) {
+        *self = Self::serve(self.address(), &["--limit", limit]);
+    }
+
+    pub fn address(&self) -> &str {
+        &self.url["http://".len()..]
+    }
+
+    fn serve(address: &str, args: &[&str]) -> Self {
         let program = std::env::var("SPILLGATE").expect("SPILLGATE names the daemon to test with");
         let mut process = Command::new(program)
-            .args(["serve", "--http", "127.0.0.1:0", "--token-file"])
+            .args(["serve", "--http", address, "--token-file"])
             .arg(&*TOKEN_FILE)
             .args(args)
             .stderr(Stdio::piped())
@@ -62,7 +78,7 @@ impl Daemon {
     }
 
     pub fn drain(&self) {
-        let mut stream = TcpStream::connect(&self.url["http://".len()..]).unwrap();
+        let mut stream = TcpStream::connect(self.address()).unwrap();
         let headers = "host: localhost\r\nauthorization: Bearer secret\r\nconnection: close";
         write!(stream, "POST /v1/drain HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
         let mut answer = String::new();
@@ -100,10 +116,15 @@ pub async fn left(client: &Client, limit: &str) -> i64 {
 
 /// Waits until the key `k` has so many tokens left. That must happen before a lease of `jobs` expires.
 pub async fn until_left(client: &Client, limit: &str, tokens: i64) {
+    until(&format!("{tokens} are left"), async || left(client, limit).await == tokens).await;
+}
+
+/// Waits until `condition` holds.
+pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let waiting = async {
-        while left(client, limit).await != tokens {
+        while !condition().await {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), waiting).await.unwrap_or_else(|_| panic!("not {tokens} left"));
+    tokio::time::timeout(DEADLINE, waiting).await.unwrap_or_else(|_| panic!("waited in vain until {what}"));
 }

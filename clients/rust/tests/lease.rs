@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use axum::http::Method;
+use futures_util::FutureExt as _;
 use spillgate_client::{Check, Client, Error, Lease, LeaseRequest, Leased, Unavailable};
-use spillgate_client_tests::{Daemon, left, until_left};
+use spillgate_client_tests::{DEADLINE, Daemon, Relay, left, until, until_left};
 use tokio::time::{sleep, timeout};
-
-const DEADLINE: Duration = Duration::from_secs(60);
 
 fn job() -> LeaseRequest {
     Check::new("jobs", "k").into()
@@ -104,6 +103,63 @@ async fn a_caller_that_gives_up_keeps_no_slot() {
     // this one waits behind the abandoned request
     let again = granted(&client, Check::new("jobs", "k").cost(2).wait_ms(60_000).into()).await;
     assert_eq!(again.decision().remaining, 0);
+}
+
+#[tokio::test]
+async fn a_cancelled_request_leaves_the_queue_and_keeps_no_socket() {
+    let daemon = Daemon::with_limits();
+    let (client, relay) = (daemon.client(), Relay::to(&daemon, Duration::ZERO).await);
+    let _first = granted(&client, job()).await;
+    let large = relay.client();
+    let waiting = tokio::spawn(async move { large.lease(Check::new("jobs", "k").cost(2).wait_ms(60_000)).await });
+    let is_overtaken = async || match client.lease(job()).await.unwrap() {
+        Leased::Granted(lease) => lease.end().await.is_ok(),
+        Leased::Denied(_) => false,
+    };
+    until("the large request is first in the queue", async || !is_overtaken().await).await;
+    waiting.abort();
+    // this is well before the end of the wait
+    let closed = until("the connection is closed", async || relay.open() == 0);
+    timeout(DEADLINE / 2, closed).await.unwrap();
+    assert!(is_overtaken().await);
+}
+
+#[tokio::test]
+async fn a_lease_that_is_granted_after_the_timeout_or_after_a_cancellation_is_released() {
+    let daemon = Daemon::with_limits();
+    let relay = Relay::to(&daemon, Duration::ZERO).await;
+    let (hasty, patient) = (relay.client().timeout(Duration::from_millis(200)), relay.client());
+    let passed = |path: &str| relay.requests(path).iter().sum::<usize>();
+    daemon.hang();
+    tokio::select! {
+        _ = patient.lease(job()) => panic!("a daemon that hangs has responded"),
+        () = until("the request is sent", async || passed("POST /v1/leases") == 1) => {}
+    }
+    assert!(matches!(hasty.lease(job()).await, Err(Error::Unavailable(_))));
+    daemon.resume();
+    until("both are released", async || passed("DELETE /v1/leases/") >= 2).await;
+    until_left(&daemon.client(), "jobs", 2).await;
+}
+
+#[tokio::test]
+async fn a_holder_that_blocks_its_runtime_hears_of_the_loss_at_once() {
+    let daemon = Daemon::with_limits();
+    let lease = granted(&daemon.client(), job().ttl_ms(1000)).await;
+    let other = daemon.client();
+    let expired = move || tokio::runtime::Runtime::new().unwrap().block_on(until_left(&other, "jobs", 2));
+    std::thread::spawn(expired).join().unwrap();
+    assert!(lease.lost().now_or_never().is_some());
+}
+
+#[tokio::test]
+async fn a_lease_that_has_expired_before_its_grant_is_read_is_renewed_at_once_and_lost() {
+    let daemon = Daemon::with_limits();
+    let relay = Relay::to(&daemon, Duration::from_secs(4)).await;
+    let lease = granted(&relay.client(), job().ttl_ms(3000)).await;
+    // a third of the lease's life would have to pass before a regular renewal
+    let renewed = until("it is renewed", async || !relay.requests("/renew").is_empty());
+    timeout(Duration::from_millis(900), renewed).await.unwrap();
+    timeout(DEADLINE, lease.lost()).await.unwrap();
 }
 
 #[tokio::test]

@@ -1,18 +1,17 @@
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
+use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 
+use crate::error::{Error, NoResponse};
 use crate::message::fitting;
-use crate::pool::Pool;
+use crate::outage::{Callback, Outages};
+use crate::transport::{Call, Endpoint, Lane, Pool, Timing};
 use crate::{Check, Counted, Decision, Decisions, Limit, Mode, Refund};
-
-/// The largest response that is accepted, in bytes. A batch of 1000 long keys stays far below it.
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// What a check returns if no daemon responds in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,78 +25,35 @@ pub enum Unavailable {
     Error,
 }
 
-/// Why a request to the daemon failed.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The daemon can't be reached, is draining or joining, or responds too late.
-    #[error("no answer from spillgate: {0}")]
-    Unavailable(String),
-    /// The address is not like `http://host:port` or `unix:/path`.
-    #[error("the url is {0:?}, it must be like http://host:port or unix:/path; https:// goes with the feature `tls`")]
-    Url(String),
-    /// The daemon refused the request, for example because the limit is unknown. A retry doesn't help.
-    #[error("spillgate answered {status}: {detail}")]
-    Refused {
-        /// The response's status, which is below 500.
-        status: StatusCode,
-        /// The response's body, which names the value at fault.
-        detail: String,
-    },
-}
-
-/// Why [`Client::request`] got no response.
-#[derive(Debug, thiserror::Error)]
-pub enum NoResponse {
-    /// The connection could not be opened.
-    #[error("cannot connect: {0}")]
-    Connect(String),
-    /// This time has passed.
-    #[error("timeout after {0:?}")]
-    Timeout(Duration),
-    /// The request is invalid, the connection broke, or the server doesn't speak HTTP.
-    #[error("{0}")]
-    Exchange(String),
-}
-
-impl NoResponse {
-    fn exchange(error: &(dyn std::error::Error + 'static)) -> Self {
-        Self::Exchange(causes(error).collect::<Vec<_>>().join(": "))
-    }
-}
-
-/// The texts of an error and of its causes, from the outermost to the innermost.
-fn causes(error: &(dyn std::error::Error + 'static)) -> impl Iterator<Item = String> {
-    std::iter::successors(Some(error), |error| error.source()).map(ToString::to_string)
-}
-
 /// A client of a daemon. It keeps its connections open, and its clones share them.
 #[derive(Clone, Debug)]
 pub struct Client {
-    pool: Pool,
-    url: String,
+    pool: Arc<Pool>,
+    outages: Arc<Outages>,
+    on_unavailable: Option<Callback>,
     token: Option<HeaderValue>,
-    pub(crate) timeout: Duration,
-    pub(crate) unavailable: Unavailable,
+    timeout: Duration,
+    unavailable: Unavailable,
 }
 
 impl Client {
     /// Creates a client of the daemon at `http://host:port` or `unix:/path`. It connects when it sends the first
     /// request. With the feature `tls`, `https://host:port` works too, and trusts the authorities of the system.
     pub fn new(url: &str) -> Result<Self, Error> {
-        Self::of_pool(Pool::new(url), url)
+        Self::of_endpoint(Endpoint::new(url), url)
     }
 
     /// Creates a client of the daemon at `https://host:port`, with authorities of its own or a client certificate.
     #[cfg(feature = "tls")]
     pub fn with_tls(url: &str, tls: &crate::Tls) -> Result<Self, Error> {
-        Self::of_pool(Pool::with_tls(url, tls), url)
+        Self::of_endpoint(Endpoint::with_tls(url, tls), url)
     }
 
-    fn of_pool(pool: Option<(Pool, &str)>, url: &str) -> Result<Self, Error> {
-        let (pool, base) = pool.ok_or_else(|| Error::Url(url.to_owned()))?;
+    fn of_endpoint(endpoint: Option<Endpoint>, url: &str) -> Result<Self, Error> {
         Ok(Self {
-            pool,
-            url: base.to_owned(),
+            pool: Arc::new(Pool::new(endpoint.ok_or_else(|| Error::Url(url.to_owned()))?)),
+            outages: Arc::default(),
+            on_unavailable: None,
             token: None,
             timeout: Duration::from_millis(100),
             unavailable: Unavailable::default(),
@@ -112,7 +68,10 @@ impl Client {
         self
     }
 
-    /// Sets how long to wait for a response; 100 ms by default. A check's `wait_ms` is added to this time.
+    /// Sets how long the daemon may be silent; 100 ms by default. A check's `wait_ms` is added to this time.
+    ///
+    /// Time in the client's queue does not count, and neither does a blocked runtime. Once the daemon has been silent
+    /// for this long, requests fail at once until it responds again.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
@@ -126,6 +85,21 @@ impl Client {
         self
     }
 
+    /// Sets a function that is called with the cause each time that [`Client::unavailable_count`] grows. It runs in the
+    /// caller's task, so it should not block.
+    #[must_use]
+    pub fn on_unavailable(mut self, callback: impl Fn(&Error) + Send + Sync + 'static) -> Self {
+        self.on_unavailable = Some(Callback(Arc::new(callback)));
+        self
+    }
+
+    /// How many calls of [`Client::check`], [`Client::checks`] and [`Client::lease`] the daemon has not decided, so
+    /// that [`Client::unavailable`] applied. Clones share the count.
+    #[must_use]
+    pub fn unavailable_count(&self) -> u64 {
+        self.outages.count()
+    }
+
     /// Checks whether a request is allowed, and takes its tokens if so.
     pub async fn check(&self, check: &Check) -> Result<Decision, Error> {
         Ok(self.check_with_headers(check).await?.0)
@@ -133,45 +107,41 @@ impl Client {
 
     /// Like [`Client::check`], but also returns the response's headers. There are none if no daemon responded.
     pub(crate) async fn check_with_headers(&self, check: &Check) -> Result<(Decision, HeaderMap), Error> {
-        match self.post("/v1/check", check, check.wait()).await {
-            Err(Error::Unavailable(_)) if self.unavailable != Unavailable::Error => {
-                Ok((check.unanswered(self.unavailable == Unavailable::Allow), HeaderMap::new()))
-            }
-            answer => answer,
-        }
+        let timing = self.timing(Lane::Checks, check.wait());
+        let answer = self.send(Method::POST, "/v1/check", Some(check), timing).await;
+        self.or_decide(answer, |allowed| (check.unanswered(allowed), HeaderMap::new()))
     }
 
     /// Sends several checks in one request.
     pub async fn checks(&self, checks: &[Check], mode: Mode) -> Result<Decisions, Error> {
-        let wait = checks.iter().map(Check::wait).max().unwrap_or(0);
-        match self.post("/v1/checks", &json!({ "checks": checks, "mode": mode }), wait).await {
-            Err(Error::Unavailable(_)) if self.unavailable != Unavailable::Error => {
-                let allowed = self.unavailable == Unavailable::Allow;
-                Ok(Decisions { allowed, results: checks.iter().map(|check| check.unanswered(allowed)).collect() })
-            }
-            answer => Ok(answer?.0),
-        }
+        let timing = self.timing(Lane::Checks, checks.iter().map(Check::wait).max().unwrap_or_default());
+        let body = json!({ "checks": checks, "mode": mode });
+        let answer = self.send(Method::POST, "/v1/checks", Some(&body), timing).await;
+        self.or_decide(answer.map(|(decisions, _)| decisions), |allowed| Decisions {
+            allowed,
+            results: checks.iter().map(|check| check.unanswered(allowed)).collect(),
+        })
     }
 
     /// Takes tokens for a cost that is known only afterwards. Always takes the full cost, even if the key's tokens
     /// become negative.
     pub async fn charge(&self, limit: impl Into<Limit>, key: &str, cost: u64) -> Result<Decision, Error> {
-        Ok(self.post("/v1/charge", &json!({ "limit": limit.into(), "key": fitting(key), "cost": cost }), 0).await?.0)
+        self.update("/v1/charge", &json!({ "limit": limit.into(), "key": fitting(key), "cost": cost })).await
     }
 
     /// Checks whether a request is allowed, and takes its tokens even if it is not.
     pub async fn count(&self, limit: impl Into<Limit>, key: &str, cost: u64) -> Result<Counted, Error> {
-        Ok(self.post("/v1/count", &json!({ "limit": limit.into(), "key": fitting(key), "cost": cost }), 0).await?.0)
+        self.update("/v1/count", &json!({ "limit": limit.into(), "key": fitting(key), "cost": cost })).await
     }
 
     /// Gives tokens back.
     pub async fn refund(&self, limit: impl Into<Limit>, key: &str, cost: u64) -> Result<Refund, Error> {
-        Ok(self.post("/v1/refund", &json!({ "limit": limit.into(), "key": fitting(key), "cost": cost }), 0).await?.0)
+        self.update("/v1/refund", &json!({ "limit": limit.into(), "key": fitting(key), "cost": cost })).await
     }
 
     /// Gives a key its whole capacity back.
     pub async fn reset(&self, limit: impl Into<Limit>, key: &str) -> Result<Refund, Error> {
-        Ok(self.post("/v1/reset", &json!({ "limit": limit.into(), "key": fitting(key) }), 0).await?.0)
+        self.update("/v1/reset", &json!({ "limit": limit.into(), "key": fitting(key) })).await
     }
 
     /// Sends a request to any route of the HTTP API, and returns the response whatever its status is. `path` begins
@@ -183,64 +153,90 @@ impl Client {
         json: Vec<u8>,
         wait: Duration,
     ) -> Result<Response<Bytes>, NoResponse> {
-        let mut request = Request::builder().method(method).uri(format!("{}{path}", self.url));
-        if !json.is_empty() {
-            request = request.header(CONTENT_TYPE, "application/json");
-        }
-        if let Some(token) = &self.token {
-            request = request.header(AUTHORIZATION, token);
-        }
-        let request = request.body(Full::from(json)).map_err(|error| NoResponse::exchange(&error))?;
-        let exchange = async {
-            let response = self.pool.send(request).await.map_err(|error| {
-                if error.is_connect() {
-                    NoResponse::Connect(causes(&error).last().unwrap_or_default())
-                } else {
-                    NoResponse::exchange(&error)
-                }
-            })?;
-            let (head, body) = response.into_parts();
-            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
-            Ok(Response::from_parts(head, body.map_err(|error| NoResponse::exchange(&*error))?.to_bytes()))
+        self.call(&method, path, &json, self.timing(Lane::Alone, wait))?.response().await
+    }
+
+    /// Returns the daemon's answer. If there is none, reports that, and applies [`Client::unavailable`]. `own` makes
+    /// the client's own answer, which allows or denies.
+    pub(crate) fn or_decide<T>(&self, answer: Result<T, Error>, own: impl FnOnce(bool) -> T) -> Result<T, Error> {
+        let Err(cause @ Error::Unavailable(_)) = &answer else {
+            self.outages.answered();
+            return answer;
         };
-        let timeout = self.timeout.saturating_add(wait);
-        tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(NoResponse::Timeout(timeout)))
+        if self.outages.missed(Instant::now()) {
+            let (unavailable, count) = (self.unavailable, self.outages.count());
+            tracing::warn!(%cause, ?unavailable, count, "requests are decided without spillgate");
+        }
+        self.on_unavailable.iter().for_each(|callback| callback.0(cause));
+        match self.unavailable {
+            Unavailable::Allow => Ok(own(true)),
+            Unavailable::Deny => Ok(own(false)),
+            Unavailable::Error => answer,
+        }
     }
 
-    async fn post<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        content: &impl Serialize,
-        wait_ms: u64,
-    ) -> Result<(T, HeaderMap), Error> {
-        self.send(Method::POST, path, Some(content), Duration::from_millis(wait_ms)).await
+    /// The timing of a request that the daemon may hold for `wait`. If it may hold it at all, the request is sent alone.
+    pub(crate) fn timing(&self, lane: Lane, wait: Duration) -> Timing {
+        Timing { lane: if wait.is_zero() { lane } else { Lane::Alone }, timeout: self.timeout, wait }
     }
 
-    /// A copy that shares no connections with this client.
-    pub(crate) fn reconnected(&self) -> Self {
-        Self { pool: self.pool.emptied(), ..self.clone() }
+    /// The timing of a request for which the daemon may be silent for `more` than the timeout.
+    pub(crate) fn patient(&self, lane: Lane, more: Duration) -> Timing {
+        Timing { lane, timeout: self.timeout.saturating_add(more), wait: Duration::ZERO }
     }
 
-    /// Sends a request, and parses the body of a successful response. An empty body is `null`.
+    async fn update<T: DeserializeOwned>(&self, path: &str, content: &impl Serialize) -> Result<T, Error> {
+        Ok(self.send(Method::POST, path, Some(content), self.timing(Lane::Updates, Duration::ZERO)).await?.0)
+    }
+
+    /// Sends a request, and parses the body of a successful response.
     pub(crate) async fn send<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
         content: Option<&impl Serialize>,
-        wait: Duration,
+        timing: Timing,
     ) -> Result<(T, HeaderMap), Error> {
-        let unavailable = |cause: &dyn std::fmt::Display| Error::Unavailable(cause.to_string());
-        let json = content.map_or(Ok(Vec::new()), serde_json::to_vec).map_err(|error| unavailable(&error))?;
-        let response = self.request(method, path, json, wait).await;
-        let (head, body) = response.map_err(|error| unavailable(&error))?.into_parts();
-        let detail = || String::from_utf8_lossy(&body).into_owned();
-        match head.status {
-            StatusCode::OK => Ok((serde_json::from_slice(&body).map_err(|error| unavailable(&error))?, head.headers)),
-            StatusCode::NO_CONTENT => Ok((serde_json::from_str("null").map_err(|e| unavailable(&e))?, head.headers)),
-            status if status.is_server_error() => Err(Error::Unavailable(format!("{status}: {}", detail()))),
-            status => Err(Error::Refused { status, detail: detail() }),
-        }
+        parse(self.start(&method, path, content, timing)?.response().await)
     }
+
+    /// Queues a request with `content` as JSON.
+    pub(crate) fn start(
+        &self,
+        method: &Method,
+        path: &str,
+        content: Option<&impl Serialize>,
+        timing: Timing,
+    ) -> Result<Call, Error> {
+        let json = content.map_or(Ok(Vec::new()), serde_json::to_vec).map_err(unavailable)?;
+        self.call(method, path, &json, timing).map_err(unavailable)
+    }
+
+    fn call(&self, method: &Method, path: &str, json: &[u8], timing: Timing) -> Result<Call, NoResponse> {
+        let target = PathAndQuery::try_from(path).ok().filter(|_| path.starts_with('/'));
+        let target = target.ok_or_else(|| {
+            NoResponse::Exchange(format!("the path is {path:?}, it must begin with a slash and be percent-encoded"))
+        })?;
+        Ok(self.pool.send(method, target.as_str(), self.token.as_ref(), json, timing))
+    }
+}
+
+/// Parses the body of a successful response. An empty body is `null`.
+pub(crate) fn parse<T: DeserializeOwned>(
+    response: Result<Response<Bytes>, NoResponse>,
+) -> Result<(T, HeaderMap), Error> {
+    let (head, body) = response.map_err(unavailable)?.into_parts();
+    let detail = || String::from_utf8_lossy(&body).into_owned();
+    match head.status {
+        StatusCode::OK => Ok((serde_json::from_slice(&body).map_err(unavailable)?, head.headers)),
+        StatusCode::NO_CONTENT => Ok((serde_json::from_str("null").map_err(unavailable)?, head.headers)),
+        status if status.is_server_error() => Err(Error::Unavailable(format!("{status}: {}", detail()))),
+        status => Err(Error::Refused { status, detail: detail() }),
+    }
+}
+
+fn unavailable(cause: impl std::fmt::Display) -> Error {
+    Error::Unavailable(cause.to_string())
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::message::fitting;
+use crate::transport::Lane;
 use crate::{Client, Error};
 
 /// How much longer than a check these requests may take. They can be large, and the daemon writes them to its disk.
@@ -130,7 +131,7 @@ impl Client {
     }
 
     async fn manage<T: DeserializeOwned>(&self, method: Method, path: &str, body: Option<Value>) -> Result<T, Error> {
-        Ok(self.send(method, path, body.as_ref(), PATIENCE).await?.0)
+        Ok(self.send(method, path, body.as_ref(), self.patient(Lane::Alone, PATIENCE)).await?.0)
     }
 }
 

@@ -98,11 +98,12 @@ pub(crate) fn denial<R: Default>(grpc: bool, decision: &Decision, told: &HeaderM
 
 /// The response to a request that could not be decided.
 pub(crate) fn failure<R: Default>(grpc: bool, error: &Error) -> Response<R> {
-    tracing::error!(%error, "a request was not let through");
-    match error {
-        Error::Unavailable(_) => refusal(grpc, StatusCode::SERVICE_UNAVAILABLE, "14"),
-        Error::Url(_) | Error::Refused { .. } => refusal(grpc, StatusCode::INTERNAL_SERVER_ERROR, "13"),
+    if matches!(error, Error::Unavailable(_)) {
+        // the client has logged the outage
+        return refusal(grpc, StatusCode::SERVICE_UNAVAILABLE, "14");
     }
+    tracing::error!(%error, "a request was not let through");
+    refusal(grpc, StatusCode::INTERNAL_SERVER_ERROR, "13")
 }
 
 /// A key for a client's address. For IPv6, it is the /64 network, because one client has a whole one.

@@ -11,15 +11,18 @@
 //! ```
 
 mod client;
+mod error;
 mod keys;
 mod layer;
 mod lease;
 mod message;
-mod pool;
+mod outage;
 #[cfg(feature = "tls")]
 mod tls;
+mod transport;
 
-pub use client::{Client, Error, NoResponse, Unavailable};
+pub use client::{Client, Unavailable};
+pub use error::{Error, NoResponse};
 pub use keys::{Ban, BanPage, KeyPage, KeySettings};
 pub use layer::{RateLimit, RateLimited, address_key};
 pub use lease::{HoldLease, HoldingLease, Lease, LeaseRequest, Leased, LeasedBody};

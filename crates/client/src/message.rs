@@ -1,6 +1,7 @@
 //! The requests to the daemon, and its responses. docs/http-api.md explains their members.
 
 use std::hash::Hasher;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use siphasher::sip128::{Hasher128, SipHasher};
@@ -93,8 +94,8 @@ impl Check {
         self
     }
 
-    pub(crate) fn wait(&self) -> u64 {
-        self.wait_ms.unwrap_or(0)
+    pub(crate) fn wait(&self) -> Duration {
+        Duration::from_millis(self.wait_ms.unwrap_or(0))
     }
 
     /// The client's own decision if no daemon responds.

@@ -10,6 +10,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::keys::escape;
+use crate::transport::Lane;
 use crate::{Client, Error};
 
 /// The longest time between two attempts while no daemon responds.
@@ -60,56 +61,68 @@ impl Held {
         (self.ttl / 10).min(RETRY_INTERVAL_MAX)
     }
 
-    /// Renews the lease until `ended` completes. Then ends it, and keeps trying for as long as it may live.
-    pub async fn keep(self: Arc<Self>, mut ended: oneshot::Receiver<Reply>, lost: watch::Sender<bool>) {
+    /// When a lease that was renewed at `renewed` counts as lost. The holder should hear of a loss before others get the
+    /// tokens.
+    pub fn deadline(&self, renewed: Instant) -> Instant {
+        renewed + (self.ttl - self.ttl / 10)
+    }
+
+    /// Renews the lease until `ended` completes. Then ends it, and keeps trying for as long as it may live. `asked` is
+    /// when the lease was requested.
+    pub async fn keep(
+        self: Arc<Self>,
+        asked: Instant,
+        mut ended: oneshot::Receiver<Reply>,
+        deadline: watch::Sender<Instant>,
+    ) {
         let reply = tokio::select! {
-            reply = &mut ended => reply,
-            cause = self.renew() => {
+            biased;
+            cause = self.renew(asked, deadline) => {
                 tracing::warn!(%cause, "a lease is lost");
-                lost.send_replace(true);
                 ended.await
             }
+            reply = &mut ended => reply,
         };
         let expired = Instant::now() + self.ttl;
-        let first = self.end(&self.client).await;
+        let first = self.end().await;
         if let Err(Err(error)) = reply.map_or(Err(Ok(())), |reply| reply.send(first)) {
             tracing::warn!(%error, "a lease was not ended as its holder asked");
         }
         while !self.endings().is_empty() && Instant::now() < expired {
             sleep(self.retry_interval()).await;
-            drop(self.end(&self.client).await);
+            drop(self.end().await);
         }
         self.endings().clear();
     }
 
-    /// Renews the lease after each third of its life. Returns why that is no longer possible.
-    async fn renew(&self) -> Error {
+    /// Renews the lease after each third of its life, and moves its `deadline`. Returns why that is no longer possible.
+    async fn renew(&self, asked: Instant, deadline: watch::Sender<Instant>) -> Error {
         let path = format!("/v1/leases/{}/renew", escape(&self.id));
-        let mut renewed = Instant::now();
+        let timing = self.client.patient(Lane::Updates, self.ttl / 4);
+        // the lease's life may have begun long before its grant was read, so the first renewal counts from the request
+        let (mut due, mut failure) = (asked + self.ttl / 3, None);
         loop {
-            sleep_until(renewed + self.ttl / 3).await;
-            // the holder should hear of a loss before others get the tokens
-            let deadline = renewed + self.ttl - self.ttl / 10;
-            let mut cause = Error::Unavailable("the lease was not renewed in time".to_owned());
-            renewed = loop {
-                let sent = Instant::now();
-                let renewal = self.client.send::<IgnoredAny>(Method::POST, &path, None::<&()>, self.ttl / 4);
-                match timeout_at(deadline, renewal).await {
-                    Ok(Ok(_)) => break sent,
-                    Ok(Err(ended @ Error::Refused { status: StatusCode::GONE, .. })) => return ended,
-                    Ok(Err(error)) => cause = error,
-                    Err(_) => return cause,
-                }
-                if timeout_at(deadline, sleep(self.retry_interval())).await.is_err() {
-                    return cause;
-                }
+            let until = *deadline.borrow();
+            let renewal = async {
+                sleep_until(due).await;
+                (Instant::now(), self.client.send::<IgnoredAny>(Method::POST, &path, None::<&()>, timing).await)
             };
+            match timeout_at(until, renewal).await {
+                Ok((sent, Ok(_))) if Instant::now() < until => {
+                    deadline.send_replace(self.deadline(sent));
+                    (due, failure) = (sent + self.ttl / 3, None);
+                }
+                Ok((_, Err(ended @ Error::Refused { status: StatusCode::GONE, .. }))) => return ended,
+                Ok((_, Err(error))) => (due, failure) = (Instant::now() + self.retry_interval(), Some(error)),
+                _ => return failure.unwrap_or_else(|| Error::Unavailable("the lease was not renewed in time".into())),
+            }
         }
     }
 
     /// Makes one attempt to end the lease. Returns the result for the preferred ending.
-    async fn end(&self, client: &Client) -> Result<(), Error> {
+    async fn end(&self) -> Result<(), Error> {
         let path = format!("/v1/leases/{}", escape(&self.id));
+        let timing = self.client.timing(Lane::Updates, Duration::ZERO);
         let mut result = Ok(());
         loop {
             let Some(ending) = self.endings().last().copied() else { return result };
@@ -117,7 +130,7 @@ impl Held {
                 Ending::Release => (Method::DELETE, path.clone(), None),
                 Ending::Settle(cost) => (Method::POST, format!("{path}/settle"), Some(json!({ "cost": cost }))),
             };
-            match (client.send::<IgnoredAny>(method, &path, body.as_ref(), Duration::ZERO).await, ending) {
+            match (self.client.send::<IgnoredAny>(method, &path, body.as_ref(), timing).await, ending) {
                 (Ok(_), _) | (Err(Error::Refused { status: StatusCode::GONE, .. }), Ending::Release) => {
                     self.endings().clear();
                 }
@@ -132,15 +145,14 @@ impl Held {
 }
 
 impl Drop for Held {
-    /// Ends the lease if its task could not, because the runtime has shut down, as it does at the end of `main`. The
-    /// client's connections belong to that runtime.
+    /// Ends the lease if its task could not, because the runtime has shut down, as it does at the end of `main`.
     fn drop(&mut self) {
         if self.endings().is_empty() {
             return;
         }
         let end = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            drop(runtime.map(|runtime| runtime.block_on(self.end(&self.client.reconnected()))));
+            drop(runtime.map(|runtime| runtime.block_on(self.end())));
         };
         // a runtime can't be started on a thread of another
         std::thread::scope(|scope| drop(std::thread::Builder::new().spawn_scoped(scope, end)));

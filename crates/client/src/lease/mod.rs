@@ -3,19 +3,23 @@
 mod held;
 mod layer;
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use http::{HeaderMap, Method};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
 use self::held::{Ending, Held, Reply};
 pub use self::layer::{HoldLease, HoldingLease, LeasedBody};
-use crate::{Check, Client, Decision, Error, Unavailable};
+use crate::client::parse;
+use crate::transport::{Call, Lane};
+use crate::{Check, Client, Decision, Error};
 
-/// How long a request for a lease goes on after its caller has given up, so that a late lease can be released.
-const LATE_GRANT_WAIT: Duration = Duration::from_secs(1);
 const HOLDER_BYTES_MAX: usize = 256;
 
 /// A request for a lease. A [`Check`] converts into one with the limit's defaults.
@@ -88,7 +92,8 @@ struct Keeper {
     held: Arc<Held>,
     /// Sending or dropping this ends the lease.
     end: oneshot::Sender<Reply>,
-    lost: watch::Receiver<bool>,
+    /// When the lease is lost unless it is renewed. The channel closes when it is lost.
+    deadline: watch::Receiver<Instant>,
 }
 
 #[derive(Deserialize)]
@@ -103,58 +108,61 @@ struct Answer {
 impl Client {
     /// Takes tokens for as long as the returned lease lives. If no daemon responds, [`Client::unavailable`] decides.
     ///
-    /// This is safe to cancel: a lease that arrives too late is released.
+    /// This is safe to cancel: the request leaves the daemon's queue, and a lease that arrives too late is released.
     pub async fn lease(&self, request: impl Into<LeaseRequest>) -> Result<Leased, Error> {
         Ok(self.lease_with_headers(request.into()).await?.0)
     }
 
     pub(crate) async fn lease_with_headers(&self, request: LeaseRequest) -> Result<(Leased, HeaderMap), Error> {
-        let check = request.check.clone();
-        let wait = Duration::from_millis(check.wait());
-        let (mut answer, answered) = oneshot::channel();
-        let client = self.clone();
-        tokio::spawn(async move {
-            let abandoned = async {
-                answer.closed().await;
-                tokio::time::sleep(LATE_GRANT_WAIT).await;
-            };
-            tokio::select! {
-                taken = client.take(&request, wait.saturating_add(LATE_GRANT_WAIT)) => drop(answer.send(taken)),
-                () = abandoned => {}
-            }
-        });
-        let timeout = self.timeout.saturating_add(wait);
-        let taken = tokio::time::timeout(timeout, answered).await.ok().and_then(Result::ok);
-        match taken.unwrap_or_else(|| Err(Error::Unavailable(format!("timeout after {timeout:?}")))) {
-            Ok((Leased::Granted(lease), unless_ended, headers)) => {
-                lease.keeper.iter().for_each(|keeper| keeper.held.accept(unless_ended));
-                Ok((Leased::Granted(lease), headers))
-            }
-            Ok((denied, _, headers)) => Ok((denied, headers)),
-            Err(Error::Unavailable(_)) if self.unavailable == Unavailable::Allow => {
-                Ok((Leased::Granted(Lease { decision: check.unanswered(true), keeper: None }), HeaderMap::new()))
-            }
-            Err(Error::Unavailable(_)) if self.unavailable == Unavailable::Deny => {
-                Ok((Leased::Denied(check.unanswered(false)), HeaderMap::new()))
-            }
-            Err(error) => Err(error),
+        let call =
+            self.start(&Method::POST, "/v1/leases", Some(&request), self.timing(Lane::Leases, request.check.wait()))?;
+        let (answer, answered) = oneshot::channel();
+        tokio::spawn(self.clone().receive(call, Instant::now(), answer));
+        let taken = answered.await.unwrap_or_else(|_| Err(runtime_gone()));
+        if let Ok((Leased::Granted(Lease { decision, keeper: Some(keeper) }), headers)) = &taken {
+            let policy = headers.get("ratelimit-policy").and_then(|policy| policy.to_str().ok());
+            let is_concurrency = policy.is_some_and(|policy| policy.contains("qu=\"concurrent-requests\""));
+            let is_returned = is_concurrency || request.on_expiry.is_some();
+            keeper.held.accept(if is_returned { Ending::Release } else { Ending::Settle(decision.cost) });
+        }
+        self.or_decide(taken, |allowed| {
+            let decision = request.check.unanswered(allowed);
+            let own =
+                if allowed { Leased::Granted(Lease { decision, keeper: None }) } else { Leased::Denied(decision) };
+            (own, HeaderMap::new())
+        })
+    }
+
+    /// Passes the answer to a request for a lease on to its caller. A lease that no caller accepts is dropped, and so
+    /// released.
+    async fn receive(
+        self,
+        mut call: Call,
+        asked: Instant,
+        mut caller: oneshot::Sender<Result<(Leased, HeaderMap), Error>>,
+    ) {
+        let leased = |response| parse(response).map(|(answer, headers)| (self.hold(answer, asked), headers));
+        tokio::select! {
+            response = call.response() => drop(caller.send(leased(response))),
+            () = caller.closed() => {}
+        }
+        if let Some(response) = call.abandon().await {
+            drop(leased(Ok(response)));
         }
     }
 
-    /// Requests a lease. Also returns how it is to end when the caller drops it.
-    async fn take(&self, request: &LeaseRequest, wait: Duration) -> Result<(Leased, Ending, HeaderMap), Error> {
-        let (answer, headers): (Answer, _) = self.send(Method::POST, "/v1/leases", Some(request), wait).await?;
-        let Answer { decision, lease, expires_in_ms } = answer;
-        let policy = headers.get("ratelimit-policy").and_then(|policy| policy.to_str().ok());
-        let is_concurrency = policy.is_some_and(|policy| policy.contains("qu=\"concurrent-requests\""));
-        let ending =
-            if is_concurrency || request.on_expiry.is_some() { Ending::Release } else { Ending::Settle(decision.cost) };
-        let Some(id) = lease else { return Ok((Leased::Denied(decision), ending, headers)) };
+    /// Begins to renew the lease in `answer`, if it has one.
+    fn hold(&self, Answer { decision, lease, expires_in_ms }: Answer, asked: Instant) -> Leased {
+        let Some(id) = lease else { return Leased::Denied(decision) };
         let held = Arc::new(Held::new(self.clone(), id, Duration::from_millis(expires_in_ms)));
-        let ((end, ended), (is_lost, lost)) = (oneshot::channel(), watch::channel(false));
-        tokio::spawn(held.clone().keep(ended, is_lost));
-        Ok((Leased::Granted(Lease { decision, keeper: Some(Keeper { held, end, lost }) }), ending, headers))
+        let ((end, ended), (renewed, deadline)) = (oneshot::channel(), watch::channel(held.deadline(Instant::now())));
+        tokio::spawn(held.clone().keep(asked, ended, renewed));
+        Leased::Granted(Lease { decision, keeper: Some(Keeper { held, end, deadline }) })
     }
+}
+
+fn runtime_gone() -> Error {
+    Error::Unavailable("the lease's runtime has shut down".to_owned())
 }
 
 impl Lease {
@@ -171,13 +179,16 @@ impl Lease {
     }
 
     /// Completes when the lease is lost: it was ended elsewhere, or could not be renewed in time. Others may then get
-    /// its tokens.
+    /// its tokens. If the runtime was blocked for too long, this is ready when it is next polled.
     pub async fn lost(&self) {
-        match &self.keeper {
-            // an error means that the runtime which renews the lease has shut down
-            Some(keeper) => drop(keeper.lost.clone().wait_for(|lost| *lost).await),
-            None => std::future::pending().await,
-        }
+        let Some(Keeper { deadline, .. }) = &self.keeper else { return std::future::pending().await };
+        let mut renewals = deadline.clone();
+        let mut closed = pin!(async { while renewals.changed().await.is_ok() {} });
+        // after a blocked runtime, the holder may run before the task that renews the lease
+        poll_fn(
+            |context| if Instant::now() < *deadline.borrow() { closed.as_mut().poll(context) } else { Poll::Ready(()) },
+        )
+        .await;
     }
 
     /// Gives all tokens back, also under a rate.
@@ -201,6 +212,6 @@ impl Lease {
         ending.into_iter().for_each(|ending| held.choose(ending));
         let (reply, replied) = oneshot::channel();
         drop(end.send(reply));
-        replied.await.unwrap_or_else(|_| Err(Error::Unavailable("the lease's runtime has shut down".to_owned())))
+        replied.await.unwrap_or_else(|_| Err(runtime_gone()))
     }
 }

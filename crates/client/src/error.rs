@@ -1,0 +1,38 @@
+//! The errors of requests.
+
+use std::time::Duration;
+
+use http::StatusCode;
+
+/// Why a request to the daemon failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The daemon can't be reached, is draining or joining, or responds too late.
+    #[error("no answer from spillgate: {0}")]
+    Unavailable(String),
+    /// The address is not like `http://host:port` or `unix:/path`.
+    #[error("the url is {0:?}, it must be like http://host:port or unix:/path; https:// goes with the feature `tls`")]
+    Url(String),
+    /// The daemon refused the request, for example because the limit is unknown. A retry doesn't help.
+    #[error("spillgate answered {status}: {detail}")]
+    Refused {
+        /// The response's status, which is below 500.
+        status: StatusCode,
+        /// The response's body, which names the value at fault.
+        detail: String,
+    },
+}
+
+/// Why [`Client::request`](crate::Client::request) got no response.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum NoResponse {
+    /// The connection could not be opened.
+    #[error("cannot connect: {0}")]
+    Connect(String),
+    /// The daemon has not responded for this time. While it hangs, later requests get this error at once.
+    #[error("timeout after {0:?}")]
+    Timeout(Duration),
+    /// The request is invalid, the connection broke, or the server doesn't speak HTTP.
+    #[error("{0}")]
+    Exchange(String),
+}

@@ -1,0 +1,106 @@
+//! Tells a daemon that hangs from a slow request and from a blocked runtime.
+
+use std::convert::Infallible;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use http::Method;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use super::endpoint::Endpoint;
+use crate::error::NoResponse;
+
+/// How long a request may take while the daemon responds to others, unless its timeout is longer. The daemon holds a
+/// request for up to this time while it asks its peers.
+const SLOW_REQUEST_MAX: Duration = Duration::from_secs(1);
+/// The least and the most time that a probe waits before it is repeated on a new connection.
+const PROBE_TIMES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+
+/// What the connections of one runtime know about the daemon.
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    state: Mutex<State>,
+    /// Asks [`Health::monitor`] for a probe.
+    doubt: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    responses: u64,
+    /// The longest timeout that has passed since the last response.
+    silent_for: Option<Duration>,
+}
+
+impl Health {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a response.
+    pub fn heard(&self) {
+        let mut state = self.state();
+        *state = State { responses: state.responses + 1, silent_for: None };
+    }
+
+    /// Whether the daemon has already been silent for `timeout`.
+    pub fn hangs(&self, timeout: Duration) -> bool {
+        self.state().silent_for >= Some(timeout)
+    }
+
+    /// Completes when a request that begins now is overdue. The daemon hangs if it has responded to nothing, not even to
+    /// a probe, in the second half of the timeout. The caller must poll its socket before it polls this.
+    pub async fn overdue(&self, timeout: Duration) {
+        let start = Instant::now();
+        loop {
+            sleep_awake(timeout / 2).await;
+            let responses = self.state().responses;
+            self.doubt.notify_one();
+            sleep_awake(timeout / 2).await;
+            let mut state = self.state();
+            if state.responses == responses {
+                state.silent_for = state.silent_for.max(Some(timeout));
+                return self.doubt.notify_one();
+            }
+            if start.elapsed() >= SLOW_REQUEST_MAX {
+                return;
+            }
+        }
+    }
+
+    /// Probes the daemon whenever it is in doubt, until it responds or the connection fails.
+    pub async fn monitor(&self, endpoint: &Endpoint) -> Infallible {
+        loop {
+            self.doubt.notified().await;
+            let patience = self.state().silent_for.unwrap_or_default().clamp(PROBE_TIMES.0, PROBE_TIMES.1);
+            tokio::select! {
+                biased;
+                probed = probe(endpoint) => match probed {
+                    Ok(()) => self.heard(),
+                    // requests fail as quickly by themselves, and they name the cause
+                    Err(_) => self.state().silent_for = None,
+                },
+                () = async { sleep_awake(patience / 2).await; sleep_awake(patience / 2).await } => {
+                    if self.state().silent_for.is_some() {
+                        self.doubt.notify_one();
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Sends a request that charges nothing. Any response shows that the daemon runs.
+async fn probe(endpoint: &Endpoint) -> Result<(), NoResponse> {
+    let mut connection = endpoint.connect().await?;
+    connection.writer.unsent = endpoint.request(&Method::GET, "/healthz", None, &[]).into();
+    connection.writer.send().await;
+    connection.reader.receive(false).await.map(drop)
+}
+
+/// Sleeps in two steps. However long the runtime is blocked or the process is paused, that uses up only one step, and
+/// the runtime polls its sockets before the next one ends.
+async fn sleep_awake(time: Duration) {
+    sleep(time / 2).await;
+    sleep(time / 2).await;
+}
