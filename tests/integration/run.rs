@@ -69,9 +69,19 @@ async fn ended(mut child: Child) -> (i32, String) {
     (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
 }
 
+fn runs(pid: &str) -> bool {
+    std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
+}
+
 async fn until_gone(pid: &str) {
-    let runs = || std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "));
-    until("the process has ended", async || !runs()).await;
+    until("the process has ended", async || !runs(pid)).await;
+}
+
+/// Scripts that leave `worker` behind and exit with 3: in the background, in a session of its own, and as a daemon. The
+/// worker has the script's input as descriptor 3, and the script's process id in `MAIN`.
+fn leaving_behind(worker: &str) -> [String; 3] {
+    ["sh -c 'WORKER' &", "setsid sh -c 'WORKER' &", "(setsid sh -c 'WORKER' &) &"]
+        .map(|start| format!("export MAIN=$$; exec 3<&0; {} exit 3", start.replace("WORKER", worker)))
 }
 
 #[tokio::test]
@@ -160,6 +170,77 @@ async fn a_lost_lease_stops_the_command_unless_it_is_to_go_on() {
     let (child, _) = subject.holding(&["--ttl=1s", "--kill-after=10ms"], "trap '' TERM; echo; cat").await;
     subject.0.kill().await;
     assert_eq!(ended(child).await.0, 75);
+}
+
+#[tokio::test]
+async fn the_lease_is_held_until_all_processes_of_the_command_have_ended() {
+    let subject = Subject::start().await;
+    for script in leaving_behind("echo $MAIN; exec cat <&3") {
+        let (mut child, main) = subject.holding(&[], &script).await;
+        until_gone(&main).await;
+        subject.run(&["jobs", "k", "--wait=200ms", "--", "true"]).await.assert_fails(1, &["no lease"]);
+        drop(child.stdin.take());
+        assert_eq!(ended(child).await, (3, String::new()), "{script}");
+        assert_eq!(subject.holders().await, 0);
+    }
+}
+
+#[tokio::test]
+async fn signals_reach_the_processes_that_outlive_the_command() {
+    let subject = Subject::start().await;
+    for script in leaving_behind("echo $MAIN; exec cat <&3") {
+        for sent in [Signal::TERM, Signal::INT] {
+            let (child, main) = subject.holding(&[], &script).await;
+            until("the command is reaped", async || !std::fs::exists(format!("/proc/{main}")).unwrap()).await;
+            signal(&child, sent);
+            assert_eq!(ended(child).await.0, 3, "{script}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lost_lease_kills_all_processes_of_the_command() {
+    let subject = Subject::start().await;
+    let stubborn = r#"trap "" TERM; echo $$; cat <&3"#;
+    for script in leaving_behind(stubborn).into_iter().chain([format!("exec 3<&0; sh -c '{stubborn}'; true")]) {
+        let (mut child, worker) = subject.holding(&["--ttl=3s", "--kill-after=10ms"], &script).await;
+        let _input = child.stdin.take();
+        subject.0.post("/v1/reset", serde_json::json!({"limit": "jobs", "key": "k"})).await.unwrap();
+        assert_eq!(timeout(DEADLINE, child.wait()).await.unwrap().unwrap().code(), Some(75), "{script}");
+        assert!(!runs(&worker), "{script}");
+    }
+}
+
+/// A shell leaves such a child to `spillgate run ... > >(tee log)`.
+#[tokio::test]
+async fn a_child_from_before_the_command_is_neither_awaited_nor_killed() {
+    let subject = Subject::start().await;
+    let script = r#"exec 3<&0; cat <&3 & echo $!; exec "$0" run jobs k -- sh -c 'kill $PPID; exec cat'"#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script, program()]).env("SPILLGATE_ADDR", subject.address());
+    let mut child = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let _input = child.stdin.take();
+    assert_eq!(timeout(DEADLINE, child.wait()).await.unwrap().unwrap().code(), Some(143));
+    let earlier = BufReader::new(child.stdout.take().unwrap()).lines().next_line().await.unwrap().unwrap();
+    assert!(runs(&earlier));
+}
+
+#[tokio::test]
+async fn on_a_terminal_ctrl_c_stops_the_processes_that_outlive_the_command() {
+    let subject = Subject::start().await;
+    // these processes end with the test, which removes the socket
+    let worker = "while test -e $SOCKET; do sleep 0.1; done";
+    let socket = subject.file("s.sock").display().to_string();
+    for command in leaving_behind(worker) {
+        let script = r#"trap : INT; "$RUN" run jobs k -- sh -c "$COMMAND"; echo "code $?""#;
+        let address = subject.address();
+        let variables = [("RUN", program()), ("SPILLGATE_ADDR", &address), ("COMMAND", &command), ("SOCKET", &socket)];
+        let mut terminal = Terminal::run(script, (200, 10), &variables);
+        terminal.shows(&["still hold the lease"]).await;
+        terminal.press("\x03").await;
+        terminal.shows(&["code 3"]).await;
+        assert_eq!(subject.holders().await, 0);
+    }
 }
 
 #[tokio::test]

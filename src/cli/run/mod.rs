@@ -1,9 +1,10 @@
 //! `spillgate run`: runs a command under a lease.
 
 mod child;
+mod descendants;
 
 use std::ffi::OsString;
-use std::io::{ErrorKind, Write as _, stderr};
+use std::io::{ErrorKind, IsTerminal as _, Write as _, stderr};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -24,10 +25,17 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The least time from one request for the lease to the next.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The time between two rounds of SIGKILL. A process may start another while it is being killed.
+const KILL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long other processes may outlive the command before a user at a terminal is told.
+const NOTICE_AFTER: Duration = Duration::from_secs(1);
+
 const EXAMPLES: &str = "\
 Examples:
   spillgate run jobs acme -- ./render scene.blend    waits for a free slot, then runs the command
   spillgate run jobs backup --no-wait -- ./backup    unless it runs already, on any machine
+
+The lease is held until the command and all processes that it has started have ended.
 
 Exits with the command's code, or 128 plus the signal that ended it. Otherwise: 1 if there was no
 lease in time, 2 if the node can't be reached or refuses the request, 75 if the command was stopped
@@ -80,7 +88,7 @@ pub struct RunArgs {
 /// What happens to the command if the lease is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum OnLost {
-    /// It gets SIGTERM.
+    /// All its processes get SIGTERM.
     Stop,
     /// It goes on, although others may get its tokens.
     Continue,
@@ -151,23 +159,33 @@ async fn take(client: &Client, args: &RunArgs) -> anyhow::Result<Option<Lease>> 
     }
 }
 
-/// Waits for the command's end, and stops it if the lease is lost. Returns the exit code.
+/// Waits until all processes of the command have ended, and stops them if the lease is lost. Returns the exit code.
 async fn supervise(mut child: Child, lease: &Lease, args: &RunArgs) -> std::io::Result<u8> {
     tokio::select! {
         biased;
-        code = child.wait() => return code,
+        code = wait(&mut child) => return code,
         () = lease.lost() => {}
     }
     let lost = "the lease is lost, because it was ended elsewhere or could not be renewed";
     if args.on_lost == OnLost::Continue {
         say(&format!("{lost}; the command goes on"));
-        return child.wait().await;
+        return wait(&mut child).await;
     }
     say(&format!("{lost}; stopping the command"));
     child.signal(Signal::TERM);
-    if timeout(args.kill_after.into(), child.wait()).await.is_err() {
+    let mut patience = args.kill_after.into();
+    while timeout(patience, child.wait_for_all()).await.ok().transpose()?.is_none() {
         child.signal(Signal::KILL);
-        child.wait().await?;
+        patience = KILL_INTERVAL;
     }
     Ok(LOST)
+}
+
+/// Waits until all processes of the command have ended. Tells a user at a terminal why that outlasts the command.
+async fn wait(child: &mut Child) -> std::io::Result<u8> {
+    child.wait_for_command().await?;
+    if timeout(NOTICE_AFTER, child.wait_for_all()).await.is_err() && stderr().is_terminal() {
+        say("the command has ended, but processes that it has started still hold the lease; Ctrl-C stops them");
+    }
+    child.wait_for_all().await
 }
