@@ -13,6 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import checks
+import clients
 import core
 import customers
 import gateways
@@ -23,7 +24,8 @@ import page
 import settings
 from host import Setup, machine, run
 
-PARTS = {part.__name__: part.measure for part in (checks, core, gateways, gossip, leases, customers, settings, nodes)}
+MODULES = (checks, clients, core, gateways, gossip, leases, customers, settings, nodes)
+PARTS = {part.__name__: part.measure for part in MODULES}
 PAGE = page.ROOT / "docs/benchmarks.md"
 PROFILE = os.environ.get("SPILLGATE_BENCH_PROFILE", "dist")
 
@@ -37,7 +39,10 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "--nodes", type=int, action="append", metavar="N", help="a cluster size for `nodes`; repeatable"
     )
+    parser.add_argument("--spillgate", type=Path, metavar="PATH", help="for `clients`: this daemon, and no build")
     args = parser.parse_args()
+    if args.spillgate and args.parts != ["clients"]:
+        parser.error("--spillgate is only for the part `clients`")
     if unknown := set(args.parts) - set(PARTS):
         parser.error(f"no part is called {', '.join(sorted(unknown))}")
     return args
@@ -69,11 +74,13 @@ def main() -> int:
         (page.ROOT / "target/bench/images").mkdir(parents=True, exist_ok=True)
         target = Path(shutil.copy(PAGE, page.ROOT / "target/bench"))
     images = target.parent / "images"
-    setup = Setup(build(), images, rounds=9, seconds=1, customers=10**6, nodes=[10, 50], active_keys=[1000, 100_000])
+    programs = {"spillgate": args.spillgate.resolve()} if args.spillgate else build()
+    setup = Setup(programs, images, rounds=9, seconds=1, customers=10**6, nodes=[10, 50], active_keys=[1000, 100_000])
     if args.quick:
         setup = replace(setup, rounds=1, seconds=0.2, customers=2000, nodes=[5], active_keys=[100])
     setup = replace(setup, customers=args.customers or setup.customers, nodes=args.nodes or setup.nodes)
-    page.fill(target, "machine", about(setup))
+    if not args.spillgate:
+        page.fill(target, "machine", about(setup))
     failed = []
     for name in args.parts or PARTS:
         print(f"\n== {name}", flush=True)
