@@ -22,12 +22,12 @@ Case = Callable[[], None]
 # Most of a case is waiting. So the first two lists run side by side. The third disturbs whole machines, and runs alone.
 SHARED: list[Case] = [faults.install, faults.rollouts, faults.killed, faults.wrong_values]
 SEPARATE: list[Case] = [forms.deployment, forms.on_disk, forms.on_volumes, forms.upgrade, forms.rendered]
-LAST: list[Case] = [faults.full_node, faults.cut_off, faults.drained, faults.vanished]
+LAST: list[Case] = [faults.full_node, faults.cut_off, faults.drained, faults.vanished, faults.vanished_rollout]
 CASES = {case.__name__.replace("_", "-"): case for case in SHARED + SEPARATE + LAST}
 
 
 def arguments() -> argparse.Namespace:
-    cases = "cases:\n" + "\n".join(f"  {name:13} {case.__doc__}" for name, case in CASES.items())
+    cases = "cases:\n" + "\n".join(f"  {name:16} {case.__doc__}" for name, case in CASES.items())
     parser = argparse.ArgumentParser(
         "tests/kubernetes", description=__doc__, epilog=cases, formatter_class=argparse.RawDescriptionHelpFormatter
     )

@@ -1,8 +1,12 @@
-"""Cases for the chart's defaults. They share one installation, and leave it as they found it."""
+"""Cases for the chart's defaults. Most share one installation, and leave it as they found it."""
 
 import os
+import secrets
 import signal
+import time
+from collections import Counter
 from functools import cache, partial
+from typing import Any
 
 import alerts
 from basics import IPV6, hold, say, wait_for
@@ -14,6 +18,8 @@ from release import CONFIG, Api, Release, is_ready
 from watch import watched
 
 FIRST, SECOND, THIRD = MACHINES
+# within this many seconds, the other pods have noticed that a machine has vanished
+FIRST_SECONDS = 4
 
 
 @cache
@@ -185,3 +191,47 @@ def cut_off() -> None:
     release.settle()
     wait_for("it is not alone any more", lambda: not status()["began_alone"])
     quotas.verify()
+
+
+def vanished_rollout() -> None:
+    """A Deployment is rolled out while a machine has vanished. After the first seconds, no ready pod refuses."""
+    config = CONFIG.replace('forget_after = "20s"', 'forget_after = "10m"')
+    release = Release("rolling", "rolling", {"kind": "Deployment", "config": config})
+    release.install()
+    release.settle()
+    quotas, old, token = Quotas(release), release.pods(), release.token("api")
+    hold(release.pod_on(THIRD.node), "the machine that is to vanish has no pod")
+
+    def serving() -> list[Any]:
+        return [pod for pod in release.pods() if is_ready(pod) and pod["spec"]["nodeName"] != THIRD.node]
+
+    kubectl("cordon", THIRD.node)
+    THIRD.switch_off()
+    try:
+        vanished_at, reasons = time.monotonic(), Counter[str]()
+        kubectl("rollout", "restart", release.workload(), "--namespace", release.namespace)
+
+        def is_replaced() -> bool:
+            pods = serving()
+            for pod in pods if time.monotonic() - vanished_at > FIRST_SECONDS else []:
+                reasons.update(decisions(Api(pod["status"]["podIP"], token, timeout=3)))
+            return len({pod["metadata"]["uid"] for pod in pods} - {pod["metadata"]["uid"] for pod in old}) == 3
+
+        wait_for("three new pods are ready", is_replaced, 0.1)
+        wait_for("the old pods have stopped", lambda: is_replaced() and len(release.pods()) <= 4, 0.1)
+        say(f"the ready pods have answered {dict(reasons)}")
+        hold(set(reasons) == {"allowed"}, "a ready pod has refused a request within its limit")
+        quotas.verify([Api(pod["status"]["podIP"], token) for pod in serving()])
+    finally:
+        release.uninstall()
+        kubectl("uncordon", THIRD.node)
+        THIRD.switch_on()
+
+
+def decisions(api: Api) -> list[str]:
+    """Asks a pod for new keys under both limits. Returns the reason of each refusal, and `allowed` for each grant."""
+    bodies = [{"limit": limit, "key": secrets.token_hex(8), "wait_ms": 500} for limit in ("api", "quota") * 5]
+    try:
+        return [api.json("/v1/check", body)["reason"] or "allowed" for body in bodies]
+    finally:
+        api.connection.close()

@@ -20,8 +20,8 @@ class Quotas:
         for key, left in ((self.used_up, 0), (self.partly_used, QUOTA - PART)):
             wait_for("all pods have the counts", partial(all_see, apis, key, left))
 
-    def verify(self) -> None:
-        apis = self.release.apis("api")
+    def verify(self, apis: list[Api] | None = None) -> None:
+        apis = apis or self.release.apis("api")
         found = [exhaust(apis, key) for key in (self.used_up, self.partly_used, self.unused)]
         hold(found == [0, QUOTA - PART, QUOTA], f"of a used-up, a partly used and an unused quota, {found} were left")
 

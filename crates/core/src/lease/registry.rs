@@ -194,6 +194,18 @@ impl Registry {
         orphans.into_iter().for_each(|id| self.log(id));
     }
 
+    /// Logs the leases whose last change came from one of these silent runs, for the nodes that join meanwhile. The
+    /// runs stay their sources, because they may still renew them.
+    pub fn pass_on(&mut self, silent: &[RunId]) {
+        let sources = self.after(None).filter_map(|lease| Some((lease.record.id, lease.source.as_ref()?)));
+        let passed: Vec<_> =
+            sources.filter(|(_, run)| silent.contains(run)).map(|(id, run)| (id, run.clone())).collect();
+        for (id, source) in passed {
+            self.log(id);
+            self.leases.entry(id).and_modify(|lease| lease.source = Some(source));
+        }
+    }
+
     /// The leases in the log behind that number, with their numbers.
     pub fn logged_after(&self, number: u64) -> impl Iterator<Item = (u64, &Lease)> {
         self.log.range(number + 1..).filter_map(|(number, id)| Some((*number, self.get(*id)?)))

@@ -12,6 +12,8 @@ pub(super) struct Joining {
     pub attempt: u32,
     /// The wall clock at which the node's own table was current. 0 if it has none.
     pub saved: u64,
+    /// Whether its snapshot has leases that the cluster may lack.
+    pub has_unsent_leases: bool,
     /// That table, once a copy has begun to replace it.
     pub earlier: Option<Earlier>,
 }

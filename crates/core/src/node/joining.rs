@@ -147,7 +147,8 @@ impl Node {
         let addition = earlier.map(|earlier| cluster.lineage.addition(&earlier.lineage, joining.saved));
         let addition = addition.unwrap_or(Addition::Nothing);
         // the cluster has gone on since a snapshot, and may have forgotten that its leases have ended
-        if earlier.is_none() || is_first && matches!(addition, Addition::Nothing | Addition::Slots) {
+        let is_outdated = addition == Addition::Nothing || addition == Addition::Slots && !joining.has_unsent_leases;
+        if earlier.is_none() || is_first && is_outdated {
             cluster.leasing.leases = Registry::default();
         }
         joining.stage = Stage::Adding(table, addition);

@@ -187,6 +187,7 @@ impl Node {
     fn prepare(&self, cluster: &mut Cluster, now: Instant) {
         let list = cluster.membership.list();
         cluster.leasing.leases.adopt(|run| !list.has(&run.node, run.number));
+        cluster.leasing.leases.pass_on(&cluster.hearing.unheard);
         let open = cluster.runs.progress(now).filter(|of| of.forgotten_in.is_none());
         let ended = open.filter(|of| !list.has(&of.run.node, of.run.number)).collect();
         let capacities = cluster.announced_capacities(&self.catalog.read());

@@ -71,6 +71,9 @@ impl Cluster {
     fn update_hearing(&mut self, now: Instant) {
         let hearing = self.membership.hearing(|node, run| self.responds(node, run, now), now);
         if hearing != *self.hearing {
+            if !self.membership.is_settled() {
+                self.leasing.leases.pass_on(&hearing.unheard);
+            }
             self.hearing = Arc::new(hearing);
         }
     }

@@ -83,6 +83,7 @@ impl SavedParts<'_> {
         while let Some(shard) = node.shards.get(cursor.shard()).filter(|_| node.config.clustered) {
             let mut part = Part { wall: now.wall, replicas: Vec::new(), rules: Vec::new(), keys: Vec::new() };
             let (cluster, mut rules, mut keys) = (node.cluster.lock(), Vec::new(), Vec::new());
+            let has_leases = *cursor == Cursor::START && self.lease.is_some() && node.standing().is_cut_off();
             let (mut shard, whose) = (shard.0.lock(), (&*node.config.replica.node, cluster.may_be_split(now)));
             for place in cursor.advance(shard.len(), KEYS_MAX) {
                 let entry = shard.at(place, now);
@@ -91,8 +92,11 @@ impl SavedParts<'_> {
                     keys.push(SavedSlots { key: entry.key.to_bytes(), rule, reset, counts });
                 }
             }
-            if !keys.is_empty() {
-                return Some(saved::encode_unsent(&part, &Unsent { lineage: cluster.lineage.clone(), keys }));
+            if !keys.is_empty() || has_leases {
+                return Some(saved::encode_unsent(
+                    &part,
+                    &Unsent { lineage: cluster.lineage.clone(), keys, has_leases },
+                ));
             }
         }
         *restored += 1;
@@ -169,8 +173,10 @@ impl Node {
     /// [`DecodeError`]; nothing was changed then.
     pub fn restore(&self, bytes: &[u8], now: Now) -> Result<Restored, DecodeError> {
         let (part, leases, unsent) = saved::decode_all(bytes)?;
-        if unsent.is_some() {
-            self.cluster.lock().unsent.push((part.wall, bytes.to_vec()));
+        if let Some(unsent) = unsent {
+            let cluster = &mut *self.cluster.lock();
+            cluster.joining.iter_mut().for_each(|joining| joining.has_unsent_leases |= unsent.has_leases);
+            cluster.unsent.push((part.wall, bytes.to_vec()));
             return Ok(Restored::default());
         }
         self.note_saved(part.wall);

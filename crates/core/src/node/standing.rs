@@ -39,6 +39,11 @@ impl Standing {
         self.has_share || self.has_lender
     }
 
+    /// Whether the node hears no majority of the members, or is the only one.
+    pub(super) const fn is_cut_off(self) -> bool {
+        self.members <= 1 || self.silent >= self.members.div_ceil(2)
+    }
+
     pub(super) const fn pack(self) -> u64 {
         self.members as u64
             | (self.silent as u64) << 16

@@ -58,7 +58,7 @@ impl Node {
     pub(super) fn add_unsent(&self, cluster: &mut Cluster, now: Now) -> bool {
         cluster.expire_unsent(now);
         let Some((_, bytes)) = cluster.unsent.pop() else { return true };
-        let Ok((part, _, Some(Unsent { lineage, keys }))) = decode_all(&bytes) else { return false };
+        let Ok((part, _, Some(Unsent { lineage, keys, .. }))) = decode_all(&bytes) else { return false };
         // a cluster that began from a snapshot has these counts in its levels
         if cluster.lineage.addition(&lineage, part.wall) != Addition::Slots {
             return false;

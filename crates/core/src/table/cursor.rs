@@ -6,7 +6,7 @@ use std::ops::Range;
 ///
 /// The walk through a shard begins at the end. A removed entry is replaced by the last one, so an entry may be visited
 /// twice, but none is missed that was there when the walk began.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     shard: usize,
     /// How many entries of the shard are left.

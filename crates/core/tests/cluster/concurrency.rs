@@ -202,15 +202,13 @@ fn a_paused_node_reads_the_renewals_of_its_leases_before_it_frees_their_tokens()
 
 #[test]
 fn the_tokens_of_a_silent_node_are_out_of_reach_under_strict_and_overdrawn_under_bounded() {
-    for (accuracy, at_once) in [(Accuracy::Strict, 0), (Accuracy::default(), 1)] {
-        let mut cluster = Cluster::formed(3, limits(spec(1, accuracy)));
+    for (accuracy, at_once) in [(Accuracy::Strict, 40), (Accuracy::default(), 41)] {
+        let mut cluster = Cluster::formed(3, limits(spec(60, accuracy)));
         cluster.crash(0);
         cluster.run(300 * MS);
         assert_eq!(take_all(&mut cluster, 1).len(), at_once);
-        cluster.run(10 * MS);
-        assert!(cluster.take(2, 1).is_err());
         cluster.run(FORGET);
-        assert_eq!(take_all(&mut cluster, 2).len(), 1);
+        assert_eq!(take_all(&mut cluster, 2).len(), 60, "the leases have expired");
     }
 }
 

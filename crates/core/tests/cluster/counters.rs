@@ -152,7 +152,7 @@ fn a_reset_reaches_nodes_that_were_cut_off() {
 #[test]
 fn a_reset_counts_once_even_if_a_node_has_dropped_the_key() {
     for seed in 0..6 {
-        let mut cluster = Cluster::new(2, limits(limit(Algorithm::TokenBucket, "100/d", Accuracy::Strict)));
+        let mut cluster = Cluster::new(2, limits(limit(Algorithm::FixedWindow, "100/m", Accuracy::Strict)));
         cluster.random.0 = seed;
         cluster.start_all(&[Default::default(), Default::default()]);
         assert_eq!(drain(&mut cluster, 0), 100);

@@ -101,14 +101,14 @@ fn rounding_costs_no_token_of_a_quota() {
 }
 
 #[test]
-fn the_first_request_under_a_small_limit_asks_three_peers() {
-    for rate in ["1/15m", "5/15m"] {
+fn the_first_request_under_a_small_limit_asks_only_its_holders() {
+    for (rate, expected) in [("1/15m", 1), ("2/15m", 2), ("5/15m", 3)] {
         let mut cluster = strict(24, Algorithm::TokenBucket, rate);
         for user in 0..24 {
             let (key, before) = (format!("user{user}"), cluster.sent.0);
-            assert_eq!(holders(&cluster, API, &key), 3);
+            assert_eq!(holders(&cluster, API, &key), expected);
             let first = cluster.check(user, &key, 1);
-            assert!(cluster.sent.0 - before <= 3, "{rate}: {} peers", cluster.sent.0 - before);
+            assert!(cluster.sent.0 - before <= expected as u64, "{rate}: {} peers", cluster.sent.0 - before);
             cluster.run(2 * MS);
             assert!(first.allowed || cluster.check(user, &key, 1).allowed);
             cluster.run(200 * MS);

@@ -42,6 +42,20 @@ fn a_rolling_restart_beside_a_dead_node_ends_it_early_and_keeps_the_counts() {
 }
 
 #[test]
+fn a_lock_that_a_dead_node_has_granted_outlasts_a_rolling_restart() {
+    let mut cluster = patient(3, slots(1, Accuracy::Strict));
+    let lease = cluster.take(2, 1).unwrap();
+    cluster.run(SECOND);
+    cluster.crash(2);
+    for i in 0..2 {
+        cluster.restart(i);
+        cluster.run(1200 * MS);
+    }
+    cluster.run(2 * SECOND);
+    assert!(cluster.take(0, 1).is_err() && (0..2).all(|i| cluster.held(i) == [lease]));
+}
+
+#[test]
 fn a_silent_member_keeps_its_share_while_half_of_the_shares_answer() {
     let mut cluster = quota(6);
     cluster.isolate(5);

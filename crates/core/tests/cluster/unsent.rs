@@ -88,6 +88,19 @@ fn they_do_not_count_twice_in_a_cluster_that_began_from_its_snapshot() {
 }
 
 #[test]
+fn it_brings_the_leases_that_it_has_granted_while_it_was_cut_off() {
+    let mut cluster = Cluster::formed(3, limits(limit(Algorithm::FixedWindow, "30 at once", Accuracy::Strict)));
+    cluster.isolate(2);
+    cluster.run(SECOND);
+    let lease = cluster.take(2, 4).unwrap();
+    let saved = cluster.stop(2);
+    cluster.heal();
+    cluster.start_from(2, &saved);
+    cluster.settle();
+    assert_eq!((cluster.agreed(), cluster.held(0)), (26, vec![lease]));
+}
+
+#[test]
 fn a_snapshot_of_a_healthy_cluster_has_no_unsent_counts() {
     let mut cluster = cut_off(Algorithm::FixedWindow);
     let has_unsent =

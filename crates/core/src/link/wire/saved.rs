@@ -65,6 +65,8 @@ pub struct Unsent {
     pub lineage: Lineage,
     /// The keys.
     pub keys: Vec<SavedSlots>,
+    /// Whether the cluster may also lack the leases of the snapshot, because the node was cut off.
+    pub has_leases: bool,
 }
 
 /// The unsent counts of one key. Their runs are indices in [`Part::replicas`].
