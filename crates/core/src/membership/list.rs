@@ -22,9 +22,9 @@ const SETTLED: Nanos = Nanos::from_secs(43_200);
 pub enum RunState {
     /// It is a member.
     Member,
-    /// It was ended for its silence. It may be alive, and come back with more counts.
+    /// It was ended without its own word. It may be alive, or have left a snapshot, so more counts may come.
     Silent,
-    /// Its process has ended, or has begun another run.
+    /// It has left, or its process has begun another run.
     Ended,
 }
 

@@ -240,18 +240,22 @@ impl Membership {
         self.peers.values_mut().for_each(|peer| peer.heard = peer.heard.plus(pause));
     }
 
-    /// Ends a run of a process that has ended.
+    /// Ends the run of a process that has ended without saying so. Its next process may bring counts in a snapshot.
     pub fn end(&mut self, node: &Arc<str>, number: u64, now: Instant) {
+        self.end_as(node, Run { number, state: RunState::Silent }, now);
+    }
+
+    fn end_as(&mut self, node: &Arc<str>, run: Run, now: Instant) {
         self.lost_peer = Some(now);
-        if self.list.has(node, number) {
-            self.adopt(&List::default().with(node, Run { number, state: RunState::Ended }, now), now);
+        if self.list.has(node, run.number) {
+            self.adopt(&List::default().with(node, run, now), now);
         }
     }
 
     /// Ends this node's run.
     pub fn leave(&mut self, now: Instant) {
         (self.phase, self.slices, self.divided) = (Phase::Left, Slices::None, None);
-        self.end(&Arc::clone(&self.me), self.own.run, now);
+        self.end_as(&Arc::clone(&self.me), Run { number: self.own.run, state: RunState::Ended }, now);
     }
 
     /// Merges another list into this node's. If that changes it, a recount begins.

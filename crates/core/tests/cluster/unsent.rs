@@ -47,8 +47,12 @@ fn a_node_that_restarts_while_it_is_cut_off_brings_its_grants_once() {
             take(&mut cluster, 2, 200);
             take(&mut cluster, 0, 50);
             cluster.run(apart);
+            let old = cluster.node(2).replica().clone();
             let saved = cluster.stop(2);
             cluster.heal();
+            // the peers learn of the old process's end when the new one connects, and recount before they hear from it
+            (0..2).for_each(|i| cluster.call(i, |node, now, output| node.peer_ended(&old, now, output)));
+            cluster.run(SECOND);
             for _ in 0..3 {
                 // the node crashes before it has written another snapshot
                 cluster.crash(2);
