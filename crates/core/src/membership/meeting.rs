@@ -23,8 +23,12 @@ impl Membership {
             return Verdict::Taken;
         }
         let is_leaving = theirs.has_ended(node, status.run);
+        // A run that began during a partition is in no list of the other side. If that side has divided since, the run
+        // lacks its counts, so it has to join like one that was ended.
+        let have_diverged = self.division().zip(status.division).is_some_and(|(own, theirs)| own != theirs);
+        let is_ended = |list: &List, node, run| list.has_ended(node, run) || have_diverged && !list.has(node, run);
         let (peer_ended, self_ended) =
-            (self.list.has_ended(node, status.run), theirs.has_ended(&self.me, self.own.run));
+            (is_ended(&self.list, node, status.run), is_ended(theirs, &self.me, self.own.run));
         let outranks = match (self.own.table, status.table) {
             _ if (is_leaving || self.is_out()) && peer_ended => return Verdict::Taken,
             _ if self.is_out() => return self.take_status(node, status, theirs, now),

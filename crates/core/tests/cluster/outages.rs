@@ -56,6 +56,21 @@ fn a_lock_that_a_dead_node_has_granted_outlasts_a_rolling_restart() {
 }
 
 #[test]
+fn a_node_that_restarted_on_the_side_that_was_ended_gets_all_counts_when_the_sides_meet() {
+    let mut cluster = quota(5);
+    [0, 1].into_iter().for_each(|i| (2..5).for_each(|other| cluster.cut_link(i, other)));
+    for i in [0, 2, 3] {
+        assert!(cluster.request(i, "k", 100, SECOND).allowed);
+        cluster.restart(i);
+        cluster.run(4 * SECOND);
+    }
+    assert_eq!(cluster.node(4).standing().members, 3);
+    cluster.heal();
+    cluster.settle();
+    assert_eq!((cluster.agreed(), cluster.exhaust(&[0], "k")), (600, 600));
+}
+
+#[test]
 fn a_silent_member_keeps_its_share_while_half_of_the_shares_answer() {
     let mut cluster = quota(6);
     cluster.isolate(5);

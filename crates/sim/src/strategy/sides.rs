@@ -22,6 +22,8 @@ pub(super) struct Side {
     pub has_share: bool,
     /// Whether it has none, and borrows from those that have.
     pub is_guest: bool,
+    /// The last division that its slices have belonged to.
+    pub division: Option<u64>,
 }
 
 /// The membership of all running nodes.
@@ -29,8 +31,8 @@ pub(super) struct Side {
 pub(super) struct Sides {
     all: Vec<Option<Side>>,
     /// Pairs of nodes that both have a share, although one does not count the other as a member, or their tables are
-    /// those of two clusters. A node that has changed sides can tell one side of the members of the other. A guest is
-    /// only apart from nodes of another cluster, and from those that have ended it or that it has ended.
+    /// those of two clusters. A node that has changed sides can tell one side of the members of the other. A guest need
+    /// not be counted by a node of the same division.
     apart: BTreeSet<(Endpoint, Endpoint)>,
     /// How often a node has taken its first share before a node that it counts as a member had heard of it.
     too_early: usize,
@@ -42,21 +44,20 @@ impl Sides {
     }
 
     /// Whether the node's membership is still what was last [`set`](Self::set).
-    pub fn is(
-        &self,
-        node: Endpoint,
-        list: &Arc<List>,
-        run: u64,
-        Standing { has_share, is_guest, .. }: Standing,
-    ) -> bool {
+    pub fn is(&self, node: Endpoint, list: &Arc<List>, run: u64, standing: Standing, division: Option<u64>) -> bool {
         let is_same = |side: &Side| {
-            Arc::ptr_eq(&side.list, list) && (side.run, side.has_share, side.is_guest) == (run, has_share, is_guest)
+            Arc::ptr_eq(&side.list, list)
+                && (side.run, side.has_share, side.is_guest) == (run, standing.has_share, standing.is_guest)
+                && division.is_none_or(|division| side.division == Some(division))
         };
         self.all[node].as_ref().is_some_and(is_same)
     }
 
     /// Sets the node's membership. `None` means that its process has ended.
-    pub fn set(&mut self, node: Endpoint, side: Option<Side>) {
+    pub fn set(&mut self, node: Endpoint, mut side: Option<Side>) {
+        if let (Some(side), Some(before)) = (&mut side, &self.all[node]) {
+            side.division = side.division.or(before.division);
+        }
         let before = std::mem::replace(&mut self.all[node], side);
         if let Some(side) = self.all[node].as_ref().filter(|side| side.has_share)
             && before.is_none_or(|before| !before.has_share || before.run != side.run)
@@ -67,11 +68,9 @@ impl Sides {
         for other in (0..self.all.len()).filter(|other| *other != node) {
             let pair = (node.min(other), node.max(other));
             let is_apart = match (&self.all[node], &self.all[other]) {
-                (Some(a), Some(b)) if a.has_share && b.has_share => {
-                    !(a.counts(b) && b.counts(a) && a.cluster == b.cluster)
-                }
                 (Some(a), Some(b)) if a.may_grant() && b.may_grant() => {
-                    a.has_ended(b) || b.has_ended(a) || a.cluster != b.cluster
+                    let must_count = a.has_share && b.has_share || a.division != b.division;
+                    a.cluster != b.cluster || must_count && !(a.counts(b) && b.counts(a))
                 }
                 _ => false,
             };
@@ -112,10 +111,6 @@ impl Sides {
 impl Side {
     const fn may_grant(&self) -> bool {
         self.has_share || self.is_guest
-    }
-
-    fn has_ended(&self, other: &Self) -> bool {
-        self.list.has_ended(&other.name, other.run)
     }
 
     fn counts(&self, other: &Self) -> bool {
