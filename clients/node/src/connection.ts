@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net';
-import { clearInterval, setImmediate, setInterval } from 'node:timers';
+import { clearInterval, setInterval } from 'node:timers';
+import { setImmediate as turn } from 'node:timers/promises';
 import type { Endpoint } from './endpoint.js';
 import { Reader, type Response } from './wire.js';
 
@@ -10,6 +11,8 @@ export const PATIENCE = 10_000;
  * application's own delay can't use up the timeout.
  */
 const TICKS = 4;
+/** How long a daemon that answers probes may hold a request, in milliseconds. A node does that while it asks its peers. */
+const HOLD_MAX = 1000;
 /** The longest delay that a timer accepts, in milliseconds. */
 const DELAY_MAX = 2 ** 31 - 1;
 
@@ -27,8 +30,10 @@ export interface Owner {
   idle(connection: Connection): void;
   /** The connection takes no more requests. The server has said that it won't handle those in `unhandled`. */
   closed(connection: Connection, unhandled: Request[]): void;
+  /** Half of the timeout has passed without a byte from the server. Finds out whether it answers another request. */
+  doubt?(): Promise<boolean>;
   /** The timeout has passed without a byte from the server. */
-  silent(cause: Error): void;
+  silent?(cause: Error): void;
 }
 
 /** A connection that sends a batch of requests with one write, and takes the next batch when all are answered. */
@@ -41,6 +46,9 @@ export class Connection {
   #timer: NodeJS.Timeout | undefined;
   #timeout = 0;
   #ticks = 0;
+  /** How many timeouts have passed since the last byte, and whether the server has answered a probe during the latest. */
+  #timeouts = 0;
+  #isAlive: Promise<boolean> | undefined;
 
   constructor(endpoint: Endpoint, owner: Owner) {
     this.#owner = owner;
@@ -143,19 +151,30 @@ export class Connection {
   }
 
   #progress(): void {
-    this.#ticks = 0;
+    this.#ticks = this.#timeouts = 0;
     this.#timer?.refresh();
   }
 
   readonly #tick = (): void => {
     if (this.#requests.length === 0) this.#stopTimer();
-    if (++this.#ticks !== TICKS) return;
-    // The event loop reads its sockets between the timers and this callback.
-    setImmediate(() => {
-      if (this.#ticks < TICKS || this.#requests.length === 0) return;
-      const cause = new Error(`it was silent for ${String(this.#timeout)} ms`);
-      this.#owner?.silent(cause);
-      this.leave(cause);
-    });
+    else if (++this.#ticks === TICKS / 2) this.#isAlive = this.#timeout < HOLD_MAX ? this.#owner?.doubt?.() : undefined;
+    else if (this.#ticks === TICKS) void this.#expire();
   };
+
+  /** Fails the requests, unless the server answers probes and may be holding one of them. */
+  async #expire(): Promise<void> {
+    const probe = this.#isAlive;
+    const isAlive = await probe;
+    // The event loop reads its sockets before this turn ends.
+    await turn();
+    if (this.#ticks < TICKS || this.#requests.length === 0 || probe !== this.#isAlive) return;
+    const waited = ++this.#timeouts * Math.max(this.#timeout, 1);
+    if (isAlive && waited < HOLD_MAX) {
+      this.#ticks = 0;
+      return;
+    }
+    const cause = new Error(`it was silent for ${String(waited)} ms`);
+    if (!isAlive) this.#owner?.silent?.(cause);
+    this.leave(cause);
+  }
 }

@@ -45,6 +45,8 @@ export class Endpoint {
       receive(INPUT.toString('latin1', 0, length));
       return true;
     };
+    // A context for each connection would add a fifth to its cost.
+    if (this.#tls) this.#tls.secureContext ??= tls.createSecureContext(this.#tls);
     const options = { ...this.#address, onread: { buffer: INPUT, callback } };
     const socket = this.#tls ? tls.connect({ ...this.#tls, ...options }) : net.connect(options);
     return socket.setNoDelay().setKeepAlive(true, 1000);

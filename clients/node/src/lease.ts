@@ -17,9 +17,10 @@ export async function take(transport: Transport, { signal, ...request }: Request
   signal?.throwIfAborted();
   const asked = performance.now();
   const late = (grant: Grant) => { new Lease(transport, request, grant, asked).release().catch(() => undefined); };
+  const wait = Number(request.wait_ms) || 0;
   let grant: Grant;
   try {
-    grant = await transport.send('POST', '/v1/leases', body(request), (Number(request.wait_ms) || 0) + CONFIRM_WAIT, { signal, late });
+    grant = await transport.send('POST', '/v1/leases', body(request), wait + CONFIRM_WAIT, { signal, late, lane: wait > 0 ? undefined : 'taking' });
   } catch (error) {
     signal?.throwIfAborted();
     transport.record(error);
@@ -209,6 +210,6 @@ export class Lease implements AsyncDisposable {
   }
 
   #change(method: string, action: string, content: object | undefined, wait: number): Promise<unknown> {
-    return this.#transport.send(method, `/v1/leases/${encodeURIComponent(String(this.id))}${action}`, content, wait);
+    return this.#transport.send(method, `/v1/leases/${encodeURIComponent(String(this.id))}${action}`, content, wait, { lane: wait > 0 ? 'background' : 'ending' });
   }
 }

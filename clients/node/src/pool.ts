@@ -4,9 +4,20 @@ import type { Endpoint } from './endpoint.js';
 
 /** The most batches that are under way at once. With more than one, a check that waits for a peer doesn't stop all later ones. */
 const BATCHES_MAX = 4;
+/** The most requests of one lane that are under way at once. Without a bound, a burst would use up the file descriptors. */
+const LANE_MAX = 32;
 const IDLE_MAX = 64;
 /** The least time for which a daemon that hangs is asked on one connection, in milliseconds. */
 const PROBE_TIMEOUT = 1000;
+
+/** Requests for leases, those that end one, and those that nobody waits for. One kind never waits for another. */
+export type Lane = 'taking' | 'ending' | 'background';
+
+/** The unsent requests of a lane, and how many more may be under way. */
+interface Queue {
+  requests: Held[];
+  room: number;
+}
 
 /** A request that the daemon may hold. It has a connection to itself. */
 export interface Held extends Request {
@@ -14,6 +25,8 @@ export interface Held extends Request {
   wait: number;
   /** Tells the daemon to stop waiting, and fails the request. */
   signal?: AbortSignal;
+  /** A request without a lane is sent at once. */
+  lane?: Lane;
 }
 
 /**
@@ -24,16 +37,17 @@ export class Pool implements Owner {
   readonly #endpoint: Endpoint;
   readonly #timeout: number;
   #queue: Request[] = [];
-  #held: Held[] = [];
+  readonly #held = new Map<Lane | undefined, Queue>();
   #isScheduled = false;
   readonly #idle: Connection[] = [];
   /** The connections that carry a batch. */
   readonly #shared = new Set<Connection>();
   /** The connections that carry a held request, each with a function to call afterwards. */
-  readonly #alone = new Map<Connection, (() => void) | undefined>();
+  readonly #alone = new Map<Connection, () => void>();
   #answeredAt = -Infinity;
   /** Set while the daemon hangs. Requests then fail at once, with this cause. */
   #silence: Error | undefined;
+  #doubt: Promise<boolean> | undefined;
 
   constructor(endpoint: Endpoint, timeout: number) {
     this.#endpoint = endpoint;
@@ -46,7 +60,10 @@ export class Pool implements Owner {
   }
 
   sendHeld(request: Held): void {
-    this.#held.push(request);
+    const { lane } = request;
+    const queue = this.#held.get(lane) ?? { requests: [], room: lane ? LANE_MAX : Infinity };
+    this.#held.set(lane, queue);
+    queue.requests.push(request);
     this.#schedule();
   }
 
@@ -68,12 +85,19 @@ export class Pool implements Owner {
     this.#free(connection);
   }
 
+  doubt(): Promise<boolean> {
+    return this.#doubt ??= this.#probe(this.#timeout / 2).then((outcome) => {
+      this.#doubt = undefined;
+      return outcome === 'answered';
+    });
+  }
+
   silent(cause: Error): void {
     // A daemon that answers on other connections only holds this request.
     if (this.#silence || performance.now() - this.#answeredAt < this.#timeout / 2) return;
     this.#silence = cause;
     this.close();
-    this.#probe();
+    void this.#endSilence();
   }
 
   #free(connection: Connection): void {
@@ -98,10 +122,12 @@ export class Pool implements Owner {
       const connection = this.#start(batch, this.#timeout);
       if (connection) this.#shared.add(connection);
     }
-    if (this.#held.length > 0) for (const request of this.#held.splice(0)) this.#startHeld(request);
+    for (const queue of this.#held.values()) {
+      for (let request; (queue.room > 0 || this.#silence) && (request = queue.requests.shift());) this.#startHeld(request, queue);
+    }
   };
 
-  #startHeld(request: Held): void {
+  #startHeld(request: Held, queue: Queue): void {
     const { signal, wait } = request;
     if (signal?.aborted) {
       request.fail(signal.reason);
@@ -111,7 +137,12 @@ export class Pool implements Owner {
     if (!connection) return;
     const leave = () => { connection.leave(signal?.reason); };
     signal?.addEventListener('abort', leave);
-    this.#alone.set(connection, () => signal?.removeEventListener('abort', leave));
+    queue.room--;
+    this.#alone.set(connection, () => {
+      signal?.removeEventListener('abort', leave);
+      queue.room++;
+      if (queue.requests.length > 0) this.#schedule();
+    });
   }
 
   /** Sends the requests and returns their connection, or fails them. */
@@ -128,11 +159,17 @@ export class Pool implements Owner {
   }
 
   /** Ends the silence when the daemon responds. A connection that fails ends it too, because that costs requests no wait. */
-  #probe(): void {
-    let isSilent = false;
-    const end = () => { this.#silence = undefined; };
-    const owner: Owner = { idle: (connection) => { connection.destroy(); }, closed: () => undefined, silent: () => { isSilent = true; } };
-    const probe = { text: this.#endpoint.request('GET', '/healthz'), answer: end, fail: () => { if (isSilent) this.#probe(); else end(); } };
-    new Connection(this.#endpoint, owner).send([probe], Math.max(this.#timeout, PROBE_TIMEOUT), true);
+  async #endSilence(): Promise<void> {
+    while (await this.#probe(Math.max(this.#timeout, PROBE_TIMEOUT)) === 'silent');
+    this.#silence = undefined;
+  }
+
+  /** Sends a request that charges nothing, on a new connection. */
+  #probe(timeout: number): Promise<'answered' | 'silent' | 'failed'> {
+    return new Promise((resolve) => {
+      const owner: Owner = { idle: (connection) => { connection.destroy(); }, closed: () => undefined, silent: () => { resolve('silent'); } };
+      const probe = { text: this.#endpoint.request('GET', '/healthz'), answer: () => { resolve('answered'); }, fail: () => { resolve('failed'); } };
+      new Connection(this.#endpoint, owner).send([probe], timeout, true);
+    });
   }
 }

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { Endpoint } from './endpoint.js';
 import { isUnavailable, SpillgateError } from './errors.js';
 import { Outages } from './outages.js';
-import { Pool } from './pool.js';
+import { Pool, type Lane } from './pool.js';
 import type { Check, ClientOptions, Decision, Key } from './types.js';
 import { headers, type Response } from './wire.js';
 
@@ -16,6 +16,7 @@ interface Waiting<T> {
   signal?: AbortSignal;
   /** Gets a reply that comes after the request has failed. */
   late?: (reply: Reply<T>) => void;
+  lane?: Lane;
 }
 
 /** The requests to a daemon, and the decisions while it does not answer. */
@@ -52,13 +53,14 @@ export class Transport {
   }
 
   /** Sends a request that may take `wait` milliseconds longer than the timeout. It holds up no other. */
-  send<T>(method: string, path: string, content: object | undefined, wait: number, { signal, late }: Waiting<T> = {}): Promise<Reply<T>> {
+  send<T>(method: string, path: string, content: object | undefined, wait: number, { signal, late, lane }: Waiting<T> = {}): Promise<Reply<T>> {
     return new Promise((resolve, reject) => {
       let deliver: Waiting<T>['late'] = resolve;
       this.#pool.sendHeld({
         text: this.#endpoint.request(method, path, content),
         wait,
         signal,
+        lane,
         awaitsLate: late !== undefined,
         answer: (response) => {
           this.#read(method, path, response, (read) => deliver?.({ content: read as T, headers: headers(response) }), reject);

@@ -6,7 +6,7 @@ import net from 'node:net';
 import { test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import { Client } from 'spillgate';
-import { daemon, warnings } from './daemon.mjs';
+import { daemon, daemonWith, warnings } from './daemon.mjs';
 
 const options = { timeout: 20_000, unavailable: 'error' };
 const COUNTER = ['--limit', 'api=1000/d,algorithm=expiring-counter'];
@@ -62,6 +62,37 @@ test('responses may arrive byte by byte', async (t) => {
   });
   const [client, keys] = [new Client({ ...options, url }), ['né', '🦀\r\n\r\n', 'ann']];
   assert.deepEqual((await Promise.all(keys.map((key) => client.check('api', key)))).map(({ key }) => key), keys);
+});
+
+/** Like a node that asks its peers, this holds its responses to checks, here until it has answered that many probes. */
+function holding(t, probes) {
+  let release;
+  const released = new Promise((resolve) => { release = resolve; });
+  return listen(t, http.createServer(async (request, response) => {
+    if (request.url !== '/healthz') await released;
+    else if (--probes === 0) release();
+    response.end('{"allowed":false}');
+  }));
+}
+
+test('a daemon that answers probes may hold a check for longer than the timeout', async (t) => {
+  const client = new Client({ url: await holding(t, 2), timeout: 900 });
+  const decisions = await Promise.all(Array.from({ length: 20 }, () => client.check('api', 'ann')));
+  assert.deepEqual([decisions.some(({ allowed }) => allowed), client.unavailableCount], [false, 0]);
+});
+
+test('a check that is never answered fails although probes are', async (t) => {
+  warnings(t);
+  await assert.rejects(new Client({ ...options, url: await holding(t, Infinity), timeout: 600 }).check('api', 'ann'), /it was silent/);
+});
+
+test('a burst of leases has a bounded number of connections', async (t) => {
+  const [spillgate, seen] = [await daemonWith(t, '[[limit]]\nname = "jobs"\nconcurrency = 200\nlease_ttl = "1h"'), []];
+  const client = new Client({ ...options, url: await relay(t, spillgate, (socket, bytes) => socket.write(bytes), seen) });
+  const outcomes = await Promise.allSettled(Array.from({ length: 400 }, () => client.lease('jobs', 'ann')));
+  const leases = outcomes.flatMap(({ value }) => value ?? []);
+  await Promise.all(leases.map((lease) => lease.release()));
+  assert.deepEqual([leases.length, await spillgate.leases(), seen.length], [200, [], 32]);
 });
 
 test('a proxy may have a path and a password, and send chunks', async (t) => {
