@@ -1,5 +1,6 @@
 """Tests both clients with what a proxy or another server may do, and the daemon does not."""
 
+import itertools
 import json
 import socketserver
 import threading
@@ -113,3 +114,23 @@ def test_time_in_the_queue_does_not_count_while_responses_come(server, checker):
 
     decisions = checker(server(respond), timeout=0.5, unavailable="error").many([("api", i) for i in range(40)])
     assert [decision["key"] for decision in decisions] == [str(i) for i in range(40)]
+
+
+def test_a_daemon_that_answers_probes_may_hold_a_check_for_longer_than_the_timeout(server, checker):
+    probes, released = itertools.count(1), threading.Event()
+
+    def respond(key):
+        if key is not None:
+            released.wait(20)
+        elif next(probes) == 2:
+            released.set()
+        return echo(key), True
+
+    asker = checker(server(respond), timeout=0.9, unavailable="error")
+    assert [decision["key"] for decision in asker.many([("api", i) for i in range(20)])] == [*map(str, range(20))]
+
+
+def test_a_check_that_is_never_answered_fails_although_probes_are(server, checker):
+    url = server(lambda key: (WHOLE if key is None else b"", True))
+    with pytest.raises(SpillgateError, match="the timeout has passed"):
+        checker(url, timeout=0.6, unavailable="error").check("api", "ann")

@@ -191,7 +191,7 @@ class AsyncClient(Base):
             if not call.wait:
                 return await pool.share(request)
             async with pool.lanes[call.lane] if call.lane else nullcontext():
-                return await pool.alone(request, call.timeout(self._timeout), call.late)
+                return await pool.alone(request, call.timeout(self._timeout), call.late, call.has_deadline)
         except OSError as error:
             raise self._no_answer(error) from error
 

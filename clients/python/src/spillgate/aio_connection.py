@@ -2,12 +2,12 @@
 
 import asyncio
 import socket
-from collections.abc import Awaitable
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Self, TypeVar, cast
 
-from .connection import is_ready
+from .connection import HOLD_MAX, Doubt, is_ready, timeouts_of_hold
 from .endpoint import Address, Endpoint
 from .response import Reader, Response
 
@@ -59,14 +59,30 @@ class Connection(asyncio.Protocol):
         if not self._transport.is_closing():
             self._transport.write(data)
 
-    async def receive(self, timeout: float) -> Response:
+    async def receive(self, timeout: float, doubt: Doubt | None = None) -> Response:
+        """Return the next response. With `doubt`, the wait goes on while the daemon may be holding the request."""
         try:
             while (response := self._reader.next()) is None:
                 self._changed.clear()
-                await within(timeout, self._changed.wait())
+                if doubt and timeout < HOLD_MAX:
+                    await self._wait_for_held(timeout, doubt)
+                else:
+                    await within(timeout, self._changed.wait())
         except ConnectionResetError as error:
             raise self._error or error from None
         return response
+
+    async def _wait_for_held(self, timeout: float, doubt: Doubt) -> None:
+        """Wait for input. In the middle of each timeout, probe the daemon."""
+        probes: list[Future[bool]] = []
+        for _ in range(timeouts_of_hold(timeout)):
+            with suppress(TimeoutError):
+                await within(timeout, self._changed.wait(), lambda: probes.append(doubt()))
+                return
+            if not await within(HOLD_MAX, asyncio.wrap_future(probes[-1])):
+                break
+        if not self._changed.is_set():
+            raise TimeoutError("the timeout has passed")
 
     def is_spent(self) -> bool:
         """Whether an idle connection was closed by the other end, even if the loop has not seen that yet."""
@@ -84,7 +100,7 @@ class Connection(asyncio.Protocol):
             self._loop.call_soon_threadsafe(self._transport.abort)
 
 
-async def within(timeout: float, work: Awaitable[T]) -> T:
+async def within(timeout: float, work: Awaitable[T], midway: Callable[[], None] | None = None) -> T:
     """Wait for the work, or raise a TimeoutError once the loop has had this time to see its end.
 
     The time passes in slices, and each begins when the loop gets to it. So a blocked loop uses up one slice, however
@@ -96,6 +112,8 @@ async def within(timeout: float, work: Awaitable[T]) -> T:
 
     def tick() -> None:
         nonlocal timer
+        if midway and len(pauses) == SLICES + (SLICES + 1) // 2:
+            midway()
         if pauses:
             timer = loop.call_later(pauses.pop(), tick)
         else:

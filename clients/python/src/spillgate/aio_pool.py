@@ -37,13 +37,13 @@ class Pool:
             self._add_sender()
         return future
 
-    async def alone(self, request: bytes, timeout: float, late: Late | None) -> Response:
-        """Send a request on a connection that carries no other meanwhile."""
+    async def alone(self, request: bytes, timeout: float, late: Late | None, is_strict: bool = False) -> Response:
+        """Send a request on a connection that carries no other meanwhile. No probe extends a strict timeout."""
         began, connection = time.monotonic(), None
         try:
             connection = await self._connection(timeout)
             connection.send(request)
-            response = await connection.receive(timeout)
+            response = await connection.receive(timeout, None if is_strict else self._hang.doubt)
         except (Exception, asyncio.CancelledError) as error:
             if connection:
                 _abandon(connection, late)
@@ -87,7 +87,7 @@ class Pool:
         try:
             connection.send(b"".join(request for request, _ in batch))
             while True:
-                response = await connection.receive(self._timeout)
+                response = await connection.receive(self._timeout, self._hang.doubt)
                 self._hang.answered = time.monotonic()
                 if not (future := batch.popleft()[1]).done():
                     future.set_result(response)

@@ -27,6 +27,10 @@ class Call(NamedTuple):
     late: Late | None = None
     lane: Lane | None = None
 
+    @property
+    def has_deadline(self) -> bool:
+        return self.within < math.inf
+
     def timeout(self, of_client: float) -> float:
         return min(of_client + self.wait, self.within)
 

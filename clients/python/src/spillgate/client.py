@@ -182,7 +182,7 @@ class Client(Base):
             if not call.wait:
                 return self._pool.share(request)
             with self._pool.lanes[call.lane] if call.lane else nullcontext():
-                return self._pool.alone(request, call.timeout(self._timeout), call.late)
+                return self._pool.alone(request, call.timeout(self._timeout), call.late, call.has_deadline)
         except OSError as error:
             raise self._no_answer(error) from error
 

@@ -1,10 +1,12 @@
 """A connection for threads."""
 
+import math
 import os
 import select
 import socket
 import ssl
 from collections.abc import Callable
+from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, TypeVar
 
@@ -13,6 +15,10 @@ from .response import Reader, Response
 
 T = TypeVar("T")
 READ_BYTES = 64 << 10
+HOLD_MAX = 1
+"""For how many seconds a daemon that answers probes may hold a request. A node does that while it asks its peers."""
+Doubt = Callable[[], Future[bool]]
+"""Begins to find out whether the daemon answers another request."""
 
 
 class Connection:
@@ -24,6 +30,7 @@ class Connection:
 
     def __init__(self, endpoint: Endpoint, timeout: float) -> None:
         self._reader = Reader()
+        self._doubt: Doubt | None = None
         *others, last = endpoint.addresses()
         for address in others:
             with suppress(OSError):
@@ -37,8 +44,9 @@ class Connection:
             if data:
                 self._wait(True, timeout)
 
-    def receive(self, timeout: float) -> Response:
-        reader = self._reader
+    def receive(self, timeout: float, doubt: Doubt | None = None) -> Response:
+        """Return the next response. With `doubt`, the wait goes on while the daemon may be holding the request."""
+        reader, self._doubt = self._reader, doubt if timeout < HOLD_MAX else None
         while (response := reader.next()) is None:
             # TLS keeps no input of its own, because a read has room for a whole record.
             self._wait(False, timeout)
@@ -92,8 +100,33 @@ class Connection:
 
     def _wait(self, writes: bool, timeout: float) -> None:
         descriptor = self._socket.fileno()
-        if not (is_ready(descriptor, writes, timeout) or is_ready(descriptor, writes, 0)):
+        if self._doubt and not writes:
+            is_done = _is_answered(descriptor, timeout, self._doubt)
+        else:
+            is_done = is_ready(descriptor, writes, timeout)
+        if not (is_done or is_ready(descriptor, writes, 0)):
             raise TimeoutError("the timeout has passed")
+
+
+def timeouts_of_hold(timeout: float) -> int:
+    """Return how many timeouts may pass while the daemon holds a request."""
+    return math.ceil(HOLD_MAX / max(timeout, 0.001))
+
+
+def _is_answered(descriptor: int, timeout: float, doubt: Doubt) -> bool:
+    """Wait until a socket can be read. After half of each timeout, probe the daemon."""
+    if is_ready(descriptor, False, timeout / 2):
+        return True
+    with suppress(TimeoutError):
+        for _ in range(timeouts_of_hold(timeout)):
+            is_alive = doubt()
+            if is_ready(descriptor, False, timeout / 2):
+                return True
+            if not is_alive.result(HOLD_MAX):
+                break
+            if is_ready(descriptor, False, timeout / 2):
+                return True
+    return False
 
 
 def is_ready(descriptor: int, writes: bool, timeout: float) -> bool:

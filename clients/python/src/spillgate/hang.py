@@ -4,6 +4,7 @@ import socket
 import threading
 import time
 import weakref
+from concurrent.futures import Future
 from contextlib import closing
 
 from .connection import Connection
@@ -20,6 +21,7 @@ class Hang:
         self._endpoint, self._timeout = endpoint, timeout
         self._probe: threading.Event | None = None
         """The event that ends the current probe."""
+        self._doubt: Future[bool] | None = None
         self._lock = threading.Lock()
         self.answered = 0.0
         """When the last response was read."""
@@ -32,6 +34,28 @@ class Hang:
         """Raise the error of a request that is not sent because of the hang, if there is one."""
         if self.is_on:
             raise TimeoutError("it has not answered since an earlier request timed out")
+
+    def doubt(self) -> Future[bool]:
+        """Begin to find out whether the daemon answers a probe within half of the timeout."""
+        with self._lock:
+            if self._doubt and not self._doubt.done():
+                return self._doubt
+            is_alive = self._doubt = Future[bool]()
+            is_alive.set_running_or_notify_cancel()  # One caller must not cancel it for the others.
+
+        def find_out() -> None:
+            try:
+                _ask(self._endpoint, self._timeout / 2)
+            except OSError:
+                is_alive.set_result(False)
+            else:
+                is_alive.set_result(True)
+
+        try:
+            threading.Thread(target=find_out, name="spillgate doubt", daemon=True).start()
+        except RuntimeError:  # The process can start no more threads.
+            is_alive.set_result(False)
+        return is_alive
 
     def note(self, error: BaseException, began: float) -> None:
         """Take note of a request that has failed. It shows a hang only if no other request was answered lately."""
@@ -54,6 +78,13 @@ def _is_silence(error: BaseException, since: float, timeout: float) -> bool:
     return isinstance(error, TimeoutError | socket.gaierror) and time.monotonic() - since >= timeout / 2
 
 
+def _ask(endpoint: Endpoint, timeout: float) -> None:
+    """Send a request that charges nothing on a new connection, and wait for its response."""
+    with closing(Connection(endpoint, timeout)) as connection:
+        connection.send(endpoint.request("GET", "/healthz"), timeout)
+        connection.receive(timeout)
+
+
 def _probe(hang: weakref.ref[Hang], ended: threading.Event, endpoint: Endpoint, timeout: float) -> None:
     """Set `ended` once the daemon answers or fails without delay. Stop early if the client is gone."""
     patience = max(timeout, PROBE_TIMEOUT)
@@ -61,9 +92,7 @@ def _probe(hang: weakref.ref[Hang], ended: threading.Event, endpoint: Endpoint, 
         while hang() and not ended.is_set():
             began = time.monotonic()
             try:
-                with closing(Connection(endpoint, patience)) as connection:
-                    connection.send(endpoint.request("GET", "/healthz"), patience)
-                    connection.receive(patience)
+                _ask(endpoint, patience)
                 return
             except OSError as error:
                 if not _is_silence(error, began, timeout):

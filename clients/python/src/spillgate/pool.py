@@ -45,13 +45,13 @@ class Pool:
                 self._turns.append(None)
         return self._enqueue(request)
 
-    def alone(self, request: bytes, timeout: float, late: Late | None) -> Response:
-        """Send a request on a connection that carries no other meanwhile."""
+    def alone(self, request: bytes, timeout: float, late: Late | None, is_strict: bool = False) -> Response:
+        """Send a request on a connection that carries no other meanwhile. No probe extends a strict timeout."""
         began, connection = time.monotonic(), None
         try:
             connection = self._connection(timeout)
             connection.send(request, timeout)
-            response = connection.receive(timeout)
+            response = connection.receive(timeout, None if is_strict else self._hang.doubt)
         except BaseException as error:
             if connection:
                 _abandon(connection, late)
@@ -105,7 +105,7 @@ class Pool:
         try:
             connection.send(b"".join(request for request, _ in batch), self._timeout)
             while True:
-                response = connection.receive(self._timeout)
+                response = connection.receive(self._timeout, self._hang.doubt)
                 self._hang.answered = time.monotonic()
                 with suppress(InvalidStateError):
                     batch.popleft()[1].set_result(response)
