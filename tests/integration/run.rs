@@ -141,6 +141,15 @@ async fn signals_reach_the_command_and_its_children() {
 }
 
 #[tokio::test]
+async fn sigterm_ends_a_command_that_is_stopped() {
+    let subject = Subject::start().await;
+    let (child, pid) = subject.holding(&[], "sleep 600 & kill -STOP $!; echo $!; wait").await;
+    signal(&child, Signal::TERM);
+    assert_eq!(ended(child).await.0, 143);
+    until_gone(&pid).await;
+}
+
+#[tokio::test]
 async fn on_a_terminal_the_command_reads_keys_and_gets_ctrl_c() {
     let subject = Subject::start().await;
     let script = r#"trap : INT; "$RUN" run jobs k -- sh -c 'read a; echo "got $a"; exec cat'; echo "code $?""#;

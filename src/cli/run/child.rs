@@ -71,6 +71,10 @@ impl Child {
         for process in processes.iter().filter(|process| group.is_none() || process.group != group) {
             let _ = kill_process(process.id, signal);
         }
+        // a stopped process acts on these signals only once it runs again
+        if [Signal::TERM, Signal::HUP].contains(&signal) {
+            self.signal(Signal::CONT);
+        }
     }
 
     /// Passes a signal on that we have caught.
