@@ -202,6 +202,8 @@ pub struct Reach {
     pub is_ready: bool,
     /// Whether the node and the peers that it can talk to are a majority of its members.
     pub has_majority: bool,
+    /// Whether it can't reach some running node that one of its peers can reach.
+    pub has_broken_link: bool,
     /// The sum of the shares of the node and of those peers, from 0 to 1.
     pub shares: f64,
     /// The largest such sum at the node or at one of those peers.

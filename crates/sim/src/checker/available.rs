@@ -20,6 +20,7 @@ struct Waits {
     for_half: Option<Nanos>,
     for_all: Option<Nanos>,
     division: Option<u64>,
+    has_broken_link: bool,
 }
 
 /// Checks the promise of `docs/accuracy.md` with the shares of a key that nobody has borrowed:
@@ -29,7 +30,7 @@ struct Waits {
 /// - Within about `forget_after`, such nodes reach all shares again, or recount.
 ///
 /// The nodes can't tell a new silence from a delay at once. So they have a few seconds after each crash, pause or change
-/// of links. They get no such time when nodes join or leave.
+/// of links, and after a process starts at one end of a broken link. They get no such time when other nodes join or leave.
 pub(super) struct Available<'s> {
     scenario: &'s Scenario,
     /// How long "a few seconds" are on this network. `None` if links lose too many messages to tell.
@@ -57,6 +58,9 @@ impl<'s> Available<'s> {
         let waits = &mut self.waits[node];
         if reach.division.is_some() && std::mem::replace(&mut waits.division, reach.division) != reach.division {
             waits.for_all = None;
+        }
+        if !std::mem::replace(&mut waits.has_broken_link, reach.has_broken_link) && reach.has_broken_link {
+            self.silenced = at;
         }
         let any = held_for(&mut waits.for_any, reach.is_ready && reach.shares == 0.0, at);
         let half = held_for(&mut waits.for_half, reach.has_majority && reach.shares_nearby < 0.5 - ROUNDING, at);
@@ -86,6 +90,7 @@ impl Checker for Available<'_> {
         match (*seen, self.few) {
             (Observation::Fault { at, fault: Fault::Crashed(_) | Fault::Paused(_) }, _)
             | (Observation::Links { at, .. }, _) => self.silenced = at,
+            (Observation::Fault { fault: Fault::Up(node), .. }, _) => self.waits[node] = Waits::default(),
             (Observation::Reach { at, node, reach }, Some(few)) => self.judge(at, node, reach.unwrap_or_default(), few),
             _ => {}
         }
@@ -112,7 +117,8 @@ mod tests {
     }
 
     fn majority(shares: f64) -> Reach {
-        Reach { is_ready: true, has_majority: true, shares, shares_nearby: shares, division: Some(1) }
+        let ready = Reach { is_ready: true, has_majority: true, ..Reach::default() };
+        Reach { shares, shares_nearby: shares, division: Some(1), ..ready }
     }
 
     #[test]

@@ -44,7 +44,12 @@ impl<'s> Forgotten<'s> {
 
     fn forgotten(&mut self, at: Nanos, node: Endpoint, (limit, key): (LimitIndex, KeyIndex), tokens: u64) {
         let scenario = self.ground.scenario;
-        let safe = self.ground.reported_until(scenario.rule(limit, key));
+        let rule = scenario.rule(limit, key);
+        let safe = self.ground.reported_until(rule);
+        // a survivor drops the slots of a bucket that has refilled, and then seems never to have had their counts
+        if !rule.is_slow() && self.ground.troubled_for(at) >= rule.window() {
+            return;
+        }
         let recent = self.recent.get(&(limit, key)).into_iter().flatten();
         let has_ended = |by, at| self.ended.get(by).is_some_and(|ended| at <= ended);
         let allowed: u64 = recent.filter(|(at, by, _)| *at >= safe && has_ended(by, at)).map(|(.., cost)| cost).sum();

@@ -257,6 +257,11 @@ impl<'s> ClusterState<'s> {
         self.evictions.1
     }
 
+    /// For how long the cluster has not been calm.
+    pub const fn troubled_for(&self, at: Nanos) -> Nanos {
+        at.since(self.calm)
+    }
+
     /// All grants before this time have reached all nodes.
     pub fn reported_until(&self, rule: &Rule) -> Nanos {
         self.calm.since(if rule.is_slow() { SLOW_REPORTED_WITHIN } else { REPORTED_WITHIN }).since(self.way)

@@ -20,10 +20,15 @@ pub(super) struct Side {
     pub cluster: Option<u64>,
     /// Whether the node has a share.
     pub has_share: bool,
-    /// Whether it has none, and borrows from those that have.
+    /// Whether it has none, but has slices: it borrows from other nodes, or has closed for its first division.
     pub is_guest: bool,
-    /// The last division that its slices have belonged to.
+    /// The division in which its slices pay for what it grants.
     pub division: Option<u64>,
+}
+
+/// See [`Side::is_guest`].
+pub(super) const fn is_guest(standing: Standing) -> bool {
+    standing.is_guest || standing.is_closed && !standing.has_share
 }
 
 /// The membership of all running nodes.
@@ -47,17 +52,14 @@ impl Sides {
     pub fn is(&self, node: Endpoint, list: &Arc<List>, run: u64, standing: Standing, division: Option<u64>) -> bool {
         let is_same = |side: &Side| {
             Arc::ptr_eq(&side.list, list)
-                && (side.run, side.has_share, side.is_guest) == (run, standing.has_share, standing.is_guest)
-                && division.is_none_or(|division| side.division == Some(division))
+                && (side.run, side.has_share, side.is_guest) == (run, standing.has_share, is_guest(standing))
+                && side.division == division
         };
         self.all[node].as_ref().is_some_and(is_same)
     }
 
     /// Sets the node's membership. `None` means that its process has ended.
-    pub fn set(&mut self, node: Endpoint, mut side: Option<Side>) {
-        if let (Some(side), Some(before)) = (&mut side, &self.all[node]) {
-            side.division = side.division.or(before.division);
-        }
+    pub fn set(&mut self, node: Endpoint, side: Option<Side>) {
         let before = std::mem::replace(&mut self.all[node], side);
         if let Some(side) = self.all[node].as_ref().filter(|side| side.has_share)
             && before.is_none_or(|before| !before.has_share || before.run != side.run)

@@ -350,9 +350,9 @@ impl Spillgate {
     fn tell_side(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let Some(process) = &self.processes[node] else { return };
         let ((list, run), standing) = (process.node.members(), process.node.standing());
-        let division = process.node.division();
+        let division = process.node.paying_division();
         if !self.sides.is(node, &list, run, standing, division) {
-            let (has_share, is_guest) = (standing.has_share, standing.is_guest);
+            let (has_share, is_guest) = (standing.has_share, super::sides::is_guest(standing));
             let name = Arc::clone(&self.names[node]);
             let cluster = process.node.origin().map(|origin| origin.lineage.cluster);
             self.sides.set(node, Some(Side { name, list, run, cluster, has_share, is_guest, division }));

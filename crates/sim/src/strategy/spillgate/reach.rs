@@ -35,11 +35,14 @@ impl Spillgate {
         let near = |node: Endpoint| members.iter().copied().filter(move |peer| stage.links.talk(node, *peer));
         let shares: Vec<f64> = (0..nodes).map(|node| share(node).unwrap_or(0.0)).collect();
         let sums: Vec<f64> = (0..nodes).map(|node| near(node).map(|peer| shares[peer]).sum()).collect();
+        let running: Vec<Endpoint> = (0..nodes).filter(|node| serving(*node).is_some()).collect();
+        let is_bridged = |a, b| running.iter().any(|via| stage.links.talk(a, *via) && stage.links.talk(*via, b));
         let reach = |node: Endpoint| {
             let Process { node: core, .. } = serving(node)?;
             Some(Reach {
                 is_ready: core.standing().is_ready(),
                 has_majority: is_member(node) && 2 * near(node).count() > core.members().0.members().count(),
+                has_broken_link: running.iter().any(|peer| !stage.links.talk(node, *peer) && is_bridged(node, *peer)),
                 shares: sums[node],
                 shares_nearby: near(node).map(|peer| sums[peer]).fold(0.0, f64::max),
                 division: core.division(),

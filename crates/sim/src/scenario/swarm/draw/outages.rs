@@ -16,6 +16,10 @@ impl Draw {
             }
             3 | 4 => {
                 self.cut_link(at, lasts);
+                // with several, a node may reach the majority only through one other node
+                while self.random.happens(0.3) {
+                    self.cut_link(at, lasts);
+                }
                 if self.random.happens(0.5) {
                     self.change_members(at, lasts);
                 }
