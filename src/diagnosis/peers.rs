@@ -75,8 +75,9 @@ fn reach(facts: &Facts) -> Check {
     let away = |node: &Value| {
         Finding::new(
             format!("{} vanished without leaving, and has not come back", format_value(node)),
-            "Start it, or repair the network: if it runs, it grants the whole limit beside this cluster. If it is gone for \
-             good, this ends when a new node joins, or after a day.",
+            "Start it, or repair the network: if it runs and reaches no member, it grants the whole limit beside this \
+             cluster. If it reaches some, it stays out, and `doctor` at these members names the broken link. If it is gone \
+             for good, this ends when a new node joins, or after a day.",
         )
     };
     let links = members(&facts.health()["broken_links"]).map(broken_link);

@@ -14,6 +14,8 @@ pub enum Verdict {
     Outdated,
     /// This node has to rejoin with the peer's list, see [`Membership::rejoin`].
     Rejoin,
+    /// The run of this node has ended while one of its links is broken, see [`Membership::step_out`].
+    StepOut,
 }
 
 impl Membership {
@@ -27,8 +29,9 @@ impl Membership {
         // lacks its counts, so it has to join like one that was ended.
         let have_diverged = self.division().zip(status.division).is_some_and(|(own, theirs)| own != theirs);
         let is_ended = |list: &List, node, run| list.has_ended(node, run) || have_diverged && !list.has(node, run);
-        let (peer_ended, self_ended) =
-            (is_ended(&self.list, node, status.run), is_ended(theirs, &self.me, self.own.run));
+        let self_ended = is_ended(theirs, &self.me, self.own.run);
+        // a joiner may bring the list of a smaller side, which has ended this one
+        let peer_ended = is_ended(&self.list, node, status.run) || self_ended && !self.list.has(node, status.run);
         let outranks = match (self.own.table, status.table) {
             _ if (is_leaving || self.is_out()) && peer_ended => return Verdict::Taken,
             _ if self.is_out() => return self.take_status(node, status, theirs, now),
@@ -41,6 +44,7 @@ impl Membership {
                 let tables = (self.own.table.is_some(), status.table.is_some());
                 if tables.0 == tables.1 { self.list.outranks(theirs) } else { tables.0 }
             }
+            _ if self_ended && self.link_broken.is_some() => return Verdict::StepOut,
             _ if peer_ended || self_ended => peer_ended,
             _ => return self.take_status(node, status, theirs, now),
         };
@@ -60,7 +64,13 @@ impl Membership {
     /// which the counts that it brings were current.
     pub fn rejoin(&mut self, list: &List, saved: u64, now: Instant) {
         let known = list.run(&self.me).map_or(0, |run| run.number);
-        let ended = list.with(&self.me, Run { number: self.own.run, state: RunState::Ended }, now);
+        let mut ended = list.with(&self.me, Run { number: self.own.run, state: RunState::Ended }, now);
+        // runs that only this side knows lack the counts of the other side, so they have to join as well
+        for (node, peer) in self.peers.iter().filter(|(_, peer)| peer.status.table.is_some()) {
+            if list.run(node).is_none_or(|known| known.number < peer.status.run) {
+                ended = ended.with(node, Run { number: peer.status.run, state: RunState::Silent }, now);
+            }
+        }
         // the driver stops looking for other nodes once this one is ready
         self.own.is_meeting &= self.own.table.is_none();
         (self.own.run, self.own.table, self.own.saved) = (run_after(self.own.run.max(known)), None, saved);

@@ -9,6 +9,9 @@
 //! If no peer hears the member either, the node ends the member's run. Otherwise only a link is broken, and one of its
 //! two ends **steps out**: it ends its own run, and begins a new one when it hears all members again. That is the end
 //! with more broken links, or else the younger run.
+//!
+//! A node that hears no majority, but hears of members through another node, ends nobody. Its list would reach the
+//! majority over that node. It steps out after [`EARLY`].
 
 use std::sync::Arc;
 
@@ -32,6 +35,14 @@ pub struct Hearing {
     pub is_guest: bool,
 }
 
+impl Hearing {
+    /// Whether the node does not hear that run.
+    #[must_use]
+    pub fn misses(&self, node: &str, run: u64) -> bool {
+        self.unheard.iter().any(|unheard| unheard.number == run && *unheard.node == *node)
+    }
+}
+
 impl Peer {
     /// Whether the peer has a share of its own, and can lend from it.
     pub fn has_open_share(&self) -> bool {
@@ -40,8 +51,7 @@ impl Peer {
 
     /// Whether the peer has said that it does not hear that run.
     fn misses(&self, node: &str, run: u64) -> bool {
-        let mut unheard = self.hearing.iter().flat_map(|hearing| &hearing.unheard);
-        unheard.any(|unheard| unheard.number == run && *unheard.node == *node)
+        self.hearing.as_ref().is_some_and(|hearing| hearing.misses(node, run))
     }
 }
 
@@ -73,8 +83,9 @@ impl Membership {
     }
 
     /// Ends the runs of members that have been silent for too long. Returns whether this node has to step out.
-    /// A peer may take the time `news` to tell that it misses a member too.
-    pub fn act_on_silence(&mut self, news: Nanos, now: Instant) -> bool {
+    /// A peer may take the time `news` to tell that it misses a member too. `is_heard_outside` says whether a node that
+    /// has stepped out hears a member.
+    pub fn act_on_silence(&mut self, news: Nanos, is_heard_outside: impl Fn(&str, u64) -> bool, now: Instant) -> bool {
         let unheard = self.peers.iter().filter(|(_, peer)| !self.has_left() && !self.is_heard(peer, now));
         let (cut_off, gone): (Vec<_>, Vec<_>) =
             unheard.partition(|(node, peer)| self.is_heard_elsewhere(node, peer.status.run, now));
@@ -82,19 +93,26 @@ impl Membership {
             self.link_broken = None;
             return false;
         }
-        let longest = if self.must_hurry(now) { self.forget_after.min(EARLY) } else { self.forget_after };
-        let is_due = |peer: &Peer| now.since(peer.heard) >= longest;
+        let is_minority = 2 * (cut_off.len() + gone.len()) >= self.members();
+        let is_stranded = is_minority && gone.iter().any(|(node, peer)| is_heard_outside(node, peer.status.run));
+        let is_broken = is_stranded || !cut_off.is_empty();
+        // with a broken link, a node of a minority can't tell who is dead
+        let is_in_doubt = is_minority && is_broken;
+        let is_early = is_in_doubt && self.heard_peers(now).all(|peer| peer.hearing.is_some()) || self.must_hurry(now);
+        let longest = if is_early { self.forget_after.min(EARLY) } else { self.forget_after };
+        let is_due = |(_, peer): &&(_, &Peer)| now.since(peer.heard) >= longest;
         let own = (cut_off.len(), self.own.run, &self.me);
         let is_worse_off = cut_off.iter().all(|(node, peer)| {
             let broken = 1 + self.heard_peers(now).filter(|other| other.misses(node, peer.status.run)).count();
             own > (broken, peer.status.run, node)
         });
-        let must_step_out = is_worse_off && cut_off.iter().any(|(_, peer)| is_due(peer));
-        let ended = gone.into_iter().filter(|(_, peer)| is_due(peer)).fold(None, |list: Option<List>, (node, peer)| {
+        let must_step_out =
+            is_worse_off && cut_off.iter().find(is_due).is_some() || is_stranded && gone.iter().find(is_due).is_some();
+        let ended = gone.iter().filter(is_due).fold(None, |list: Option<List>, (node, peer)| {
             Some(list.unwrap_or_default().with(node, Run { number: peer.status.run, state: RunState::Silent }, now))
         });
-        self.link_broken = (!cut_off.is_empty()).then(|| self.link_broken.unwrap_or(now));
-        if let Some(list) = ended {
+        self.link_broken = is_broken.then(|| self.link_broken.unwrap_or(now));
+        if let Some(list) = ended.filter(|_| !is_in_doubt) {
             self.adopt(&list, now);
         }
         must_step_out && self.link_broken.is_some_and(|since| now.since(since) >= news.plus(UNHEARD_AFTER))
@@ -103,6 +121,7 @@ impl Membership {
     /// Ends this node's run and its use of the table, until [`Self::rejoin`]. It goes on following the list.
     pub fn step_out(&mut self, now: Instant) {
         (self.phase, self.slices, self.divided, self.own.table) = (Phase::Out, Slices::None, None, None);
+        self.link_broken = None;
         // the node may come back with more counts
         self.adopt(&List::default().with(&self.me, Run { number: self.own.run, state: RunState::Silent }, now), now);
     }

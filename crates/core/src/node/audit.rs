@@ -58,6 +58,12 @@ impl Node {
         self.cluster.lock().membership.division()
     }
 
+    /// The division in which this node's slices pay for what it grants. For closed slices that is the next one.
+    #[must_use]
+    pub fn paying_division(&self) -> Option<u64> {
+        self.cluster.lock().membership.paying_division()
+    }
+
     /// The number of links that this node probes and feeds.
     #[must_use]
     pub fn links(&self) -> usize {

@@ -194,11 +194,13 @@ impl Node {
         let counts =
             earlier.counts(|slot: &Slot| runs.id(slot.run).is_some() && slot.report > runs.complete(slot.run), now);
         let bases = if addition == Addition::Slots { Vec::new() } else { earlier.bases(now) };
-        if counts.is_empty() && bases.is_empty() && earlier.unreported() == Default::default() {
+        let has_unreported = earlier.has_announcement() || earlier.unreported() != Default::default();
+        if counts.is_empty() && bases.is_empty() && !has_unreported {
             return;
         }
         let (key, rule, reset) = (earlier.key, &earlier.rule, earlier.last_reset());
-        self.add_brought(cluster, Brought { key, rule, reset, began, bases, counts }, now);
+        let is_reset_unreported = has_unreported && reset.carrier.is_none();
+        self.add_brought(cluster, Brought { key, rule, reset, is_reset_unreported, began, bases, counts }, now);
         self.shard(key).lock().entry_for(key, rule, now).take_unreported(&earlier, now);
     }
 

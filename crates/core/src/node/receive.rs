@@ -126,6 +126,10 @@ impl Node {
                 self.rejoin(cluster, &list, now.wall, now);
                 cluster.membership.receive(&node, status, &list, now.at);
             }
+            Verdict::StepOut => {
+                self.step_out(cluster, now);
+                cluster.membership.receive(&node, status, &list, now.at);
+            }
         }
         cluster.membership.set_hearing(&node, status.run, cluster.links[place].hearing.as_ref());
         if cluster.shares_counts(&cluster.links[place]) {

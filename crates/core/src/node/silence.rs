@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Node;
 use super::cluster::{Cluster, Service};
 use crate::link::Link;
-use crate::membership::Hearing;
+use crate::membership::{Hearing, List};
 use crate::time::{Instant, Nanos, Now};
 use crate::view::BrokenLink;
 
@@ -22,14 +22,20 @@ impl Node {
             cluster.update_hearing(now.at);
             cluster.free_links(now.at);
         }
-        if cluster.membership.act_on_silence(pause.times(2), now.at) {
-            self.end_run(cluster, now.wall, now);
-            cluster.membership.step_out(now.at);
-            self.publish(cluster, now.at);
+        let outside = cluster.outside(now.at);
+        if cluster.membership.act_on_silence(pause.times(2), |node, run| hears(&outside, node, run), now.at) {
+            self.step_out(cluster, now);
         } else if cluster.membership.is_out() && cluster.service != Service::Leaving && !cluster.must_stay_out(now.at) {
             let list = Arc::clone(cluster.membership.list());
             self.rejoin(cluster, &list, now.wall, now);
         }
+    }
+
+    /// Ends this node's run until it hears all members again.
+    pub(super) fn step_out(&self, cluster: &mut Cluster, now: Now) {
+        self.end_run(cluster, now.wall, now);
+        cluster.membership.step_out(now.at);
+        self.publish(cluster, now.at);
     }
 
     /// The links that are broken although the nodes at both ends run, as far as this node knows.
@@ -52,6 +58,11 @@ impl Node {
         }
         all
     }
+}
+
+/// Whether one of these nodes hears that member.
+fn hears(nodes: &[(Arc<List>, Arc<Hearing>)], node: &str, run: u64) -> bool {
+    nodes.iter().any(|(list, hearing)| list.has(node, run) && !hearing.misses(node, run))
 }
 
 impl Cluster {
@@ -85,8 +96,16 @@ impl Cluster {
 
     /// Whether some member does not respond to this node, although a peer hears it.
     fn must_stay_out(&self, now: Instant) -> bool {
-        let mut members = self.membership.list().members();
-        members.any(|(node, run)| !self.responds(node, run, now) && self.membership.is_heard_elsewhere(node, run, now))
+        let outside = self.outside(now);
+        let is_heard = |node, run| self.membership.is_heard_elsewhere(node, run, now) || hears(&outside, node, run);
+        self.membership.list().members().any(|(node, run)| !self.responds(node, run, now) && is_heard(node, run))
+    }
+
+    /// The list and the hearing of each node that has stepped out, and responds.
+    fn outside(&self, now: Instant) -> Vec<(Arc<List>, Arc<Hearing>)> {
+        let is_out = |link: &&Link| link.list.has_ended(&link.replica.node, link.run) && self.is_live(link, now);
+        let told = |link: &Link| Some((Arc::clone(&link.list), Arc::clone(link.hearing.as_ref()?)));
+        self.links.iter().filter(is_out).filter_map(told).collect()
     }
 
     /// Frees the links to processes that are dead, are no members, and have been silent for `forget_after`.

@@ -21,6 +21,8 @@ pub(super) struct Brought<'a> {
     pub rule: &'a Arc<Rule>,
     /// The last reset that the counts follow.
     pub reset: LastReset,
+    /// Whether this node has made that reset while it had no run to report it in.
+    pub is_reset_unreported: bool,
     /// The slots were counted after this time of the wall clock.
     pub began: u64,
     /// See [`Entry::bases`].
@@ -31,14 +33,15 @@ pub(super) struct Brought<'a> {
 impl Node {
     /// Adds to the cluster's table what a reset has not cancelled. A reset that the cluster lacks cancels its counts.
     pub(super) fn add_brought(&self, cluster: &mut Cluster, brought: Brought<'_>, now: Now) {
-        let (Brought { key, rule, reset, began, bases, counts }, stage) = (brought, cluster.reset_stage());
+        let Brought { key, rule, reset, is_reset_unreported, began, bases, counts } = brought;
         let mut shard = self.shard(key).lock();
         let entry = shard.entry_for(key, rule, now);
         // a missing mark proves nothing, because the entry may have been evicted, or copied from version 0.2.0
-        let is_unheard = reset.carrier.is_some_and(|(run, report)| report > cluster.runs.complete(run));
+        let is_unheard =
+            is_reset_unreported || reset.carrier.is_some_and(|(run, report)| report > cluster.runs.complete(run));
         let is_news = is_unheard && reset.matters(rule, now) || counts.iter().any(|count| count.reset > 0);
         if is_news && reset.mark > entry.last_reset().mark {
-            entry.repeat_reset(reset.mark, stage, now);
+            entry.repeat_reset(reset.mark, cluster.reset_stage(), now);
         }
         let missed = Some(entry.last_reset().mark).filter(|mark| *mark > reset.mark && entry.was_reset(now));
         for (part, tokens) in bases.into_iter().filter(|_| missed.is_none()) {
@@ -76,7 +79,8 @@ impl Node {
             if !counts.is_empty() && !is_refilled {
                 let carrier = reset.carrier.and_then(|(saved, report)| Some((run(saved)?, report)));
                 let (key, reset) = (KeyId::from_bytes(key), LastReset { carrier, ..reset });
-                let brought = Brought { key, rule: &rule, reset, began: lineage.cluster, bases: Vec::new(), counts };
+                let (began, bases) = (lineage.cluster, Vec::new());
+                let brought = Brought { key, rule: &rule, reset, is_reset_unreported: false, began, bases, counts };
                 self.add_brought(cluster, brought, now);
             }
         }

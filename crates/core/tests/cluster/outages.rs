@@ -141,6 +141,45 @@ fn the_end_with_more_broken_links_stays_out_although_it_is_the_oldest() {
 }
 
 #[test]
+fn a_node_that_reaches_the_majority_only_through_another_puts_none_of_it_out() {
+    let tail = vec![(4, 0), (4, 1), (4, 2), (3, 0)];
+    let bridge = vec![(0, 3), (0, 4), (1, 3), (1, 4), (2, 4)];
+    let ring = vec![(0, 2), (0, 3), (1, 3), (1, 4), (2, 4)];
+    for (nodes, cut) in [(5, tail), (5, bridge), (5, ring), (4, vec![(0, 2), (0, 3), (1, 3)])] {
+        // which end stays out depends on the order of the nodes
+        for (turn, forget_after) in (0..nodes).flat_map(|turn| [(turn, 4 * SECOND), (turn, 10 * SECOND)]) {
+            let mut cluster = Cluster::new(nodes, limits(limit(Algorithm::FixedWindow, "900/365d", Accuracy::Strict)));
+            cluster.forget_after = forget_after;
+            cluster.start_all(&vec![Snapshot::default(); nodes]);
+            cut.iter().for_each(|(a, b)| cluster.cut_link((a + turn) % nodes, (b + turn) % nodes));
+            let case = format!("{cut:?}, turned by {turn}, forget_after {forget_after}");
+            for _ in 0..80 {
+                cluster.run(500 * MS);
+                assert!(cluster.ready().len() >= 2, "{case}");
+            }
+            let ready = cluster.ready();
+            for _ in 0..40 {
+                cluster.run(500 * MS);
+                assert_eq!(cluster.ready(), ready, "{case}");
+            }
+            assert_eq!(cluster.exhaust(&ready, "k"), 900, "{case}: {ready:?}");
+        }
+    }
+}
+
+#[test]
+fn a_reset_at_a_node_that_stays_out_holds_when_the_node_is_back() {
+    let mut cluster = quota(3);
+    assert!(cluster.request(0, "k", 300, SECOND).allowed);
+    cluster.cut_link(0, 2);
+    cluster.run(2 * MINUTE);
+    cluster.call(2, |node, now, _| node.reset(LimitRef::Named("api"), "k", now)).unwrap();
+    cluster.heal();
+    cluster.settle();
+    assert_eq!((cluster.agreed(), cluster.exhaust(&[0], "k")), (900, 900));
+}
+
+#[test]
 fn a_node_that_stays_out_comes_back_with_its_counts_when_the_others_die() {
     let mut cluster = quota(3);
     assert!(cluster.request(0, "k", 300, SECOND).allowed);

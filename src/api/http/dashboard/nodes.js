@@ -39,7 +39,7 @@ export function problems({ state, members, redis, health, began_alone: beganAlon
     texts.push(`The cluster is split: this node and ${names(health.seeds_refusing)} refuse each other. Each side grants the whole limit.`);
   }
   if (health.members_away.length > 0) {
-    const either = 'A node that still runs is split from this cluster, and grants the whole limit beside it.';
+    const either = 'A node that still runs and reaches no member grants the whole limit beside this cluster.';
     texts.push(`Vanished without leaving, and not back: ${names(health.members_away)}. ${either}`);
   }
   const differing = members.filter((member) => member.differing_limits.length > 0);
