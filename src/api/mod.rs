@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde_json::{Map, Value};
-use spillgate_core::records::Record;
 use spillgate_core::time::Nanos;
 use spillgate_core::view::PeerState;
 use tokio::sync::Semaphore;
@@ -240,16 +239,18 @@ pub trait Control: Send + Sync + 'static {
         Err("this node's limits are fixed".to_owned())
     }
 
-    /// Sends records that were made at this node to all peers. Returns whether they are saved on this node's disk. May
-    /// block on files.
-    fn publish(&self, _changes: Vec<Record>) -> bool {
+    /// Waits until all changes to limits, settings and bans are on this node's disk. Returns whether they are.
+    fn save_records(&self) -> bool {
         false
     }
 
     /// Deletes a limit that was set through the API, on all nodes. If the configuration file has a limit of that name,
     /// it is in force again. Returns whether there was a limit to delete. May block on files.
-    fn delete_limit(&self, _name: &str, _by: Option<&str>) -> bool {
-        false
+    ///
+    /// # Errors
+    /// The node has no room for another record.
+    fn delete_limit(&self, _name: &str, _by: Option<&str>) -> Result<bool, String> {
+        Ok(false)
     }
 }
 

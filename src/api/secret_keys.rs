@@ -2,20 +2,49 @@
 
 use std::borrow::Cow;
 
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use spillgate_core::decision::LimitRef;
+use spillgate_core::limit::{Limit, Origin};
+
 use super::Api;
+use crate::text::{hex, unhex};
 
 /// The most characters that are shown of a secret key. It is also never more than a quarter of the key.
 const END_CHARS: usize = 4;
 
 impl Api {
-    /// Whether a rule marks the keys of `limit` as secret.
-    pub(super) fn has_secret_keys(&self, limit: &str) -> bool {
+    /// Whether the keys of `limit` are secret, because the limit or the configuration says so. Settings, bans and leases
+    /// outlive a limit that is removed or renamed. Nothing tells then whether its keys were secret, so they count as such.
+    pub(super) fn has_secret_keys(&self, limit: &str, origin: Origin) -> bool {
         self.control.gateways().secret_limits.contains(limit)
+            || self.driver.limits().find(limit).map_or(origin == Origin::Configured, Limit::has_secret_keys)
     }
 
     /// The text that a list or the log shows for a key of `limit`: the key, or only its end if it is secret.
-    pub(super) fn shown_key<'k>(&self, limit: &str, key: &'k str) -> Cow<'k, str> {
-        if self.has_secret_keys(limit) { end_of(key).into() } else { key.into() }
+    pub(super) fn shown_key<'k>(&self, limit: &str, origin: Origin, key: &'k str) -> Cow<'k, str> {
+        if self.has_secret_keys(limit, origin) { end_of(key).into() } else { key.into() }
+    }
+
+    /// Encrypts a position in a list, which may have a secret key. Every node of the cluster can [`Self::unseal`] it.
+    pub(super) fn seal(&self, mut position: Vec<u8>) -> String {
+        let nonce: [u8; NONCE_LEN] = rand::random();
+        let sealed =
+            self.cipher().seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut position);
+        sealed.expect("a position is far shorter than the cipher allows");
+        hex(&[&nonce[..], &position].concat())
+    }
+
+    /// Returns the position that [`Self::seal`] has encrypted, or `None` for any other text.
+    pub(super) fn unseal(&self, text: &str) -> Option<Vec<u8>> {
+        let mut bytes = unhex(text)?;
+        let (nonce, sealed) = bytes.split_first_chunk_mut()?;
+        Some(self.cipher().open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), sealed).ok()?.to_vec())
+    }
+
+    /// The cipher's key comes from the cluster's keyed hash, of a name that no limit can have.
+    fn cipher(&self) -> LessSafeKey {
+        let halves = ["1", "2"].map(|half| self.driver.node().key_id(LimitRef::Named("(positions)"), half).to_bytes());
+        LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, halves.as_flattened()).expect("the key has 32 bytes"))
     }
 }
 

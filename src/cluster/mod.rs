@@ -103,9 +103,9 @@ pub trait Inbox: Send + Sync + 'static {
     fn message(&self, peer: &ReplicaId, bytes: &[u8]);
     /// A live peer has published this text with [`Cluster::set_notice`]. Each text is reported once.
     fn notice(&self, _peer: &ReplicaId, _text: &str) {}
-    /// Settings from the peer. They may arrive in any order, and some may be lost.
+    /// Changed limits from a peer of a version up to 0.2.0. They may arrive in any order, and some may be lost.
     fn settings(&self, _peer: &ReplicaId, _bytes: Vec<u8>) {}
-    /// A message about the settings and bans of keys. These, too, may arrive in any order or be lost.
+    /// A message about limits, settings and bans. These, too, may arrive in any order or be lost.
     fn records(&self, _peer: &ReplicaId, _bytes: Vec<u8>) {}
     /// A message from the peer was dropped because it was too long.
     fn too_long(&self, _peer: &ReplicaId) {}

@@ -95,7 +95,7 @@ pub(super) enum Tag {
     Settings = 4,
     /// Only makes QUIC send an acknowledgement.
     Probe = 5,
-    /// The settings and bans of keys.
+    /// The records of limits, settings and bans.
     Records = 6,
 }
 

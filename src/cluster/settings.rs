@@ -20,7 +20,7 @@ impl Cluster {
         self.send_apart(Tag::Settings, to, bytes);
     }
 
-    /// Sends a message about the settings and bans of keys, in the same way.
+    /// Sends a message about the records of limits, settings and bans, in the same way.
     pub fn send_records(&self, to: Option<&ReplicaId>, bytes: Vec<u8>) {
         self.send_apart(Tag::Records, to, bytes);
     }

@@ -304,6 +304,8 @@ static LIMIT: &[Key] = &[
         "false is a dry run: everything is allowed, and requests that would have been refused are counted.",
     )
     .defaults_to("true"),
+    key("secret", Kind::Flag, "true: the limit's keys are secrets. Lists and logs show only their ends.")
+        .defaults_to("false"),
     key(
         "max_delay",
         duration(Nanos::from_millis(1), Nanos::from_secs(HOUR)),

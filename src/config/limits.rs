@@ -68,6 +68,7 @@ fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>) -> Option<Limi
     let overrides: Vec<_> = sections.iter().zip(&keys).map(|(s, key)| read_override(s, key.as_ref())).collect();
     let plan_sections = section.tables("plan", "name");
     let plans: Vec<_> = plan_sections.iter().map(read_plan).collect();
+    let has_secret_keys = section.flag("secret").is_some_and(|flag| flag.value);
     let (name, spec) = (name?.value, spec?);
     // checks the limit without its overrides first, so that later errors belong to the overrides
     if let Err(error) = Rule::new(name, Origin::Configured, spec.clone()) {
@@ -83,7 +84,7 @@ fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>) -> Option<Limi
     }
     let overrides: Vec<_> = overrides.into_iter().collect::<Option<_>>()?;
     // all errors have been reported above: those of single overrides, and repeated keys
-    let mut limit = Limit::new(name, spec, &overrides).ok()?;
+    let mut limit = Limit::new(name, spec, &overrides).ok()?.with_secret_keys(has_secret_keys);
     for (section, plan) in plan_sections.iter().zip(&plans) {
         if let Some(Err(error)) = plan.as_ref().map(|plan| limit.add_plan(plan)) {
             section.report(section.place(key_at_fault(&error)), &error.to_string());

@@ -6,6 +6,7 @@ mod envoy;
 mod error;
 mod keys;
 mod kinds;
+mod limit_change;
 mod limit_flag;
 mod limit_json;
 mod limits;
@@ -38,6 +39,7 @@ pub use cluster::{
 };
 pub use envoy::read_ratelimit_file;
 pub use error::ConfigError;
+pub use limit_change::{LegacyChange, limit_of_change};
 pub use limit_flag::{LimitFlagError, parse_limits};
 pub use limit_json::limit_of_json;
 pub use limits::NEEDS_CLUSTER;
@@ -197,6 +199,8 @@ impl Config {
         gateways.rules = rules::read_rules(&root, &limits, &mut dead_patterns);
         let counted = gateways.rules.values().flat_map(|rule| &rule.limits);
         gateways.secret_limits = counted.filter(|one| one.is_secret).map(|one| one.limit.clone()).collect();
+        let secret = limits.iter().filter(|(_, limit)| limit.has_secret_keys());
+        gateways.secret_limits.extend(secret.map(|(name, _)| name.to_owned()));
         gateways.dead_patterns = Problems::new(path, dead_patterns).to_string().lines().map(str::to_owned).collect();
         for file in &files {
             if let Err(error) = probe(file) {

@@ -15,7 +15,6 @@ use super::LoadConfig;
 use super::absences::{Absences, Sighting};
 use super::file_reader::FileReader;
 use super::health;
-use super::limits::LiveLimits;
 use super::live_config::{LiveConfig, Unused};
 use super::records::LiveRecords;
 use super::traffic::Traffic;
@@ -31,7 +30,6 @@ use crate::redis::{Central, Mode};
 use crate::storage::snapshot::SnapshotFile;
 use crate::telemetry::history::History;
 use crate::telemetry::metrics::{Metrics, Sample};
-use spillgate_core::records::Record;
 use spillgate_core::time::Nanos;
 use spillgate_core::view::{PeerState, ReplicaId};
 use spillgate_core::wire::ITEM_KINDS;
@@ -72,7 +70,6 @@ pub(super) struct DaemonControl {
     files: FileReader,
     config: LiveConfig,
     unknown_addresses: UnknownAddresses,
-    pub(super) limits: Arc<LiveLimits>,
     pub(super) records: Arc<LiveRecords>,
 }
 
@@ -83,7 +80,6 @@ pub(super) struct Parts {
     pub(super) cluster: Option<Cluster>,
     pub(super) central: Option<Central>,
     pub(super) snapshots: Option<Arc<SnapshotFile>>,
-    pub(super) limits: Arc<LiveLimits>,
     pub(super) records: Arc<LiveRecords>,
     pub(super) traffic: Arc<Traffic>,
     pub(super) access: Arc<Access>,
@@ -91,7 +87,7 @@ pub(super) struct Parts {
 
 impl DaemonControl {
     pub(super) fn new(parts: Parts, config: &Config, file: Option<PathBuf>, load: LoadConfig) -> Self {
-        let Parts { driver, metrics, cluster, central, snapshots, limits, records, traffic, access } = parts;
+        let Parts { driver, metrics, cluster, central, snapshots, records, traffic, access } = parts;
         let certificate_files = match config.cluster.as_ref().map(|c| &c.credentials) {
             Some(CredentialFiles::Tls { ca, cert, key }) => vec![ca.clone(), cert.clone(), key.clone()],
             _ => Vec::new(),
@@ -118,8 +114,7 @@ impl DaemonControl {
             readiness: AtomicU8::new(JOINING),
             certificate_files,
             files: FileReader::default(),
-            config: LiveConfig::new(config.clone(), file, load, limits.clone()),
-            limits,
+            config: LiveConfig::new(config.clone(), file, load, records.limits.clone()),
             records,
         }
     }
@@ -333,7 +328,7 @@ impl Control for DaemonControl {
     }
 
     fn changes(&self) -> BTreeMap<String, ChangeView> {
-        self.limits.changes()
+        self.records.limits.changes()
     }
 
     fn set_limit(&self, name: &str, limit: &Map<String, Value>, by: Option<&str>) -> Result<bool, String> {
@@ -341,15 +336,15 @@ impl Control for DaemonControl {
         if self.central.is_some() && self.cluster.is_none() && is_concurrency() {
             return Err(format!("limit {name:?}: {NEEDS_CLUSTER}"));
         }
-        self.limits.set(name, limit, by).map_err(|refused| refused.to_string())
+        Ok(self.records.change_limit(name, Some(limit), by)? == Some(true))
     }
 
-    fn delete_limit(&self, name: &str, by: Option<&str>) -> bool {
-        self.limits.delete(name, by)
+    fn delete_limit(&self, name: &str, by: Option<&str>) -> Result<bool, String> {
+        Ok(self.records.change_limit(name, None, by)?.is_some())
     }
 
-    fn publish(&self, changes: Vec<Record>) -> bool {
-        self.records.publish(changes)
+    fn save_records(&self) -> bool {
+        self.records.save()
     }
 
     fn members(&self) -> Vec<MemberView> {

@@ -17,11 +17,8 @@ use spillgate_core::node::NodeConfig;
 use spillgate_core::view::ReplicaId;
 
 use super::CouldNotStart;
-use super::limits::LiveLimits;
-use super::records::LiveRecords;
 use super::runtime_thread::RuntimeThread;
 use super::snapshots::Snapshots;
-use super::traffic::Traffic;
 use crate::api::{Access, AccessError, AccessSettings, TlsFiles};
 use crate::cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials};
 use crate::config::{
@@ -30,8 +27,6 @@ use crate::config::{
 };
 use crate::driver::Driver;
 use crate::redis::{self, Central, When};
-use crate::storage::changed_limits;
-use crate::storage::records::RecordLog;
 use crate::storage::snapshot::{self, Identity, Keyring, SnapshotFile};
 
 /// The number of shards of the table for each core, and the most in all. With this many, two threads seldom need the
@@ -80,31 +75,6 @@ pub(super) fn central(
 pub(super) fn incarnation() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
-}
-
-/// The limits in force, including those that callers set in an earlier run.
-pub(super) fn live_limits(
-    config: &Config,
-    driver: &Driver,
-    cluster: Option<Cluster>,
-    traffic: &Arc<Traffic>,
-) -> Arc<LiveLimits> {
-    let name = config.cluster.as_ref().map(|c| c.name.as_str());
-    let file = config.node.data_dir.as_deref().map(|directory| changed_limits::File::new(directory, name));
-    let configured = config.limits.clone();
-    Arc::new(LiveLimits::new(driver.clone(), cluster, configured, file, traffic.clone()))
-}
-
-/// The settings and bans of keys, with those in the data directory.
-pub(super) fn live_records(
-    config: &Config,
-    driver: &Driver,
-    cluster: Option<Cluster>,
-    traffic: &Arc<Traffic>,
-) -> Arc<LiveRecords> {
-    let name = config.cluster.as_ref().map(|c| c.name.as_str());
-    let log = config.node.data_dir.as_deref().map(|directory| RecordLog::new(directory, name));
-    Arc::new(LiveRecords::new(driver.clone(), cluster, log, traffic.clone()))
 }
 
 /// The head of the last snapshot, see [`snapshot::peek`].

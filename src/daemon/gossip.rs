@@ -10,7 +10,7 @@ use spillgate_core::view::{PeerState, ReplicaId};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 
-use super::records::LiveRecords;
+use super::records::Received;
 use super::traffic::Traffic;
 use crate::cluster::{Cluster, Inbox};
 use crate::driver::{Driver, Transport};
@@ -20,20 +20,21 @@ use crate::telemetry::history::{History, Report};
 /// The interval for a node without a cluster, which only has to drop unused keys.
 const ALONE_EVERY: Nanos = Nanos::from_millis(100);
 
-/// News of a peer that concerns the limits that callers have changed.
-pub(super) enum News {
-    /// The peer is up.
-    Up(ReplicaId),
-    /// The peer has sent a message about these limits.
-    Message(ReplicaId, Vec<u8>),
+/// Sends the node's messages through the cluster.
+pub(super) struct Outbound {
+    pub(super) cluster: Cluster,
+    pub(super) traffic: Arc<Traffic>,
 }
 
-/// Sends the node's messages through the cluster.
-pub(super) fn transport(cluster: Cluster, traffic: Arc<Traffic>) -> Transport {
-    Box::new(move |to, bytes| {
-        traffic.sent.fetch_add(bytes.len() as u64, Relaxed);
-        cluster.send(to, bytes);
-    })
+impl Transport for Outbound {
+    fn send(&self, to: &ReplicaId, bytes: Vec<u8>) {
+        self.traffic.sent.fetch_add(bytes.len() as u64, Relaxed);
+        self.cluster.send(to, bytes);
+    }
+
+    fn send_records(&self, to: Option<&ReplicaId>, bytes: Vec<u8>) {
+        self.cluster.send_records(to, bytes);
+    }
 }
 
 /// Calls the driver once every `interval`, and at once if a request waits, until stopped.
@@ -94,18 +95,13 @@ pub(super) struct Inbound {
     pub(super) driver: Driver,
     pub(super) traffic: Arc<Traffic>,
     pub(super) history: Arc<History>,
-    pub(super) news: mpsc::Sender<News>,
-    pub(super) records: Arc<LiveRecords>,
-    pub(super) record_messages: mpsc::Sender<(ReplicaId, Vec<u8>)>,
+    pub(super) records: mpsc::Sender<(ReplicaId, Received)>,
 }
 
 impl Inbox for Inbound {
     fn peer_up(&self, peer: &ReplicaId, address: SocketAddr) {
         tracing::info!(%peer, %address, "peer is up");
-        // first, because the node may grant soon after it has a peer
-        self.records.peer_up(peer);
         self.driver.peer_up(peer);
-        let _ = self.news.try_send(News::Up(peer.clone()));
     }
 
     fn peer_dead(&self, peer: &ReplicaId) {
@@ -141,11 +137,11 @@ impl Inbox for Inbound {
 
     fn settings(&self, peer: &ReplicaId, bytes: Vec<u8>) {
         // if the channel is full, the next comparison finds what is missing
-        let _ = self.news.try_send(News::Message(peer.clone(), bytes));
+        let _ = self.records.try_send((peer.clone(), Received::LegacyLimits(bytes)));
     }
 
     fn records(&self, peer: &ReplicaId, bytes: Vec<u8>) {
-        let _ = self.record_messages.try_send((peer.clone(), bytes));
+        let _ = self.records.try_send((peer.clone(), Received::Records(bytes)));
     }
 
     fn too_long(&self, _: &ReplicaId) {

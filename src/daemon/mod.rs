@@ -12,6 +12,7 @@ mod from_config;
 mod gossip;
 mod health;
 mod join;
+mod legacy_peers;
 mod limits;
 mod live_config;
 mod records;
@@ -46,18 +47,14 @@ use crate::storage::snapshot;
 use crate::telemetry::metrics::Metrics;
 
 use control::{DaemonControl, Parts};
-use from_config::{
-    bind_cluster, central, first_hash_key, incarnation, last_run, live_limits, live_records, node_config,
-    open_snapshots,
-};
+use from_config::{bind_cluster, central, first_hash_key, incarnation, last_run, node_config, open_snapshots};
+use records::LiveRecords;
 use runtime_thread::RuntimeThread;
 use snapshots::Snapshots;
 
 pub use could_not_start::CouldNotStart;
 pub use from_config::{access, credentials};
 
-/// The most messages about limits changed by callers that wait to be handled.
-const NEWS_MAX: usize = 16;
 /// How long a leaving node waits for its peers to confirm its last messages.
 const SETTLE_MAX: Duration = Duration::from_secs(3);
 
@@ -120,7 +117,8 @@ impl Daemon {
         let node = node_config(&config, incarnation, hash_key);
         let driver = Driver::new(node, config.limits.clone());
         let traffic = Arc::default();
-        let limits = live_limits(&config, &driver, cluster.clone(), &traffic);
+        // before the snapshot, whose keys need their limits
+        let records = Arc::new(LiveRecords::open(&config, driver.clone(), cluster.clone(), Arc::clone(&traffic)));
         let advertised = cluster.as_ref().map(Cluster::advertised_addr);
         let central = match &config.redis {
             Some(section) => Some(central(&config, section, advertised, &driver)?),
@@ -130,6 +128,7 @@ impl Daemon {
             claim.map(|claim| Arc::new(open_snapshots(&config, incarnation, &hash_key, keyring, &driver, claim)));
         if let Some(snapshots) = &snapshots {
             snapshots.restore();
+            driver.node().records().chunks().for_each(|some| driver.node().renew_rules(&some, driver.now()));
         }
         let parts = Parts {
             driver: driver.clone(),
@@ -137,8 +136,7 @@ impl Daemon {
             cluster: cluster.clone(),
             central: central.clone(),
             snapshots: snapshots.as_ref().map(|s| s.file.clone()),
-            limits,
-            records: live_records(&config, &driver, cluster.clone(), &traffic),
+            records,
             traffic,
             access,
         };
@@ -211,7 +209,7 @@ impl Daemon {
         }
         self.control.begin_draining();
         self.driver.answer_waiting();
-        self.control.records.publish_bans();
+        self.control.records.save();
         if let Some(cluster) = &self.cluster {
             // first, because the process may be killed while it waits for its peers
             if let Some(snapshots) = &self.snapshots {
@@ -223,7 +221,8 @@ impl Daemon {
         }
         stop.send_replace(true);
         while tasks.join_next().await.is_some() {}
-        // again, because nothing more is charged from here on
+        // again, because nothing more is charged or changed from here on
+        self.control.records.save();
         if let Some(snapshots) = &self.snapshots {
             snapshots.write().await;
         }
@@ -268,9 +267,8 @@ impl Daemon {
     }
 
     fn start_gossip(&self, tasks: &mut JoinSet<()>, stopped: &watch::Receiver<bool>) {
-        let (records, (record_messages, received)) =
-            (self.control.records.clone(), mpsc::channel(records::MESSAGES_MAX));
-        tasks.spawn(records.clone().run(received, stopped.clone()));
+        let (records, received) = mpsc::channel(records::MESSAGES_MAX);
+        tasks.spawn(self.control.records.clone().run(received, stopped.clone()));
         let (Some(cluster), Some(gossip_thread), Some(section)) =
             (&self.cluster, &self.gossip_thread, &self.config.cluster)
         else {
@@ -279,20 +277,11 @@ impl Daemon {
             return;
         };
         let traffic = self.control.traffic.clone();
-        self.driver.set_transport(gossip::transport(cluster.clone(), traffic.clone()));
+        self.driver.set_transport(Box::new(gossip::Outbound { cluster: cluster.clone(), traffic: traffic.clone() }));
         let run = gossip::run(self.driver.clone(), section.gossip_interval, stopped.clone());
         tasks.spawn_on(run, gossip_thread.handle());
         let history = self.control.history();
-        let (news, heard) = mpsc::channel(NEWS_MAX);
-        tasks.spawn(self.control.limits.clone().run(heard, stopped.clone()));
-        cluster.start(Arc::new(gossip::Inbound {
-            driver: self.driver.clone(),
-            traffic,
-            history,
-            news,
-            records,
-            record_messages,
-        }));
+        cluster.start(Arc::new(gossip::Inbound { driver: self.driver.clone(), traffic, history, records }));
         let join = join::Join {
             driver: self.driver.clone(),
             cluster: cluster.clone(),

@@ -1,195 +1,132 @@
-//! Carries the settings and bans of keys to the peers and to the disk. The core's `records::exchange` has the protocol.
+//! Keeps the node's records on disk, and passes its peers' messages about them to the core, which drives the exchange.
 
-use std::collections::VecDeque;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rand::seq::IteratorRandom as _;
-use spillgate_core::records::exchange::Message;
-use spillgate_core::records::{Record, decode, encode};
+use serde_json::{Map, Value};
 use spillgate_core::view::ReplicaId;
-use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::sync::{mpsc, watch};
+use tokio::time::MissedTickBehavior;
 
+use super::legacy_peers::LegacyPeers;
+use super::limits::LiveLimits;
 use super::traffic::Traffic;
-use crate::cluster::{Cluster, MemberState};
+use crate::cluster::Cluster;
+use crate::config::Config;
 use crate::driver::Driver;
 use crate::shutdown::wait_for_shutdown;
 use crate::storage::records::RecordLog;
 
 /// The most messages that wait to be handled. A comparison finds the changes in further ones.
 pub(super) const MESSAGES_MAX: usize = 256;
-/// How often a node compares its records with those of a random peer.
-const COMPARE_EVERY: Duration = Duration::from_secs(2);
-/// How long a pull waits for a response.
-const PULL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most peers that wait to be pulled from.
-const QUEUED_MAX: usize = 4;
-/// The most bans in one message.
-const BANS_PER_MESSAGE: usize = 500;
+/// How often a write that has failed is repeated.
+const RETRY_EVERY: Duration = Duration::from_secs(2);
 
-/// The records of this node, with their ways to the peers and to the disk.
-pub(super) struct LiveRecords {
-    driver: Driver,
-    cluster: Option<Cluster>,
-    log: Option<Mutex<RecordLog>>,
-    traffic: Arc<Traffic>,
-    pulls: Mutex<Pulls>,
-    peer_came: Notify,
+/// A message of a peer.
+pub(super) enum Received {
+    /// A message of the core's exchange.
+    Records(Vec<u8>),
+    /// A message for [`LegacyPeers`].
+    LegacyLimits(Vec<u8>),
 }
 
-/// From which peers the node pulls.
-#[derive(Default)]
-struct Pulls {
-    queue: VecDeque<ReplicaId>,
-    /// The peer that owes a response, and since when.
-    open: Option<(ReplicaId, Instant)>,
-    /// Whether the node grants nothing until these pulls have ended. `None` before the first peer has come up.
-    holds_node: Option<bool>,
+/// The records of this node, with the limits that they put in force and their file.
+pub(super) struct LiveRecords {
+    pub(super) limits: Arc<LiveLimits>,
+    driver: Driver,
+    legacy_peers: Option<LegacyPeers>,
+    log: Option<Mutex<RecordLog>>,
+    traffic: Arc<Traffic>,
 }
 
 impl LiveRecords {
-    /// Gives `driver` the records in `log`.
-    pub(super) fn new(
-        driver: Driver,
-        cluster: Option<Cluster>,
-        mut log: Option<RecordLog>,
-        traffic: Arc<Traffic>,
-    ) -> Self {
-        if let Some(log) = &mut log {
-            log.read(|mut records| {
-                if let Err(error) = driver.node().merge(&mut records, driver.now()) {
-                    tracing::error!(%error, "a record in the data directory is ignored");
-                }
-            });
+    /// Gives `driver` the records in the data directory, and puts their limits in force.
+    pub(super) fn open(config: &Config, driver: Driver, cluster: Option<Cluster>, traffic: Arc<Traffic>) -> Self {
+        let name = config.cluster.as_ref().map(|cluster| cluster.name.as_str());
+        let open = |directory: &Path| Mutex::new(RecordLog::open(directory, name, driver.node(), driver.now()));
+        let log = config.node.data_dir.as_deref().map(open);
+        let limits = Arc::new(LiveLimits::new(driver.clone(), cluster.clone(), config.limits.clone()));
+        let set: Vec<String> = limits.changes().into_keys().collect();
+        if !set.is_empty() {
+            tracing::info!(
+                limits = set.join(", "),
+                "callers have set these limits, which replace those of the configuration"
+            );
         }
-        let (log, pulls, peer_came) = (log.map(Mutex::new), Mutex::default(), Notify::new());
-        Self { driver, cluster, log, traffic, pulls, peer_came }
+        let records = Self { limits, driver, legacy_peers: cluster.map(LegacyPeers::new), log, traffic };
+        records.save();
+        records
     }
 
-    /// Sends changes that were made at this node to all peers, and writes them to disk. Returns whether they are there.
-    pub(super) fn publish(&self, changes: Vec<Record>) -> bool {
-        self.send(None, &Message::Changes(changes.clone()));
-        self.write(&changes)
+    /// Sets a limit at all nodes, or deletes it if there are no `members`. Returns whether the change is on disk, or `None`
+    /// if there was no limit to delete.
+    pub(super) fn change_limit(
+        &self,
+        name: &str,
+        members: Option<&Map<String, Value>>,
+        by: Option<&str>,
+    ) -> Result<Option<bool>, String> {
+        let Some(change) = self.limits.change(name, members, by)? else { return Ok(None) };
+        self.legacy_peers.iter().for_each(|peers| peers.tell(&change));
+        Ok(Some(self.save()))
     }
 
-    /// Publishes the bans that the driver has set or lifted.
-    pub(super) fn publish_bans(&self) {
-        self.driver.take_bans().chunks(BANS_PER_MESSAGE).for_each(|some| _ = self.publish(some.to_vec()));
-    }
-
-    fn write(&self, changes: &[Record]) -> bool {
-        let Some(log) = &self.log else { return false };
-        let (mut log, all) = (log.lock(), self.driver.node().records());
-        if changes.is_empty() && !log.is_behind(all) {
-            return true;
-        }
-        let written = log.append(changes, all);
+    /// Writes all changes so far to disk, also those whose write has failed. Returns whether they are there.
+    pub(super) fn save(&self) -> bool {
+        // first, so that a caller whose change another thread has taken waits for that thread's write
+        let log = self.log.as_ref().map(Mutex::lock);
+        let changes = self.driver.take_unsaved();
+        let Some(mut log) = log else { return false };
+        let written = log.append(&changes, self.driver.node().records());
         if let (Err(error), false) = (&written, changes.is_empty()) {
-            tracing::error!(%error, "settings or bans of keys can't be written to data_dir; they apply all the same");
+            tracing::error!(%error, "limits, settings or bans can't be written to data_dir; they apply all the same");
         }
         written.is_ok()
     }
 
-    fn send(&self, to: Option<&ReplicaId>, message: &Message) {
-        if let Some(cluster) = &self.cluster {
-            cluster.send_records(to, encode(message));
-        }
-    }
-
-    /// Pulls from a peer that has come up. A node that is joining must not grant before that: it would refuse keys whose
-    /// plan it doesn't know, and serve banned ones.
-    pub(super) fn peer_up(&self, peer: &ReplicaId) {
-        let mut pulls = self.pulls.lock();
-        if pulls.holds_node.is_none() {
-            let is_joining = !self.driver.node().standing().may_grant();
-            pulls.holds_node = Some(is_joining);
-            if is_joining {
-                self.driver.set_suspended(true);
+    fn receive(&self, peer: &ReplicaId, message: Received) {
+        let (has_limits, result) = match (message, &self.legacy_peers) {
+            (Received::Records(bytes), _) => {
+                let (has_limits, result) = self.driver.receive_records(peer, &bytes);
+                (has_limits, result.map_err(|error| error.to_string()))
             }
-        }
-        if pulls.queue.len() < QUEUED_MAX {
-            pulls.queue.push_back(peer.clone());
-        }
-        self.peer_came.notify_one();
-    }
-
-    /// Begins the next pull, unless one is under way.
-    fn begin_pull(&self) {
-        let mut pulls = self.pulls.lock();
-        if pulls.open.as_ref().is_some_and(|(_, since)| since.elapsed() < PULL_TIMEOUT) {
-            return;
-        }
-        pulls.open = pulls.queue.pop_front().map(|peer| (peer, Instant::now()));
-        if let Some((peer, _)) = &pulls.open {
-            self.send(Some(peer), &Message::Compare(self.driver.node().records().digest()));
-        } else if pulls.holds_node == Some(true) {
-            pulls.holds_node = Some(false);
-            self.driver.set_suspended(false);
-        }
-    }
-
-    fn queue_random_peer(&self) {
-        let members = self.cluster.iter().flat_map(Cluster::members);
-        let peer = members.filter(|member| member.state == MemberState::Alive).choose(&mut rand::rng());
-        let mut pulls = self.pulls.lock();
-        if pulls.queue.is_empty() && pulls.open.is_none() {
-            pulls.queue.extend(peer.map(|member| member.replica));
-        }
-    }
-
-    fn handle(&self, peer: &ReplicaId, bytes: &[u8]) {
-        let all = self.driver.node().records();
-        match decode(bytes) {
-            Ok(Message::Changes(records)) => self.merge(peer, records),
-            Ok(Message::Compare(digest)) => self.send(Some(peer), &all.compare(digest)),
-            Ok(Message::Pull(cursor, digests)) => self.send(Some(peer), &all.part(&cursor, &digests)),
-            Ok(Message::Part(records, next)) => {
-                self.merge(peer, records);
-                let mut pulls = self.pulls.lock();
-                if let (Some((peer, _)), Some(next)) = (pulls.open.take_if(|(open, _)| open == peer), next) {
-                    self.send(Some(&peer), &all.pull(next));
-                    pulls.open = Some((peer, Instant::now()));
-                }
-            }
-            Err(error) => self.traffic.refuse(peer, &error),
-        }
-    }
-
-    fn merge(&self, peer: &ReplicaId, mut records: Vec<Record>) {
-        if let Err(error) = self.driver.node().merge(&mut records, self.driver.now()) {
+            (Received::LegacyLimits(bytes), Some(peers)) => (true, peers.receive(&self.driver, peer, &bytes)),
+            (Received::LegacyLimits(_), None) => return,
+        };
+        if let Err(error) = result {
             self.traffic.refuse(peer, &error);
         }
-        // also repeats a write that has failed
-        self.write(&records);
-    }
-
-    /// Runs `work` on a thread that may block.
-    async fn blocking(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
-        let records = Arc::clone(self);
-        if let Err(error) = tokio::task::spawn_blocking(move || work(&records)).await {
-            tracing::error!(%error, "work on the settings and bans of keys failed");
+        let changed = if has_limits { self.limits.follow_records() } else { Vec::new() };
+        if !changed.is_empty() {
+            tracing::info!(%peer, limits = changed.join(", "), "took over limits that callers have changed");
         }
     }
 
-    /// Exchanges records with the peers, and publishes bans, until stopped.
+    /// Handles messages and saves changes, until stopped.
     pub(super) async fn run(
         self: Arc<Self>,
-        mut messages: mpsc::Receiver<(ReplicaId, Vec<u8>)>,
+        mut messages: mpsc::Receiver<(ReplicaId, Received)>,
         mut stopped: watch::Receiver<bool>,
     ) {
-        let mut compare = tokio::time::interval(COMPARE_EVERY);
-        compare.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut retry = tokio::time::interval(RETRY_EVERY);
+        retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            tokio::select! {
-                Some((peer, bytes)) = messages.recv() => self.blocking(move |records| records.handle(&peer, &bytes)).await,
-                () = self.driver.bans_changed() => self.blocking(Self::publish_bans).await,
-                () = self.peer_came.notified() => {}
-                _ = compare.tick() => self.queue_random_peer(),
+            let message = tokio::select! {
+                Some(message) = messages.recv() => Some(message),
+                () = self.driver.ban_added() => None,
+                _ = retry.tick() => None,
                 () = wait_for_shutdown(&mut stopped) => return,
+            };
+            let records = Arc::clone(&self);
+            let work = move || {
+                message.into_iter().for_each(|(peer, message)| records.receive(&peer, message));
+                records.save();
+            };
+            if let Err(error) = tokio::task::spawn_blocking(work).await {
+                tracing::error!(%error, "work on limits, settings or bans failed");
             }
-            self.begin_pull();
         }
     }
 }

@@ -1,10 +1,10 @@
 //! The driver owns the core's node and the clock. It calls the node with the time, and sends the messages and answers
 //! that the node returns.
 
-mod bans;
 mod clock;
 mod durations;
 mod leases;
+mod records;
 #[cfg(test)]
 mod tests;
 mod wait;
@@ -67,8 +67,14 @@ pub trait CentralStore: Send + Sync {
     fn note_refund(&self, limit: LimitRef<'_>, key: &str);
 }
 
-/// Sends a message to a peer.
-pub type Transport = Box<dyn Fn(&ReplicaId, Vec<u8>) + Send + Sync>;
+/// Carries the node's messages.
+pub trait Transport: Send + Sync {
+    /// See [`Outbox::send`].
+    fn send(&self, to: &ReplicaId, bytes: Vec<u8>);
+
+    /// See [`Outbox::send_records`].
+    fn send_records(&self, to: Option<&ReplicaId>, bytes: Vec<u8>);
+}
 
 /// The node and its clock. Clones share them.
 #[derive(Clone)]
@@ -86,8 +92,8 @@ struct Shared {
     closing: AtomicBool,
     durations: Durations,
     store: OnceLock<Arc<dyn CentralStore>>,
-    transport: OnceLock<Transport>,
-    bans: bans::Unpublished,
+    transport: OnceLock<Box<dyn Transport>>,
+    unsaved: records::Unsaved,
     tickets: AtomicU64,
     /// The key from which the ids of leases are derived.
     lease_key: RandomState,
@@ -97,9 +103,13 @@ struct Shared {
 
 impl Outbox for &Shared {
     fn send(&mut self, to: &ReplicaId, bytes: Vec<u8>) {
-        if let Some(send) = self.transport.get() {
-            send(to, bytes);
+        if let Some(transport) = self.transport.get() {
+            transport.send(to, bytes);
         }
+    }
+
+    fn send_records(&mut self, to: Option<&ReplicaId>, bytes: Vec<u8>) -> bool {
+        self.transport.get().map(|transport| transport.send_records(to, bytes)).is_some()
     }
 
     fn answer(&mut self, ticket: u64, decisions: Vec<Decision>) {
@@ -132,7 +142,7 @@ impl Driver {
             durations: Durations::default(),
             store: OnceLock::new(),
             transport: OnceLock::new(),
-            bans: bans::Unpublished::default(),
+            unsaved: records::Unsaved::default(),
             tickets: AtomicU64::new(1),
             lease_key: RandomState::new(),
             waiting: Mutex::default(),
@@ -140,7 +150,7 @@ impl Driver {
     }
 
     /// Sets how the node's messages are sent. Only the first call has an effect.
-    pub fn set_transport(&self, transport: Transport) {
+    pub fn set_transport(&self, transport: Box<dyn Transport>) {
         if self.0.transport.set(transport).is_err() {
             tracing::error!("a second transport was set and is ignored");
         }
@@ -380,8 +390,9 @@ impl Driver {
         self.0.node.answer_all(&mut &*self.0);
     }
 
-    /// Sends the node's last counts to its peers. The node grants nothing afterwards.
+    /// Sends the node's last counts and changes to its peers. The node grants nothing afterwards.
     pub fn leave(&self) {
+        self.0.node.flush(self.now(), &mut &*self.0);
         self.0.node.leave(self.now(), &mut &*self.0);
     }
 }

@@ -38,7 +38,7 @@ pub struct Gateways {
     pub shadow_mode: bool,
     /// Whether Envoy's rate limit service needs no token.
     pub is_envoy_public: bool,
-    /// The limits whose keys a rule marks as secret.
+    /// The limits whose keys the configuration marks as secret.
     pub secret_limits: BTreeSet<String>,
     /// The paths and methods in `rules` that can't match, each with its file and line. They don't stop a node.
     pub dead_patterns: Vec<String>,

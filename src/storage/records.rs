@@ -1,4 +1,4 @@
-//! Keeps the settings and bans of keys on disk, so that they survive a restart of the whole cluster.
+//! Keeps the records of limits, settings and bans on disk, so that they survive a restart of the whole cluster.
 //!
 //! The file is a log. After its first line come frames: a length of 4 bytes, a checksum of 8, and the content. The first
 //! frame has the cluster's name, and each further one a list of records. A change appends one frame, so it is kept
@@ -9,8 +9,12 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use ring::digest::{SHA256, digest};
-use spillgate_core::records::{Record, Records, decode, encode};
+use spillgate_core::node::Node;
+use spillgate_core::records::{Record, Records, Source, batches, decode, encode};
+use spillgate_core::time::Now;
 
+use super::check_owner;
+use super::legacy_limits::LegacyFile;
 use super::snapshot::replace_file;
 
 /// The file's name in the data directory.
@@ -18,8 +22,8 @@ const NAME: &str = "spillgate.keys";
 const FIRST_LINE: &[u8] = b"spillgate keys 1\n";
 /// The longest frame, in bytes. A request or a message of a peer is shorter.
 const FRAME_BYTES_MAX: usize = 16 << 20;
-/// The most records in a frame of a new file, and how many outdated ones a file may have in any case.
-const FRAME_RECORDS: usize = 1000;
+/// How many outdated records a file may have in any case.
+const OUTDATED_MAX: usize = 1000;
 
 /// The file in which a node keeps its records.
 #[derive(Debug)]
@@ -29,18 +33,30 @@ pub struct RecordLog {
     cluster: Option<String>,
     /// The number of records in the file. `None` if it is missing or incomplete, so that nothing can be appended.
     written: Option<usize>,
+    /// The file of an earlier version, while its limits are not yet in this one.
+    legacy: Option<LegacyFile>,
 }
 
 impl RecordLog {
-    /// The file in `directory` for a node of `cluster`.
+    /// Opens the file in `directory` for a node of `cluster`, and gives `node` the records of earlier runs.
     #[must_use]
-    pub fn new(directory: &Path, cluster: Option<&str>) -> Self {
-        Self { directory: directory.to_owned(), cluster: cluster.map(str::to_owned), written: None }
+    pub fn open(directory: &Path, cluster: Option<&str>, node: &Node, now: Now) -> Self {
+        let mut log =
+            Self { directory: directory.to_owned(), cluster: cluster.map(str::to_owned), written: None, legacy: None };
+        let merge =
+            |records| node.merge(records, Source::Copy, now).refused.map_or(Ok(()), |error| Err(error.to_string()));
+        log.read(|records| {
+            if let Err(error) = merge(records) {
+                tracing::error!(error, "a record in the data directory is ignored");
+            }
+        });
+        log.legacy = LegacyFile::read(directory, cluster, |record| merge(vec![record]));
+        log
     }
 
     /// Passes the records of an earlier run to `take`. If a part of the file can't be used, a copy of the file is kept,
     /// and the error is logged.
-    pub fn read(&mut self, take: impl FnMut(Vec<Record>)) {
+    fn read(&mut self, take: impl FnMut(Vec<Record>)) {
         let path = self.directory.join(NAME);
         match File::open(&path).and_then(|file| self.read_frames(BufReader::new(file), take)) {
             Ok(records) => self.written = Some(records),
@@ -48,7 +64,7 @@ impl RecordLog {
             Err(error) => {
                 let aside = self.directory.join(format!("{NAME}.unusable"));
                 let kept_as = fs::copy(&path, &aside).map_or_else(|e| e.to_string(), |_| aside.display().to_string());
-                tracing::error!(%error, path = %path.display(), kept_as, "some settings or bans of keys can't be read");
+                tracing::error!(%error, path = %path.display(), kept_as, "some limits, settings or bans can't be read");
             }
         }
     }
@@ -59,10 +75,7 @@ impl RecordLog {
             return Err(io::Error::other("the file has an unknown format"));
         }
         let cluster: Option<String> = decode(&read_frame(&mut file)?.unwrap_or_default()).map_err(io::Error::other)?;
-        if cluster != self.cluster {
-            let owner = cluster.map_or("no cluster".to_owned(), |name| format!("cluster {name:?}"));
-            return Err(io::Error::other(format!("they belong to {owner}")));
-        }
+        check_owner(cluster.as_deref(), self.cluster.as_deref()).map_err(io::Error::other)?;
         let mut result = Ok(0);
         loop {
             match read_frame(&mut file) {
@@ -78,27 +91,27 @@ impl RecordLog {
         }
     }
 
-    /// Whether [`Self::append`] has work to do even without changes, because `all` are not on disk.
-    #[must_use]
-    pub fn is_behind(&self, all: &Records) -> bool {
-        self.written.is_none() && all.counts().records > 0
-    }
-
-    /// Adds `changes`, which are among `all`, and waits until they are on disk.
+    /// Adds `changes`, which are among `all`, and waits until all records are on disk.
     ///
     /// # Errors
-    /// The system's error. The next call writes all records.
-    pub fn append(&mut self, changes: &[Record], all: &Records) -> io::Result<()> {
-        let written = self.written.take().map(|written| written + changes.len());
+    /// The system's error. The next call writes all records, even if it has no changes.
+    pub fn append(&mut self, changes: &[Vec<Record>], all: &Records) -> io::Result<()> {
+        if changes.is_empty() && self.legacy.is_none() && (self.written.is_some() || all.counts().records == 0) {
+            return Ok(());
+        }
+        let written = self.written.take().filter(|_| self.legacy.is_none());
+        let written = written.map(|written| written + changes.iter().map(Vec::len).sum::<usize>());
         let file = OpenOptions::new().append(true).open(self.directory.join(NAME));
         self.written = Some(match (written, file) {
-            (Some(written), Ok(mut file)) if written <= 2 * all.counts().records + FRAME_RECORDS => {
-                write_frame(&mut file, &encode(&changes))?;
-                file.sync_data()?;
+            (Some(written), Ok(file)) if written <= 2 * all.counts().records + OUTDATED_MAX => {
+                let mut file = BufWriter::new(file);
+                changes.iter().try_for_each(|change| write_frame(&mut file, &encode(change)))?;
+                file.into_inner()?.sync_data()?;
                 written
             }
             _ => replace_file(&self.directory, NAME, |file| self.write_all(BufWriter::new(file), all))?,
         });
+        self.legacy.take().into_iter().for_each(LegacyFile::retire);
         Ok(())
     }
 
@@ -107,7 +120,7 @@ impl RecordLog {
         write_frame(&mut file, &encode(&self.cluster))?;
         let mut written = 0;
         for records in all.chunks() {
-            records.chunks(FRAME_RECORDS).try_for_each(|some| write_frame(&mut file, &encode(&some)))?;
+            batches(&records).try_for_each(|some| write_frame(&mut file, &encode(&some)))?;
             written += records.len();
         }
         file.flush()?;
@@ -149,11 +162,13 @@ fn read_frame(file: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+    use spillgate_core::bans;
     use spillgate_core::decision::LimitRef;
     use spillgate_core::gossip::Pace;
     use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
-    use spillgate_core::node::{Node, NodeConfig};
-    use spillgate_core::time::{Nanos, Now};
+    use spillgate_core::node::NodeConfig;
+    use spillgate_core::time::Nanos;
     use spillgate_core::view::ReplicaId;
 
     use super::*;
@@ -168,15 +183,52 @@ mod tests {
         Node::new(config, Limits::new([limit]).unwrap())
     }
 
+    fn ban_record(node: &Node, key: &str) -> Vec<Record> {
+        let ban = bans::prepare(&node.limits(), node.records(), LimitRef::Named("api"), key, Nanos::SECOND, NOW);
+        node.merge(vec![ban.unwrap()], Source::Own, NOW).news
+    }
+
     fn ban(node: &Node, log: &mut RecordLog, key: &str) {
-        let record = node.ban(LimitRef::Named("api"), key, Nanos::SECOND, NOW).unwrap();
-        log.append(&[record], node.records()).unwrap();
+        log.append(&[ban_record(node, key)], node.records()).unwrap();
     }
 
     fn restarted(directory: &Path, cluster: &str) -> (Node, RecordLog) {
-        let (node, mut log) = (node(), RecordLog::new(directory, Some(cluster)));
-        log.read(|mut records| node.merge(&mut records, NOW).unwrap());
+        let node = node();
+        let log = RecordLog::open(directory, Some(cluster), &node, NOW);
         (node, log)
+    }
+
+    #[test]
+    fn the_limits_of_an_earlier_version_move_into_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let old = directory.path().join("spillgate.limits");
+        let change =
+            |name, limit| json!({"name": name, "version": 9, "node": "a", "at": 8, "by": "ann", "limit": limit});
+        let (set, deleted) = (change("set", Some(r#"{"rate":"5/s"}"#)), change("deleted", None));
+        let names = |node: Node| node.records().limit_changes().into_iter().map(|c| c.name).collect::<Vec<_>>();
+        let (node, mut log) = restarted(directory.path(), "c");
+        ban(&node, &mut log, "k");
+        fs::write(&old, json!({"cluster": "c", "changes": [set, deleted]}).to_string()).unwrap();
+        let (node, mut log) = restarted(directory.path(), "c");
+        let obstacle = directory.path().join("spillgate.keys.tmp");
+        fs::create_dir(&obstacle).unwrap();
+        assert!(log.append(&[], node.records()).is_err() && old.exists());
+        fs::remove_dir(obstacle).unwrap();
+        log.append(&[], node.records()).unwrap();
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+        let node = restarted(directory.path(), "c").0;
+        assert_eq!((node.records().counts().bans, names(node)), (1, vec!["deleted".into(), "set".into()]));
+        for (text, limits) in [
+            ("{".to_owned(), 2),
+            (json!({"cluster": "other", "changes": [change("foreign", None)]}).to_string(), 2),
+            (json!({"cluster": "c", "changes": [change("wrong", Some("{}")), change("right", None)]}).to_string(), 3),
+        ] {
+            fs::write(&old, &text).unwrap();
+            let (node, mut log) = restarted(directory.path(), "c");
+            log.append(&[], node.records()).unwrap();
+            assert_eq!(fs::read_to_string(old.with_extension("limits.unusable")).unwrap(), text);
+            assert_eq!((old.exists(), names(restarted(directory.path(), "c").0).len()), (false, limits));
+        }
     }
 
     #[test]
@@ -208,11 +260,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (node, mut log) = restarted(directory.path(), "c");
         for _ in 0..20 {
-            let again = |_| node.ban(LimitRef::Named("api"), "k", Nanos::SECOND, NOW).unwrap();
+            let again = |_| ban_record(&node, "k");
             log.append(&(0..400).map(again).collect::<Vec<_>>(), node.records()).unwrap();
         }
         let (read, log) = restarted(directory.path(), "c");
         assert_eq!(read.records().digest(), node.records().digest());
-        assert!(log.written <= Some(FRAME_RECORDS + 2), "{log:?}");
+        assert!(log.written <= Some(OUTDATED_MAX + 2), "{log:?}");
     }
 }

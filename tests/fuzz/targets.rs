@@ -12,13 +12,13 @@ use axum::http::{Request, StatusCode, Version, header};
 use spillgate::api::{
     Api, Control, DeciderView, Http, MemberView, NodeView, Protocol as _, Reader, Readiness, Remote, Resp, Timeouts,
 };
-use spillgate::config::{Config, ConfigError, Overrides};
+use spillgate::config::{Config, ConfigError, LegacyChange, Overrides, limit_of_change};
 use spillgate::driver::Driver;
-use spillgate::storage::changed_limits::{Change, ChangedLimits};
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
+use spillgate_core::records::LimitChange;
 use spillgate_core::slice::share::WHOLE;
 use spillgate_core::time::{Nanos, Now};
 use spillgate_core::view::ReplicaId;
@@ -202,16 +202,16 @@ pub fn config(bytes: &[u8]) -> String {
 
 /// A change of a limit, as a peer sends it.
 pub fn change(bytes: &[u8]) -> String {
-    let Ok(change) = serde_json::from_slice::<Change>(bytes) else { return "none".to_owned() };
-    let mut changed = ChangedLimits::default();
-    if let Err(error) = changed.merge(change.clone()) {
-        assert!(changed.all().is_empty());
-        return label(&error);
-    }
-    assert_eq!(changed.merge(change.clone()), Ok(false), "it is no news any more");
-    let limits = changed.applied_to(&limits());
-    assert_eq!(changed.find(&change.name).is_some(), change.limit.is_some());
-    format!("{} limits", limits.len())
+    let Ok(change) = serde_json::from_slice::<LegacyChange>(bytes) else { return "none".to_owned() };
+    let record = match change.into_record() {
+        Ok(record) => record,
+        Err(error) => return label(&error),
+    };
+    let Some(change) = LimitChange::of(&record) else { return "out of range".to_owned() };
+    assert_eq!(change.record(), record, "all nodes have the same bytes");
+    let limit = limit_of_change(&change).expect("it has been checked");
+    assert_eq!(limit.is_some(), change.limit.is_some());
+    format!("{} limits", limit.iter().len())
 }
 
 /// The body of a POST request. The first byte selects the path.

@@ -51,6 +51,7 @@ mod plans;
 mod private;
 mod quotas;
 mod reality;
+mod records;
 mod redis;
 mod redis_chaos;
 mod redis_fallback;

@@ -86,6 +86,11 @@ impl Catalog {
     }
 }
 
+/// Checks the length of a key.
+pub(crate) const fn check_key(key: &str) -> Result<(), CheckError> {
+    if key.is_empty() || key.len() > KEY_BYTES_MAX { Err(CheckError::KeyLength(key.len())) } else { Ok(()) }
+}
+
 /// One request for tokens.
 #[derive(Clone, Copy, Debug)]
 pub struct Check<'a> {

@@ -13,10 +13,13 @@
 //! to be handed over, and none can be lost. `docs/accuracy.md` has the proof.
 //!
 //! **A [`lease`] is a grant that the cluster remembers.** Leases limit concurrent work, and settle estimates afterwards.
+//!
+//! **The [`records`] are what callers change while the cluster runs**: limits, and the [`settings`] and [`bans`] of keys.
 #![forbid(unsafe_code)]
 
 pub mod algorithm;
 pub mod amount;
+pub mod bans;
 mod clock;
 pub mod counts;
 pub mod decision;
@@ -28,6 +31,7 @@ mod link;
 pub mod membership;
 pub mod node;
 pub mod records;
+pub mod settings;
 pub mod slice;
 pub mod store;
 mod table;

@@ -345,6 +345,18 @@ pub enum Observation<'a> {
         /// The number of keys that were evicted although they held information.
         evictions: u64,
     },
+    /// The limits, settings and bans that a node has. This is reported with every sample after the workload, if callers
+    /// change them.
+    Records {
+        /// When it was sampled.
+        at: Nanos,
+        /// The node.
+        node: Endpoint,
+        /// The number of records.
+        count: usize,
+        /// A hash of all records.
+        hash: u64,
+    },
     /// Something happened to a node, or membership told it about a peer.
     Fault {
         /// When it happened.

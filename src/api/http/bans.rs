@@ -1,14 +1,16 @@
 //! `/v1/bans` and `POST /v1/ban`: bans by hand, and the list of all bans.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{Request, StatusCode, Uri};
 use axum::response::IntoResponse as _;
 use serde::{Deserialize, Serialize};
+use spillgate_core::bans::{self, BanError};
 use spillgate_core::decision::LimitRef;
-use spillgate_core::limit::format_instant;
-use spillgate_core::node::BanError;
-use spillgate_core::records::{Kind as RecordKind, Record, Subject};
+use spillgate_core::limit::{Origin, format_instant};
+use spillgate_core::records::{Kind as RecordKind, Record, Source, Subject, decode, encode};
 use spillgate_core::time::{Nanos, Now};
 
 use super::key_settings::KEYS_MAX;
@@ -33,6 +35,9 @@ struct BanJson {
     key: String,
     until: String,
     ends_in_ms: u64,
+    /// After a change, whether it is saved on this node's disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    persistent: Option<bool>,
 }
 
 impl BanJson {
@@ -44,6 +49,7 @@ impl BanJson {
             key: key.to_owned(),
             until: format_instant(ends),
             ends_in_ms: ends.saturating_sub(now.wall_millis()),
+            persistent: None,
         })
     }
 }
@@ -54,13 +60,27 @@ struct ListJson {
     next: Option<String>,
 }
 
-fn ban(api: &Api, limit: LimitRef<'_>, key: &str, time: Nanos) -> Answered {
+pub fn is_banned(api: &Api, limit: LimitRef<'_>, key: &str) -> bool {
+    api.driver.node().records().get(limit.ban_of(key), api.driver.now()).is_some()
+}
+
+/// Must come between a change of bans and its response. Returns whether the change is on this node's disk.
+pub async fn save(api: &Api) -> Result<bool, Problem> {
+    let control = Arc::clone(&api.control);
+    run_blocking(move || control.save_records()).await
+}
+
+async fn ban(api: &Api, limit: LimitRef<'_>, key: &str, time: Nanos) -> Answered {
     api.refuse_if_draining()?;
-    let record = api.driver.ban(limit, key, time).map_err(|error| match error {
+    let (node, now) = (api.driver.node(), api.driver.now());
+    let record = bans::prepare(&node.limits(), node.records(), limit, key, time, now).map_err(|error| match error {
         BanError::Check(error) => api.problem(&error),
         BanError::Full(_) => invalid(error.to_string()),
     })?;
-    Ok(answer::json(&BanJson::of(&record, api.driver.now())))
+    let shown = BanJson::of(&record, now);
+    api.driver.merge(vec![record], Source::Own).map_err(|error| invalid(error.to_string()))?;
+    let persistent = Some(save(api).await?);
+    Ok(answer::json(&shown.map(|shown| BanJson { persistent, ..shown })))
 }
 
 /// `PUT /v1/bans/{limit}/{key}`.
@@ -68,7 +88,7 @@ pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request
     let body = body::read(request).await?;
     let (limit, key) = parameters::limit_and_key(path)?;
     let body: BanBody = request::read(&body, r#"{"for":"1h"}"#)?;
-    ban(&api, LimitRef::Named(&limit), &key, request::ban_time(&body.r#for)?)
+    ban(&api, LimitRef::Named(&limit), &key, request::ban_time(&body.r#for)?).await
 }
 
 /// `POST /v1/ban`. Applications may use it, so it is only for the limits that they define themselves.
@@ -79,7 +99,7 @@ pub async fn set_inline(State(api): Shared, request: Request<Body>) -> Answered 
         return Err(invalid("limit must be an object; for a configured limit, use PUT /v1/bans/{limit}/{key}"));
     }
     let (limit, key) = (target.limit.as_ref(), &target.key);
-    Ok(guard::Subject::note(limit.name(), key, ban(&api, limit, key, time)?))
+    Ok(guard::Subject::note(limit, key, ban(&api, limit, key, time).await?))
 }
 
 /// `DELETE /v1/bans/{limit}/{key}`. Lifts the key's bans under the configured and the inline limit of that name.
@@ -88,11 +108,11 @@ pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> A
     api.refuse_if_draining()?;
     let inline = request::any_rule(&limit);
     let limits = [Some(LimitRef::Named(&limit)), inline.as_ref().map(LimitRef::Inline)];
-    let records = api.driver.node().records();
-    if !limits.iter().flatten().any(|limit| records.get(limit.ban_of(&key), api.driver.now()).is_some()) {
+    if !limits.iter().flatten().any(|limit| is_banned(&api, *limit, &key)) {
         api.refuse_unknown(&limit)?;
     }
     limits.into_iter().flatten().for_each(|limit| api.driver.lift_ban(limit, &key));
+    save(&api).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -102,20 +122,28 @@ pub async fn list(State(api): Shared, uri: Uri) -> Answered {
     run_blocking(move || Ok(answer::json(&page_of(&api, &page)?))).await?
 }
 
-/// The bans of configured limits come first. `next` is the number of those that precede the next page, so that it has
-/// no key that may be a secret.
+/// The bans of configured limits come first. `next` names the last ban of the page, so it stays valid when bans end. It is
+/// encrypted, because the key may be a secret.
 fn page_of(api: &Api, page: &Page) -> Result<ListJson, Problem> {
-    let malformed = |_| Problem::new(Kind::InvalidValue, "after must be the `next` of an earlier response");
-    let skipped: usize = if page.after.is_empty() { 0 } else { page.after.parse().map_err(malformed)? };
-    let (now, end) = (api.driver.now(), skipped.saturating_add(page.n));
-    let of_kind = |kind| {
-        let after = Subject { kind, limit: page.limit.as_deref().unwrap_or_default(), key: "" };
-        let within =
-            |subject: Subject<'_>| subject.kind == kind && (page.limit.is_none() || subject.limit == after.limit);
-        api.driver.node().records().list(after, within, end.saturating_add(1), now)
+    let malformed = || Problem::new(Kind::InvalidValue, "after must be the `next` of an earlier response");
+    let last: (bool, String, String) = match page.after.as_str() {
+        "" => Default::default(),
+        sealed => api.unseal(sealed).and_then(|position| decode(&position).ok()).ok_or_else(malformed)?,
     };
-    let records = [RecordKind::Ban, RecordKind::InlineBan].map(of_kind).concat();
-    let bans = records.iter().take(end).skip(skipped).filter_map(|record| BanJson::of(record, now));
-    let bans = bans.map(|ban| BanJson { key: api.shown_key(&ban.limit, &ban.key).into_owned(), ..ban }).collect();
-    Ok(ListJson { bans, next: (records.len() > end).then(|| end.to_string()) })
+    let now = api.driver.now();
+    let of_kind = |(kind, inline)| {
+        let (_, limit, key) = (last.0, &*last.1, &*last.2).max((inline, page.limit.as_deref().unwrap_or_default(), ""));
+        let within =
+            move |ban: Subject<'_>| ban.kind == kind && page.limit.as_ref().is_none_or(|only| ban.limit == only);
+        api.driver.node().records().list(Subject { kind, limit, key }, within, now)
+    };
+    let kinds = [(RecordKind::Ban, false), (RecordKind::InlineBan, true)].into_iter().skip(last.0.into());
+    let mut all = kinds.flat_map(of_kind).filter_map(|record| BanJson::of(&record, now));
+    let mut bans: Vec<_> = all.by_ref().take(page.n).collect();
+    let next = all.next().and(bans.last()).map(|last| api.seal(encode(&(last.inline, &last.limit, &last.key))));
+    for ban in &mut bans {
+        let origin = if ban.inline { Origin::Inline } else { Origin::Configured };
+        ban.key = api.shown_key(&ban.limit, origin, &ban.key).into_owned();
+    }
+    Ok(ListJson { bans, next })
 }

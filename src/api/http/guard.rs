@@ -9,6 +9,8 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use spillgate_core::decision::LimitRef;
+use spillgate_core::limit::Origin;
 
 use crate::api::Api;
 use crate::api::server::body;
@@ -20,16 +22,21 @@ const LOGGED: [&str; 2] = ["/v1/reset", "/v1/ban"];
 
 /// The limit and the key that a request has changed. A handler that reads them from the body adds this to the
 /// extensions of its response, for the log.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Subject {
+    origin: Origin,
     limit: Option<String>,
     key: Option<String>,
 }
 
 impl Subject {
     /// Adds `limit` and `key` to `response`.
-    pub fn note<B>(limit: &str, key: &str, mut response: Response<B>) -> Response<B> {
-        response.extensions_mut().insert(Self { limit: Some(limit.to_owned()), key: Some(key.to_owned()) });
+    pub fn note<B>(limit: LimitRef<'_>, key: &str, mut response: Response<B>) -> Response<B> {
+        response.extensions_mut().insert(Self {
+            origin: limit.origin(),
+            limit: Some(limit.name().to_owned()),
+            key: Some(key.to_owned()),
+        });
         response
     }
 }
@@ -82,7 +89,7 @@ impl<'a> Change<'a> {
             let found = parameters.iter().flatten().find(|(name, _)| names.contains(name));
             found.map(|(_, value)| value.to_owned())
         };
-        let subject = Subject { limit: find(&["limit", "name"]), key: find(&["key"]) };
+        let subject = Subject { origin: Origin::Configured, limit: find(&["limit", "name"]), key: find(&["key"]) };
         let route = parts.extensions.get().cloned();
         Self { api, method: parts.method.clone(), route, subject, remote, rights, status: None }
     }
@@ -91,7 +98,11 @@ impl<'a> Change<'a> {
 impl Drop for Change<'_> {
     fn drop(&mut self) {
         let limit = self.subject.limit.as_deref();
-        let key = self.subject.key.as_deref().map(|key| self.api.shown_key(limit.unwrap_or_default(), key));
+        let key = self
+            .subject
+            .key
+            .as_deref()
+            .map(|key| self.api.shown_key(limit.unwrap_or_default(), self.subject.origin, key));
         tracing::info!(
             method = self.method.as_str(),
             route = self.route.as_ref().map(MatchedPath::as_str),

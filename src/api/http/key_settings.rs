@@ -6,10 +6,10 @@ use axum::http::{Request, Response, StatusCode, Uri};
 use axum::response::IntoResponse as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use spillgate_core::limit::{CAPACITY_MAX, CONCURRENCY_MAX, KeySettings, format_instant, parse_instant};
-use spillgate_core::node::{KeyChange, KeysError, Prepared};
+use spillgate_core::limit::{CAPACITY_MAX, CONCURRENCY_MAX, KeySettings, Origin, format_instant, parse_instant};
 use spillgate_core::rate::Rate;
-use spillgate_core::records::{self, Kind as RecordKind, Record, Subject};
+use spillgate_core::records::{self, Kind as RecordKind, Record, Source, Subject};
+use spillgate_core::settings::{self, KeyChange, KeysError, Prepared};
 
 use super::parameters::{self, PathResult};
 use super::{Answered, Shared, run_blocking};
@@ -149,7 +149,8 @@ fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<Value, Problem> {
 
 /// Checks changes. An error has the index of the change that caused it.
 fn prepare(api: &Api, limit: &str, changes: &[KeyChange]) -> Result<Prepared, (Problem, Option<usize>)> {
-    api.driver.node().prepare_settings(limit, changes, api.driver.now()).map_err(|error| match error {
+    let node = api.driver.node();
+    settings::prepare(&node.limits(), node.records(), limit, changes, api.driver.now()).map_err(|error| match error {
         KeysError::Limit(error) => (api.problem(&error), None),
         KeysError::Full { .. } => (invalid(error.to_string()), None),
         KeysError::Key(index, _) | KeysError::Settings(index, _) | KeysError::Repeated(index) => {
@@ -159,10 +160,10 @@ fn prepare(api: &Api, limit: &str, changes: &[KeyChange]) -> Result<Prepared, (P
 }
 
 /// Applies records at all nodes. Returns whether they are saved on this node's disk.
-fn apply(api: &Api, mut records: Vec<Record>) -> Result<bool, Problem> {
+fn apply(api: &Api, records: Vec<Record>) -> Result<bool, Problem> {
     api.refuse_if_draining()?;
-    let merged = api.driver.node().merge(&mut records, api.driver.now());
-    let is_persistent = api.control.publish(records);
+    let merged = api.driver.merge(records, Source::Own);
+    let is_persistent = api.control.save_records();
     merged.map(|()| is_persistent).map_err(|error| invalid(error.to_string()))
 }
 
@@ -187,7 +188,7 @@ pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> A
         api.refuse_unknown(&limit)?;
     }
     // also without settings here, because a peer that is cut off may have some
-    let record = api.driver.node().prepare_removal(&limit, &key, api.driver.now());
+    let record = settings::removal(api.driver.node().records(), &limit, &key, api.driver.now());
     run_blocking(move || apply(&api, vec![record])).await??;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
@@ -200,14 +201,15 @@ pub async fn list(
     uri: Uri,
 ) -> Answered {
     let (limit, page) = (parameters::limit(limit)?, parameters::page(&uri, KEYS_MAX)?);
-    rights.require(if api.has_secret_keys(&limit) { Need::Admin } else { Need::Read }, true)?;
     run_blocking(move || -> Result<Response<Body>, Problem> {
         let after = Subject { kind: RecordKind::Settings, limit: &limit, key: &page.after };
         let within = |subject: Subject<'_>| (subject.kind, subject.limit) == (after.kind, after.limit);
-        let records = api.driver.node().records().list(after, within, page.n + 1, api.driver.now());
+        let records: Vec<_> =
+            api.driver.node().records().list(after, within, api.driver.now()).take(page.n + 1).collect();
         if records.is_empty() {
             api.refuse_unknown(&limit)?;
         }
+        rights.require(if api.has_secret_keys(&limit, Origin::Configured) { Need::Admin } else { Need::Read }, true)?;
         let keys: Vec<_> = records.iter().take(page.n).filter_map(SettingsJson::of).collect();
         let next = keys.last().filter(|_| records.len() > page.n).map(|last| last.key.clone());
         Ok(answer::json(&ListJson { keys, next }))

@@ -51,7 +51,7 @@ fn lease_json<'a>(api: &Api, lease: &'a LeaseView) -> LeaseJson<'a> {
     LeaseJson {
         lease: lease.id.to_string(),
         limit: lease.rule.limit(),
-        key: api.shown_key(lease.rule.limit(), &lease.key),
+        key: api.shown_key(lease.rule.limit(), lease.rule.origin(), &lease.key),
         cost: lease.cost,
         holder: lease.holder.as_deref(),
         node: &lease.node,

@@ -39,7 +39,13 @@ struct DeletedJson<'a> {
 /// A [`Problem`] that names the member and the value.
 pub fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<Response<Body>, Problem> {
     api.refuse_if_draining()?;
-    let limit = read(name, body)?;
+    let mut limit = read(name, body)?;
+    // the limit may outlive the part of the configuration that marks its keys
+    if api.control.gateways().secret_limits.contains(name)
+        && limit.get("secret").is_none_or(|given| given.is_boolean() || given.is_null())
+    {
+        limit.insert("secret".to_owned(), true.into());
+    }
     let persistent = api.control.set_limit(name, &limit, by).map_err(|e| Problem::new(Kind::InvalidValue, e))?;
     let (limits, changes) = (api.driver.limits(), api.control.changes());
     let limit = limits.find(name).map(|limit| view::limit(name, limit, changes.get(name)));
@@ -52,7 +58,7 @@ pub fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<Respo
 /// A [`Problem`] if no such limit was set.
 pub fn delete(api: &Api, name: &str, by: Option<&str>) -> Result<Response<Body>, Problem> {
     api.refuse_if_draining()?;
-    let deleted = api.control.delete_limit(name, by);
+    let deleted = api.control.delete_limit(name, by).map_err(|e| Problem::new(Kind::InvalidValue, e))?;
     let limits = api.driver.limits();
     let limit = limits.find(name).map(|limit| view::limit(name, limit, None));
     match limit {
@@ -183,6 +189,7 @@ mod tests {
             [[limit]]
             name = "jobs"
             concurrency = 4
+            secret = true
             lease_ttl = "5s"
             [[limit.override]]
             key = "none"

@@ -263,9 +263,12 @@ async fn refund(State(api): Shared, request: Request<Body>) -> Answered {
 async fn reset(State(api): Shared, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let Target { limit, key, .. } = request::reset(&body)?;
+    let was_banned = bans::is_banned(&api, limit.as_ref(), &key);
     let refunded = api.driver.reset(limit.as_ref(), &key).map_err(|e| api.problem(&e))?;
-    let name = limit.as_ref().name();
-    Ok(Subject::note(name, &key, answer::refunded(name, &key, refunded)))
+    if was_banned {
+        bans::save(&api).await?;
+    }
+    Ok(Subject::note(limit.as_ref(), &key, answer::refunded(limit.as_ref().name(), &key, refunded)))
 }
 
 /// Takes any content type, as envoyproxy/ratelimit does.

@@ -4,12 +4,12 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Query};
 use axum::http::Uri;
 use serde::Deserialize;
+use spillgate_core::records::AUTHOR_BYTES_MAX;
 use spillgate_core::view::TopBy;
 
 use super::view::TOP_MAX;
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{checked_key, shorten};
-use crate::storage::changed_limits::BY_BYTES_MAX;
 use crate::telemetry::history::INTERVALS_MAX;
 
 const TOP_DEFAULT: usize = 20;
@@ -54,8 +54,8 @@ pub fn author(uri: &Uri) -> Result<Option<String>, Problem> {
     let Query(ByQuery { by }) = Query::try_from_uri(uri)
         .map_err(|e| Problem::new(Kind::Malformed, format!("{}; send for example ?by=alice", e.body_text())))?;
     match by {
-        Some(by) if !(1..=BY_BYTES_MAX).contains(&by.len()) => {
-            let detail = format!("by has {} bytes, it must have 1 to {BY_BYTES_MAX}", by.len());
+        Some(by) if !(1..=AUTHOR_BYTES_MAX).contains(&by.len()) => {
+            let detail = format!("by has {} bytes, it must have 1 to {AUTHOR_BYTES_MAX}", by.len());
             Err(Problem::new(Kind::InvalidValue, detail))
         }
         by => Ok(by),

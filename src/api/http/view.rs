@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use spillgate_core::decision::Reason;
-use spillgate_core::limit::{Accuracy, Limit, Limits, Rule, format_instant};
+use spillgate_core::limit::{Accuracy, Limit, Limits, Origin, Rule, format_instant};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::{Explanation, KeyUsage, ReplicaCount, TopBy, TopKey};
 use time::OffsetDateTime;
@@ -23,7 +23,7 @@ impl LimitsJson<'_> {
     pub fn hide_secret_keys(&mut self, api: &Api) {
         for limit in &mut self.limits {
             for one in limit.overrides.iter_mut().filter(|one| !one.key.ends_with('*')) {
-                one.key = api.shown_key(limit.name, &one.key).into_owned();
+                one.key = api.shown_key(limit.name, Origin::Configured, &one.key).into_owned();
             }
         }
     }
@@ -45,6 +45,9 @@ pub struct LimitJson<'a> {
     confirm_wait_ms: f64,
     on_partition: &'static str,
     enforce: bool,
+    /// Only present if the limit itself says that its keys are secrets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secret: Option<bool>,
     max_delay_ms: Option<u64>,
     lease_ttl_ms: u64,
     reserve: BTreeMap<&'a str, f64>,
@@ -137,6 +140,7 @@ pub fn limit<'a>(name: &'a str, limit: &'a Limit, change: Option<&'a ChangeView>
         confirm_wait_ms: millis(spec.confirm_wait),
         on_partition: spec.on_partition.as_str(),
         enforce: spec.enforce,
+        secret: limit.has_secret_keys().then_some(true),
         max_delay_ms: spec.max_delay.map(Nanos::as_millis_ceil),
         lease_ttl_ms: spec.lease_ttl.as_millis_ceil(),
         reserve: spec.reserve.iter().map(|r| (r.priority.as_str(), r.fraction)).collect(),
@@ -292,9 +296,10 @@ pub fn top(api: &Api, by: TopBy, keys: Vec<TopKey>) -> TopJson {
         TopBy::Denied => "denied",
         TopBy::Demand => "demand",
     };
+    // the keys of a limit that was removed are not in this list, so an unknown limit is one that requests define
     let json = |k: TopKey| TopKeyJson {
-        key: api.shown_key(&k.limit, &k.key).into_owned(),
-        secret: api.has_secret_keys(&k.limit),
+        key: api.shown_key(&k.limit, Origin::Inline, &k.key).into_owned(),
+        secret: api.has_secret_keys(&k.limit, Origin::Inline),
         limit: k.limit,
         granted: k.granted,
         denied: k.denied,

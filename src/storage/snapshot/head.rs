@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 use spillgate_core::counts::Lineage;
 use spillgate_core::node::Origin;
 
-use super::key::{KeptKey, Keyring, fingerprint, hex, parse_key};
+use super::key::{KeptKey, Keyring, fingerprint, parse_key};
+use crate::text::hex;
 
 /// Identifies the node that wrote a snapshot, and the table in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

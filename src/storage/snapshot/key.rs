@@ -5,6 +5,8 @@ use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::{Deserialize, Serialize};
 
+use crate::text::{hex, unhex};
+
 /// The keys that a node derives from its credentials. A single node has none.
 #[derive(Clone, Default)]
 pub struct Keyring {
@@ -62,16 +64,8 @@ pub(super) fn fingerprint(hash_key: &[u8; 16]) -> String {
     hex(&digest(&SHA256, &[b"spillgate snapshot", &hash_key[..]].concat()).as_ref()[..8])
 }
 
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 pub(super) fn parse_key(text: &str) -> Option<[u8; 16]> {
     unhex(text)?.try_into().ok()
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
 }
 
 #[cfg(test)]

@@ -46,6 +46,7 @@ pub struct Limit {
     prefixes: Vec<(String, Arc<Rule>)>,
     /// By their names in lower case.
     plans: BTreeMap<String, Arc<Rule>>,
+    has_secret_keys: bool,
 }
 
 impl Limit {
@@ -78,7 +79,19 @@ impl Limit {
         }
         prefixes.sort_by_key(|(p, _)| std::cmp::Reverse(p.len()));
         let rule = Arc::new(Rule::new(name, Origin::Configured, spec)?);
-        Ok(Self { rule, exact, prefixes, plans: BTreeMap::new() })
+        Ok(Self { rule, exact, prefixes, plans: BTreeMap::new(), has_secret_keys: false })
+    }
+
+    /// The same limit, whose keys are secrets or not.
+    #[must_use]
+    pub fn with_secret_keys(self, has_secret_keys: bool) -> Self {
+        Self { has_secret_keys, ..self }
+    }
+
+    /// Whether the limit's keys are secrets, which lists and logs must not show.
+    #[must_use]
+    pub const fn has_secret_keys(&self) -> bool {
+        self.has_secret_keys
     }
 
     /// Adds a plan.

@@ -19,6 +19,9 @@ const FIRST_MESSAGE: Nanos = Nanos::from_secs(1);
 impl Node {
     /// A peer is alive and has a new connection.
     pub fn peer_up(&self, peer: &ReplicaId, now: Now, outbox: &mut impl Outbox) {
+        // first, because the node may grant soon after it has a peer
+        let send = |to: Option<&_>, bytes| outbox.send_records(to, bytes);
+        self.exchange.peer_up(&self.records, peer, !self.standing().may_grant(), now.at, send);
         let mut cluster = self.cluster.lock();
         let place = cluster.meet(peer, now.at);
         cluster.links[place].is_dead = false;
@@ -29,6 +32,7 @@ impl Node {
 
     /// The membership protocol considers a peer dead. It may come back.
     pub fn peer_dead(&self, peer: &ReplicaId, now: Now) {
+        self.exchange.peer_down(peer);
         let mut cluster = self.cluster.lock();
         if let Some(place) = cluster.place(peer) {
             cluster.links[place].is_dead = true;
@@ -40,6 +44,7 @@ impl Node {
 
     /// A peer's process has ended: it has left, or another process has replaced it.
     pub fn peer_ended(&self, peer: &ReplicaId, now: Now, outbox: &mut impl Outbox) {
+        self.exchange.peer_down(peer);
         let mut cluster = self.cluster.lock();
         let link = cluster.place(peer).map(|place| cluster.links.remove(place)).or_else(|| cluster.gone.take(peer));
         let run = link.map_or_else(|| first_run(peer.incarnation), |link| link.run);
@@ -54,7 +59,7 @@ impl Node {
         self.finish_call(cluster, now, outbox);
     }
 
-    /// Sets whether the node must not grant anything for now: its peers reject it, or it lacks their records.
+    /// Sets whether the node must not grant anything for now: its peers reject it, or it waits for a central store.
     pub fn set_suspended(&self, suspended: bool, now: Now) {
         let mut cluster = self.cluster.lock();
         if cluster.service != Service::Leaving {
@@ -164,7 +169,7 @@ impl Node {
         }
         let (membership, count) = (&cluster.membership, |n: usize| u16::try_from(n).unwrap_or(u16::MAX));
         let live: Vec<usize> = cluster.live_members(now).map(|(place, _)| place).collect();
-        let is_serving = cluster.service == Service::Serving;
+        let is_serving = cluster.service == Service::Serving && !self.exchange.holds_node();
         let is_guest = is_serving && !membership.has_share() && membership.division().is_some();
         let can_lend = |(_, peer): (_, &Peer)| membership.shares_division_with(peer) && peer.has_open_share();
         let standing = Standing {

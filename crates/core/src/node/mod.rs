@@ -3,7 +3,6 @@
 //! Locks are always taken in the same order: the cluster, waiting requests, then shards by index.
 
 mod audit;
-mod bans;
 mod batch;
 mod check;
 mod clock;
@@ -14,10 +13,10 @@ mod held;
 mod inspect;
 mod join_state;
 mod joining;
-mod keys;
 mod leases;
 mod members;
 mod receive;
+mod records;
 mod refund;
 mod report;
 mod response;
@@ -37,18 +36,16 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use parking_lot::{Mutex, RwLock};
 
 pub use self::audit::Slice;
-pub use self::bans::BanError;
 pub use self::check::Attempt;
 use self::cluster::Cluster;
 use self::hasher::Hasher;
-pub use self::keys::{KeyChange, KeysError, Prepared};
 pub use self::snapshots::{Origin, Restored, SavedParts};
 pub use self::standing::Standing;
 use crate::decision::{Decision, LimitRef};
 use crate::gossip::Pace;
 use crate::key::KeyId;
 use crate::limit::{Catalog, Limits};
-use crate::records::Records;
+use crate::records::{Exchange, Records};
 use crate::table::Shard;
 pub use crate::table::Tally;
 use crate::time::{Instant, Nanos, Now};
@@ -76,6 +73,12 @@ pub struct NodeConfig {
 pub trait Outbox {
     /// Sends a message to a peer. Messages to a peer must arrive in order, unless the connection breaks.
     fn send(&mut self, to: &ReplicaId, bytes: Vec<u8>);
+
+    /// Sends a message for [`Node::receive_records`] to a peer, or to all connected peers. These messages may be large,
+    /// and may be lost or reordered. Returns `false` if the driver carries no records, so that no response is awaited.
+    fn send_records(&mut self, _to: Option<&ReplicaId>, _bytes: Vec<u8>) -> bool {
+        false
+    }
 
     /// Responds to a request that waited, see [`Node::wait`].
     fn answer(&mut self, ticket: u64, decisions: Vec<Decision>);
@@ -108,8 +111,8 @@ struct Padded(Mutex<Shard>);
 ///    [`ask_peers`](Self::ask_peers) if [`needs_peers`](Self::needs_peers), and [`retry_due`](Self::retry_due) at
 ///    [`next_due`](Self::next_due). [`peer_dead`](Self::peer_dead) and [`peer_ended`](Self::peer_ended) when peers go.
 ///    For leases, [`acquire`](Self::acquire) and [`change_lease`](Self::change_lease).
-///    [`note_refusal`](Self::note_refusal) with each final decision, if limits have bans. The caller carries the
-///    [`records`](Self::records) of settings and bans between nodes, and passes them to [`merge`](Self::merge).
+///    [`note_refusal`](Self::note_refusal) with each final decision, if limits have bans. [`merge`](Self::merge)
+///    with changed [`records`](Self::records), and [`receive_records`](Self::receive_records) for each message about them.
 /// 4. **Stop.** [`answer_all`](Self::answer_all) and [`leave`](Self::leave), then `tick` and `receive` until
 ///    [`has_left`](Self::has_left).
 ///
@@ -187,6 +190,7 @@ pub struct Node {
     catalog: RwLock<Arc<Catalog>>,
     /// Those of the catalog, which outlive a change of limits.
     records: Arc<Records>,
+    exchange: Exchange<ReplicaId>,
     /// Keys that need tokens from peers, see [`Node::needs_peers`].
     wanted: Mutex<Vec<KeyId>>,
     /// Whether `wanted` has keys. Checks read this without a lock.
@@ -222,6 +226,7 @@ impl Node {
             wall: AtomicI64::new(0),
             waiting: Mutex::default(),
             records: Arc::clone(&catalog.records),
+            exchange: Exchange::new(config.replica.clone()),
             catalog: RwLock::new(catalog),
             wanted: Mutex::default(),
             has_wanted: AtomicBool::new(false),

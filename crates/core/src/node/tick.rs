@@ -25,7 +25,7 @@ impl Node {
     /// Does the periodic work. Must be called about every [`crate::gossip::Pace::interval`], but see
     /// [`Self::may_rest`].
     pub fn tick(&self, now: Now, outbox: &mut impl Outbox) {
-        self.expire_records(now);
+        self.tick_records(now, outbox);
         let mut cluster = self.cluster.lock();
         self.rejoin_after_pause(&mut cluster, now);
         let pace = cluster.pace;
@@ -73,8 +73,9 @@ impl Node {
         is_idle.then(|| cluster.probing().waiting.min(REPORT_SLOW_WITHIN))
     }
 
-    /// Sends refunds and resets at once, instead of with the next tick.
+    /// Sends refunds, resets and changed records at once, instead of with the next tick.
     pub fn flush(&self, now: Now, outbox: &mut impl Outbox) {
+        self.exchange.flush(|to: Option<&_>, bytes| outbox.send_records(to, bytes));
         if self.config.clustered {
             let mut cluster = self.cluster.lock();
             self.report(&mut cluster, Urgency::Urgent, now);

@@ -1,8 +1,10 @@
-//! The records whose names have the same hash, with their digest.
+//! A part of the records, with its digest and its deadlines.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, Range};
 
-use super::record::{Kind, Record, Value, decode, hash};
+use super::limits::LimitChange;
+use super::record::{Kind, Record, Subject, Value, decode, hash};
 
 /// How many records there are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -11,93 +13,134 @@ pub struct Counts {
     pub settings: usize,
     /// Banned keys.
     pub bans: usize,
-    /// All records, also those that only remember a deletion.
+    /// Records of all kinds, also those that only remember a deletion.
     pub records: usize,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Bucket {
     /// Encoded values by name.
-    pub records: BTreeMap<Box<[u8]>, Box<[u8]>>,
+    records: BTreeMap<Box<[u8]>, Box<[u8]>>,
+    /// The times at which records end or are forgotten, each with the record's name.
+    deadlines: BTreeSet<(u64, Box<[u8]>)>,
     /// The hashes of all records, combined by XOR.
-    pub digest: u64,
-    /// Has the records that applied at the time `expired`.
-    pub counts: Counts,
-    pub expired: u64,
-    /// No record ends or is forgotten between `expired` and this time.
-    pub due: u64,
-}
-
-impl Default for Bucket {
-    fn default() -> Self {
-        Self { records: BTreeMap::new(), digest: 0, counts: Counts::default(), expired: 0, due: u64::MAX }
-    }
+    digest: u64,
+    /// The wall clock at the last call of [`Self::advance`]. The counts are those of this time.
+    time: u64,
+    counts: Counts,
+    /// The size of the limits that are set.
+    limit_bytes: usize,
+    /// The records that have ended, or apply again, since the last call of [`Self::take_changed`].
+    changed: Vec<Record>,
 }
 
 impl Bucket {
+    pub const fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    pub const fn counts(&self) -> Counts {
+        self.counts
+    }
+
+    pub const fn limit_bytes(&self) -> usize {
+        self.limit_bytes
+    }
+
     pub fn value(&self, name: &[u8]) -> Option<Value> {
         decode(self.records.get(name)?).ok()
     }
 
-    /// Keeps the record unless a later one is known. Returns whether it did. `value` is the record's.
+    /// The records whose names come after `name`, in order.
+    pub fn after(&self, name: &[u8]) -> impl Iterator<Item = Record> {
+        let later = self.records.range::<[u8], _>((Bound::Excluded(name), Bound::Unbounded));
+        later.map(|(name, value)| Record { name: name.clone(), value: value.clone() })
+    }
+
+    fn record(&self, name: &[u8]) -> Option<(Record, Value)> {
+        let record = Record { name: name.into(), value: self.records.get(name)?.clone() };
+        decode(&record.value).ok().map(|value| (record, value))
+    }
+
+    /// Takes the record in unless a later one is known. Returns whether the bucket has changed. `value` is the record's.
     pub fn merge(&mut self, record: &Record, value: &Value) -> bool {
-        let rank = |bytes| (decode::<Value>(bytes).map_or(0, |value| value.version), bytes);
-        if self.records.get(&record.name).is_some_and(|known| rank(known) >= (value.version, &record.value)) {
-            return false;
+        let known = self.record(&record.name);
+        if let Some((known, known_value)) = &known {
+            if known == record || rank(known, known_value) > rank(record, value) {
+                return false;
+            }
+            self.remove(known, known_value);
         }
-        self.remove(&record.name);
-        self.account(&record.name, &record.value, value, 1);
-        self.due = self.due.min(self.next_event(value));
+        // a record that is forgotten by now still replaces an older one
+        if !value.is_kept_at(self.time) {
+            return known.is_some();
+        }
+        self.account(record, value, 1);
+        self.deadlines.extend(value.deadlines().map(|time| (time, record.name.clone())));
         self.records.insert(record.name.clone(), record.value.clone());
         true
     }
 
-    fn remove(&mut self, name: &[u8]) {
-        if let Some((value, bytes)) = self.value(name).zip(self.records.remove(name)) {
-            self.account(name, &bytes, &value, -1);
-        }
+    fn remove(&mut self, record: &Record, value: &Value) {
+        self.account(record, value, -1);
+        value.deadlines().for_each(|time| _ = self.deadlines.remove(&(time, record.name.clone())));
+        self.records.remove(&record.name);
     }
 
     /// Adds a record to the digest and the counts, or takes it out.
-    fn account(&mut self, name: &[u8], bytes: &[u8], value: &Value, change: isize) {
-        self.digest ^= hash(name, bytes);
+    fn account(&mut self, record: &Record, value: &Value, change: isize) {
+        self.digest ^= hash(&record.name, &record.value);
         self.counts.records = self.counts.records.wrapping_add_signed(change);
-        if value.applies_at(self.expired) {
-            self.count(name, change);
+        if value.applies_at(self.time) {
+            self.count(record, change);
         }
     }
 
-    fn count(&mut self, name: &[u8], change: isize) {
-        let count = match name.first() {
-            Some(kind) if *kind == Kind::Settings as u8 => &mut self.counts.settings,
-            _ => &mut self.counts.bans,
+    fn count(&mut self, record: &Record, change: isize) {
+        let (count, change) = match record.subject() {
+            Some(Subject { kind: Kind::Settings, .. }) => (&mut self.counts.settings, change),
+            Some(Subject { kind: Kind::Ban | Kind::InlineBan, .. }) => (&mut self.counts.bans, change),
+            Some(Subject { kind: Kind::Limit, .. }) => (&mut self.limit_bytes, change * record.size().cast_signed()),
+            None => return,
         };
         *count = count.wrapping_add_signed(change);
     }
 
-    fn next_event(&self, value: &Value) -> u64 {
-        let ends = value.ends.filter(|ends| *ends > self.expired);
-        ends.into_iter().chain(value.kept_until).min().unwrap_or(u64::MAX)
-    }
-
-    /// Forgets the records whose time is up. Adds those to `changed` that have ended since the last call, or that apply
-    /// again because the clock was set back.
-    pub fn expire(&mut self, millis: u64, changed: &mut Vec<Record>) {
-        let before = std::mem::replace(&mut self.expired, millis);
-        let (mut forgotten, first) = (Vec::new(), changed.len());
-        self.due = u64::MAX;
-        for (name, bytes) in &self.records {
-            let Ok(value) = decode::<Value>(bytes) else { continue };
-            if value.applies_at(before) != value.applies_at(millis) {
-                changed.push(Record { name: name.clone(), value: bytes.clone() });
+    /// Sets the bucket's time, forward or back. Visits only the records that have a deadline in between.
+    pub fn advance(&mut self, millis: u64) {
+        let before = std::mem::replace(&mut self.time, millis);
+        let passed = self.deadlines.range(first_after(before.min(millis))..first_after(before.max(millis)));
+        for (time, name) in passed.cloned().collect::<Vec<_>>() {
+            let Some((record, value)) = self.record(&name) else { continue };
+            if value.ends == Some(time) {
+                self.count(&record, if millis > before { -1 } else { 1 });
+                self.changed.push(record.clone());
             }
-            if value.is_kept_at(millis) {
-                self.due = self.due.min(self.next_event(&value));
-            } else {
-                forgotten.push(name.clone());
+            if value.kept_until == Some(time) {
+                self.remove(&record, &value);
             }
         }
-        changed[first..].iter().for_each(|record| self.count(&record.name, if millis > before { -1 } else { 1 }));
-        forgotten.iter().for_each(|name| self.remove(name));
     }
+
+    pub fn take_changed(&mut self) -> Vec<Record> {
+        std::mem::take(&mut self.changed)
+    }
+
+    /// The times at which neither [`Self::advance`] nor [`Self::take_changed`] has anything to do.
+    pub fn idle(&self) -> Range<u64> {
+        let start = self.deadlines.range(..first_after(self.time)).next_back().map_or(0, |(time, _)| *time);
+        let end = self.deadlines.range(first_after(self.time)..).next().map_or(u64::MAX, |(time, _)| *time);
+        start..if self.changed.is_empty() { end } else { 0 }
+    }
+}
+
+/// The lowest possible deadline that is later than `millis`.
+fn first_after(millis: u64) -> (u64, Box<[u8]>) {
+    (millis + 1, Box::default())
+}
+
+/// Of two records with the same name, the one with the higher rank wins. Two changes of a limit with the same version are
+/// ordered by their members, because nodes of version 0.2.0 order them so.
+fn rank<'r>(record: &'r Record, value: &Value) -> (u64, Option<LimitChange>, &'r [u8]) {
+    (value.version, LimitChange::of(record), &record.value)
 }

@@ -1,25 +1,38 @@
-//! The settings and bans of single keys. Every node has all of them.
+//! The replicated store of what callers change while the cluster runs: limits, and the settings and bans of single keys.
+//! Every node has all of it.
 //!
-//! Each is a [`Record`]. Of two records with the same name, the later one wins, in whatever order they arrive. A node
-//! sends its changes to all peers, and finds lost ones by comparing digests, see [`exchange`]. Records are spread over
-//! buckets with a lock and a digest each, so that no work on them holds up checks.
+//! Each of these is a [`Record`]. Of two records with the same name, the later one wins, in whatever order they arrive.
+//! A removal is a record, too, until it is forgotten. The `exchange` brings records to all nodes, and the node's driver
+//! writes them to disk.
+//!
+//! The records of keys are spread over buckets with a lock and a digest each, so that no work on them holds up checks.
+//! The limits have one further bucket. No other lock is taken under that of a bucket.
+//!
+//! The store knows no rules. [`crate::settings`] and [`crate::bans`] check a change against its limit.
 
 mod bucket;
-pub mod exchange;
+mod exchange;
+mod limits;
+mod message;
 mod record;
 #[cfg(test)]
 mod tests;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::ops::Bound;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::RwLock;
 
 use self::bucket::Bucket;
 pub use self::bucket::Counts;
-pub use self::record::{Kind, Record, RecordError, Subject, Value, decode, encode};
+pub(crate) use self::exchange::Exchange;
+pub use self::exchange::{COMPARE_EVERY, PULL_TIMEOUT};
+use self::limits::ACCEPTED_BYTES_MAX;
+pub use self::limits::{AUTHOR_BYTES_MAX, LIMITS_MAX, LimitChange, LimitsFull};
+use self::record::REMOVAL_REMEMBERED;
+pub use self::record::{Kind, LIMIT_BYTES_MAX, Record, RecordError, Subject, Value, batches, decode, encode};
 use crate::time::Now;
 
 /// The most keys that can have settings.
@@ -28,12 +41,29 @@ pub const SETTINGS_MAX: usize = 2_000_000;
 pub const BANS_MAX: usize = 200_000;
 /// The most records, with those that remember deletions and those that peers have accepted at the same time.
 pub const RECORDS_MAX: usize = 5_000_000;
-/// For how many milliseconds the end of a key's settings is remembered: 30 days. A node that comes back later with its
-/// data directory brings the settings back.
-const SETTINGS_REMEMBERED: u64 = 30 * 86_400_000;
-const BUCKETS: usize = 1024;
-/// How many buckets one call of [`Records::expire`] looks through.
-const EXPIRED_PER_CALL: usize = 16;
+const KEY_BUCKETS: usize = 1024;
+/// The index of the bucket that has the limits.
+const LIMITS_BUCKET: usize = KEY_BUCKETS;
+/// One call of [`Records::expire`] visits no further bucket once this many records have ended or been forgotten.
+const EXPIRED_PER_CALL: usize = 16_384;
+
+/// Where records come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// This node has made them, so it sends them to its peers.
+    Own,
+    /// They are copies from a peer or from the disk.
+    Copy,
+}
+
+/// The result of merging records.
+#[derive(Debug, Default)]
+pub struct Merged {
+    /// The records that have changed the store. They belong on the disk.
+    pub news: Vec<Record>,
+    /// Why the message or its last invalid record was refused. All other records have been merged.
+    pub refused: Option<RecordError>,
+}
 
 /// All records of a node.
 #[derive(Debug)]
@@ -41,14 +71,17 @@ pub struct Records {
     buckets: Box<[RwLock<Bucket>]>,
     /// The sums of the buckets' [`Counts`].
     counts: [AtomicUsize; 3],
-    /// No bucket is due before this time.
-    due: AtomicU64,
+    /// No bucket has work for [`Self::expire`] from the first of these times until the second.
+    idle: (AtomicU64, AtomicU64),
+    /// The bucket at which [`Self::expire`] continues.
+    next_expired: AtomicUsize,
 }
 
 impl Default for Records {
     fn default() -> Self {
-        let buckets = (0..BUCKETS).map(|_| RwLock::default()).collect();
-        Self { buckets, counts: Default::default(), due: AtomicU64::new(u64::MAX) }
+        let buckets = (0..=LIMITS_BUCKET).map(|_| RwLock::default()).collect();
+        let idle = (AtomicU64::new(0), AtomicU64::new(u64::MAX));
+        Self { buckets, counts: Default::default(), idle, next_expired: AtomicUsize::new(0) }
     }
 }
 
@@ -62,18 +95,24 @@ impl Records {
     }
 
     fn bucket(&self, name: &[u8]) -> &RwLock<Bucket> {
-        &self.buckets[record::hash(name, &[]) as usize % BUCKETS]
+        &self.buckets
+            [if record::is_limit(name) { LIMITS_BUCKET } else { record::hash(name, &[]) as usize % KEY_BUCKETS }]
     }
 
     fn change<T>(&self, bucket: &RwLock<Bucket>, change: impl FnOnce(&mut Bucket) -> T) -> T {
         let mut bucket = bucket.write();
         let numbers = |Counts { settings, bans, records }| [settings, bans, records];
-        let (before, result) = (numbers(bucket.counts), change(&mut bucket));
-        for ((sum, before), after) in self.counts.iter().zip(before).zip(numbers(bucket.counts)) {
+        let (before, result) = (numbers(bucket.counts()), change(&mut bucket));
+        for ((sum, before), after) in self.counts.iter().zip(before).zip(numbers(bucket.counts())) {
             sum.fetch_add(after.wrapping_sub(before), Relaxed);
         }
-        self.due.fetch_min(bucket.due, Relaxed);
+        self.narrow_idle(&bucket.idle());
         result
+    }
+
+    fn narrow_idle(&self, of_bucket: &Range<u64>) {
+        self.idle.0.fetch_max(of_bucket.start, Relaxed);
+        self.idle.1.fetch_min(of_bucket.end, Relaxed);
     }
 
     /// The value that applies to `subject` now.
@@ -83,93 +122,105 @@ impl Records {
         self.bucket(&name).read().value(&name).filter(|value| value.applies_at(now.wall_millis()))
     }
 
-    /// Makes a record that wins over all that are known for `subject`. It applies until `ends`, which is 0 for a
-    /// deletion.
+    /// A version that wins over the known record of that name even if the clock is behind, and that record's value.
+    fn next_version(&self, name: &[u8], now: Now) -> (u64, Option<Value>) {
+        let known = self.bucket(name).read().value(name);
+        (known.as_ref().map_or(0, |known| known.version + 1).max(now.wall_millis()), known)
+    }
+
+    /// Makes a record that wins over all that are known for a key. It applies until `ends`, which is 0 for a deletion.
     #[must_use]
     pub fn make(&self, subject: Subject<'_>, content: Vec<u8>, ends: Option<u64>, now: Now) -> Record {
-        let (name, millis) = (subject.name(), now.wall_millis());
-        let known = self.bucket(&name).read().value(&name);
+        let name = subject.name();
+        let (version, known) = self.next_version(&name, now);
         let kept_until = ends.map(|ends| match subject.kind {
-            Kind::Settings => ends.max(millis) + SETTINGS_REMEMBERED,
-            Kind::Ban | Kind::InlineBan => ends.max(known.as_ref().and_then(|known| known.kept_until).unwrap_or(0)),
+            Kind::Settings | Kind::Limit => ends.max(now.wall_millis()) + REMOVAL_REMEMBERED,
+            Kind::Ban | Kind::InlineBan => ends.max(known.and_then(|known| known.kept_until).unwrap_or(0)),
         });
-        let version = known.map_or(millis, |known| millis.max(known.version + 1));
         Record { name, value: encode(&Value { version, ends, kept_until, content }).into() }
     }
 
-    /// Keeps the record unless a later one is known, or it is forgotten by now. Returns whether it did.
-    ///
-    /// # Errors
-    /// The record is invalid, or there are [`RECORDS_MAX`] others.
-    pub(crate) fn merge(&self, record: &Record, now: Now) -> Result<bool, RecordError> {
+    /// Takes in each record unless a later one is known.
+    pub(crate) fn merge(&self, mut news: Vec<Record>, now: Now) -> Merged {
+        let mut refused = None;
+        news.retain(|record| self.merge_one(record, now).map_err(|error| refused = Some(error)).unwrap_or(false));
+        Merged { news, refused }
+    }
+
+    fn merge_one(&self, record: &Record, now: Now) -> Result<bool, RecordError> {
         let value = record.value()?;
+        if record.is_limit() && LimitChange::of(record).is_none() {
+            return Err(RecordError("the change of a limit has a name or a time out of range".to_owned()));
+        }
         self.change(self.bucket(&record.name), |bucket| {
-            if self.counts().records >= RECORDS_MAX && !bucket.records.contains_key(&record.name) {
+            if self.counts().records >= RECORDS_MAX && bucket.value(&record.name).is_none() {
                 return Err(RecordError(format!("this node has {RECORDS_MAX} records already")));
             }
-            // a record that ends before the bucket's time would not be counted, and so not be looked for
-            if value.applies_at(now.wall_millis()) && !value.applies_at(bucket.expired) {
-                bucket.expire(now.wall_millis(), &mut Vec::new());
+            if value.ends.is_none() && bucket.limit_bytes() >= ACCEPTED_BYTES_MAX {
+                return Err(RecordError(format!("this node has {ACCEPTED_BYTES_MAX} bytes of limits already")));
             }
-            // one that is forgotten must still replace an older one
-            let matters = value.is_kept_at(now.wall_millis()) || bucket.records.contains_key(&record.name);
-            Ok(matters && bucket.merge(record, &value))
+            bucket.advance(now.wall_millis());
+            Ok(bucket.merge(record, &value))
         })
     }
 
-    /// Forgets some of the records whose time is up, and returns those that have ended since the last call.
+    /// Forgets the records whose time is up. Returns those that have ended since the last call, or that apply again
+    /// because the clock was set back. If these are very many, the next call continues where this one has stopped.
     pub(crate) fn expire(&self, now: Now) -> Vec<Record> {
-        let (mut ended, millis) = (Vec::new(), now.wall_millis());
-        if self.due.load(Relaxed) > millis {
-            return ended;
+        let (mut changed, millis) = (Vec::new(), now.wall_millis());
+        if (self.idle.0.load(Relaxed)..self.idle.1.load(Relaxed)).contains(&millis) {
+            return changed;
         }
-        self.due.store(u64::MAX, Relaxed);
-        let mut left = EXPIRED_PER_CALL;
-        for bucket in &self.buckets {
-            let due = bucket.read().due;
-            if due <= millis && left > 0 {
-                self.change(bucket, |bucket| bucket.expire(millis, &mut ended));
-                left -= 1;
-            } else {
-                self.due.fetch_min(due, Relaxed);
+        self.idle.0.store(0, Relaxed);
+        self.idle.1.store(u64::MAX, Relaxed);
+        let (first, records) = (self.next_expired.load(Relaxed), self.counts().records);
+        for index in (first..self.buckets.len()).chain(0..first) {
+            let idle = self.buckets[index].read().idle();
+            let work = changed.len().max(records.saturating_sub(self.counts().records));
+            if idle.contains(&millis) || work >= EXPIRED_PER_CALL {
+                self.narrow_idle(&idle);
+                continue;
             }
+            self.change(&self.buckets[index], |bucket| {
+                bucket.advance(millis);
+                changed.append(&mut bucket.take_changed());
+            });
+            self.next_expired.store(index + 1, Relaxed);
         }
-        ended
+        changed
     }
 
-    /// Up to `most` records that apply now, in the order of their subjects. The list begins after `after`, and ends
-    /// before the first subject that is not `within` the range.
-    #[must_use]
-    pub fn list(&self, after: Subject<'_>, within: impl Fn(Subject<'_>) -> bool, most: usize, now: Now) -> Vec<Record> {
-        let applies = |bytes: &[u8]| decode::<Value>(bytes).is_ok_and(|value| value.applies_at(now.wall_millis()));
-        let next = |place: usize, after: &[u8]| {
-            let bucket = self.buckets[place].read();
-            let later = bucket.records.range::<[u8], _>((Bound::Excluded(after), Bound::Unbounded));
-            let mut later = later.take_while(|(name, _)| Subject::of(name).is_some_and(&within));
-            let (name, value) = later.find(|(_, value)| applies(value))?;
-            Some(Reverse((name.clone(), value.clone(), place)))
+    /// The records that apply now, in the order of their subjects. The list begins after `after`, and ends before the
+    /// first subject that is not `within` the range.
+    pub fn list(
+        &self,
+        after: Subject<'_>,
+        within: impl Fn(Subject<'_>) -> bool,
+        now: Now,
+    ) -> impl Iterator<Item = Record> {
+        let next = move |index: usize, after: &[u8]| {
+            let record = self.buckets[index].read().after(after).next()?;
+            record.subject().is_some_and(&within).then_some(Reverse((record, index)))
         };
         let after = after.name();
-        let mut heads: BinaryHeap<_> = (0..BUCKETS).filter_map(|place| next(place, &after)).collect();
-        let first = || {
-            let Reverse((name, value, place)) = heads.pop()?;
-            heads.extend(next(place, &name));
-            Some(Record { name, value })
+        let mut heads: BinaryHeap<_> = (0..KEY_BUCKETS).filter_map(|index| next(index, &after)).collect();
+        let first = move || {
+            let Reverse((record, index)) = heads.pop()?;
+            heads.extend(next(index, &record.name));
+            Some(record)
         };
-        std::iter::from_fn(first).take(most).collect()
+        std::iter::from_fn(first)
+            .filter(move |record| record.value().is_ok_and(|value| value.applies_at(now.wall_millis())))
     }
 
     /// All records, one bucket at a time.
     pub fn chunks(&self) -> impl Iterator<Item = Vec<Record>> {
-        self.buckets.iter().map(|bucket| {
-            let bucket = bucket.read();
-            bucket.records.iter().map(|(name, value)| Record { name: name.clone(), value: value.clone() }).collect()
-        })
+        self.buckets.iter().map(|bucket| bucket.read().after(&[]).collect())
     }
 
     /// A hash of all records. Nodes with the same records have the same digest.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        self.buckets.iter().fold(0, |digest, bucket| digest ^ bucket.read().digest)
+        self.buckets.iter().fold(0, |digest, bucket| digest ^ bucket.read().digest())
     }
 }

@@ -5,16 +5,23 @@ use std::hash::Hasher as _;
 use bincode::{Decode, Encode};
 use siphasher::sip::SipHasher13;
 
-/// The longest name and the longest value of a record, in bytes.
+/// The longest name and the longest value of a record, in bytes. The value of a limit has its text in addition.
 const PART_BYTES_MAX: usize = 2048;
+/// The longest text of a limit, in bytes.
+pub const LIMIT_BYTES_MAX: usize = 64 << 10;
+/// A batch of records for a message or for the disk is closed when it has this many bytes.
+pub(super) const BATCH_BYTES: usize = 512 << 10;
+/// For how many milliseconds the end of a limit or of a key's settings is remembered: 30 days. A node that comes back
+/// later with its data directory brings them back.
+pub(super) const REMOVAL_REMEMBERED: u64 = 30 * 86_400_000;
 /// The most bytes that one call of [`decode`] may allocate.
 const DECODED_BYTES_MAX: usize = 16 << 20;
 /// The last millisecond of the year 9999. No clock shows a later time.
-const TIME_MAX: u64 = 253_402_300_799_999;
+pub(super) const TIME_MAX: u64 = 253_402_300_799_999;
 
 /// Why records can't be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid settings or bans: {0}")]
+#[error("invalid limits, settings or bans: {0}")]
 pub struct RecordError(pub(super) String);
 
 /// Encodes a value with bincode.
@@ -28,8 +35,13 @@ pub fn encode(value: &impl Encode) -> Vec<u8> {
 /// # Errors
 /// [`RecordError`].
 pub fn decode<T: Decode<()>>(bytes: &[u8]) -> Result<T, RecordError> {
+    decode_first(bytes).map(|(value, _)| value)
+}
+
+/// Decodes a value, and returns it with the bytes after it.
+pub(super) fn decode_first<T: Decode<()>>(bytes: &[u8]) -> Result<(T, &[u8]), RecordError> {
     let decoded = bincode::decode_from_slice(bytes, bincode::config::standard().with_limit::<DECODED_BYTES_MAX>());
-    decoded.map(|(value, _)| value).map_err(|error| RecordError(error.to_string()))
+    decoded.map(|(value, read)| (value, &bytes[read..])).map_err(|error| RecordError(error.to_string()))
 }
 
 /// What a record is about. A node keeps and passes on records of kinds that it doesn't know.
@@ -41,6 +53,8 @@ pub enum Kind {
     Ban,
     /// The ban of a key under a limit that requests define.
     InlineBan,
+    /// A limit that a caller has set. Its key is empty.
+    Limit,
 }
 
 /// What a record belongs to.
@@ -55,14 +69,14 @@ pub struct Subject<'a> {
 }
 
 impl<'a> Subject<'a> {
-    /// The name of its record. Names are ordered by kind, limit and key.
+    /// The name of its record. Names are ordered by kind, limit and key, and records by their names.
     pub(super) fn name(self) -> Box<[u8]> {
         [&[self.kind as u8], self.limit.as_bytes(), &[0], self.key.as_bytes()].concat().into()
     }
 
     pub(super) fn of(name: &'a [u8]) -> Option<Self> {
         let (kind, rest) = name.split_first()?;
-        let kind = *[Kind::Settings, Kind::Ban, Kind::InlineBan].get(usize::from(*kind))?;
+        let kind = *[Kind::Settings, Kind::Ban, Kind::InlineBan, Kind::Limit].get(usize::from(*kind))?;
         let (limit, key) = std::str::from_utf8(rest).ok()?.split_once('\0')?;
         Some(Self { kind, limit, key })
     }
@@ -89,10 +103,15 @@ impl Value {
     pub(super) fn is_kept_at(&self, millis: u64) -> bool {
         self.kept_until.is_none_or(|until| until > millis)
     }
+
+    /// The times at which the record ends and is forgotten. A deletion has never applied, so it has no end.
+    pub(super) fn deadlines(&self) -> impl Iterator<Item = u64> {
+        self.ends.filter(|ends| *ends > 0).into_iter().chain(self.kept_until)
+    }
 }
 
 /// A name and an encoded [`Value`].
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Record {
     pub(super) name: Box<[u8]>,
     pub(super) value: Box<[u8]>,
@@ -105,16 +124,27 @@ impl Record {
         Subject::of(&self.name)
     }
 
+    /// Whether it sets or deletes a limit.
+    #[must_use]
+    pub fn is_limit(&self) -> bool {
+        is_limit(&self.name)
+    }
+
     /// Its value.
     ///
     /// # Errors
     /// [`RecordError`] if no correct node makes such a record.
     pub fn value(&self) -> Result<Value, RecordError> {
-        if self.name.len().max(self.value.len()) > PART_BYTES_MAX {
-            return Err(RecordError(format!("a record has more than {PART_BYTES_MAX} bytes")));
+        let most = PART_BYTES_MAX + if self.is_limit() { LIMIT_BYTES_MAX } else { 0 };
+        if self.name.len().max(self.value.len()) > most {
+            return Err(RecordError(format!("a record has more than {most} bytes")));
         }
         let value: Value = decode(&self.value)?;
-        let is_in_range = Some(value.version).max(value.ends).max(value.kept_until) <= Some(TIME_MAX);
+        if self.name.is_empty() {
+            return Err(RecordError("a record has no name".to_owned()));
+        }
+        let is_in_range = Some(value.version).max(value.ends).max(value.kept_until) <= Some(TIME_MAX)
+            && value.kept_until.is_none_or(|until| !value.applies_at(until));
         if is_in_range { Ok(value) } else { Err(RecordError("a time is out of range".to_owned())) }
     }
 
@@ -123,6 +153,19 @@ impl Record {
     pub const fn size(&self) -> usize {
         self.name.len() + self.value.len() + 2
     }
+}
+
+pub(super) fn is_limit(name: &[u8]) -> bool {
+    name.first() == Some(&(Kind::Limit as u8))
+}
+
+/// Splits records into batches that fit into a message.
+pub fn batches(mut records: &[Record]) -> impl Iterator<Item = &[Record]> {
+    std::iter::from_fn(move || {
+        let sizes_before = records.iter().scan(0, |size, record| Some(std::mem::replace(size, *size + record.size())));
+        let length = sizes_before.take_while(|size| *size < BATCH_BYTES).count();
+        records.split_off(..length).filter(|batch| !batch.is_empty())
+    })
 }
 
 /// A hash that is the same at all nodes.

@@ -1,9 +1,9 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::exchange::Message;
+use super::message::Message;
 use super::*;
-use crate::time::Nanos;
+use crate::time::{Instant, Nanos};
 
 const DAY: u64 = 86_400_000;
 
@@ -17,32 +17,49 @@ fn of(kind: Kind, key: &str) -> Subject<'_> {
 
 fn set(records: &Records, subject: Subject<'_>, ends: Option<u64>, now: Now) -> Record {
     let record = records.make(subject, subject.key.into(), ends, now);
-    records.merge(&record, now).expect("a valid record");
+    records.merge_one(&record, now).expect("a valid record");
     record
 }
 
-/// Lets `to` pull from `from`, and returns the number of parts and of records that were sent.
-fn pull(to: &Records, from: &Records, now: Now) -> (usize, usize) {
-    let (mut response, mut sent) = (from.compare(to.digest()), (0, 0));
-    while let Message::Part(records, next) = decode(&encode(&response)).expect("a message") {
-        records.iter().for_each(|record| _ = to.merge(record, now).expect("a valid record"));
-        sent.1 += records.len();
-        let Some(Message::Pull(cursor, digests)) = next.map(|next| to.pull(next)) else { break };
-        (response, sent.0) = (from.part(&cursor, &digests), sent.0 + 1);
-    }
-    sent
+fn limit(records: &Records, name: &str, text: Option<&str>, now: Now) -> Result<Record, LimitsFull> {
+    let change = LimitChange { name: name.into(), limit: text.map(Into::into), ..LimitChange::default() };
+    let record = records.prepare_limit(change, now)?.record();
+    assert_eq!(records.merge_one(&record, now), Ok(true));
+    Ok(record)
 }
 
-fn expire_all(records: &Records, now: Now) -> usize {
-    (0..=BUCKETS / EXPIRED_PER_CALL).map(|_| records.expire(now).len()).sum()
+/// Collects the messages that an exchange sends, with their receivers.
+fn into(sent: &mut Vec<(Option<u8>, Vec<u8>)>) -> impl FnMut(Option<&u8>, Vec<u8>) -> bool {
+    |to, bytes| {
+        sent.push((to.copied(), bytes));
+        true
+    }
+}
+
+/// Lets `to` join and pull from `from`, and returns the number of messages and of records that it has got.
+fn pull(to: &Records, from: &Records, now: Now) -> (usize, usize) {
+    let (joiner, peer, mut requests, mut got) = (Exchange::new(0), Exchange::new(1), Vec::new(), (0, 0));
+    joiner.peer_up(to, &1, true, now.at, into(&mut requests));
+    while let Some((_, request)) = requests.pop() {
+        assert!(joiner.holds_node());
+        let mut responses = Vec::new();
+        peer.receive(from, (&0, &request), now.at, |_| Merged::default(), into(&mut responses));
+        let merge = |records: Vec<Record>| {
+            got = (got.0 + 1, got.1 + records.len());
+            to.merge(records, now)
+        };
+        assert_eq!(joiner.receive(to, (&1, &responses[0].1), now.at, merge, into(&mut requests)).refused, None);
+    }
+    assert!(!joiner.holds_node());
+    got
 }
 
 #[test]
 fn a_pull_comes_in_parts_and_has_only_the_buckets_that_differ() {
     let (a, b, now) = (Records::default(), Records::default(), at(DAY));
     (0..20_000).for_each(|n| _ = set(&a, of(Kind::Settings, &format!("customer-{n:020}")), None, now));
-    assert!(matches!(pull(&b, &a, now), (2..10, 20_000)));
-    assert_eq!((b.counts(), pull(&b, &a, now)), (a.counts(), (0, 0)));
+    assert!(matches!(pull(&b, &a, now), (3..10, 20_000)));
+    assert_eq!((b.counts(), pull(&b, &a, now)), (a.counts(), (1, 0)));
     set(&a, of(Kind::Settings, "new"), None, now);
     assert!((1..50).contains(&pull(&b, &a, now).1) && a.digest() == b.digest());
 }
@@ -52,7 +69,7 @@ fn a_change_wins_over_what_it_replaces_although_the_clock_is_behind() {
     let (records, subject) = (Records::default(), of(Kind::Settings, "k"));
     let first = set(&records, subject, None, at(2 * DAY));
     set(&records, subject, Some(0), at(DAY));
-    assert_eq!((records.merge(&first, at(DAY)), records.get(subject, at(DAY))), (Ok(false), None));
+    assert_eq!((records.merge_one(&first, at(DAY)), records.get(subject, at(DAY))), (Ok(false), None));
 }
 
 #[test]
@@ -60,11 +77,11 @@ fn a_lifted_ban_is_remembered_until_it_would_have_ended() {
     let (records, subject) = (Records::default(), of(Kind::Ban, "k"));
     let ban = set(&records, subject, Some(3 * DAY), at(DAY));
     set(&records, subject, Some(0), at(DAY));
-    expire_all(&records, at(3 * DAY - 1));
-    assert_eq!(records.merge(&ban, at(3 * DAY - 1)), Ok(false));
-    expire_all(&records, at(3 * DAY));
+    records.expire(at(3 * DAY - 1));
+    assert_eq!(records.merge_one(&ban, at(3 * DAY - 1)), Ok(false));
+    records.expire(at(3 * DAY));
     assert_eq!(
-        (records.merge(&ban, at(3 * DAY)), records.counts(), records.digest()),
+        (records.merge_one(&ban, at(3 * DAY)), records.counts(), records.digest()),
         (Ok(false), Counts::default(), 0)
     );
 }
@@ -73,20 +90,20 @@ fn a_lifted_ban_is_remembered_until_it_would_have_ended() {
 fn settings_end_on_time_and_are_forgotten_later() {
     let records = Records::default();
     (0..500).for_each(|n| _ = set(&records, of(Kind::Settings, &n.to_string()), Some(2 * DAY), at(DAY)));
-    assert_eq!((expire_all(&records, at(2 * DAY - 1)), records.counts().settings), (0, 500));
+    assert_eq!((records.expire(at(2 * DAY - 1)).len(), records.counts().settings), (0, 500));
     assert_eq!(records.get(of(Kind::Settings, "7"), at(2 * DAY)), None);
-    assert_eq!(expire_all(&records, at(2 * DAY)), 500);
+    assert_eq!(records.expire(at(2 * DAY)).len(), 500);
     assert_eq!(records.counts(), Counts { settings: 0, bans: 0, records: 500 });
-    assert_eq!((expire_all(&records, at(32 * DAY)), records.counts().records), (0, 0));
+    assert_eq!((records.expire(at(32 * DAY)).len(), records.counts().records), (0, 0));
 }
 
 #[test]
 fn a_ban_counts_after_the_clock_was_set_back() {
     let (records, subject) = (Records::default(), of(Kind::Ban, "k"));
     set(&records, subject, Some(2 * DAY), at(DAY));
-    expire_all(&records, at(400 * DAY));
+    records.expire(at(400 * DAY));
     set(&records, subject, Some(3 * DAY), at(2 * DAY));
-    assert_eq!((records.counts().bans, expire_all(&records, at(3 * DAY)), records.counts().bans), (1, 1, 0));
+    assert_eq!((records.counts().bans, records.expire(at(3 * DAY)).len(), records.counts().bans), (1, 1, 0));
 }
 
 #[test]
@@ -96,9 +113,120 @@ fn a_list_is_ordered_and_leaves_out_what_does_not_apply() {
         set(&records, of(Kind::Settings, &format!("{n:04}")), (n % 2 == 1).then_some(0), now);
     }
     set(&records, Subject { kind: Kind::Settings, limit: "api2", key: "0" }, None, now);
-    let listed = records.list(of(Kind::Settings, "0998"), |subject| subject.limit == "api", 2000, now);
-    let keys: Vec<_> = listed.iter().filter_map(|record| Some(record.subject()?.key.to_owned())).collect();
+    let listed = records.list(of(Kind::Settings, "0998"), |subject| subject.limit == "api", now);
+    let keys: Vec<_> = listed.filter_map(|record| Some(record.subject()?.key.to_owned())).collect();
     assert_eq!(keys, (500..1500).map(|n| format!("{:04}", 2 * n)).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_trial_ends_on_time_while_bans_end_in_every_bucket() {
+    let records = Records::default();
+    (0..20_000).for_each(|n| _ = set(&records, of(Kind::Ban, &n.to_string()), Some(DAY + 1 + n / 2000), at(DAY)));
+    (0..500).for_each(|n| _ = set(&records, of(Kind::Settings, &n.to_string()), Some(DAY + 5), at(DAY)));
+    for millis in 1..=10 {
+        records.expire(at(DAY + millis));
+        let Counts { settings, bans, .. } = records.counts();
+        assert_eq!((settings, bans as u64), (if millis < 5 { 500 } else { 0 }, 20_000 - 2000 * millis));
+    }
+}
+
+#[test]
+fn more_ends_than_one_call_handles_hold_up_no_bucket() {
+    let (records, flood) = (Records::default(), 2 * EXPIRED_PER_CALL as u64);
+    (0..3 * flood).for_each(|n| _ = set(&records, of(Kind::Ban, &n.to_string()), Some(DAY + 1 + n / flood), at(DAY)));
+    (0..500).for_each(|n| _ = set(&records, of(Kind::Settings, &n.to_string()), Some(DAY + 1), at(DAY)));
+    assert!(records.expire(at(DAY + 1)).len() < EXPIRED_PER_CALL + 1000 && records.counts().settings > 0);
+    (2..=5).for_each(|millis| _ = records.expire(at(DAY + millis)));
+    assert_eq!(records.counts().settings, 0);
+}
+
+#[test]
+fn settings_apply_again_when_the_clock_is_set_back() {
+    let records = Records::default();
+    let trial = set(&records, of(Kind::Settings, "k"), Some(2 * DAY), at(DAY));
+    for (day, settings) in [(3, 0), (1, 1), (2, 0)] {
+        assert_eq!((records.expire(at(day * DAY)), records.counts().settings), (vec![trial.clone()], settings));
+    }
+}
+
+#[test]
+fn records_of_other_kinds_are_passed_on_and_count_neither_as_settings_nor_as_bans() {
+    let (a, b, now) = (Records::default(), Records::default(), at(DAY));
+    let value = a.make(of(Kind::Ban, "k"), Vec::new(), Some(2 * DAY), now).value;
+    for name in [&b"\x09api\0k"[..], b"\x01no key", b"\0api\0\xff"] {
+        assert_eq!(a.merge_one(&Record { name: name.into(), value: value.clone() }, now), Ok(true));
+    }
+    limit(&a, "api", Some("text"), now).expect("room");
+    pull(&b, &a, now);
+    assert_eq!(b.counts(), Counts { settings: 0, bans: 0, records: 4 });
+    b.expire(at(2 * DAY));
+    assert_eq!(b.counts(), Counts { settings: 0, bans: 0, records: 1 });
+}
+
+#[test]
+fn there_is_room_for_so_many_limits_and_deletions_do_not_take_it() {
+    let (records, now, large) = (Records::default(), at(DAY), "x".repeat(LIMIT_BYTES_MAX));
+    let fitting =
+        |text, most| (0..most).take_while(|n| limit(&records, &n.to_string(), Some(text), now).is_ok()).count();
+    assert_eq!(fitting(&large, 100), 7);
+    assert_eq!(fitting("small", 2 * LIMITS_MAX), LIMITS_MAX);
+    limit(&records, "0", None, now).expect("a deletion");
+    limit(&records, "new", Some("small"), now).expect("room");
+    let of_peer =
+        |n: usize| LimitChange { name: format!("p{n}"), limit: Some(large.clone()), ..LimitChange::default() };
+    let merged = records.merge((0..100).map(|n| of_peer(n).record()).collect(), now);
+    assert!(merged.news.len() == 32 && merged.refused.is_some(), "{}", merged.news.len());
+}
+
+#[test]
+fn of_limits_with_the_same_version_the_same_one_wins_as_in_version_0_2_0() {
+    let change =
+        |node: &str| LimitChange { name: "api".into(), version: DAY, node: node.into(), ..LimitChange::default() };
+    let (records, wins) = (Records::default(), LimitChange { is_secret: true, ..change("b") });
+    let merged =
+        records.merge([change("aa"), wins.clone(), change("b"), change("aa")].map(|c| c.record()).into(), at(DAY));
+    assert_eq!((merged.news.len(), records.limit_changes()), (2, vec![wins]));
+    let long = "x".repeat(AUTHOR_BYTES_MAX + 1);
+    let wrong =
+        [LimitChange { version: u64::MAX, ..change("c") }, LimitChange { at: u64::MAX, ..change("c") }, change(&long)];
+    assert!(wrong.iter().all(|change| records.merge_one(&change.record(), at(DAY)).is_err()));
+}
+
+#[test]
+fn a_node_of_version_0_2_0_gets_no_limits() {
+    let (records, now) = (Records::default(), at(DAY));
+    let (limit, ban) =
+        (limit(&records, "api", Some("text"), now).expect("room"), set(&records, of(Kind::Ban, "k"), None, now));
+    let changes = Message::Changes(vec![ban.clone(), limit]);
+    assert_eq!(decode(&changes.clone().into_bytes()), Ok(Message::Changes(vec![ban.clone()])));
+    assert_eq!(Message::from_bytes(&changes.clone().into_bytes()), Ok(changes));
+    assert_eq!(Message::part(&records, &Default::default(), &[0; KEY_BUCKETS]), Message::Part(vec![ban], None));
+}
+
+#[test]
+fn a_joining_node_waits_for_a_silent_peer_only_until_it_is_dead_or_the_time_is_up() {
+    let records = Records::default();
+    let [dead, silent, serving] = [true, true, false].map(|is_joining| {
+        let exchange = Exchange::new(0);
+        exchange.peer_up(&records, &1, is_joining, Instant::START, into(&mut Vec::new()));
+        exchange
+    });
+    let holds = |exchange: &Exchange<u8>, after| {
+        exchange.tick(&records, Instant::after_start(after), into(&mut Vec::new()));
+        exchange.holds_node()
+    };
+    dead.peer_down(&1);
+    assert_eq!([&dead, &silent, &serving].map(|exchange| holds(exchange, COMPARE_EVERY)), [false, true, false]);
+    assert!(!holds(&silent, PULL_TIMEOUT));
+}
+
+#[test]
+fn a_node_sends_its_changes_once_and_compares_with_each_peer_in_turn() {
+    let (records, exchange, mut sent) = (Records::default(), Exchange::new(2), Vec::new());
+    [1, 3, 4].iter().for_each(|peer| exchange.peer_up(&records, peer, false, Instant::START, into(&mut Vec::new())));
+    exchange.queue(&[set(&records, of(Kind::Ban, "k"), None, at(DAY))]);
+    (0..=8).for_each(|second| exchange.tick(&records, Instant::after_start(Nanos::from_secs(second)), into(&mut sent)));
+    assert_eq!(sent.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [None, Some(3), Some(4), Some(1), Some(3)]);
 }
 
 proptest! {
@@ -107,6 +235,7 @@ proptest! {
         let nodes: [Records; 3] = Default::default();
         for (node, key, kind, millis) in changes {
             let ends = [None, Some(0), Some(2 * DAY)][kind as usize];
+            limit(&nodes[node], &key.to_string(), ends.is_none().then_some(&millis.to_string()), at(DAY + millis)).expect("room");
             set(&nodes[node], of(Kind::Settings, &key.to_string()), ends, at(DAY + millis));
         }
         for (to, from) in [(0, 1), (0, 2), (1, 0), (2, 0)] {
@@ -119,13 +248,13 @@ proptest! {
     #[test]
     fn any_bytes_are_a_message_or_an_error(kind in 0..4u8, bytes in vec(prop_oneof![0..6u8, any::<u8>()], 0..40)) {
         let records = Records::default();
-        match decode(&[&[kind], &bytes[..]].concat()) {
+        match Message::from_bytes(&[&[kind], &bytes[..]].concat()) {
             Ok(Message::Changes(all) | Message::Part(all, _)) => {
-                let kept = all.iter().filter(|record| records.merge(record, at(0)) == Ok(true)).count();
+                let kept = all.iter().filter(|record| records.merge_one(record, at(0)) == Ok(true)).count();
                 prop_assert!(records.counts().records <= kept);
             }
             Ok(Message::Pull(cursor, digests)) => {
-                prop_assert_eq!(records.part(&cursor, &digests), Message::Part(Vec::new(), None));
+                prop_assert_eq!(Message::part(&records, &cursor, &digests), Message::Part(Vec::new(), None));
             }
             Ok(Message::Compare(_)) | Err(_) => {}
         }

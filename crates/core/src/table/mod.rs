@@ -10,6 +10,7 @@ mod periods;
 mod sweep;
 mod tallies;
 mod upkeep;
+mod usage;
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -6,8 +6,7 @@ use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::node::{Attempt, Node, NodeConfig, Origin, Outbox};
-use spillgate_core::records::Record;
-use spillgate_core::records::exchange::Message;
+use spillgate_core::records::{Record, Source};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::{Explanation, ReplicaId};
 
@@ -246,21 +245,16 @@ impl Cluster {
         }
     }
 
-    /// Lets node `i` pull the settings and bans that it lacks from a peer, as the daemon does.
+    /// Gives node `i` the settings and bans of a peer. The simulator tests the exchange that does this in the daemon.
     fn pull_records(&self, i: usize, peer: usize) {
-        let (own, theirs) = (self.node(i).records(), self.node(peer).records());
-        let mut response = theirs.compare(own.digest());
-        while let Message::Part(mut records, next) = response {
-            self.node(i).merge(&mut records, self.present(i)).expect("records");
-            let Some(Message::Pull(cursor, digests)) = next.map(|next| own.pull(next)) else { break };
-            response = theirs.part(&cursor, &digests);
-        }
+        let records = self.node(peer).records().chunks().flatten().collect();
+        assert_eq!(self.node(i).merge(records, Source::Copy, self.present(i)).refused, None);
     }
 
     /// Gives changes of settings or bans to all running nodes.
     pub fn publish(&mut self, records: Vec<Record>) {
         for i in self.up() {
-            self.call(i, |node, now, _| node.merge(&mut records.clone(), now)).expect("records");
+            assert_eq!(self.call(i, |node, now, _| node.merge(records.clone(), Source::Copy, now)).refused, None);
         }
     }
 

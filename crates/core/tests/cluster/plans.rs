@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use spillgate_core::bans::{self, BanError};
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::limit::{Accuracy, Algorithm, KeySettings, Limit, Limits, Origin, OverrideSpec, PlanSpec, Rule};
-use spillgate_core::node::{BanError, KeyChange};
-use spillgate_core::records::BANS_MAX;
+use spillgate_core::records::{BANS_MAX, Source};
+use spillgate_core::settings::{self, KeyChange};
 use spillgate_core::time::Nanos;
 
 use crate::network::{Cluster, EPOCH, MS, SECOND, limit};
@@ -32,7 +33,8 @@ fn request(cluster: &mut Cluster, i: usize, key: &str, plan: Option<&str>, cost:
 
 fn set(cluster: &mut Cluster, key: &str, settings: KeySettings, expires_at: Option<u64>) {
     let change = KeyChange { key: key.into(), settings, expires_at };
-    let prepared = cluster.call(0, |node, now, _| node.prepare_settings("api", &[change], now));
+    let prepared =
+        cluster.call(0, |node, now, _| settings::prepare(&node.limits(), node.records(), "api", &[change], now));
     cluster.publish(prepared.unwrap().records);
 }
 
@@ -105,7 +107,10 @@ fn a_flood_of_bans_from_an_application_leaves_room_for_bans_by_hand() {
     let spec = limit(Algorithm::FixedWindow, "5/m", Accuracy::Strict);
     let login = Arc::new(Rule::new("login", Origin::Inline, spec).unwrap());
     cluster().call(0, |node, now, _| {
-        let ban = |limit, key: &str| node.ban(limit, key, Nanos::from_secs(60), now).map(drop);
+        let ban = |limit, key: &str| {
+            let ban = bans::prepare(&node.limits(), node.records(), limit, key, Nanos::from_secs(60), now);
+            ban.map(|ban| assert_eq!(node.merge(vec![ban], Source::Copy, now).news.len(), 1))
+        };
         (0..BANS_MAX / 2).for_each(|i| ban(LimitRef::Inline(&login), &i.to_string()).unwrap());
         assert_eq!(ban(LimitRef::Inline(&login), "next"), Err(BanError::Full(BANS_MAX / 2)));
         assert_eq!(ban(LimitRef::Inline(&login), "0"), Ok(()));

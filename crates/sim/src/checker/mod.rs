@@ -11,6 +11,7 @@ mod memory;
 mod not_for_good;
 mod nothing_lost;
 mod promise;
+mod same_records;
 
 use serde::{Deserialize, Serialize};
 use spillgate_core::time::Nanos;
@@ -94,6 +95,7 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
             Box::new(holders::NeverMore::new(scenario, strategy)),
             Box::new(available::Available::new(scenario)),
             Box::new(memory::Memory::new(scenario)),
+            Box::new(same_records::SameRecords::new(scenario)),
         ];
     }
     vec![
@@ -106,6 +108,7 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         Box::new(not_for_good::NotForGood::new(scenario, strategy)),
         Box::new(available::Available::new(scenario)),
         Box::new(memory::Memory::new(scenario)),
+        Box::new(same_records::SameRecords::new(scenario)),
     ]
 }
 

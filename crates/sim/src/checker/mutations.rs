@@ -5,6 +5,7 @@ use spillgate_core::counts::Counted;
 use spillgate_core::decision::Decision;
 use spillgate_core::membership::Stage;
 use spillgate_core::node::Outbox;
+use spillgate_core::records::{decode, encode};
 use spillgate_core::view::ReplicaId;
 use spillgate_core::wire::{self, Item, KeyItem};
 
@@ -13,7 +14,7 @@ use crate::observe::{Fault, Request};
 use crate::run::{Options, run_with};
 use crate::scenario::{Endpoint, Scenario};
 use crate::strategy::Strategy;
-use crate::strategy::spillgate::{PeerMessage, Spillgate};
+use crate::strategy::spillgate::{PeerMessage, Spillgate, Topic};
 use crate::world::World;
 
 /// Nothing is broken, for comparison.
@@ -32,6 +33,13 @@ const DOUBLES: u8 = 5;
 const DEAF: u8 = 6;
 /// A node sends no reports.
 const MUTE: u8 = 7;
+/// A node takes the records that peers send when they change them, but fetches none that it has missed.
+const NEVER_PULLS: u8 = 8;
+/// A node fetches the records of keys, but no limits.
+const PULLS_NO_LIMITS: u8 = 9;
+
+/// The first byte of a request for records.
+const PULL: u8 = 2;
 
 /// Spillgate without one of its rules.
 struct Broken<const HOW: u8> {
@@ -54,6 +62,19 @@ fn tamper(how: u8, mut item: Item) -> Vec<Item> {
         _ => {}
     }
     vec![item]
+}
+
+/// What arrives instead of a message about records. A pull gets only the buckets whose digests it has.
+fn tamper_with_pull(how: u8, bytes: &[u8]) -> Vec<u8> {
+    let Ok((PULL, cursor, mut digests)) = decode::<(u8, (u32, Vec<u8>), Vec<u64>)>(bytes) else {
+        return bytes.to_vec();
+    };
+    match how {
+        NEVER_PULLS => digests.clear(),
+        PULLS_NO_LIMITS => _ = digests.pop(),
+        _ => {}
+    }
+    encode(&(PULL, cursor, digests))
 }
 
 /// The outbox of a node that has met nobody.
@@ -83,13 +104,16 @@ impl<const HOW: u8> Strategy for Broken<HOW> {
         world: &mut World<'_, PeerMessage>,
         from: Endpoint,
         to: Endpoint,
-        (run, bytes): &PeerMessage,
+        (run, topic, bytes): &PeerMessage,
     ) {
+        if *topic == Topic::Records {
+            return self.sound.deliver(world, from, to, &(*run, *topic, tamper_with_pull(HOW, bytes).into()));
+        }
         let (header, items) = wire::decode(bytes).expect("the core's own messages are well-formed");
         let items = items.flat_map(|item| tamper(HOW, item.expect("and so are its items")));
         let mut encoded = Vec::new();
         items.for_each(|item| wire::append_item(&item, &mut encoded));
-        self.sound.deliver(world, from, to, &(*run, wire::encode(&header, &encoded).into()));
+        self.sound.deliver(world, from, to, &(*run, *topic, wire::encode(&header, &encoded).into()));
     }
 
     fn timer(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint, token: u64) {
@@ -200,4 +224,12 @@ fn counts_that_are_confirmed_but_not_taken_are_caught() {
 #[test]
 fn a_node_that_takes_old_grants_along_is_caught() {
     caught::<MUTE>(QUOTA, "strict", "forgotten");
+}
+
+#[test]
+fn records_that_are_not_fetched_are_caught() {
+    // the node that comes back has missed the last changes
+    let changing = QUOTA.replace("settle = '6s'", "settle = '14s'\nchange_every = '50ms'").replace("200ms", "1s");
+    caught::<NEVER_PULLS>(&changing, "strict", "same-records");
+    caught::<PULLS_NO_LIMITS>(&changing, "strict", "same-records");
 }

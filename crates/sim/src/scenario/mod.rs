@@ -79,6 +79,9 @@ pub struct Scenario {
     pub settle: Nanos,
     /// The time between samples of the nodes' state.
     pub sample_every: Nanos,
+    /// How often a caller changes a limit, the settings of a key or a ban at some node, while requests come. Without it,
+    /// the nodes exchange no records.
+    pub change_every: Option<Nanos>,
     /// The cluster.
     pub nodes: Nodes,
     /// The limits; at least one.
@@ -240,6 +243,7 @@ fn read_scenario(name: &str, root: &Table<'_>, read: &ReadFile<'_>) -> Option<Sc
     let warmup = lasting(root, "warmup").unwrap_or(Nanos::from_secs(2));
     let settle = lasting(root, "settle").unwrap_or(Nanos::from_secs(2));
     let sample_every = lasting(root, "sample_every").unwrap_or(Nanos::from_millis(100)).max(Nanos::from_millis(1));
+    let change_every = lasting(root, "change_every").map(|every| every.max(Nanos::from_millis(1)));
     let nodes = nodes::read_nodes(root);
     let limits = limits::read_limits(root);
     let mut keys = Keys::default();
@@ -264,6 +268,7 @@ fn read_scenario(name: &str, root: &Table<'_>, read: &ReadFile<'_>) -> Option<Sc
         warmup,
         settle,
         sample_every,
+        change_every,
         nodes,
         limits,
         keys,

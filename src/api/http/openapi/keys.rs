@@ -83,7 +83,9 @@ pub(super) fn schemas() -> Value {
         "KeysPage": whole(&json!({ "keys": { "type": "array", "items": to("KeySettings") }, "next": next })),
         "NewBan": sent(&["for"], &json!({ "for": time })),
         "NewInlineBan": sent(&["limit", "key", "for"], &json!({ "limit": to("Rule"), "key": text, "for": time })),
-        "Ban": whole(&json!({ "limit": text, "inline": flag, "key": text, "until": text, "ends_in_ms": count })),
+        "Ban": { "type": "object", "required": ["limit", "inline", "key", "until", "ends_in_ms"], "properties": {
+            "limit": text, "inline": flag, "key": text, "until": text, "ends_in_ms": count, "persistent": flag,
+        } },
         "BansPage": whole(&json!({ "bans": { "type": "array", "items": to("Ban") }, "next": next })),
     })
 }

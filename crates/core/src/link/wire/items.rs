@@ -12,7 +12,7 @@ use crate::table::Copied;
 
 /// How many kinds of [`Item`], [`KeyItem`] and [`crate::records::Kind`] this version understands together. A new kind is
 /// added at the end of its enum, and a new field at the end of its item.
-pub const ITEM_KINDS: u32 = 22;
+pub const ITEM_KINDS: u32 = 23;
 /// The [`ITEM_KINDS`] of version 0.2.0, which sends no [`Item::Hearing`].
 pub(crate) const KINDS_WITHOUT_HEARING: u32 = 20;
 

@@ -14,7 +14,7 @@ use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::limit::{
     Accuracy, Algorithm, Anchor, KeySettings, Limit, Limits, Origin, PlanSpec, Rule, RuleSpec,
 };
-use spillgate_core::node::KeyChange;
+use spillgate_core::settings::{self, KeyChange};
 use spillgate_core::time::Nanos;
 
 use self::leases::Holders;
@@ -208,7 +208,9 @@ impl Trial {
         QUOTAS.into_iter().for_each(|name| self.reference.set_limit(name, capacity, u64::MAX));
         let settings = KeySettings { rate: Some(format!("{capacity}/365d")), ..KeySettings::default() };
         let changes = KEYS.map(|key| KeyChange { key: key.to_owned(), settings: settings.clone(), expires_at: None });
-        let prepared = self.cluster.call(up[0], |node, now, _| node.prepare_settings("own", &changes, now));
+        let prepared = self
+            .cluster
+            .call(up[0], |node, now, _| settings::prepare(&node.limits(), node.records(), "own", &changes, now));
         self.cluster.publish(prepared.unwrap().records);
         for i in up {
             self.cluster.call(i, |node, now, _| node.set_limits(limits(capacity), now));

@@ -5,6 +5,7 @@ mod outages;
 use std::fmt::Write as _;
 
 use spillgate_core::limit::Algorithm;
+use spillgate_core::records::{COMPARE_EVERY, PULL_TIMEOUT};
 
 use super::Swarm;
 use crate::random::{Purpose, Random};
@@ -21,6 +22,8 @@ const HEALED_AFTER: u64 = 100;
 const LOAD_AFTER: u64 = 1700;
 /// One of this many seeds draws outages: faults that last until the nodes have to act on them.
 const OUTAGES_EVERY: u64 = 3;
+/// With one of this many seeds, callers change limits, settings and bans.
+const CHANGES_EVERY: u64 = 4;
 
 /// The part of the limits that are daily quotas.
 const QUOTAS: f64 = 0.4;
@@ -49,7 +52,8 @@ pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
     let strategies = swarm.strategies.join("\", \"");
     draw.line(format_args!("question = \"what does the swarm find under seed {seed}?\"\nseed = {seed}"));
     draw.line(format_args!("strategies = [\"{strategies}\"]"));
-    draw.line(format_args!("duration = \"{duration}ms\"\nwarmup = \"2s\"\nsettle = \"3s\""));
+    draw.line(format_args!("duration = \"{duration}ms\"\nwarmup = \"2s\""));
+    draw.changes(seed % CHANGES_EVERY == 1);
     draw.cluster();
     draw.network();
     let limits = draw.limits();
@@ -103,6 +107,16 @@ impl Draw {
         let first = self.node();
         let names: Vec<String> = (0..count).map(|i| format!("\"n{}\"", (first - 1 + i) % self.nodes + 1)).collect();
         names.join(", ")
+    }
+
+    /// Lets callers change records, or not. If they do, the run goes on until each node has pulled from all others.
+    fn changes(&mut self, has_changes: bool) {
+        if has_changes {
+            let settle = PULL_TIMEOUT.plus(COMPARE_EVERY.times(self.nodes + JOINERS_MAX));
+            self.line(format_args!("settle = \"{}ms\"\nchange_every = \"100ms\"", settle.as_millis_ceil()));
+        } else {
+            self.line(format_args!("settle = \"3s\""));
+        }
     }
 
     fn cluster(&mut self) {

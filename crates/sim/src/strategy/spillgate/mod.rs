@@ -3,6 +3,7 @@
 
 mod holders;
 mod reach;
+mod records;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +29,8 @@ const TICK: u64 = 0;
 const LOOK: u64 = 1;
 /// The timer for the next waiting request.
 const DUE: u64 = 2;
+/// The timer for a caller's next change of records.
+const CHANGE: u64 = 3;
 
 /// How often a joining or leaving node checks whether it still has to wait.
 const LOOK_EVERY: Nanos = Nanos::from_millis(5);
@@ -43,7 +46,14 @@ const SHARDS_MAX: usize = 256;
 const TOO_MANY: Verdict = Verdict::denied(Reason::Unanswered);
 
 /// A message of the core, with the number of the process that sent it.
-pub(crate) type PeerMessage = (u64, Arc<[u8]>);
+pub(crate) type PeerMessage = (u64, Topic, Arc<[u8]>);
+
+/// Which method of the core receives a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Topic {
+    Link,
+    Records,
+}
 
 /// One node's process.
 #[derive(Debug)]
@@ -81,13 +91,20 @@ pub(crate) struct Spillgate {
 /// What the core wants to send and to answer after a call.
 #[derive(Debug, Default)]
 struct Out {
-    messages: Vec<(ReplicaId, Vec<u8>)>,
+    /// A message without a receiver is for all peers.
+    messages: Vec<(Option<ReplicaId>, Topic, Vec<u8>)>,
+    carries_records: bool,
     answers: Vec<(u64, Vec<Decision>)>,
 }
 
 impl Outbox for Out {
     fn send(&mut self, to: &ReplicaId, bytes: Vec<u8>) {
-        self.messages.push((to.clone(), bytes));
+        self.messages.push((Some(to.clone()), Topic::Link, bytes));
+    }
+
+    fn send_records(&mut self, to: Option<&ReplicaId>, bytes: Vec<u8>) -> bool {
+        self.messages.extend(self.carries_records.then(|| (to.cloned(), Topic::Records, bytes)));
+        self.carries_records
     }
 
     fn answer(&mut self, ticket: u64, decisions: Vec<Decision>) {
@@ -155,12 +172,15 @@ impl Strategy for Spillgate {
         world: &mut World<'_, PeerMessage>,
         from: Endpoint,
         to: Endpoint,
-        (run, bytes): &PeerMessage,
+        (run, topic, bytes): &PeerMessage,
     ) {
         let peer = self.id(from, *run);
         self.call(world, to, |node, now, out| {
             // a message that the node can't accept is dropped, as in the daemon
-            let _ = node.receive(&peer, bytes, now, out);
+            match topic {
+                Topic::Link => _ = node.receive(&peer, bytes, now, out),
+                Topic::Records => _ = node.receive_records(&peer, bytes, now, out),
+            }
         });
     }
 
@@ -174,6 +194,7 @@ impl Strategy for Spillgate {
                 world.timer(node, self.pace.interval, TICK);
             }
             LOOK => self.look(world, node),
+            CHANGE => self.change_records(world, node),
             _ => {
                 let now = world.clock(node).at.plus(Nanos(1000));
                 if let Some(process) = &mut self.processes[node] {
@@ -221,6 +242,7 @@ impl Strategy for Spillgate {
     fn sample(&mut self, world: &mut World<'_, PeerMessage>) {
         self.tell_sides(world);
         self.tell_reach(world);
+        self.tell_records(world);
         (0..self.processes.len()).for_each(|node| self.tell_slices(world, node));
         let at = world.stage().scenario_time();
         let scenario = world.scenario();
@@ -290,6 +312,7 @@ impl Spillgate {
         }
         let phase = Nanos(world.random().below(self.pace.interval.0));
         world.timer(node, phase, TICK);
+        records::plan_change(world, node);
     }
 
     /// Ends a process, and reports what dies with it.
@@ -338,7 +361,7 @@ impl Spillgate {
     /// Calls the node, then sends its messages and answers.
     fn call(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, call: impl FnOnce(&Node, Now, &mut Out)) {
         let Some(process) = &self.processes[at] else { return };
-        let mut out = Out::default();
+        let mut out = Out { carries_records: world.scenario().change_every.is_some(), ..Out::default() };
         call(&process.node, time(world, at, &process.node), &mut out);
         // first, because the responses may come from slices of the new side
         self.tell_side(world, at);
@@ -398,11 +421,16 @@ impl Spillgate {
         }
         allowed.iter().for_each(|request| self.begin_work(world, request));
         let own = world.incarnation(from);
-        for (to, bytes) in out.messages {
+        for (to, topic, bytes) in out.messages {
+            let message = Message::stream(bytes.len(), (own, topic, bytes.into()));
+            let Some(to) = to else {
+                (0..world.nodes()).filter(|to| *to != from).for_each(|to| world.send(from, to, message.clone()));
+                continue;
+            };
             // nodes are called n1, n2, ...
             let number = to.node.strip_prefix('n').and_then(|n| n.parse::<usize>().ok());
             if let Some(to) = number.filter(|number| world.incarnation(number - 1) == to.incarnation) {
-                world.send(from, to - 1, Message::stream(bytes.len(), (own, bytes.into())));
+                world.send(from, to - 1, message);
             }
         }
     }

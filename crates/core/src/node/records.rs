@@ -1,0 +1,82 @@
+//! Connects the [`records`](crate::records) with the peers and with the table.
+
+use super::{Node, Outbox};
+use crate::bans::{self, RefusalCounter, refusals_of};
+use crate::decision::{Check, CheckError, Decision, LimitRef, check_key};
+use crate::limit::Origin;
+use crate::records::{Kind, Merged, Record, Records, Source, Subject};
+use crate::time::Now;
+use crate::view::{KeyUsage, ReplicaId};
+
+impl Node {
+    /// The limits that callers have set, and the settings and bans of all keys.
+    #[must_use]
+    pub fn records(&self) -> &Records {
+        &self.records
+    }
+
+    /// Applies records. What their keys have used stays used. The node's own records go to its peers with the next
+    /// [`tick`](Self::tick) or [`flush`](Self::flush). The caller reads changed limits, and [sets](Self::set_limits) them.
+    pub fn merge(&self, records: Vec<Record>, source: Source, now: Now) -> Merged {
+        let merged = self.records.merge(records, now);
+        self.renew_rules(&merged.news, now);
+        if source == Source::Own && self.config.clustered {
+            self.exchange.queue(&merged.news);
+        }
+        merged
+    }
+
+    /// Processes a message that a peer has passed to [`Outbox::send_records`]. This may take some milliseconds.
+    pub fn receive_records(&self, from: &ReplicaId, bytes: &[u8], now: Now, outbox: &mut impl Outbox) -> Merged {
+        let merge = |records| self.merge(records, Source::Copy, now);
+        let send = |to: Option<&_>, bytes| outbox.send_records(to, bytes);
+        self.exchange.receive(&self.records, (from, bytes), now.at, merge, send)
+    }
+
+    /// Ends the settings and bans whose time is up, and continues the exchange.
+    pub(super) fn tick_records(&self, now: Now, outbox: &mut impl Outbox) {
+        self.renew_rules(&self.records.expire(now), now);
+        self.exchange.tick(&self.records, now.at, |to: Option<&_>, bytes| outbox.send_records(to, bytes));
+    }
+
+    /// Gives the entries of these records' keys the rules that apply now. A caller needs this only for records that it has
+    /// merged before a [`restore`](Self::restore).
+    pub fn renew_rules(&self, records: &[Record], now: Now) {
+        for Subject { kind, limit, key } in records.iter().filter_map(Record::subject) {
+            let origin = if kind == Kind::InlineBan { Origin::Inline } else { Origin::Configured };
+            let id = self.hasher.hash(limit, origin, key);
+            self.shard(id).lock().renew_rule(id, key, now, |entry| self.cover_debt(entry, now));
+        }
+    }
+
+    /// Lifts the ban of a key, and forgets its refusals. Returns the record for the disk if the key was banned.
+    pub fn lift_ban(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Option<Record> {
+        let id = refusals_of(self.key_id(limit, key));
+        let stage = self.config.clustered.then(|| self.cluster.lock().reset_stage());
+        bans::forget_refusals(&mut self.shard(id).lock(), id, stage, now);
+        self.merge(vec![bans::lifting(&self.records, limit, key, now)?], Source::Own, now).news.pop()
+    }
+
+    /// Counts the final decision on a check toward a ban, if it is a refusal for `over_limit`. If that bans the key,
+    /// extends the decision's `retry_after`, and returns the record for the disk.
+    pub fn note_refusal(&self, check: &Check<'_>, decision: &mut Decision, now: Now) -> Option<Record> {
+        let id = bans::is_refusal(decision).then(|| self.key_id(check.limit, check.key))?;
+        let counter =
+            RefusalCounter::new(id, self.shard(id).lock().rule(id, check.limit, check.key, now).ok()?.as_ref())?;
+        counter.count(&mut self.shard(refusals_of(id)).lock(), now).then_some(())?;
+        let ban = counter.ban(&self.records, check, decision, now)?;
+        let (id, stage) = (refusals_of(id), self.config.clustered.then(|| self.cluster.lock().reset_stage()));
+        bans::forget_refusals(&mut self.shard(id).lock(), id, stage, now);
+        self.merge(vec![ban], Source::Own, now).news.pop()
+    }
+
+    /// What a key has used, and under which rule. Without a plan in `limit`, that of the key's last check applies.
+    ///
+    /// # Errors
+    /// [`CheckError`].
+    pub fn usage(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Result<KeyUsage, CheckError> {
+        check_key(key)?;
+        let id = self.key_id(limit, key);
+        self.shard(id).lock().usage(id, limit, key, now)
+    }
+}

@@ -1,0 +1,97 @@
+//! The records of limits that callers set or delete while the cluster runs.
+
+use super::record::{Kind, REMOVAL_REMEMBERED, Record, Subject, TIME_MAX, Value, decode, encode};
+use super::{LIMITS_BUCKET, Records};
+use crate::time::Now;
+
+/// How many limits callers can have set at the same time.
+pub const LIMITS_MAX: usize = 1000;
+/// The longest name of the author of a change, in bytes.
+pub const AUTHOR_BYTES_MAX: usize = 255;
+/// A node refuses to set a limit if all limits would then have more bytes than this.
+const SET_BYTES_MAX: usize = 512 << 10;
+/// A node accepts more from peers, because they may have set limits at the same time.
+pub(super) const ACCEPTED_BYTES_MAX: usize = 4 * SET_BYTES_MAX;
+
+/// A limit that was set or deleted. Of two changes to a limit, the greater one wins.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LimitChange {
+    /// The limit's name.
+    pub name: String,
+    /// The version of the record, see [`Records::prepare_limit`].
+    pub version: u64,
+    /// The node that made the change.
+    pub node: String,
+    /// The limit as a text, which the core does not read. `None` if the limit was deleted.
+    pub limit: Option<String>,
+    /// The time of the change by that node's clock, in milliseconds since the Unix epoch.
+    pub at: u64,
+    /// Who made the change, as far as it is known.
+    pub by: String,
+    /// Whether the limit's keys are secrets. This is not in the text, because version 0.2.0 would refuse it there.
+    pub is_secret: bool,
+}
+
+/// Callers have set too many limits.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "callers have set {count} limits of {bytes} bytes already; delete some, or write them into the configuration file"
+)]
+pub struct LimitsFull {
+    count: usize,
+    bytes: usize,
+}
+
+impl LimitChange {
+    /// The change in a record. `None` if the record is of another kind, or if no correct node makes such a change.
+    #[must_use]
+    pub fn of(record: &Record) -> Option<Self> {
+        let Subject { kind: Kind::Limit, limit: name, key: "" } = record.subject()? else { return None };
+        let Value { version, ends, content, .. } = record.value().ok()?;
+        let (node, limit, at, by, is_secret) = decode(&content).ok()?;
+        let change = Self { name: name.to_owned(), version, node, limit, at, by, is_secret };
+        let is_short = [&change.name, &change.node, &change.by].iter().all(|text| text.len() <= AUTHOR_BYTES_MAX);
+        (is_short && at <= TIME_MAX && ends == change.ends()).then_some(change)
+    }
+
+    /// The record of this change. It is the same at whichever node it is made.
+    #[must_use]
+    pub fn record(&self) -> Record {
+        let Self { version, node, limit, at, by, is_secret, .. } = self;
+        let (ends, content) = (self.ends(), encode(&(node, limit, at, by, is_secret)));
+        let kept_until = ends.map(|_| version.saturating_add(REMOVAL_REMEMBERED));
+        Record {
+            name: self.subject().name(),
+            value: encode(&Value { version: *version, ends, kept_until, content }).into(),
+        }
+    }
+
+    fn ends(&self) -> Option<u64> {
+        self.limit.is_none().then_some(0)
+    }
+
+    fn subject(&self) -> Subject<'_> {
+        Subject { kind: Kind::Limit, limit: &self.name, key: "" }
+    }
+}
+
+impl Records {
+    /// The latest change to each limit, also deletions, in the order of the limits' names.
+    #[must_use]
+    pub fn limit_changes(&self) -> Vec<LimitChange> {
+        self.buckets[LIMITS_BUCKET].read().after(&[]).filter_map(|record| LimitChange::of(&record)).collect()
+    }
+
+    /// Gives `change` its time, and a version that wins over all known changes to the limit. Changes no record.
+    ///
+    /// # Errors
+    /// [`LimitsFull`]. A deletion never fails.
+    pub fn prepare_limit(&self, mut change: LimitChange, now: Now) -> Result<LimitChange, LimitsFull> {
+        (change.version, change.at) = (self.next_version(&change.subject().name(), now).0, now.wall_millis());
+        let others =
+            self.limit_changes().into_iter().filter(|other| other.limit.is_some() && other.name != change.name);
+        let (count, bytes) = others.fold((0, 0), |(count, bytes), other| (count + 1, bytes + other.record().size()));
+        let fits = count < LIMITS_MAX && bytes + change.record().size() <= SET_BYTES_MAX;
+        if fits || change.limit.is_none() { Ok(change) } else { Err(LimitsFull { count, bytes }) }
+    }
+}

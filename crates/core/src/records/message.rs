@@ -1,0 +1,71 @@
+//! The messages with which nodes exchange records. They may be lost, repeated or reordered.
+//!
+//! Nodes of version 0.2.0 read the same messages, but have no records of limits and must not get any. They ignore the
+//! bytes after a message, so changed limits follow there. They send no digest for the last bucket, which has the limits.
+
+use bincode::{Decode, Encode};
+
+use super::Records;
+use super::record::{BATCH_BYTES, Record, RecordError, decode, decode_first, encode};
+
+/// Where a pull continues.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Cursor {
+    bucket: u32,
+    /// The name of the last record that was sent of that bucket.
+    after: Box<[u8]>,
+}
+
+/// A message about records.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub(super) enum Message {
+    /// Changes that were made at the sender.
+    Changes(Vec<Record>),
+    /// The sender's digest of all records. The response is a part without records.
+    Compare(u64),
+    /// Asks for a part. Has the digest of each of the sender's buckets.
+    Pull(Cursor, Vec<u64>),
+    /// Records of buckets that differ, and where to continue. `None` ends the pull.
+    Part(Vec<Record>, Option<Cursor>),
+}
+
+impl Message {
+    pub fn into_bytes(self) -> Vec<u8> {
+        let Self::Changes(records) = self else { return encode(&self) };
+        let (limits, others): (Vec<_>, _) = records.into_iter().partition(Record::is_limit);
+        encode(&(Self::Changes(others), limits))
+    }
+
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, RecordError> {
+        let (mut message, rest) = decode_first(bytes)?;
+        if let (Self::Changes(records), [_, ..]) = (&mut message, rest) {
+            records.extend(decode::<Vec<Record>>(rest)?);
+        }
+        Ok(message)
+    }
+
+    /// The request for the part at `cursor`.
+    pub fn pull(records: &Records, cursor: Cursor) -> Self {
+        Self::Pull(cursor, records.buckets.iter().map(|bucket| bucket.read().digest()).collect())
+    }
+
+    /// The response to [`Self::Pull`].
+    pub fn part(records: &Records, cursor: &Cursor, digests: &[u64]) -> Self {
+        let (mut part, mut size) = (Vec::new(), 0);
+        for (index, (bucket, digest)) in (0..).zip(records.buckets.iter().zip(digests)).skip(cursor.bucket as usize) {
+            let bucket = bucket.read();
+            if bucket.digest() == *digest {
+                continue;
+            }
+            for record in bucket.after(if index == cursor.bucket { &cursor.after } else { &[] }) {
+                size += record.size();
+                let next = (size >= BATCH_BYTES).then(|| Cursor { bucket: index, after: record.name.clone() });
+                part.push(record);
+                if next.is_some() {
+                    return Self::Part(part, next);
+                }
+            }
+        }
+        Self::Part(part, None)
+    }
+}

@@ -1,0 +1,51 @@
+//! Reads the limit in a [`LimitChange`], and has the JSON form in which versions up to 0.2.0 send and store changes.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use spillgate_core::limit::Limit;
+use spillgate_core::records::{LIMIT_BYTES_MAX, LimitChange, Record};
+
+use super::limit_json::limit_of_json;
+
+/// Returns the limit that a change sets, or `None` for a deletion.
+///
+/// # Errors
+/// All mistakes in the limit.
+pub fn limit_of_change(change: &LimitChange) -> Result<Option<Limit>, String> {
+    let LimitChange { name, limit: Some(text), is_secret, .. } = change else { return Ok(None) };
+    if text.len() > LIMIT_BYTES_MAX {
+        let bytes = text.len();
+        return Err(format!("limit {name:?} takes {bytes} bytes as JSON, at most {LIMIT_BYTES_MAX} are allowed here"));
+    }
+    let members: Map<String, Value> = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    Ok(Some(limit_of_json(name, &members)?.with_secret_keys(*is_secret)))
+}
+
+/// A [`LimitChange`] as versions up to 0.2.0 have it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LegacyChange {
+    name: String,
+    version: u64,
+    node: String,
+    at: u64,
+    by: String,
+    limit: Option<String>,
+}
+
+impl LegacyChange {
+    /// The record of this change.
+    ///
+    /// # Errors
+    /// All mistakes in its limit.
+    pub fn into_record(self) -> Result<Record, String> {
+        let Self { name, version, node, at, by, limit } = self;
+        let change = LimitChange { name, version, node, limit, at, by, is_secret: false };
+        limit_of_change(&change).map(|_| change.record())
+    }
+}
+
+impl From<LimitChange> for LegacyChange {
+    fn from(LimitChange { name, version, node, limit, at, by, .. }: LimitChange) -> Self {
+        Self { name, version, node, at, by, limit }
+    }
+}

@@ -1,0 +1,72 @@
+//! Changes limits, settings and bans, and keeps their records until the daemon saves them.
+
+use parking_lot::Mutex;
+use spillgate_core::decision::{Check, Decision, LimitRef};
+use spillgate_core::records::{Merged, Record, RecordError, Source};
+use spillgate_core::view::ReplicaId;
+use tokio::sync::Notify;
+
+use super::Driver;
+
+/// The changes that the daemon has not taken yet.
+#[derive(Default)]
+pub(super) struct Unsaved {
+    changes: Mutex<Vec<Vec<Record>>>,
+    ban_added: Notify,
+}
+
+impl Driver {
+    /// Applies records, and sends them to the peers if they are this node's own.
+    ///
+    /// # Errors
+    /// The last record that was refused. All others have been applied.
+    pub fn merge(&self, records: Vec<Record>, source: Source) -> Result<(), RecordError> {
+        let merged = self.keep(self.0.node.merge(records, source, self.now()));
+        self.0.node.flush(self.now(), &mut &*self.0);
+        merged
+    }
+
+    /// Handles a peer's message about records. Returns whether a limit has changed, and why something was refused.
+    pub fn receive_records(&self, from: &ReplicaId, bytes: &[u8]) -> (bool, Result<(), RecordError>) {
+        let merged = self.0.node.receive_records(from, bytes, self.now(), &mut &*self.0);
+        (merged.news.iter().any(Record::is_limit), self.keep(merged))
+    }
+
+    fn keep(&self, Merged { news, refused }: Merged) -> Result<(), RecordError> {
+        self.0.unsaved.changes.lock().extend(Some(news).filter(|news| !news.is_empty()));
+        refused.map_or(Ok(()), Err)
+    }
+
+    /// Lifts the ban of a key, if it has one.
+    pub fn lift_ban(&self, limit: LimitRef<'_>, key: &str) {
+        if let Some(record) = self.0.node.lift_ban(limit, key, self.now()) {
+            self.keep_ban(record);
+            self.0.node.flush(self.now(), &mut &*self.0);
+        }
+    }
+
+    /// Must follow the final decision on a check. Counts a refusal toward a ban.
+    #[inline]
+    pub fn conclude(&self, check: &Check<'_>, mut decision: Decision) -> Decision {
+        if !decision.allowed {
+            self.0.node.note_refusal(check, &mut decision, self.now()).into_iter().for_each(|ban| self.keep_ban(ban));
+        }
+        decision
+    }
+
+    fn keep_ban(&self, record: Record) {
+        self.0.unsaved.changes.lock().push(vec![record]);
+        self.0.unsaved.ban_added.notify_one();
+    }
+
+    /// Waits until [`Self::take_unsaved`] may have a ban that no caller waits to be saved.
+    pub async fn ban_added(&self) {
+        self.0.unsaved.ban_added.notified().await;
+    }
+
+    /// The changes since the last call, each with all its records.
+    #[must_use]
+    pub fn take_unsaved(&self) -> Vec<Vec<Record>> {
+        std::mem::take(&mut self.0.unsaved.changes.lock())
+    }
+}

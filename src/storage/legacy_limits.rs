@@ -1,0 +1,66 @@
+//! Moves the limits that versions up to 0.2.0 kept in a file of their own into the records.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+use spillgate_core::records::Record;
+
+use super::check_owner;
+use crate::config::LegacyChange;
+
+/// The file's name in the data directory.
+const NAME: &str = "spillgate.limits";
+
+#[derive(Deserialize)]
+struct Content {
+    cluster: Option<String>,
+    changes: Vec<LegacyChange>,
+}
+
+/// A file that has been read. It must stay until its records are on disk.
+#[derive(Debug)]
+pub struct LegacyFile {
+    path: PathBuf,
+    is_usable: bool,
+}
+
+impl LegacyFile {
+    /// Passes each change in the file to `take`, if `directory` has one. Logs an error if a part of it can't be used.
+    pub fn read(
+        directory: &Path,
+        cluster: Option<&str>,
+        mut take: impl FnMut(Record) -> Result<(), String>,
+    ) -> Option<Self> {
+        let path = directory.join(NAME);
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return None,
+            bytes => bytes.map_err(|error| error.to_string()),
+        };
+        let taken = bytes.and_then(|bytes| {
+            let content: Content = serde_json::from_slice(&bytes).map_err(|error| error.to_string())?;
+            check_owner(content.cluster.as_deref(), cluster)?;
+            // takes the valid changes even if others are invalid
+            content.changes.into_iter().map(|change| take(change.into_record()?)).fold(Ok(()), Result::and)
+        });
+        let file = Self { path, is_usable: taken.is_ok() };
+        if let Err(why) = taken {
+            let (path, kept_as) = (file.path.display(), file.aside().display().to_string());
+            tracing::error!(why, %path, kept_as, "the limits set by callers can't be used");
+        }
+        Some(file)
+    }
+
+    fn aside(&self) -> PathBuf {
+        self.path.with_extension("limits.unusable")
+    }
+
+    /// Removes the file. If a part of it could not be used, it is kept under another name.
+    pub fn retire(self) {
+        let retired = if self.is_usable { fs::remove_file(&self.path) } else { fs::rename(&self.path, self.aside()) };
+        if let Err(error) = retired {
+            tracing::warn!(%error, path = %self.path.display(), "this file is no longer needed, but can't be removed");
+        }
+    }
+}
