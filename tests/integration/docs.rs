@@ -10,8 +10,8 @@ use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::command::run_in;
-use crate::daemon::{DEADLINE, program};
+use crate::harness::command::run_in;
+use crate::harness::daemon::{DEADLINE, program};
 
 /// The ports on the pages. Free ports replace them. The HTTP ports of the nodes come first.
 const PORTS: [&str; 8] = ["8470", "8480", "8490", "8471", "8481", "8491", "8472", "6379"];

@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use super::limits::{ROOMY, configured};
 use super::load::Load;
-use crate::daemon::{Daemon, Setup, until};
-use crate::redis_server::Redis;
-use crate::relay::{Path, Relay};
+use crate::harness::daemon::{Daemon, Setup, until};
+use crate::harness::redis_server::Redis;
+use crate::harness::relay::{Path, Relay};
 
 /// The network without a fault.
 pub const WELL: Path = Path {

@@ -12,8 +12,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::limits::{LIMITS, Limit};
-use crate::daemon::{DEADLINE, Daemon, until};
-use crate::http1::{Answer, Http1, request};
+use crate::harness::daemon::{DEADLINE, Daemon, until};
+use crate::harness::http1::{Answer, Http1, request};
 
 /// The number of callers for each node. They overload the limits even if the machine is busy.
 const CALLERS: usize = 4;

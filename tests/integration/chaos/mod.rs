@@ -28,11 +28,11 @@ use self::faults::{Faults, Plan, Process, WELL, configured_as_before, data_dir, 
 use self::limits::{BURST, LIMITS, Limit, QUOTAS, RATE, ROOMY, configured};
 use self::load::{Grant, Load, Seen};
 use self::quota::{Quota, forgotten};
-use crate::daemon::{Daemon, Setup, meet, until};
-use crate::nodes::{behind, start_behind};
-use crate::redis::mode;
-use crate::redis_server::Redis;
-use crate::relay::Relay;
+use crate::harness::daemon::{Daemon, Setup, meet, until};
+use crate::harness::nodes::{behind, start_behind};
+use crate::harness::redis_server::Redis;
+use crate::harness::relay::Relay;
+use crate::redis::always::mode;
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 /// The number of rounds in a short run.

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::faults::Plan;
 use super::limits::{Limit, ROOMY};
 use super::load::Seen;
-use crate::daemon::{DEADLINE, Daemon};
+use crate::harness::daemon::{DEADLINE, Daemon};
 
 /// Grants of this time before a crash may be unreported. It covers a lost message or two, and a busy machine.
 const UNHEARD: Duration = Duration::from_millis(500);

@@ -14,8 +14,8 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use crate::daemon::{Daemon, Setup, until};
-use crate::http1::{Answer, Http1};
+use crate::harness::daemon::{Daemon, Setup, until};
+use crate::harness::http1::{Answer, Http1};
 
 /// The answers of the application to which a gateway can add spillgate's headers.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -92,7 +92,13 @@ impl Gateway {
         until("the gateway answers", async || {
             tried += 1;
             let Some(mut http) = Http1::try_tcp(address).await else { return false };
-            http.send_or_fail(crate::http1::request("GET", "/", &[("x-api-key", &format!("start{tried}"))], b"")).await;
+            http.send_or_fail(crate::harness::http1::request(
+                "GET",
+                "/",
+                &[("x-api-key", &format!("start{tried}"))],
+                b"",
+            ))
+            .await;
             http.answer_or_end().await.is_some_and(|answer| answer.status == 200)
         })
         .await;

@@ -1,6 +1,10 @@
 //! Runs real gateways in front of an application, with the configurations in `config/gateways`. Each gateway asks a
 //! real spillgate, and lets requests pass if it does not answer.
 
+mod allow;
+mod allow_lists;
+mod envoy_grpc;
+mod envoy_json;
 mod gateway;
 mod pasted;
 mod secured;

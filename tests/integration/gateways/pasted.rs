@@ -2,7 +2,7 @@
 //! clients send.
 
 use super::gateway::Gateway;
-use crate::http1::{Answer, Http1};
+use crate::harness::http1::{Answer, Http1};
 
 /// More than NGINX accepts by default, and than gateways keep in memory.
 const UPLOAD_BYTES: usize = 2 << 20;

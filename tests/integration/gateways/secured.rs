@@ -9,9 +9,9 @@ use tempfile::TempDir;
 
 use super::envoy;
 use super::gateway::{Group, application, free_port};
-use crate::daemon::{Daemon, Setup, until};
-use crate::http1::Http1;
-use crate::mount::{Mount, TLS, TOKENS};
+use crate::harness::daemon::{Daemon, Setup, until};
+use crate::harness::http1::Http1;
+use crate::harness::mount::{Mount, TLS, TOKENS};
 
 const SHIPPED: &str = include_str!("../../../config/gateways/envoy-ratelimit.yaml");
 const PAGE: &str = include_str!("../../../docs/security.md");

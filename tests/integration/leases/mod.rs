@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use crate::daemon::{Daemon, Setup, start_cluster, until};
-use crate::http1::{Answer, request};
-use crate::metrics::sample;
-use crate::persistence::keeping;
-use crate::redis::{ALWAYS, start_with};
-use crate::redis_server::Redis;
+use crate::api::metrics::sample;
+use crate::cluster::persistence::keeping;
+use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
+use crate::harness::http1::{Answer, request};
+use crate::harness::redis_server::Redis;
+use crate::redis::always::{ALWAYS, start_with};
 
 const JOBS: &str = "[[limit]]\nname = 'jobs'\nconcurrency = 2\nlease_ttl = '10m'\naccuracy = 'strict'\n\
                     [[limit.override]]\nkey = 'big'\nconcurrency = 5\n";
@@ -92,7 +92,8 @@ async fn the_command_changes_a_concurrency_and_keeps_its_overrides() {
     let address = daemon.http.to_string();
     for (name, overrides) in [("jobs", 1), ("new", 0)] {
         let outcome =
-            crate::command::run(&["limit", "set", name, "--concurrency", "7", "--json", "--addr", &address]).await;
+            crate::harness::command::run(&["limit", "set", name, "--concurrency", "7", "--json", "--addr", &address])
+                .await;
         assert_eq!(outcome.code, 0, "{}", outcome.err);
         let limit: Value = serde_json::from_str(&outcome.out).unwrap();
         assert_eq!((&limit["concurrency"], limit["overrides"].as_array().unwrap().len()), (&json!(7), overrides));

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::{path, take};
-use crate::daemon::{Daemon, meet, start_cluster, until};
+use crate::harness::daemon::{Daemon, meet, start_cluster, until};
 
 const LIMIT: &str = "[[limit]]\nname = 'jobs'\nconcurrency = 3\naccuracy = 'strict'\nlease_ttl = '2s'\n";
 const TTL: Duration = Duration::from_secs(2);

@@ -11,8 +11,8 @@ use spillgate_sim::observe::Reason;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::daemon::Daemon;
-use crate::http1::request;
+use crate::harness::daemon::Daemon;
+use crate::harness::http1::request;
 
 /// The number of connections to each daemon, and so of requests that can wait there at once.
 const CONNECTIONS: usize = 32;

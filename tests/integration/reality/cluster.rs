@@ -7,9 +7,9 @@ use tokio::time::{Instant, sleep_until};
 use super::arrivals::{Planned, offer, plan, stream};
 use super::twin::{Tolerance, Twin, figure};
 use super::{TRIES, turn};
-use crate::daemon::{Daemon, until};
-use crate::nodes::meet_behind;
-use crate::relay::{Path, Relay};
+use crate::harness::daemon::{Daemon, until};
+use crate::harness::nodes::meet_behind;
+use crate::harness::relay::{Path, Relay};
 
 const RATE: u64 = 400;
 const BURST: u64 = 200;

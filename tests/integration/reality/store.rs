@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::arrivals::{Answered, Planned};
-use crate::daemon::until;
+use crate::harness::daemon::until;
 
 /// Refills the bucket, decides and takes the tokens in one step, by the store's own clock. Returns 1 or 0.
 const SCRIPT: &str = r"

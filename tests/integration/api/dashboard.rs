@@ -1,0 +1,147 @@
+//! Tests the dashboard in a real browser, with running nodes.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::task::JoinSet;
+
+use crate::harness::browser::Browser;
+use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
+
+const LIMITS: &str = "[[limit]]\nname = 'api'\nrate = '20/s'\n[[limit]]\nname = 'per-user'\nrate = '1/h'\n\
+    [[limit]]\nname = 'idle'\nrate = '1/s'\n";
+/// A key chosen by a hostile client.
+const HOSTILE: &str = "<img src=x onerror=\"document.title='broken'\">";
+/// Widths of windows in pixels: a phone, a tablet and a desktop screen.
+const WIDTHS: [u32; 3] = [360, 820, 1440];
+
+/// Requests tokens from each node again and again, until dropped.
+fn load(daemons: &[Daemon]) -> JoinSet<()> {
+    let mut asking = JoinSet::new();
+    for daemon in daemons {
+        let client = daemon.client();
+        asking.spawn(async move {
+            let check = |limit: &str, key: &str| json!({"limit": limit, "key": key});
+            let batch =
+                json!({"checks": [check("api", "all"), check("per-user", HOSTILE), check("per-user", "user:1")]});
+            loop {
+                // one of the nodes is stopped
+                let _ = client.post("/v1/checks", &batch, Duration::from_secs(5)).await;
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        });
+    }
+    asking
+}
+
+async fn wait(browser: &mut Browser, condition: &str) {
+    until(condition, async || browser.evaluate(condition).await == true).await;
+}
+
+/// The text of an element.
+async fn text(browser: &mut Browser, selector: &str) -> String {
+    let text = browser.evaluate(&format!("document.querySelector({selector:?})?.innerText ?? ''")).await;
+    text.as_str().unwrap_or_default().to_owned()
+}
+
+#[tokio::test]
+async fn a_browser_shows_a_cluster_under_load_in_which_a_node_dies() {
+    let mut daemons = start_cluster(3, LIMITS).await;
+    let _load = load(&daemons);
+    let mut browser = Browser::start().await;
+    let page = format!("http://{}/", daemons[0].http);
+    browser.visit(&page).await;
+    wait(&mut browser, "document.querySelectorAll('#limit-list li').length === 2").await;
+    wait(&mut browser, "document.querySelectorAll('#node-list .alive').length === 3").await;
+    wait(&mut browser, "document.querySelector('#limits-idle').textContent.endsWith('idle')").await;
+    wait(&mut browser, "document.querySelector('#limit-list .why').textContent.includes('over_limit')").await;
+    wait(&mut browser, "/^[1-9]/.test(document.querySelector('#node-list tr:last-child td:nth-child(4)').textContent)")
+        .await;
+
+    let minutes = "[...document.querySelector('.axis').children].filter((m) => /^\\d\\d:\\d\\d$/.test(m.textContent))";
+    wait(&mut browser, &format!("{minutes}.length >= 4")).await;
+
+    // a key is shown as text, and the keyboard can open it
+    wait(&mut browser, "document.querySelectorAll('#denied-list a').length === 3").await;
+    let link = "[...document.querySelectorAll('#denied-list a')].find((a) => a.textContent.startsWith('<img'))";
+    assert_eq!(browser.evaluate(&format!("{link}.textContent")).await, HOSTILE);
+    browser.evaluate(&format!("{link}.focus()")).await;
+    browser.press("Enter", 13).await;
+    wait(&mut browser, "document.querySelector('#key').open && !document.querySelector('#key-state').hidden").await;
+    assert_eq!(text(&mut browser, "#key-title").await, HOSTILE);
+    let denial = text(&mut browser, "#key-denial").await;
+    assert!(denial.starts_with("This node last denied a request ") && denial.contains(" because "), "{denial}");
+    // the nodes that have granted tokens of the key
+    wait(&mut browser, "document.querySelectorAll('#key-nodes tr').length > 0").await;
+    browser.press("Escape", 27).await;
+    wait(&mut browser, "!document.querySelector('#key').open && location.hash === ''").await;
+    assert_eq!(browser.evaluate("document.images.length").await, 0);
+    assert_ne!(browser.evaluate("document.title").await, "broken");
+
+    // so is the holder of a lease at another node
+    let lease = json!({"limit": "idle", "key": "acme", "holder": HOSTILE, "wait_ms": 10_000});
+    assert_eq!(daemons[1].post("/v1/leases", lease).await.unwrap()["allowed"], true);
+    wait(&mut browser, "document.querySelectorAll('#holder-list tr').length === 1").await;
+    assert_eq!(text(&mut browser, "#holder-list td:nth-child(3)").await, HOSTILE);
+
+    daemons[2].kill().await;
+    wait(&mut browser, "document.querySelector('#alerts').textContent.startsWith('1 of 3 nodes silent: c')").await;
+    assert_eq!(text(&mut browser, "#node-list tr:first-child td:first-child").await, "c");
+    for window in WIDTHS.into_iter().flat_map(|width| [(width, false), (width, true)]) {
+        browser.resize(window.0, window.1).await;
+        assert_eq!(browser.evaluate(FAULTS).await, json!([]), "{window:?}");
+    }
+    assert!(browser.console().is_empty(), "{:?}", browser.console());
+    let elsewhere: Vec<&str> = browser.requested().into_iter().filter(|url| !url.starts_with(&page)).collect();
+    assert_eq!(elsewhere, Vec::<&str>::new());
+    browser.close().await;
+}
+
+/// Finds what can't be read in the page as it is laid out: content wider than the window, or text with too little
+/// contrast (WCAG 2, 1.4.3).
+const FAULTS: &str = include_str!("dashboard.js");
+
+#[tokio::test]
+async fn the_page_asks_for_the_token_and_sends_it() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let file = directory.path().join("token");
+    fs::write(&file, "s3cret-s3cret-s3cret").unwrap();
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
+    let http = format!("token_file = {file:?}");
+    let daemon = Daemon::start(&directory, Setup { http, ..Setup::single(LIMITS) }).await;
+    let mut browser = Browser::start().await;
+    browser.visit(&format!("http://{}/", daemon.http)).await;
+    let sign_in = |token: &str| {
+        format!("document.querySelector('#token').value = '{token}'; document.querySelector('#sign-in button').click()")
+    };
+    wait(&mut browser, "!document.querySelector('#sign-in').hidden").await;
+    assert_eq!(text(&mut browser, "#token-error").await, "");
+    browser.evaluate(&sign_in("wröng")).await;
+    wait(&mut browser, "document.querySelector('#token-error').textContent !== ''").await;
+    wait(&mut browser, "!document.querySelector('#sign-in').hidden").await;
+    browser.evaluate(&sign_in("s3cret-s3cret-s3cret")).await;
+    wait(&mut browser, "!document.querySelector('#content').hidden").await;
+    assert_eq!(browser.evaluate("document.querySelector('#sign-in').hidden").await, true);
+    browser.close().await;
+}
+
+#[tokio::test]
+async fn the_page_may_load_nothing_but_its_own_files() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let daemon = Daemon::start(&directory, Setup::single(LIMITS)).await;
+    for (path, kind) in
+        [("/", "text/html"), ("/dashboard/main.js", "text/javascript"), ("/dashboard/style.css", "text/css")]
+    {
+        let answer = daemon.get_raw(path).await;
+        let policy = answer.header("content-security-policy").unwrap_or_default();
+        assert!(policy.starts_with("default-src 'none'; script-src 'self';") && !policy.contains("unsafe"), "{policy}");
+        assert!(answer.header("content-type").unwrap_or_default().starts_with(kind), "{path}");
+        assert_eq!((answer.status, answer.header("x-content-type-options")), (200, Some("nosniff")));
+    }
+    daemon.get_raw("/dashboard/other.js").await.assert_problem(404, "not-found", &["no such file"]);
+    let _: Value = daemon.get("/openapi.json").await;
+}

@@ -1,0 +1,11 @@
+//! The HTTP API and the Redis protocol of a node.
+
+mod charge;
+mod dashboard;
+mod history;
+mod http;
+pub mod listeners;
+pub mod metrics;
+mod openapi;
+mod refusals;
+mod resp;

@@ -1,0 +1,79 @@
+//! What `serve` offers to rollouts: a check of the configuration before, and a delay of the stop.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::Request;
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tempfile::TempDir;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::harness::command::{run, run_in};
+use crate::harness::daemon::{DEADLINE, Daemon, Setup, until, write_secret};
+use crate::harness::http1::{check_bytes, request};
+
+const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n\
+                     [[rule]]\nname = \"web\"\nlimits = [{ limit = \"api\" }]\n";
+
+#[tokio::test]
+async fn a_node_that_stops_with_a_delay_answers_and_sends_its_clients_away() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let variables = vec![("SPILLGATE_STOP_DELAY".to_owned(), "10m".to_owned())];
+    let mut daemon = Daemon::start(&directory, Setup { variables, ..Setup::single(LIMIT) }).await;
+    until("it is ready", async || daemon.ready().await).await;
+    let mut kept = Vec::new();
+    for bytes in [check_bytes("k"), request("GET", "/v1/allow/web", &[], b""), request("GET", "/v1/limits", &[], b"")] {
+        let mut connection = daemon.connect().await;
+        connection.send(&bytes).await;
+        assert_eq!(connection.answer().await.header("connection"), None);
+        kept.push((connection, bytes));
+    }
+    let stream = TokioIo::new(TcpStream::connect(daemon.http).await.unwrap());
+    let (mut send, connection) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+    let connection = tokio::spawn(connection);
+
+    daemon.signal("TERM");
+    until("it is not ready", async || !daemon.ready().await).await;
+    for (mut connection, bytes) in kept {
+        connection.send(&bytes).await;
+        let answer = connection.answer().await;
+        assert!(answer.status < 300, "{}", answer.text());
+        assert_eq!(answer.header("connection"), Some("close"));
+        connection.assert_end().await;
+    }
+    let check = Request::post("http://localhost/v1/check").header("content-type", "application/json");
+    let response = send.send_request(check.body(Body::from(r#"{"limit":"api","key":"k"}"#)).unwrap()).await;
+    assert_eq!(response.unwrap().status(), 200);
+    timeout(DEADLINE, connection).await.expect("it is told to go away").unwrap().unwrap();
+    assert_eq!(daemon.check("k", 1).await["remaining"], 96);
+    // a second signal ends the delay
+    daemon.stop().await;
+}
+
+#[tokio::test]
+async fn a_delay_ends_by_itself() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let variables = vec![("SPILLGATE_STOP_DELAY".to_owned(), "100ms".to_owned())];
+    let mut daemon = Daemon::start(&directory, Setup { variables, ..Setup::single(LIMIT) }).await;
+    until("it is ready", async || daemon.ready().await).await;
+    daemon.stop().await;
+    until("it has logged the delay", async || daemon.logged("clients move to other nodes") == 1).await;
+    run(&["serve", "--stop-delay", "soon"]).await.assert_fails(2, &["--stop-delay", "a duration"]);
+}
+
+#[tokio::test]
+async fn a_check_takes_the_flags_into_account_and_starts_nothing() {
+    let directory = TempDir::new().unwrap();
+    write_secret(directory.path(), "secret");
+    let check = async |rate: &str| {
+        let text = format!("[cluster]\nforget_after = \"20s\"\n[[limit]]\nname = \"api\"\nrate = \"{rate}\"\n");
+        std::fs::write(directory.path().join("a.toml"), text).unwrap();
+        let flags = ["--secret-file", "secret", "--cluster-listen", "[127.0.0.1]:0"];
+        run_in(directory.path(), &[&["serve", "--check", "--config", "a.toml"], &flags[..]].concat()).await
+    };
+    let good = check("100/s").await;
+    assert!(good.code == 0 && good.err.contains("is valid") && !good.err.contains("listening"), "{good:?}");
+    check("100/sek").await.assert_fails(2, &["a.toml:5", "100/sek"]);
+}

@@ -1,0 +1,394 @@
+//! Quotas after restarts: of one node, of the whole cluster, after a kill, with an unusable snapshot, and with a full
+//! disk.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use serde_json::json;
+use spillgate::cluster::ClusterSecret;
+use spillgate::storage::snapshot::{Identity, SnapshotFile};
+use spillgate_core::decision::LimitRef;
+use spillgate_core::gossip::Pace;
+use spillgate_core::limit::Limits;
+use spillgate_core::node::{Node, NodeConfig};
+use spillgate_core::time::Nanos;
+use spillgate_core::view::ReplicaId;
+use spillgate_core::wire::saved::{Part, SavedKey, encode_part};
+use spillgate_core::wire::{Describe, Used};
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::api::metrics::sample;
+use crate::harness::command;
+use crate::harness::daemon::{Daemon, Setup, meet, until, write_secret};
+use crate::harness::nodes::{all_see, exhaust, spend, take_one};
+
+/// Both limits hardly refill during a test.
+const DAILY: &str = "[[limit]]\nname = \"api\"\nalgorithm = \"fixed-window\"\nrate = \"100/d\"\naccuracy = \"strict\"\n\
+                     [[limit]]\nname = \"bucket\"\nrate = \"100/d\"\nburst = 100\n";
+
+fn data_dir(directory: &TempDir, name: &str) -> PathBuf {
+    directory.path().join(format!("data-{name}"))
+}
+
+fn snapshot(directory: &TempDir, name: &str) -> PathBuf {
+    data_dir(directory, name).join("spillgate.snapshot")
+}
+
+/// The setup of a node that stores its table in its own directory.
+pub fn keeping(directory: &TempDir, name: &str) -> Setup {
+    let node = format!("data_dir = {:?}\nsnapshot_interval = \"100ms\"", data_dir(directory, name));
+    Setup { name: name.to_owned(), node, ..Setup::single(DAILY) }
+}
+
+pub async fn start_keeping_cluster(names: &[&str]) -> Vec<Daemon> {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let secret = write_secret(directory.path(), "secret");
+    let mut daemons: Vec<Daemon> = Vec::new();
+    for name in names {
+        let seeds = daemons.iter().filter_map(|d| d.cluster).map(|c| c.to_string()).collect();
+        let setup = Setup { secret: Some(secret.clone()), seeds, ..keeping(&directory, name) };
+        daemons.push(Daemon::start(&directory, setup).await);
+    }
+    meet(&daemons).await;
+    daemons
+}
+
+/// Starts all daemons again with their old ports. Each has all others as seeds.
+pub async fn start_again(mut stopped: Vec<Daemon>) -> Vec<Daemon> {
+    let seeds: Vec<String> = stopped.iter().filter_map(|d| d.cluster).map(|c| c.to_string()).collect();
+    let mut starting = JoinSet::new();
+    for daemon in &mut stopped {
+        daemon.setup.seeds.clone_from(&seeds);
+    }
+    for daemon in stopped {
+        starting.spawn(daemon.restart());
+    }
+    let mut daemons = starting.join_all().await;
+    daemons.sort_by(|a, b| a.name.cmp(&b.name));
+    daemons
+}
+
+/// Changes the table, so that the next snapshot is written.
+async fn use_new_key(daemon: &Daemon) {
+    take_one(daemon, &rand::random::<u64>().to_string()).await;
+}
+
+/// Waits for a snapshot with all counts that the node has now.
+async fn wait_for_snapshot(daemon: &Daemon) {
+    let written = async || sample(daemon, "spillgate_snapshots_total{outcome=\"written\"}").await;
+    // the snapshot that is being written may be older
+    let enough = written().await + 2.0;
+    until("a snapshot has all", async || {
+        use_new_key(daemon).await;
+        written().await >= enough
+    })
+    .await;
+}
+
+async fn bucket_level(daemon: &Daemon) -> f64 {
+    daemon.get("/v1/keys/bucket/k").await["level"].as_f64().unwrap()
+}
+
+/// Takes 60 of the 100 tokens of each limit, 20 at each node.
+pub async fn spend_sixty(daemons: &[Daemon]) {
+    for daemon in daemons {
+        spend(daemon, "k", 20).await;
+        let body = json!({"limit": "bucket", "key": "k", "cost": 20, "wait_ms": 1000});
+        let answer = daemon.post("/v1/check", body).await.unwrap();
+        assert_eq!(answer["allowed"], true, "{answer}");
+    }
+    all_see(daemons, "k", 40.0).await;
+    for daemon in daemons {
+        until("all know of the bucket", async || bucket_level(daemon).await.round() == 40.0).await;
+    }
+}
+
+/// Checks that each limit has 40 tokens left, and that the nodes grant no more than that.
+pub async fn forty_are_left(daemons: &[Daemon]) {
+    for daemon in daemons {
+        assert_eq!(daemon.level("k").await.round(), 40.0, "{}: {}", daemon.name, daemon.log());
+        assert_eq!(bucket_level(daemon).await.round(), 40.0, "{}", daemon.name);
+    }
+    let rest = exhaust(daemons, "k").await;
+    assert_eq!(rest, 40);
+}
+
+#[tokio::test]
+async fn a_whole_cluster_that_is_restarted_keeps_its_daily_quotas() {
+    let mut daemons = start_keeping_cluster(&["a", "b", "c"]).await;
+    spend_sixty(&daemons).await;
+    let mut stopping = JoinSet::new();
+    for mut daemon in daemons {
+        stopping.spawn(async move {
+            daemon.stop().await;
+            daemon
+        });
+    }
+    daemons = start_again(stopping.join_all().await).await;
+    meet(&daemons).await;
+    forty_are_left(&daemons).await;
+}
+
+#[tokio::test]
+async fn a_whole_cluster_that_is_killed_keeps_what_its_snapshots_hold() {
+    let mut daemons = start_keeping_cluster(&["a", "b", "c"]).await;
+    spend_sixty(&daemons).await;
+    for daemon in &daemons {
+        wait_for_snapshot(daemon).await;
+    }
+    for daemon in &mut daemons {
+        daemon.kill().await;
+    }
+    let daemons = start_again(daemons).await;
+    meet(&daemons).await;
+    forty_are_left(&daemons).await;
+}
+
+/// One snapshot is older than the others. The newer counts of the other nodes apply, and nothing is counted twice.
+#[tokio::test]
+async fn an_old_snapshot_among_new_ones_takes_nothing_back() {
+    let mut daemons = start_keeping_cluster(&["a", "b", "c"]).await;
+    let directory = daemons[0].directory.clone();
+    spend(&daemons[0], "k", 10).await;
+    all_see(&daemons, "k", 90.0).await;
+    let old = directory.path().join("old");
+    wait_for_snapshot(&daemons[0]).await;
+    fs::copy(snapshot(&directory, "a"), &old).unwrap();
+    spend(&daemons[0], "k", 20).await;
+    spend(&daemons[1], "k", 30).await;
+    all_see(&daemons, "k", 40.0).await;
+    for daemon in &mut daemons {
+        daemon.stop().await;
+    }
+    fs::copy(&old, snapshot(&directory, "a")).unwrap();
+    let daemons = start_again(daemons).await;
+    meet(&daemons).await;
+    for daemon in &daemons {
+        assert_eq!(daemon.level("k").await.round(), 40.0, "{}: {}", daemon.name, daemon.log());
+    }
+}
+
+/// The peers continued. The snapshot is older than their counts, and no grant in it is counted again.
+#[tokio::test]
+async fn one_node_that_comes_back_with_a_snapshot_agrees_with_its_peers() {
+    let mut daemons = start_keeping_cluster(&["a", "b", "c"]).await;
+    spend(&daemons[0], "k", 30).await;
+    all_see(&daemons, "k", 70.0).await;
+    let mut a = daemons.remove(0);
+    a.stop().await;
+    spend(&daemons[0], "k", 25).await;
+    a.setup.seeds = daemons.iter().filter_map(|d| d.cluster).map(|c| c.to_string()).collect();
+    daemons.push(a.restart().await);
+    meet(&daemons).await;
+    all_see(&daemons, "k", 45.0).await;
+}
+
+const THOUSANDS: &str = "[[limit]]\nname = \"api\"\nrate = \"1000/365d\"\nburst = 1000\naccuracy = \"strict\"\n\
+                         [[limit]]\nname = \"leaky\"\nalgorithm = \"leaky-bucket\"\nrate = \"1000/365d\"\nburst = 1000\n\
+                         [[limit]]\nname = \"window\"\nalgorithm = \"fixed-window\"\nrate = \"1000/365d\"\n\
+                         [[limit]]\nname = \"sliding\"\nalgorithm = \"sliding-window\"\nrate = \"1000/365d\"\n";
+const YEAR: u64 = 365 * 86_400_000_000_000;
+
+/// Writes a snapshot in format 1, the earliest one: how many of 1000 tokens of `k` each limit has used, and the count
+/// of each node.
+fn write_format_1(directory: &TempDir, name: &str, cluster: Option<&str>, hash_key: [u8; 16], used: u64) {
+    let replica = ReplicaId { node: name.into(), incarnation: 1 };
+    let pace = Pace { interval: Nanos::SECOND, stale_after: Nanos::SECOND, forget_after: Nanos::SECOND };
+    let node = NodeConfig { replica, hash_key, max_keys: 1, shards_max: 1, clustered: false, pace };
+    let node = Node::new(node, Limits::default());
+    let wall = u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos()).unwrap();
+    let bucket = Used::Bucket(YEAR / 1000 * used);
+    let window = Used::Window(wall / YEAR, used, 0);
+    let part = |(limit, algorithm, used): (&str, u8, Used)| {
+        let rule = Describe {
+            limit: limit.to_owned(),
+            inline: false,
+            algorithm,
+            tokens: 1000,
+            period: YEAR,
+            capacity: 1000,
+            accuracy: u8::from(limit != "api"),
+            overshoot_ppm: if limit == "api" { 0 } else { 50_000 },
+            calendar: None,
+        };
+        let key = node.key_id(LimitRef::Named(limit), "k").to_bytes();
+        let counts = vec![(0, 100, 0), (1, 150, 10), (2, 60, 0)];
+        let keys = vec![SavedKey { key, rule: 0, used, counts, unheard: 50 }];
+        let replicas = ["a", "b", "c"].map(|node| (node.to_owned(), 1)).to_vec();
+        encode_part(&Part { wall, replicas, rules: vec![rule], keys })
+    };
+    let identity = Identity::new(name, cluster, 1, &hash_key);
+    let limits = [("api", 0, bucket), ("leaky", 1, bucket), ("window", 2, window), ("sliding", 3, window)];
+    let file = SnapshotFile::new(&data_dir(directory, name), identity, 1000);
+    file.write(file.identity(), limits.into_iter().map(part), || true);
+}
+
+async fn seven_hundred_are_left(daemon: &Daemon) {
+    for limit in ["api", "leaky", "window", "sliding"] {
+        let peek = daemon.post("/v1/check", json!({"limit": limit, "key": "k", "cost": 0})).await.unwrap();
+        assert_eq!(peek["remaining"], 700, "{limit} at {}: {}", daemon.name, daemon.log());
+    }
+}
+
+#[tokio::test]
+async fn snapshots_of_version_0_1_0_are_taken_in_whole_by_one_node_and_by_three() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    write_format_1(&directory, "single", None, [7; 16], 300);
+    let single = Setup { limits: THOUSANDS.to_owned(), ..keeping(&directory, "single") };
+    let single = Daemon::start(&directory, single).await;
+    seven_hundred_are_left(&single).await;
+    assert_eq!(single.check("k", 700).await["allowed"], true);
+
+    let secret = write_secret(directory.path(), "secret");
+    let hash_key = ClusterSecret::from_file(&secret).unwrap().derive("key-hash")[..16].try_into().unwrap();
+    let mut stopped = Vec::new();
+    for (name, used) in [("a", 300), ("b", 290), ("c", 300)] {
+        // its own snapshot is overwritten below; it exists because the node has run
+        let limits = THOUSANDS.to_owned();
+        let setup = Setup { secret: Some(secret.clone()), limits, ..keeping(&directory, name) };
+        let mut daemon = Daemon::start(&directory, setup).await;
+        daemon.stop().await;
+        write_format_1(&directory, name, Some("test"), hash_key, used);
+        stopped.push(daemon);
+    }
+    let daemons = start_again(stopped).await;
+    meet(&daemons).await;
+    for daemon in &daemons {
+        seven_hundred_are_left(daemon).await;
+    }
+    let rest = exhaust(&daemons, "k").await;
+    assert_eq!(rest, 700);
+}
+
+#[tokio::test]
+async fn a_single_node_comes_back_where_it_was() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let mut a = Daemon::start(&directory, keeping(&directory, "a")).await;
+    assert_eq!(a.check("k", 60).await["remaining"], 40);
+    a.stop().await;
+    for _ in 0..3 {
+        let again = a.restart().await;
+        a = again;
+        assert_eq!(a.check("k", 0).await["remaining"], 40);
+        a.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_that_can_not_be_used_is_set_aside_and_the_node_starts() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let mut a = Daemon::start(&directory, keeping(&directory, "a")).await;
+    a.check("k", 60).await;
+    a.stop().await;
+    let file = snapshot(&directory, "a");
+    let whole = fs::read(&file).unwrap();
+    let garbage: Vec<u8> = (0..100_000u32).map(|i| (i.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
+    let newer = b"spillgate snapshot 2\n{}\n".to_vec();
+    for (bytes, name, why) in [
+        (whole[..whole.len() / 2].to_vec(), "torn", "ends too early"),
+        (garbage, "torn", "no whole snapshot"),
+        (Vec::new(), "torn", "ends too early"),
+        (newer, "newer", "it has format 2"),
+    ] {
+        fs::write(&file, &bytes).unwrap();
+        a = a.restart().await;
+        assert_eq!(a.check("k", 0).await["remaining"], 100, "{name}");
+        assert_eq!(a.logged(why), 1, "{name}: {}", a.log());
+        let aside = file.with_extension(format!("snapshot.{name}"));
+        assert_eq!(fs::read(aside).unwrap(), bytes);
+        a.stop().await;
+    }
+    // the snapshot of another node
+    let mut b = Daemon::start(&directory, keeping(&directory, "b")).await;
+    b.check("k", 60).await;
+    b.stop().await;
+    fs::copy(snapshot(&directory, "b"), &file).unwrap();
+    let a = a.restart().await;
+    assert_eq!(a.check("k", 0).await["remaining"], 100);
+    assert_eq!(a.logged("it is of node \\\"b\\\""), 1, "{}", a.log());
+}
+
+#[tokio::test]
+async fn a_full_disk_stops_nothing_and_is_told_of_once() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let mut a = Daemon::start(&directory, keeping(&directory, "a")).await;
+    let outcome =
+        async |outcome: &str| sample(&a, &format!("spillgate_snapshots_total{{outcome=\"{outcome}\"}}")).await;
+    until("one is written", async || outcome("written").await >= 1.0).await;
+    // every snapshot fails as if the disk were full
+    let partial = data_dir(&directory, "a").join("spillgate.snapshot.tmp");
+    let failed = outcome("failed").await;
+    until("three have failed", async || {
+        assert!(snapshot(&directory, "a").exists(), "the last one stays");
+        let _ = std::os::unix::fs::symlink("/dev/full", &partial);
+        use_new_key(&a).await;
+        assert_eq!(a.check("other", 0).await["allowed"], true);
+        outcome("failed").await >= failed + 3.0
+    })
+    .await;
+    assert!(a.logged("No space left on device") >= 1, "{}", a.log());
+    assert_eq!(a.check("k", 60).await["remaining"], 40);
+    wait_for_snapshot(&a).await;
+    // some may have been written in between
+    let (failures, ends) = (a.logged("no snapshot could be written"), a.logged("snapshots are written again"));
+    assert!(failures >= 1 && failures == ends, "told of {failures} times, and {ends} times that it is over");
+    a.stop().await;
+    let a = a.restart().await;
+    assert_eq!(a.check("k", 0).await["remaining"], 40);
+}
+
+/// A slow client must not delay the end for long: `docker stop` waits only ten seconds.
+#[tokio::test]
+async fn a_connection_that_does_not_end_keeps_nobody_from_the_last_snapshot() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let node = format!("data_dir = {:?}\nsnapshot_interval = \"1h\"", data_dir(&directory, "a"));
+    let mut a = Daemon::start(&directory, Setup { node, ..keeping(&directory, "a") }).await;
+    assert_eq!(a.check("k", 60).await["remaining"], 40);
+    let mut slow = tokio::net::TcpStream::connect(a.http).await.unwrap();
+    let head = "POST /v1/check HTTP/1.1\r\nhost: a\r\ncontent-length: 100\r\nexpect: 100-continue\r\n\r\n";
+    slow.write_all(head.as_bytes()).await.unwrap();
+    let mut go_on = [0; "HTTP/1.1 100 Continue\r\n\r\n".len()];
+    // from now on, the daemon waits for the body
+    slow.read_exact(&mut go_on).await.unwrap();
+    a.signal("TERM");
+    let written = until("a snapshot is there", async || snapshot(&directory, "a").exists());
+    timeout(Duration::from_secs(5), written).await.expect("sooner than the connection is given up");
+    assert!(a.runs(), "it waits for the connection");
+    let a = a.restart().await;
+    assert_eq!(a.check("k", 0).await["remaining"], 40);
+}
+
+#[tokio::test]
+async fn two_processes_do_not_share_a_data_dir() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let a = Daemon::start(&directory, keeping(&directory, "a")).await;
+    let other = Setup { name: "b".to_owned(), ..keeping(&directory, "a") };
+    let log = Daemon::try_start(&directory, other).await.err().expect("the directory is taken");
+    assert!(log.contains("is in use by another process"), "{log}");
+    assert_eq!(a.check("k", 1).await["allowed"], true);
+    let nowhere = command::run(&["serve", "--http", "127.0.0.1:0", "--data-dir", "/proc/nowhere"]).await;
+    nowhere.assert_fails(3, &["/proc/nowhere", "can't be used"]);
+}
+
+#[tokio::test]
+async fn a_table_that_has_not_changed_is_not_written_again() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let [idle, busy] = ["idle", "busy"].map(|name| Daemon::start(&directory, keeping(&directory, name)));
+    let (idle, busy) = (idle.await, busy.await);
+    let written = async |daemon: &Daemon| sample(daemon, "spillgate_snapshots_total{outcome=\"written\"}").await;
+    until("the first snapshot", async || written(&idle).await >= 1.0).await;
+    // the other node measures the time of ten snapshots
+    until("snapshots of a table that changes", async || {
+        use_new_key(&busy).await;
+        written(&busy).await >= 10.0
+    })
+    .await;
+    assert_eq!(written(&idle).await, 1.0);
+    spend(&idle, "k", 1).await;
+    until("a snapshot after a grant", async || written(&idle).await == 2.0).await;
+}

@@ -1,0 +1,183 @@
+//! Tests `spillgate doctor` with real nodes: it reports nothing if all is well, and otherwise each mistake with its
+//! remedy.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::harness::command::{Outcome, command, run, run_in};
+use crate::harness::daemon::{Daemon, Setup, meet, start_cluster, until, write_secret};
+use crate::harness::nodes::member;
+use crate::harness::world::World;
+
+const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
+
+async fn look(daemon: &Daemon, more: &[&str]) -> Outcome {
+    run(&[&["doctor", "--addr", &daemon.http.to_string()], more].concat()).await
+}
+
+/// Waits until the doctor reports this about the node.
+async fn finds(daemon: &Daemon, part: &str) {
+    until(part, async || {
+        let outcome = look(daemon, &[]).await;
+        assert!(outcome.code < 2 && outcome.err.is_empty(), "{outcome:?}");
+        outcome.code == 1 && outcome.out.contains(part)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn nothing_is_found_at_nodes_that_are_well() {
+    let daemons = start_cluster(2, LIMIT).await;
+    for daemon in &daemons {
+        until("nothing is found", async || look(daemon, &[]).await.code == 0).await;
+    }
+    let file = daemons[0].directory.path().join("a.toml");
+    let verbose = look(&daemons[0], &["--verbose", "--config", file.to_str().unwrap()]).await.good();
+    for line in
+        ["ok: node: a is ready", "ok: peers: 1 answer", "ok: credentials: ", "ok: limits in force: ", "Nothing to do."]
+    {
+        assert!(verbose.contains(line), "{line}: {verbose}");
+    }
+    let json: Value = serde_json::from_str(&look(&daemons[0], &["--json"]).await.good()).unwrap();
+    assert_eq!(json["findings"], json!([]));
+}
+
+#[tokio::test]
+async fn no_limit_is_depleted_after_a_crash() {
+    let mut daemons = start_cluster(2, LIMIT).await;
+    let mut crashed = daemons.pop().unwrap();
+    crashed.kill().await;
+    let restarted = crashed.restart().await;
+    until("it is back", async || restarted.ready().await).await;
+    assert_eq!(restarted.get("/v1/cluster").await["health"]["depleted_limits"], json!([]));
+    let outcome = look(&restarted, &[]).await;
+    assert!(!outcome.out.contains("cost tokens"), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn limits_that_differ_and_files_that_are_not_in_force_are_found() {
+    let daemons = start_cluster(2, LIMIT).await;
+    let file = daemons[1].directory.path().join("b.toml");
+    let write = |text: String| std::fs::write(&file, text).unwrap();
+    write(daemons[1].setup.config().replace("burst = 100", "burst = 200"));
+    finds(&daemons[0], "limits: b has other settings for api").await;
+    write(daemons[1].setup.config().replace("burst = 100", "burst = none"));
+    finds(&daemons[1], "configuration: the configuration has a mistake, so an earlier one stays in force").await;
+    write(daemons[1].setup.config() + "[node]\n");
+    let outcome = look(&daemons[1], &["--config", file.to_str().unwrap()]).await;
+    assert!(outcome.code == 1 && outcome.out.starts_with(&format!("file: {}:", file.display())), "{outcome:?}");
+    let of_a = daemons[0].directory.path().join("a.toml");
+    let outcome = look(&daemons[1], &["--config", of_a.to_str().unwrap()]).await;
+    assert!(outcome.out.contains("limits in force: the node that answers is b, but "), "{outcome:?}");
+}
+
+/// The two nodes are in the middle of a rotation: each accepts the other, but they sign with different secrets.
+#[tokio::test]
+async fn while_a_secret_is_rotated_nobody_is_said_to_have_other_limits() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let secrets = ["old", "new"].map(|name| std::fs::read_to_string(write_secret(directory.path(), name)).unwrap());
+    let mut daemons: Vec<Daemon> = Vec::new();
+    for (name, [first, second]) in [("a", [0, 1]), ("b", [1, 0])] {
+        let file = directory.path().join(format!("{name}.secret"));
+        std::fs::write(&file, format!("{}\n{}\n", secrets[first], secrets[second])).unwrap();
+        let seeds = daemons.iter().filter_map(|daemon| daemon.cluster).map(|address| address.to_string()).collect();
+        let setup = Setup { secret: Some(file), seeds, ..member(&directory, name, LIMIT) };
+        daemons.push(Daemon::start(&directory, setup).await);
+    }
+    meet(&daemons).await;
+    crate::harness::nodes::spend(&daemons[1], "k", 1).await;
+    let status = run(&["status", "--addr", &daemons[0].http.to_string()]).await.good();
+    assert!(!status.contains("other settings"), "{status}");
+    let cluster = daemons[0].get("/v1/cluster").await;
+    assert_eq!(
+        (&cluster["members"][1]["differing_limits"], &cluster["members"][1]["counts_apart"]),
+        (&json!([]), &json!(false))
+    );
+}
+
+#[tokio::test]
+async fn seeds_that_lead_nowhere_and_strangers_are_found() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let nobody = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let seeds = vec![nobody.local_addr().unwrap().to_string()];
+    let a = Daemon::start(&directory, Setup { seeds, ..member(&directory, "a", LIMIT) }).await;
+    finds(&a, &format!("seeds: no node answers at the seed {}", nobody.local_addr().unwrap())).await;
+    let stranger = Setup {
+        secret: Some(write_secret(directory.path(), "another")),
+        seeds: vec![a.cluster.unwrap().to_string()],
+        ..member(&directory, "b", LIMIT)
+    };
+    let stranger = Daemon::start(&directory, stranger).await;
+    finds(&stranger, &format!("seeds: this node and the one at the seed {} refuse each other", a.cluster.unwrap()))
+        .await;
+}
+
+/// b and c can each reach a, but no node can reach them.
+#[tokio::test]
+async fn a_peer_that_advertises_a_wrong_address_is_found() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let nobody = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let nobody_too = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let a = Daemon::start(&directory, member(&directory, "a", LIMIT)).await;
+    let mut others = Vec::new();
+    for (name, wrong) in [("b", &nobody), ("c", &nobody_too)] {
+        let advertise = Some(wrong.local_addr().unwrap());
+        let seeds = vec![a.cluster.unwrap().to_string()];
+        others.push(Daemon::start(&directory, Setup { advertise, seeds, ..member(&directory, name, LIMIT) }).await);
+    }
+    let wrong = nobody_too.local_addr().unwrap();
+    // a is connected to c
+    for daemon in [&a, &others[0]] {
+        finds(daemon, &format!("peers: c can't be reached at {wrong}, the address that it advertises")).await;
+    }
+    assert_eq!(a.peers("alive").await, ["b", "c"]);
+}
+
+#[tokio::test]
+async fn a_clock_that_is_wrong_and_too_few_files_are_found() {
+    let (directory, world) = (Arc::new(TempDir::new().unwrap()), World::new());
+    let a = Daemon::start(&directory, member(&directory, "a", LIMIT)).await;
+    world.set_clock(60);
+    let seeds = vec![a.cluster.unwrap().to_string()];
+    let b = Daemon::start(&directory, world.of(Setup { seeds, ..member(&directory, "b", LIMIT) })).await;
+    finds(&a, "clocks: the clock of b is ").await;
+    let limit = std::process::Command::new("prlimit").args(["--nofile=1024", "--pid", &b.pid().to_string()]).status();
+    assert!(limit.unwrap().success());
+    finds(&b, "open files: the node may open only 1024 files").await;
+}
+
+#[tokio::test]
+async fn a_node_that_is_not_there_and_one_that_asks_for_a_token() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let args = ["doctor", "--addr", "unix:nobody.sock"];
+    let outcome = run_in(directory.path(), &args).await;
+    assert!(outcome.code == 1 && outcome.out.contains("--addr"), "{outcome:?}");
+    std::fs::write(directory.path().join("bad.toml"), "[http]\nlisten = \"nowhere\"\n").unwrap();
+    let outcome = run_in(directory.path(), &["doctor", "--config", "bad.toml"]).await;
+    assert!(outcome.code == 1 && outcome.out.contains("node: its address is unknown"), "{outcome:?}");
+    std::fs::write(directory.path().join("token"), "s3cret-s3cret\n").unwrap();
+    let http = "unix = \"api.sock\"\ntoken_file = \"token\"".to_owned();
+    let daemon = Daemon::start(&directory, Setup { http, ..Setup::single(LIMIT) }).await;
+    look(&daemon, &[]).await.assert_fails(2, &["token"]);
+    // the file has the address of the node and the path of its token; every user can read the token's file
+    let outcome = run_in(directory.path(), &["doctor", "--config", "a.toml"]).await;
+    let public =
+        "secrets: every user of this machine may read the secret in token\n    chmod o= token\n1 thing to do.\n";
+    assert_eq!((outcome.code, outcome.out.as_str()), (1, public), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn in_a_container_the_variables_complete_the_file() {
+    // longer than commands show it
+    let (directory, name) = (Arc::new(TempDir::new().unwrap()), "n".repeat(100));
+    let a = Daemon::start(&directory, member(&directory, &name, LIMIT)).await;
+    let file = directory.path().join("incomplete.toml");
+    std::fs::write(&file, format!("[cluster]\nname = \"test\"\n{LIMIT}")).unwrap();
+    let mut doctor = command(&["doctor", "--verbose", "--addr", &format!("http://{}", a.http)]);
+    doctor.env("SPILLGATE_CONFIG", &file).env("SPILLGATE_SECRET_FILE", a.setup.secret.as_ref().unwrap());
+    doctor.env("SPILLGATE_NODE_ID", &name);
+    let said = String::from_utf8(doctor.output().await.unwrap().stdout).unwrap();
+    assert!(said.contains("incomplete.toml has no mistake") && said.contains("those of"), "{said}");
+}

@@ -1,0 +1,13 @@
+//! The commands of the program.
+
+mod basics;
+mod demo;
+mod doctor;
+mod findings;
+mod key;
+mod key_files;
+mod report;
+mod run;
+mod start;
+mod top;
+mod unstartable;

@@ -1,0 +1,54 @@
+//! What a daemon reports when it can't start.
+
+use std::sync::Arc;
+
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
+
+const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
+
+#[tokio::test]
+async fn a_single_node_needs_no_one() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let mut daemon = Daemon::start(&directory, Setup::single(LIMIT)).await;
+    until("it is ready", async || daemon.ready().await).await;
+    let answer = daemon.check("k", 30).await;
+    assert_eq!((&answer["allowed"], &answer["remaining"]), (&true.into(), &70.into()), "{answer}");
+    daemon.stop().await;
+}
+
+#[tokio::test]
+async fn a_log_that_can_not_be_written_stops_nothing() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let mut daemon = Daemon::start(&directory, Setup::single(LIMIT)).await;
+    until("it is ready", async || daemon.ready().await).await;
+    daemon.close_log().await;
+    // the daemon tries to log the reload and the drain
+    daemon.post("/v1/reload", json!({})).await.unwrap();
+    daemon.post("/v1/drain", json!({})).await.unwrap();
+    daemon.stop().await;
+}
+
+#[tokio::test]
+async fn a_log_filter_that_is_none_is_named_and_the_usual_is_logged() {
+    for filter in ["warning", "", "spillgate=loud"] {
+        let directory = Arc::new(TempDir::new().unwrap());
+        let variables = vec![("SPILLGATE_LOG".to_owned(), filter.to_owned())];
+        let daemon = Daemon::start(&directory, Setup { variables, ..Setup::single(LIMIT) }).await;
+        assert_eq!(daemon.logged("SPILLGATE_LOG"), usize::from(!filter.is_empty()), "{}", daemon.log());
+    }
+}
+
+#[tokio::test]
+async fn three_nodes_count_as_one() {
+    let daemons = start_cluster(3, LIMIT).await;
+    for (daemon, cost) in daemons.iter().zip([20, 10, 5]) {
+        let answer = daemon.check("k", cost).await;
+        assert_eq!(answer["allowed"], true, "{answer}");
+    }
+    for daemon in &daemons {
+        until("all know of 35", async || daemon.level("k").await.round() == 65.0).await;
+    }
+}

@@ -1,0 +1,121 @@
+//! Runs `spillgate top` on terminals of several sizes, and checks that it restores them when it ends.
+
+use std::sync::Arc;
+
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::harness::command::run;
+use crate::harness::daemon::{Daemon, Setup, program, start_cluster, until};
+use crate::harness::terminal::Terminal;
+
+const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
+/// A key that would clear the screen, reverse its line and ring the bell.
+const STEERING: &str = "steer\u{1b}[2J\u{202e}\u{7}ing";
+
+/// Runs `spillgate top` from a shell, which then prints the exit code and the terminal's settings.
+fn top(address: &str, size: (u16, u16), variables: &[(&str, &str)]) -> Terminal {
+    let inner = format!("echo $$ >\"$PID\"; exec {} top --addr {address}", program());
+    let script = format!("sh -c '{inner}'; echo ended with $?; stty -a | grep -o -w -e '-*icanon' -e '-*echo'");
+    let variables = [&[("PID", "/dev/null")], variables].concat();
+    Terminal::run(&script, size, &variables)
+}
+
+/// Checks that the program succeeded and has restored the terminal.
+async fn is_restored(mut terminal: Terminal) {
+    terminal.shows(&["ended with 0\n", "\nicanon\necho"]).await;
+    terminal.ended().await;
+    assert!(!terminal.is_taken());
+}
+
+#[tokio::test]
+async fn a_large_window_shows_everything_and_why_a_key_was_denied() {
+    let daemons = start_cluster(2, LIMIT).await;
+    daemons[0].check(STEERING, 3).await;
+    let body = json!({"limit": "api", "key": "much", "cost": 60, "wait_ms": 10_000});
+    assert_eq!(daemons[0].post("/v1/check", body).await.unwrap()["allowed"], true);
+    until("it was denied", async || daemons[0].check("much", 60).await["reason"] == "over_limit").await;
+    let mut terminal = top(&daemons[0].http.to_string(), (130, 40), &[]);
+    let steering = r"steer\u{1b}[2J\u{202e}";
+    let members =
+        ["a: ready, decides itself, cluster test", "Limits", "Busiest keys", "Most denied keys", "Nodes", "alive"];
+    terminal.shows(&members).await;
+    terminal.shows(&[steering, "much", "1/h", &daemons[1].cluster.unwrap().to_string()]).await;
+    // the screen shows new refusals with their reason
+    until("the rate is there", async || {
+        daemons[0].check("much", 60).await;
+        terminal.text().contains("over_limit ")
+    })
+    .await;
+    assert!(terminal.has_colors());
+    terminal.press("\t\t\r").await;
+    terminal.shows(&["much under api", " ago: over_limit", "Left: 40 of 100", "share of the limit: "]).await;
+    terminal.press("\x1b").await;
+    terminal.shows(&["Busiest keys"]).await;
+    terminal.press("q").await;
+    is_restored(terminal).await;
+}
+
+#[tokio::test]
+async fn a_small_window_shows_one_list_at_a_time_and_no_colours_where_none_are_wanted() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let daemon = Daemon::start(&directory, Setup::single(LIMIT)).await;
+    daemon.check("user:42", 3).await;
+    let mut terminal = top(&daemon.http.to_string(), (40, 10), &[("NO_COLOR", "1")]);
+    terminal.shows(&["a: ready", "> Limits", "api", "q quit"]).await;
+    terminal.press("\t").await;
+    terminal.shows(&["> Busiest keys", "user:42"]).await;
+    assert!(!terminal.text().contains("Limits"));
+    terminal.press("\r").await;
+    terminal.shows(&["user:42 under api", "Not denied at this node."]).await;
+    terminal.press("\r\x1b[D\x1b[D").await;
+    terminal.shows(&["> Nodes"]).await;
+    terminal.resize((80, 30));
+    terminal.shows(&["> Nodes", "Limits", "Busiest keys", "user:42", "next list"]).await;
+    terminal.resize((3, 2));
+    terminal.resize((40, 10));
+    terminal.shows(&["> Nodes", "q quit"]).await;
+    assert!(!terminal.has_colors());
+    terminal.press("\x03").await;
+    is_restored(terminal).await;
+}
+
+#[tokio::test]
+async fn a_node_that_is_away_for_a_moment_is_waited_for() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let setup = Setup { http: "unix = \"api.sock\"".to_owned(), ..Setup::single(LIMIT) };
+    let mut daemon = Daemon::start(&directory, setup).await;
+    let address = format!("unix:{}", directory.path().join("api.sock").display());
+    let mut terminal = top(&address, (80, 24), &[]);
+    terminal.shows(&["a: ready", "api"]).await;
+    daemon.kill().await;
+    terminal.shows(&["No answer, figures are ", "a: ready", "api"]).await;
+    let daemon = daemon.restart().await;
+    until("it is back", async || !terminal.text().contains("No answer")).await;
+    terminal.press("q").await;
+    is_restored(terminal).await;
+    drop(daemon);
+}
+
+#[tokio::test]
+async fn signals_leave_the_terminal_as_it_was() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let daemon = Daemon::start(&directory, Setup::single(LIMIT)).await;
+    for signal in ["TERM", "INT", "HUP"] {
+        let pid = directory.path().join(signal);
+        let terminal = top(&daemon.http.to_string(), (80, 24), &[("PID", pid.to_str().unwrap())]);
+        terminal.shows(&["a: ready"]).await;
+        let pid = std::fs::read_to_string(pid).unwrap();
+        assert!(std::process::Command::new("kill").args(["-s", signal, pid.trim()]).status().unwrap().success());
+        is_restored(terminal).await;
+    }
+}
+
+#[tokio::test]
+async fn without_a_terminal_or_a_node_it_says_so() {
+    let parts = ["standard output is no terminal", "spillgate status"];
+    run(&["top", "--addr", "unix:nobody.sock"]).await.assert_fails(2, &parts);
+    let mut terminal = top("unix:nobody.sock", (80, 24), &[]);
+    terminal.shows(&["cannot connect to unix:nobody.sock", "ended with 2"]).await;
+    terminal.ended().await;
+}

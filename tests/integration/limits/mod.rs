@@ -1,0 +1,8 @@
+//! What limits offer: plans, bans, calendars, quotas, and changes while the nodes run.
+
+mod bans;
+mod calendars;
+mod live;
+mod plans;
+mod quotas;
+mod reload;

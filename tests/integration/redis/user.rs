@@ -1,0 +1,51 @@
+//! Tests a Redis user with exactly the rights that the documentation lists.
+
+use crate::harness::redis_server::{Redis, RedisCluster};
+use crate::redis::always::{ALWAYS, check, outcome, start};
+
+/// The rights that docs/redis-fallback.md lists for the user in `[redis]`, for one server and for a Redis Cluster.
+fn documented() -> (Vec<String>, Vec<String>) {
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/redis-fallback.md");
+    let text = std::fs::read_to_string(page).unwrap().replace('\n', " ");
+    let rule = |begin: &str| {
+        let rest = text.split_once(begin).unwrap_or_else(|| panic!("{begin:?} is not in the page")).1;
+        let rule = rest.split('`').next().unwrap();
+        rule.split_whitespace().map(str::to_owned).collect::<Vec<_>>()
+    };
+    (rule("ACL SETUSER spillgate on >PASSWORD "), rule("On a Redis Cluster, add `"))
+}
+
+async fn allow(redis: &Redis, rules: &[String]) {
+    let words = ["ACL", "SETUSER", "spillgate", "on", ">word"];
+    redis.ask::<()>(&words.into_iter().chain(rules.iter().map(String::as_str)).collect::<Vec<_>>()).await;
+}
+
+fn as_user(section: &str) -> String {
+    section.replace("redis://", "redis://spillgate:word@")
+}
+
+#[tokio::test]
+async fn a_user_with_the_documented_permissions_can_do_all_that_is_asked() {
+    let redis = Redis::start().await;
+    allow(&redis, &documented().0).await;
+    let daemon = start("a", &as_user(&redis.section(ALWAYS))).await;
+    for limit in ["token-bucket", "leaky-bucket", "fixed-window", "sliding-window"] {
+        assert_eq!(check(&daemon, limit, "k", 10).await["remaining"], 50, "{limit}");
+    }
+    assert_eq!((outcome(&daemon, "allowed").await, outcome(&daemon, "error").await), (4, 0));
+}
+
+#[tokio::test]
+async fn and_in_a_redis_cluster() {
+    let cluster = RedisCluster::start().await;
+    let (rules, more) = documented();
+    for master in &cluster.masters {
+        allow(master, &[rules.clone(), more.clone()].concat()).await;
+    }
+    let daemon = start("a", &as_user(&cluster.section(ALWAYS))).await;
+    assert_eq!(daemon.get("/v1/cluster").await["redis"]["cluster"], true);
+    for key in 0..10 {
+        assert_eq!(check(&daemon, "api", &format!("k{key}"), 60).await["remaining"], 40);
+    }
+    assert_eq!((outcome(&daemon, "allowed").await, outcome(&daemon, "error").await), (10, 0));
+}

@@ -1,0 +1,285 @@
+//! Sends each kind of token to each route and to the Redis port, and changes the token files meanwhile.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::Method;
+use serde_json::{Value, json};
+use spillgate_client::{Client, Tls};
+use tempfile::TempDir;
+
+use crate::api::metrics::sample;
+use crate::harness::command::{command, run};
+use crate::harness::daemon::{DEADLINE, Daemon, Setup, until};
+use crate::harness::mount::{Mount, TLS, TOKENS};
+
+const LIMITS: &str = "[resp]\nlisten = '127.0.0.1:0'\n[[limit]]\nname = 'api'\nrate = '100/h'\n\
+    [[rule]]\nname = 'web'\nlimits = [{ limit = 'api' }]\n";
+
+async fn start(http: &str, more: &str) -> (Daemon, Mount) {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let mount = Mount::new(directory.path());
+    (
+        Daemon::start(&directory, Setup { http: http.to_owned(), ..Setup::single(&format!("{LIMITS}{more}")) }).await,
+        mount,
+    )
+}
+
+fn client(daemon: &Daemon, token: &str) -> Client {
+    let client = Client::new(&format!("http://{}", daemon.http)).unwrap().timeout(DEADLINE);
+    if token.is_empty() { client } else { client.token(token) }
+}
+
+/// The status and the JSON of the response.
+async fn ask(client: &Client, method: &str, path: &str, body: &Value) -> (u16, Value) {
+    let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
+    let response = client.request(method.parse::<Method>().unwrap(), path, body, Duration::ZERO).await.unwrap();
+    (response.status().as_u16(), serde_json::from_slice(response.body()).unwrap_or_default())
+}
+
+/// An operation of the API.
+struct Route {
+    method: String,
+    /// As described, with placeholders.
+    pattern: String,
+    path: String,
+    /// The statuses that are described.
+    responses: Value,
+}
+
+/// All operations in the node's OpenAPI description.
+async fn routes(client: &Client) -> Vec<Route> {
+    let (_, description) = ask(client, "GET", "/openapi.json", &Value::Null).await;
+    let value = |segment| match segment {
+        "{limit}" => "api",
+        "{rule}" => "web",
+        "{file}" => "main.js",
+        _ if segment.starts_with('{') => "x",
+        _ => segment,
+    };
+    let mut routes = Vec::new();
+    for (pattern, operations) in description["paths"].as_object().unwrap() {
+        let path = pattern.split('/').map(value).collect::<Vec<_>>().join("/");
+        for (method, operation) in operations.as_object().unwrap().iter().filter(|(name, _)| *name != "parameters") {
+            let (method, responses) = (method.to_uppercase(), operation["responses"].clone());
+            routes.push(Route { method, pattern: pattern.clone(), path: path.clone(), responses });
+        }
+    }
+    assert!(routes.len() > 30, "{}", routes.len());
+    routes
+}
+
+impl Route {
+    /// The kinds of token that may use it besides the administrator's, as docs/security.md lists them. `none` is
+    /// everybody.
+    fn users(&self) -> &'static [&'static str] {
+        match (self.method.as_str(), self.pattern.as_str()) {
+            ("GET", "/" | "/dashboard/{file}" | "/healthz" | "/readyz" | "/healthcheck" | "/openapi.json") => {
+                &["none", "app", "read"]
+            }
+            ("POST", "/v1/check" | "/v1/checks" | "/v1/count" | "/v1/charge" | "/v1/refund" | "/v1/reset")
+            | ("POST", "/v1/ban" | "/json")
+            | (_, "/v1/allow/{rule}") => &["app"],
+            ("GET", "/v1/keys/{limit}/{key}" | "/v1/leases") => &["app", "read"],
+            (_, pattern) if pattern.starts_with("/v1/leases") => &["app"],
+            ("GET", _) => &["read"],
+            _ => &[],
+        }
+    }
+
+    /// Checks that the route is open or closed to a client with this kind of token.
+    async fn treats(&self, client: &Client, kind: &str) {
+        let body = if ["POST", "PUT"].contains(&self.method.as_str()) { json!({}) } else { Value::Null };
+        let (status, answer) = ask(client, &self.method, &self.path, &body).await;
+        let shown = format!("{} {} with {kind}: {status} {answer}", self.method, self.path);
+        if kind == "admin" || self.users().contains(&kind) {
+            assert!(![401, 403, 405].contains(&status) && !answer.to_string().contains("no route matches"), "{shown}");
+        } else {
+            assert_eq!(status, if kind == "none" { 401 } else { 403 }, "{shown}");
+            assert!(self.responses.get(status.to_string()).is_some(), "not described: {shown}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_token_may_use_its_routes_and_no_others() {
+    let (daemon, _) = start(TOKENS, "").await;
+    for route in routes(&client(&daemon, "")).await {
+        for (token, kind) in [("", "none"), ("wrong", "none"), ("app", "app"), ("read", "read"), ("admin", "admin")] {
+            route.treats(&client(&daemon, token), kind).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_only_token_may_do_everything() {
+    let (daemon, _) = start("token_file = 'mount/app.token'", "").await;
+    for route in routes(&client(&daemon, "")).await {
+        route.treats(&client(&daemon, "app"), "admin").await;
+        route.treats(&client(&daemon, "admin"), "none").await;
+    }
+}
+
+#[tokio::test]
+async fn a_client_certificate_stands_for_the_token_of_the_application() {
+    for (tokens, kind) in [(TOKENS, "app"), ("", "admin")] {
+        let (daemon, mount) = start(&format!("{tokens}{TLS}"), "").await;
+        let [ca, cert, key] = ["ca.pem", "client.pem", "client.key"].map(|name| mount.read(name));
+        let client = |identity| {
+            let tls = Tls::new(Some(&ca), identity).unwrap();
+            Client::with_tls(&format!("https://{}", daemon.http), &tls).unwrap().timeout(DEADLINE)
+        };
+        let (certified, unknown) = (client(Some((&cert[..], &key[..]))), client(None));
+        for route in routes(&unknown).await {
+            route.treats(&certified, kind).await;
+            route.treats(&certified.clone().token("admin"), "admin").await;
+            route.treats(&unknown, "none").await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_web_page_changes_nothing_but_by_checks() {
+    let (daemon, _) = start("", "").await;
+    for route in routes(&client(&daemon, "")).await {
+        if route.method != "GET" && !["/v1/check", "/v1/checks", "/v1/allow/{rule}"].contains(&route.pattern.as_str()) {
+            let request = format!(
+                "{} {} HTTP/1.1\r\nhost: {}\r\norigin: http://page.test\r\ncontent-length: 0\r\n\r\n",
+                route.method, route.path, daemon.http
+            );
+            let mut connection = daemon.connect().await;
+            connection.send(request).await;
+            connection.answer().await.assert_problem(403, "forbidden", &["web pages"]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_public_rate_limit_service_opens_nothing_else() {
+    let (daemon, _) = start(TOKENS, "[envoy]\npublic = true\n").await;
+    let nobody = client(&daemon, "");
+    for route in routes(&nobody).await {
+        route.treats(&nobody, if route.pattern == "/json" { "app" } else { "none" }).await;
+    }
+}
+
+async fn redis(daemon: &Daemon, token: &str) -> redis::RedisResult<redis::aio::MultiplexedConnection> {
+    let client = redis::Client::open(format!("redis://:{token}@{}", daemon.resp.unwrap()))?;
+    let patient = redis::AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(None);
+    client.get_multiplexed_async_connection_with_config(&patient).await
+}
+
+/// The code of the error that a command gets; empty if it succeeds.
+async fn code(connection: &mut redis::aio::MultiplexedConnection, command: &str) -> String {
+    let words: Vec<&str> = command.split(' ').collect();
+    let reply = redis::cmd(words[0]).arg(&words[1..]).exec_async(connection).await;
+    reply.err().map(|error| error.code().unwrap_or("?").to_owned()).unwrap_or_default()
+}
+
+#[tokio::test]
+async fn on_the_redis_port_the_read_token_takes_no_tokens() {
+    let (daemon, _) = start(TOKENS, "").await;
+    let takers = [
+        "SPILLGATE.CHECK api k",
+        "SPILLGATE.CHARGE api k 1",
+        "CL.THROTTLE k 5 5 60",
+        "THROTTLE k 5 5 60",
+        "INCREX k UBOUND 5 EX 60 ENX",
+    ];
+    for (token, taking, reading) in
+        [("", "NOAUTH", "NOAUTH"), ("read", "NOPERM", ""), ("app", "", ""), ("admin", "", "")]
+    {
+        let mut connection = redis(&daemon, token).await.unwrap();
+        for command in takers {
+            assert_eq!(code(&mut connection, command).await, taking, "{command} with {token}");
+        }
+        assert_eq!(code(&mut connection, "INFO").await, reading, "{token}");
+    }
+    let mut connection = redis(&daemon, "read").await.unwrap();
+    let transaction = redis::pipe().atomic().cmd("SPILLGATE.CHARGE").arg(&["api", "k", "50"]).clone();
+    assert!(transaction.exec_async(&mut connection).await.is_err());
+    let (_, key) = ask(&client(&daemon, "read"), "GET", "/v1/keys/api/k", &Value::Null).await;
+    assert!(key["level"].as_f64() >= Some(96.0), "{key}");
+    assert!(redis(&daemon, "wrong").await.is_err());
+}
+
+#[tokio::test]
+async fn tokens_are_rotated_without_a_restart() {
+    let (daemon, mut mount) = start(TOKENS, "").await;
+    let check = json!({"limit": "api", "key": "k", "cost": 0});
+    let (old, new) = (client(&daemon, "app"), client(&daemon, "new"));
+    let status = async |client: &Client| ask(client, "POST", "/v1/check", &check).await.0;
+    let mut connection = redis(&daemon, "app").await.unwrap();
+    mount.change([("app.token", "new\r\napp\r\n")]);
+    until("the new token works", async || status(&new).await == 200).await;
+    assert_eq!((status(&old).await, code(&mut connection, "PING").await), (200, String::new()));
+    mount.change([("app.token", "new")]);
+    until("the old token has ended", async || status(&old).await == 401).await;
+    assert_eq!(code(&mut connection, "SPILLGATE.CHECK api k").await, "NOAUTH");
+
+    mount.change([("app.token", "two words"), ("read.token", "other")]);
+    let reader = client(&daemon, "other");
+    let error =
+        async || ask(&reader, "GET", "/v1/cluster", &Value::Null).await.1["health"]["configuration_error"].take();
+    until("the mistake shows", async || error().await.as_str().is_some_and(|text| text.contains("app.token"))).await;
+    assert_eq!(status(&new).await, 200);
+    mount.change([("app.token", "new")]);
+    until("the mistake is gone", async || error().await.is_null()).await;
+}
+
+#[tokio::test]
+async fn changes_and_resets_are_logged_with_their_caller() {
+    let (daemon, _) = start(TOKENS, "").await;
+    let (app, admin) = (client(&daemon, "app"), client(&daemon, "admin"));
+    let key = json!({"limit": "api", "key": "ann\nb"});
+    ask(&app, "POST", "/v1/check", &key).await;
+    ask(&admin, "GET", "/v1/limits", &Value::Null).await;
+    ask(&client(&daemon, "wrong"), "POST", "/v1/drain", &Value::Null).await;
+    ask(&app, "POST", "/v1/reset", &key).await;
+    ask(&app, "PUT", "/v1/limits/api", &json!({"rate": "unlimited"})).await;
+    ask(&admin, "PUT", "/v1/limits/api", &json!({"rate": "5/s"})).await;
+    ask(&admin, "DELETE", "/v1/drain", &Value::Null).await;
+    until("the last one is logged", async || daemon.logged("DELETE") > 0).await;
+    let lines = daemon.log();
+    let lines = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["fields"].take());
+    let changes = lines.filter(|fields| fields["message"] == "a change was requested").map(|fields| {
+        assert!(fields["address"].as_str().unwrap().starts_with("127.0.0.1:"), "{fields}");
+        json!(["method", "route", "limit", "key", "status", "token"].map(|name| &fields[name]))
+    });
+    let expected = [
+        json!(["POST", "/v1/reset", "api", "ann\nb", 200, "application"]),
+        json!(["PUT", "/v1/limits/{name}", "api", null, 403, "application"]),
+        json!(["PUT", "/v1/limits/{name}", "api", null, 200, "admin"]),
+        json!(["DELETE", "/v1/drain", null, null, 200, "admin"]),
+    ];
+    assert_eq!(changes.collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test]
+async fn a_drain_can_be_ended() {
+    let (daemon, _) = start("", "").await;
+    until("it is ready", async || daemon.ready().await).await;
+    daemon.check("k", 30).await;
+    assert_eq!(daemon.post("/v1/drain", json!({})).await.unwrap()["status"], "draining");
+    assert_eq!((daemon.ready().await, sample(&daemon, "spillgate_draining").await), (false, 1.0));
+    for _ in 0..2 {
+        assert_eq!(daemon.client().delete("/v1/drain").await.unwrap()["status"], "ready");
+    }
+    assert_eq!((daemon.ready().await, sample(&daemon, "spillgate_draining").await), (true, 0.0));
+    assert_eq!(daemon.check("k", 90).await["allowed"], false, "the counts have stayed");
+}
+
+#[tokio::test]
+async fn commands_take_the_token_with_the_most_rights_from_the_environment() {
+    let (daemon, mount) = start(TOKENS, "").await;
+    let address = daemon.http.to_string();
+    let set = ["limit", "set", "api", "5/s", "--addr", &address];
+    let refused = run(&[&set[..], &["--token-file", &mount.path("app.token")]].concat()).await;
+    refused.assert_fails(2, &["the application token may not do this", "admin_token_file"]);
+    let mut both = command(&set);
+    both.env("SPILLGATE_TOKEN_FILE", mount.path("app.token"))
+        .env("SPILLGATE_ADMIN_TOKEN_FILE", mount.path("admin.token"));
+    assert!(both.output().await.unwrap().status.success());
+    run(&["status", "--addr", &address, "--token-file", &mount.path("read.token")]).await.good();
+    run(&["peek", "api", "k", "--addr", &address, "--token-file", &mount.path("app.token")]).await.good();
+}
