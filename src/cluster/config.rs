@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::secret::ClusterSecret;
+use super::identity::secret::ClusterSecret;
 
 /// Configures this node's part in the cluster.
 #[derive(Clone, Debug)]

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use spillgate_core::view::ReplicaId;
 
-use super::tls::Tls;
+use super::identity::tls::Tls;
 use super::{Cluster, ClusterError, Credentials, Others, Seed, Shared, Unreached, Validity};
 
 /// Checks whether a node can use these credentials, as [`Cluster::bind`] does. Returns when peers accept its

@@ -8,38 +8,16 @@
 //!                 │ endpoint, tls, secret                    seeds ── dial
 //! ```
 
-mod agreement;
-mod certificate;
-mod code;
 mod config;
-mod congestion;
-mod dials;
-mod endpoint;
+mod connections;
+mod discovery;
 mod error;
-mod facts;
-mod hello;
-mod log_throttle;
-mod membership;
-mod mesh;
-mod names;
-mod notice;
-mod pacing;
-mod port;
-mod reach;
-mod refusal;
-mod registry;
-mod renewal;
+mod health;
+mod identity;
 mod roster;
-mod secret;
-mod seeds;
-mod session;
 mod settings;
-mod socket;
 #[cfg(test)]
 mod tests;
-mod tls;
-mod transport;
-mod watchdog;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -53,27 +31,28 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-pub use agreement::Definitions;
-pub use certificate::Validity;
 pub use config::{ClusterConfig, Credentials};
+pub use connections::refusal::Unreached;
+pub use discovery::agreement::Definitions;
+pub use discovery::notice::NOTICE_BYTES_MAX;
+pub use discovery::seeds::{Others, Seed};
 pub use error::ClusterError;
-pub use facts::check_credentials;
-pub use notice::NOTICE_BYTES_MAX;
-pub use refusal::Unreached;
-pub use secret::ClusterSecret;
-pub use seeds::{Others, Seed};
+pub use health::check_credentials;
+pub use identity::certificate::Validity;
+pub use identity::secret::ClusterSecret;
 
-use agreement::Agreement;
-use hello::{Hello, is_node_id};
-use membership::Membership;
-use mesh::Mesh;
-use notice::Notices;
-use port::Port;
-use reach::Reach;
+use connections::close_code;
+use connections::hello::{Hello, is_node_id};
+use connections::mesh::Mesh;
+use connections::port::Port;
+use connections::reachability::Reach;
+use connections::session::{MembershipMessage, SessionEvent};
+use discovery::agreement::Agreement;
+use discovery::membership::Membership;
+use discovery::notice::Notices;
+use discovery::seeds::Resolved;
+use identity::tls::Tls;
 use roster::Roster;
-use seeds::Resolved;
-use session::{MembershipMessage, SessionEvent};
-use tls::Tls;
 
 /// The shortest and the longest time between rounds of membership, whatever the gossip interval is.
 const MEMBERSHIP_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -199,7 +178,7 @@ impl Cluster {
     /// # Errors
     /// The port is taken (the error names it), a name isn't allowed, or the credentials can't be used.
     pub async fn bind(config: ClusterConfig) -> Result<Self, ClusterError> {
-        let socket = endpoint::bind(config.listen)?;
+        let socket = connections::endpoint::bind(config.listen)?;
         let bind_error = |source| ClusterError::Bind { address: config.listen, source };
         let local = socket.local_addr().map_err(bind_error)?;
         if !is_node_id(&config.node) {
@@ -215,10 +194,10 @@ impl Cluster {
             cluster: config.name,
             node: config.node.into(),
             incarnation: config.incarnation,
-            address: endpoint::advertised(config.advertise, local, towards),
+            address: connections::endpoint::advertised(config.advertise, local, towards),
             peers: 0,
         };
-        let endpoint = endpoint::open(socket, &tls).map_err(bind_error)?;
+        let endpoint = connections::endpoint::open(socket, &tls).map_err(bind_error)?;
         let (membership_in, membership) = mpsc::channel(QUEUE);
         let (events_in, events) = mpsc::channel(QUEUE);
         let roster = Arc::new(Mutex::new(Roster::new(hello.replica())));
@@ -260,7 +239,10 @@ impl Cluster {
         for seed in &self.shared.seeds {
             let untried = self.shared.untried.clone();
             let resolved = self.shared.resolved.clone();
-            tasks.spawn_on(seeds::follow(seed.clone(), mesh.clone(), roster.clone(), untried, resolved), runtime);
+            tasks.spawn_on(
+                discovery::seeds::follow(seed.clone(), mesh.clone(), roster.clone(), untried, resolved),
+                runtime,
+            );
         }
         let interval = self.shared.membership_interval;
         let (agreement, notices) = (self.shared.agreement.clone(), self.shared.notices.clone());
@@ -331,7 +313,7 @@ impl Cluster {
             let mut tasks = tasks.lock();
             while tasks.try_join_next().is_some() {}
             for session in mesh.registry.sessions() {
-                tasks.spawn_on(renewal::replace(mesh.clone(), session), runtime);
+                tasks.spawn_on(connections::renewal::replace(mesh.clone(), session), runtime);
             }
         }
         Ok(renewed)
@@ -363,7 +345,7 @@ impl Cluster {
         mesh.say_goodbye().await;
         let mut tasks = std::mem::take(&mut *self.shared.tasks.lock());
         tasks.shutdown().await;
-        mesh.close(code::LEFT, b"left");
+        mesh.close(close_code::LEFT, b"left");
         if timeout(CLOSING, mesh.endpoint.wait_idle()).await.is_err() {
             tracing::debug!("connections were still closing when this node left");
         }
@@ -373,6 +355,6 @@ impl Cluster {
 impl Drop for Shared {
     fn drop(&mut self) {
         // dropping the set ends the tasks, and closing the connections ends what still serves them
-        self.mesh.close(code::LEFT, b"gone");
+        self.mesh.close(close_code::LEFT, b"gone");
     }
 }

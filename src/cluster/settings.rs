@@ -8,7 +8,7 @@ use spillgate_core::view::ReplicaId;
 use tokio::time::timeout;
 
 use super::Cluster;
-use super::session::{self, Session, Tag};
+use super::connections::session::{self, Session, Tag};
 
 /// How long the transfer of settings may take.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);

@@ -157,8 +157,9 @@ fn a_crash_is_noticed_and_a_new_run_takes_the_place_of_the_old() {
 #[test]
 fn a_crash_is_noticed_in_a_cluster_that_leaves_exchanges_out() {
     let mut first = Setup::new("first").start();
-    let others: Vec<Node> =
-        (0..=super::pacing::FEW_PEERS + 1).map(|n| Setup::new(&format!("n{n}")).seed(&first).start()).collect();
+    let others: Vec<Node> = (0..=super::connections::pacing::FEW_PEERS + 1)
+        .map(|n| Setup::new(&format!("n{n}")).seed(&first).start())
+        .collect();
     until("all have met", || others.iter().all(|node| node.cluster().shared.mesh.peers_up() == others.len()));
     let id = first.id();
     first.crash();
@@ -214,7 +215,7 @@ fn a_lost_connection_is_no_event_and_comes_back() {
     let b = Setup::new("b").seed(&a).start();
     a.meets(&b);
     let lost = a.cluster().shared.mesh.registry.session(&b.id()).unwrap().connection;
-    lost.close(super::code::LEFT, b"test");
+    lost.close(super::connections::close_code::LEFT, b"test");
     until("another connection carries messages", || {
         a.send(&b, b"again".to_vec());
         b.inbox.has(&Event::Message(a.id(), b"again".to_vec()))

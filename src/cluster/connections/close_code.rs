@@ -2,10 +2,10 @@
 
 use quinn::VarInt;
 
-pub(super) const LEFT: VarInt = VarInt::from_u32(0);
-pub(super) const REDUNDANT: VarInt = VarInt::from_u32(1);
-pub(super) const SELF: VarInt = VarInt::from_u32(2);
-pub(super) const DUPLICATE: VarInt = VarInt::from_u32(3);
-pub(super) const SUPERSEDED: VarInt = VarInt::from_u32(4);
-pub(super) const REFUSED: VarInt = VarInt::from_u32(5);
-pub(super) const UNANSWERED: VarInt = VarInt::from_u32(6);
+pub(crate) const LEFT: VarInt = VarInt::from_u32(0);
+pub(crate) const REDUNDANT: VarInt = VarInt::from_u32(1);
+pub(crate) const SELF: VarInt = VarInt::from_u32(2);
+pub(crate) const DUPLICATE: VarInt = VarInt::from_u32(3);
+pub(crate) const SUPERSEDED: VarInt = VarInt::from_u32(4);
+pub(crate) const REFUSED: VarInt = VarInt::from_u32(5);
+pub(crate) const UNANSWERED: VarInt = VarInt::from_u32(6);

@@ -21,10 +21,10 @@ const CUT_OFF_BYTES: u64 = 1 << 20;
 /// needs no window to limit it, and its first packet that arrives ends the silence.
 ///
 /// If packets are lost while others are acknowledged, which is what congestion looks like, Cubic alone decides.
-pub(super) struct CubicUnlessCutOff(CubicConfig);
+pub(crate) struct CubicUnlessCutOff(CubicConfig);
 
 impl CubicUnlessCutOff {
-    pub(super) fn config() -> Arc<Self> {
+    pub(crate) fn config() -> Arc<Self> {
         Arc::new(Self(CubicConfig::default()))
     }
 }

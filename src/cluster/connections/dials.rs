@@ -20,7 +20,7 @@ const DIALS_MAX: usize = 4096;
 
 /// The last dial to each address.
 #[derive(Default)]
-pub(super) struct Dials(Mutex<HashMap<SocketAddr, Dial>>);
+pub(crate) struct Dials(Mutex<HashMap<SocketAddr, Dial>>);
 
 #[derive(Default)]
 struct Dial {
@@ -36,7 +36,7 @@ struct Dial {
 impl Dials {
     /// Begins a dial. Returns `false` if one is in progress, if the last one was too recent, or if too many addresses
     /// are remembered.
-    pub(super) fn begin(&self, address: SocketAddr, now: Instant) -> bool {
+    pub(crate) fn begin(&self, address: SocketAddr, now: Instant) -> bool {
         let mut dials = self.0.lock();
         if dials.len() >= DIALS_MAX {
             dials.retain(|_, dial| dial.under_way || dial.not_before.is_some_and(|at| at > now));
@@ -53,7 +53,7 @@ impl Dials {
     }
 
     /// Ends a dial. `outcome` is the address that the node there advertises, or why the dial failed.
-    pub(super) fn end(&self, address: SocketAddr, outcome: Result<SocketAddr, &Refusal>, now: Instant) {
+    pub(crate) fn end(&self, address: SocketAddr, outcome: Result<SocketAddr, &Refusal>, now: Instant) {
         let mut dials = self.0.lock();
         let dial = dials.entry(address).or_default();
         dial.unreached = outcome.err().map(Unreached::from);
@@ -74,22 +74,22 @@ impl Dials {
 
     /// Returns whether a dial to the address is in progress. It ends when it fails or when its connection is
     /// registered.
-    pub(super) fn is_under_way(&self, address: SocketAddr) -> bool {
+    pub(crate) fn is_under_way(&self, address: SocketAddr) -> bool {
         self.0.lock().get(&address).is_some_and(|dial| dial.under_way)
     }
 
     /// Returns why the last finished dial to the address failed.
-    pub(super) fn last_failure(&self, address: SocketAddr) -> Option<Unreached> {
+    pub(crate) fn last_failure(&self, address: SocketAddr) -> Option<Unreached> {
         self.0.lock().get(&address)?.unreached.clone()
     }
 
     /// Returns the address that the node advertises to which the last successful dial of `address` led.
-    pub(super) fn advertised_at(&self, address: SocketAddr) -> Option<SocketAddr> {
+    pub(crate) fn advertised_at(&self, address: SocketAddr) -> Option<SocketAddr> {
         self.0.lock().get(&address)?.advertised
     }
 
     #[cfg(test)]
-    pub(super) fn backoff(&self, address: SocketAddr) -> Duration {
+    pub(crate) fn backoff(&self, address: SocketAddr) -> Duration {
         let not_before = self.0.lock().get(&address).and_then(|dial| dial.not_before);
         not_before.map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now()))
     }

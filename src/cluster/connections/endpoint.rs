@@ -13,16 +13,16 @@ use ring::hmac;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::congestion::CubicUnlessCutOff;
-use super::error::ClusterError;
 use super::socket::QuietSocket;
-use super::tls::Tls;
+use crate::cluster::error::ClusterError;
+use crate::cluster::identity::tls::Tls;
 
 /// A connection on which nothing arrives for this time is lost. [`super::watchdog`] usually finds that sooner.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(40);
 /// Firewalls and NATs may forget a UDP flow after 30 s.
 const KEEP_ALIVE: Duration = Duration::from_secs(25);
 /// How many streams a peer may have open at once on one connection.
-pub(super) const STREAMS_MAX: u32 = 32;
+pub(crate) const STREAMS_MAX: u32 = 32;
 /// Holds the messages that many peers send while this process isn't scheduled.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// How many packets may arrive before an acknowledgement is due. After about 25 ms, one is sent anyway.
@@ -36,7 +36,7 @@ const INCOMING_MAX: usize = 256;
 
 /// # Errors
 /// The port is taken, or this machine doesn't have the address. The error names the address.
-pub(super) fn bind(listen: SocketAddr) -> Result<UdpSocket, ClusterError> {
+pub(crate) fn bind(listen: SocketAddr) -> Result<UdpSocket, ClusterError> {
     let open = || -> io::Result<UdpSocket> {
         let socket = Socket::new(Domain::for_address(listen), Type::DGRAM, Some(Protocol::UDP))?;
         if listen.ip() == IpAddr::V6(Ipv6Addr::UNSPECIFIED) {
@@ -55,7 +55,7 @@ pub(super) fn bind(listen: SocketAddr) -> Result<UdpSocket, ClusterError> {
 ///
 /// # Errors
 /// The runtime can't register the socket.
-pub(super) fn open(socket: UdpSocket, tls: &Tls) -> io::Result<Endpoint> {
+pub(crate) fn open(socket: UdpSocket, tls: &Tls) -> io::Result<Endpoint> {
     // A node has the same reset key in each run. After a restart, it answers a packet for an unknown connection with a
     // reset that the peer accepts. The peer then dials again instead of waiting for the idle timeout.
     let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &tls.reset_seed)));
@@ -67,7 +67,7 @@ pub(super) fn open(socket: UdpSocket, tls: &Tls) -> io::Result<Endpoint> {
 }
 
 /// Returns the configuration for a connection that a peer dials, with this node's current certificate.
-pub(super) fn as_server(tls: &Tls) -> ServerConfig {
+pub(crate) fn as_server(tls: &Tls) -> ServerConfig {
     let mut server = ServerConfig::with_crypto(tls.ends().server);
     // A client's address may change at any time, for example when a NAT forgets it. A server's address may not change
     // (RFC 9000, section 9).
@@ -76,7 +76,7 @@ pub(super) fn as_server(tls: &Tls) -> ServerConfig {
 }
 
 /// Returns the configuration for a connection that this node dials, with its current certificate.
-pub(super) fn as_client(tls: &Tls) -> ClientConfig {
+pub(crate) fn as_client(tls: &Tls) -> ClientConfig {
     let mut client = ClientConfig::new(tls.ends().client);
     client.transport_config(Arc::new(transport()));
     client
@@ -128,7 +128,7 @@ impl ConnectionIdGenerator for RandomIds {
 /// Returns the address that peers should use: `configured`, or else the `local` address. If that is unspecified, its IP
 /// address becomes the one from which this machine sends to `towards` (a seed), or else by the default route, or else
 /// loopback.
-pub(super) fn advertised(configured: Option<SocketAddr>, local: SocketAddr, towards: Option<SocketAddr>) -> SocketAddr {
+pub(crate) fn advertised(configured: Option<SocketAddr>, local: SocketAddr, towards: Option<SocketAddr>) -> SocketAddr {
     if let Some(mut address) = configured {
         if address.port() == 0 {
             address.set_port(local.port());

@@ -8,30 +8,30 @@ use serde::{Deserialize, Serialize};
 use spillgate_core::view::ReplicaId;
 
 /// Fits two escaped names of 255 bytes, and the fields of later versions.
-pub(super) const HELLO_BYTES_MAX: usize = 4096;
+pub(crate) const HELLO_BYTES_MAX: usize = 4096;
 
 /// This version ignores fields that a later version adds. If the meaning of a field changes, the ALPN version must
 /// change too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Hello {
-    pub(super) cluster: String,
-    pub(super) node: Arc<str>,
-    pub(super) incarnation: u64,
-    pub(super) address: SocketAddr,
+pub(crate) struct Hello {
+    pub(crate) cluster: String,
+    pub(crate) node: Arc<str>,
+    pub(crate) incarnation: u64,
+    pub(crate) address: SocketAddr,
     /// How many of its peers are up. Of two processes with the same id, the one with fewer peers stops. Versions that
     /// don't send this field count as having none.
     #[serde(default)]
-    pub(super) peers: usize,
+    pub(crate) peers: usize,
 }
 
 impl Hello {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("strings, a number and an address have a JSON form")
     }
 
     /// # Errors
     /// The bytes aren't a hello, or its id or address isn't allowed. The text says which.
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let hello: Self = serde_json::from_slice(bytes).map_err(|error| format!("not a hello: {error}"))?;
         if !is_node_id(&hello.node) {
             return Err("a hello whose node id is not allowed".into());
@@ -42,17 +42,17 @@ impl Hello {
         Ok(hello)
     }
 
-    pub(super) fn replica(&self) -> ReplicaId {
+    pub(crate) fn replica(&self) -> ReplicaId {
         ReplicaId { node: self.node.clone(), incarnation: self.incarnation }
     }
 }
 
 /// Returns whether certificates and log lines can contain the id.
-pub(super) fn is_node_id(node: &str) -> bool {
+pub(crate) fn is_node_id(node: &str) -> bool {
     (1..=255).contains(&node.len()) && node.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
 }
 
-pub(super) fn is_reachable(address: SocketAddr) -> bool {
+pub(crate) fn is_reachable(address: SocketAddr) -> bool {
     address.port() != 0 && !address.ip().is_unspecified() && !address.ip().is_multicast()
 }
 

@@ -12,10 +12,10 @@ const PERIOD: Duration = Duration::from_secs(60);
 const ADDRESSES_MAX: usize = 1024;
 
 #[derive(Default)]
-pub(super) struct LogThrottle(Mutex<HashMap<IpAddr, Instant>>);
+pub(crate) struct LogThrottle(Mutex<HashMap<IpAddr, Instant>>);
 
 impl LogThrottle {
-    pub(super) fn may(&self, address: IpAddr, now: Instant) -> bool {
+    pub(crate) fn may(&self, address: IpAddr, now: Instant) -> bool {
         let mut said = self.0.lock();
         if said.get(&address).is_some_and(|at| now.duration_since(*at) < PERIOD) {
             return false;

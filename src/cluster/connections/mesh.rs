@@ -13,17 +13,19 @@ use spillgate_core::view::ReplicaId;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
 
+use super::close_code;
 use super::dials::Dials;
+use super::endpoint;
 use super::hello::{HELLO_BYTES_MAX, Hello, is_reachable};
 use super::log_throttle::LogThrottle;
-use super::names::{Names, SERVER_NAME};
 use super::pacing::Pacing;
 use super::refusal::{HANDSHAKE_TIMEOUT, Refusal, Unreached};
 use super::registry::{Added, Registry};
-use super::roster::Roster;
 use super::session::{self, MembershipMessage, Receivers, Session, SessionEvent, Tag};
-use super::tls::Tls;
-use super::{Ended, Inbox, code, endpoint};
+use crate::cluster::identity::names::{Names, SERVER_NAME};
+use crate::cluster::identity::tls::Tls;
+use crate::cluster::roster::Roster;
+use crate::cluster::{Ended, Inbox};
 
 /// How many handshakes of incoming connections run at once. While more than half of them are running, a client must
 /// first prove its address.
@@ -37,32 +39,32 @@ const MEMBERSHIP_STREAMS_MAX: usize = 64;
 /// follows.
 const IN_USE: &str = "your node id is in use at ";
 
-pub(super) struct Mesh {
-    pub(super) hello: Hello,
-    pub(super) endpoint: Endpoint,
-    pub(super) registry: Registry,
-    pub(super) inbox: OnceLock<Arc<dyn Inbox>>,
+pub(crate) struct Mesh {
+    pub(crate) hello: Hello,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) registry: Registry,
+    pub(crate) inbox: OnceLock<Arc<dyn Inbox>>,
     message_bytes_max: usize,
     membership: mpsc::Sender<MembershipMessage>,
     events: mpsc::Sender<SessionEvent>,
-    pub(super) tls: Tls,
+    pub(crate) tls: Tls,
     roster: Arc<Mutex<Roster>>,
-    pub(super) dials: Dials,
-    pub(super) pacing: Pacing,
+    pub(crate) dials: Dials,
+    pub(crate) pacing: Pacing,
     handshakes: Arc<Semaphore>,
     membership_streams: Arc<Semaphore>,
     strangers: LogThrottle,
     duplicates: LogThrottle,
     /// The last address that this node dialed where either end refused the other, and why.
-    pub(super) last_refusal: Mutex<Option<(SocketAddr, String)>>,
+    pub(crate) last_refusal: Mutex<Option<(SocketAddr, String)>>,
     /// Whether peers have refused this node because another process has its id, and no peer has come up since.
-    pub(super) refused: AtomicBool,
+    pub(crate) refused: AtomicBool,
     /// Why this node's part in the cluster ended, for example because another process with its id keeps running.
-    pub(super) ended: Arc<watch::Sender<Option<Ended>>>,
+    pub(crate) ended: Arc<watch::Sender<Option<Ended>>>,
 }
 
 impl Mesh {
-    pub(super) fn new(
+    pub(crate) fn new(
         endpoint: Endpoint,
         hello: Hello,
         tls: Tls,
@@ -94,7 +96,7 @@ impl Mesh {
     }
 
     /// Accepts connections until the endpoint closes.
-    pub(super) async fn accept(self: Arc<Self>) {
+    pub(crate) async fn accept(self: Arc<Self>) {
         while let Some(incoming) = self.endpoint.accept().await {
             let Ok(slot) = self.handshakes.clone().try_acquire_owned() else {
                 incoming.refuse();
@@ -125,7 +127,7 @@ impl Mesh {
     /// Dials the address in a new task. Does nothing if a dial is in progress, if the last dial was too recent, or if
     /// the node that advertises the address is already connected. If `wanted` is given, only a connection to this
     /// replica counts.
-    pub(super) fn dial(self: &Arc<Self>, address: SocketAddr, wanted: Option<&ReplicaId>) {
+    pub(crate) fn dial(self: &Arc<Self>, address: SocketAddr, wanted: Option<&ReplicaId>) {
         if address == self.hello.address {
             return;
         }
@@ -157,7 +159,7 @@ impl Mesh {
     }
 
     /// Returns why no node that advertises the address is connected, as far as the address has been tried.
-    pub(super) fn unreached(&self, address: SocketAddr) -> Option<Unreached> {
+    pub(crate) fn unreached(&self, address: SocketAddr) -> Option<Unreached> {
         if address == self.hello.address {
             return Some(Unreached::Myself);
         }
@@ -172,7 +174,7 @@ impl Mesh {
         self.exchange_hellos(connection, false).await
     }
 
-    pub(super) async fn call(&self, address: SocketAddr) -> Result<Session, Refusal> {
+    pub(crate) async fn call(&self, address: SocketAddr) -> Result<Session, Refusal> {
         let connection = self.endpoint.connect_with(endpoint::as_client(&self.tls), address, SERVER_NAME)?.await?;
         self.exchange_hellos(connection, true).await
     }
@@ -196,21 +198,21 @@ impl Mesh {
             Ok(hello) => Ok(Session::open(hello.replica(), hello.address, connection, dialed)),
             Err(refusal) => {
                 match refusal {
-                    Refusal::Myself => connection.close(code::SELF, b"hello refused"),
+                    Refusal::Myself => connection.close(close_code::SELF, b"hello refused"),
                     Refusal::DuplicateId => {
                         // Closing the connection discards data in transit, but the other process needs this hello to
                         // decide whether it stops.
                         let _ = out.stopped().await;
-                        connection.close(code::DUPLICATE, format!("{IN_USE}{}", self.hello.address).as_bytes());
+                        connection.close(close_code::DUPLICATE, format!("{IN_USE}{}", self.hello.address).as_bytes());
                     }
-                    _ => connection.close(code::REFUSED, b"hello refused"),
+                    _ => connection.close(close_code::REFUSED, b"hello refused"),
                 }
                 Err(refusal)
             }
         }
     }
 
-    pub(super) fn peers_up(&self) -> usize {
+    pub(crate) fn peers_up(&self) -> usize {
         self.roster.lock().peers_up()
     }
 
@@ -231,7 +233,7 @@ impl Mesh {
         let other = self.roster.lock().conflict(&hello.replica(), hello.address);
         if let Some((address, newer)) = other {
             // before any membership message: an occasional exchange would keep each process alive in the other's view
-            let code = if newer { code::SUPERSEDED } else { code::DUPLICATE };
+            let code = if newer { close_code::SUPERSEDED } else { close_code::DUPLICATE };
             connection.close(code, format!("{IN_USE}{address}").as_bytes());
             return Err(Refusal::Hello(format!("its node id is in use by the process at {address}")));
         }
@@ -256,10 +258,10 @@ impl Mesh {
     }
 
     /// Registers the connection and reports it to membership. Returns `None` if there are too many connections.
-    pub(super) async fn join(self: &Arc<Self>, session: &Session) -> Option<watch::Receiver<bool>> {
+    pub(crate) async fn join(self: &Arc<Self>, session: &Session) -> Option<watch::Receiver<bool>> {
         let Added::Connected(gate) = self.registry.add(session.clone()) else {
             self.report(session.connection.remote_address(), &Refusal::Full, session.dialed);
-            session.connection.close(code::REFUSED, b"too many connections");
+            session.connection.close(close_code::REFUSED, b"too many connections");
             return None;
         };
         tracing::debug!(peer = %session.peer, address = %session.address, dialed = session.dialed, "connected");
@@ -277,13 +279,13 @@ impl Mesh {
             let ended = timeout(LINGER, session.connection.closed()).await.is_ok();
             let still_spare = || self.registry.spares(&session.peer).iter().any(|spare| spare.is(&session));
             if !ended && still_spare() {
-                session.connection.close(code::REDUNDANT, b"another connection is kept");
+                session.connection.close(close_code::REDUNDANT, b"another connection is kept");
             }
         });
     }
 
     /// Reads the connection until it ends.
-    pub(super) async fn serve(self: Arc<Self>, session: Session, gate: watch::Receiver<bool>) {
+    pub(crate) async fn serve(self: Arc<Self>, session: Session, gate: watch::Receiver<bool>) {
         let Some(inbox) = self.inbox.get().cloned() else { return };
         let (membership, events) = (self.membership.clone(), self.events.clone());
         let receivers = Receivers { inbox, message_bytes_max: self.message_bytes_max, membership, events };
@@ -301,7 +303,7 @@ impl Mesh {
     }
 
     /// Queues a message for a peer. Never waits. Without a connection or room in its queue, the message is dropped.
-    pub(super) fn send(&self, to: &ReplicaId, bytes: Vec<u8>) {
+    pub(crate) fn send(&self, to: &ReplicaId, bytes: Vec<u8>) {
         if let Some(session) = self.registry.session(to) {
             let _ = session.talk.try_send(bytes);
         }
@@ -309,7 +311,7 @@ impl Mesh {
 
     /// Sends a membership message. Never waits. Without a connection to the address, the message is dropped and the
     /// address is dialed, so that the next message can be sent.
-    pub(super) fn send_membership(self: &Arc<Self>, to: SocketAddr, mut bytes: Vec<u8>) {
+    pub(crate) fn send_membership(self: &Arc<Self>, to: SocketAddr, mut bytes: Vec<u8>) {
         let Some(session) = self.registry.session_at(to) else {
             self.dial(to, None);
             return;
@@ -331,7 +333,7 @@ impl Mesh {
     }
 
     /// Tells all peers that this node leaves. Waits until they have received it, but at most a second.
-    pub(super) async fn say_goodbye(&self) {
+    pub(crate) async fn say_goodbye(&self) {
         let mut goodbyes = tokio::task::JoinSet::new();
         for session in self.registry.sessions() {
             goodbyes.spawn(
@@ -341,13 +343,13 @@ impl Mesh {
         goodbyes.join_all().await;
     }
 
-    pub(super) fn close(&self, code: VarInt, reason: &[u8]) {
+    pub(crate) fn close(&self, code: VarInt, reason: &[u8]) {
         self.endpoint.close(code, reason);
     }
 
     /// Logs why there is no connection. Refusals between nodes are warnings or errors, at most one per minute and
     /// address. Other failures are only logged for debugging, because the address will be dialed again.
-    pub(super) fn report(self: &Arc<Self>, address: SocketAddr, refusal: &Refusal, dialed: bool) {
+    pub(crate) fn report(self: &Arc<Self>, address: SocketAddr, refusal: &Refusal, dialed: bool) {
         if let Refusal::Connection(error) = refusal {
             self.report_if_duplicate(address, error);
         }
@@ -368,7 +370,7 @@ impl Mesh {
 
     fn report_if_duplicate(self: &Arc<Self>, address: SocketAddr, error: &ConnectionError) {
         let ConnectionError::ApplicationClosed(close) = error else { return };
-        if [code::SUPERSEDED, code::DUPLICATE].contains(&close.error_code) {
+        if [close_code::SUPERSEDED, close_code::DUPLICATE].contains(&close.error_code) {
             self.refused.store(true, Relaxed);
             self.report_duplicate(address);
             // The peer only claims this. A connection to the other process proves it.
@@ -379,7 +381,7 @@ impl Mesh {
         }
     }
 
-    pub(super) fn report_duplicate(&self, address: SocketAddr) {
+    pub(crate) fn report_duplicate(&self, address: SocketAddr) {
         if self.duplicates.may(canonical(address), Instant::now()) {
             tracing::error!(node = %self.hello.node, incarnation = self.hello.incarnation, told_by = %address,
                 "another process uses this node's id: give each node its own");
@@ -387,7 +389,7 @@ impl Mesh {
     }
 }
 
-pub(super) async fn within<T>(limit: Duration, what: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
+pub(crate) async fn within<T>(limit: Duration, what: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
     timeout(limit, what).await.unwrap_or(Err(Refusal::Late))
 }
 

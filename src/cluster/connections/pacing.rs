@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 /// A node with at most this many peers leaves nothing out.
-pub(super) const FEW_PEERS: usize = 4;
+pub(crate) const FEW_PEERS: usize = 4;
 /// The time between two exchanges while news spreads. It is a little less than a round.
 const BUSY_GAP: Duration = Duration::from_millis(90);
 /// For how long news is taken to spread.
@@ -20,16 +20,16 @@ const GAP_MAX: Duration = Duration::from_secs(1);
 
 /// When there was last news, and when the last exchange began.
 #[derive(Default)]
-pub(super) struct Pacing(Mutex<(Option<Instant>, Option<Instant>)>);
+pub(crate) struct Pacing(Mutex<(Option<Instant>, Option<Instant>)>);
 
 impl Pacing {
     /// Notes that a node has come or gone, or has published something.
-    pub(super) fn note_news(&self, now: Instant) {
+    pub(crate) fn note_news(&self, now: Instant) {
         self.0.lock().0 = Some(now);
     }
 
     /// Returns whether a node with that many peers may begin an exchange now.
-    pub(super) fn may_begin(&self, peers: usize, now: Instant) -> bool {
+    pub(crate) fn may_begin(&self, peers: usize, now: Instant) -> bool {
         let (news, begun) = &mut *self.0.lock();
         let is_busy = news.is_some_and(|at| now - at < BUSY_FOR);
         let gap = if is_busy { BUSY_GAP } else { (GAP_PER_PEER * peers as u32).clamp(BUSY_GAP, GAP_MAX) };

@@ -12,13 +12,13 @@ const TABLES: [&str; 2] = ["/proc/self/net/udp", "/proc/self/net/udp6"];
 
 /// Identifies the UDP socket without owning it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Port {
+pub(crate) struct Port {
     inode: Option<u64>,
     buffer_bytes: Option<usize>,
 }
 
 impl Port {
-    pub(super) fn of(socket: &UdpSocket) -> Self {
+    pub(crate) fn of(socket: &UdpSocket) -> Self {
         let inode = fs::metadata(format!("/proc/self/fd/{}", socket.as_raw_fd())).ok().map(|file| file.ino());
         // Linux doubles the requested size, and reports the doubled size
         let buffer_bytes = SockRef::from(socket).recv_buffer_size().ok().map(|doubled| doubled / 2);
@@ -26,13 +26,13 @@ impl Port {
     }
 
     /// Returns the size of the receive buffer, or `None` if it is unknown.
-    pub(super) const fn buffer_bytes(self) -> Option<usize> {
+    pub(crate) const fn buffer_bytes(self) -> Option<usize> {
         self.buffer_bytes
     }
 
     /// Returns how many packets were dropped because the receive buffer was full, or `None` if the system doesn't
     /// report it.
-    pub(super) fn dropped(self) -> Option<u64> {
+    pub(crate) fn dropped(self) -> Option<u64> {
         let inode = self.inode?.to_string();
         TABLES.iter().filter_map(|table| fs::read_to_string(table).ok()).find_map(|table| dropped(&table, &inode))
     }

@@ -10,16 +10,18 @@ use parking_lot::Mutex;
 use spillgate_core::view::ReplicaId;
 use tokio::runtime::Handle;
 
+use super::close_code;
+use super::endpoint;
 use super::mesh::{Mesh, within};
 use super::refusal::HANDSHAKE_TIMEOUT;
-use super::{code, endpoint, names};
+use crate::cluster::identity::names;
 
 /// How long after a failure an address is tried again, if a caller asks for it.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The results of all attempts, by peer.
 #[derive(Default)]
-pub(super) struct Reach(Mutex<HashMap<ReplicaId, Attempt>>);
+pub(crate) struct Reach(Mutex<HashMap<ReplicaId, Attempt>>);
 
 struct Attempt {
     since: Instant,
@@ -30,7 +32,7 @@ struct Attempt {
 impl Reach {
     /// Returns whether each connected peer can be reached, and if not, why. Peers that haven't been tried are tried on
     /// `runtime`, and are missing from the result until then.
-    pub(super) fn look(
+    pub(crate) fn look(
         self: &Arc<Self>,
         mesh: &Arc<Mesh>,
         runtime: &Handle,
@@ -72,6 +74,6 @@ async fn connect(mesh: &Mesh, address: SocketAddr) -> Result<(), String> {
     let dialing =
         async { Ok(mesh.endpoint.connect_with(endpoint::as_client(&mesh.tls), address, names::SERVER_NAME)?.await?) };
     let connection = within(HANDSHAKE_TIMEOUT, dialing).await.map_err(|refusal| refusal.to_string())?;
-    connection.close(code::REDUNDANT, b"only a test of the address");
+    connection.close(close_code::REDUNDANT, b"only a test of the address");
     Ok(())
 }

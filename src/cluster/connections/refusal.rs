@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use quinn::ConnectionError;
 
-use super::code;
-use super::tls::ALPN_SHOWN;
+use super::close_code;
+use crate::cluster::identity::tls::ALPN_SHOWN;
 
 /// The time limit from the first packet to the peer's hello.
-pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The TLS alert for two ends without a common protocol (RFC 7301, section 3.2).
 const NO_APPLICATION_PROTOCOL: u64 = 120;
 
 /// Why a connection wasn't established.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Refusal {
+pub(crate) enum Refusal {
     #[error("{0}")]
     Dial(#[from] quinn::ConnectError),
     #[error("{0}")]
@@ -64,7 +64,7 @@ impl From<ConnectionError> for Refusal {
     fn from(error: ConnectionError) -> Self {
         match error {
             // the accepting end of this node noticed first that the node has dialed itself
-            ConnectionError::ApplicationClosed(close) if close.error_code == code::SELF => Self::Myself,
+            ConnectionError::ApplicationClosed(close) if close.error_code == close_code::SELF => Self::Myself,
             error if tls_alert(&error) == Some(NO_APPLICATION_PROTOCOL) => Self::Version,
             error => match about_certificate(&error) {
                 Some(reason) => Self::Certificate(reason),
@@ -102,7 +102,7 @@ const fn refusal_of_certificate(alert: u64) -> Option<&'static str> {
 impl Refusal {
     /// Returns what to check if the reason doesn't say it. `own_certificates` is true if the cluster uses certificate
     /// files, not a secret.
-    pub(super) const fn advice(&self, own_certificates: bool) -> &'static str {
+    pub(crate) const fn advice(&self, own_certificates: bool) -> &'static str {
         match self {
             Self::Certificate(_) if own_certificates => "one node's certificate is at fault, see the reason",
             _ if own_certificates => "do both nodes have the same cluster name and version?",
@@ -111,7 +111,7 @@ impl Refusal {
     }
 
     /// Returns whether the other node is the cause, not the network between the nodes.
-    pub(super) fn is_of_a_stranger(&self) -> bool {
+    pub(crate) fn is_of_a_stranger(&self) -> bool {
         match self {
             Self::Connection(error) => tls_alert(error).is_some(),
             Self::Version | Self::Certificate(_) | Self::Hello(_) | Self::DuplicateId | Self::Full => true,

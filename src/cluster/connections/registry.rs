@@ -20,9 +20,9 @@ const PEERS_MAX: usize = 1024;
 
 /// Whether messages of a replica are delivered to the inbox. The value stays locked while the inbox handles a message,
 /// so no message is delivered after the value has been set to false.
-pub(super) type Gate = watch::Sender<bool>;
+pub(crate) type Gate = watch::Sender<bool>;
 
-pub(super) struct Registry {
+pub(crate) struct Registry {
     me: ReplicaId,
     peers: RwLock<Peers>,
 }
@@ -43,7 +43,7 @@ struct Peer {
 }
 
 /// The result of [`Registry::add`].
-pub(super) enum Added {
+pub(crate) enum Added {
     /// The connection is in use, possibly besides others.
     Connected(watch::Receiver<bool>),
     /// There are too many peers, or too many connections to this peer.
@@ -51,11 +51,11 @@ pub(super) enum Added {
 }
 
 impl Registry {
-    pub(super) fn new(me: ReplicaId) -> Self {
+    pub(crate) fn new(me: ReplicaId) -> Self {
         Self { me, peers: RwLock::default() }
     }
 
-    pub(super) fn add(&self, session: Session) -> Added {
+    pub(crate) fn add(&self, session: Session) -> Added {
         let mut peers = self.peers.write();
         if peers.by_replica.len() >= PEERS_MAX && !peers.by_replica.contains_key(&session.peer) {
             return Added::Full;
@@ -78,7 +78,7 @@ impl Registry {
     }
 
     /// Removes the connection. Returns true if it was the replica's last one.
-    pub(super) fn remove(&self, session: &Session) -> bool {
+    pub(crate) fn remove(&self, session: &Session) -> bool {
         let mut peers = self.peers.write();
         let Some(peer) = peers.by_replica.get_mut(&session.peer) else { return false };
         peer.sessions.retain(|other| !other.is(session));
@@ -93,7 +93,7 @@ impl Registry {
     }
 
     /// Calls `tell`, and then allows messages of the replica to be delivered.
-    pub(super) fn admit(&self, replica: &ReplicaId, tell: impl FnOnce()) {
+    pub(crate) fn admit(&self, replica: &ReplicaId, tell: impl FnOnce()) {
         tell();
         let gate = {
             let mut peers = self.peers.write();
@@ -105,7 +105,7 @@ impl Registry {
     }
 
     /// Stops the delivery of the replica's messages, and then calls `tell`.
-    pub(super) fn stop_delivery(&self, replica: &ReplicaId, tell: impl FnOnce()) {
+    pub(crate) fn stop_delivery(&self, replica: &ReplicaId, tell: impl FnOnce()) {
         let gate = {
             let mut peers = self.peers.write();
             let gate = peers.by_replica.get_mut(replica).map(|peer| {
@@ -122,32 +122,32 @@ impl Registry {
     }
 
     /// Returns the connection on which to send to the replica.
-    pub(super) fn session(&self, replica: &ReplicaId) -> Option<Session> {
+    pub(crate) fn session(&self, replica: &ReplicaId) -> Option<Session> {
         self.read(|peers| peers.by_replica.get(replica)?.best().cloned())
     }
 
     /// Returns the connection to the node that advertises the address.
-    pub(super) fn session_at(&self, address: SocketAddr) -> Option<Session> {
+    pub(crate) fn session_at(&self, address: SocketAddr) -> Option<Session> {
         self.read(|peers| peers.by_replica.get(peers.by_address.get(&address)?)?.best().cloned())
     }
 
     /// Returns the connection on which to send, for each peer.
-    pub(super) fn sessions(&self) -> Vec<Session> {
+    pub(crate) fn sessions(&self) -> Vec<Session> {
         self.read(|peers| peers.by_replica.values().filter_map(|peer| peer.best().cloned()).collect())
     }
 
     /// Returns all connections.
-    pub(super) fn all_sessions(&self) -> Vec<Session> {
+    pub(crate) fn all_sessions(&self) -> Vec<Session> {
         self.read(|peers| peers.by_replica.values().flat_map(|peer| peer.sessions.iter().cloned()).collect())
     }
 
     /// Returns whether there is a connected replica whose messages aren't delivered. Such a replica is about to come
     /// up, or to be refused.
-    pub(super) fn has_unheard(&self) -> bool {
+    pub(crate) fn has_unheard(&self) -> bool {
         self.read(|peers| peers.by_replica.values().any(|peer| peer.best().is_some() && !peer.is_heard))
     }
 
-    pub(super) fn close(&self, replica: &ReplicaId, code: VarInt, reason: &[u8]) {
+    pub(crate) fn close(&self, replica: &ReplicaId, code: VarInt, reason: &[u8]) {
         self.read(|peers| {
             for session in peers.by_replica.get(replica).iter().flat_map(|peer| &peer.sessions) {
                 session.connection.close(code, reason);
@@ -156,7 +156,7 @@ impl Registry {
     }
 
     /// Returns the connections to the replica that this node dialed but doesn't send on.
-    pub(super) fn spares(&self, replica: &ReplicaId) -> Vec<Session> {
+    pub(crate) fn spares(&self, replica: &ReplicaId) -> Vec<Session> {
         self.read(|peers| {
             let Some(peer) = peers.by_replica.get(replica) else { return Vec::new() };
             let Some(best) = peer.best() else { return Vec::new() };

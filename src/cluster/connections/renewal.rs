@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::code;
+use super::close_code;
 use super::mesh::{Mesh, within};
 use super::refusal::HANDSHAKE_TIMEOUT;
 use super::session::Session;
@@ -19,7 +19,7 @@ const ATTEMPT_WITHIN_MAX: Duration = Duration::from_secs(60);
 const BOTH_OPEN: Duration = Duration::from_secs(1);
 
 /// Dials the peer of `old` again, and closes `old` when the new connection is established.
-pub(super) async fn replace(mesh: Arc<Mesh>, old: Session) {
+pub(crate) async fn replace(mesh: Arc<Mesh>, old: Session) {
     let mut attempt_within = ATTEMPT_WITHIN;
     loop {
         sleep(attempt_within.mul_f64(rand::random())).await;
@@ -41,6 +41,6 @@ async fn take_over(mesh: Arc<Mesh>, old: Session, new: Session) {
     // the one that the lesser replica dialed.
     if !old.dialed {
         sleep(BOTH_OPEN).await;
-        old.connection.close(code::REDUNDANT, b"another connection takes its place");
+        old.connection.close(close_code::REDUNDANT, b"another connection takes its place");
     }
 }

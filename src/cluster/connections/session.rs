@@ -13,7 +13,8 @@ use tokio::io::{AsyncReadExt as _, BufReader};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
 
-use super::{Inbox, code};
+use super::close_code;
+use crate::cluster::Inbox;
 
 /// How long received messages wait for their sender to come up.
 const UP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,22 +31,22 @@ const SETTINGS_BYTES_MAX: usize = 4 << 20;
 
 /// A connection whose peer has proved its identity.
 #[derive(Clone)]
-pub(super) struct Session {
-    pub(super) peer: ReplicaId,
+pub(crate) struct Session {
+    pub(crate) peer: ReplicaId,
     /// The address that the peer advertises. The connection may come from another address.
-    pub(super) address: SocketAddr,
-    pub(super) connection: Connection,
+    pub(crate) address: SocketAddr,
+    pub(crate) connection: Connection,
     /// Whether this node dialed.
-    pub(super) dialed: bool,
+    pub(crate) dialed: bool,
     /// Queues messages for the peer, which are sent in order.
-    pub(super) talk: mpsc::Sender<Vec<u8>>,
+    pub(crate) talk: mpsc::Sender<Vec<u8>>,
     /// Has a permit for each further settings message that may be under way.
-    pub(super) settings: Arc<Semaphore>,
+    pub(crate) settings: Arc<Semaphore>,
 }
 
 impl Session {
     /// Starts the task that writes messages to the connection.
-    pub(super) fn open(peer: ReplicaId, address: SocketAddr, connection: Connection, dialed: bool) -> Self {
+    pub(crate) fn open(peer: ReplicaId, address: SocketAddr, connection: Connection, dialed: bool) -> Self {
         let (sender, messages) = mpsc::channel(QUEUED_MAX);
         tokio::spawn(talk(connection.clone(), messages));
         Self {
@@ -58,13 +59,13 @@ impl Session {
         }
     }
 
-    pub(super) fn is(&self, other: &Self) -> bool {
+    pub(crate) fn is(&self, other: &Self) -> bool {
         self.connection.stable_id() == other.connection.stable_id()
     }
 }
 
 /// What connections report to membership.
-pub(super) enum SessionEvent {
+pub(crate) enum SessionEvent {
     /// There is a new connection to the replica.
     Connected(ReplicaId, SocketAddr),
     /// The replica lost its last connection. The registry may already have a new one.
@@ -74,21 +75,21 @@ pub(super) enum SessionEvent {
 }
 
 /// A membership message, and the address for the answer.
-pub(super) type MembershipMessage = (SocketAddr, Vec<u8>);
+pub(crate) type MembershipMessage = (SocketAddr, Vec<u8>);
 
 /// Where received data goes.
-pub(super) struct Receivers {
-    pub(super) inbox: Arc<dyn Inbox>,
+pub(crate) struct Receivers {
+    pub(crate) inbox: Arc<dyn Inbox>,
     /// Longer messages are refused.
-    pub(super) message_bytes_max: usize,
-    pub(super) membership: mpsc::Sender<MembershipMessage>,
-    pub(super) events: mpsc::Sender<SessionEvent>,
+    pub(crate) message_bytes_max: usize,
+    pub(crate) membership: mpsc::Sender<MembershipMessage>,
+    pub(crate) events: mpsc::Sender<SessionEvent>,
 }
 
 /// The type of a datagram (its last byte) or of a stream (its first byte).
 #[derive(Clone, Copy)]
 #[repr(u8)]
-pub(super) enum Tag {
+pub(crate) enum Tag {
     Membership = 1,
     Message = 2,
     Goodbye = 3,
@@ -107,7 +108,7 @@ impl Tag {
 }
 
 /// Reads the connection until it ends, and returns the reason.
-pub(super) async fn read(session: &Session, gate: &watch::Receiver<bool>, receivers: Receivers) -> ConnectionError {
+pub(crate) async fn read(session: &Session, gate: &watch::Receiver<bool>, receivers: Receivers) -> ConnectionError {
     let receivers = Arc::new(receivers);
     tokio::select! {
         () = read_datagrams(session, &receivers) => {}
@@ -171,7 +172,7 @@ impl Reader {
             }
             Some(Tag::Probe) | None => {
                 tracing::debug!(peer = %self.session.peer, tag = tag[0], "stream of an unknown kind refused");
-                let _ = stream.stop(code::REFUSED);
+                let _ = stream.stop(close_code::REFUSED);
             }
         }
     }
@@ -185,7 +186,7 @@ impl Reader {
             let bytes_max = self.receivers.message_bytes_max;
             if length as usize > bytes_max {
                 self.refuse_length(bytes_max);
-                self.session.connection.close(code::REFUSED, b"a message is too long");
+                self.session.connection.close(close_code::REFUSED, b"a message is too long");
                 return;
             }
             // the buffer grows with the received bytes, not with the announced length
@@ -196,7 +197,7 @@ impl Reader {
             }
             if !self.deliver(|inbox, peer| inbox.message(peer, &bytes)).await {
                 tracing::debug!(peer = %self.session.peer, "messages of a peer that is not up refused");
-                self.session.connection.close(code::REFUSED, b"you are not up");
+                self.session.connection.close(close_code::REFUSED, b"you are not up");
                 return;
             }
         }
@@ -229,7 +230,7 @@ impl Reader {
             Ok(bytes) => Some(bytes),
             Err(ReadToEndError::TooLong) => {
                 self.refuse_length(bytes_max);
-                let _ = stream.stop(code::REFUSED);
+                let _ = stream.stop(close_code::REFUSED);
                 None
             }
             Err(ReadToEndError::Read(error)) => {
@@ -244,7 +245,7 @@ impl Reader {
 ///
 /// # Errors
 /// The connection broke, or the peer refused the stream. The text says which.
-pub(super) async fn send(session: &Session, tag: Tag, bytes: &[u8]) -> Result<(), String> {
+pub(crate) async fn send(session: &Session, tag: Tag, bytes: &[u8]) -> Result<(), String> {
     let mut stream = session.connection.open_uni().await.map_err(|error| error.to_string())?;
     // membership goes ahead of messages, because liveness depends on it; settings can be large, so they go behind them
     let _ = stream.set_priority(if matches!(tag, Tag::Settings | Tag::Records) { -1 } else { 1 });

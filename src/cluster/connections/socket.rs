@@ -23,7 +23,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(1);
 
 /// A socket that wakes the process only for received packets.
 #[derive(Debug)]
-pub(super) struct QuietSocket {
+pub(crate) struct QuietSocket {
     socket: AsyncFd<UdpSocket>,
     state: UdpSocketState,
     /// Whether the send buffer was full at the last packet.
@@ -35,7 +35,7 @@ impl QuietSocket {
     ///
     /// # Errors
     /// The runtime or the system can't use the socket.
-    pub(super) fn new(socket: UdpSocket) -> io::Result<Self> {
+    pub(crate) fn new(socket: UdpSocket) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
         // SAFETY: the socket owns its descriptor, refers to no other, and is closed only when the `AsyncFd` drops it
         let socket = unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) }?;

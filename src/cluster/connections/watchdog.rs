@@ -6,11 +6,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::code;
+use super::close_code;
 use super::session::Session;
 
 /// The time between two calls of [`Watchdog::look`].
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(250);
+pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// After this many looks without a response, a connection confirms that its peer is dead.
 const SILENT_LOOKS: u32 = 4;
 /// After this many, it is closed. A new one recovers sooner, because QUIC retransmits at ever longer intervals.
@@ -18,7 +18,7 @@ const LOST_LOOKS: u32 = 20;
 
 /// What the last look found, by the id of each connection.
 #[derive(Default)]
-pub(super) struct Watchdog(HashMap<usize, Watch>);
+pub(crate) struct Watchdog(HashMap<usize, Watch>);
 
 #[derive(Clone, Copy, Default)]
 struct Watch {
@@ -38,14 +38,14 @@ impl Watch {
 
 impl Watchdog {
     /// Looks at all connections, and closes those that are lost.
-    pub(super) fn look(&mut self, sessions: &[Session]) {
+    pub(crate) fn look(&mut self, sessions: &[Session]) {
         let look = |Session { connection, .. }: &Session| {
             let (stats, last) = (connection.stats(), self.0.get(&connection.stable_id()).copied().unwrap_or_default());
             let sent = stats.frame_tx.stream + stats.frame_tx.datagram + stats.frame_tx.ping;
             // frames, because packets that can't be decrypted count as received too
             let watch = last.next(stats.frame_rx.acks + stats.frame_rx.stream + stats.frame_rx.datagram, sent);
             if watch.unanswered >= LOST_LOOKS {
-                connection.close(code::UNANSWERED, b"no response");
+                connection.close(close_code::UNANSWERED, b"no response");
             }
             (connection.stable_id(), watch)
         };
@@ -53,7 +53,7 @@ impl Watchdog {
     }
 
     /// Returns whether the peer has left something without a response for about a second.
-    pub(super) fn is_silent(&self, session: &Session) -> bool {
+    pub(crate) fn is_silent(&self, session: &Session) -> bool {
         self.0.get(&session.connection.stable_id()).is_some_and(|watch| watch.unanswered >= SILENT_LOOKS)
     }
 }

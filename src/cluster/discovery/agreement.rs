@@ -93,7 +93,7 @@ fn digest(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> u64 {
 
 /// The rules of this node, and what its peers publish about theirs.
 #[derive(Default)]
-pub(super) struct Agreement {
+pub(crate) struct Agreement {
     state: Mutex<State>,
     changed: Notify,
 }
@@ -109,7 +109,7 @@ struct State {
 }
 
 impl Agreement {
-    pub(super) fn set(&self, own: Definitions) {
+    pub(crate) fn set(&self, own: Definitions) {
         let mut state = self.state.lock();
         state.own = own;
         state.compare();
@@ -117,13 +117,13 @@ impl Agreement {
     }
 
     /// Waits for a call of [`set`](Self::set), and returns the text to publish.
-    pub(super) async fn changed(&self) -> String {
+    pub(crate) async fn changed(&self) -> String {
         self.changed.notified().await;
         self.state.lock().own.digests.encode()
     }
 
     /// Takes in what all live peers publish.
-    pub(super) fn set_published<'a>(&self, peers: impl Iterator<Item = (ReplicaId, &'a str)>) {
+    pub(crate) fn set_published<'a>(&self, peers: impl Iterator<Item = (ReplicaId, &'a str)>) {
         let mut state = self.state.lock();
         let said: BTreeMap<ReplicaId, String> = peers.map(|(peer, text)| (peer, text.to_owned())).collect();
         // most membership updates concern something else
@@ -136,7 +136,7 @@ impl Agreement {
     }
 
     /// Returns, for each peer, the names of the rules that both nodes have with different settings.
-    pub(super) fn differing(&self) -> BTreeMap<ReplicaId, Vec<String>> {
+    pub(crate) fn differing(&self) -> BTreeMap<ReplicaId, Vec<String>> {
         self.state.lock().differing.clone()
     }
 }

@@ -14,15 +14,16 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use super::agreement::Agreement;
-use super::error::ClusterError;
-use super::mesh::Mesh;
 use super::notice::Notices;
-use super::pacing::FEW_PEERS;
-use super::roster::{Change, Roster};
-use super::session::{MembershipMessage, SessionEvent, Tag};
 use super::transport::MeshTransport;
-use super::watchdog::{LOOK_EVERY, Watchdog};
-use super::{Inbox, code};
+use crate::cluster::Inbox;
+use crate::cluster::connections::close_code;
+use crate::cluster::connections::mesh::Mesh;
+use crate::cluster::connections::pacing::FEW_PEERS;
+use crate::cluster::connections::session::{MembershipMessage, SessionEvent, Tag};
+use crate::cluster::connections::watchdog::{LOOK_EVERY, Watchdog};
+use crate::cluster::error::ClusterError;
+use crate::cluster::roster::{Change, Roster};
 
 /// After a silence of this many mean heartbeat intervals, a node counts as dead. With [`SAMPLES`] and a round every 100
 /// ms, a crash was detected after 1.0 to 1.6 s in clusters of 2 to 12 nodes.
@@ -36,25 +37,25 @@ const DEAD_GRACE: Duration = Duration::from_secs(300);
 const FORGET_INTERVAL: Duration = Duration::from_secs(10);
 /// The chitchat key under which a node publishes the digests of its rules.
 const RULES: &str = "rules";
-/// The chitchat key under which a node publishes the text of [`Cluster::set_notice`](super::Cluster::set_notice).
+/// The chitchat key under which a node publishes the text of [`Cluster::set_notice`](crate::cluster::Cluster::set_notice).
 const NOTICE: &str = "notice";
 
 /// What the nodes that count as alive have published.
 type Alive = BTreeMap<ChitchatId, NodeState>;
 
 /// Runs membership until the task is aborted. Returns only if chitchat stops.
-pub(super) struct Membership {
-    pub(super) mesh: Arc<Mesh>,
-    pub(super) roster: Arc<Mutex<Roster>>,
-    pub(super) inbox: Arc<dyn Inbox>,
-    pub(super) agreement: Arc<Agreement>,
-    pub(super) notices: Arc<Notices>,
+pub(crate) struct Membership {
+    pub(crate) mesh: Arc<Mesh>,
+    pub(crate) roster: Arc<Mutex<Roster>>,
+    pub(crate) inbox: Arc<dyn Inbox>,
+    pub(crate) agreement: Arc<Agreement>,
+    pub(crate) notices: Arc<Notices>,
     /// The time between rounds of membership.
-    pub(super) interval: Duration,
+    pub(crate) interval: Duration,
 }
 
 impl Membership {
-    pub(super) async fn run(
+    pub(crate) async fn run(
         self,
         inbound: mpsc::Receiver<MembershipMessage>,
         mut events: mpsc::Receiver<SessionEvent>,
@@ -146,7 +147,7 @@ impl Membership {
 
     /// Replaces `alive` by the nodes that chitchat takes for `live`, and those that it only suspects.
     ///
-    /// In a large cluster heartbeats are rare and irregular, see [`super::pacing`]. A node whose heartbeats stay away is
+    /// In a large cluster heartbeats are rare and irregular, see [`crate::cluster::connections::pacing`]. A node whose heartbeats stay away is
     /// probed, and stays alive until its connection is silent too.
     fn update_alive(&self, alive: &mut Alive, live: &Alive, watchdog: &Watchdog) {
         let is_paced = self.mesh.peers_up() > FEW_PEERS;
@@ -222,9 +223,9 @@ impl Membership {
                     tracing::debug!(peer = %replica, "gone");
                     registry.stop_delivery(&replica, || inbox.peer_lost(&replica));
                 }
-                Change::Close(replica) => registry.close(&replica, code::LEFT, b"you have left"),
+                Change::Close(replica) => registry.close(&replica, close_code::LEFT, b"you have left"),
                 Change::Supersede(replica) => {
-                    registry.close(&replica, code::SUPERSEDED, b"a newer run of your node is known");
+                    registry.close(&replica, close_code::SUPERSEDED, b"a newer run of your node is known");
                 }
             }
         }

@@ -11,7 +11,7 @@ pub const NOTICE_BYTES_MAX: usize = 4096;
 
 /// The texts of this node and its peers.
 #[derive(Default)]
-pub(super) struct Notices {
+pub(crate) struct Notices {
     own: Mutex<String>,
     changed: Notify,
     /// The last text of each peer.
@@ -19,7 +19,7 @@ pub(super) struct Notices {
 }
 
 impl Notices {
-    pub(super) fn set(&self, text: String) {
+    pub(crate) fn set(&self, text: String) {
         if text.len() <= NOTICE_BYTES_MAX {
             *self.own.lock() = text;
             self.changed.notify_one();
@@ -27,13 +27,13 @@ impl Notices {
     }
 
     /// Waits for a call of [`set`](Self::set), and returns the text to publish.
-    pub(super) async fn changed(&self) -> String {
+    pub(crate) async fn changed(&self) -> String {
         self.changed.notified().await;
         self.own.lock().clone()
     }
 
     /// Takes in the texts of all live peers, and returns the new ones.
-    pub(super) fn set_published<'a>(
+    pub(crate) fn set_published<'a>(
         &self,
         peers: impl Iterator<Item = (ReplicaId, &'a str)>,
     ) -> Vec<(ReplicaId, String)> {

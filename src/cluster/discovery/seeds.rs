@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::mesh::Mesh;
-use super::refusal::Unreached;
-use super::roster::Roster;
+use crate::cluster::connections::mesh::Mesh;
+use crate::cluster::connections::refusal::Unreached;
+use crate::cluster::roster::Roster;
 
 /// The time between dials of seeds that aren't connected. Each address also has its own backoff.
 const DIAL_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,7 +52,7 @@ pub enum Others {
 
 /// The last resolution of each seed.
 #[derive(Default)]
-pub(super) struct Resolved {
+pub(crate) struct Resolved {
     outcomes: Mutex<HashMap<String, Outcome>>,
     /// When each seed that is a name last led to a peer.
     reached: Mutex<HashMap<String, Instant>>,
@@ -62,12 +62,12 @@ type Outcome = Result<Vec<SocketAddr>, String>;
 
 impl Resolved {
     /// The addresses of all seeds, as last resolved.
-    pub(super) fn addresses(&self) -> std::collections::BTreeSet<SocketAddr> {
+    pub(crate) fn addresses(&self) -> std::collections::BTreeSet<SocketAddr> {
         self.outcomes.lock().values().flatten().flatten().copied().collect()
     }
 
     /// Returns whether a seed leads to another node. One address that does is enough.
-    pub(super) fn seed(&self, name: &str, mesh: &Mesh) -> Seed {
+    pub(crate) fn seed(&self, name: &str, mesh: &Mesh) -> Seed {
         let unreached = match self.outcomes.lock().get(name) {
             None => None,
             Some(Err(error)) => Some(Unreached::Silent(error.clone())),
@@ -83,7 +83,7 @@ impl Resolved {
     }
 
     /// Returns what one seed says about other nodes.
-    pub(super) fn others(&self, name: &str, mesh: &Mesh) -> Others {
+    pub(crate) fn others(&self, name: &str, mesh: &Mesh) -> Others {
         let Some(Ok(addresses)) = self.outcomes.lock().get(name).cloned() else { return Others::Missing };
         let each = of_family(&addresses, mesh.hello.address).map(|address| other_at(address, mesh));
         each.max().unwrap_or(Others::Missing)
@@ -109,7 +109,7 @@ fn other_at(address: SocketAddr, mesh: &Mesh) -> Others {
 }
 
 /// Resolves and dials one seed until the task is aborted. Subtracts one from `untried` when the first dials have ended.
-pub(super) async fn follow(
+pub(crate) async fn follow(
     seed: String,
     mesh: Arc<Mesh>,
     roster: Arc<Mutex<Roster>>,

@@ -9,14 +9,14 @@ use chitchat::{ChitchatMessage, Deserializable, Serializable};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::mesh::Mesh;
-use super::session::MembershipMessage;
+use crate::cluster::connections::mesh::Mesh;
+use crate::cluster::connections::session::MembershipMessage;
 
 /// Makes chitchat use the mesh as its network. The methods are written as the macro `async_trait` would expand them.
-pub(super) struct MeshTransport {
-    pub(super) mesh: Arc<Mesh>,
+pub(crate) struct MeshTransport {
+    pub(crate) mesh: Arc<Mesh>,
     /// Moves to the only socket that is opened.
-    pub(super) inbound: Mutex<Option<mpsc::Receiver<MembershipMessage>>>,
+    pub(crate) inbound: Mutex<Option<mpsc::Receiver<MembershipMessage>>>,
 }
 
 struct MeshSocket {

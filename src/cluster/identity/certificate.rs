@@ -13,17 +13,17 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::CertifiedKey;
 
-use super::error::ClusterError;
 use super::names::{Names, SERVER_NAME, URI_PREFIX, names_dns};
+use crate::cluster::error::ClusterError;
 
 /// This node's certificate and key, and the authorities that it trusts.
-pub(super) struct TlsIdentity {
+pub(crate) struct TlsIdentity {
     /// This node's certificate first, then the intermediate certificates.
-    pub(super) chain: Vec<CertificateDer<'static>>,
-    pub(super) key: PrivateKeyDer<'static>,
-    pub(super) roots: Arc<RootCertStore>,
+    pub(crate) chain: Vec<CertificateDer<'static>>,
+    pub(crate) key: PrivateKeyDer<'static>,
+    pub(crate) roots: Arc<RootCertStore>,
     /// When peers accept the certificate. `None` means always.
-    pub(super) validity: Option<Validity>,
+    pub(crate) validity: Option<Validity>,
 }
 
 impl TlsIdentity {
@@ -31,7 +31,7 @@ impl TlsIdentity {
     ///
     /// # Errors
     /// A file can't be used, or no peer would accept the certificate. The error names the file and the reason.
-    pub(super) fn from_files(ca: &Path, cert: &Path, key: &Path, node: &str) -> Result<Self, ClusterError> {
+    pub(crate) fn from_files(ca: &Path, cert: &Path, key: &Path, node: &str) -> Result<Self, ClusterError> {
         let mut roots = RootCertStore::empty();
         for root in certificates(ca)? {
             roots.add(root).map_err(|error| unusable(ca, error))?;
@@ -57,15 +57,15 @@ impl TlsIdentity {
 }
 
 /// Verifies the certificates of peers.
-pub(super) struct Verifiers {
-    pub(super) of_clients: Arc<dyn ClientCertVerifier>,
-    pub(super) of_servers: Arc<WebPkiServerVerifier>,
+pub(crate) struct Verifiers {
+    pub(crate) of_clients: Arc<dyn ClientCertVerifier>,
+    pub(crate) of_servers: Arc<WebPkiServerVerifier>,
 }
 
 impl Verifiers {
     /// # Errors
     /// `roots` is empty.
-    pub(super) fn new(roots: &Arc<RootCertStore>) -> Result<Self, rustls::server::VerifierBuilderError> {
+    pub(crate) fn new(roots: &Arc<RootCertStore>) -> Result<Self, rustls::server::VerifierBuilderError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let of_clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .clear_root_hint_subjects()

@@ -6,11 +6,11 @@ use x509_parser::extensions::GeneralName;
 use super::secret::{ClusterSecret, SecretKey, hex};
 
 /// Every node's certificate contains this name, so a node can dial an address without knowing which node is there.
-pub(super) const SERVER_NAME: &str = "spillgate";
-pub(super) const URI_PREFIX: &str = "spillgate:";
+pub(crate) const SERVER_NAME: &str = "spillgate";
+pub(crate) const URI_PREFIX: &str = "spillgate:";
 
 /// How a certificate contains the id of its node.
-pub(super) enum Names {
+pub(crate) enum Names {
     /// As a keyed hash, with any accepted secret.
     Hidden(ClusterSecret),
     /// As plain text.
@@ -19,7 +19,7 @@ pub(super) enum Names {
 
 impl Names {
     /// Returns whether the certificate belongs to the node. The caller must have verified the certificate's chain.
-    pub(super) fn covers(&self, leaf: &CertificateDer<'_>, node: &str) -> bool {
+    pub(crate) fn covers(&self, leaf: &CertificateDer<'_>, node: &str) -> bool {
         match self {
             Self::Hidden(secret) => secret.accepted().any(|key| names_dns(leaf, &hidden_name(key, node))),
             Self::Plain => names_dns(leaf, node) || names_uri(leaf, &format!("{URI_PREFIX}{node}")),
@@ -28,11 +28,11 @@ impl Names {
 }
 
 /// Returns the DNS name that stands for the node's id in its certificate. It reveals nothing without the secret.
-pub(super) fn hidden_name(key: &SecretKey, node: &str) -> String {
+pub(crate) fn hidden_name(key: &SecretKey, node: &str) -> String {
     format!("{}.{SERVER_NAME}", hex(&key.derive("node-name", node)[..16]))
 }
 
-pub(super) fn names_dns(leaf: &CertificateDer<'_>, name: &str) -> bool {
+pub(crate) fn names_dns(leaf: &CertificateDer<'_>, name: &str) -> bool {
     any_name(leaf, |found| matches!(found, GeneralName::DNSName(dns) if *dns == name))
 }
 

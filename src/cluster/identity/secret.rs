@@ -8,7 +8,7 @@ use ring::hkdf;
 use ring::rand::{SecureRandom, SystemRandom};
 use spillgate_toml::decode;
 
-use super::error::ClusterError;
+use crate::cluster::error::ClusterError;
 use crate::private_file::warn_if_public;
 
 /// The minimum length of a secret. A longer secret may still be bad, but a shorter one certainly is.
@@ -30,7 +30,7 @@ pub struct ClusterSecret {
 
 /// A secret after extraction (RFC 5869, section 2.2). Its text isn't kept.
 #[derive(Clone)]
-pub(super) struct SecretKey(Arc<hkdf::Prk>);
+pub(crate) struct SecretKey(Arc<hkdf::Prk>);
 
 impl ClusterSecret {
     /// Generates the text of a new secret: 32 random bytes in hexadecimal, behind a prefix that leak scanners can
@@ -95,11 +95,11 @@ impl ClusterSecret {
         self.accepted().map(move |key| key.derive(label, ""))
     }
 
-    pub(super) fn signing(&self) -> &SecretKey {
+    pub(crate) fn signing(&self) -> &SecretKey {
         &self.signing
     }
 
-    pub(super) fn accepted(&self) -> impl Iterator<Item = &SecretKey> {
+    pub(crate) fn accepted(&self) -> impl Iterator<Item = &SecretKey> {
         std::iter::once(&self.signing).chain(&self.also_accepted)
     }
 }
@@ -110,7 +110,7 @@ impl SecretKey {
     }
 
     /// Derives a key for one purpose and one context. Labels are constants without NUL, so the pair is unambiguous.
-    pub(super) fn derive(&self, label: &str, context: &str) -> [u8; 32] {
+    pub(crate) fn derive(&self, label: &str, context: &str) -> [u8; 32] {
         let info = [label.as_bytes(), b"\0", context.as_bytes()];
         let mut key = [0; 32];
         self.0
@@ -128,7 +128,7 @@ impl fmt::Debug for ClusterSecret {
 }
 
 /// Returns the bytes in lower-case hexadecimal.
-pub(super) fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
         write!(text, "{byte:02x}").expect("writing to a String cannot fail");
         text

@@ -17,32 +17,32 @@ use ring::hkdf;
 use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
-use super::Credentials;
 use super::certificate::{TlsIdentity, Validity, Verifiers};
-use super::error::ClusterError;
 use super::names::{Names, SERVER_NAME, hidden_name};
 use super::secret::{ClusterSecret, SecretKey};
+use crate::cluster::Credentials;
+use crate::cluster::error::ClusterError;
 use crate::private_file::warn_if_public;
 
 /// The version of the protocol between nodes. A node with another version is refused in the handshake.
 const ALPN: &[u8] = ALPN_SHOWN.as_bytes();
-pub(super) const ALPN_SHOWN: &str = "spillgate/3";
+pub(crate) const ALPN_SHOWN: &str = "spillgate/3";
 
 /// The TLS configuration for handshakes, and what is needed to check a peer's name.
-pub(super) struct Tls {
+pub(crate) struct Tls {
     credentials: Credentials,
     node: String,
-    pub(super) names: Names,
+    pub(crate) names: Names,
     /// The same in each run of this node, and secret. With it, a restarted node can end its former connections.
-    pub(super) reset_seed: [u8; 32],
+    pub(crate) reset_seed: [u8; 32],
     ends: RwLock<Ends>,
 }
 
 /// The TLS configuration of both ends, made from the credentials as they were read at one time.
 #[derive(Clone)]
-pub(super) struct Ends {
-    pub(super) server: Arc<QuicServerConfig>,
-    pub(super) client: Arc<QuicClientConfig>,
+pub(crate) struct Ends {
+    pub(crate) server: Arc<QuicServerConfig>,
+    pub(crate) client: Arc<QuicClientConfig>,
     chain: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
     /// Only set for certificate files, because certificates from a secret never expire.
@@ -52,7 +52,7 @@ pub(super) struct Ends {
 impl Tls {
     /// # Errors
     /// The files can't be used, or no peer would accept this node's certificate.
-    pub(super) fn new(credentials: &Credentials, cluster: &str, node: &str) -> Result<Self, ClusterError> {
+    pub(crate) fn new(credentials: &Credentials, cluster: &str, node: &str) -> Result<Self, ClusterError> {
         let (identity, names, reset_seed) = match credentials {
             Credentials::Secret(secret) => {
                 let identity = from_secret(secret, cluster, node).map_err(tls_error)?;
@@ -70,12 +70,12 @@ impl Tls {
     }
 
     /// Returns the configuration for the next handshake.
-    pub(super) fn ends(&self) -> Ends {
+    pub(crate) fn ends(&self) -> Ends {
         self.ends.read().clone()
     }
 
     /// Returns when peers accept this node's certificate, or `None` if it never expires.
-    pub(super) fn validity(&self) -> Option<Validity> {
+    pub(crate) fn validity(&self) -> Option<Validity> {
         self.ends.read().validity
     }
 
@@ -84,7 +84,7 @@ impl Tls {
     ///
     /// # Errors
     /// As for [`Tls::new`]. The old certificate stays in use.
-    pub(super) fn renew(&self) -> Result<bool, ClusterError> {
+    pub(crate) fn renew(&self) -> Result<bool, ClusterError> {
         let Credentials::Files { ca, cert, key } = &self.credentials else { return Ok(false) };
         let identity = TlsIdentity::from_files(ca, cert, key, &self.node)?;
         let former = self.ends();

@@ -12,9 +12,11 @@ use rustls::{DigitallySignedStruct, SignatureScheme};
 use tokio::time::timeout;
 
 use super::nodes::{Event, Node, OLD, Setup, until};
-use crate::cluster::refusal::Refusal;
-use crate::cluster::tls::Tls;
-use crate::cluster::{ClusterSecret, Credentials, Hello, code, endpoint};
+use crate::cluster::connections::close_code;
+use crate::cluster::connections::endpoint;
+use crate::cluster::connections::refusal::Refusal;
+use crate::cluster::identity::tls::Tls;
+use crate::cluster::{ClusterSecret, Credentials, Hello};
 
 #[test]
 fn garbage_on_the_port_is_harmless() {
@@ -168,7 +170,7 @@ fn a_member_that_lies_about_its_name_or_cluster_is_refused() {
             timeout(Duration::from_secs(10), connection.closed()).await.expect("the liar was let in")
         });
         let ConnectionError::ApplicationClosed(close) = reason else { panic!("{lie:?}: {reason}") };
-        assert_eq!(close.error_code, code::REFUSED, "{lie:?}");
+        assert_eq!(close.error_code, close_code::REFUSED, "{lie:?}");
     }
     assert!(a.inbox.events().is_empty() && a.cluster().members().is_empty());
 }
