@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use spillgate_core::time::Nanos;
 
 use super::NamedFile;
+use super::keys::known;
 use super::overrides::{ADVERTISE_FLAG, CLUSTER_LISTEN_FLAG, Overrides, SECRET_FILE_FLAG, SEED_FLAG};
 use super::placed::Placed;
 use super::section::Section;
@@ -178,7 +179,7 @@ fn read_credentials(
     }
     if section.has("secret_file") && section.has("tls") {
         let text = "tls and secret_file exclude each other: keep one of them";
-        section.report(section.place("tls"), text);
+        section.report(section.place(known!("tls")), text);
         return None;
     }
     if let Some(secret) = secret {
@@ -195,7 +196,7 @@ fn read_credentials(
     if !section.has("secret_file") && !section.has("tls") {
         let place = match overrides.cluster_flag() {
             Some(flag) if !section.is_present() => Place::Flag(flag),
-            _ => section.place("secret_file"),
+            _ => section.place(known!("secret_file")),
         };
         let text = format!(
             "secret_file ({SECRET_FILE_FLAG}) or [cluster.tls] is missing: nodes must prove that they belong; \

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use spillgate_core::limit::Limits;
 
+use super::keys::known;
 use super::section::Section;
 use super::{CONFIG_BYTES_MAX, read_at_most};
 use crate::gateways::ratelimit::{Domains, FileError, files};
@@ -17,7 +18,7 @@ pub(super) fn read_envoy(section: &Section<'_>) -> Gateways {
     let paths = section.paths("rules").unwrap_or_default();
     let paths: Vec<_> = paths.into_iter().map(|path| if path.is_dir() { path.join("*") } else { path }).collect();
     let (mut domains, mut warnings) = (Domains::new(section.parsed("calendar").map(|zone| zone.value)), Vec::new());
-    let report = |text: String| section.report(section.place("rules"), &format!("rules: {text}"));
+    let report = |text: String| section.report(section.place(known!("rules")), &format!("rules: {text}"));
     for path in &paths {
         let found = files(path).inspect_err(|error| report(format!("{}: {error}", path.display())));
         for file in found.into_iter().flatten() {

@@ -1,10 +1,17 @@
-//! Reads a limit from JSON, with the same keys as `[[limit]]`. It is converted to TOML, so the checks and messages are
-//! the same as for the file.
+//! Reads a limit from JSON, with the same keys as `[[limit]]`. The reader of the file gets the values, so the checks and
+//! messages are the same as for the file.
+
+use std::path::Path;
 
 use serde_json::{Map, Value};
 use spillgate_core::limit::Limit;
+use spillgate_toml::{Document, Problems};
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
 
-use super::{Config, ConfigError, Overrides};
+use super::Overrides;
+use super::limits::read_limits;
+use super::section::Section;
 
 /// How many mistakes an error lists.
 const MISTAKES_MAX: usize = 10;
@@ -14,33 +21,62 @@ const MISTAKES_MAX: usize = 10;
 /// # Errors
 /// All mistakes, each with its key, the value and what is allowed.
 pub fn limit_of_json(name: &str, members: &Map<String, Value>) -> Result<Limit, String> {
-    let mut text = format!("[node]\nid = \"a\"\n[[limit]]\nname = {}\n", toml(&name.into()));
-    for (key, value) in members.iter().filter(|(_, value)| !value.is_null()) {
-        text += &format!("{} = {}\n", toml(&key.as_str().into()), toml(value));
+    let name_value = Value::from(name);
+    let members = [("name", &name_value)].into_iter().chain(present(members));
+    // Messages quote values from this text, and are sorted by its lines.
+    let text: String = members.clone().map(|(_, value)| format!("{value}\n")).collect();
+    let mut start = 0;
+    let limit = members.map(|(key, value)| {
+        let value = convert(value, &text, start);
+        start = value.span().end + 1;
+        (Spanned::new(value.span(), key.into()), value)
+    });
+    let limits = [Spanned::new(0..0, DeValue::Table(limit.collect()))].into_iter().collect();
+    let root = DeTable::from_iter([(Spanned::new(0..0, "limit".into()), Spanned::new(0..0, DeValue::Array(limits)))]);
+    let document = Document::new(&text);
+    let limits = read_limits(&Section::root(&document, &root, Path::new("")), &Overrides::default());
+    let problems = Problems::new(None, document.into_problems());
+    let mistakes: Vec<_> = problems.all().iter().take(MISTAKES_MAX).map(|problem| problem.text()).collect();
+    if !mistakes.is_empty() {
+        return Err(mistakes.join("; "));
     }
-    let config = Config::parse(&text, None, &Overrides::default(), |_| Ok(())).map_err(|error| match error {
-        ConfigError::Invalid(problems) => {
-            problems.all().iter().take(MISTAKES_MAX).map(|problem| problem.text()).collect::<Vec<_>>().join("; ")
-        }
-        error @ ConfigError::Unreadable { .. } => error.to_string(),
-    })?;
-    config.limits.find(name).cloned().ok_or_else(|| format!("{name:?} is not a limit"))
+    limits.find(name).cloned().ok_or_else(|| format!("{name:?} is not a limit"))
 }
 
-/// Converts a value to TOML on one line. TOML writes strings, numbers and booleans as JSON does, except for the delete
-/// character in strings.
-fn toml(value: &Value) -> String {
-    match value {
-        Value::Array(items) => format!("[{}]", items.iter().map(toml).collect::<Vec<_>>().join(", ")),
-        Value::Object(members) => {
-            let members = members.iter().filter(|(_, value)| !value.is_null());
-            let members = members.map(|(key, value)| format!("{} = {}", toml(&key.as_str().into()), toml(value)));
-            format!("{{{}}}", members.collect::<Vec<_>>().join(", "))
+/// Returns the members that aren't `null`.
+fn present(members: &Map<String, Value>) -> impl Iterator<Item = (&str, &Value)> + Clone {
+    members.iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.as_str(), value))
+}
+
+/// Converts a value whose JSON begins at the byte `start` of `text`.
+fn convert<'a>(value: &'a Value, text: &'a str, start: usize) -> Spanned<DeValue<'a>> {
+    let span = start..start + value.to_string().len();
+    // each item or member follows a bracket or a comma
+    let mut end = start;
+    let mut next = |value: &'a Value, key_bytes: usize| {
+        let converted = convert(value, text, end + 1 + key_bytes);
+        end = converted.span().end;
+        converted
+    };
+    let converted = match value {
+        Value::Bool(flag) => DeValue::Boolean(*flag),
+        Value::String(string) => DeValue::String(string.into()),
+        Value::Array(items) => DeValue::Array(items.iter().map(|item| next(item, 0)).collect()),
+        Value::Object(members) => DeValue::Table(
+            (members
+                .iter()
+                .map(|(key, value)| (key, value, next(value, Value::from(key.as_str()).to_string().len() + 1))))
+            .filter(|(_, value, _)| !value.is_null())
+            .map(|(key, _, converted)| (Spanned::new(converted.span(), key.into()), converted))
+            .collect(),
+        ),
+        // Only its parser can make a number of `toml`. `null` is no value there, and is a mistake in a list.
+        Value::Number(_) | Value::Null => {
+            let digits = &text[span.clone()];
+            DeValue::parse(digits).map_or(DeValue::String(digits.into()), Spanned::into_inner)
         }
-        // only possible in a list, where it is a mistake
-        Value::Null => "\"null\"".to_owned(),
-        Value::Bool(_) | Value::Number(_) | Value::String(_) => value.to_string().replace('\u{7f}', "\\u007f"),
-    }
+    };
+    Spanned::new(span, converted)
 }
 
 #[cfg(test)]
@@ -49,6 +85,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::config::Config;
 
     fn read(members: &Value) -> Result<Limit, String> {
         limit_of_json("api", members.as_object().unwrap())
@@ -88,6 +125,10 @@ mod tests {
             (json!({"rate": 5}), "rate 5 must be a rate like"),
             (json!({"rate": "5/s", "burst": "many"}), "burst \"many\" must be a whole number"),
             (json!({"rate": "5/s", "brust": 5}), "brust is not a known key; did you mean \"burst\"?"),
+            (
+                json!({"rate": "5/s", "plan": [{"name": "ü", "rate": null}, {"name": "b", "burst": -1.5}]}),
+                "burst -1.5 must",
+            ),
             (json!({"rate": "5/s", "override": [null]}), "override"),
             (json!({"rate": "5/s", "reserve": {"low": [null]}}), "reserve.low"),
         ] {

@@ -9,6 +9,7 @@ use spillgate_core::limit::{
 };
 use spillgate_core::rate::Rate;
 
+use super::keys::known;
 use super::kinds::Kind;
 use super::overrides::{LIMIT_FLAG, Overrides};
 use super::placed::Placed;
@@ -40,7 +41,7 @@ pub(super) fn read_limits(root: &Section<'_>, overrides: &Overrides) -> Limits {
 /// Reports the concurrency limits of a node that shares its limits only through Redis.
 pub(super) fn report_unshared(root: &Section<'_>, limits: &Limits) {
     for (name, _) in limits.iter().filter(|(_, limit)| limit.rule().is_concurrency()) {
-        root.report(root.place("redis"), &format!("limit {name:?}: {NEEDS_CLUSTER}"));
+        root.report(root.place(known!("redis")), &format!("limit {name:?}: {NEEDS_CLUSTER}"));
     }
 }
 
@@ -97,9 +98,9 @@ fn read_rule(section: &Section<'_>) -> Option<RuleSpec> {
     let rate = read_rate(section);
     if !section.has("rate") && !section.has("concurrency") {
         let text = format!("rate is missing; it must be {}, or else give a concurrency", Kind::Rate.expected());
-        section.report(section.place("rate"), &text);
+        section.report(section.place(known!("rate")), &text);
     } else if section.has("concurrency") && section.has("algorithm") {
-        section.report(section.place("algorithm"), "algorithm has no meaning for a concurrency: leave it out");
+        section.report(section.place(known!("algorithm")), "algorithm has no meaning for a concurrency: leave it out");
     }
     let lease_ttl = section.duration("lease_ttl");
     let algorithm = algorithm.or(rate.map(Algorithm::default_for));
@@ -129,7 +130,7 @@ fn read_rate(section: &Section<'_>) -> Option<Rate> {
     let (rate, concurrency) = (section.rate("rate"), section.count("concurrency"));
     if section.has("rate") && section.has("concurrency") {
         let text = "concurrency and rate exclude each other: make two limits if you need both";
-        section.report(section.place("concurrency"), text);
+        section.report(section.place(known!("concurrency")), text);
     }
     rate.map(|rate| rate.value).or_else(|| Rate::at_once(concurrency?.value).ok())
 }
@@ -200,7 +201,7 @@ fn read_override(section: &Section<'_>, key: Option<&Placed<&str>>) -> Option<Ov
     let (rate, burst) = (read_rate(section), section.count("burst"));
     if !["rate", "burst", "concurrency"].into_iter().any(|key| section.has(key)) {
         section.report(
-            section.place("key"),
+            section.place(known!("key")),
             "the override changes nothing: give it a rate, a burst or both, or a concurrency",
         );
     }
@@ -217,17 +218,17 @@ fn read_plan(section: &Section<'_>) -> Option<PlanSpec> {
 /// Returns the key whose value the core refused.
 const fn key_at_fault(error: &LimitError) -> &'static str {
     match error {
-        LimitError::Name(_) | LimitError::Duplicate(_) | LimitError::PlanName(_) => "name",
-        LimitError::MonthsOfOther(..) => "rate",
-        LimitError::Ban => "ban",
-        LimitError::Burst(_) | LimitError::BurstOfWindow(..) | LimitError::BurstOfFixed(..) => "burst",
-        LimitError::DelayOfOther(_) => "max_delay",
-        LimitError::MaxOvershoot(_) => "max_overshoot",
-        LimitError::Kind(rate) if rate.concurrency().is_some() => "concurrency",
-        LimitError::Kind(_) => "rate",
+        LimitError::Name(_) | LimitError::Duplicate(_) | LimitError::PlanName(_) => known!("name"),
+        LimitError::MonthsOfOther(..) => known!("rate"),
+        LimitError::Ban => known!("ban"),
+        LimitError::Burst(_) | LimitError::BurstOfWindow(..) | LimitError::BurstOfFixed(..) => known!("burst"),
+        LimitError::DelayOfOther(_) => known!("max_delay"),
+        LimitError::MaxOvershoot(_) => known!("max_overshoot"),
+        LimitError::Kind(rate) if rate.concurrency().is_some() => known!("concurrency"),
+        LimitError::Kind(_) => known!("rate"),
         LimitError::NotForConcurrency(setting, _) => setting,
-        LimitError::LeaseTtl(_) => "lease_ttl",
-        LimitError::Reserve(..) => "reserve",
-        LimitError::Pattern(_) | LimitError::DuplicatePattern(_) => "key",
+        LimitError::LeaseTtl(_) => known!("lease_ttl"),
+        LimitError::Reserve(..) => known!("reserve"),
+        LimitError::Pattern(_) | LimitError::DuplicatePattern(_) => known!("key"),
     }
 }

@@ -7,6 +7,7 @@ use spillgate_core::limit::{Limit, Limits, NAME_BYTES_MAX};
 use spillgate_toml::Problem;
 use toml::de::DeValue;
 
+use super::keys::known;
 use super::limits::report_repeated;
 use super::placed::Placed;
 use super::section::Section;
@@ -43,7 +44,7 @@ fn check_name(section: &Section<'_>, name: &Placed<&str>) {
 fn read_rule(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>) -> GatewayRule {
     let counted = section.tables("limits", "limit");
     if section.is_empty("limits") {
-        section.report(section.place("limits"), "limits is empty: name one limit at least");
+        section.report(section.place(known!("limits")), "limits is empty: name one limit at least");
     }
     let count = |key: &str, default: u64| section.count(key).map_or(default, |n| n.value);
     let unavailable = section.choice("unavailable").map(|word| word.value);
@@ -94,7 +95,7 @@ fn read_counted(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>)
     let limit = limit?.value.to_owned();
     if limits.find(&limit).is_some_and(|known| known.rule().is_concurrency()) {
         let text = format!("limit {limit:?} limits concurrency, but a gateway does not say when a request has ended");
-        section.report(section.place("limit"), &text);
+        section.report(section.place(known!("limit")), &text);
     }
     if let (Some(cost), Some(known)) = (&cost, limits.find(&limit))
         && can_never_grant(known, cost.value)

@@ -8,8 +8,10 @@ use super::kinds::{Key, Kind, NAME_BYTES_MAX};
 /// Accepts everything that the core may read as a duration. The core checks the units.
 const DURATION_PATTERN: &str = r"^ *(0|([0-9][0-9_,]*(\.[0-9]{1,9})? *[A-Za-zµ]+ *)+)$";
 /// Accepts everything that the core may read as a rate.
-const RATE_PATTERN: &str =
-    r"^ *[0-9][0-9_,.]*( *[A-Za-z ]*(/|[Pp][Ee][Rr]) *[0-9A-Za-z][0-9A-Za-zµ_,. ]*| *[kKMG]? *[RrQq][Pp][SsMmHhDd] *)$";
+const RATE_PATTERN: &str = concat!(
+    r"^ *([0-9][0-9_,.]*( *[A-Za-z ]*(/|[Pp][Ee][Rr]) *[0-9A-Za-z][0-9A-Za-zµ_,. ]*| *[kKMG]? *[RrQq][Pp][SsMmHhDd] *",
+    r"| *[kKMG]? *at once *)|[Uu][Nn][Ll][Ii][Mm][Ii][Tt][Ee][Dd] *)$",
+);
 const PERCENT_PATTERN: &str = r"^[0-9]+(\.[0-9]+)?%$";
 
 /// Returns the schema of the whole file, draft 2020-12. It contains every key with its meaning, its default and its

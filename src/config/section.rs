@@ -43,9 +43,17 @@ impl<'a> Section<'a> {
         Self { table, keys, directory }
     }
 
+    /// Returns the definition of the key. A name that the table doesn't have is a mistake in the source. It would look
+    /// like a key that is absent, so it fails the tests instead.
+    fn find(&self, name: &str) -> Option<&'static Key> {
+        let key = self.keys.iter().find(|key| key.name == name);
+        debug_assert!(key.is_some(), "{} is no key of the configuration", self.table.path_of(name));
+        key
+    }
+
     /// Returns the definition of the key, and reports the key if it is required but missing.
     fn key(&self, name: &str) -> Option<&'static Key> {
-        let key = self.keys.iter().find(|key| key.name == name)?;
+        let key = self.find(name)?;
         if key.required {
             self.table.require(key.name, &key.kind.expected());
         }
@@ -69,22 +77,26 @@ impl<'a> Section<'a> {
 
     /// Returns whether the table contains the key, with a valid value or not.
     pub fn has(&self, name: &str) -> bool {
-        self.table.has(name)
+        self.find(name).is_some() && self.table.has(name)
     }
 
     /// Returns whether the value is an empty list.
     pub fn is_empty(&self, name: &str) -> bool {
-        self.table.get(name).and_then(|v| v.get_ref().as_array()).is_some_and(|items| items.is_empty())
+        self.find(name)
+            .and_then(|_| self.table.get(name))
+            .and_then(|v| v.get_ref().as_array())
+            .is_some_and(|items| items.is_empty())
     }
 
-    /// Returns the place of the key, or the start of the table if the key is missing.
+    /// Returns the place of the key, or the start of the table if the key is missing. A literal name goes through
+    /// [`known`](super::keys::known).
     pub fn place(&self, name: &str) -> Place {
         self.table.place(name)
     }
 
     /// Returns the full key as messages show it, for example `cluster.secret_file`.
     pub fn path_of(&self, name: &str) -> String {
-        self.table.path_of(name)
+        self.table.path_of(self.find(name).map_or(name, |key| key.name))
     }
 
     /// Reports a problem of this table at `place`.
@@ -230,6 +242,7 @@ impl<'a> Section<'a> {
     /// its number.
     pub fn tables(&self, name: &'static str, named_by: &str) -> Vec<Self> {
         let keys = self.keys_of(name);
+        debug_assert!(keys.iter().any(|key| key.name == named_by), "{name} has no key {named_by}");
         self.table.tables(name, named_by).into_iter().map(|table| Self::open(table, keys, self.directory)).collect()
     }
 
@@ -245,5 +258,25 @@ impl Key {
     /// Returns whether this key is a table that contains a key `name`.
     fn contains(&self, name: &str) -> bool {
         matches!(self.kind, Kind::Table(keys) | Kind::Tables(keys) if keys.iter().any(|k| k.name == name))
+    }
+}
+
+#[cfg(all(test, debug_assertions))]
+mod tests {
+    use super::*;
+    use crate::config::keys::is_key;
+
+    #[test]
+    #[should_panic(expected = "node.max_kyes is no key of the configuration")]
+    fn a_mistyped_name_in_the_source_fails_even_if_the_file_lacks_the_table() {
+        Section::root(&Document::new(""), &DeTable::new(), Path::new("")).table("node").count("max_kyes");
+    }
+
+    #[test]
+    fn only_whole_names_are_known_at_compile_time() {
+        assert_eq!(
+            ["client_ca", "client_c", "client_cas", ""].map(|name| is_key(ROOT, name)),
+            [true, false, false, false]
+        );
     }
 }

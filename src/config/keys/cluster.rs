@@ -1,0 +1,117 @@
+//! The keys of `[cluster]` and `[redis]`.
+
+use spillgate_core::time::Nanos;
+
+use crate::config::kinds::{Key, Kind, duration, key};
+
+pub(super) static CLUSTER: &[Key] = &[
+    key("name", Kind::Name, "The cluster's name. Nodes with other names don't connect.").defaults_to("\"spillgate\""),
+    key(
+        "listen",
+        Kind::Address,
+        "UDP address for all traffic between nodes: membership, gossip and state transfer, all inside QUIC.",
+    )
+    .defaults_to("\"0.0.0.0:8471\""),
+    key(
+        "advertise",
+        Kind::Address,
+        "Address at which the other nodes reach this one. Default: the address of listen, or the machine's outgoing \
+         address if listen is unspecified.",
+    ),
+    key(
+        "seeds",
+        Kind::Seeds,
+        "Nodes through which this node finds the others, as host:port. One that answers is enough. Names are resolved \
+         repeatedly. The list may contain the node itself, so that all nodes can have the same list. Empty for the \
+         first node.",
+    )
+    .defaults_to("[]"),
+    key(
+        "secret_file",
+        Kind::Path,
+        "File with the cluster's secret, which is the same on every node. `spillgate secret` creates it. Either \
+         secret_file or [cluster.tls] is required.",
+    ),
+    key(
+        "tls",
+        Kind::Table(TLS),
+        "Certificates instead of a secret, one per node. They also keep a member from using another node's name.",
+    ),
+    key(
+        "gossip_interval",
+        duration(Nanos::from_millis(1), Nanos::SECOND),
+        "How often a node sends gossip to the others. Requests for tokens don't wait for that.",
+    )
+    .defaults_to("\"10ms\""),
+    key(
+        "stale_after",
+        duration(Nanos::from_millis(1), Nanos::from_secs(600)),
+        "How long a peer may be silent before this node stops asking it for tokens. At least 200ms and 4 gossip \
+         intervals.",
+    )
+    .defaults_to("\"200ms\""),
+    key(
+        "forget_after",
+        duration(Nanos::SECOND, Nanos::from_secs(7 * 86_400)),
+        "How long a peer may be silent before the others take over its share of the limits. At least twice \
+         stale_after.",
+    )
+    .defaults_to("\"60s\""),
+    key(
+        "join_timeout",
+        duration(Nanos::ZERO, Nanos::from_secs(600)),
+        "How long a starting node looks for a cluster before it begins one. Default: 60s if its seeds name other nodes \
+         that don't answer, else 5s.",
+    ),
+];
+
+static TLS: &[Key] = &[
+    key("ca", Kind::Path, "PEM file of the authorities that sign the nodes' certificates.").required(),
+    key(
+        "cert",
+        Kind::Path,
+        "PEM file of this node's certificate and its chain. The node id and `spillgate` must be among its DNS names.",
+    )
+    .required(),
+    key("key", Kind::Path, "PEM file of the certificate's private key.").required(),
+];
+
+pub(super) static REDIS: &[Key] = &[
+    key(
+        "url",
+        Kind::Text,
+        "Address of Redis: redis://host:port, rediss:// for TLS, or redis+unix:///path. A Redis Cluster is detected; \
+         several of its nodes can be given, separated by commas.",
+    )
+    .required(),
+    key(
+        "mode",
+        Kind::Choice(&["fallback", "always"]),
+        "fallback: Redis decides while this node is cut off from the cluster. always: Redis decides every check.",
+    )
+    .defaults_to("\"fallback\""),
+    key(
+        "timeout",
+        duration(Nanos::from_millis(1), Nanos::from_secs(10)),
+        "How long a response may wait for Redis. After that, the node decides by itself, with its own share.",
+    )
+    .defaults_to("\"20ms\""),
+    key(
+        "min_peers",
+        Kind::Count { least: 1, most: 1023 },
+        "fallback: the node counts as cut off while it has fewer live peers than this. Has no effect if no other nodes \
+         are configured.",
+    )
+    .defaults_to("1"),
+    key(
+        "password_file",
+        Kind::Path,
+        "File with the password, so that url need not contain it. Default: the password in url.",
+    ),
+    key(
+        "ca_file",
+        Kind::Path,
+        "PEM file of the authorities that sign the certificate of a rediss:// server. Default: the system's \
+         authorities.",
+    ),
+];

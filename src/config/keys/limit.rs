@@ -1,0 +1,155 @@
+//! The keys of `[[limit]]`, and of the tables in it.
+
+use spillgate_core::limit::{Accuracy, Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, COST_MAX, LEASE_TTL_MAX, OnPartition};
+use spillgate_core::rate::{PERIOD_MAX, PERIOD_MIN};
+use spillgate_core::time::Nanos;
+
+use crate::config::kinds::{Key, Kind, duration, key};
+
+pub(super) static LIMIT: &[Key] = &[
+    key("name", Kind::Text, "The name that requests use: 1 to 128 letters, digits, '-', '_', '.' or ':'.").required(),
+    key(
+        "algorithm",
+        Kind::Choice(&[
+            Algorithm::TokenBucket.as_str(),
+            Algorithm::LeakyBucket.as_str(),
+            Algorithm::FixedWindow.as_str(),
+            Algorithm::SlidingWindow.as_str(),
+            Algorithm::ExpiringCounter.as_str(),
+            Algorithm::CalendarWindow.as_str(),
+        ]),
+        "How tokens are counted. token-bucket: bursts, then the rate. leaky-bucket: an even flow, for which requests \
+         may have to wait. fixed-window: a number of tokens per window of the clock. sliding-window: the same, but \
+         without a jump at the window's edge. expiring-counter: a number of tokens in a window that begins with \
+         a key's first request. calendar-window: a number of tokens per day, week, month, quarter or year of a time \
+         zone; the default for a rate with months, quarters or years.",
+    )
+    .defaults_to("\"token-bucket\""),
+    key(
+        "rate",
+        Kind::Rate,
+        "Tokens per period, like \"100/s\" or \"5 per 15 minutes\". Units: ms, s, m, h, d, w, month, quarter, year; \
+         k, M and G multiply. \"0/s\" grants nothing, \"unlimited\" everything. The period is also the window's length. \
+         Fixed windows are counted from the Unix epoch, so one of 7d starts on a Thursday at 00:00 UTC. \
+         A limit needs a rate or a concurrency.",
+    ),
+    key(
+        "concurrency",
+        Kind::Count { least: 0, most: CONCURRENCY_MAX },
+        "Instead of a rate: how many tokens leases may hold at once. Such a limit has no algorithm, burst or reserve.",
+    ),
+    key(
+        "lease_ttl",
+        duration(Nanos::from_millis(100), LEASE_TTL_MAX),
+        "The default and the longest life of a lease without a renewal.",
+    )
+    .defaults_to("\"60s\""),
+    key(
+        "burst",
+        Kind::Count { least: 1, most: CAPACITY_MAX },
+        "How many tokens a full bucket holds. Not for windows. Default: the tokens of one period, for example 60 for \
+         \"60/m\".",
+    ),
+    key(
+        "accuracy",
+        Kind::Choice(&[
+            Accuracy::Strict.as_str(),
+            Accuracy::Bounded { max_overshoot: 1.0 }.as_str(),
+            Accuracy::Gossip.as_str(),
+        ]),
+        "strict: never more than the limit in the whole cluster. bounded: the same while peers answer in time, \
+         otherwise at most max_overshoot more. gossip: every node counts by itself and learns the other nodes' counts \
+         later.",
+    )
+    .defaults_to("\"bounded\""),
+    key(
+        "max_overshoot",
+        Kind::Fraction { above_zero: true },
+        "How much bounded may grant beyond the limit, as a fraction of its capacity.",
+    )
+    .defaults_to("\"5%\""),
+    key(
+        "confirm_wait",
+        duration(Nanos::ZERO, Nanos::from_secs(10)),
+        "How long a response may wait for tokens from other nodes when this node has too few. \"0s\": never. With a \
+         concurrency, the default is 500ms.",
+    )
+    .defaults_to("\"20ms\""),
+    key(
+        "on_partition",
+        Kind::Choice(&[OnPartition::Share.as_str(), OnPartition::Continue.as_str(), OnPartition::Deny.as_str()]),
+        "While peers are silent: share continues with this node's share, continue takes the whole limit once the peers \
+         count as dead, deny refuses.",
+    )
+    .defaults_to("\"share\""),
+    key(
+        "enforce",
+        Kind::Flag,
+        "false is a dry run: everything is allowed, and requests that would have been refused are counted.",
+    )
+    .defaults_to("true"),
+    key(
+        "max_delay",
+        duration(Nanos::from_millis(1), Nanos::from_secs(3_600)),
+        "leaky-bucket: how long a request may be asked to wait. Default: the time in which a full bucket drains. Other \
+         algorithms never delay requests.",
+    ),
+    key(
+        "reserve",
+        Kind::Fractions,
+        "Priorities that may not take the last part of the capacity: { low = 0.2 } leaves 20 % to the others. Requests \
+         of priority normal are never held back.",
+    ),
+    key(
+        "timezone",
+        Kind::Text,
+        "calendar-window: the IANA name of the time zone, like \"Europe/Berlin\". Default: UTC.",
+    ),
+    key(
+        "starts",
+        Kind::Text,
+        "calendar-window: the local time at which any one period starts, like \"2026-01-31T00:00\". Default: midnight on \
+         January 1, the 1st of a month, or a Monday.",
+    ),
+    key("ban", Kind::Table(BAN), "Bans a key that is refused again and again. Default: never."),
+    key(
+        "plan",
+        Kind::Tables(PLAN),
+        "A named rate that a request or the settings of a key can choose, one [[limit.plan]] each.",
+    ),
+    key(
+        "override",
+        Kind::Tables(OVERRIDE),
+        "Another rate or burst for some keys, one [[limit.override]] each. An exact key wins over a prefix, and a \
+         longer prefix over a shorter one.",
+    ),
+];
+
+static BAN: &[Key] = &[
+    key(
+        "after",
+        Kind::Count { least: 1, most: COST_MAX },
+        "The number of refusals for over_limit, at all nodes together, within one period of the rate.",
+    )
+    .required(),
+    key("for", duration(PERIOD_MIN, PERIOD_MAX), "How long the ban lasts.").required(),
+];
+
+static PLAN: &[Key] = &[
+    key("name", Kind::Text, "1 to 128 letters, digits, '-', '_', '.' or ':'. Their case does not matter.").required(),
+    key("rate", Kind::Rate, "Replaces the limit's rate."),
+    key("concurrency", Kind::Count { least: 0, most: CONCURRENCY_MAX }, "Replaces the limit's concurrency."),
+    key("burst", Kind::Count { least: 1, most: CAPACITY_MAX }, "Replaces the limit's burst, as in an override."),
+];
+
+static OVERRIDE: &[Key] = &[
+    key("key", Kind::Text, "The key, 1 to 1024 bytes; `*` at its end matches all keys with that prefix.").required(),
+    key("rate", Kind::Rate, "Replaces the limit's rate. An override needs a rate, a burst or both."),
+    key("concurrency", Kind::Count { least: 0, most: CONCURRENCY_MAX }, "Replaces the limit's concurrency."),
+    key(
+        "burst",
+        Kind::Count { least: 1, most: CAPACITY_MAX },
+        "Replaces the limit's burst. Default: the tokens of one period if the override has a rate, otherwise the \
+         limit's burst.",
+    ),
+];

@@ -1,0 +1,56 @@
+//! Every key of the configuration file, with its type, default and meaning. The parser and the JSON Schema both use
+//! these tables.
+
+mod cluster;
+mod gateways;
+mod limit;
+mod node;
+
+use super::kinds::{Key, Kind, key};
+
+/// The keys of the whole file.
+pub(super) static ROOT: &[Key] = &[
+    key("node", Kind::Table(node::NODE), "This node."),
+    key("http", Kind::Table(node::HTTP), "The HTTP API."),
+    key("resp", Kind::Table(node::RESP), "The Redis protocol. If the table is absent, it is off."),
+    key("cluster", Kind::Table(cluster::CLUSTER), "The other nodes. If the table is absent, the node is on its own."),
+    key(
+        "redis",
+        Kind::Table(cluster::REDIS),
+        "A central Redis that decides when the cluster can't, or always. Default: none.",
+    ),
+    key("limit", Kind::Tables(limit::LIMIT), "A named limit, one [[limit]] each."),
+    key("envoy", Kind::Table(gateways::ENVOY), "Envoy's rate limit service. It has the address of the HTTP API."),
+    key(
+        "rule",
+        Kind::Tables(gateways::RULE),
+        "A rule that gateways use by its name, at /v1/allow/NAME, one [[rule]] each.",
+    ),
+];
+
+/// The name of a key, checked at compile time. It is for code that runs only for a rare mistake in a file.
+/// [`Section`](super::section::Section) checks the names by which values are read.
+macro_rules! known {
+    ($name:literal) => {
+        const {
+            assert!($crate::config::keys::is_key($crate::config::keys::ROOT, $name), concat!($name, " is no key"));
+            $name
+        }
+    };
+}
+pub(super) use known;
+
+/// Returns whether `keys`, or any table below them, has a key `name`.
+pub(super) const fn is_key(keys: &[Key], name: &str) -> bool {
+    let [first, rest @ ..] = keys else { return false };
+    let is_below = matches!(first.kind, Kind::Table(below) | Kind::Tables(below) if is_key(below, name));
+    is_equal(first.name.as_bytes(), name.as_bytes()) || is_below || is_key(rest, name)
+}
+
+/// Compares two texts, which `==` can't do at compile time.
+const fn is_equal(one: &[u8], other: &[u8]) -> bool {
+    match (one, other) {
+        ([a, one @ ..], [b, other @ ..]) => *a == *b && is_equal(one, other),
+        _ => one.is_empty() && other.is_empty(),
+    }
+}

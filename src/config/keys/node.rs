@@ -1,0 +1,91 @@
+//! The keys of `[node]`, `[http]` and `[resp]`.
+
+use spillgate_core::time::Nanos;
+
+use crate::config::kinds::{Key, Kind, duration, key};
+
+/// The smallest value of `max_keys`.
+const MAX_KEYS_LEAST: u64 = 1_000;
+/// The largest value of `max_keys`. No machine has the memory for more keys.
+const MAX_KEYS_MOST: u64 = 1_000_000_000;
+
+pub(super) static NODE: &[Key] = &[
+    key(
+        "id",
+        Kind::Name,
+        "The node's name, which is unique in the cluster and the same after a restart. Default: the host name.",
+    ),
+    key(
+        "max_keys",
+        Kind::Count { least: MAX_KEYS_LEAST, most: MAX_KEYS_MOST },
+        "How many keys are kept at the same time. This bounds the memory: a key takes a few hundred bytes. When the \
+         table is full, the fullest buckets are forgotten first.",
+    )
+    .defaults_to("1_000_000"),
+    key(
+        "data_dir",
+        Kind::Path,
+        "Directory for snapshots and for limits that were set over the API, so that both survive a restart of the \
+         whole cluster. It is created if it is missing. Each node needs its own. Default: nothing survives a restart.",
+    ),
+    key(
+        "snapshot_interval",
+        duration(Nanos::from_millis(100), Nanos::from_secs(3_600)),
+        "How often a snapshot is written to data_dir, if the counts have changed. If all nodes crash, they forget what \
+         was granted since the last snapshot. A snapshot is also written at shutdown.",
+    )
+    .defaults_to("\"10s\""),
+];
+
+pub(super) static HTTP: &[Key] = &[
+    key(
+        "listen",
+        Kind::Address,
+        "TCP address of the HTTP API. An address that other machines can reach needs token_file. If unix is set and \
+         listen is not, the API is not available over TCP.",
+    )
+    .defaults_to("\"127.0.0.1:8470\""),
+    key(
+        "unix",
+        Kind::Path,
+        "Path of a Unix socket with the same API, in addition to listen or instead of it. It is cheaper than TCP. \
+         Default: none.",
+    ),
+    key(
+        "token_file",
+        Kind::Path,
+        "File with the bearer tokens of applications, one a line. They may do everything, unless admin_token_file is \
+         set: then checks, charges, refunds, resets and leases. Default: none is required.",
+    ),
+    key("admin_token_file", Kind::Path, "File with the tokens that may do everything, one a line. Default: none."),
+    key(
+        "read_token_file",
+        Kind::Path,
+        "File with the tokens that may only read, one a line: metrics, dashboard and status. Default: none.",
+    ),
+    key(
+        "hosts",
+        Kind::Hosts,
+        "Names under which browsers may reach a node without tokens. Default: only addresses and localhost.",
+    ),
+    key("tls", Kind::Table(HTTP_TLS), "TLS on listen, and on the port of the Redis protocol. Default: none."),
+];
+
+static HTTP_TLS: &[Key] = &[
+    key("cert", Kind::Path, "PEM file of the certificate and its chain.").required(),
+    key("key", Kind::Path, "PEM file of the certificate's private key.").required(),
+    key(
+        "client_ca",
+        Kind::Path,
+        "PEM file of authorities. A client certificate that they have signed stands for the application's token. \
+         Default: none.",
+    ),
+];
+
+pub(super) static RESP: &[Key] = &[key(
+    "listen",
+    Kind::Address,
+    "TCP address of the Redis protocol. If [http] has a token_file, clients must send its token with AUTH. An address \
+     that other machines can reach needs this token.",
+)
+.defaults_to("\"127.0.0.1:8472\"")];
