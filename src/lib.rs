@@ -10,6 +10,8 @@ pub mod driver;
 pub mod gateways;
 mod private_file;
 pub mod redis;
+mod responses;
+mod schemas;
 mod shutdown;
 pub mod storage;
 pub mod telemetry;

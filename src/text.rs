@@ -1,17 +1,11 @@
 //! Formats values as text that is safe to show to people.
 
-use serde_json::Value;
-
 /// How many characters of a text, such as a key, are shown.
 pub(crate) const KEY_CHARS_SHOWN: usize = 60;
 
-/// Formats a JSON value for people. Strings go through [`printable`], because keys and names can contain anything.
-pub(crate) fn format_value(value: &Value) -> String {
-    match value {
-        Value::Null => "-".to_owned(),
-        Value::String(text) => printable(text),
-        other => other.to_string(),
-    }
+/// Like [`printable`], but returns a dash if there is no text.
+pub(crate) fn printable_or_dash(text: Option<&str>) -> String {
+    text.map_or_else(|| "-".to_owned(), printable)
 }
 
 /// Makes text from outside, such as a key, safe to print on a terminal: escapes it, and cuts it off after 60
@@ -34,9 +28,9 @@ pub(crate) fn escaped(text: &str) -> String {
     shown
 }
 
-/// Formats milliseconds in a readable unit.
-pub(crate) fn format_millis(ms: &Value) -> String {
-    let Some(ms) = ms.as_f64() else { return "-".to_owned() };
+/// Formats milliseconds in a readable unit, and `None` as a dash.
+pub(crate) fn format_millis(ms: impl Into<Option<f64>>) -> String {
+    let Some(ms) = ms.into() else { return "-".to_owned() };
     let size = ms.abs();
     match size {
         _ if size == 0.0 => "0 ms".to_owned(),
@@ -51,24 +45,22 @@ pub(crate) fn format_millis(ms: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn times_are_shown_in_fitting_units() {
         for (ms, shown) in [
-            (json!(0), "0 ms"),
-            (json!(0.34), "0.3 ms"),
-            (json!(-2.0), "-2.0 ms"),
-            (json!(999), "999 ms"),
-            (json!(61_000), "61.0 s"),
-            (json!(600_000), "10 min"),
-            (json!(86_400_000), "24.0 h"),
-            (json!(864_000_000), "10.0 d"),
-            (Value::Null, "-"),
+            (Some(0.0), "0 ms"),
+            (Some(0.34), "0.3 ms"),
+            (Some(-2.0), "-2.0 ms"),
+            (Some(999.0), "999 ms"),
+            (Some(61_000.0), "61.0 s"),
+            (Some(600_000.0), "10 min"),
+            (Some(86_400_000.0), "24.0 h"),
+            (Some(864_000_000.0), "10.0 d"),
+            (None, "-"),
         ] {
-            assert_eq!(format_millis(&ms), shown);
+            assert_eq!(format_millis(ms), shown);
         }
     }
 }

@@ -16,19 +16,11 @@ use spillgate_core::lease::LeaseId;
 use spillgate_core::time::Nanos;
 
 use super::request::Mode;
+use crate::responses;
 use headers::describe;
 
 pub use decided::{Answer, numbered};
 pub use headers::{LIMIT, POLICY, describe_all, left, policy, quote};
-
-#[derive(Serialize)]
-struct RefundedJson<'a> {
-    limit: &'a str,
-    key: &'a str,
-    refunded: u64,
-    capacity: u64,
-    remaining: u64,
-}
 
 /// A response with status 200 and `value` as JSON.
 pub fn json(value: &impl Serialize) -> Response {
@@ -122,5 +114,11 @@ pub fn many(
 
 /// The response to a refund or a reset.
 pub fn refunded(limit: &str, key: &str, r: Refunded) -> Response {
-    json(&RefundedJson { limit, key, refunded: r.refunded, capacity: r.capacity, remaining: r.remaining })
+    json(&responses::Refunded {
+        limit: limit.to_owned(),
+        key: key.to_owned(),
+        refunded: r.refunded,
+        capacity: r.capacity,
+        remaining: r.remaining,
+    })
 }

@@ -3,7 +3,6 @@
 mod answer;
 mod ask;
 mod envoy;
-mod health;
 mod http;
 mod problem;
 mod request;
@@ -25,7 +24,6 @@ use crate::driver::Driver;
 use crate::gateways::Gateways;
 use crate::telemetry::history::History;
 
-pub use self::health::{CertificateHealth, Health, LinkHealth, SeedHealth};
 pub use self::http::{Http, Reader};
 pub use self::resp::{Resp, RespCounts};
 pub use self::server::access::{Access, AccessError, AccessSettings};
@@ -33,6 +31,7 @@ pub use self::server::listen::{CONNECTIONS_MAX, Protocol, Remote, bind_unix, rai
 pub use self::server::timeouts::Timeouts;
 pub use self::server::tls::{Tls, TlsError, TlsFiles, WithTls};
 pub use self::server::token::{TokenError, read_text as read_token};
+pub use crate::responses::{CertificateHealth, Health, LinkHealth, SeedHealth};
 
 /// Whether this node should get traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,11 +7,11 @@ use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use serde::Serialize;
 use spillgate_core::decision::CheckError;
 use spillgate_core::limit::Limits;
 
 use crate::gateways::GatewayRule;
+use crate::responses;
 
 /// The most known names that an error for an unknown name lists.
 const NAMES_SHOWN: usize = 10;
@@ -175,22 +175,17 @@ impl Problem {
     }
 }
 
-#[derive(Serialize)]
-struct Document<'a> {
-    r#type: &'a str,
-    title: &'a str,
-    status: u16,
-    detail: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    index: Option<usize>,
-}
-
 impl Problem {
     /// The response, with its whole body.
     pub fn whole(self) -> axum::http::Response<Bytes> {
         let (urn, title, status) = self.kind.parts();
-        let document =
-            Document { r#type: urn, title, status: status.as_u16(), detail: &self.detail, index: self.index };
+        let document = responses::Problem {
+            r#type: urn.to_owned(),
+            title: title.to_owned(),
+            status: status.as_u16(),
+            detail: self.detail,
+            index: self.index,
+        };
         let body = serde_json::to_vec(&document).expect("strings and a number always serialise");
         let mut response = axum::http::Response::new(body.into());
         *response.status_mut() = status;

@@ -17,10 +17,13 @@ use spillgate_core::lease::{LeaseId, Terms};
 use spillgate_core::limit::{Algorithm, COST_MAX, KEY_BYTES_MAX, Origin, Rule, RuleSpec};
 use spillgate_core::rate::{PERIOD_MAX, PERIOD_MIN, Rate, parse_duration};
 use spillgate_core::time::Nanos;
+use utoipa::ToSchema;
+use utoipa::openapi::{ArrayBuilder, Ref};
 
 use self::rule::RuleBody;
 pub(super) use self::values::{Number, Object};
 use super::problem::{Kind, Problem};
+use crate::schemas;
 
 /// The longest wait that a request may ask for, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 60_000;
@@ -153,19 +156,11 @@ pub fn batch(body: &[u8]) -> Result<Batch<'_>, Problem> {
     Ok(Batch { checks, mode })
 }
 
-/// Reads the body of `POST /v1/charge` or `POST /v1/count`.
+/// Reads the body of `POST /v1/charge`, `/v1/count` or `/v1/refund`.
 ///
 /// # Errors
 /// A [`Problem`] that names the member and the value.
-pub fn charge(body: &[u8]) -> Result<Target<'_>, Problem> {
-    refund(body)
-}
-
-/// Reads the body of `POST /v1/refund`, which has the same members as that of a charge.
-///
-/// # Errors
-/// A [`Problem`] that names the member and the value.
-pub fn refund(body: &[u8]) -> Result<Target<'_>, Problem> {
+pub fn tokens(body: &[u8]) -> Result<Target<'_>, Problem> {
     let body: RefundBody<'_> = read(body, r#"{"limit":"api","key":"user:42","cost":1}"#)?;
     let limit = body.limit.limit()?.with_plan(body.plan.map(Cow::Owned))?;
     Ok(Target { limit, key: checked_key(body.key)?, cost: cost(body.cost)? })
@@ -266,14 +261,28 @@ pub(super) fn checked_key(key: Cow<'_, str>) -> Result<Cow<'_, str>, Problem> {
     Ok(key)
 }
 
-#[derive(serde::Deserialize)]
+schemas::members! {
+    wait_ms = schemas::optional_number(0, WAIT_MS_MAX);
+    mode = schemas::optional_word(&["each", "all"]);
+    on_expiry = schemas::optional_word(&["keep", "refund"]);
+}
+
+fn checks() -> ArrayBuilder {
+    ArrayBuilder::new().items(Ref::from_schema_name(CheckBody::name())).min_items(Some(1)).max_items(Some(CHECKS_MAX))
+}
+
+#[derive(serde::Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct CheckBody<'a> {
+#[schema(as = Check)]
+pub struct CheckBody<'a> {
     #[serde(borrow)]
     limit: LimitBody<'a>,
     #[serde(borrow)]
+    #[schema(schema_with = schemas::key)]
     key: Cow<'a, str>,
+    #[schema(schema_with = schemas::optional_cost)]
     cost: Option<Number>,
+    #[schema(schema_with = wait_ms)]
     wait_ms: Option<Number>,
     priority: Option<String>,
     plan: Option<String>,
@@ -292,71 +301,97 @@ impl<'a> CheckBody<'a> {
     }
 }
 
-/// A [`CheckBody`] with more members. serde can't refuse unknown members beside a flattened struct.
-#[derive(serde::Deserialize)]
+/// A check, and the terms of the lease that is made of it.
+// This repeats `CheckBody`, because serde can't refuse unknown members beside a flattened struct.
+#[derive(serde::Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct LeaseBody<'a> {
+#[schema(as = LeaseRequest)]
+pub struct LeaseBody<'a> {
     #[serde(borrow)]
     limit: LimitBody<'a>,
     #[serde(borrow)]
+    #[schema(schema_with = schemas::key)]
     key: Cow<'a, str>,
+    #[schema(schema_with = schemas::optional_cost)]
     cost: Option<Number>,
+    #[schema(schema_with = wait_ms)]
     wait_ms: Option<Number>,
     priority: Option<String>,
     plan: Option<String>,
+    /// The limit's `lease_ttl` is the default and the maximum.
+    #[schema(value_type = Option<u64>, minimum = 1)]
     ttl_ms: Option<Number>,
+    #[schema(schema_with = schemas::holder)]
     holder: Option<String>,
+    #[schema(schema_with = on_expiry)]
     on_expiry: Option<String>,
 }
 
-#[derive(serde::Deserialize)]
+#[derive(serde::Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct SettlementBody {
+#[schema(as = Settlement)]
+pub struct SettlementBody {
+    #[schema(schema_with = schemas::cost)]
     cost: Number,
 }
 
-#[derive(serde::Deserialize)]
+#[derive(serde::Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct BatchBody<'a> {
+#[schema(as = Batch)]
+pub struct BatchBody<'a> {
     #[serde(borrow)]
+    #[schema(schema_with = checks)]
     checks: Vec<Object<CheckBody<'a>>>,
+    #[schema(schema_with = mode)]
     mode: Option<String>,
 }
 
-#[derive(serde::Deserialize)]
+#[derive(serde::Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct RefundBody<'a> {
+#[schema(as = Refund)]
+pub struct RefundBody<'a> {
     #[serde(borrow)]
     limit: LimitBody<'a>,
     #[serde(borrow)]
+    #[schema(schema_with = schemas::key)]
     key: Cow<'a, str>,
+    #[schema(schema_with = schemas::optional_cost)]
     cost: Option<Number>,
     plan: Option<String>,
 }
 
-#[derive(serde::Deserialize)]
+#[derive(serde::Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct BanBody<'a> {
+#[schema(as = NewInlineBan)]
+pub struct BanBody<'a> {
     #[serde(borrow)]
+    #[schema(value_type = RuleBody)]
     limit: LimitBody<'a>,
     #[serde(borrow)]
+    #[schema(schema_with = schemas::key)]
     key: Cow<'a, str>,
+    #[schema(example = "15m")]
     r#for: String,
 }
 
-#[derive(serde::Deserialize)]
+#[derive(serde::Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct ResetBody<'a> {
+#[schema(as = Reset)]
+pub struct ResetBody<'a> {
     #[serde(borrow)]
     limit: LimitBody<'a>,
     #[serde(borrow)]
+    #[schema(schema_with = schemas::key)]
     key: Cow<'a, str>,
 }
 
 /// A limit's name, or a rule as an object.
+#[derive(ToSchema)]
+#[serde(untagged)]
+#[schema(as = NameOrRule)]
 enum LimitBody<'a> {
     Named(Cow<'a, str>),
-    /// Boxed because it is large and rare.
+    // boxed because it is large and rare
     Rule(Box<RuleBody>),
 }
 

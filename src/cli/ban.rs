@@ -1,15 +1,16 @@
 //! `spillgate ban`: bans by hand.
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde_json::json;
 use spillgate_core::time::Nanos;
 
 use super::client::{Client, ClientError};
 use super::key::args::OneKey;
 use super::output::Output;
 use super::paging::{PageArgs, escape, more};
-use super::terminal_text::{format_millis, format_value, printable, rows, table};
+use super::terminal_text::{format_millis, printable, table};
 use super::{ClientArgs, Exit, duration};
+use crate::responses::{Ban, BansPage};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -71,13 +72,13 @@ fn path(which: &OneKey) -> String {
 
 async fn set(client: &Client, which: &OneKey, length: Nanos, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let ban = client.put(&path(which), &json!({ "for": length.to_string() })).await?;
-    output.print(&ban, |ban| format!("{} is banned until {}", printable(&which.key), format_value(&ban["until"])))?;
+    output.print(&ban, |ban: &Ban| format!("{} is banned until {}", printable(&which.key), printable(&ban.until)))?;
     Ok(Exit::Ok)
 }
 
 async fn delete(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let answer = client.delete(&path(which)).await?;
-    output.print(&answer, |_| format!("{} is not banned now", printable(&which.key)))?;
+    output.print_text(&answer, &format!("{} is not banned now", printable(&which.key)))?;
     Ok(Exit::Ok)
 }
 
@@ -89,10 +90,11 @@ async fn list(
 ) -> Result<Exit, ClientError> {
     let limit = limit.map(|limit| format!("&limit={}", escape(limit))).unwrap_or_default();
     let page = client.get(&format!("/v1/bans?{}{limit}", page.query())).await?;
-    let row = |ban: &Value| {
-        let [limit, key, until] = ["limit", "key", "until"].map(|member| format_value(&ban[member]));
-        vec![limit, key, until, format_millis(&ban["ends_in_ms"])]
+    let row = |ban: &Ban| {
+        vec![printable(&ban.limit), printable(&ban.key), printable(&ban.until), format_millis(ban.ends_in_ms as f64)]
     };
-    output.print(&page, |page| table(&["LIMIT", "KEY", "UNTIL", "LEFT"], rows(&page["bans"], row)) + &more(page))?;
+    output.print(&page, |page: &BansPage| {
+        table(&["LIMIT", "KEY", "UNTIL", "LEFT"], page.bans.iter().map(row).collect()) + &more(page.next.as_deref())
+    })?;
     Ok(Exit::Ok)
 }

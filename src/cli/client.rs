@@ -7,8 +7,11 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use hyper::{Method, StatusCode};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use spillgate_client::{NoResponse, Tls};
+
+use crate::responses::Problem;
 
 /// The daemon's default address.
 pub const ADDRESS_DEFAULT: &str = "http://127.0.0.1:8470";
@@ -114,9 +117,14 @@ pub enum ClientError {
         status: StatusCode,
         /// The daemon's explanation: what is wrong, and what to do.
         detail: String,
-        /// The whole response.
-        problem: Box<Value>,
+        /// The `type` of the problem.
+        kind: String,
+        /// The index of the item at fault, if the request has a list.
+        index: Option<usize>,
     },
+    /// The response is JSON, but lacks a member or has one of another type.
+    #[error("the node does not answer as spillgate does: {0}")]
+    Unreadable(serde_json::Error),
     /// The token file can't be read or contains no valid token.
     #[error(transparent)]
     Token(#[from] crate::api::TokenError),
@@ -189,15 +197,17 @@ impl Client {
         self.ask(Method::GET, path, Vec::new(), Duration::ZERO).await
     }
 
-    /// Like [`Client::get`], but returns `null` if the daemon refuses the request, for example because it knows no such
-    /// item.
-    ///
-    /// # Errors
-    /// Any [`ClientError`] except [`ClientError::Refused`].
-    pub async fn find(&self, path: &str) -> Result<Value, ClientError> {
-        match self.get(path).await {
-            Err(ClientError::Refused { .. }) => Ok(Value::Null),
-            answer => answer,
+    /// Like [`Client::get`], but reads the response as a `T`.
+    pub(super) async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
+        parse(&self.get(path).await?)
+    }
+
+    /// Like [`Client::read`], but returns `None` if the daemon refuses the request, for example because it knows no
+    /// such item or route.
+    pub(super) async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, ClientError> {
+        match self.read(path).await {
+            Err(ClientError::Refused { .. }) => Ok(None),
+            response => response.map(Some),
         }
     }
 
@@ -264,22 +274,23 @@ impl Client {
         if status == StatusCode::NO_CONTENT {
             return Ok(Value::Null);
         }
-        let value = serde_json::from_slice::<Value>(body);
         let foreign = |reason| ClientError::Exchange { address: self.address.clone(), reason };
         if status.is_success() {
-            return value.map_err(|error| foreign(error.to_string()));
+            return serde_json::from_slice(body).map_err(|error| foreign(error.to_string()));
         }
-        let problem = Box::new(value.unwrap_or_default());
-        match problem["detail"].as_str().map(str::to_owned) {
-            Some(detail) if status == StatusCode::UNAUTHORIZED => Err(ClientError::Refused {
-                status,
-                detail: format!("{detail}; commands read that file with --token-file"),
-                problem,
-            }),
-            Some(detail) => Err(ClientError::Refused { status, detail, problem }),
-            None => Err(foreign(format!("status {status}"))),
+        let problem = serde_json::from_slice::<Problem>(body).ok().filter(|problem| !problem.detail.is_empty());
+        let Problem { r#type: kind, mut detail, index, .. } =
+            problem.ok_or_else(|| foreign(format!("status {status}")))?;
+        if status == StatusCode::UNAUTHORIZED {
+            detail += "; commands read that file with --token-file";
         }
+        Err(ClientError::Refused { status, detail, kind, index })
     }
+}
+
+/// Reads a response as one of the types in [`crate::responses`].
+pub(super) fn parse<T: DeserializeOwned>(response: &Value) -> Result<T, ClientError> {
+    T::deserialize(response).map_err(ClientError::Unreadable)
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
-use serde_json::Value;
 
 use super::terminal_text::escaped;
 
@@ -28,9 +27,9 @@ impl PageArgs {
 }
 
 /// A last line that says how to get the next page; nothing on the last page.
-pub(super) fn more(page: &Value) -> String {
+pub(super) fn more(next: Option<&str>) -> String {
     let line = |next: &str| format!("\nthere are more: add --after='{}'", escaped(next).replace('\'', r"'\''"));
-    page["next"].as_str().map(line).unwrap_or_default()
+    next.map(line).unwrap_or_default()
 }
 
 /// Escapes text for a path or a query.

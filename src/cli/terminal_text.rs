@@ -1,13 +1,6 @@
 //! Formats values from the daemon as text for a terminal.
 
-use serde_json::Value;
-
-pub(crate) use crate::text::{escaped, format_millis, format_value, printable};
-
-/// Returns a row for each item of a JSON array.
-pub(crate) fn rows(values: &Value, row: impl Fn(&Value) -> Vec<String>) -> Vec<Vec<String>> {
-    values.as_array().map_or(&[][..], Vec::as_slice).iter().map(row).collect()
-}
+pub(crate) use crate::text::{escaped, format_millis, printable, printable_or_dash};
 
 /// Formats a table. Each column is as wide as its widest cell, with two spaces between columns.
 pub(crate) fn table(header: &[&str], rows: Vec<Vec<String>>) -> String {

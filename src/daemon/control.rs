@@ -315,7 +315,7 @@ impl Control for DaemonControl {
             snapshots_fail: self.snapshots.as_ref().is_some_and(|file| file.is_failing()),
             configuration_error: error.or_else(|| self.access_error.lock().clone()),
             restart_needed,
-            rules_without_address: self.unknown_addresses.rules(Instant::now()),
+            rules_without_address: Some(self.unknown_addresses.rules(Instant::now())),
             ..health::of(self.cluster.as_ref())
         }
     }

@@ -56,7 +56,7 @@ fn seed(seed: Seed) -> SeedHealth {
         Some(Unreached::Silent(reason)) => ("silent", Some(reason)),
         Some(Unreached::Refused(reason)) => ("refused", Some(reason)),
     };
-    SeedHealth { seed: seed.name, state, reason }
+    SeedHealth { seed: seed.name, state: state.to_owned(), reason }
 }
 
 pub(super) fn certificate(validity: Validity, now: SystemTime) -> CertificateHealth {

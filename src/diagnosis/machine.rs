@@ -1,39 +1,38 @@
 //! Checks of the node itself and of its machine.
 
-use serde_json::Value;
-
-use super::{Check, Facts, Finding, members, one_line};
-use crate::text::{format_millis, format_value};
+use super::{Check, Facts, Finding, one_line};
+use crate::responses::{CertificateHealth, Cluster, Health, Redis};
+use crate::text::{format_millis, printable};
 
 /// The size of the receive buffer that the node requests from the system, in bytes.
-const PACKET_BUFFER_BYTES: u64 = 4 << 20;
+const PACKET_BUFFER_BYTES: usize = 4 << 20;
 /// The fewest files that a node should be allowed to open. Each client connection needs one, and with fewer, clients
 /// soon have to wait.
 const OPEN_FILES_MIN: u64 = 4096;
 
 /// All checks of this module.
 pub(super) fn checks(facts: &Facts) -> Vec<Check> {
-    let (cluster, health) = (&facts.cluster, facts.health());
+    let cluster = &facts.cluster;
     let mut checks = vec![readiness(cluster)];
-    checks.extend((!cluster["redis"].is_null()).then(|| redis(&cluster["redis"])));
+    checks.extend(cluster.redis.as_ref().map(redis));
     // a node of an earlier version doesn't report the rest
-    if !health.is_null() {
+    if let Some(health) = &cluster.health {
         checks.extend([configuration(health), open_files(health), memory(health), tokens(), snapshots(health)]);
-        checks.extend(health.get("rules_without_address").map(client_addresses));
-        checks.extend(certificate("certificate", &health["certificate"], "[cluster.tls]", "peers"));
-        checks.extend(certificate("API certificate", &health["api_certificate"], "[http.tls]", "clients"));
-        checks.extend((!health["packets_dropped"].is_null()).then(|| packets(health)));
+        checks.extend(health.rules_without_address.as_deref().map(client_addresses));
+        checks.extend(certificate("certificate", health.certificate, "[cluster.tls]", "peers"));
+        checks.extend(certificate("API certificate", health.api_certificate, "[http.tls]", "clients"));
+        checks.extend(health.packets_dropped.map(|dropped| packets(dropped, health)));
     }
     checks
 }
 
-fn readiness(cluster: &Value) -> Check {
-    let finding = match cluster["state"].as_str() {
-        Some("joining") => Some(Finding::new(
+fn readiness(cluster: &Cluster) -> Check {
+    let finding = match cluster.state.as_str() {
+        "joining" => Some(Finding::new(
             "the node is not ready: it waits for its cluster, or for Redis",
             "Look again after `join_timeout`: 5 s by default, or 60 s if its seeds do not answer. The log says why it waits.",
         )),
-        Some("draining") => Some(Finding::new(
+        "draining" => Some(Finding::new(
             "the node refuses all checks, because it was drained or is being stopped",
             "Send `DELETE /v1/drain` if it should get traffic again.",
         )),
@@ -41,16 +40,15 @@ fn readiness(cluster: &Value) -> Check {
     };
     Check::new(
         "node",
-        format!("{} is ready, version {}", format_value(&cluster["node"]), format_value(&cluster["version"])),
+        format!("{} is ready, version {}", printable(&cluster.node), printable(&cluster.version)),
         finding,
     )
 }
 
-fn redis(redis: &Value) -> Check {
-    let address = format_value(&redis["address"]);
-    let finding = (redis["state"] == "down").then(|| {
-        let reason =
-            redis["last_error"].as_str().map(|_| format!(": {}", one_line(&redis["last_error"]))).unwrap_or_default();
+fn redis(redis: &Redis) -> Check {
+    let address = printable(&redis.address);
+    let finding = (redis.state == "down").then(|| {
+        let reason = redis.last_error.as_ref().map(|error| format!(": {}", one_line(error))).unwrap_or_default();
         Finding::new(
             format!("Redis at {address} does not answer{reason}"),
             "Repair Redis or its [redis] section. Until then the nodes decide by themselves.",
@@ -59,17 +57,14 @@ fn redis(redis: &Value) -> Check {
     Check::new("redis", format!("{address} answers"), finding)
 }
 
-fn configuration(health: &Value) -> Check {
-    let error = health["configuration_error"].as_str().map(|_| {
+fn configuration(health: &Health) -> Check {
+    let error = health.configuration_error.as_ref().map(|error| {
         Finding::new(
-            format!(
-                "the configuration has a mistake, so an earlier one stays in force: {}",
-                one_line(&health["configuration_error"])
-            ),
+            format!("the configuration has a mistake, so an earlier one stays in force: {}", one_line(error)),
             "Correct the file. The node reads it again when it changes.",
         )
     });
-    let restart = (health["restart_needed"] == true).then(|| {
+    let restart = health.restart_needed.then(|| {
         Finding::new(
             "[node], [http], [resp], [cluster] or [redis] has changed since the node was started",
             "Restart the node: only limits and rules are taken over while it runs.",
@@ -78,41 +73,46 @@ fn configuration(health: &Value) -> Check {
     Check::new("configuration", "the latest version is in force", error.into_iter().chain(restart))
 }
 
-fn client_addresses(rules: &Value) -> Check {
-    let finding = |rule: &Value| {
+fn client_addresses(rules: &[String]) -> Check {
+    let finding = |rule: &String| {
         Finding::new(
-            format!("requests for the rule {} came without a client's address", format_value(rule)),
+            format!("requests for the rule {} came without a client's address", printable(rule)),
             "Such clients share one key and are on no list. Let the gateway write the address into X-Forwarded-For, \
              and check the rule's `trusted_hops`.",
         )
     };
-    Check::new("gateways", "no request lacked a client's address", members(rules).map(finding))
+    Check::new("gateways", "no request lacked a client's address", rules.iter().map(finding))
 }
 
 /// The check of the certificate in `section`, which `users` verify; `None` if there is none.
-fn certificate(name: &'static str, certificate: &Value, section: &str, users: &str) -> Option<Check> {
-    let left = certificate["expires_in_ms"].as_f64()?;
+fn certificate(
+    name: &'static str,
+    certificate: Option<CertificateHealth>,
+    section: &str,
+    users: &str,
+) -> Option<Check> {
+    let CertificateHealth { expires_in_ms, expires_soon } = certificate?;
+    let left = expires_in_ms as f64;
     let remedy = format!("Replace the files of {section}. The node notices the new ones.");
     let finding = match left {
         _ if left <= 0.0 => {
-            let past = format_millis(&(-left).into());
+            let past = format_millis(-left);
             Some(Finding::new(
                 format!("the node's certificate expired {past} ago: {users} refuse new connections"),
                 remedy,
             ))
         }
-        _ if certificate["expires_soon"] == true => {
-            let left = format_millis(&left.into());
+        _ if expires_soon => {
+            let left = format_millis(left);
             Some(Finding::new(format!("the node's certificate expires in {left}: then {users} refuse it"), remedy))
         }
         _ => None,
     };
-    Some(Check::new(name, format!("valid for {}", format_millis(&left.into())), finding))
+    Some(Check::new(name, format!("valid for {}", format_millis(left)), finding))
 }
 
-fn packets(health: &Value) -> Check {
-    let dropped = health["packets_dropped"].as_u64().unwrap_or_default();
-    let room = health["packet_buffer_bytes"].as_u64().unwrap_or_default();
+fn packets(dropped: u64, health: &Health) -> Check {
+    let room = health.packet_buffer_bytes.unwrap_or_default();
     let remedy = if room < PACKET_BUFFER_BYTES {
         format!("Allow a larger one with `sysctl -w net.core.rmem_max={PACKET_BUFFER_BYTES}`, and restart the node.")
     } else {
@@ -128,8 +128,8 @@ fn packets(health: &Value) -> Check {
     Check::new("packets", format!("none dropped, the socket's buffer has {} KiB", room / 1024), finding)
 }
 
-fn open_files(health: &Value) -> Check {
-    let most = health["open_files_max"].as_u64().unwrap_or(u64::MAX);
+fn open_files(health: &Health) -> Check {
+    let most = health.open_files_max.unwrap_or(u64::MAX);
     let finding = (most < OPEN_FILES_MIN).then(|| {
         Finding::new(
             format!("the node may open only {most} files, and each connection of a client is one: further clients wait"),
@@ -140,8 +140,8 @@ fn open_files(health: &Value) -> Check {
     Check::new("open files", fine, finding)
 }
 
-fn memory(health: &Value) -> Check {
-    let evicted = health["keys_evicted"].as_u64().unwrap_or_default();
+fn memory(health: &Health) -> Check {
+    let evicted = health.keys_evicted;
     let finding = (evicted > 0).then(|| {
         Finding::new(
             format!("{evicted} keys in use were forgotten since the node started, and began again with all their tokens"),
@@ -156,8 +156,8 @@ fn tokens() -> Check {
     Check::new("tokens", "none is missing after a crash", None)
 }
 
-fn snapshots(health: &Value) -> Check {
-    let finding = (health["snapshots_fail"] == true).then(|| {
+fn snapshots(health: &Health) -> Check {
+    let finding = health.snapshots_fail.then(|| {
         Finding::new(
             "the last snapshot could not be written: if all nodes stop, the counts since the one before are lost",
             "The node's log says why. Usually the disk is full, or `data_dir` belongs to another user.",

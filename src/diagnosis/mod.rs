@@ -5,8 +5,9 @@ mod machine;
 mod peers;
 
 use serde::Serialize;
-use serde_json::{Value, json};
+use utoipa::ToSchema;
 
+use crate::responses::{Cluster, History, Limits};
 use crate::text::escaped;
 
 /// A check and its findings.
@@ -19,7 +20,7 @@ pub struct Check {
 }
 
 /// A mistake, and what to do about it.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Finding {
     pub cause: String,
     pub remedy: String,
@@ -40,22 +41,11 @@ impl Check {
 /// The state of a running node.
 pub struct Facts {
     /// `GET /v1/cluster`.
-    pub cluster: Value,
+    pub cluster: Cluster,
     /// `GET /v1/limits`.
-    pub limits: Value,
-    /// `GET /v1/history`; `null` if the node keeps no history.
-    pub history: Value,
-}
-
-impl Facts {
-    fn health(&self) -> &Value {
-        &self.cluster["health"]
-    }
-
-    /// The other nodes.
-    fn peers(&self) -> impl Iterator<Item = &Value> {
-        members(&self.cluster["members"]).filter(|member| member["self"] != true)
-    }
+    pub limits: Limits,
+    /// `GET /v1/history`. It is empty if the node keeps no history.
+    pub history: History,
 }
 
 /// All checks of a running node.
@@ -63,24 +53,34 @@ pub fn checks(facts: &Facts) -> Vec<Check> {
     machine::checks(facts).into_iter().chain(peers::checks(facts)).collect()
 }
 
-/// The items of a JSON array; none if `list` is something else.
-pub fn members(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
 /// Joins the lines of a reason into one line.
-fn one_line(reason: &Value) -> String {
-    let lines = reason.as_str().into_iter().flat_map(str::lines).map(escaped);
-    lines.collect::<Vec<_>>().join("; ")
+fn one_line(reason: &str) -> String {
+    reason.lines().map(escaped).collect::<Vec<_>>().join("; ")
 }
 
 /// The findings, and the names of the checks that have none.
-pub fn as_json(checks: &[Check]) -> Value {
-    let finding =
-        |check: &Check, found: &Finding| json!({"check": check.name, "cause": found.cause, "remedy": found.remedy});
-    let findings = checks.iter().flat_map(|check| check.findings.iter().map(move |found| finding(check, found)));
-    let fine = checks.iter().filter(|check| check.findings.is_empty()).map(|check| check.name);
-    json!({"findings": findings.collect::<Vec<_>>(), "fine": fine.collect::<Vec<_>>()})
+#[derive(Serialize, ToSchema)]
+pub struct Findings<'a> {
+    findings: Vec<CheckFinding<'a>>,
+    fine: Vec<&'a str>,
+}
+
+/// A mistake that a check has found, and what to do about it.
+#[derive(Serialize, ToSchema)]
+struct CheckFinding<'a> {
+    check: &'a str,
+    cause: &'a str,
+    remedy: &'a str,
+}
+
+impl<'a> Findings<'a> {
+    pub fn of(checks: &'a [Check]) -> Self {
+        let findings = |check: &'a Check| {
+            check.findings.iter().map(|Finding { cause, remedy }| CheckFinding { check: check.name, cause, remedy })
+        };
+        let fine = checks.iter().filter(|check| check.findings.is_empty()).map(|check| check.name);
+        Self { findings: checks.iter().flat_map(findings).collect(), fine: fine.collect() }
+    }
 }
 
 #[cfg(test)]

@@ -2,10 +2,12 @@
 
 use std::net::SocketAddr;
 
-use serde_json::Value;
+use spillgate_core::decision::Reason;
+use spillgate_core::view::PeerState;
 
-use super::{Check, Facts, Finding, members, one_line};
-use crate::text::{format_millis, format_value};
+use super::{Check, Facts, Finding, one_line};
+use crate::responses::{Health, LimitHistory, LinkHealth, Member, Rates, SeedHealth};
+use crate::text::{format_millis, printable, printable_or_dash};
 
 /// How long a peer must be silent to be reported, in milliseconds. Before that, it may just be busy.
 const SILENT_MS: f64 = 1000.0;
@@ -27,42 +29,49 @@ const MAKE_ALIKE: &str = "Give both the same cluster name, the same secret or au
 
 /// All checks of this module; none for a single node.
 pub(super) fn checks(facts: &Facts) -> Vec<Check> {
-    if facts.cluster["cluster"].is_null() {
+    if facts.cluster.cluster.is_none() {
         return Vec::new();
     }
-    vec![reach(facts), seeds(facts), addresses(facts), clocks(facts), agreement(facts), confirmations(facts)]
+    let unreported = Health::default();
+    let health = facts.cluster.health.as_ref().unwrap_or(&unreported);
+    vec![
+        reach(facts, health),
+        seeds(facts, health),
+        addresses(facts, health),
+        clocks(facts),
+        agreement(facts),
+        confirmations(facts),
+    ]
 }
 
 fn slowest(facts: &Facts) -> f64 {
-    facts.peers().filter_map(|peer| peer["round_trip_ms"].as_f64()).fold(0.0, f64::max)
+    facts.cluster.peers().filter_map(|peer| peer.round_trip_ms).fold(0.0, f64::max)
 }
 
 /// The time since this node started, or since a member last came or went, in milliseconds.
 fn steady_ms(facts: &Facts) -> f64 {
-    let times = [&facts.cluster["uptime_ms"], &facts.health()["members_changed_ms"]];
-    times.into_iter().filter_map(Value::as_f64).fold(f64::MAX, f64::min)
+    let changed_ms = facts.cluster.health.as_ref().and_then(|health| health.members_changed_ms);
+    facts.cluster.uptime_ms.min(changed_ms.unwrap_or(u64::MAX)) as f64
 }
 
-fn reach(facts: &Facts) -> Check {
-    let finding = |peer: &Value| {
-        let (node, address) = (format_value(&peer["node"]), format_value(&peer["address"]));
-        let reason =
-            peer["unreached"].as_str().map(|_| format!(" ({})", one_line(&peer["unreached"]))).unwrap_or_default();
+fn reach(facts: &Facts, health: &Health) -> Check {
+    let finding = |peer: &Member| {
+        let (node, address) = (printable(&peer.node), printable_or_dash(peer.address.as_deref()));
+        let reason = peer.unreached.as_ref().map(|why| format!(" ({})", one_line(why))).unwrap_or_default();
         let port = address.rsplit_once(':').map_or("-", |(_, port)| port);
-        let is_cut_off = |link: &Value| link["node"] == facts.cluster["node"] && link["peer"] == peer["node"];
-        if members(&facts.health()["broken_links"]).any(is_cut_off) {
+        let is_cut_off = |link: &LinkHealth| link.node == facts.cluster.node && link.peer == peer.node;
+        if health.broken_links.iter().any(is_cut_off) {
             return None;
         }
-        if peer["state"] == "silent" && peer["news_age_ms"].as_f64() > Some(SILENT_MS) {
-            let cause =
-                format!("{node} at {address} has been silent for {}{reason}", format_millis(&peer["news_age_ms"]));
+        if peer.is(PeerState::Silent) && peer.news_age_ms > Some(SILENT_MS) {
+            let cause = format!("{node} at {address} has been silent for {}{reason}", format_millis(peer.news_age_ms));
             let remedy = format!(
                 "Start it, or let UDP port {port} through between the nodes. Its share of every limit is unused until it is \
                  back or forgotten."
             );
             return Some(Finding::new(cause, remedy));
         }
-        (peer["state"] != "silent" && peer["reachable"] == false).then(|| {
+        (!peer.is(PeerState::Silent) && peer.reachable == Some(false)).then(|| {
             let cause = format!("{node} can't be reached at {address}, the address that it advertises{reason}");
             let remedy = format!(
                 "Set `advertise` in its [cluster] section to an address that this node can reach, and let UDP port {port} \
@@ -71,22 +80,22 @@ fn reach(facts: &Facts) -> Check {
             Finding::new(cause, remedy)
         })
     };
-    let fine = format!("{} answer, the slowest in {}", facts.peers().count(), format_millis(&slowest(facts).into()));
-    let away = |node: &Value| {
+    let fine = format!("{} answer, the slowest in {}", facts.cluster.peers().count(), format_millis(slowest(facts)));
+    let away = |node: &String| {
         Finding::new(
-            format!("{} vanished without leaving, and has not come back", format_value(node)),
+            format!("{} vanished without leaving, and has not come back", printable(node)),
             "Start it, or repair the network: if it runs, it grants the whole limit beside this cluster. If it is gone for \
              good, this ends when a new node joins, or after a day.",
         )
     };
-    let links = members(&facts.health()["broken_links"]).map(broken_link);
-    let findings = links.chain(facts.peers().filter_map(finding));
-    Check::new("peers", fine, findings.chain(members(&facts.health()["members_away"]).map(away)))
+    let links = health.broken_links.iter().map(broken_link);
+    let findings = links.chain(facts.cluster.peers().filter_map(finding));
+    Check::new("peers", fine, findings.chain(health.members_away.iter().map(away)))
 }
 
-fn broken_link(link: &Value) -> Finding {
-    let (node, peer) = (format_value(&link["node"]), format_value(&link["peer"]));
-    let effect = if link["stays_out"] == true {
+fn broken_link(link: &LinkHealth) -> Finding {
+    let (node, peer) = (printable(&link.node), printable(&link.peer));
+    let effect = if link.stays_out {
         format!("Until then, {node} stays out of the cluster and is not ready. The other nodes have the whole limit.")
     } else {
         "After `forget_after`, one of them stays out of the cluster until the link works.".to_owned()
@@ -97,13 +106,13 @@ fn broken_link(link: &Value) -> Finding {
     )
 }
 
-fn seeds(facts: &Facts) -> Check {
-    let seeds: Vec<&Value> = members(&facts.health()["seeds"]).collect();
-    let is_alone = facts.peers().next().is_none();
+fn seeds(facts: &Facts, health: &Health) -> Check {
+    let seeds = &health.seeds;
+    let is_alone = facts.cluster.peers().next().is_none();
     let is_settling = !is_alone && steady_ms(facts) < SETTLING_MS;
-    let finding = |seed: &&Value| {
-        let (name, reason) = (format_value(&seed["seed"]), one_line(&seed["reason"]));
-        match seed["state"].as_str()? {
+    let finding = |seed: &SeedHealth| {
+        let (name, reason) = (printable(&seed.seed), one_line(seed.reason.as_deref().unwrap_or_default()));
+        match seed.state.as_str() {
             "silent" if is_settling && name.parse::<SocketAddr>().is_err() => None,
             "silent" => Some(Finding::new(
                 format!("no node answers at the seed {name} ({reason})"),
@@ -117,17 +126,17 @@ fn seeds(facts: &Facts) -> Check {
         }
     };
     let mut findings: Vec<Finding> = seeds.iter().filter_map(finding).collect();
-    if seeds.iter().all(|seed| seed["state"] != "refused") {
-        findings.extend(members(&facts.health()["seeds_refusing"]).map(|address| {
-            Finding::new(format!("this node and the one at {} refuse each other", format_value(address)), MAKE_ALIKE)
+    if seeds.iter().all(|seed| seed.state != "refused") {
+        findings.extend(health.seeds_refusing.iter().map(|address| {
+            Finding::new(format!("this node and the one at {} refuse each other", printable(address)), MAKE_ALIKE)
         }));
     }
-    if facts.cluster["began_alone"] == true {
+    if facts.cluster.began_alone {
         findings.push(Finding::new(
             "this node began alone, because no seed answered: it grants the whole limit, without the counts of others",
             "Start the other nodes, or repair the way to them. The counts are joined when the nodes meet.",
         ));
-    } else if is_alone && !facts.health().is_null() && seeds.iter().all(|seed| seed["state"] == "self") {
+    } else if is_alone && facts.cluster.health.is_some() && seeds.iter().all(|seed| seed.state == "self") {
         findings.push(Finding::new(
             "this node knows no other node and has no seed but itself, so it grants the whole limit by itself",
             "Name another node in `seeds` of its [cluster] section, or this node in theirs.",
@@ -137,16 +146,20 @@ fn seeds(facts: &Facts) -> Check {
     Check::new("seeds", fine, findings)
 }
 
-fn addresses(facts: &Facts) -> Check {
-    let parsed = |address: &Value| address.as_str().and_then(|a| a.parse::<SocketAddr>().ok());
-    let all: Vec<(&Value, SocketAddr)> = members(&facts.cluster["members"])
-        .filter_map(|member| Some((&member["node"], parsed(&member["address"])?)))
+fn addresses(facts: &Facts, health: &Health) -> Check {
+    let parsed = |address: Option<&str>| address?.parse::<SocketAddr>().ok();
+    let own = facts.cluster.members.first().and_then(|this| this.address.as_deref());
+    let all: Vec<(&String, SocketAddr)> = facts
+        .cluster
+        .members
+        .iter()
+        .filter_map(|member| Some((&member.node, parsed(member.address.as_deref())?)))
         .collect();
     let mut findings = Vec::new();
-    let seeds = members(&facts.health()["seeds"]).filter_map(|seed| parsed(&seed["seed"]));
-    let others = facts.peers().filter_map(|peer| parsed(&peer["address"])).chain(seeds);
+    let seeds = health.seeds.iter().filter_map(|seed| parsed(Some(&seed.seed)));
+    let others = facts.cluster.peers().filter_map(|peer| parsed(peer.address.as_deref())).chain(seeds);
     let is_local = |address: SocketAddr| address.ip().to_canonical().is_loopback();
-    if let Some(own) = parsed(&facts.cluster["members"][0]["address"]).filter(|own| is_local(*own))
+    if let Some(own) = parsed(own).filter(|own| is_local(*own))
         && let Some(other) = others.into_iter().find(|other| !is_local(*other))
     {
         findings.push(Finding::new(
@@ -157,22 +170,18 @@ fn addresses(facts: &Facts) -> Check {
     for (i, (node, address)) in all.iter().enumerate() {
         if let Some((other, _)) = all[..i].iter().find(|(_, other)| other == address) {
             findings.push(Finding::new(
-                format!("{} and {} both advertise {address}", format_value(other), format_value(node)),
+                format!("{} and {} both advertise {address}", printable(other), printable(node)),
                 "Set `advertise` in the [cluster] section of each to its own address.",
             ));
         }
     }
-    Check::new(
-        "addresses",
-        format!("this node advertises {}", format_value(&facts.cluster["members"][0]["address"])),
-        findings,
-    )
+    Check::new("addresses", format!("this node advertises {}", printable_or_dash(own)), findings)
 }
 
 fn clocks(facts: &Facts) -> Check {
-    let offsets: Vec<(&Value, f64)> =
-        facts.peers().filter_map(|peer| Some((&peer["node"], peer["clock_offset_ms"].as_f64()?))).collect();
-    let apart: Vec<&(&Value, f64)> = offsets.iter().filter(|(_, offset)| offset.abs() > CLOCKS_MS).collect();
+    let offsets: Vec<(&String, f64)> =
+        facts.cluster.peers().filter_map(|peer| Some((&peer.node, peer.clock_offset_ms?))).collect();
+    let apart: Vec<&(&String, f64)> = offsets.iter().filter(|(_, offset)| offset.abs() > CLOCKS_MS).collect();
     let side = |offset: f64| if offset > 0.0 { "ahead of" } else { "behind" };
     // if most peers differ from this node, this node's clock is wrong
     let remedy = if apart.len() > 1 && 2 * apart.len() > offsets.len() {
@@ -180,23 +189,23 @@ fn clocks(facts: &Facts) -> Check {
     } else {
         "Repair the time synchronisation (chrony, NTP) of whichever node is wrong"
     };
-    let finding = |(node, offset): &&(&Value, f64)| {
+    let finding = |(node, offset): &&(&String, f64)| {
         let cause = format!(
             "the clock of {} is {} {} this node's",
-            format_value(node),
-            format_millis(&offset.abs().into()),
+            printable(node),
+            format_millis(offset.abs()),
             side(*offset)
         );
         Finding::new(cause, format!("{remedy}. Until then, windows go by the time that most nodes have."))
     };
     let widest = offsets.iter().map(|(_, offset)| offset.abs()).fold(0.0, f64::max);
-    Check::new("clocks", format!("at most {} apart", format_millis(&widest.into())), apart.iter().map(finding))
+    Check::new("clocks", format!("at most {} apart", format_millis(widest)), apart.iter().map(finding))
 }
 
 fn agreement(facts: &Facts) -> Check {
-    let finding = |peer: &Value| {
-        let node = format_value(&peer["node"]);
-        let limits: Vec<String> = members(&peer["differing_limits"]).map(format_value).collect();
+    let finding = |peer: &Member| {
+        let node = printable(&peer.node);
+        let limits: Vec<String> = peer.differing_limits.iter().map(|name| printable(name)).collect();
         (!limits.is_empty()).then(|| {
             Finding::new(
                 format!(
@@ -207,31 +216,27 @@ fn agreement(facts: &Facts) -> Check {
             )
         })
     };
-    Check::new("limits", "the same on all nodes", facts.peers().filter_map(finding))
+    Check::new("limits", "the same on all nodes", facts.cluster.peers().filter_map(finding))
 }
 
 fn confirmations(facts: &Facts) -> Check {
-    if facts.peers().any(|peer| peer["state"] == "silent") {
+    if facts.cluster.peers().any(|peer| peer.is(PeerState::Silent)) {
         // the silent peer is the cause, and is reported already
         return Check::new("confirmations", "not checked while a peer is silent", []);
     }
-    let interval_ms = facts.history["interval_ms"].as_f64().unwrap_or(1000.0);
-    // leave out the time up to the last change of the members, when nodes refuse requests until they have their shares
+    let interval_ms = facts.history.interval_ms as f64;
+    // leave out the time up to the last change of the when nodes refuse requests until they have their shares
     let since_joined = (steady_ms(facts) - JOINING_MS) / interval_ms;
-    let total = |rates: &Value| {
-        let rates: Vec<f64> = members(rates).filter_map(Value::as_f64).collect();
-        rates.iter().rev().take(since_joined as usize).sum::<f64>() * interval_ms / 1000.0
-    };
-    let finding = |limit: &Value| {
-        let (rates, name) = (&limit["node"], format_value(&limit["name"]));
-        let unconfirmed = total(&rates["denied"]["unconfirmed"]);
-        let denied: f64 = rates["denied"].as_object().into_iter().flat_map(|all| all.values()).map(total).sum();
-        let part = unconfirmed / (total(&rates["allowed"]) + total(&rates["would_deny"]) + denied).max(1.0);
+    let total = |rates: &Vec<f32>| Rates::sum_of_last(rates, since_joined as usize) * interval_ms / 1000.0;
+    let finding = |limit: &LimitHistory| {
+        let (rates, name) = (&limit.node, printable(&limit.name));
+        let unconfirmed = rates.denied.get(Reason::Unconfirmed.as_str()).map_or(0.0, total);
+        let denied: f64 = rates.denied.values().map(total).sum();
+        let part = unconfirmed / (total(&rates.allowed) + total(&rates.would_deny) + denied).max(1.0);
         (unconfirmed >= UNCONFIRMED_MIN && part > UNCONFIRMED_PART).then(|| {
-            let limit = members(&facts.limits["limits"]).find(|l| l["name"] == limit["name"]);
-            let wait_ms = limit.and_then(|limit| limit["confirm_wait_ms"].as_f64()).unwrap_or_default();
-            let (wait, slowest_ms) = (format_millis(&wait_ms.into()), slowest(facts));
-            let trip = format_millis(&slowest_ms.into());
+let wait_ms = facts.limits.find(&limit.name).map_or(0.0, |limit| limit.confirm_wait_ms);
+            let (wait, slowest_ms) = (format_millis(wait_ms), slowest(facts));
+            let trip = format_millis(slowest_ms);
             let cause =
                 format!("{:.0} % of the recent requests of {name} were refused because peers answered late", part * 100.0);
             let remedy = if 2.0 * slowest_ms < wait_ms {
@@ -248,6 +253,6 @@ fn confirmations(facts: &Facts) -> Check {
             Finding::new(cause, remedy)
         })
     };
-    let findings = members(&facts.history["limits"]).filter_map(finding);
+    let findings = facts.history.limits.iter().filter_map(finding);
     Check::new("confirmations", "peers answer requests for tokens in time", findings)
 }

@@ -1,16 +1,27 @@
 //! Each mistake leads to a finding, and a healthy node has no findings.
 
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+
 use super::*;
 
+/// The responses from which the facts are read.
+struct Responses {
+    cluster: Value,
+    limits: Value,
+    history: Value,
+}
+
 /// A healthy node in a cluster of three.
-fn well() -> Facts {
+fn well() -> Responses {
     let peer = |node: &str, address: &str| {
         json!({"node": node, "self": false, "state": "alive", "address": address, "reachable": true, "unreached": null, "round_trip_ms": 1.5,
             "news_age_ms": 3.0, "clock_offset_ms": -2.0, "differing_limits": [], "counts_apart": false})
     };
-    Facts {
+    Responses {
         cluster: json!({
             "cluster": "prod", "began_alone": false, "node": "a", "state": "ready", "version": "1.0.0", "redis": null,
+            "uptime_ms": 3_600_000,
             "health": {"seeds": [{"seed": "10.0.0.2:8471", "state": "ok", "reason": null}], "certificate": null,
                 "packet_buffer_bytes": 212_992, "packets_dropped": 0, "open_files_max": 20_000, "keys_evicted": 0,
                 "snapshots_fail": false, "configuration_error": null, "restart_needed": false,
@@ -25,8 +36,14 @@ fn well() -> Facts {
     }
 }
 
-fn found(facts: &Facts) -> Vec<(&'static str, String)> {
-    let checks = checks(facts).into_iter();
+fn found(Responses { cluster, limits, history }: &Responses) -> Vec<(&'static str, String)> {
+    let history = Option::<History>::deserialize(history).unwrap().unwrap_or_default();
+    let facts = Facts {
+        cluster: Cluster::deserialize(cluster).unwrap(),
+        limits: Limits::deserialize(limits).unwrap(),
+        history,
+    };
+    let checks = checks(&facts).into_iter();
     let findings =
         |check: Check| check.findings.into_iter().map(move |f| (check.name, format!("{}\n{}", f.cause, f.remedy)));
     checks.flat_map(findings).collect()
@@ -181,7 +198,7 @@ fn findings_are_listed_and_escaped() {
     let checks = [Check::new("clocks", "well", []), Check::new("peers", "", [finding])];
     let expected =
         json!({"findings": [{"check": "peers", "cause": "it is late", "remedy": "Wait."}], "fine": ["clocks"]});
-    assert_eq!(as_json(&checks), expected);
+    assert_eq!(json!(Findings::of(&checks)), expected);
     let found = found_with("/health/configuration_error", json!("\u{1b}[2J\u{202e}x"));
     assert!(found[0].1.contains(r"\u{1b}[2J\u{202e}x"), "{found:?}");
 }

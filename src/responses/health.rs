@@ -1,10 +1,14 @@
 //! What may need an operator's attention: `health` in the response to `GET /v1/cluster`.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use spillgate_core::view::BrokenLink;
+use utoipa::ToSchema;
 
-/// What the node has found. `None` means that the value is unknown or doesn't apply.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+use crate::schemas;
+
+/// What the node has found. `null` means that the value is unknown or doesn't apply.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
 pub struct Health {
     /// The configured seeds.
     pub seeds: Vec<SeedHealth>,
@@ -39,23 +43,28 @@ pub struct Health {
     /// Whether the configuration has changes that need a restart.
     pub restart_needed: bool,
     /// Rules that needed a client's address in the last five minutes, and did not get it.
-    pub rules_without_address: Vec<String>,
+    // `None` if the node is too old to report them
+    #[schema(nullable = false)]
+    pub rules_without_address: Option<Vec<String>>,
 }
 
 /// A configured address through which the node joins the cluster.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
 pub struct SeedHealth {
     /// `host:port`.
     pub seed: String,
     /// `ok`, `self` (this node's own address), `silent` (no response) or `refused` (one of the two nodes refuses the
     /// other).
-    pub state: &'static str,
+    #[schema(schema_with = schemas::seed_state)]
+    pub state: String,
     /// Why the state is `silent` or `refused`.
     pub reason: Option<String>,
 }
 
 /// A link between two running nodes that does not work.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
 pub struct LinkHealth {
     /// The node at one end.
     pub node: String,
@@ -72,7 +81,8 @@ impl From<BrokenLink> for LinkHealth {
 }
 
 /// How long a certificate of this node is accepted.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
 pub struct CertificateHealth {
     /// Negative once the certificate has expired.
     pub expires_in_ms: i64,

@@ -22,7 +22,22 @@ use crate::gateways::{Forwarded, GatewayRule, Listed, RuleLimit, UNKNOWN_ADDRESS
 /// The path before the rule's name. Some gateways append the client's path after the name.
 pub const PATH: &str = "/v1/allow/";
 
-/// Answers a gateway's request. `asked` is the part of its target after [`PATH`].
+/// Decides for a gateway.
+// `asked` is the part of the request's target after `PATH`. `Http` calls this function without the router.
+#[utoipa::path(method(get, put, post, delete, options, head, patch, trace), path = "/v1/allow/{rule}",
+    operation_id = "allow",
+    params(
+        ("X-Forwarded-For" = Option<String>, Header, nullable = false),
+        ("X-Forwarded-Method" = Option<String>, Header, nullable = false),
+        ("X-Forwarded-Uri" = Option<String>, Header, nullable = false),
+        ("X-Forwarded-Host" = Option<String>, Header, nullable = false),
+        ("X-Original-Method" = Option<String>, Header, nullable = false),
+        ("X-Original-URL" = Option<String>, Header, nullable = false),
+        ("Origin" = Option<String>, Header, nullable = false),
+        ("Access-Control-Request-Method" = Option<String>, Header, nullable = false)),
+    responses((status = 200, description = "Allowed."), (status = 404),
+        (status = "4XX", description = "Denied, with the rule's deny_status."),
+        (status = "5XX", description = "Denied, with the rule's deny_status.")))]
 pub async fn answer(
     api: &Api,
     remote: Remote,

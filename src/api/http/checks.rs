@@ -1,16 +1,41 @@
-//! Handles the requests that check, from the body to the response.
+//! Handles the requests that take tokens or give them back, from the body to the response.
 
-use axum::http::Response;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{Request, Response};
 use bytes::Bytes;
 use spillgate_core::decision::Decision;
 use spillgate_core::time::Nanos;
+use utoipa::ToSchema;
 
+use super::guard::Subject;
+use super::{Answered, Shared};
 use crate::api::Api;
 use crate::api::answer::{self, Answer};
 use crate::api::ask::refuse_mistake;
 use crate::api::problem::Problem;
 use crate::api::request::{self, CheckRequest, Target};
+use crate::api::server::body;
 use crate::api::server::cork::Eof;
+use crate::responses::{self, Refunded};
+
+/// The decisions of a batch, in the order of its checks.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "it only describes what `answer::many` writes")]
+struct Decisions {
+    allowed: bool,
+    results: Vec<responses::Decision>,
+}
+
+/// A decision, and the count of its key.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "it only describes what `answer::counted` writes")]
+struct DecisionAndCount {
+    #[serde(flatten)]
+    decision: responses::Decision,
+    /// The key's count. It can exceed the capacity.
+    used: u64,
+}
 
 /// Answers the check in `body`. At `eof` the client may have disconnected, and the wait that it asked for ends.
 pub async fn one(api: &Api, body: &[u8], eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
@@ -27,18 +52,6 @@ pub async fn decide<'b>(api: &Api, body: &'b [u8], eof: Option<&Eof>) -> Result<
     Ok((wanted, decision))
 }
 
-/// Answers the check in `body`, and counts its cost even if it is denied.
-pub async fn count(api: &Api, body: &[u8]) -> Result<Response<Bytes>, Problem> {
-    let Target { limit, key, cost } = request::charge(body)?;
-    let wanted = CheckRequest { limit, key, cost, wait: Nanos::ZERO, priority: "normal".into() };
-    let mut decision = api.check(&wanted, None).await?;
-    if decision.reason.is_some() && cost > 0 {
-        decision = api.driver.count_refused(&wanted.check(), &decision).map_err(|e| api.problem(&e))?;
-    }
-    let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
-    Ok(answer::counted(answer, |limit| api.is_windowed(limit)))
-}
-
 /// Answers the batch of checks in `body`; `eof` works as in [`one`].
 pub async fn many(api: &Api, body: &[u8], eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
     let batch = request::batch(body)?;
@@ -52,4 +65,67 @@ pub async fn many(api: &Api, body: &[u8], eof: Option<&Eof>) -> Result<Response<
     let answers: Vec<_> =
         answers.map(|(asked, decision)| Answer { limit: asked.limit, key: asked.key, decision }).collect();
     Ok(answer::many(&answers, batch.mode, |limit| api.is_windowed(limit)))
+}
+
+/// Decides one check.
+#[utoipa::path(post, path = "/v1/check", request_body = request::CheckBody<'_>,
+    responses((status = 200, body = responses::Decision), (status = 404), (status = 503)))]
+pub async fn check(State(api): Shared, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    one(&api, &body, None).await.map(|r| r.map(Body::from))
+}
+
+/// Decides several checks.
+#[utoipa::path(post, path = "/v1/checks", request_body = request::BatchBody<'_>,
+    responses((status = 200, body = Decisions), (status = 404), (status = 503)))]
+pub async fn check_batch(State(api): Shared, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    many(&api, &body, None).await.map(|r| r.map(Body::from))
+}
+
+/// Decides a check, and counts its cost even if it is denied, unless the key is banned.
+#[utoipa::path(post, path = "/v1/count", request_body = request::RefundBody<'_>,
+    responses((status = 200, body = DecisionAndCount), (status = 404), (status = 503)))]
+pub async fn count(State(api): Shared, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    let Target { limit, key, cost } = request::tokens(&body)?;
+    let wanted = CheckRequest { limit, key, cost, wait: Nanos::ZERO, priority: "normal".into() };
+    let mut decision = api.check(&wanted, None).await?;
+    if decision.reason.is_some() && cost > 0 {
+        decision = api.driver.count_refused(&wanted.check(), &decision).map_err(|e| api.problem(&e))?;
+    }
+    let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
+    Ok(answer::counted(answer, |limit| api.is_windowed(limit)).map(Body::from))
+}
+
+/// Charges a cost that is known only now, in full.
+#[utoipa::path(post, path = "/v1/charge", request_body = request::RefundBody<'_>,
+    responses((status = 200, body = responses::Decision), (status = 404)))]
+pub async fn charge(State(api): Shared, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    let Target { limit, key, cost } = request::tokens(&body)?;
+    let (decision, left) = api.driver.charge(limit.as_ref(), &key, cost).map_err(|e| api.problem(&e))?;
+    let answer = Answer { limit: limit.as_ref(), key: &key, decision: &decision };
+    Ok(answer::charged(answer, left, |limit| api.is_windowed(limit)).map(Body::from))
+}
+
+/// Gives tokens back to a key.
+#[utoipa::path(post, path = "/v1/refund", request_body = request::RefundBody<'_>,
+    responses((status = 200, body = Refunded), (status = 404)))]
+pub async fn refund(State(api): Shared, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    let Target { limit, key, cost } = request::tokens(&body)?;
+    let refunded = api.driver.refund(limit.as_ref(), &key, cost).map_err(|e| api.problem(&e))?;
+    Ok(answer::refunded(limit.as_ref().name(), &key, refunded))
+}
+
+/// Gives a key its whole capacity back, and lifts its ban.
+#[utoipa::path(post, path = "/v1/reset", request_body = request::ResetBody<'_>,
+    responses((status = 200, body = Refunded), (status = 404)))]
+pub async fn reset(State(api): Shared, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    let Target { limit, key, .. } = request::reset(&body)?;
+    let refunded = api.driver.reset(limit.as_ref(), &key).map_err(|e| api.problem(&e))?;
+    let name = limit.as_ref().name();
+    Ok(Subject::note(name, &key, answer::refunded(name, &key, refunded)))
 }

@@ -34,15 +34,16 @@ const FILES: [(&str, &str, &str); 12] = [
     ("verdict.js", SCRIPT, include_str!("dashboard/verdict.js")),
 ];
 
-/// The HTML page.
+/// Returns the dashboard, for browsers.
+#[utoipa::path(get, path = "/", operation_id = "get_dashboard",
+    responses((status = 200, body = String, content_type = "text/html")))]
 pub async fn page() -> Response {
     answer(HTML, include_str!("dashboard/index.html"))
 }
 
-/// A file that the page loads.
-///
-/// # Errors
-/// There is no file of that name.
+/// Returns a file that the dashboard loads.
+#[utoipa::path(get, path = "/dashboard/{file}", operation_id = "get_dashboard_file",
+    responses((status = 200, content(("text/css"), ("text/javascript"), ("image/svg+xml"))), (status = 404)))]
 pub async fn file(Path(name): Path<String>) -> Result<Response, Problem> {
     let file = FILES.iter().find(|(known, ..)| *known == name);
     let (_, kind, text) = file.ok_or_else(|| Problem::new(Kind::NotFound, "the dashboard has no such file"))?;

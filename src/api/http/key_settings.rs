@@ -4,35 +4,43 @@ use axum::body::Body;
 use axum::extract::{Extension, State};
 use axum::http::{Request, Response, StatusCode, Uri};
 use axum::response::IntoResponse as _;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Deserialize;
 use spillgate_core::limit::{CAPACITY_MAX, CONCURRENCY_MAX, KeySettings, format_instant, parse_instant};
 use spillgate_core::node::{KeyChange, KeysError, Prepared};
 use spillgate_core::rate::Rate;
 use spillgate_core::records::{self, Kind as RecordKind, Record, Subject};
+use utoipa::ToSchema;
+use utoipa::openapi::{AllOfBuilder, ArrayBuilder, ObjectBuilder, Ref};
 
-use super::parameters::{self, PathResult};
+use super::parameters::{self, KEYS_MAX, PageQuery, PathResult};
 use super::{Answered, Shared, run_blocking};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Number, Object, invalid, shorten};
 use crate::api::server::body;
 use crate::api::server::rights::{Need, Rights};
 use crate::api::{Api, answer};
-
-/// The most keys that one request sets or lists.
-pub const KEYS_MAX: usize = 10_000;
+use crate::responses::{self, KeysPage, KeysSet};
+use crate::schemas;
 
 /// The settings of a key in a request.
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = NewKeySettings)]
 struct SettingsBody {
+    #[schema(schema_with = schemas::optional_key)]
     key: Option<String>,
     plan: Option<String>,
+    #[schema(example = "1M/month")]
     rate: Option<String>,
+    #[schema(schema_with = schemas::burst)]
     burst: Option<Number>,
+    #[schema(value_type = Option<u64>)]
     concurrency: Option<Number>,
+    #[schema(example = "Europe/Berlin")]
     timezone: Option<String>,
+    #[schema(example = "2026-01-31T00:00")]
     starts: Option<String>,
+    #[schema(example = "2027-01-01T00:00:00Z")]
     expires_at: Option<String>,
 }
 
@@ -54,37 +62,23 @@ impl SettingsBody {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = ManyKeys)]
 struct ManyBody {
+    #[schema(schema_with = many_keys)]
     keys: Vec<Object<SettingsBody>>,
+    /// If this is true, the settings are only checked.
     dry_run: Option<bool>,
 }
 
-/// The settings of a key in a response. What is not set is absent.
-#[derive(Serialize)]
-struct SettingsJson {
-    key: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    plan: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    rate: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    burst: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    concurrency: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    timezone: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    starts: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expires_at: Option<String>,
-    /// After a change, whether it is saved on this node's disk.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    persistent: Option<bool>,
+fn many_keys() -> ArrayBuilder {
+    let named = AllOfBuilder::new().item(Ref::from_schema_name(SettingsBody::name()));
+    let named = named.item(ObjectBuilder::new().required("key"));
+    ArrayBuilder::new().items(named).max_items(Some(KEYS_MAX))
 }
 
-impl SettingsJson {
+impl responses::KeySettings {
     fn new(key: &str, value: &records::Value) -> Self {
         let KeySettings { plan, rate, burst, timezone, starts } =
             KeySettings::decode(&value.content).unwrap_or_default();
@@ -99,13 +93,10 @@ impl SettingsJson {
     }
 }
 
-#[derive(Serialize)]
-struct ListJson {
-    keys: Vec<SettingsJson>,
-    next: Option<String>,
-}
-
-/// `PUT` of one key.
+/// Replaces the settings of a key on all nodes.
+#[utoipa::path(put, path = "/v1/limits/{name}/keys/{*key}", operation_id = "set_key_settings",
+    request_body = SettingsBody,
+    responses((status = 200, body = responses::KeySettings), (status = 404), (status = 503)))]
 pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let (limit, key) = parameters::limit_and_key(path)?;
@@ -116,21 +107,23 @@ pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request
     let change = settings.change()?;
     run_blocking(move || {
         let records = prepare(&api, &limit, &[change]).map_err(|(problem, _)| problem)?.records;
-        let shown = records.first().and_then(SettingsJson::of);
+        let shown = records.first().and_then(responses::KeySettings::of);
         let persistent = Some(apply(&api, records)?);
-        Ok(answer::json(&shown.map(|shown| SettingsJson { persistent, ..shown })))
+        Ok(answer::json(&shown.map(|shown| responses::KeySettings { persistent, ..shown })))
     })
     .await?
 }
 
-/// `POST` of many keys.
+/// Replaces the settings of many keys on all nodes, all or none.
+#[utoipa::path(post, path = "/v1/limits/{name}/keys", operation_id = "set_many_key_settings", request_body = ManyBody,
+    responses((status = 200, body = KeysSet), (status = 404), (status = 503)))]
 pub async fn set_many(State(api): Shared, limit: PathResult<String>, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let limit = parameters::limit(limit)?;
     run_blocking(move || Ok(answer::json(&set_all(&api, &limit, &body)?))).await?
 }
 
-fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<Value, Problem> {
+fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {
     let ManyBody { keys, dry_run } = request::read(body, r#"{"keys":[{"key":"acme","plan":"gold"}]}"#)?;
     if keys.len() > KEYS_MAX {
         return Err(invalid(format!("there are {} keys, one request may have {KEYS_MAX}", keys.len())));
@@ -142,8 +135,8 @@ fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<Value, Problem> {
         None => problem,
     })?;
     Ok(match dry_run {
-        Some(true) => json!({ "set": 0, "new": new, "room": room }),
-        _ => json!({ "set": records.len(), "new": new, "room": room - new, "persistent": apply(api, records)? }),
+        Some(true) => KeysSet { set: 0, new, room, persistent: None },
+        _ => KeysSet { set: records.len(), new, room: room - new, persistent: Some(apply(api, records)?) },
     })
 }
 
@@ -170,17 +163,23 @@ fn find(api: &Api, limit: &str, key: &str) -> Option<records::Value> {
     api.driver.node().records().get(Subject { kind: RecordKind::Settings, limit, key }, api.driver.now())
 }
 
-/// `GET` of one key. Settings outlive their limit, so that it can be replaced.
+/// Returns the settings of a key.
+///
+/// Settings outlive their limit, so that it can be replaced.
+#[utoipa::path(get, path = "/v1/limits/{name}/keys/{*key}", operation_id = "get_key_settings",
+    responses((status = 200, body = responses::KeySettings), (status = 404), (status = 503)))]
 pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
     let (limit, key) = parameters::limit_and_key(path)?;
     if let Some(value) = find(&api, &limit, &key) {
-        return Ok(answer::json(&SettingsJson::new(&key, &value)));
+        return Ok(answer::json(&responses::KeySettings::new(&key, &value)));
     }
     api.refuse_unknown(&limit)?;
     Err(Problem::new(Kind::NoSettings, format!("key {:?} has no settings under limit {limit:?}", shorten(&key))))
 }
 
-/// `DELETE` of one key.
+/// Removes the settings of a key on all nodes.
+#[utoipa::path(delete, path = "/v1/limits/{name}/keys/{*key}", operation_id = "delete_key_settings",
+    responses((status = 204), (status = 404), (status = 503)))]
 pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
     let (limit, key) = parameters::limit_and_key(path)?;
     if find(&api, &limit, &key).is_none() {
@@ -192,7 +191,11 @@ pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> A
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// `GET` of all keys, one page at a time. An export must have whole keys, so only an administrator may list secret ones.
+/// Lists the keys that have settings, in order.
+///
+/// An export must have whole keys, so only an administrator may list secret ones.
+#[utoipa::path(get, path = "/v1/limits/{name}/keys", operation_id = "list_key_settings", params(PageQuery),
+    responses((status = 200, body = KeysPage), (status = 404), (status = 503)))]
 pub async fn list(
     State(api): Shared,
     Extension(rights): Extension<Rights>,
@@ -208,9 +211,9 @@ pub async fn list(
         if records.is_empty() {
             api.refuse_unknown(&limit)?;
         }
-        let keys: Vec<_> = records.iter().take(page.n).filter_map(SettingsJson::of).collect();
+        let keys: Vec<_> = records.iter().take(page.n).filter_map(responses::KeySettings::of).collect();
         let next = keys.last().filter(|_| records.len() > page.n).map(|last| last.key.clone());
-        Ok(answer::json(&ListJson { keys, next }))
+        Ok(answer::json(&KeysPage { keys, next }))
     })
     .await?
 }

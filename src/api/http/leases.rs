@@ -1,17 +1,16 @@
 //! Handles the requests about leases.
 
-use std::borrow::Cow;
-use std::sync::Arc;
-
 use axum::body::Body;
 use axum::extract::{Query, State};
 use axum::http::{Request, Response, Uri};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use spillgate_core::lease::{Change, LeaseError, LeaseId, LeaseRequest, LeaseView};
 use spillgate_core::time::Nanos;
+use utoipa::{IntoParams, ToSchema};
 
 use super::parameters::{self, PathResult};
+use super::{Shared, run_blocking};
 use crate::api::Api;
 use crate::api::answer::{self, Answer};
 use crate::api::ask::{reached, refuse_mistake};
@@ -19,43 +18,36 @@ use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, checked_key, shorten};
 use crate::api::server::body;
 use crate::api::server::cork::Eof;
+use crate::responses::{Decision, Lease, Leases};
+use crate::schemas;
 
 /// The default and the largest number of leases in a listing.
 const LISTED_DEFAULT: usize = 1000;
-pub const LISTED_MAX: usize = 10_000;
+const LISTED_MAX: usize = 10_000;
 
-type Shared = State<Arc<Api>>;
 type Answered = Result<Response<Bytes>, Problem>;
 type Routed = Result<Response<Body>, Problem>;
 
-#[derive(Serialize)]
-struct LeaseJson<'a> {
-    lease: String,
-    limit: &'a str,
-    key: Cow<'a, str>,
-    cost: u64,
-    holder: Option<&'a str>,
-    node: &'a str,
-    state: &'static str,
-    age_ms: u64,
-    expires_in_ms: u64,
+/// A decision, and the lease if the request is allowed.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "it only describes what `answer::leased` writes")]
+struct DecisionAndLease {
+    #[serde(flatten)]
+    decision: Decision,
+    #[schema(schema_with = schemas::lease_id)]
+    lease: Option<String>,
+    expires_in_ms: Option<u64>,
 }
 
-#[derive(Serialize)]
-struct LeasesJson<'a> {
-    leases: Vec<LeaseJson<'a>>,
-    total: usize,
-}
-
-fn lease_json<'a>(api: &Api, lease: &'a LeaseView) -> LeaseJson<'a> {
-    LeaseJson {
+fn lease_json(api: &Api, lease: &LeaseView) -> Lease {
+    Lease {
         lease: lease.id.to_string(),
-        limit: lease.rule.limit(),
-        key: api.shown_key(lease.rule.limit(), &lease.key),
+        limit: lease.rule.limit().to_owned(),
+        key: api.shown_key(lease.rule.limit(), &lease.key).into_owned(),
         cost: lease.cost,
-        holder: lease.holder.as_deref(),
-        node: &lease.node,
-        state: lease.state.as_str(),
+        holder: lease.holder.as_deref().map(str::to_owned),
+        node: lease.node.to_string(),
+        state: lease.state.as_str().to_owned(),
         age_ms: lease.age.as_millis_ceil(),
         expires_in_ms: millis(lease.expires_in),
     }
@@ -121,16 +113,25 @@ fn problem(api: &Api, error: &LeaseError) -> Problem {
     Problem::new(kind, error.to_string())
 }
 
+/// Decides a check, and makes a lease of it.
+#[utoipa::path(post, path = "/v1/leases", operation_id = "take_lease", request_body = request::LeaseBody<'_>,
+    responses((status = 200, body = DecisionAndLease), (status = 404), (status = 503)))]
 pub async fn post(State(api): Shared, request: Request<Body>) -> Routed {
     let eof = request.extensions().get::<Eof>().cloned();
     let body = body::read(request).await?;
     Ok(take(&api, &body, eof.as_ref()).await?.map(Body::from))
 }
 
+/// Begins the life of a lease again.
+#[utoipa::path(post, path = "/v1/leases/{lease}/renew", operation_id = "renew_lease",
+    responses((status = 200, body = Lease), (status = 404), (status = 410), (status = 503)))]
 pub async fn renew(State(api): Shared, id: PathResult<String>, request: Request<Body>) -> Routed {
     without_body(&api, id, Change::Renew, request).await
 }
 
+/// Gives all tokens of a lease back.
+#[utoipa::path(delete, path = "/v1/leases/{lease}", operation_id = "release_lease",
+    responses((status = 200, body = Lease), (status = 404), (status = 410), (status = 503)))]
 pub async fn release(State(api): Shared, id: PathResult<String>, request: Request<Body>) -> Routed {
     without_body(&api, id, Change::Release, request).await
 }
@@ -141,21 +142,38 @@ async fn without_body(api: &Api, id: PathResult<String>, what: Change, request: 
     Ok(change(api, id_in(id)?, what).await?.map(Body::from))
 }
 
+/// Replaces the cost of a lease under a rate.
+#[utoipa::path(post, path = "/v1/leases/{lease}/settle", operation_id = "settle_lease",
+    request_body = request::SettlementBody,
+    responses((status = 200, body = Lease), (status = 404), (status = 410), (status = 503)))]
 pub async fn settle(State(api): Shared, id: PathResult<String>, request: Request<Body>) -> Routed {
     let cost = request::settlement(&body::read(request).await?)?;
     Ok(change(&api, id_in(id)?, Change::Settle(cost)).await?.map(Body::from))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct ListQuery {
     limit: Option<String>,
     key: Option<String>,
+    #[param(schema_with = listed)]
     n: Option<String>,
 }
 
+schemas::members! {
+    listed = schemas::number(1, LISTED_MAX as u64);
+}
+
+/// Lists the leases that are held in the cluster, the oldest first.
+#[utoipa::path(get, path = "/v1/leases", operation_id = "list_leases", params(ListQuery),
+    responses((status = 200, body = Leases), (status = 503)))]
+pub async fn list(State(api): Shared, uri: Uri) -> Routed {
+    run_blocking(move || held(&api, &uri)).await?
+}
+
 /// Lists the leases that are held. An empty parameter counts as absent. May take some milliseconds.
-pub fn list(api: &Api, uri: &Uri) -> Routed {
+fn held(api: &Api, uri: &Uri) -> Routed {
     let Query(ListQuery { limit, key, n }) = Query::try_from_uri(uri).map_err(|e| {
         Problem::new(Kind::Malformed, format!("{}; send for example ?limit=jobs&key=acme", e.body_text()))
     })?;
@@ -163,7 +181,7 @@ pub fn list(api: &Api, uri: &Uri) -> Routed {
     let n = n.map_or(Ok(LISTED_DEFAULT), |n| parameters::number(&n, LISTED_MAX))?;
     let key = key.map(|key| checked_key(key.into())).transpose()?;
     let leases = api.driver.node().leases(limit.as_deref(), key.as_deref(), api.driver.now());
-    Ok(answer::json(&LeasesJson {
+    Ok(answer::json(&Leases {
         leases: leases.iter().take(n).map(|lease| lease_json(api, lease)).collect(),
         total: leases.len(),
     }))

@@ -1,62 +1,82 @@
-//! `PUT` and `DELETE /v1/limits/{name}`: change limits while the cluster runs.
+//! `/v1/limits`: lists the limits, and changes them while the cluster runs.
 
 use std::fmt;
 
 use axum::body::Body;
-use axum::http::Response;
+use axum::extract::{Extension, State};
+use axum::http::{Request, Response, Uri};
+use serde::Deserialize;
 use serde::de::{self, Deserializer, MapAccess, Visitor};
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::view::{self, LimitJson};
+use super::parameters::{self, ByQuery, PathResult};
+use super::{Answered, Shared, run_blocking, view};
 use crate::api::Api;
 use crate::api::answer;
 use crate::api::problem::{Kind, Problem};
+use crate::api::server::body;
+use crate::api::server::rights::{Need, Rights};
+use crate::responses::{self, DeletedLimit, SetLimit};
 
 /// Members that `GET /v1/limits` returns but that don't define a limit. `PUT` ignores them, so that a client can send
 /// back what it got.
 const READ_ONLY: [&str; 5] = ["capacity", "window_ms", "source", "changed_at", "changed_by"];
 
-#[derive(Serialize)]
-struct SetJson<'a> {
-    /// `None` if another caller has deleted the limit meanwhile.
-    #[serde(flatten)]
-    limit: Option<LimitJson<'a>>,
-    /// Whether the limit is saved on this node's disk.
-    persistent: bool,
+/// Lists the limits in force.
+#[utoipa::path(get, path = "/v1/limits", responses((status = 200, body = responses::Limits)))]
+pub async fn list_limits(State(api): Shared, Extension(rights): Extension<Rights>) -> Response<Body> {
+    let (limits, changes) = (api.driver.limits(), api.control.changes());
+    let mut limits = view::limits(&limits, &changes);
+    // an administrator sends a limit back with its overrides in order to change it
+    if !rights.allow(Need::Admin) {
+        view::hide_secret_keys(&mut limits, &api);
+    }
+    answer::json(&limits)
 }
 
-#[derive(Serialize)]
-struct DeletedJson<'a> {
-    deleted: &'a str,
-    /// The limit of the configuration file, which is in force again.
-    limit: Option<LimitJson<'a>>,
+/// Sets a limit on all nodes, until it is deleted.
+#[utoipa::path(put, path = "/v1/limits/{name}", params(ByQuery),
+    request_body = ref("#/components/schemas/ConfiguredLimit"),
+    responses((status = 200, body = SetLimit), (status = 503)))]
+pub async fn set_limit(State(api): Shared, name: PathResult<String>, request: Request<Body>) -> Answered {
+    let uri = request.uri().clone();
+    let body = body::read(request).await?;
+    let (name, by) = (parameters::limit(name)?, parameters::author(&uri)?);
+    run_blocking(move || set(&api, &name, &body, by.as_deref())).await?
+}
+
+/// Deletes a limit that was set through the API.
+#[utoipa::path(delete, path = "/v1/limits/{name}", params(ByQuery),
+    responses((status = 200, body = DeletedLimit), (status = 404), (status = 503)))]
+pub async fn delete_limit(State(api): Shared, name: PathResult<String>, uri: Uri) -> Answered {
+    let (name, by) = (parameters::limit(name)?, parameters::author(&uri)?);
+    run_blocking(move || delete(&api, &name, by.as_deref())).await?
 }
 
 /// Sets a limit on all nodes.
 ///
 /// # Errors
 /// A [`Problem`] that names the member and the value.
-pub fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<Response<Body>, Problem> {
+fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<Response<Body>, Problem> {
     api.refuse_if_draining()?;
     let limit = read(name, body)?;
     let persistent = api.control.set_limit(name, &limit, by).map_err(|e| Problem::new(Kind::InvalidValue, e))?;
     let (limits, changes) = (api.driver.limits(), api.control.changes());
     let limit = limits.find(name).map(|limit| view::limit(name, limit, changes.get(name)));
-    Ok(answer::json(&SetJson { limit, persistent }))
+    Ok(answer::json(&SetLimit { limit, persistent }))
 }
 
 /// Deletes a limit that was set through the API, on all nodes.
 ///
 /// # Errors
 /// A [`Problem`] if no such limit was set.
-pub fn delete(api: &Api, name: &str, by: Option<&str>) -> Result<Response<Body>, Problem> {
+fn delete(api: &Api, name: &str, by: Option<&str>) -> Result<Response<Body>, Problem> {
     api.refuse_if_draining()?;
     let deleted = api.control.delete_limit(name, by);
     let limits = api.driver.limits();
     let limit = limits.find(name).map(|limit| view::limit(name, limit, None));
     match limit {
-        limit if deleted => Ok(answer::json(&DeletedJson { deleted: name, limit })),
+        limit if deleted => Ok(answer::json(&DeletedLimit { deleted: name.to_owned(), limit })),
         Some(_) => {
             let detail = format!("limit {name:?} was not set over the API: delete it from the configuration file");
             Err(Problem::new(Kind::UnknownLimit, detail))

@@ -5,15 +5,26 @@ use axum::extract::{Path, Query};
 use axum::http::Uri;
 use serde::Deserialize;
 use spillgate_core::view::TopBy;
+use utoipa::IntoParams;
 
 use super::view::TOP_MAX;
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{checked_key, shorten};
+use crate::schemas;
 use crate::storage::changed_limits::BY_BYTES_MAX;
 use crate::telemetry::history::INTERVALS_MAX;
 
 const TOP_DEFAULT: usize = 20;
 const PAGE_DEFAULT: usize = 1000;
+/// The most keys that one request sets or lists.
+pub const KEYS_MAX: usize = 10_000;
+
+schemas::members! {
+    order = schemas::word(&["granted", "denied", "demand"]);
+    top_keys = schemas::number(1, TOP_MAX as u64);
+    page_items = schemas::number(1, KEYS_MAX as u64);
+    intervals = schemas::number(1, INTERVALS_MAX as u64);
+}
 
 /// The parameters of a path, as the router passes them.
 pub type PathResult<T> = Result<Path<T>, PathRejection>;
@@ -40,9 +51,12 @@ fn unreadable(path: &PathRejection) -> Problem {
     Problem::new(Kind::Malformed, format!("the path can't be read: {}; {remedy}", path.body_text()))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
-struct ByQuery {
+#[into_params(parameter_in = Query)]
+pub struct ByQuery {
+    /// The author of the change.
+    #[param(min_length = 1)]
     by: Option<String>,
 }
 
@@ -62,10 +76,13 @@ pub fn author(uri: &Uri) -> Result<Option<String>, Problem> {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
-struct TopQuery {
+#[into_params(parameter_in = Query)]
+pub struct TopQuery {
+    #[param(schema_with = order)]
     by: Option<String>,
+    #[param(schema_with = top_keys)]
     n: Option<String>,
 }
 
@@ -99,11 +116,15 @@ pub fn top(uri: &Uri) -> Result<(TopBy, usize), Problem> {
     Ok((by, query.n.as_deref().map_or(Ok(TOP_DEFAULT), |n| number(n, TOP_MAX))?))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
-struct PageQuery {
+#[into_params(parameter_in = Query)]
+pub struct PageQuery {
+    /// Selects the items of one limit, unless the path does.
     limit: Option<String>,
+    /// The `next` of the page before.
     after: Option<String>,
+    #[param(schema_with = page_items)]
     n: Option<String>,
 }
 
@@ -128,9 +149,11 @@ pub fn page(uri: &Uri, max: usize) -> Result<Page, Problem> {
     Ok(Page { limit: limit.filter(|limit| !limit.is_empty()), after: after.unwrap_or_default(), n })
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
-struct HistoryQuery {
+#[into_params(parameter_in = Query)]
+pub struct HistoryQuery {
+    #[param(schema_with = intervals)]
     n: Option<String>,
 }
 

@@ -1,43 +1,119 @@
-//! The routes that describe the node: `GET /v1/cluster`, `/v1/history` and `/v1/doctor`.
+//! The routes for operators: the state of the node, its metrics, a reload and a drain.
 
 use std::collections::BTreeMap;
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{Response, Uri};
-use serde_json::json;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderValue, Response, Uri};
+use axum::response::IntoResponse as _;
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::{Answered, Shared, cluster, history, parameters, run_blocking, view};
-use crate::api::{Api, answer};
-use crate::diagnosis::{self, Facts};
+use crate::api::ask::draining;
+use crate::api::problem::{Kind, Problem};
+use crate::api::{Api, Readiness, answer};
+use crate::diagnosis::{self, Facts, Findings};
+use crate::responses::{Cluster, History};
 use crate::telemetry::history::INTERVALS_MAX;
 
+/// Returns this node and its peers.
+#[utoipa::path(get, path = "/v1/cluster", operation_id = "get_cluster", responses((status = 200, body = Cluster)))]
 pub async fn cluster(State(api): Shared) -> Response<Body> {
     answer::json(&cluster_of(&api))
 }
 
+/// Returns what the limits granted and denied in the last minutes.
+#[utoipa::path(get, path = "/v1/history", operation_id = "get_history", params(parameters::HistoryQuery),
+    responses((status = 200, body = History), (status = 503)))]
 pub async fn history(State(api): Shared, uri: Uri) -> Answered {
     let intervals = api.control.history().last(parameters::history(&uri)?);
     let keys = run_blocking(move || keys_by_limit(&api)).await?;
     Ok(answer::json(&history::history(&intervals, &keys)))
 }
 
+/// Returns what `spillgate doctor` finds at this node.
+#[utoipa::path(get, path = "/v1/doctor", operation_id = "get_findings",
+    responses((status = 200, body = Findings<'_>), (status = 503)))]
 pub async fn doctor(State(api): Shared) -> Answered {
     let facts = move || Facts {
-        cluster: json!(cluster_of(&api)),
-        limits: json!(view::limits(&api.driver.limits(), &api.control.changes())),
+        cluster: cluster_of(&api),
+        limits: view::limits(&api.driver.limits(), &api.control.changes()),
         // no check needs the number of keys
-        history: json!(history::history(&api.control.history().last(INTERVALS_MAX), &BTreeMap::new())),
+        history: history::history(&api.control.history().last(INTERVALS_MAX), &BTreeMap::new()),
     };
-    run_blocking(move || answer::json(&diagnosis::as_json(&diagnosis::checks(&facts())))).await
+    run_blocking(move || answer::json(&Findings::of(&diagnosis::checks(&facts())))).await
 }
 
 fn keys_by_limit(api: &Api) -> BTreeMap<String, u64> {
     api.driver.node().tallies().into_iter().map(|(name, tally, _)| (name, tally.keys)).collect()
 }
 
-fn cluster_of(api: &Api) -> cluster::ClusterJson {
+fn cluster_of(api: &Api) -> Cluster {
     let control = &api.control;
     let (identity, readiness, decider) = (control.identity(), control.readiness(), control.decider());
     cluster::cluster(identity, readiness, decider, control.health(), control.members())
+}
+
+#[derive(Serialize, ToSchema)]
+struct Reloaded {
+    reloaded: bool,
+    changes: String,
+}
+
+/// Reads the configuration again.
+#[utoipa::path(post, path = "/v1/reload", responses((status = 200, body = Reloaded), (status = 422), (status = 503)))]
+pub async fn reload(State(api): Shared) -> Answered {
+    let changes = run_blocking(move || api.control.reload()).await?;
+    let changes = changes.map_err(|e| Problem::new(Kind::ReloadRefused, format!("nothing was changed: {e}")))?;
+    Ok(answer::json(&Reloaded { reloaded: true, changes }))
+}
+
+#[derive(Serialize, ToSchema)]
+struct Status {
+    status: &'static str,
+}
+
+/// Makes the node refuse all checks.
+#[utoipa::path(post, path = "/v1/drain", responses((status = 200, body = Status)))]
+pub async fn drain(State(api): Shared) -> Response<Body> {
+    api.control.drain();
+    answer::json(&Status { status: api.control.readiness().as_str() })
+}
+
+/// Ends a drain, unless the node is being stopped.
+#[utoipa::path(delete, path = "/v1/drain", responses((status = 200, body = Status)))]
+pub async fn end_drain(State(api): Shared) -> Response<Body> {
+    api.control.end_drain();
+    answer::json(&Status { status: api.control.readiness().as_str() })
+}
+
+/// Answers 200 while the process runs.
+#[utoipa::path(get, path = "/healthz", responses((status = 200, body = Status)))]
+pub async fn healthz() -> Response<Body> {
+    answer::json(&Status { status: "ok" })
+}
+
+/// Answers 200 when the node should get traffic.
+#[utoipa::path(get, path = "/readyz", responses((status = 200, body = Status), (status = 503)))]
+pub async fn readyz(State(api): Shared) -> Answered {
+    match api.control.readiness() {
+        Readiness::Ready if api.control.is_leaving() => Err(Problem::new(Kind::Draining, "this node stops soon")),
+        Readiness::Ready => Ok(answer::json(&Status { status: Readiness::Ready.as_str() })),
+        Readiness::Joining => Err(Problem::new(
+            Kind::Joining,
+            "this node is joining its cluster, can't reach all of it, or is waiting for Redis",
+        )),
+        Readiness::Draining => Err(draining()),
+    }
+}
+
+/// Returns the Prometheus metrics.
+#[utoipa::path(get, path = "/metrics", operation_id = "get_metrics",
+    responses((status = 200, body = String), (status = 503)))]
+pub async fn metrics(State(api): Shared) -> Answered {
+    let text = run_blocking(move || api.control.metrics()).await?;
+    let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+    Ok(([(CONTENT_TYPE, kind)], text).into_response())
 }

@@ -1,9 +1,7 @@
-//! The responses about limits and keys: `GET /v1/limits`, `/v1/keys/{limit}/{key}` and `/v1/top`.
+//! Makes the responses about limits and keys: `GET /v1/limits`, `/v1/keys/{limit}/{key}` and `/v1/top`.
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
-use spillgate_core::decision::Reason;
 use spillgate_core::limit::{Accuracy, Limit, Limits, Rule, format_instant};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::{Explanation, KeyUsage, ReplicaCount, TopBy, TopKey};
@@ -11,101 +9,31 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::api::{Api, ChangeView};
+use crate::responses;
 
-/// The response to `GET /v1/limits`.
-#[derive(Serialize)]
-pub struct LimitsJson<'a> {
-    limits: Vec<LimitJson<'a>>,
-}
-
-impl LimitsJson<'_> {
-    /// Shows only the ends of the overrides' keys, where they are secret. A prefix names no key, and stays.
-    pub fn hide_secret_keys(&mut self, api: &Api) {
-        for limit in &mut self.limits {
-            for one in limit.overrides.iter_mut().filter(|one| !one.key.ends_with('*')) {
-                one.key = api.shown_key(limit.name, &one.key).into_owned();
-            }
+/// Shows only the ends of the overrides' keys, where they are secret. A prefix names no key, and stays.
+pub fn hide_secret_keys(limits: &mut responses::Limits, api: &Api) {
+    for limit in &mut limits.limits {
+        for one in limit.overrides.iter_mut().filter(|one| !one.key.ends_with('*')) {
+            one.key = api.shown_key(&limit.name, &one.key).into_owned();
         }
     }
 }
 
-#[derive(Serialize)]
-pub struct LimitJson<'a> {
-    name: &'a str,
-    algorithm: &'static str,
-    rate: String,
-    /// Only for buckets that refill.
-    burst: Option<u64>,
-    capacity: u64,
-    window_ms: u64,
-    concurrency: Option<u64>,
-    accuracy: &'static str,
-    /// Only for `bounded`: a fraction of the capacity.
-    max_overshoot: Option<f64>,
-    confirm_wait_ms: f64,
-    on_partition: &'static str,
-    enforce: bool,
-    max_delay_ms: Option<u64>,
-    lease_ttl_ms: u64,
-    reserve: BTreeMap<&'a str, f64>,
-    /// Only for calendar windows.
-    timezone: Option<&'a str>,
-    starts: Option<String>,
-    ban: Option<BanJson>,
-    overrides: Vec<OverrideJson>,
-    plans: Vec<PlanJson<'a>>,
-    /// `api` if the limit was set through the API, else `file`.
-    source: &'static str,
-    /// Only for limits that were set through the API.
-    changed_at: Option<String>,
-    changed_by: Option<&'a str>,
-}
-
-#[derive(Serialize)]
-struct BanJson {
-    after: u64,
-    r#for: String,
-}
-
-#[derive(Serialize)]
-struct OverrideJson {
-    key: String,
-    #[serde(flatten)]
-    rate: RateJson,
-}
-
-#[derive(Serialize)]
-struct PlanJson<'a> {
-    name: &'a str,
-    #[serde(flatten)]
-    rate: RateJson,
-}
-
-#[derive(Serialize)]
-struct RateJson {
-    rate: String,
-    burst: Option<u64>,
-    capacity: u64,
-    window_ms: u64,
-    concurrency: Option<u64>,
-}
-
-impl RateJson {
-    fn of(rule: &Rule) -> Self {
-        let (capacity, window_ms) = (rule.capacity(), window_ms(rule));
-        Self {
-            rate: rule.rate().to_string(),
-            burst: burst(rule),
-            capacity,
-            window_ms,
-            concurrency: rule.rate().concurrency(),
-        }
+fn rate(rule: &Rule) -> responses::Rate {
+    let (capacity, window_ms) = (rule.capacity(), window_ms(rule));
+    responses::Rate {
+        rate: rule.rate().to_string(),
+        burst: burst(rule),
+        capacity,
+        window_ms,
+        concurrency: rule.rate().concurrency(),
     }
 }
 
 /// All limits. `changes` has those that were set through the API.
-pub fn limits<'a>(limits: &'a Limits, changes: &'a BTreeMap<String, ChangeView>) -> LimitsJson<'a> {
-    LimitsJson { limits: limits.iter().map(|(name, l)| limit(name, l, changes.get(name))).collect() }
+pub fn limits(limits: &Limits, changes: &BTreeMap<String, ChangeView>) -> responses::Limits {
+    responses::Limits { limits: limits.iter().map(|(name, l)| limit(name, l, changes.get(name))).collect() }
 }
 
 fn window_ms(rule: &Rule) -> u64 {
@@ -117,79 +45,44 @@ fn burst(rule: &Rule) -> Option<u64> {
 }
 
 /// One limit. `change` is present if it was set through the API.
-pub fn limit<'a>(name: &'a str, limit: &'a Limit, change: Option<&'a ChangeView>) -> LimitJson<'a> {
+pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>) -> responses::Limit {
     let rule = limit.rule();
     let spec = rule.spec();
-    let overrides = limit.overrides().into_iter().map(|(key, rule)| OverrideJson { key, rate: RateJson::of(rule) });
-    LimitJson {
-        name,
-        algorithm: spec.algorithm.as_str(),
+    let overrides = limit.overrides().into_iter().map(|(key, rule)| responses::Override { key, rate: rate(rule) });
+    responses::Limit {
+        name: name.to_owned(),
+        algorithm: spec.algorithm.as_str().to_owned(),
         rate: spec.rate.to_string(),
         burst: burst(rule),
         capacity: rule.capacity(),
         window_ms: window_ms(rule),
         concurrency: rule.rate().concurrency(),
-        accuracy: spec.accuracy.as_str(),
+        accuracy: spec.accuracy.as_str().to_owned(),
         max_overshoot: match spec.accuracy {
             Accuracy::Bounded { max_overshoot } => Some(max_overshoot),
             Accuracy::Strict | Accuracy::Gossip => None,
         },
         confirm_wait_ms: millis(spec.confirm_wait),
-        on_partition: spec.on_partition.as_str(),
+        on_partition: spec.on_partition.as_str().to_owned(),
         enforce: spec.enforce,
         max_delay_ms: spec.max_delay.map(Nanos::as_millis_ceil),
         lease_ttl_ms: spec.lease_ttl.as_millis_ceil(),
-        reserve: spec.reserve.iter().map(|r| (r.priority.as_str(), r.fraction)).collect(),
-        timezone: rule.anchor().map(|anchor| anchor.zone.name()),
+        reserve: spec.reserve.iter().map(|r| (r.priority.clone(), r.fraction)).collect(),
+        timezone: rule.anchor().map(|anchor| anchor.zone.name().to_owned()),
         starts: rule.anchor().map(|anchor| anchor.starts.to_string()),
-        ban: spec.ban.map(|ban| BanJson { after: ban.after, r#for: ban.time.to_string() }),
+        ban: spec.ban.map(|ban| responses::BanRule { after: ban.after, r#for: ban.time.to_string() }),
         overrides: overrides.collect(),
-        plans: limit.plans().map(|(name, rule)| PlanJson { name, rate: RateJson::of(rule) }).collect(),
-        source: if change.is_some() { "api" } else { "file" },
+        plans: limit.plans().map(|(name, rule)| responses::Plan { name: name.to_owned(), rate: rate(rule) }).collect(),
+        source: if change.is_some() { "api" } else { "file" }.to_owned(),
         changed_at: change.and_then(|change| OffsetDateTime::from(change.at).format(&Rfc3339).ok()),
-        changed_by: change.map(|change| change.by.as_str()),
+        changed_by: change.map(|change| change.by.clone()),
     }
 }
 
-/// The response to `GET /v1/keys/{limit}/{key}`. `null` means unknown, or unbounded.
-#[derive(Serialize)]
-pub struct KeyJson<'a> {
-    limit: &'a str,
-    key: &'a str,
-    algorithm: &'static str,
-    accuracy: &'static str,
-    rate: String,
-    capacity: u64,
-    level: f64,
-    unacked: f64,
-    allowance: Option<f64>,
-    weight: Option<f64>,
-    demand: f64,
-    bound: Option<f64>,
-    window: Option<u64>,
-    /// Why this node last denied a request.
-    last_denied: Option<&'static str>,
-    /// How long ago that was, to the second.
-    last_denied_age_ms: Option<u64>,
-    replicas: Vec<ReplicaJson<'a>>,
-}
-
-#[derive(Serialize)]
-struct ReplicaJson<'a> {
-    node: &'a str,
-    incarnation: u64,
-    granted: u64,
-    refunded: u64,
-    /// Tokens granted since the key came into the node's table.
-    recent: u32,
-    demand: f64,
-    age_ms: f64,
-}
-
 /// A key that this node knows.
-pub fn key<'a>(limit: &'a str, key: &'a str, e: &'a Explanation) -> KeyJson<'a> {
-    let replica = |r: &'a ReplicaCount| ReplicaJson {
-        node: &r.replica.node,
+pub fn key(limit: &str, key: &str, e: &Explanation) -> responses::Key {
+    let replica = |r: &ReplicaCount| responses::Replica {
+        node: r.replica.node.to_string(),
         incarnation: r.replica.incarnation,
         granted: r.granted,
         refunded: r.refunded,
@@ -197,11 +90,11 @@ pub fn key<'a>(limit: &'a str, key: &'a str, e: &'a Explanation) -> KeyJson<'a> 
         demand: r.demand,
         age_ms: millis(r.age),
     };
-    KeyJson {
-        limit,
-        key,
-        algorithm: e.algorithm,
-        accuracy: e.accuracy,
+    responses::Key {
+        limit: limit.to_owned(),
+        key: key.to_owned(),
+        algorithm: e.algorithm.to_owned(),
+        accuracy: e.accuracy.to_owned(),
         rate: e.rate.to_string(),
         capacity: e.capacity,
         level: e.level,
@@ -211,88 +104,49 @@ pub fn key<'a>(limit: &'a str, key: &'a str, e: &'a Explanation) -> KeyJson<'a> 
         demand: e.demand,
         bound: finite(e.bound),
         window: e.window,
-        last_denied: e.denied.map(Reason::as_str),
+        last_denied: e.denied.map(|reason| reason.as_str().to_owned()),
         last_denied_age_ms: e.denied.map(|_| e.denied_age.as_secs_ceil() * 1000),
         replicas: e.replicas.iter().map(replica).collect(),
+        ..responses::Key::default()
     }
 }
 
 /// A key that this node doesn't know, so that it has all its tokens.
-pub fn unknown_key<'a>(limit: &'a str, key: &'a str, rule: &Rule) -> KeyJson<'a> {
-    KeyJson {
-        limit,
-        key,
-        algorithm: rule.algorithm().as_str(),
-        accuracy: rule.spec().accuracy.as_str(),
+pub fn unknown_key(limit: &str, key: &str, rule: &Rule) -> responses::Key {
+    responses::Key {
+        limit: limit.to_owned(),
+        key: key.to_owned(),
+        algorithm: rule.algorithm().as_str().to_owned(),
+        accuracy: rule.spec().accuracy.as_str().to_owned(),
         rate: rule.rate().to_string(),
         capacity: rule.capacity(),
         level: rule.capacity() as f64,
-        unacked: 0.0,
-        allowance: None,
-        weight: None,
-        demand: 0.0,
-        bound: None,
-        window: None,
-        last_denied: None,
-        last_denied_age_ms: None,
-        replicas: Vec::new(),
+        ..responses::Key::default()
     }
 }
 
-/// The state of a key with what it has used.
-#[derive(Serialize)]
-pub struct KeyUsageJson<'a> {
-    #[serde(flatten)]
-    state: KeyJson<'a>,
-    plan: Option<&'a str>,
-    used: u64,
-    resets_at: Option<String>,
-    banned_until: Option<String>,
-}
-
 /// Adds the plan, the usage, the next reset and the ban of a key to its state.
-pub fn with_usage<'a>(state: KeyJson<'a>, usage: &'a KeyUsage) -> KeyUsageJson<'a> {
-    KeyUsageJson {
-        state,
-        plan: usage.plan.as_deref(),
+pub fn with_usage(state: responses::Key, usage: &KeyUsage) -> responses::Key {
+    responses::Key {
+        plan: usage.plan.as_deref().map(str::to_owned),
         used: usage.used,
         resets_at: usage.resets_at.map(|wall| format_instant(Nanos(wall).as_millis_ceil())),
         banned_until: usage.rule.banned_until().map(format_instant),
+        ..state
     }
 }
 
 /// The most keys that `GET /v1/top` lists.
 pub const TOP_MAX: usize = 1000;
 
-/// The response to `GET /v1/top`.
-#[derive(Serialize)]
-pub struct TopJson {
-    by: &'static str,
-    keys: Vec<TopKeyJson>,
-}
-
-#[derive(Serialize)]
-struct TopKeyJson {
-    limit: String,
-    key: String,
-    /// Whether `key` is only the end of a secret key. Only if it is.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    secret: bool,
-    granted: u64,
-    denied: u64,
-    /// Only if the list is sorted by it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    demand: Option<f64>,
-}
-
 /// The busiest keys, busiest first.
-pub fn top(api: &Api, by: TopBy, keys: Vec<TopKey>) -> TopJson {
+pub fn top(api: &Api, by: TopBy, keys: Vec<TopKey>) -> responses::Top {
     let by = match by {
         TopBy::Granted => "granted",
         TopBy::Denied => "denied",
         TopBy::Demand => "demand",
     };
-    let json = |k: TopKey| TopKeyJson {
+    let json = |k: TopKey| responses::TopKey {
         key: api.shown_key(&k.limit, &k.key).into_owned(),
         secret: api.has_secret_keys(&k.limit),
         limit: k.limit,
@@ -300,7 +154,7 @@ pub fn top(api: &Api, by: TopBy, keys: Vec<TopKey>) -> TopJson {
         denied: k.denied,
         demand: (by == "demand").then_some(k.demand),
     };
-    TopJson { by, keys: keys.into_iter().map(json).collect() }
+    responses::Top { by: by.to_owned(), keys: keys.into_iter().map(json).collect() }
 }
 
 /// Milliseconds with three decimals, since times between nodes are often shorter than one millisecond.
@@ -318,7 +172,9 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
+    use serde::Serialize;
     use serde_json::{Value, json};
+    use spillgate_core::decision::Reason;
     use spillgate_core::limit::{Algorithm, OverrideSpec, Reserve, RuleSpec};
     use spillgate_core::view::ReplicaId;
 

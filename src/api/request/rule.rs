@@ -6,29 +6,43 @@ use spillgate_core::limit::{
     Accuracy, Algorithm, Anchor, Ban, CAPACITY_MAX, COST_MAX, Origin, Rule, RuleSpec, SettingsError, TimeError,
 };
 use spillgate_core::rate::Rate;
+use utoipa::ToSchema;
 
 use super::{Number, Object, ban_time, invalid, shorten};
 use crate::api::problem::Problem;
+use crate::schemas;
 
 /// A rule that a request defines.
-#[derive(serde::Deserialize)]
+#[derive(serde::Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = Rule)]
 pub(super) struct RuleBody {
+    #[schema(schema_with = schemas::limit_name)]
     name: String,
+    #[schema(examples("100/s", "5 per 15 minutes", "1M/d"))]
     rate: String,
+    #[schema(schema_with = schemas::burst)]
     burst: Option<Number>,
+    #[schema(schema_with = schemas::optional_algorithm)]
     algorithm: Option<String>,
+    #[schema(schema_with = schemas::optional_accuracy)]
     accuracy: Option<String>,
     max_overshoot: Option<Fraction>,
+    #[schema(example = "Europe/Berlin")]
     timezone: Option<String>,
+    #[schema(example = "2026-01-31T00:00")]
     starts: Option<String>,
+    #[schema(value_type = Option<BanBody>)]
     ban: Option<Object<BanBody>>,
 }
 
-#[derive(serde::Deserialize)]
+#[derive(serde::Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = NewBanRule)]
 struct BanBody {
+    #[schema(schema_with = schemas::refusals)]
     after: Number,
+    #[schema(example = "15m")]
     r#for: String,
 }
 
@@ -78,7 +92,7 @@ fn accuracy(given: Option<&str>, max_overshoot: Option<Fraction>) -> Result<Accu
 }
 
 /// A share of the capacity: `"5%"`, or a fraction as a number.
-#[derive(serde::Deserialize)]
+#[derive(serde::Deserialize, ToSchema)]
 #[serde(untagged, expecting = "max_overshoot must be a percentage like \"5%\" or a fraction like 0.05")]
 enum Fraction {
     Number(f64),

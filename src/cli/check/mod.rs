@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::cli::client::{Client, ClientError};
+use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::cli::terminal_text::format_millis;
+use crate::responses::{Decision, Refunded};
 
 /// Whose tokens a check is about.
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +56,7 @@ pub async fn check(
     // the daemon refuses a `wait_ms` above 60 s at once
     let answer = client.post("/v1/check", &body, wait.min(Duration::from_secs(60))).await?;
     output.print(&answer, check_text)?;
-    Ok(if answer["allowed"] == true { Exit::Ok } else { Exit::Negative })
+    Ok(if parse::<Decision>(&answer)?.allowed { Exit::Ok } else { Exit::Negative })
 }
 
 /// Shows how many tokens are left without taking any. Exits with 0.
@@ -95,29 +96,28 @@ pub async fn reset(client: &Client, limit: &str, key: &str, output: &mut Output<
     Ok(Exit::Ok)
 }
 
-fn check_text(answer: &Value) -> String {
-    let left = left_text(answer);
-    let reason = answer["reason"].as_str();
-    if answer["allowed"] == true {
-        let delay = Some(&answer["delay_ms"]).filter(|d| d.as_f64() > Some(0.0));
-        let delay = delay.map(|d| format!(", go on in {}", format_millis(d))).unwrap_or_default();
+fn check_text(decision: &Decision) -> String {
+    let (left, reason) = (left_text(decision), decision.reason.as_deref());
+    if decision.allowed {
+        let delay = Some(decision.delay_ms).filter(|ms| *ms > 0);
+        let delay = delay.map(|ms| format!(", go on in {}", format_millis(ms as f64))).unwrap_or_default();
         let dry_run = reason.map(|r| format!(" (dry run, else denied: {r})")).unwrap_or_default();
         return format!("allowed{dry_run}{delay}: {left}");
     }
-    let retry = match &answer["retry_after_ms"] {
-        Value::Null => "never granted".to_owned(),
-        wait => format!("retry in {}", format_millis(wait)),
+    let retry = match decision.retry_after_ms {
+        None => "never granted".to_owned(),
+        Some(ms) => format!("retry in {}", format_millis(ms as f64)),
     };
     format!("denied ({}), {retry}: {left}", reason.unwrap_or("another check refused"))
 }
 
-fn left_text(answer: &Value) -> String {
-    let full = format_millis(&answer["reset_after_ms"]);
-    format!("{} of {} left, all of it again in {full}", answer["remaining"], answer["capacity"])
+fn left_text(decision: &Decision) -> String {
+    let full = format_millis(decision.reset_after_ms as f64);
+    format!("{} of {} left, all of it again in {full}", decision.remaining, decision.capacity)
 }
 
-fn refund_text(answer: &Value) -> String {
-    format!("gave back {}: {} of {} left", answer["refunded"], answer["remaining"], answer["capacity"])
+fn refund_text(refund: &Refunded) -> String {
+    format!("gave back {}: {} of {} left", refund.refunded, refund.remaining, refund.capacity)
 }
 
 #[cfg(test)]
@@ -137,6 +137,7 @@ mod tests {
 
     #[test]
     fn an_answer_is_one_line_for_people() {
+        let check_text = |answer: &Value| check_text(&parse(answer).unwrap());
         assert_eq!(check_text(&answer(true, Value::Null)), "allowed: 157 of 200 left, all of it again in 430 ms");
         let denied = check_text(&answer(false, json!("unconfirmed")));
         assert_eq!(denied, "denied (unconfirmed), retry in 1.5 s: 157 of 200 left, all of it again in 430 ms");

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use spillgate_core::view::PeerState;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
@@ -17,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Plan;
 use crate::cli::client::{Address, Client};
 use crate::cluster::ClusterSecret;
+use crate::responses;
 use crate::telemetry::logs::{FILTER_VARIABLE, FORMAT_VARIABLE};
 
 /// How long a daemon may take to start, and how long the daemons may take to find one another.
@@ -84,10 +86,8 @@ impl Nodes {
 
     /// For each peer that `node` considers alive: the time since its last message, in milliseconds.
     async fn heard(&self, node: &Node) -> Vec<f64> {
-        let Ok(cluster) = client(node.http).get("/v1/cluster").await else { return Vec::new() };
-        let members = cluster["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let alive = members.iter().filter(|m| m["self"] != true && m["state"] == "alive");
-        alive.filter_map(|m| m["news_age_ms"].as_f64()).collect()
+        let Ok(cluster) = client(node.http).read::<responses::Cluster>("/v1/cluster").await else { return Vec::new() };
+        cluster.peers().filter(|peer| peer.is(PeerState::Alive)).filter_map(|peer| peer.news_age_ms).collect()
     }
 
     /// The longest time since any node last heard from a peer; `None` for a single node.

@@ -3,15 +3,15 @@
 use std::path::Path;
 
 use anyhow::Result;
-use serde_json::Value;
 use spillgate_core::limit::Limit;
 
-use crate::cli::terminal_text::format_value;
+use crate::cli::terminal_text::printable;
 use crate::cluster::check_credentials;
 use crate::config::{Config, ConfigError, CredentialFiles};
 use crate::daemon::{access, credentials};
-use crate::diagnosis::{Check, Facts, Finding, members};
+use crate::diagnosis::{Check, Facts, Finding};
 use crate::private_file::is_public;
+use crate::responses;
 
 /// The checks that need no running node.
 pub(super) fn checks(path: &Path, config: &Result<Config, ConfigError>) -> Vec<Check> {
@@ -87,19 +87,18 @@ fn proofs(config: &Config) -> Check {
 
 /// Checks whether the node runs with this file.
 pub(super) fn is_in_force(path: &Path, config: &Config, facts: &Facts) -> Check {
-    let node = format_value(&facts.cluster["node"]);
+    let node = printable(&facts.cluster.node);
     let path = path.display();
     // the host name is the default, which `--node-id` may have replaced
     let is_named = *gethostname::gethostname() != *config.node.id;
-    if is_named && facts.cluster["node"] != *config.node.id {
+    if is_named && facts.cluster.node != config.node.id {
         let cause = format!("the node that answers is {node}, but {path} is of {}", config.node.id);
         let remedy = "Name the address of the right node with --addr, or the right file with --config.";
         return Check::new("limits in force", "", [Finding::new(cause, remedy)]);
     }
-    let running = |name: &str| members(&facts.limits["limits"]).find(|limit| limit["name"] == name);
-    let differs = |(name, limit): &(&str, &Limit)| match running(name) {
+    let differs = |(name, limit): &(&str, &Limit)| match facts.limits.find(name) {
         // a limit that was set while the cluster runs overrides the file's
-        Some(running) => running["source"] != "api" && !is_same(running, limit),
+        Some(running) => running.source != "api" && !is_same(running, limit),
         None => true,
     };
     let differing: Vec<&str> = config.limits.iter().filter(differs).map(|(name, _)| name).collect();
@@ -112,12 +111,12 @@ pub(super) fn is_in_force(path: &Path, config: &Config, facts: &Facts) -> Check 
     Check::new("limits in force", format!("those of {path}"), finding)
 }
 
-fn is_same(running: &Value, limit: &Limit) -> bool {
+fn is_same(running: &responses::Limit, limit: &Limit) -> bool {
     let rule = limit.rule();
     let spec = rule.spec();
-    running["rate"] == spec.rate.to_string()
-        && running["capacity"] == rule.capacity()
-        && running["algorithm"] == spec.algorithm.as_str()
-        && running["accuracy"] == spec.accuracy.as_str()
-        && running["enforce"] == spec.enforce
+    running.rate == spec.rate.to_string()
+        && running.capacity == rule.capacity()
+        && running.algorithm == spec.algorithm.as_str()
+        && running.accuracy == spec.accuracy.as_str()
+        && running.enforce == spec.enforce
 }

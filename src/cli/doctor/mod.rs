@@ -7,14 +7,16 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use serde_json::json;
+use spillgate_core::view::PeerState;
 use tokio::time::sleep;
 
 use crate::cli::client::{Client, ClientError};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::config::{Config, ConfigError};
-use crate::diagnosis::{self, Check, Facts, Finding, as_json, members};
+use crate::diagnosis::{self, Check, Facts, Finding, Findings};
+use crate::responses::{Cluster, Member};
 
 /// How many intervals of the node's history to read: all, which is some minutes.
 const INTERVALS: usize = crate::telemetry::history::INTERVALS_MAX;
@@ -23,19 +25,18 @@ const INTERVALS: usize = crate::telemetry::history::INTERVALS_MAX;
 const REACH_MAX: Duration = Duration::from_secs(4);
 
 async fn facts(client: &Client) -> Result<Facts, ClientError> {
-    let history = client.find(&format!("/v1/history?n={INTERVALS}")).await?;
-    Ok(Facts { cluster: cluster(client).await?, limits: client.get("/v1/limits").await?, history })
+    let history = client.find(&format!("/v1/history?n={INTERVALS}")).await?.unwrap_or_default();
+    Ok(Facts { cluster: cluster(client).await?, limits: client.read("/v1/limits").await?, history })
 }
 
 /// Returns `GET /v1/cluster` once the node has tried to reach all its peers, or after [`REACH_MAX`].
-async fn cluster(client: &Client) -> Result<Value, ClientError> {
+async fn cluster(client: &Client) -> Result<Cluster, ClientError> {
     let until = Instant::now() + REACH_MAX;
     loop {
-        let cluster = client.get("/v1/cluster").await?;
-        let is_tried = |member: &Value| {
-            member["self"] == true || member["state"] != "alive" || member.get("reachable") != Some(&Value::Null)
-        };
-        if members(&cluster["members"]).all(is_tried) || Instant::now() >= until {
+        let cluster: Cluster = client.read("/v1/cluster").await?;
+        let is_tried = |peer: &Member| !peer.is(PeerState::Alive) || peer.reachable.is_some();
+        // a node that is too old to report its health doesn't try either
+        if cluster.health.is_none() || cluster.peers().all(is_tried) || Instant::now() >= until {
             return Ok(cluster);
         }
         sleep(Duration::from_millis(50)).await;
@@ -77,7 +78,7 @@ pub async fn run(
 }
 
 fn report(checks: &[Check], verbose: bool, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    output.print(&as_json(checks), |_| text(checks, verbose))?;
+    output.print_text(&json!(Findings::of(checks)), &text(checks, verbose))?;
     Ok(if checks.iter().all(|check| check.findings.is_empty()) { Exit::Ok } else { Exit::Negative })
 }
 

@@ -1,9 +1,6 @@
 //! `spillgate key export`: writes the settings of all keys as CSV.
 
-use std::fmt::Write as _;
-
 use anyhow::Context as _;
-use serde_json::Value;
 
 use super::args::ExportArgs;
 use super::cells::{self, SETTINGS};
@@ -11,16 +8,18 @@ use crate::cli::client::Client;
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::cli::paging::{PAGE_MAX, PageArgs, escape};
+use crate::responses::{KeySettings, KeysPage};
 
 /// Writes nothing until it has all keys, so that an error leaves no part of a file that looks whole.
 pub(super) async fn run(client: &Client, args: &ExportArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {
     let mut csv = format!("key,{}\n", SETTINGS.join(","));
     let mut wanted = PageArgs { n: PAGE_MAX.into(), after: None };
     loop {
-        let page = client.get(&format!("/v1/limits/{}/keys?{}", escape(&args.limit), wanted.query())).await?;
-        page["keys"].as_array().into_iter().flatten().for_each(|key| write_row(key, &mut csv));
-        let Some(next) = page["next"].as_str() else { break };
-        wanted.after = Some(next.to_owned());
+        let page: KeysPage =
+            client.read(&format!("/v1/limits/{}/keys?{}", escape(&args.limit), wanted.query())).await?;
+        page.keys.iter().for_each(|key| write_row(key, &mut csv));
+        let Some(next) = page.next else { break };
+        wanted.after = Some(next);
     }
     // Excel takes UTF-8 for a local encoding unless it has a byte order mark
     if !csv.is_ascii() {
@@ -33,15 +32,13 @@ pub(super) async fn run(client: &Client, args: &ExportArgs, output: &mut Output<
     Ok(Exit::Ok)
 }
 
-fn write_row(key: &Value, csv: &mut String) {
-    cells::write(key["key"].as_str().unwrap_or_default(), csv);
-    for name in SETTINGS {
-        csv.push(',');
-        match &key[name] {
-            Value::Null => {}
-            Value::String(text) => cells::write(text, csv),
-            number => _ = write!(csv, "{number}"),
-        }
-    }
+fn write_row(key: &KeySettings, csv: &mut String) {
+    let cell = |text: &str| {
+        let mut cell = String::new();
+        cells::write(text, &mut cell);
+        cell
+    };
+    cells::write(&key.key, csv);
+    cells::values(key, cell).iter().for_each(|cell| csv.extend([",", cell.as_deref().unwrap_or_default()]));
     csv.push('\n');
 }

@@ -10,17 +10,18 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use hyper::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::args::ImportArgs;
 use super::decode::{Mistake, decode};
 use super::progress::Progress;
 use super::sheet::Sheet;
-use crate::cli::client::{Client, ClientError};
+use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::cli::paging::escape;
 use crate::cli::terminal_text::{escaped, printable};
+use crate::responses::KeysSet;
 
 /// The largest file. It is enough for all keys that a node can hold.
 const FILE_BYTES_MAX: u64 = 1 << 30;
@@ -87,20 +88,22 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
     // an unknown limit is reported before a large file is read
     client.get(&format!("{path}?n=1")).await?;
     let batches = read(args)?;
-    let post = async |batch, dry_run| client.ask(Method::POST, &path, batches.body(batch, dry_run), BATCH_WAIT).await;
+    let post = async |batch, dry_run| {
+        parse::<KeysSet>(&client.ask(Method::POST, &path, batches.body(batch, dry_run), BATCH_WAIT).await?)
+    };
     let total = batches.keys.len();
 
     let (mut progress, mut new) = (Progress::new("checked", total), 0);
     for batch in batches.each() {
-        let answer = post(batch, true).await.map_err(|error| refusal(error, batch, &args.file))?;
-        new += answer["new"].as_u64().unwrap_or(0);
-        let room = answer["room"].as_u64().unwrap_or(u64::MAX);
+        let KeysSet { new: more, room, .. } =
+            post(batch, true).await.map_err(|error| refusal(error, batch, &args.file))?;
+        new += more;
         ensure!(new <= room, "the file has more new keys than the {room} for which the node has room\n{UNCHANGED}");
         progress.add(batch.len());
     }
     drop(progress);
 
-    let (mut progress, mut last) = (Progress::new("set", total), Value::Null);
+    let (mut progress, mut last) = (Progress::new("set", total), KeysSet::default());
     for batch in batches.each().filter(|_| !args.dry_run) {
         last = post(batch, false).await.map_err(|error| {
             anyhow!("{error}\nat least {} of {total} keys were set: run the import again to set all", progress.done())
@@ -111,14 +114,14 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<
 
     let (keys, verb) = (if total == 1 { "key" } else { "keys" }, if args.dry_run { "would set" } else { "set" });
     let result = json!({ "set": total, "new": new, "dry_run": args.dry_run });
-    output.print(&result, |_: &Value| format!("{verb} {total} {keys}, {new} of them new"))?;
-    warn_if_in_memory(&last);
+    output.print_text(&result, &format!("{verb} {total} {keys}, {new} of them new"))?;
+    warn_if_in_memory(last.persistent);
     Ok(Exit::Ok)
 }
 
 /// Warns if the response to a change says that the node has not saved it.
-pub(super) fn warn_if_in_memory(answer: &Value) {
-    if answer["persistent"] == false {
+pub(super) fn warn_if_in_memory(persistent: Option<bool>) {
+    if persistent == Some(false) {
         eprintln!("spillgate: this is kept in memory only: set data_dir to have it survive a restart of all nodes");
     }
 }
@@ -166,9 +169,8 @@ fn bytes_of(file: &Path) -> io::Result<Vec<u8>> {
 
 /// Names the line of the key that the daemon has refused.
 fn refusal(error: ClientError, batch: &[(usize, Range<usize>)], file: &Path) -> anyhow::Error {
-    if let ClientError::Refused { problem, detail, .. } = &error
-        && let Some(index) = problem["index"].as_u64()
-        && let Some((line, _)) = usize::try_from(index).ok().and_then(|index| batch.get(index))
+    if let ClientError::Refused { index: Some(index), detail, .. } = &error
+        && let Some((line, _)) = batch.get(*index)
     {
         let text = escaped(detail.strip_prefix(&format!("keys[{index}]: ")).unwrap_or(detail));
         return explain(file, Mistake { line: *line, text });

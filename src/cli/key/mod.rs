@@ -13,11 +13,12 @@ use serde_json::{Value, json};
 
 use self::args::{KeyArgs, KeyCommand, ListArgs, OneKey, SetArgs};
 use self::cells::SETTINGS;
-use crate::cli::client::{Client, ClientError};
+use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::cli::paging::{escape, more};
-use crate::cli::terminal_text::{format_value, printable, rows, table};
+use crate::cli::terminal_text::{printable, table};
+use crate::responses::{KeySettings, KeysPage};
 
 pub(super) fn run(args: &KeyArgs) -> anyhow::Result<Exit> {
     match &args.command {
@@ -37,8 +38,8 @@ fn path(which: &OneKey) -> String {
 /// The settings of a key, if it has any.
 async fn find(client: &Client, which: &OneKey) -> Result<Option<Value>, ClientError> {
     match client.get(&path(which)).await {
-        Err(ClientError::Refused { status: StatusCode::NOT_FOUND, problem, .. })
-            if problem["type"] == "urn:spillgate:problem:no-settings" =>
+        Err(ClientError::Refused { status: StatusCode::NOT_FOUND, kind, .. })
+            if kind == "urn:spillgate:problem:no-settings" =>
         {
             Ok(None)
         }
@@ -47,38 +48,36 @@ async fn find(client: &Client, which: &OneKey) -> Result<Option<Value>, ClientEr
 }
 
 async fn set(client: &Client, args: &SetArgs, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let settings = changed(&find(client, &args.which).await?.unwrap_or_default(), args);
-    if settings == json!({}) {
+    let settings = changed(find(client, &args.which).await?.as_ref().map(parse).transpose()?.unwrap_or_default(), args);
+    if settings == KeySettings::default() {
         return delete(client, &args.which, output).await;
     }
-    let answer = client.put(&path(&args.which), &settings).await?;
+    let answer = client.put(&path(&args.which), &json!(settings)).await?;
     output.print(&answer, settings_text)?;
-    import::warn_if_in_memory(&answer);
+    import::warn_if_in_memory(parse::<KeySettings>(&answer)?.persistent);
     Ok(Exit::Ok)
 }
 
-/// Applies the flags to the settings that the key has.
-fn changed(known: &Value, args: &SetArgs) -> Value {
-    let SetArgs { plan, rate, burst, concurrency, timezone, starts, expires_at, unset, .. } = args;
-    let given = json!({ "plan": plan, "rate": rate, "burst": burst, "concurrency": concurrency, "timezone": timezone,
-        "starts": starts, "expires_at": expires_at });
-    let is_replaced = |name: &str| match name {
-        "plan" => rate.is_some() || concurrency.is_some(),
-        "burst" => plan.is_some() || rate.is_some(),
-        "rate" | "concurrency" => plan.is_some(),
-        _ => false,
-    };
-    let settings = SETTINGS.into_iter().filter_map(|name| {
-        let is_kept = given[name].is_null() && !is_replaced(name) && !unset.iter().any(|unset| unset == name);
-        let value = if is_kept { &known[name] } else { &given[name] };
-        (!value.is_null()).then(|| (name, value.clone()))
-    });
-    settings.collect()
+/// Applies the flags to the settings that the key has. A plan replaces the key's own rate, and the other way round.
+fn changed(known: KeySettings, args: &SetArgs) -> KeySettings {
+    let SetArgs { plan, rate, burst, concurrency, timezone, starts, expires_at, unset, .. } = args.clone();
+    let keeps = |name: &str| !unset.iter().any(|unset| unset == name);
+    let (has_plan, has_rate) = (plan.is_some(), rate.is_some());
+    KeySettings {
+        plan: plan.or(known.plan.filter(|_| keeps("plan") && !has_rate && concurrency.is_none())),
+        rate: rate.or(known.rate.filter(|_| keeps("rate") && !has_plan)),
+        burst: burst.or(known.burst.filter(|_| keeps("burst") && !has_plan && !has_rate)),
+        concurrency: concurrency.or(known.concurrency.filter(|_| keeps("concurrency") && !has_plan)),
+        timezone: timezone.or(known.timezone.filter(|_| keeps("timezone"))),
+        starts: starts.or(known.starts.filter(|_| keeps("starts"))),
+        expires_at: expires_at.or(known.expires_at.filter(|_| keeps("expires_at"))),
+        ..KeySettings::default()
+    }
 }
 
 async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let Some(settings) = find(client, which).await? else {
-        output.print(&Value::Null, |_| format!("{} has no settings", printable(&which.key)))?;
+        output.print_text(&Value::Null, &format!("{} has no settings", printable(&which.key)))?;
         return Ok(Exit::Negative);
     };
     output.print(&settings, settings_text)?;
@@ -87,27 +86,31 @@ async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result
 
 async fn delete(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let answer = client.delete(&path(which)).await?;
-    output.print(&answer, |_| format!("{} has no settings now", printable(&which.key)))?;
+    output.print_text(&answer, &format!("{} has no settings now", printable(&which.key)))?;
     Ok(Exit::Ok)
 }
 
 async fn list(client: &Client, args: &ListArgs, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let page = client.get(&format!("/v1/limits/{}/keys?{}", escape(&args.limit), args.page.query())).await?;
-    output.print(&page, |page| keys_text(&page["keys"]) + &more(page))?;
+    output.print(&page, |page: &KeysPage| keys_text(&page.keys) + &more(page.next.as_deref()))?;
     Ok(Exit::Ok)
 }
 
-fn settings_text(settings: &Value) -> String {
-    let set = SETTINGS.into_iter().filter(|name| !settings[name].is_null());
-    let set: Vec<_> = set.map(|name| format!("{name} {}", format_value(&settings[name]))).collect();
-    format!("{}: {}", format_value(&settings["key"]), set.join(", "))
+fn settings_text(settings: &KeySettings) -> String {
+    let all = SETTINGS.into_iter().zip(cells::values(settings, printable));
+    let set: Vec<_> = all.filter_map(|(name, value)| Some(format!("{name} {}", value?))).collect();
+    format!("{}: {}", printable(&settings.key), set.join(", "))
 }
 
 /// A table with a column for each setting that any of the keys has.
-fn keys_text(keys: &Value) -> String {
-    let is_used = |name: &&str| keys.as_array().is_some_and(|keys| keys.iter().any(|key| !key[name].is_null()));
-    let columns: Vec<&str> = ["key"].into_iter().chain(SETTINGS.into_iter().filter(is_used)).collect();
-    let header: Vec<String> = columns.iter().map(|name| name.to_uppercase()).collect();
-    let header: Vec<&str> = header.iter().map(String::as_str).collect();
-    table(&header, rows(keys, |key| columns.iter().map(|name| format_value(&key[name])).collect()))
+fn keys_text(keys: &[KeySettings]) -> String {
+    let values: Vec<_> = keys.iter().map(|key| cells::values(key, printable)).collect();
+    let columns: Vec<usize> = (0..SETTINGS.len()).filter(|i| values.iter().any(|key| key[*i].is_some())).collect();
+    let names: Vec<String> = columns.iter().map(|i| SETTINGS[*i].to_uppercase()).collect();
+    let header: Vec<&str> = ["KEY"].into_iter().chain(names.iter().map(String::as_str)).collect();
+    let row = |(key, values): (&KeySettings, &[Option<String>; 7])| {
+        let cells = columns.iter().map(|i| values[*i].clone().unwrap_or_else(|| "-".to_owned()));
+        [printable(&key.key)].into_iter().chain(cells).collect()
+    };
+    table(&header, keys.iter().zip(&values).map(row).collect())
 }

@@ -6,11 +6,12 @@ use serde_json::{Map, Value, json};
 use spillgate_core::limit::Algorithm;
 use spillgate_core::rate::Rate;
 
-use crate::cli::client::{Client, ClientError};
+use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::cli::paging::escape;
-use crate::cli::terminal_text::{format_value, printable, rows, table};
+use crate::cli::terminal_text::{printable, table};
+use crate::responses::{DeletedLimit, Limit, Limits, SetLimit};
 
 /// A change to a limit.
 #[derive(Clone, Copy, Debug)]
@@ -38,11 +39,10 @@ pub async fn set_limit(
     output: &mut Output<'_>,
 ) -> Result<Exit, ClientError> {
     let mut limits = client.get("/v1/limits").await?;
-    let known = limits["limits"].as_array_mut().and_then(|all| all.iter_mut().find(|l| l["name"] == change.name));
-    let is_new = known.is_none();
-    let limit = changed(known.map(Value::take), change);
+    let known = parse::<Limits>(&limits)?.limits.iter().position(|limit| limit.name == change.name);
+    let limit = changed(known.map(|index| limits["limits"][index].take()), change);
     let answer = client.put(&path(change.name, by), &limit).await?;
-    output.print(&answer, |answer| set_text(answer, is_new))?;
+    output.print(&answer, |answer| set_text(answer, known.is_none()))?;
     Ok(Exit::Ok)
 }
 
@@ -67,36 +67,27 @@ pub async fn delete_limit(
 /// [`ClientError`], with exit code 2.
 pub async fn list_limits(client: &Client, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let answer = client.get("/v1/limits").await?;
-    output.print(&answer, |answer| limits_text(&answer["limits"]))?;
+    output.print(&answer, |all: &Limits| limits_text(&all.limits))?;
     Ok(Exit::Ok)
 }
 
-/// Formats the limits of `GET /v1/limits` as a table.
-pub(super) fn limits_text(limits: &Value) -> String {
+/// Formats the limits as a table.
+pub(super) fn limits_text(limits: &[Limit]) -> String {
     let header = ["LIMIT", "ALGORITHM", "RATE", "CAPACITY", "ACCURACY", "OVERRIDES", "SOURCE"];
-    let row = |l: &Value| {
-        let enforced = if l["enforce"] == false { " (dry run)" } else { "" };
-        let accuracy = match l["max_overshoot"].as_f64() {
-            Some(f) => format!("{} {}%", format_value(&l["accuracy"]), (f * 1e6).round() / 1e4),
-            None => format_value(&l["accuracy"]),
-        };
-        let overrides = l["overrides"].as_array().map_or(0, Vec::len).to_string();
-        let name = format_value(&l["name"]) + enforced;
-        let source = match l["changed_by"].as_str() {
-            Some(by) => format!("{}, by {}", format_value(&l["source"]), printable(by)),
-            None => format_value(&l["source"]),
-        };
+    let row = |limit: &Limit| {
+        let overshoot = limit.max_overshoot.map(|part| format!(" {}%", (part * 1e6).round() / 1e4));
+        let author = limit.changed_by.as_deref().map(|by| format!(", by {}", printable(by)));
         vec![
-            name,
-            format_value(&l["algorithm"]),
-            format_value(&l["rate"]),
-            format_value(&l["capacity"]),
-            accuracy,
-            overrides,
-            source,
+            printable(&limit.name) + if limit.enforce { "" } else { " (dry run)" },
+            printable(&limit.algorithm),
+            printable(&limit.rate),
+            limit.capacity.to_string(),
+            printable(&limit.accuracy) + &overshoot.unwrap_or_default(),
+            limit.overrides.len().to_string(),
+            printable(&limit.source) + &author.unwrap_or_default(),
         ]
     };
-    table(&header, rows(limits, row))
+    table(&header, limits.iter().map(row).collect())
 }
 
 fn path(name: &str, by: Option<&str>) -> String {
@@ -105,6 +96,9 @@ fn path(name: &str, by: Option<&str>) -> String {
 }
 
 /// Applies `change` to the limit that the daemon has, if any.
+///
+/// This edits the daemon's own JSON. A [`Limit`] would drop the members of a newer daemon, and would add some that an
+/// older one refuses.
 fn changed(known: Option<Value>, change: LimitChange<'_>) -> Value {
     let mut limit = match known {
         Some(Value::Object(members)) => members,
@@ -139,32 +133,32 @@ fn changed(known: Option<Value>, change: LimitChange<'_>) -> Value {
     json!(limit)
 }
 
-fn set_text(answer: &Value, is_new: bool) -> String {
+fn set_text(answer: &SetLimit, is_new: bool) -> String {
     // point out a new limit, because its name may be misspelled
     let is = if is_new { "is a new limit:" } else { "is now" };
-    let kept = if answer["persistent"] == true {
+    let kept = if answer.persistent {
         ""
     } else {
         "\nit is kept in memory only: set data_dir to have it survive a restart of all nodes"
     };
-    format!("{} {is} {}{kept}", format_value(&answer["name"]), limit_text(answer))
+    let limit = answer.limit.clone().unwrap_or_default();
+    format!("{} {is} {}{kept}", printable(&limit.name), limit_text(&limit))
 }
 
-fn deleted_text(answer: &Value) -> String {
-    let name = format_value(&answer["deleted"]);
-    match &answer["limit"] {
-        Value::Null => format!("{name} is deleted"),
-        limit => format!("{name} is as configured again: {}", limit_text(limit)),
+fn deleted_text(answer: &DeletedLimit) -> String {
+    let name = printable(&answer.deleted);
+    match &answer.limit {
+        None => format!("{name} is deleted"),
+        Some(limit) => format!("{name} is as configured again: {}", limit_text(limit)),
     }
 }
 
-fn limit_text(limit: &Value) -> String {
-    let [rate, capacity, algorithm, accuracy] =
-        ["rate", "capacity", "algorithm", "accuracy"].map(|member| format_value(&limit[member]));
-    let overrides = match limit["overrides"].as_array().map_or(0, Vec::len) {
+fn limit_text(limit: &Limit) -> String {
+    let [rate, algorithm, accuracy] = [&limit.rate, &limit.algorithm, &limit.accuracy].map(|text| printable(text));
+    let overrides = match limit.overrides.len() {
         0 => String::new(),
         1 => ", 1 override".to_owned(),
         n => format!(", {n} overrides"),
     };
-    format!("{rate}, capacity {capacity}, {algorithm}, {accuracy}{overrides}")
+    format!("{rate}, capacity {}, {algorithm}, {accuracy}{overrides}", limit.capacity)
 }

@@ -2,16 +2,27 @@
 
 pub(super) mod args;
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::limit::limits_text;
 use crate::cli::client::{Client, ClientError};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
-use crate::cli::terminal_text::{format_millis, format_value, printable, rows, table};
+use crate::cli::terminal_text::{format_millis, printable, printable_or_dash, table};
+use crate::responses::{Cluster, Limit, Member, TopKey};
 
 /// How many keys each list of `status` shows.
 const STATUS_KEYS: usize = 10;
+
+/// What `status --json` prints.
+#[derive(Deserialize)]
+struct Status {
+    cluster: Cluster,
+    limits: Vec<Limit>,
+    granted: Vec<TopKey>,
+    denied: Vec<TopKey>,
+}
 
 /// Shows the nodes, the limits, and the busiest and most denied keys. Exits with 0.
 ///
@@ -32,97 +43,78 @@ async fn busiest(client: &Client, by: &str, n: usize) -> Result<Value, ClientErr
     Ok(client.get(&format!("/v1/top?by={by}&n={n}")).await?["keys"].take())
 }
 
-fn status_text(status: &Value) -> String {
-    let cluster = &status["cluster"];
-    let name = cluster["cluster"].as_str().map_or("no cluster".to_owned(), |c| format!("cluster {}", printable(c)));
-    let head = format!(
-        "node {}, {name}, {}, up {}, version {}",
-        format_value(&cluster["node"]),
-        format_value(&cluster["state"]),
-        format_millis(&cluster["uptime_ms"]),
-        format_value(&cluster["version"])
-    );
-    let head = match store_text(cluster) {
-        Some(store) => format!("{head}\n{store}"),
-        None => head,
-    };
+fn status_text(Status { cluster, limits, granted, denied }: &Status) -> String {
+    let name = cluster.cluster.as_ref().map_or("no cluster".to_owned(), |name| format!("cluster {}", printable(name)));
+    let [node, state, version] = [&cluster.node, &cluster.state, &cluster.version].map(|text| printable(text));
+    let uptime = format_millis(cluster.uptime_ms as f64);
     let parts = [
-        head,
-        members_text(&cluster["members"]),
-        limits_text(&status["limits"]),
-        keys_text("BUSIEST KEYS", &status["granted"]),
-        denied_text(status),
+        format!("node {node}, {name}, {state}, up {uptime}, version {version}{}", redis_text(cluster)),
+        members_text(&cluster.members),
+        limits_text(limits),
+        keys_text("BUSIEST KEYS", granted),
+        denied_text(denied),
     ];
     parts.join("\n\n")
 }
 
-/// The line about Redis, if it is configured.
-fn store_text(cluster: &Value) -> Option<String> {
-    let redis = cluster["redis"].as_object()?;
-    let count = |member: &str| redis[member].as_u64().unwrap_or_default();
-    let error = redis["last_error"].as_str().map(|e| format!(": {}", printable(e))).unwrap_or_default();
-    Some(format!(
-        "redis {} ({}) is {}{error}; mode now {}, switched over {} times and back {}",
-        format_value(&redis["address"]),
-        format_value(&redis["mode"]),
-        format_value(&redis["state"]),
-        format_value(&cluster["mode"]),
-        count("switched_over"),
-        count("switched_back"),
-    ))
+/// Returns a further line about Redis, if it is configured.
+fn redis_text(cluster: &Cluster) -> String {
+    let Some(redis) = &cluster.redis else { return String::new() };
+    let error = redis.last_error.as_ref().map(|e| format!(": {}", printable(e))).unwrap_or_default();
+    let [address, when, state, mode] = [&redis.address, &redis.mode, &redis.state, &cluster.mode].map(|t| printable(t));
+    format!(
+        "\nredis {address} ({when}) is {state}{error}; mode now {mode}, switched over {} times and back {}",
+        redis.switched_over, redis.switched_back,
+    )
 }
 
-fn members_text(members: &Value) -> String {
+fn members_text(members: &[Member]) -> String {
     let header = ["NODE", "STATE", "ADDRESS", "ROUND TRIP", "LAST HEARD", "CLOCK OFFSET", "LOST"];
-    let row = |m: &Value| {
-        let this = m["self"] == true;
-        let node = if this { format!("{} (this)", format_value(&m["node"])) } else { format_value(&m["node"]) };
-        let lost = if this { "-".to_owned() } else { format!("{} of {}", m["frames_lost"], m["frames_sent"]) };
-        let times = ["round_trip_ms", "news_age_ms", "clock_offset_ms"].map(|t| format_millis(&m[t]));
-        let [round_trip, news_age, offset] = times;
-        vec![node, format_value(&m["state"]), format_value(&m["address"]), round_trip, news_age, offset, lost]
+    let row = |m: &Member| {
+        let node = printable(&m.node) + if m.is_self { " (this)" } else { "" };
+        let lost = if m.is_self { "-".to_owned() } else { format!("{} of {}", m.frames_lost, m.frames_sent) };
+        let [round_trip, heard, offset] = [m.round_trip_ms, m.news_age_ms, m.clock_offset_ms].map(format_millis);
+        vec![node, printable(&m.state), printable_or_dash(m.address.as_deref()), round_trip, heard, offset, lost]
     };
-    let members = members.as_array().map_or(&[][..], Vec::as_slice);
     let differing = members.iter().filter_map(differing_text).chain(members.iter().filter_map(older_text));
     std::iter::once(table(&header, members.iter().map(row).collect())).chain(differing).collect::<Vec<_>>().join("\n")
 }
 
 /// Why this node and `member` don't enforce a limit together, if there is a reason.
-fn differing_text(member: &Value) -> Option<String> {
-    let limits = member["differing_limits"].as_array().filter(|limits| !limits.is_empty())?;
-    let limits: Vec<String> = limits.iter().map(format_value).collect();
-    Some(format!("{} has other settings for {}", format_value(&member["node"]), limits.join(", ")))
+fn differing_text(member: &Member) -> Option<String> {
+    let limits: Vec<String> = member.differing_limits.iter().map(|name| printable(name)).collect();
+    (!limits.is_empty()).then(|| format!("{} has other settings for {}", printable(&member.node), limits.join(", ")))
 }
 
 /// What `member` lacks, if it runs an older version.
-fn older_text(member: &Value) -> Option<String> {
+fn older_text(member: &Member) -> Option<String> {
     let lacks = "runs an older version: it ignores calendar windows, the settings of keys, bans and leases";
-    (member["older"] == true).then(|| format!("{} {lacks}", format_value(&member["node"])))
+    member.older.then(|| format!("{} {lacks}", printable(&member.node)))
 }
 
-fn keys_text(title: &str, keys: &Value) -> String {
-    let row = |k: &Value| ["key", "limit", "granted", "denied"].map(|member| format_value(&k[member])).to_vec();
-    table(&[title, "LIMIT", "GRANTED", "DENIED"], rows(keys, row))
+fn keys_text<'a>(title: &str, keys: impl IntoIterator<Item = &'a TopKey>) -> String {
+    let row = |k: &TopKey| vec![printable(&k.key), printable(&k.limit), k.granted.to_string(), k.denied.to_string()];
+    table(&[title, "LIMIT", "GRANTED", "DENIED"], keys.into_iter().map(row).collect())
 }
 
 /// The most denied keys. The daemon fills up its list with keys that were never denied, which are left out.
-fn denied_text(of: &Value) -> String {
-    let denied = of["denied"].as_array().map_or(&[][..], Vec::as_slice);
-    let denied = denied.iter().filter(|k| k["denied"].as_u64() > Some(0)).cloned().collect();
-    keys_text("MOST DENIED KEYS", &Value::Array(denied))
+fn denied_text(keys: &[TopKey]) -> String {
+    keys_text("MOST DENIED KEYS", keys.iter().filter(|key| key.denied > 0))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::client::parse;
     use crate::text::KEY_CHARS_SHOWN;
 
     #[test]
     fn tables_are_aligned_and_escaped() {
-        let keys = json!([
+        let keys: Vec<TopKey> = parse(&json!([
             {"limit": "api", "key": "\u{1b}[2Jüber", "granted": 10, "denied": 0},
             {"limit": "per-ip", "key": "k".repeat(100), "granted": 7, "denied": 3},
-        ]);
+        ]))
+        .unwrap();
         let shown = keys_text("BUSIEST KEYS", &keys);
         assert!(!shown.contains('\u{1b}'), "{shown}");
         let columns: Vec<usize> = shown
@@ -133,9 +125,9 @@ mod tests {
             })
             .collect();
         assert_eq!(columns, [KEY_CHARS_SHOWN + 3; 3], "{shown}");
-        let denied = denied_text(&json!({"denied": keys}));
+        let denied = denied_text(&keys);
         assert_eq!(denied.lines().count(), 2, "{denied}");
-        assert!(keys_text("BUSIEST KEYS", &json!([])).ends_with("\n(none)"));
+        assert!(keys_text("BUSIEST KEYS", &[]).ends_with("\n(none)"));
     }
 
     #[test]
@@ -154,7 +146,7 @@ mod tests {
                 "accuracy": "bounded", "max_overshoot": 0.05, "enforce": false, "overrides": [{}], "source": "api", "changed_by": "\u{1b}alice"}],
             "granted": [], "denied": [],
         });
-        let shown = status_text(&status);
+        let shown = status_text(&parse(&status).unwrap());
         assert!(shown.starts_with("node a, cluster prod, ready, up 5.0 s, version 0.1.0\n"), "{shown}");
         assert!(shown.contains("\nb has other settings for api, login\n") && !shown.contains("c has other"), "{shown}");
         assert!(shown.contains("\nb runs an older version: ") && !shown.contains("c runs an"), "{shown}");

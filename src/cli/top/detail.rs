@@ -7,39 +7,37 @@ use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::Style;
 use ratatui::text::Line;
 use ratatui::widgets::Paragraph;
-use serde_json::Value;
 
-use super::lists::{self, Column, items};
+use super::lists::{self, Column};
 use super::seen::Key;
-use crate::cli::terminal_text::{format_millis, format_value};
+use crate::cli::terminal_text::{format_millis, printable};
+use crate::responses::{self, Replica};
 
 /// A key that the user has opened.
 pub(super) struct Detail {
     pub(super) key: Key,
-    known: Value,
+    /// `None` until the node has answered.
+    known: Option<responses::Key>,
     /// What each node had granted when the key was opened. Only the increase since then is comparable, because the
     /// nodes' counters started at different times.
-    before: HashMap<String, f64>,
+    before: HashMap<(String, u64), u64>,
 }
 
 impl Detail {
     pub(super) fn new(key: Key) -> Self {
-        Self { key, known: Value::Null, before: HashMap::new() }
+        Self { key, known: None, before: HashMap::new() }
     }
 
-    pub(super) fn see(&mut self, known: Value) {
-        for replica in items(&known["replicas"]) {
-            self.before.entry(id(replica)).or_insert_with(|| granted(replica));
+    pub(super) fn see(&mut self, known: Option<responses::Key>) {
+        for replica in known.iter().flat_map(|known| &known.replicas) {
+            self.before.entry(id(replica)).or_insert(replica.granted);
         }
         self.known = known;
     }
 
     fn lines(&self) -> Vec<String> {
-        let known = &self.known;
-        if known.is_null() {
-            return vec!["Asking the node.".to_owned()];
-        }
-        let why = match known["last_denied"].as_str() {
+        let Some(known) = &self.known else { return vec!["Asking the node.".to_owned()] };
+        let why = match known.last_denied.as_deref() {
             Some("over_limit") => "over_limit, there were not enough tokens left",
             Some("unconfirmed") => "unconfirmed, peers that may have tokens did not answer in time",
             Some("partition") => "partition, a peer is silent and the others had too few tokens",
@@ -47,15 +45,14 @@ impl Detail {
             Some(_) => "for another reason",
             None => "",
         };
-        let why = match &known["last_denied_age_ms"] {
+        let why = match known.last_denied_age_ms {
             _ if why.is_empty() => "Not denied at this node.".to_owned(),
-            Value::Null => format!("Last denied: {why}."),
-            age => format!("Last denied {} ago: {why}.", format_millis(age)),
+            None => format!("Last denied: {why}."),
+            Some(age) => format!("Last denied {} ago: {why}.", format_millis(age as f64)),
         };
-        let level = known["level"].as_f64().map_or_else(|| "-".to_owned(), |level| format!("{:.0}", level.floor()));
-        let mut lines =
-            vec![why, format!("Left: {level} of {} on all nodes together.", format_value(&known["capacity"]))];
-        if let Some(weight) = known["weight"].as_f64().filter(|_| known["accuracy"] != "gossip") {
+        let left = format!("Left: {:.0} of {} on all nodes together.", known.level.floor(), known.capacity);
+        let mut lines = vec![why, left];
+        if let Some(weight) = known.weight.filter(|_| known.accuracy != "gossip") {
             let (own, others) = (weight * 100.0, 100.0 - weight * 100.0);
             lines.push(format!("This node's share of the limit: {own:.0} %, the others': {others:.0} %."));
         }
@@ -63,27 +60,23 @@ impl Detail {
     }
 
     pub(super) fn draw(&self, frame: &mut Frame<'_>, area: Rect, title: Style) {
-        let name = Line::styled(
-            format!(
-                "{} under {}",
-                format_value(&self.key.key.as_str().into()),
-                format_value(&self.key.limit.as_str().into())
-            ),
-            title,
-        );
+        let name = Line::styled(format!("{} under {}", printable(&self.key.key), printable(&self.key.limit)), title);
         let about: Vec<String> = self.lines().iter().flat_map(|line| wrapped(line, area.width.into())).collect();
         let height = u16::try_from(about.len()).unwrap_or(u16::MAX);
         let parts = Layout::vertical([Constraint::Length(1), Constraint::Max(height), Constraint::Min(0)]).split(area);
         frame.render_widget(name, parts[0]);
         frame.render_widget(Paragraph::new(about.join("\n")), parts[1]);
-        let since = |replica: &Value| granted(replica) - self.before.get(&id(replica)).copied().unwrap_or_default();
-        let all: f64 = items(&self.known["replicas"]).map(since).sum();
-        let row = |replica: &Value| {
+        let replicas = self.known.as_ref().map_or(&[][..], |known| &known.replicas);
+        let since = |replica: &Replica| {
+            replica.granted as f64 - self.before.get(&id(replica)).copied().unwrap_or_default() as f64
+        };
+        let all: f64 = replicas.iter().map(since).sum();
+        let row = |replica: &Replica| {
             let part = if all > 0.0 { format!("{:.0} %", since(replica) / all * 100.0) } else { "-".to_owned() };
-            vec![format_value(&replica["node"]), format!("{:.0}", since(replica)), part]
+            vec![printable(&replica.node), format!("{:.0}", since(replica)), part]
         };
         let columns = [Column::text("NODE", 12), Column::number("GRANTED", 9), Column::number("PART", 6)];
-        let rows = items(&self.known["replicas"]).map(row).collect();
+        let rows = replicas.iter().map(row).collect();
         lists::draw(frame, parts[2], Line::raw("Since you opened it:"), &columns, rows, None);
     }
 }
@@ -102,10 +95,6 @@ fn wrapped(line: &str, width: usize) -> Vec<String> {
 }
 
 /// Identifies one run of a node.
-fn id(replica: &Value) -> String {
-    format!("{}#{}", replica["node"], replica["incarnation"])
-}
-
-fn granted(replica: &Value) -> f64 {
-    replica["granted"].as_f64().unwrap_or_default()
+fn id(replica: &Replica) -> (String, u64) {
+    (replica.node.clone(), replica.incarnation)
 }

@@ -5,11 +5,11 @@ use ratatui::layout::{Alignment, Constraint, Rect};
 use ratatui::style::Style;
 use ratatui::text::{Line, Text};
 use ratatui::widgets::{Block, Cell, Row, Table, TableState};
-use serde_json::Value;
 use spillgate_core::rate::Rate;
 
 use super::seen::{Key, NodeState};
-use crate::cli::terminal_text::{format_millis, format_value};
+use crate::cli::terminal_text::{format_millis, printable, printable_or_dash};
+use crate::responses::{Lease, Limit, Member, Rates, TopKey};
 
 /// A list on the screen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl Kind {
 
     /// How many of them are shown. The last is only shown while leases are held.
     pub(super) fn shown(seen: &NodeState) -> usize {
-        Self::ALL.len() - usize::from(items(&seen.leases).next().is_none())
+        Self::ALL.len() - usize::from(seen.leases.is_empty())
     }
 
     const fn title(self) -> &'static str {
@@ -70,25 +70,26 @@ impl Kind {
 
     pub(super) fn rows(self, seen: &NodeState) -> Vec<Vec<String>> {
         match self {
-            Self::Limits => items(&seen.limits).map(|limit| limit_row(limit, seen)).collect(),
-            Self::Busiest => items(&seen.busy).map(busy_row).collect(),
-            Self::Denied => denied(&seen.denied).map(|key| cells(key, ["key", "denied", "granted", "limit"])).collect(),
-            Self::Members => items(&seen.cluster["members"]).map(|member| member_row(member, seen)).collect(),
-            Self::Leases => items(&seen.leases).map(lease_row).collect(),
+            Self::Limits => seen.limits.iter().map(|limit| limit_row(limit, seen)).collect(),
+            Self::Busiest => seen.busy.iter().map(busy_row).collect(),
+            Self::Denied => denied(&seen.denied).map(denied_row).collect(),
+            Self::Members => seen.cluster.members.iter().map(|member| member_row(member, seen)).collect(),
+            Self::Leases => seen.leases.iter().map(lease_row).collect(),
         }
     }
 
     /// The key in `row`; `None` if the list has no keys or no such row.
     pub(super) fn key(self, seen: &NodeState, row: usize) -> Option<Key> {
-        let key = match self {
-            Self::Busiest => items(&seen.busy).nth(row)?,
-            Self::Denied => denied(&seen.denied).nth(row)?,
-            Self::Leases => items(&seen.leases).nth(row)?,
+        // the node can't look up the end of a secret key
+        let (limit, key) = match self {
+            Self::Busiest => seen.busy.get(row).filter(|top| !top.secret).map(|top| (&top.limit, &top.key))?,
+            Self::Denied => {
+                denied(&seen.denied).nth(row).filter(|top| !top.secret).map(|top| (&top.limit, &top.key))?
+            }
+            Self::Leases => seen.leases.get(row).map(|lease| (&lease.limit, &lease.key))?,
             Self::Limits | Self::Members => return None,
         };
-        // the node can't look up the end of a key
-        key.get("secret").is_none().then_some(())?;
-        Some(Key { limit: key["limit"].as_str()?.to_owned(), key: key["key"].as_str()?.to_owned() })
+        Some(Key { limit: limit.clone(), key: key.clone() })
     }
 
     /// Draws the list into `area`. `chosen` is the selected row if the list has the focus.
@@ -160,36 +161,23 @@ pub(super) fn draw(
     frame.render_stateful_widget(table, area, &mut state);
 }
 
-pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
 /// The keys that were denied. The node fills up its list with others.
-fn denied(list: &Value) -> impl Iterator<Item = &Value> {
-    items(list).filter(|key| key["denied"].as_u64() > Some(0))
+fn denied(keys: &[TopKey]) -> impl Iterator<Item = &TopKey> {
+    keys.iter().filter(|key| key.denied > 0)
 }
 
-fn cells(of: &Value, members: [&str; 4]) -> Vec<String> {
-    members.map(|member| format_value(&of[member])).to_vec()
+fn denied_row(key: &TopKey) -> Vec<String> {
+    vec![printable(&key.key), key.denied.to_string(), key.granted.to_string(), printable(&key.limit)]
 }
 
-fn busy_row(key: &Value) -> Vec<String> {
-    let mut row = cells(key, ["key", "demand", "denied", "limit"]);
-    row[1] = rate(key["demand"].as_f64().unwrap_or_default());
-    row
+fn busy_row(key: &TopKey) -> Vec<String> {
+    vec![printable(&key.key), rate(key.demand.unwrap_or_default()), key.denied.to_string(), printable(&key.limit)]
 }
 
-fn lease_row(lease: &Value) -> Vec<String> {
-    let cell = |member: &str| {
-        if member.ends_with("_ms") { format_millis(&lease[member]) } else { format_value(&lease[member]) }
-    };
-    ["holder", "key", "age_ms", "limit", "cost", "expires_in_ms", "node"].map(cell).to_vec()
-}
-
-/// The sum of the rates in the last intervals.
-fn latest(rates: &Value, intervals: usize) -> f64 {
-    let rates: Vec<f64> = items(rates).filter_map(Value::as_f64).collect();
-    rates.iter().rev().take(intervals).sum()
+fn lease_row(lease: &Lease) -> Vec<String> {
+    let [key, limit, node] = [&lease.key, &lease.limit, &lease.node].map(|text| printable(text));
+    let [held, expires] = [lease.age_ms, lease.expires_in_ms].map(|ms| format_millis(ms as f64));
+    vec![printable_or_dash(lease.holder.as_deref()), key, held, limit, lease.cost.to_string(), expires, node]
 }
 
 /// Formats a rate per second.
@@ -206,44 +194,32 @@ fn number(number: f64) -> String {
     }
 }
 
-fn limit_row(limit: &Value, seen: &NodeState) -> Vec<String> {
-    let recent = items(&seen.history["limits"]).find(|recent| recent["name"] == limit["name"]).unwrap_or(&Value::Null);
-    let rates = &recent["cluster"];
+fn limit_row(limit: &Limit, seen: &NodeState) -> Vec<String> {
+    let recent = seen.history.limits.iter().find(|recent| recent.name == limit.name);
+    let rates = recent.map(|recent| &recent.cluster);
     // a slow limit has no requests in most intervals, so the last minute counts
-    let is_rare = format_value(&limit["rate"])
-        .parse()
-        .is_ok_and(|rate: Rate| rate.concurrency().is_none() && rate.per_second() < 1.0);
-    let interval_ms = seen.history["interval_ms"].as_f64().unwrap_or(1000.0);
-    let last = |rates: &Value| match is_rare {
-        true => latest(rates, (60_000.0 / interval_ms) as usize) * interval_ms / 1000.0,
-        false => latest(rates, 1),
+    let is_slow = limit.rate.parse().is_ok_and(|rate: Rate| rate.concurrency().is_none() && rate.per_second() < 1.0);
+    let interval_ms = seen.history.interval_ms as f64;
+    let last = |rates: &[f32]| match is_slow {
+        true => Rates::sum_of_last(rates, (60_000.0 / interval_ms) as usize) * interval_ms / 1000.0,
+        false => Rates::sum_of_last(rates, 1),
     };
-    let rate = |rate: f64| number(rate) + if is_rare { "/m" } else { "/s" };
-    let mut reasons: Vec<(&str, f64)> = Vec::new();
-    reasons.extend(
-        rates["denied"].as_object().into_iter().flatten().map(|(reason, rates)| (reason.as_str(), last(rates))),
-    );
-    reasons.retain(|(_, rate)| *rate > 0.0);
+    let rate = |rate: f64| number(rate) + if is_slow { "/m" } else { "/s" };
+    let reasons = rates.into_iter().flat_map(|rates| &rates.denied).map(|(reason, rates)| (reason, last(rates)));
+    let mut reasons: Vec<_> = reasons.filter(|(_, rate)| *rate > 0.0).collect();
     reasons.sort_by(|a, b| b.1.total_cmp(&a.1));
     let denied = reasons.iter().map(|(_, rate)| rate).sum();
     let reasons: Vec<String> = reasons.iter().map(|(reason, denied)| format!("{} {reason}", number(*denied))).collect();
-    let keys = format_value(&recent["keys"]);
-    let (name, of, granted) =
-        (format_value(&limit["name"]), format_value(&limit["rate"]), rate(last(&rates["granted"])));
-    vec![name, granted, of, rate(denied), keys, reasons.join(", ")]
+    let keys = recent.map_or_else(|| "-".to_owned(), |recent| recent.keys.to_string());
+    let granted = rate(rates.map_or(0.0, |rates| last(&rates.granted)));
+    vec![printable(&limit.name), granted, printable(&limit.rate), rate(denied), keys, reasons.join(", ")]
 }
 
-fn member_row(member: &Value, seen: &NodeState) -> Vec<String> {
-    let recent = items(&seen.history["nodes"]).find(|recent| recent["node"] == member["node"]).unwrap_or(&Value::Null);
-    let recent = ["granted", "denied"].map(|what| recent[what].as_f64().map_or_else(|| "-".to_owned(), rate));
-    let [granted, denied] = recent;
-    let round_trip = if member["self"] == true { "this".to_owned() } else { format_millis(&member["round_trip_ms"]) };
-    vec![
-        format_value(&member["node"]),
-        format_value(&member["state"]),
-        round_trip,
-        granted,
-        denied,
-        format_value(&member["address"]),
-    ]
+fn member_row(member: &Member, seen: &NodeState) -> Vec<String> {
+    let recent = seen.history.nodes.iter().find(|recent| recent.node == member.node);
+    let recent = recent.map(|recent| [recent.granted, recent.denied].map(|figure| rate(figure.into())));
+    let [granted, denied] = recent.unwrap_or_else(|| ["-", "-"].map(str::to_owned));
+    let round_trip = if member.is_self { "this".to_owned() } else { format_millis(member.round_trip_ms) };
+    let address = printable_or_dash(member.address.as_deref());
+    vec![printable(&member.node), printable(&member.state), round_trip, granted, denied, address]
 }

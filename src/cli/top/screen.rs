@@ -1,20 +1,18 @@
 //! The content of the screen, and how key presses change it.
 
-use std::time::Instant;
-
 use ratatui::Frame;
 use ratatui::crossterm::event::KeyCode;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Style};
 use ratatui::text::Line;
-use serde_json::Value;
+use spillgate_core::view::PeerState;
 
 use super::busy::Busy;
 use super::detail::Detail;
 use super::lists::Kind;
 use super::seen::{Key, NodeState};
 use crate::cli::client::ClientError;
-use crate::cli::terminal_text::{escaped, format_millis, format_value};
+use crate::cli::terminal_text::{escaped, format_millis, printable};
 
 /// The smallest window, in columns and rows, that shows the lists in a grid.
 const GRID: (u16, u16) = (150, 16);
@@ -128,29 +126,23 @@ impl Screen {
     /// The first line: the node's name and state, whether Redis decides, the cluster and the uptime.
     fn head(&self) -> String {
         let cluster = &self.seen.cluster;
-        let decides = match cluster["mode"].as_str() {
-            Some("redis") => "Redis decides",
-            Some("degraded") => "decides itself, Redis is down",
+        let decides = match cluster.mode.as_str() {
+            "redis" => "Redis decides",
+            "degraded" => "decides itself, Redis is down",
             _ => "decides itself",
         };
-        let name = cluster["cluster"]
-            .as_str()
-            .map(|_| format!(", cluster {}", format_value(&cluster["cluster"])))
-            .unwrap_or_default();
+        let name = cluster.cluster.as_ref().map(|name| format!(", cluster {}", printable(name))).unwrap_or_default();
         let (node, state, uptime) =
-            (format_value(&cluster["node"]), format_value(&cluster["state"]), format_millis(&cluster["uptime_ms"]));
+            (printable(&cluster.node), printable(&cluster.state), format_millis(cluster.uptime_ms as f64));
         format!("{node}: {state}, {decides}{name}, up {uptime}")
     }
 
     /// Warnings: the figures are old, or some nodes are silent.
     fn notes(&self) -> Vec<String> {
-        let age = || format_millis(&(Instant::now().duration_since(self.seen.at).as_millis() as u64).into());
+        let age = || format_millis(self.seen.at.elapsed().as_millis() as f64);
         let away = self.away.as_ref().map(|reason| format!("No answer, figures are {} old: {reason}", age()));
-        let is_silent = |member: &&Value| member["state"] == "silent";
-        let silent: Vec<String> = super::lists::items(&self.seen.cluster["members"])
-            .filter(is_silent)
-            .map(|member| format_value(&member["node"]))
-            .collect();
+        let silent = self.seen.cluster.members.iter().filter(|member| member.is(PeerState::Silent));
+        let silent: Vec<String> = silent.map(|member| printable(&member.node)).collect();
         let silent = (!silent.is_empty()).then(|| format!("Silent: {}", silent.join(", ")));
         away.into_iter().chain(silent).collect()
     }

@@ -3,9 +3,8 @@
 use std::fmt::Write as _;
 use std::time::Instant;
 
-use serde_json::Value;
-
 use crate::cli::client::{Client, ClientError};
+use crate::responses::{self, Cluster, History, Lease, Leases, Limit, Limits, Top, TopKey};
 use crate::telemetry::history::INTERVAL;
 
 /// How many keys each list has.
@@ -20,40 +19,39 @@ pub(super) struct Key {
     pub(super) key: String,
 }
 
-/// The node's responses; `null` where the node has no data.
+/// The node's responses. A list is empty if the node is too old to have it.
 #[derive(Clone, Debug)]
 pub(super) struct NodeState {
     pub(super) at: Instant,
-    pub(super) cluster: Value,
-    pub(super) limits: Value,
-    pub(super) history: Value,
+    pub(super) cluster: Cluster,
+    pub(super) limits: Vec<Limit>,
+    pub(super) history: History,
     /// The keys with the most demand.
-    pub(super) busy: Value,
-    pub(super) denied: Value,
+    pub(super) busy: Vec<TopKey>,
+    pub(super) denied: Vec<TopKey>,
     /// The oldest leases that are held.
-    pub(super) leases: Value,
+    pub(super) leases: Vec<Lease>,
     /// The key that the user has opened, and its state.
-    pub(super) opened: Option<(Key, Value)>,
+    pub(super) opened: Option<(Key, Option<responses::Key>)>,
 }
 
 impl NodeState {
     /// # Errors
     /// [`ClientError`], if the node can't be reached or refuses a request.
     pub(super) async fn ask(client: &Client, opened: Option<Key>) -> Result<Self, ClientError> {
-        let top = async |by: &str| {
-            Ok::<_, ClientError>(client.get(&format!("/v1/top?by={by}&n={KEYS}")).await?["keys"].take())
-        };
+        let top =
+            async |by: &str| Ok::<_, ClientError>(client.read::<Top>(&format!("/v1/top?by={by}&n={KEYS}")).await?.keys);
         let known = match &opened {
             Some(Key { limit, key }) => client.find(&format!("/v1/keys/{}/{}", encoded(limit), encoded(key))).await?,
-            None => Value::Null,
+            None => None,
         };
         Ok(Self {
-            cluster: client.get("/v1/cluster").await?,
-            limits: client.get("/v1/limits").await?["limits"].take(),
-            history: client.find(&format!("/v1/history?n={INTERVALS}")).await?,
+            cluster: client.read("/v1/cluster").await?,
+            limits: client.read::<Limits>("/v1/limits").await?.limits,
+            history: client.find(&format!("/v1/history?n={INTERVALS}")).await?.unwrap_or_default(),
             busy: top("demand").await?,
             denied: top("denied").await?,
-            leases: client.find(&format!("/v1/leases?n={KEYS}")).await?["leases"].clone(),
+            leases: client.find::<Leases>(&format!("/v1/leases?n={KEYS}")).await?.unwrap_or_default().leases,
             opened: opened.map(|key| (key, known)),
             at: Instant::now(),
         })

@@ -10,7 +10,11 @@ use serde_json::{Value, json};
 
 use super::screen::Screen;
 use super::seen::NodeState;
-use crate::cli::client::ClientError;
+use crate::cli::client::{ClientError, parse};
+
+fn typed<T: serde::de::DeserializeOwned>(json: Value) -> T {
+    parse(&json).unwrap()
+}
 
 fn seen(keys: &[(&str, u64, u64)]) -> NodeState {
     let keys: Vec<Value> = keys
@@ -19,19 +23,21 @@ fn seen(keys: &[(&str, u64, u64)]) -> NodeState {
         .collect();
     NodeState {
         at: Instant::now(),
-        cluster: json!({"cluster": "prod", "node": "a", "state": "ready", "uptime_ms": 5000, "mode": "local", "members": [
+        cluster: typed(
+            json!({"cluster": "prod", "node": "a", "state": "ready", "uptime_ms": 5000, "mode": "local", "members": [
             {"node": "a", "self": true, "state": "alive", "address": "10.0.0.1:8471"},
             {"node": "b", "self": false, "state": "silent", "address": "10.0.0.2:8471", "round_trip_ms": 1.5}]}),
-        limits: json!([{"name": "api", "rate": "100/s"}, {"name": "idle", "rate": "5/m"}]),
-        history: json!({
+        ),
+        limits: typed(json!([{"name": "api", "rate": "100/s"}, {"name": "idle", "rate": "5/m"}])),
+        history: typed(json!({
             "interval_ms": 5000,
             "nodes": [{"node": "a", "granted": 98.5, "denied": 3.2}],
             "limits": [{"name": "api", "keys": 12, "cluster": {"granted": [98.5], "denied":
                 {"over_limit": [3.0], "unconfirmed": [0.2], "partition": []}}},
-                {"name": "idle", "keys": 1, "cluster": {"granted": [0.6, 0.2, 0.0], "denied": {"over_limit": [0.4, 0.0, 0.0]}}}]}),
-        busy: json!(keys),
-        denied: json!(keys),
-        leases: json!([]),
+                {"name": "idle", "keys": 1, "cluster": {"granted": [0.6, 0.2, 0.0], "denied": {"over_limit": [0.4, 0.0, 0.0]}}}]})),
+        busy: typed(json!(keys)),
+        denied: typed(json!(keys)),
+        leases: Vec::new(),
         opened: None,
     }
 }
@@ -70,7 +76,7 @@ fn rates_stand_beside_their_limits_with_the_reasons_of_refusals() {
 #[test]
 fn holders_are_listed_while_there_are_any() {
     let lease = json!({"limit": "jobs", "key": "acme", "cost": 2, "holder": "w\u{7}7", "node": "b", "age_ms": 5000, "expires_in_ms": 9000});
-    let mut screen = Screen::new(NodeState { leases: json!([lease]), ..seen(&[]) }, false);
+    let mut screen = Screen::new(NodeState { leases: typed(json!([lease])), ..seen(&[]) }, false);
     screen.press(KeyCode::BackTab);
     for size in [(80, 10), (80, 30), (160, 20)] {
         let shown = drawn(&mut screen, size).0.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -122,7 +128,7 @@ fn an_opened_key_shows_why_it_was_denied_and_which_nodes_grant_it() {
     for granted in [(1000, 5000), (1030, 5010)] {
         let known = json!({"accuracy": "bounded", "capacity": 200, "level": 3.2, "weight": 0.25, "last_denied": "unconfirmed", "last_denied_age_ms": 3000,
             "replicas": [{"node": "a", "incarnation": 1, "granted": granted.0}, {"node": "b", "incarnation": 2, "granted": granted.1}]});
-        screen.see(Ok(NodeState { opened: Some((key.clone(), known)), ..seen(&[("x", 9, 2)]) }));
+        screen.see(Ok(NodeState { opened: Some((key.clone(), typed(known))), ..seen(&[("x", 9, 2)]) }));
     }
     let (shown, _) = drawn(&mut screen, (40, 14));
     for part in

@@ -1,0 +1,31 @@
+//! `GET /v1/keys/{limit}/{key}` and `/v1/top`: the state of one key, and the busiest keys.
+
+use axum::extract::State;
+use axum::http::Uri;
+use spillgate_core::decision::LimitRef;
+
+use super::parameters::{self, PathResult, TopQuery};
+use super::{Answered, Shared, run_blocking, view};
+use crate::api::answer;
+use crate::responses::{Key, Top};
+
+/// Returns the state of a key on this node.
+#[utoipa::path(get, path = "/v1/keys/{limit}/{*key}", responses((status = 200, body = Key), (status = 404)))]
+pub async fn get_key(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
+    let (limit, key) = parameters::limit_and_key(path)?;
+    let explanation = api.driver.explain(LimitRef::Named(&limit), &key).map_err(|e| api.problem(&e))?;
+    let usage =
+        api.driver.node().usage(LimitRef::Named(&limit), &key, api.driver.now()).map_err(|e| api.problem(&e))?;
+    let state = match &explanation {
+        Some(explanation) if !usage.rule.rate().is_fixed() => view::key(&limit, &key, explanation),
+        _ => view::unknown_key(&limit, &key, &usage.rule),
+    };
+    Ok(answer::json(&view::with_usage(state, &usage)))
+}
+
+/// Lists the busiest keys.
+#[utoipa::path(get, path = "/v1/top", params(TopQuery), responses((status = 200, body = Top), (status = 503)))]
+pub async fn list_busiest_keys(State(api): Shared, uri: Uri) -> Answered {
+    let (by, n) = parameters::top(&uri)?;
+    run_blocking(move || answer::json(&view::top(&api, by, api.driver.top(by, n)))).await
+}

@@ -1,0 +1,150 @@
+//! Completes the OpenAPI document that utoipa derives from the routes.
+//!
+//! A handler declares only what is its own: its path, its bodies, and its further error statuses. This module adds
+//! what follows from that, and what all routes have in common.
+
+use axum::http::{Method, StatusCode};
+use serde_json::{Map, Value, json};
+use utoipa::OpenApi;
+
+use super::allow;
+use crate::api::server::rights::{Need, need};
+use crate::config::json_schema;
+use crate::responses::Problem;
+
+/// The responses that leave out members without a value. All other responses always have all their members.
+const SPARSE: [&str; 5] = ["DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey"];
+
+/// The parts of the document that the router doesn't know.
+#[derive(OpenApi)]
+#[openapi(paths(allow::answer), components(schemas(Problem)))]
+struct Unrouted;
+
+/// Returns the description of the API, given the one that is derived from the router's routes.
+pub fn document(routes: utoipa::openapi::OpenApi) -> Value {
+    let mut document = json!(Unrouted::openapi().merge_from(routes));
+    document["security"] = json!([{}, { "token": [] }]);
+    document["components"]["securitySchemes"] = json!({ "token": { "type": "http", "scheme": "bearer" } });
+    let paths = members(&mut document["paths"]).map(|(path, item)| {
+        // the router marks a parameter that may contain slashes
+        let path = path.replace("{*", "{");
+        complete_path(&path, item);
+        (path, item.take())
+    });
+    document["paths"] = paths.collect();
+    let schemas = &mut document["components"]["schemas"];
+    for (name, schema) in members(schemas) {
+        // only requests refuse unknown members
+        if schema["additionalProperties"] != false && !SPARSE.contains(&name.as_str()) {
+            require_all_members(schema);
+        }
+    }
+    schemas["ConfiguredLimit"] = limit_body(schemas);
+    document
+}
+
+fn members(object: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
+    object.as_object_mut().into_iter().flatten()
+}
+
+/// Adds the parameters that `path` contains, and completes its operations.
+fn complete_path(path: &str, item: &mut Value) {
+    let names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+    let parameter = |name| {
+        let schema = if name == "lease" {
+            json!(crate::schemas::lease_id().build())
+        } else {
+            json!({ "type": "string", "minLength": 1 })
+        };
+        json!({ "name": name, "in": "path", "required": true, "schema": schema })
+    };
+    let parameters: Vec<Value> = names.map(parameter).collect();
+    for (method, operation) in members(item) {
+        add_common_errors(method, path, operation);
+        // one handler serves all methods for gateways
+        let is_for_gateways = path.starts_with(allow::PATH);
+        if is_for_gateways {
+            operation["operationId"] = json!(format!("allow_{method}"));
+        }
+        operation.as_object_mut().map(|operation| operation.shift_remove("tags"));
+        members(&mut operation["responses"]).for_each(|(status, it)| complete_response(status, it, is_for_gateways));
+    }
+    if !parameters.is_empty() {
+        item["parameters"] = json!(parameters);
+    }
+}
+
+/// Adds the statuses with which a wrong token, parameter or body is refused.
+fn add_common_errors(method: &str, path: &str, operation: &mut Value) {
+    let is_open = method.to_uppercase().parse::<Method>().is_ok_and(|method| need(&method, path) == Need::Nothing);
+    let has_parameters = path.contains('{') || operation.get("parameters").is_some();
+    let statuses: &[&str] = if path.starts_with(allow::PATH) {
+        &["401", "403"]
+    } else if operation.get("requestBody").is_some() {
+        &["400", "401", "403", "408", "413", "415", "422"]
+    } else {
+        match (is_open, has_parameters) {
+            (true, true) => &["400"],
+            (true, false) => &[],
+            (false, true) => &["400", "401", "403", "422"],
+            (false, false) => &["401", "403"],
+        }
+    };
+    statuses.iter().for_each(|status| operation["responses"][status] = json!({}));
+}
+
+/// Gives a response the description of its status, an error its body, and a decision its headers.
+fn complete_response(status: &str, response: &mut Value, is_for_gateways: bool) {
+    let status = status.parse::<StatusCode>().ok();
+    if response["description"].as_str().is_none_or(str::is_empty) {
+        response["description"] = json!(status.and_then(|status| status.canonical_reason()));
+    }
+    let body = response["content"]["application/json"]["schema"]["$ref"].as_str().unwrap_or_default();
+    if status.is_some_and(|status| !status.is_success()) && response.get("content").is_none() {
+        let problem = json!({ "$ref": "#/components/schemas/Problem" });
+        response["content"] = json!({ "application/problem+json": { "schema": problem } });
+    } else if is_for_gateways || body.starts_with("#/components/schemas/Decision") {
+        let header = |about: &str| json!({ "description": about, "schema": { "type": "string" } });
+        response["headers"] = json!({
+            "RateLimit": header("The tokens left, as in draft-ietf-httpapi-ratelimit-headers."),
+            "RateLimit-Policy": header("What the limits grant."),
+            "Retry-After": header("Seconds to wait before a denied request is sent again."),
+        });
+    }
+}
+
+/// Marks all members of a response as required. Its type has defaults only for reading the responses of older nodes.
+fn require_all_members(schema: &mut Value) {
+    schema.as_object_mut().map(|schema| schema.shift_remove("default"));
+    schema.get_mut("allOf").and_then(Value::as_array_mut).into_iter().flatten().for_each(require_all_members);
+    if let Some(properties) = schema.get_mut("properties") {
+        members(properties).for_each(|(_, member)| require_all_members(member));
+        schema["required"] = members(properties).map(|(name, _)| name.as_str()).collect();
+    }
+}
+
+/// Returns the body of `PUT /v1/limits/{name}`: the keys of a `[[limit]]`, and the members of a limit in a response.
+fn limit_body(schemas: &Value) -> Value {
+    let mut limit = json_schema()["properties"]["limit"]["items"].take();
+    limit["description"] = json!("The keys of [[limit]]. A Limit is accepted as well. null means absent.");
+    // the path has the name
+    limit["required"] = json!([]);
+    let keys = &mut limit["properties"];
+    keys["algorithm"]["enum"] = schemas["Limit"]["properties"]["algorithm"]["enum"].clone();
+    for (key, member) in [("override", "overrides"), ("plan", "plans")] {
+        accept_response(&mut keys[key]["items"], &schemas["Rate"]);
+        keys[member] = keys[key].clone();
+    }
+    accept_response(&mut limit, &schemas["Limit"]);
+    limit
+}
+
+/// Lets `table` also have the members of `response`, and `null` for every member that isn't required.
+fn accept_response(table: &mut Value, response: &Value) {
+    let mut all: Map<String, Value> = response["properties"].as_object().cloned().unwrap_or_default();
+    all.extend(members(&mut table["properties"]).map(|(name, schema)| (name.clone(), schema.take())));
+    for (name, schema) in all {
+        let is_required = table["required"].as_array().is_some_and(|names| names.contains(&json!(name)));
+        table["properties"][name] = if is_required { schema } else { json!({ "anyOf": [schema, { "type": "null" }] }) };
+    }
+}

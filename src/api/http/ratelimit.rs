@@ -1,0 +1,48 @@
+//! The HTTP routes of envoyproxy/ratelimit. Envoy's API defines their messages.
+
+use axum::body::Body;
+use axum::extract::State;
+use utoipa::ToSchema;
+
+use super::{Answered, Shared, run_blocking, status};
+use crate::api::envoy::json;
+use crate::api::problem::Problem;
+use crate::api::server::body;
+
+/// The members that every request has.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "it only describes what `json::answer` reads")]
+struct RateLimitRequest {
+    domain: String,
+    descriptors: Vec<serde_json::Value>,
+}
+
+/// The member that every response has.
+#[derive(ToSchema)]
+#[schema(rename_all = "camelCase")]
+#[expect(dead_code, reason = "it only describes what `json::answer` writes")]
+struct RateLimitResponse {
+    overall_code: String,
+}
+
+/// Envoy's rate limit service, with the messages of envoy.service.ratelimit.v3 as JSON.
+///
+/// The body may have any content type, as with envoyproxy/ratelimit.
+#[utoipa::path(post, path = "/json", request_body = RateLimitRequest, responses((status = 503),
+    (status = 200, body = RateLimitResponse, description = "Allowed."),
+    (status = 429, body = RateLimitResponse, description = "Over the limit.")))]
+pub async fn should_rate_limit(State(api): Shared, mut body: Body) -> Answered {
+    json::answer(&api, &body::read_any(&mut body).await?).await
+}
+
+/// Lists the rules in the files of envoyproxy/ratelimit, one a line.
+#[utoipa::path(get, path = "/rlconfig", responses((status = 200, body = String), (status = 503)))]
+pub async fn list_envoy_rules(State(api): Shared) -> Result<String, Problem> {
+    run_blocking(move || json::rules(&api)).await
+}
+
+/// Answers like /readyz, with the text OK.
+#[utoipa::path(get, path = "/healthcheck", responses((status = 200, body = String), (status = 503)))]
+pub async fn healthcheck(api: Shared) -> Result<&'static str, Problem> {
+    status::readyz(api).await.map(|_| "OK")
+}

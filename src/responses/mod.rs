@@ -1,0 +1,19 @@
+//! The responses of the HTTP API. The daemon writes them, the commands and the doctor read them, and the OpenAPI
+//! document is derived from them.
+//!
+//! A command also talks to daemons of other versions. It ignores members that it doesn't know, and takes the default
+//! for those that a daemon lacks. States are strings for the same reason: a later version may have more of them.
+
+mod checks;
+mod cluster;
+mod health;
+mod history;
+mod keys;
+mod limits;
+
+pub use checks::{Decision, Lease, Leases, Problem, Refunded};
+pub use cluster::{Cluster, Member, Redis};
+pub use health::{CertificateHealth, Health, LinkHealth, SeedHealth};
+pub use history::{History, LimitHistory, NodeRates, Rates};
+pub use keys::{Ban, BansPage, Key, KeySettings, KeysPage, KeysSet, Replica, Top, TopKey};
+pub use limits::{BanRule, DeletedLimit, Limit, Limits, Override, Plan, Rate, SetLimit};
