@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt as _;
 
-use crate::api::metrics::sample;
 use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
 use crate::harness::http1::{Answer, request};
+use crate::harness::metrics::sample;
 
 const LIMITS: &str = r#"
 [[limit]]

@@ -5,7 +5,7 @@ mod dashboard;
 mod history;
 mod http;
 pub mod listeners;
-pub mod metrics;
+mod metrics;
 mod openapi;
 mod refusals;
 mod resp;

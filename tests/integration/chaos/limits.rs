@@ -3,7 +3,7 @@
 use spillgate::cli::demo::measure::Answer;
 
 use super::load::Grant;
-use crate::cluster::accuracy::certain_overshoot;
+use crate::harness::overshoot::certain_overshoot;
 
 /// For the overloaded buckets: tokens a second, and the burst.
 pub const RATE: f64 = 100.0;

@@ -30,9 +30,9 @@ use self::load::{Grant, Load, Seen};
 use self::quota::{Quota, forgotten};
 use crate::harness::daemon::{Daemon, Setup, meet, until};
 use crate::harness::nodes::{behind, start_behind};
+use crate::harness::redis_node::mode;
 use crate::harness::redis_server::Redis;
 use crate::harness::relay::Relay;
-use crate::redis::always::mode;
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 /// The number of rounds in a short run.

@@ -6,8 +6,8 @@ use tempfile::TempDir;
 use tokio::net::{UdpSocket, UnixDatagram};
 use tokio::time::timeout;
 
-use crate::api::metrics::sample;
 use crate::harness::daemon::{DEADLINE, Daemon, Setup, meet, until};
+use crate::harness::metrics::sample;
 use crate::harness::nodes::{all_see, behind, member, spend, start_behind, take_one};
 use crate::harness::relay::Relay;
 use crate::harness::world::{SEED, World};

@@ -1,6 +1,6 @@
 //! Several nodes that share their limits while members come, go and fail.
 
-pub mod accuracy;
+mod accuracy;
 mod any_node;
 mod churn;
 mod forming;
@@ -8,5 +8,5 @@ mod joining;
 mod leaving;
 mod outages;
 pub mod overload;
-pub mod persistence;
+mod persistence;
 mod returning;

@@ -24,9 +24,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::api::metrics::sample;
 use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
 use crate::harness::http1::{Http1, check_bytes, request};
+use crate::harness::metrics::sample;
 use crate::harness::nodes::{all_see, exhaust, meet_behind, member, spend};
 use crate::harness::relay::{Path, Relay};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::api::metrics::sample;
 use crate::harness::browser::Browser;
 use crate::harness::command::run;
 use crate::harness::daemon::{Daemon, Setup, meet, until, write_secret};
+use crate::harness::metrics::sample;
 use crate::harness::nodes::member;
 
 const LIMIT: &str = "[[limit]]\nname = 'api'\nrate = '100/h'\n";

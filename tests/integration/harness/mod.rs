@@ -3,9 +3,13 @@
 pub mod browser;
 pub mod command;
 pub mod daemon;
+pub mod data_dir;
 pub mod http1;
+pub mod metrics;
 pub mod mount;
 pub mod nodes;
+pub mod overshoot;
+pub mod redis_node;
 pub mod redis_server;
 pub mod relay;
 pub mod terminal;

@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use crate::api::metrics::sample;
-use crate::cluster::persistence::keeping;
 use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
+use crate::harness::data_dir::keeping;
 use crate::harness::http1::{Answer, request};
+use crate::harness::metrics::sample;
+use crate::harness::redis_node::{ALWAYS, start_with};
 use crate::harness::redis_server::Redis;
-use crate::redis::always::{ALWAYS, start_with};
 
 const JOBS: &str = "[[limit]]\nname = 'jobs'\nconcurrency = 2\nlease_ttl = '10m'\naccuracy = 'strict'\n\
                     [[limit.override]]\nkey = 'big'\nconcurrency = 5\n";

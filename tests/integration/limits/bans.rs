@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use spillgate_core::limit::parse_instant;
 use tempfile::TempDir;
 
-use crate::cluster::persistence::keeping;
 use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
+use crate::harness::data_dir::keeping;
 use crate::harness::nodes::all_see;
+use crate::harness::redis_node::{ALWAYS, start_with};
 use crate::harness::redis_server::Redis;
-use crate::redis::always::{ALWAYS, start_with};
 
 const LIMITS: &str = r#"
 [resp]

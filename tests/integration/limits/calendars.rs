@@ -9,12 +9,12 @@ use spillgate_core::time::Nanos;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use crate::cluster::persistence::keeping;
 use crate::harness::daemon::{Daemon, Setup, meet, until};
+use crate::harness::data_dir::keeping;
 use crate::harness::nodes::{all_see, member};
+use crate::harness::redis_node::{ALWAYS, start_with};
 use crate::harness::redis_server::Redis;
 use crate::harness::world::World;
-use crate::redis::always::{ALWAYS, start_with};
 
 const MONTHLY: &str = r#"
 [[limit]]

@@ -8,10 +8,10 @@ use spillgate::cli::client::Client;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use crate::api::metrics::sample;
 use crate::cluster::overload::Liar;
 use crate::harness::command::run;
 use crate::harness::daemon::{Daemon, Setup, meet, start_cluster, until, write_secret};
+use crate::harness::metrics::sample;
 use crate::harness::nodes::{all_see, exhaust, meet_behind, member};
 use crate::harness::relay::Relay;
 

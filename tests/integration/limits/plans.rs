@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::cluster::persistence::{keeping, start_again};
 use crate::harness::daemon::{Daemon, Setup, meet, until};
+use crate::harness::data_dir::{keeping, start_again};
 use crate::harness::http1::Answer;
 use crate::harness::nodes::{behind, member, start_behind};
 use crate::harness::relay::Relay;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 
-use crate::cluster::persistence::{forty_are_left, keeping, spend_sixty, start_again, start_keeping_cluster};
 use crate::harness::daemon::{Daemon, Setup, meet, until, write_secret};
+use crate::harness::data_dir::{forty_are_left, keeping, spend_sixty, start_again, start_keeping_cluster};
 use crate::harness::nodes::{all_see, behind, exhaust, spend, start_behind};
 use crate::harness::relay::Relay;
 

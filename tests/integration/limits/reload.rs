@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::api::metrics::sample;
 use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
+use crate::harness::metrics::sample;
 use crate::harness::nodes::all_see;
 
 fn limit(burst: u64) -> String {

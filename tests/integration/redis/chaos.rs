@@ -15,12 +15,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::chaos::quota::take_the_rest;
-use crate::cluster::accuracy::certain_overshoot;
 use crate::harness::daemon::{DEADLINE, Daemon, meet, until};
 use crate::harness::nodes::{all_see, meet_behind, spend};
+use crate::harness::overshoot::certain_overshoot;
+use crate::harness::redis_node::{check, mode, outcome};
 use crate::harness::redis_server::Redis;
 use crate::harness::relay::Relay;
-use crate::redis::always::{check, mode, outcome};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// The capacity of a limit that never runs out. Its level shows how many tokens were counted.

@@ -10,9 +10,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::daemon::{Daemon, Setup, meet, until};
 use crate::harness::nodes::{all_see, at_rest, behind, exhaust, meet_behind, member, spend, start_behind};
+use crate::harness::redis_node::{check, metric, mode, outcome};
 use crate::harness::redis_server::Redis;
 use crate::harness::relay::{Path, Relay};
-use crate::redis::always::{check, metric, mode, outcome};
 
 /// The timeout is so long that Redis decides even on a busy machine.
 const FALLBACK: &str = "mode = \"fallback\"\ntimeout = \"5s\"";

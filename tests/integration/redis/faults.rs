@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::command::run;
 use crate::harness::daemon::{DEADLINE, Daemon, Setup, until};
+use crate::harness::redis_node::{ALWAYS, check, mode, outcome, start, start_with};
 use crate::harness::redis_server::{Redis, RedisCluster};
-use crate::redis::always::{ALWAYS, check, mode, outcome, start, start_with};
 
 /// The settings that an operator would use.
 const SHORT: &str = "mode = \"always\"\ntimeout = \"50ms\"";

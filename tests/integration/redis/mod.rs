@@ -1,6 +1,6 @@
 //! Redis as the central store.
 
-pub mod always;
+mod always;
 mod chaos;
 mod fallback;
 mod faults;

@@ -9,9 +9,9 @@ use tokio::time::Instant;
 
 use crate::harness::daemon::{Daemon, meet, until};
 use crate::harness::nodes::{all_see, meet_behind};
+use crate::harness::redis_node::{ALWAYS, check, mode, outcome, start_with};
 use crate::harness::redis_server::Redis;
 use crate::harness::relay::Relay;
-use crate::redis::always::{ALWAYS, check, mode, outcome, start_with};
 
 const HUNDRED: &str = "[resp]\nlisten = \"127.0.0.1:0\"\n[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
 

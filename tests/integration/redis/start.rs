@@ -9,8 +9,8 @@ use tempfile::TempDir;
 
 use crate::harness::daemon::{Daemon, Setup, until};
 use crate::harness::nodes::member;
+use crate::harness::redis_node::{ALWAYS, mode};
 use crate::harness::redis_server::Redis;
-use crate::redis::always::{ALWAYS, mode};
 
 const HUNDRED: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
 

@@ -1,7 +1,7 @@
 //! Tests a Redis user with exactly the rights that the documentation lists.
 
+use crate::harness::redis_node::{ALWAYS, check, outcome, start};
 use crate::harness::redis_server::{Redis, RedisCluster};
-use crate::redis::always::{ALWAYS, check, outcome, start};
 
 /// The rights that docs/redis-fallback.md lists for the user in `[redis]`, for one server and for a Redis Cluster.
 fn documented() -> (Vec<String>, Vec<String>) {

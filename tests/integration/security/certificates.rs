@@ -12,9 +12,9 @@ use rcgen::{
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::api::metrics::sample;
 use crate::harness::command::run;
 use crate::harness::daemon::{Daemon, Setup, meet, until};
+use crate::harness::metrics::sample;
 use crate::harness::world::World;
 
 const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";

@@ -11,9 +11,9 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::api::listeners::server_end;
-use crate::api::metrics::sample;
 use crate::harness::daemon::{DEADLINE, Daemon, Setup, until};
 use crate::harness::http1::{Http1, check_bytes, request};
+use crate::harness::metrics::sample;
 
 /// In debug builds on a busy machine, a check takes a few milliseconds. A client that has to wait for a hostile one
 /// waits for seconds.

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use spillgate_client::{Client, Tls};
 use tempfile::TempDir;
 
-use crate::api::metrics::sample;
 use crate::harness::command::{command, run};
 use crate::harness::daemon::{DEADLINE, Daemon, Setup, until};
+use crate::harness::metrics::sample;
 use crate::harness::mount::{Mount, TLS, TOKENS};
 
 const LIMITS: &str = "[resp]\nlisten = '127.0.0.1:0'\n[[limit]]\nname = 'api'\nrate = '100/h'\n\
