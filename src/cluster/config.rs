@@ -1,10 +1,9 @@
 //! What a node needs to know to take part in a cluster: names, addresses and credentials.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use super::identity::secret::ClusterSecret;
+use super::identity::Credentials;
 
 /// Configures this node's part in the cluster.
 #[derive(Clone, Debug)]
@@ -22,7 +21,7 @@ pub struct ClusterConfig {
     /// The address at which peers reach this node. The default is `listen`, or this machine's outgoing address if
     /// `listen` is unspecified.
     pub advertise: Option<SocketAddr>,
-    /// Nodes through which this node finds the cluster, as `host:port`. Names are resolved repeatedly. This node's own
+    /// Nodes through which this node finds the cluster, as `host:port`. NameScheme are resolved repeatedly. This node's own
     /// address may be in the list.
     pub seeds: Vec<String>,
     /// Proves that this node belongs to the cluster.
@@ -32,21 +31,4 @@ pub struct ClusterConfig {
     pub gossip_interval: Duration,
     /// The largest message that this node accepts, in bytes.
     pub message_bytes_max: usize,
-}
-
-/// Proves that a node belongs to the cluster.
-#[derive(Clone, Debug)]
-pub enum Credentials {
-    /// One shared secret, or two during a rotation.
-    Secret(ClusterSecret),
-    /// PEM files. The authority must have signed the certificate for use by servers and clients. The certificate must
-    /// contain the DNS name `spillgate` and the node's id, as a DNS name or as the URI `spillgate:<id>`.
-    Files {
-        /// The certificates of the trusted authorities.
-        ca: PathBuf,
-        /// This node's certificate and the intermediate certificates.
-        cert: PathBuf,
-        /// The private key of this node's certificate.
-        key: PathBuf,
-    },
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use spillgate_core::view::ReplicaId;
 
 use super::identity::tls::Tls;
-use super::{Cluster, ClusterError, Credentials, Others, Seed, Shared, Unreached, Validity};
+use super::{Cluster, ClusterError, Credentials, DialFailure, Seed, SeedReach, Shared, Validity};
 
 /// Checks whether a node can use these credentials, as [`Cluster::bind`] does. Returns when peers accept its
 /// certificate, or `None` if it never expires.
@@ -53,23 +53,23 @@ impl Cluster {
 
     /// Returns whether the seeds name other nodes, and whether all of them are connected.
     #[must_use]
-    pub fn others(&self) -> Others {
+    pub fn others(&self) -> SeedReach {
         let Shared { mesh, seeds, resolved, .. } = &*self.shared;
-        seeds.iter().map(|seed| resolved.others(seed, mesh)).max().unwrap_or(Others::None)
+        seeds.iter().map(|seed| resolved.others(seed, mesh)).max().unwrap_or(SeedReach::None)
     }
 
     /// Returns the addresses of seeds at which a node answers that is not of this cluster. One name may stand for nodes
     /// of both kinds.
     #[must_use]
     pub fn seeds_refusing(&self) -> Vec<SocketAddr> {
-        let is_refusing = |address: &SocketAddr| matches!(self.unreached(*address), Some(Unreached::Refused(_)));
+        let is_refusing = |address: &SocketAddr| matches!(self.unreached(*address), Some(DialFailure::Refused(_)));
         self.shared.resolved.addresses().into_iter().filter(is_refusing).collect()
     }
 
     /// Returns why no connected node advertises the address. `None` means that one does, or that the address hasn't
     /// been tried.
     #[must_use]
-    pub fn unreached(&self, address: SocketAddr) -> Option<Unreached> {
+    pub fn unreached(&self, address: SocketAddr) -> Option<DialFailure> {
         self.shared.mesh.unreached(address)
     }
 
@@ -78,7 +78,7 @@ impl Cluster {
     #[must_use]
     pub fn reach(&self) -> BTreeMap<ReplicaId, Result<(), String>> {
         let Shared { mesh, reach, runtime, .. } = &*self.shared;
-        reach.look(mesh, runtime)
+        reach.probe(mesh, runtime)
     }
 
     /// Returns the size of the port's receive buffer in bytes, and how many packets were dropped because it was full.

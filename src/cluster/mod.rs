@@ -1,6 +1,9 @@
 //! Connects this node to its cluster. One UDP port carries membership and the messages between nodes, all inside QUIC
 //! with mutual TLS. This module doesn't interpret the messages.
 //!
+//! `identity` proves who a node is, `connections` carries bytes to peers, and `discovery` finds the peers. The
+//! roster combines what the last two report.
+//!
 //! ```text
 //! Cluster ── membership (chitchat) ── roster: who is up, dead, gone ──> Inbox: peer_up, peer_dead, peer_left, peer_lost
 //!    │            │ dial, admit, bar
@@ -31,13 +34,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-pub use config::{ClusterConfig, Credentials};
-pub use connections::refusal::Unreached;
+pub use config::ClusterConfig;
+pub use connections::refusal::DialFailure;
 pub use discovery::agreement::Definitions;
 pub use discovery::notice::NOTICE_BYTES_MAX;
-pub use discovery::seeds::{Others, Seed};
+pub use discovery::seeds::{Seed, SeedReach};
 pub use error::ClusterError;
 pub use health::check_credentials;
+pub use identity::Credentials;
 pub use identity::certificate::Validity;
 pub use identity::secret::ClusterSecret;
 
@@ -45,12 +49,12 @@ use connections::close_code;
 use connections::hello::{Hello, is_node_id};
 use connections::mesh::Mesh;
 use connections::port::Port;
-use connections::reachability::Reach;
+use connections::reachability::Reachability;
 use connections::session::{MembershipMessage, SessionEvent};
 use discovery::agreement::Agreement;
 use discovery::membership::Membership;
 use discovery::notice::Notices;
-use discovery::seeds::Resolved;
+use discovery::seeds::SeedAddresses;
 use identity::tls::Tls;
 use roster::Roster;
 
@@ -145,28 +149,28 @@ struct Shared {
     local: SocketAddr,
     port: Port,
     seeds: Vec<String>,
-    resolved: Arc<Resolved>,
-    reach: Arc<Reach>,
+    resolved: Arc<SeedAddresses>,
+    reach: Arc<Reachability>,
     /// How many seeds haven't completed their first dial.
     untried: Arc<AtomicUsize>,
     membership_interval: Duration,
     runtime: Handle,
-    waiting: Mutex<Option<Waiting>>,
+    waiting: Mutex<Option<Queues>>,
     tasks: Mutex<JoinSet<()>>,
-    stopped: Arc<watch::Sender<Option<Ended>>>,
+    stopped: Arc<watch::Sender<Option<StopReason>>>,
 }
 
 /// Why this node's part in the cluster ended unexpectedly.
 #[derive(Clone, Debug)]
-enum Ended {
+enum StopReason {
     /// Membership stopped, for this reason.
     Membership(String),
     /// Another process at this address uses this node's id, and keeps running.
     Duplicate(SocketAddr),
 }
 
-/// What the tasks take over when they start.
-struct Waiting {
+/// The receiving ends of the queues, which the tasks take over when they start.
+struct Queues {
     membership: mpsc::Receiver<MembershipMessage>,
     events: mpsc::Receiver<SessionEvent>,
 }
@@ -217,7 +221,7 @@ impl Cluster {
                 seeds: config.seeds,
                 membership_interval: config.gossip_interval.clamp(MEMBERSHIP_INTERVAL_MIN, MEMBERSHIP_INTERVAL_MAX),
                 runtime: Handle::current(),
-                waiting: Mutex::new(Some(Waiting { membership, events })),
+                waiting: Mutex::new(Some(Queues { membership, events })),
                 tasks: Mutex::default(),
                 stopped,
             }),
@@ -228,7 +232,7 @@ impl Cluster {
     /// effect.
     pub fn start(&self, inbox: Arc<dyn Inbox>) {
         let Shared { mesh, roster, runtime, .. } = &*self.shared;
-        let Some(Waiting { membership, events }) = self.shared.waiting.lock().take() else {
+        let Some(Queues { membership, events }) = self.shared.waiting.lock().take() else {
             tracing::debug!("the cluster was started already");
             return;
         };
@@ -251,7 +255,7 @@ impl Cluster {
         let run = async move {
             let error = member.run(membership, events).await;
             tracing::error!(%error, "membership stopped: this node does not notice which nodes join and leave");
-            stopped.send_replace(Some(Ended::Membership(error.to_string())));
+            stopped.send_replace(Some(StopReason::Membership(error.to_string())));
         };
         tasks.spawn_on(run, runtime);
     }
@@ -329,10 +333,10 @@ impl Cluster {
             Err(_) => std::future::pending().await,
         };
         match ended {
-            Some(Ended::Duplicate(address)) => {
+            Some(StopReason::Duplicate(address)) => {
                 ClusterError::Duplicate { node: self.shared.mesh.hello.node.to_string(), address }
             }
-            Some(Ended::Membership(reason)) => ClusterError::MembershipStopped { reason },
+            Some(StopReason::Membership(reason)) => ClusterError::MembershipStopped { reason },
             None => ClusterError::MembershipStopped { reason: String::new() },
         }
     }

@@ -7,7 +7,7 @@ use rustix::process::{Resource, getrlimit};
 use spillgate_core::view::{PeerState, ReplicaId};
 
 use crate::api::{CertificateHealth, Health, MemberView, SeedHealth};
-use crate::cluster::{Cluster, Seed, Unreached, Validity};
+use crate::cluster::{Cluster, DialFailure, Seed, Validity};
 
 /// The health of the process, and of the node's part in the cluster.
 pub(super) fn of(cluster: Option<&Cluster>) -> Health {
@@ -34,8 +34,8 @@ pub(super) fn add_reach(cluster: &Cluster, peers: &mut [MemberView]) {
             // the peer is not connected, so the cluster keeps dialling it
             None if peer.state != PeerState::Alive => {
                 match address(peer).and_then(|address| cluster.unreached(address)) {
-                    Some(Unreached::Myself) => Some("that is this node's own address".to_owned()),
-                    Some(Unreached::Silent(reason) | Unreached::Refused(reason)) => Some(reason),
+                    Some(DialFailure::Myself) => Some("that is this node's own address".to_owned()),
+                    Some(DialFailure::Silent(reason) | DialFailure::Refused(reason)) => Some(reason),
                     None => continue,
                 }
             }
@@ -52,9 +52,9 @@ fn address(peer: &MemberView) -> Option<SocketAddr> {
 fn seed(seed: Seed) -> SeedHealth {
     let (state, reason) = match seed.unreached {
         None => ("ok", None),
-        Some(Unreached::Myself) => ("self", None),
-        Some(Unreached::Silent(reason)) => ("silent", Some(reason)),
-        Some(Unreached::Refused(reason)) => ("refused", Some(reason)),
+        Some(DialFailure::Myself) => ("self", None),
+        Some(DialFailure::Silent(reason)) => ("silent", Some(reason)),
+        Some(DialFailure::Refused(reason)) => ("refused", Some(reason)),
     };
     SeedHealth { seed: seed.name, state: state.to_owned(), reason }
 }

@@ -8,7 +8,7 @@ use spillgate_core::view::BrokenLink;
 use tokio::time::{Instant, sleep};
 
 use super::control::DaemonControl;
-use crate::cluster::{Cluster, Others};
+use crate::cluster::{Cluster, SeedReach};
 use crate::driver::Driver;
 
 /// How long a node without seeds waits for others to find it.
@@ -42,7 +42,7 @@ impl Join {
             self.log_staying_out(&mut is_out);
             self.follow_hash_key(&mut hash_key);
             sleep(LOOK_LATER).await;
-            if self.driver.node().standing().members > 1 || self.cluster.others() == Others::None {
+            if self.driver.node().standing().members > 1 || self.cluster.others() == SeedReach::None {
                 self.control.began_alone.store(false, Relaxed);
             }
             // if another process has this node's id, this node must not grant anything beside it
@@ -103,7 +103,7 @@ impl Join {
                     0 => self.warn_alone(waited),
                     _ => tracing::info!(peers, after_ms = start.elapsed().as_millis(), "joined the cluster and ready"),
                 }
-                return peers == 0 && others != Others::None;
+                return peers == 0 && others != SeedReach::None;
             }
             if waited >= self.timeout && (is_meeting || peers > 0) && !std::mem::replace(&mut has_warned, true) {
                 let why = if is_meeting {
@@ -120,12 +120,12 @@ impl Join {
 
     /// Returns for how long after its start this node keeps a new cluster from beginning. That would have full limits,
     /// although a node that knows the counts may be on its way. If a member has a table, nobody waits.
-    fn patience(&self, others: Others) -> Duration {
+    fn patience(&self, others: SeedReach) -> Duration {
         let is_alone = self.driver.node().standing().members < 2;
         match others {
-            Others::Missing => self.seeds_timeout,
+            SeedReach::Missing => self.seeds_timeout,
             // a seed that has just been connected is not a member yet, and one that refuses may be repaired
-            Others::Connected | Others::Refusing if is_alone => self.seeds_timeout,
+            SeedReach::Connected | SeedReach::Refusing if is_alone => self.seeds_timeout,
             _ if self.cluster.may_gain_peers() => self.timeout,
             _ if !is_alone => Duration::ZERO,
             _ if self.alone => self.timeout.min(ALONE_MAX),

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::refusal::{Refusal, Unreached};
+use super::refusal::{DialFailure, Refusal};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
-/// Short enough that a node that starts again is dialed while it still waits for others.
+/// The longest backoff. It is so short that a node that starts again is dialed while it still waits for others.
 const BACKOFF_MAX: Duration = Duration::from_secs(3);
 /// How long an address isn't dialed again after a successful dial, and after this node has met itself there
 /// (`BACKOFF_SELF`).
@@ -28,8 +28,8 @@ struct Dial {
     failures: u32,
     not_before: Option<Instant>,
     /// Why the last finished dial failed.
-    unreached: Option<Unreached>,
-    /// The address that the node advertises to which the last successful dial led.
+    unreached: Option<DialFailure>,
+    /// The advertised address of the node that the last successful dial reached.
     advertised: Option<SocketAddr>,
 }
 
@@ -56,7 +56,7 @@ impl Dials {
     pub(crate) fn end(&self, address: SocketAddr, outcome: Result<SocketAddr, &Refusal>, now: Instant) {
         let mut dials = self.0.lock();
         let dial = dials.entry(address).or_default();
-        dial.unreached = outcome.err().map(Unreached::from);
+        dial.unreached = outcome.err().map(DialFailure::from);
         let backoff = match outcome {
             Ok(advertised) => {
                 (dial.failures, dial.advertised) = (0, Some(advertised));
@@ -79,11 +79,11 @@ impl Dials {
     }
 
     /// Returns why the last finished dial to the address failed.
-    pub(crate) fn last_failure(&self, address: SocketAddr) -> Option<Unreached> {
+    pub(crate) fn last_failure(&self, address: SocketAddr) -> Option<DialFailure> {
         self.0.lock().get(&address)?.unreached.clone()
     }
 
-    /// Returns the address that the node advertises to which the last successful dial of `address` led.
+    /// Returns the advertised address of the node that the last successful dial of `address` reached.
     pub(crate) fn advertised_at(&self, address: SocketAddr) -> Option<SocketAddr> {
         self.0.lock().get(&address)?.advertised
     }

@@ -19,11 +19,11 @@ use crate::cluster::identity::tls::Tls;
 
 /// A connection on which nothing arrives for this time is lost. [`super::watchdog`] usually finds that sooner.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(40);
-/// Firewalls and NATs may forget a UDP flow after 30 s.
+/// The time between keep-alives. Firewalls and NATs may forget a UDP flow after 30 s.
 const KEEP_ALIVE: Duration = Duration::from_secs(25);
 /// How many streams a peer may have open at once on one connection.
 pub(crate) const STREAMS_MAX: u32 = 32;
-/// Holds the messages that many peers send while this process isn't scheduled.
+/// The receive buffer holds the messages that many peers send while this process isn't scheduled.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// How many packets may arrive before an acknowledgement is due. After about 25 ms, one is sent anyway.
 const ACKNOWLEDGE_EVERY: u32 = 15;
@@ -68,7 +68,7 @@ pub(crate) fn open(socket: UdpSocket, tls: &Tls) -> io::Result<Endpoint> {
 
 /// Returns the configuration for a connection that a peer dials, with this node's current certificate.
 pub(crate) fn as_server(tls: &Tls) -> ServerConfig {
-    let mut server = ServerConfig::with_crypto(tls.ends().server);
+    let mut server = ServerConfig::with_crypto(tls.crypto().server);
     // A client's address may change at any time, for example when a NAT forgets it. A server's address may not change
     // (RFC 9000, section 9).
     server.transport_config(Arc::new(transport())).migration(true).max_incoming(INCOMING_MAX);
@@ -77,7 +77,7 @@ pub(crate) fn as_server(tls: &Tls) -> ServerConfig {
 
 /// Returns the configuration for a connection that this node dials, with its current certificate.
 pub(crate) fn as_client(tls: &Tls) -> ClientConfig {
-    let mut client = ClientConfig::new(tls.ends().client);
+    let mut client = ClientConfig::new(tls.crypto().client);
     client.transport_config(Arc::new(transport()));
     client
 }

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use spillgate_core::view::ReplicaId;
 
-/// Fits two escaped names of 255 bytes, and the fields of later versions.
+/// The largest hello. It fits two escaped names of 255 bytes, and the fields of later versions.
 pub(crate) const HELLO_BYTES_MAX: usize = 4096;
 
+/// The first message on a connection.
+///
 /// This version ignores fields that a later version adds. If the meaning of a field changes, the ALPN version must
 /// change too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,7 +20,7 @@ pub(crate) struct Hello {
     pub(crate) node: Arc<str>,
     pub(crate) incarnation: u64,
     pub(crate) address: SocketAddr,
-    /// How many of its peers are up. Of two processes with the same id, the one with fewer peers stops. Versions that
+    /// How many peers of the sender are up. Of two processes with the same id, the one with fewer peers stops. Versions that
     /// don't send this field count as having none.
     #[serde(default)]
     pub(crate) peers: usize,

@@ -19,13 +19,13 @@ use super::endpoint;
 use super::hello::{HELLO_BYTES_MAX, Hello, is_reachable};
 use super::log_throttle::LogThrottle;
 use super::pacing::Pacing;
-use super::refusal::{HANDSHAKE_TIMEOUT, Refusal, Unreached};
+use super::refusal::{DialFailure, HANDSHAKE_TIMEOUT, Refusal};
 use super::registry::{Added, Registry};
 use super::session::{self, MembershipMessage, Receivers, Session, SessionEvent, Tag};
-use crate::cluster::identity::names::{Names, SERVER_NAME};
+use crate::cluster::identity::names::{NameScheme, SERVER_NAME};
 use crate::cluster::identity::tls::Tls;
 use crate::cluster::roster::Roster;
-use crate::cluster::{Ended, Inbox};
+use crate::cluster::{Inbox, StopReason};
 
 /// How many handshakes of incoming connections run at once. While more than half of them are running, a client must
 /// first prove its address.
@@ -60,7 +60,7 @@ pub(crate) struct Mesh {
     /// Whether peers have refused this node because another process has its id, and no peer has come up since.
     pub(crate) refused: AtomicBool,
     /// Why this node's part in the cluster ended, for example because another process with its id keeps running.
-    pub(crate) ended: Arc<watch::Sender<Option<Ended>>>,
+    pub(crate) ended: Arc<watch::Sender<Option<StopReason>>>,
 }
 
 impl Mesh {
@@ -103,7 +103,7 @@ impl Mesh {
                 continue;
             };
             if !incoming.remote_address_validated() && self.handshakes.available_permits() < HANDSHAKES_MAX / 2 {
-                // can't fail, because the address hasn't been validated
+                // the retry can't fail, because the address hasn't been validated
                 let _ = incoming.retry();
                 continue;
             }
@@ -144,7 +144,7 @@ impl Mesh {
             match outcome {
                 Ok(session) => {
                     let gate = mesh.join(&session).await;
-                    // only after the connection is registered, so that there is always either a dial or a connection
+                    // the dial ends after the connection is registered, so that there is always one of the two
                     mesh.dials.end(address, Ok(session.address), Instant::now());
                     if let Some(gate) = gate {
                         mesh.serve(session, gate).await;
@@ -159,9 +159,9 @@ impl Mesh {
     }
 
     /// Returns why no node that advertises the address is connected, as far as the address has been tried.
-    pub(crate) fn unreached(&self, address: SocketAddr) -> Option<Unreached> {
+    pub(crate) fn unreached(&self, address: SocketAddr) -> Option<DialFailure> {
         if address == self.hello.address {
-            return Some(Unreached::Myself);
+            return Some(DialFailure::Myself);
         }
         if self.registry.session_at(address).is_some() {
             return None;
@@ -232,7 +232,8 @@ impl Mesh {
         }
         let other = self.roster.lock().conflict(&hello.replica(), hello.address);
         if let Some((address, newer)) = other {
-            // before any membership message: an occasional exchange would keep each process alive in the other's view
+            // The peer is refused before any membership message. An occasional exchange would keep each process
+            // alive in the other's view.
             let code = if newer { close_code::SUPERSEDED } else { close_code::DUPLICATE };
             connection.close(code, format!("{IN_USE}{address}").as_bytes());
             return Err(Refusal::Hello(format!("its node id is in use by the process at {address}")));
@@ -253,7 +254,7 @@ impl Mesh {
         self.report_duplicate(twin.address);
         let (mine, theirs) = ((peers, twin.incarnation), (twin.peers, self.hello.incarnation));
         if mine < theirs {
-            self.ended.send_replace(Some(Ended::Duplicate(twin.address)));
+            self.ended.send_replace(Some(StopReason::Duplicate(twin.address)));
         }
     }
 
@@ -305,7 +306,7 @@ impl Mesh {
     /// Queues a message for a peer. Never waits. Without a connection or room in its queue, the message is dropped.
     pub(crate) fn send(&self, to: &ReplicaId, bytes: Vec<u8>) {
         if let Some(session) = self.registry.session(to) {
-            let _ = session.talk.try_send(bytes);
+            let _ = session.outbox.try_send(bytes);
         }
     }
 
@@ -363,7 +364,7 @@ impl Mesh {
                 "a node of another version of spillgate can't share limits with this one: while both run there are two \
                  clusters, each with the whole limit");
         } else {
-            let advice = refusal.advice(matches!(self.tls.names, Names::Plain));
+            let advice = refusal.advice(matches!(self.tls.names, NameScheme::Plain));
             tracing::warn!(%address, reason = %refusal, dialed, "a peer was refused, or refused this node: {advice}");
         }
     }

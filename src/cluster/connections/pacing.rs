@@ -7,24 +7,24 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// A node with at most this many peers leaves nothing out.
+/// A node with at most this many peers skips no exchange.
 pub(crate) const FEW_PEERS: usize = 4;
-/// The time between two exchanges while news spreads. It is a little less than a round.
+/// The time between two exchanges while an update spreads. It is a little less than a round.
 const BUSY_GAP: Duration = Duration::from_millis(90);
-/// For how long news is taken to spread.
+/// How long an update is assumed to take until all nodes have it.
 const BUSY_FOR: Duration = Duration::from_secs(3);
 /// The time between two exchanges at rest, for each peer. So the bytes per second don't depend on the number of peers.
 const GAP_PER_PEER: Duration = Duration::from_millis(10);
-/// With a longer gap, chitchat would take most nodes for dead.
+/// The longest time between two exchanges. With a longer one, chitchat would take most nodes for dead.
 const GAP_MAX: Duration = Duration::from_secs(1);
 
-/// When there was last news, and when the last exchange began.
+/// The time of the last update, and the time at which the last exchange began.
 #[derive(Default)]
 pub(crate) struct Pacing(Mutex<(Option<Instant>, Option<Instant>)>);
 
 impl Pacing {
     /// Notes that a node has come or gone, or has published something.
-    pub(crate) fn note_news(&self, now: Instant) {
+    pub(crate) fn note_update(&self, now: Instant) {
         self.0.lock().0 = Some(now);
     }
 
@@ -50,7 +50,7 @@ mod tests {
         let begun_in_a_second = |peers, has_news| {
             let (pacing, start) = (Pacing::default(), Instant::now());
             if has_news {
-                pacing.note_news(start);
+                pacing.note_update(start);
             }
             (0..30).filter(|n| pacing.may_begin(peers, start + Duration::from_millis(n / 3 * 100))).count()
         };

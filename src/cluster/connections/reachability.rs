@@ -21,18 +21,18 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The results of all attempts, by peer.
 #[derive(Default)]
-pub(crate) struct Reach(Mutex<HashMap<ReplicaId, Attempt>>);
+pub(crate) struct Reachability(Mutex<HashMap<ReplicaId, Attempt>>);
 
 struct Attempt {
     since: Instant,
-    /// `None` while the attempt is in progress.
+    /// The outcome is `None` while the attempt is in progress.
     outcome: Option<Result<(), String>>,
 }
 
-impl Reach {
+impl Reachability {
     /// Returns whether each connected peer can be reached, and if not, why. Peers that haven't been tried are tried on
     /// `runtime`, and are missing from the result until then.
-    pub(crate) fn look(
+    pub(crate) fn probe(
         self: &Arc<Self>,
         mesh: &Arc<Mesh>,
         runtime: &Handle,

@@ -41,7 +41,7 @@ pub(crate) enum Refusal {
 
 /// Why the last dial to an address led to no connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unreached {
+pub enum DialFailure {
     /// The address belongs to this node.
     Myself,
     /// No node answers.
@@ -50,7 +50,7 @@ pub enum Unreached {
     Refused(String),
 }
 
-impl From<&Refusal> for Unreached {
+impl From<&Refusal> for DialFailure {
     fn from(refusal: &Refusal) -> Self {
         match refusal {
             Refusal::Myself => Self::Myself,
@@ -78,7 +78,7 @@ impl From<ConnectionError> for Refusal {
 fn about_certificate(error: &ConnectionError) -> Option<String> {
     let reason = refusal_of_certificate(tls_alert(error)?)?;
     Some(match error {
-        // the text of this node's TLS library, which contains times and names
+        // this node's TLS library words the reason, with times and names
         ConnectionError::TransportError(own) => format!("this node does not accept its certificate: {}", own.reason),
         _ => format!("it does not accept this node's certificate: {reason}"),
     })

@@ -38,7 +38,7 @@ struct Peer {
     /// A copy of the value of `gate`, which has its own lock. Code that holds the registry's lock must not wait for
     /// that lock.
     is_heard: bool,
-    /// Messages are sent on the last of them that is open.
+    /// The connections to the peer. Messages are sent on the last one that is open.
     sessions: Vec<Session>,
 }
 

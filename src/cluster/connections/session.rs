@@ -38,9 +38,9 @@ pub(crate) struct Session {
     pub(crate) connection: Connection,
     /// Whether this node dialed.
     pub(crate) dialed: bool,
-    /// Queues messages for the peer, which are sent in order.
-    pub(crate) talk: mpsc::Sender<Vec<u8>>,
-    /// Has a permit for each further settings message that may be under way.
+    /// The queue of messages for the peer, which are sent in order.
+    pub(crate) outbox: mpsc::Sender<Vec<u8>>,
+    /// This semaphore has a permit for each further settings message that may be under way.
     pub(crate) settings: Arc<Semaphore>,
 }
 
@@ -48,13 +48,13 @@ impl Session {
     /// Starts the task that writes messages to the connection.
     pub(crate) fn open(peer: ReplicaId, address: SocketAddr, connection: Connection, dialed: bool) -> Self {
         let (sender, messages) = mpsc::channel(QUEUED_MAX);
-        tokio::spawn(talk(connection.clone(), messages));
+        tokio::spawn(write_messages(connection.clone(), messages));
         Self {
             peer,
             address,
             connection,
             dialed,
-            talk: sender,
+            outbox: sender,
             settings: Arc::new(Semaphore::new(SETTINGS_QUEUED_MAX)),
         }
     }
@@ -94,7 +94,7 @@ pub(crate) enum Tag {
     Message = 2,
     Goodbye = 3,
     Settings = 4,
-    /// Only makes QUIC send an acknowledgement.
+    /// A probe only makes QUIC send an acknowledgement.
     Probe = 5,
     /// The settings and bans of keys.
     Records = 6,
@@ -263,7 +263,7 @@ pub(crate) async fn send(session: &Session, tag: Tag, bytes: &[u8]) -> Result<()
 }
 
 /// Writes queued messages to the peer until the connection ends.
-async fn talk(connection: Connection, mut messages: mpsc::Receiver<Vec<u8>>) {
+async fn write_messages(connection: Connection, mut messages: mpsc::Receiver<Vec<u8>>) {
     let Some(first) = messages.recv().await else { return };
     let Ok(mut stream) = connection.open_uni().await else { return };
     let mut bytes = vec![Tag::Message as u8];

@@ -9,14 +9,15 @@ use std::time::Duration;
 use super::close_code;
 use super::session::Session;
 
-/// The time between two calls of [`Watchdog::look`].
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// After this many looks without a response, a connection confirms that its peer is dead.
-const SILENT_LOOKS: u32 = 4;
-/// After this many, it is closed. A new one recovers sooner, because QUIC retransmits at ever longer intervals.
-const LOST_LOOKS: u32 = 20;
+/// The time between two calls of [`Watchdog::poll`].
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// After this many polls without a response, a connection confirms that its peer is dead.
+const SILENT_POLLS: u32 = 4;
+/// After this many polls without a response, a connection is closed. A new one recovers sooner, because QUIC
+/// retransmits at ever longer intervals.
+const LOST_POLLS: u32 = 20;
 
-/// What the last look found, by the id of each connection.
+/// What the last poll found, by the id of each connection.
 #[derive(Default)]
 pub(crate) struct Watchdog(HashMap<usize, Watch>);
 
@@ -25,7 +26,7 @@ struct Watch {
     /// Frames received, and frames sent that the peer has to acknowledge.
     received: u64,
     sent: u64,
-    /// For how many looks a frame has been without a response. Time would also pass while this process is paused.
+    /// For how many polls a frame has been without a response. A clock would also run while the process is paused.
     unanswered: u32,
 }
 
@@ -37,24 +38,24 @@ impl Watch {
 }
 
 impl Watchdog {
-    /// Looks at all connections, and closes those that are lost.
-    pub(crate) fn look(&mut self, sessions: &[Session]) {
-        let look = |Session { connection, .. }: &Session| {
+    /// Polls all connections, and closes those that are lost.
+    pub(crate) fn poll(&mut self, sessions: &[Session]) {
+        let poll = |Session { connection, .. }: &Session| {
             let (stats, last) = (connection.stats(), self.0.get(&connection.stable_id()).copied().unwrap_or_default());
             let sent = stats.frame_tx.stream + stats.frame_tx.datagram + stats.frame_tx.ping;
-            // frames, because packets that can't be decrypted count as received too
+            // this counts frames, because packets that can't be decrypted count as received too
             let watch = last.next(stats.frame_rx.acks + stats.frame_rx.stream + stats.frame_rx.datagram, sent);
-            if watch.unanswered >= LOST_LOOKS {
+            if watch.unanswered >= LOST_POLLS {
                 connection.close(close_code::UNANSWERED, b"no response");
             }
             (connection.stable_id(), watch)
         };
-        self.0 = sessions.iter().map(look).collect();
+        self.0 = sessions.iter().map(poll).collect();
     }
 
     /// Returns whether the peer has left something without a response for about a second.
     pub(crate) fn is_silent(&self, session: &Session) -> bool {
-        self.0.get(&session.connection.stable_id()).is_some_and(|watch| watch.unanswered >= SILENT_LOOKS)
+        self.0.get(&session.connection.stable_id()).is_some_and(|watch| watch.unanswered >= SILENT_POLLS)
     }
 }
 
@@ -64,8 +65,8 @@ mod tests {
 
     #[test]
     fn only_what_was_sent_since_the_last_response_is_unanswered() {
-        let looks = [(1, 1), (1, 1), (1, 2), (1, 2), (2, 3), (2, 3)];
-        let unanswered = looks.iter().scan(Watch::default(), |watch, (received, sent)| {
+        let polls = [(1, 1), (1, 1), (1, 2), (1, 2), (2, 3), (2, 3)];
+        let unanswered = polls.iter().scan(Watch::default(), |watch, (received, sent)| {
             *watch = watch.next(*received, *sent);
             Some(watch.unanswered)
         });

@@ -11,14 +11,14 @@ use tokio::sync::Notify;
 /// How many rules a node publishes one by one, in about 17 kB. Of further rules, nodes only notice that some rule
 /// differs. Everything that membership sends at once must fit into 64 kB.
 const EACH_MAX: usize = 1000;
-/// Reported instead of the names of rules that aren't published one by one.
+/// This word is reported instead of the names of rules that aren't published one by one.
 const OTHERS: &str = "(other)";
 /// How many names of rules a log line shows.
 const LOGGED_MAX: usize = 10;
 
 /// The upper 40 bits of a rule's digest depend on its name, and the lower 24 on its content. This mask selects the
 /// content.
-const TEXT: u64 = 0xff_ffff;
+const CONTENT_MASK: u64 = 0xff_ffff;
 
 /// The rules of this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,7 +39,9 @@ struct Digests {
 impl Definitions {
     /// Creates the digests of `rules`. Each rule consists of a unique name and a text that is equal for equal rules.
     pub fn new(rules: impl IntoIterator<Item = (String, String)>) -> Self {
-        let digested = |(name, text): (String, String)| ((digest([&name]) & !TEXT) | (digest([&text]) & TEXT), name);
+        let digested = |(name, text): (String, String)| {
+            ((digest([&name]) & !CONTENT_MASK) | (digest([&text]) & CONTENT_MASK), name)
+        };
         let mut rules: Vec<(u64, String)> = rules.into_iter().map(digested).collect();
         rules.sort_unstable();
         let (each, names): (Vec<u64>, Vec<String>) = rules.into_iter().unzip();
@@ -54,8 +56,8 @@ impl Definitions {
         if own.all == other.all {
             return Vec::new();
         }
-        let others: HashMap<u64, u64> = other.each.iter().map(|rule| (rule & !TEXT, *rule)).collect();
-        let differs = |rule: &u64| others.get(&(rule & !TEXT)).is_some_and(|other_rule| other_rule != rule);
+        let others: HashMap<u64, u64> = other.each.iter().map(|rule| (rule & !CONTENT_MASK, *rule)).collect();
+        let differs = |rule: &u64| others.get(&(rule & !CONTENT_MASK)).is_some_and(|other_rule| other_rule != rule);
         let rules = own.each.iter().zip(&self.names).filter(|(rule, _)| differs(rule));
         let differing: Vec<String> = rules.map(|(_, name)| name.clone()).collect();
         match differing.is_empty() && own.names == other.names && own.all != other.all {
@@ -102,9 +104,9 @@ pub(crate) struct Agreement {
 struct State {
     own: Definitions,
     /// The last text of each peer, not decoded.
-    said: BTreeMap<ReplicaId, String>,
+    published: BTreeMap<ReplicaId, String>,
     peers: BTreeMap<ReplicaId, Digests>,
-    /// Contains only peers with differing rules.
+    /// The names of the rules that differ, for each peer that has any.
     differing: BTreeMap<ReplicaId, Vec<String>>,
 }
 
@@ -125,13 +127,14 @@ impl Agreement {
     /// Takes in what all live peers publish.
     pub(crate) fn set_published<'a>(&self, peers: impl Iterator<Item = (ReplicaId, &'a str)>) {
         let mut state = self.state.lock();
-        let said: BTreeMap<ReplicaId, String> = peers.map(|(peer, text)| (peer, text.to_owned())).collect();
+        let published: BTreeMap<ReplicaId, String> = peers.map(|(peer, text)| (peer, text.to_owned())).collect();
         // most membership updates concern something else
-        if state.said == said {
+        if state.published == published {
             return;
         }
-        state.peers = said.iter().filter_map(|(peer, text)| Some((peer.clone(), Digests::decode(text)?))).collect();
-        state.said = said;
+        state.peers =
+            published.iter().filter_map(|(peer, text)| Some((peer.clone(), Digests::decode(text)?))).collect();
+        state.published = published;
         state.compare();
     }
 

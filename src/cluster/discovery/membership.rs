@@ -21,7 +21,7 @@ use crate::cluster::connections::close_code;
 use crate::cluster::connections::mesh::Mesh;
 use crate::cluster::connections::pacing::FEW_PEERS;
 use crate::cluster::connections::session::{MembershipMessage, SessionEvent, Tag};
-use crate::cluster::connections::watchdog::{LOOK_EVERY, Watchdog};
+use crate::cluster::connections::watchdog::{POLL_INTERVAL, Watchdog};
 use crate::cluster::error::ClusterError;
 use crate::cluster::roster::{Change, Roster};
 
@@ -69,8 +69,8 @@ impl Membership {
         let ended = chitchat.termination_watcher();
         tokio::pin!(ended);
         let (mut alive, mut watchdog) = (Alive::new(), Watchdog::default());
-        let mut looks = tokio::time::interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut polls = tokio::time::interval(POLL_INTERVAL);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut forget = tokio::time::interval(FORGET_INTERVAL);
         loop {
             tokio::select! {
@@ -86,8 +86,8 @@ impl Membership {
                 notice = self.notices.changed() => {
                     chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(NOTICE, &notice)).await;
                 }
-                _ = looks.tick() => {
-                    watchdog.look(&self.mesh.registry.all_sessions());
+                _ = polls.tick() => {
+                    watchdog.poll(&self.mesh.registry.all_sessions());
                     if alive.len() > live.borrow().len() {
                         self.update_alive(&mut alive, &live.borrow(), &watchdog);
                     }
@@ -128,7 +128,7 @@ impl Membership {
         let now = Instant::now();
         let changes = match event {
             SessionEvent::Connected(replica, address) => {
-                self.mesh.pacing.note_news(now);
+                self.mesh.pacing.note_update(now);
                 let changes = self.roster.lock().connected(&replica, address, now);
                 // exchanges membership with the new peer at once; if chitchat has stopped, `run` notices
                 let _ = chitchat.gossip(address);
@@ -147,8 +147,8 @@ impl Membership {
 
     /// Replaces `alive` by the nodes that chitchat takes for `live`, and those that it only suspects.
     ///
-    /// In a large cluster heartbeats are rare and irregular, see [`crate::cluster::connections::pacing`]. A node whose heartbeats stay away is
-    /// probed, and stays alive until its connection is silent too.
+    /// In a large cluster heartbeats are rare and irregular, see [`crate::cluster::connections::pacing`]. A node whose
+    /// heartbeats stay away is probed, and stays alive until its connection is silent too.
     fn update_alive(&self, alive: &mut Alive, live: &Alive, watchdog: &Watchdog) {
         let is_paced = self.mesh.peers_up() > FEW_PEERS;
         let responds = |id: &ChitchatId| {
@@ -165,7 +165,7 @@ impl Membership {
             }
         }
         if is_news {
-            self.mesh.pacing.note_news(Instant::now());
+            self.mesh.pacing.note_update(Instant::now());
             self.on_alive(self.read_published(alive));
         }
     }
@@ -201,7 +201,7 @@ impl Membership {
         }
     }
 
-    /// The roster must not be locked here, because the inbox may ask for the members.
+    /// Carries out the roster's decisions. The roster must not be locked here, because the inbox may ask for the members.
     fn carry_out(&self, changes: Vec<Change>) {
         let (registry, inbox) = (&self.mesh.registry, &self.inbox);
         for change in changes {

@@ -11,7 +11,7 @@ use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::connections::mesh::Mesh;
-use crate::cluster::connections::refusal::Unreached;
+use crate::cluster::connections::refusal::DialFailure;
 use crate::cluster::roster::Roster;
 
 /// The time between dials of seeds that aren't connected. Each address also has its own backoff.
@@ -25,7 +25,7 @@ const CACHED_MAX: Duration = Duration::from_secs(60);
 /// How often to check whether the first dials have ended.
 const FIRST_DIAL_CHECK: Duration = Duration::from_millis(10);
 const LOOKUP: Duration = Duration::from_secs(5);
-/// A name may stand for every pod of a service. Some of their addresses are enough.
+/// The most addresses of one seed. A name may stand for every pod of a service, and some of them are enough.
 const ADDRESSES_MAX: usize = 32;
 
 /// A node through which this node finds the cluster, as configured.
@@ -34,17 +34,17 @@ pub struct Seed {
     /// `host:port`.
     pub name: String,
     /// Why the seed leads to no other node. `None` means that it does, or that this isn't known yet.
-    pub unreached: Option<Unreached>,
+    pub unreached: Option<DialFailure>,
 }
 
 /// What the seeds say about other nodes. Of several seeds, the greatest value counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Others {
+pub enum SeedReach {
     /// The seeds name no other node.
     None,
     /// All other nodes that the seeds name are connected.
     Connected,
-    /// All have answered, but one of them is of another cluster, or refuses this node.
+    /// All seeds have answered, but one of them is of another cluster, or refuses this node.
     Refusing,
     /// A seed names a node that hasn't answered, or its name has no address.
     Missing,
@@ -52,7 +52,7 @@ pub enum Others {
 
 /// The last resolution of each seed.
 #[derive(Default)]
-pub(crate) struct Resolved {
+pub(crate) struct SeedAddresses {
     outcomes: Mutex<HashMap<String, Outcome>>,
     /// When each seed that is a name last led to a peer.
     reached: Mutex<HashMap<String, Instant>>,
@@ -60,7 +60,7 @@ pub(crate) struct Resolved {
 
 type Outcome = Result<Vec<SocketAddr>, String>;
 
-impl Resolved {
+impl SeedAddresses {
     /// The addresses of all seeds, as last resolved.
     pub(crate) fn addresses(&self) -> std::collections::BTreeSet<SocketAddr> {
         self.outcomes.lock().values().flatten().flatten().copied().collect()
@@ -70,23 +70,24 @@ impl Resolved {
     pub(crate) fn seed(&self, name: &str, mesh: &Mesh) -> Seed {
         let unreached = match self.outcomes.lock().get(name) {
             None => None,
-            Some(Err(error)) => Some(Unreached::Silent(error.clone())),
+            Some(Err(error)) => Some(DialFailure::Silent(error.clone())),
             Some(Ok(addresses)) => {
-                let tried: Option<Vec<Unreached>> = addresses.iter().map(|address| mesh.unreached(*address)).collect();
+                let tried: Option<Vec<DialFailure>> =
+                    addresses.iter().map(|address| mesh.unreached(*address)).collect();
                 // the name may also stand for this node, so any other reason is preferred
-                tried.and_then(|tried| tried.into_iter().max_by_key(|unreached| *unreached != Unreached::Myself))
+                tried.and_then(|tried| tried.into_iter().max_by_key(|unreached| *unreached != DialFailure::Myself))
             }
         };
         let is_recent = self.reached.lock().get(name).is_some_and(|at| at.elapsed() < CACHED_MAX);
-        let is_cached = matches!(unreached, Some(Unreached::Silent(_))) && is_recent && mesh.peers_up() > 0;
+        let is_cached = matches!(unreached, Some(DialFailure::Silent(_))) && is_recent && mesh.peers_up() > 0;
         Seed { name: name.to_owned(), unreached: unreached.filter(|_| !is_cached) }
     }
 
     /// Returns what one seed says about other nodes.
-    pub(crate) fn others(&self, name: &str, mesh: &Mesh) -> Others {
-        let Some(Ok(addresses)) = self.outcomes.lock().get(name).cloned() else { return Others::Missing };
+    pub(crate) fn others(&self, name: &str, mesh: &Mesh) -> SeedReach {
+        let Some(Ok(addresses)) = self.outcomes.lock().get(name).cloned() else { return SeedReach::Missing };
         let each = of_family(&addresses, mesh.hello.address).map(|address| other_at(address, mesh));
-        each.max().unwrap_or(Others::Missing)
+        each.max().unwrap_or(SeedReach::Missing)
     }
 }
 
@@ -98,13 +99,15 @@ fn of_family(addresses: &[SocketAddr], own: SocketAddr) -> impl Iterator<Item = 
     addresses.iter().copied().filter(move |address| !has_alike || is_alike(address))
 }
 
-fn other_at(address: SocketAddr, mesh: &Mesh) -> Others {
+fn other_at(address: SocketAddr, mesh: &Mesh) -> SeedReach {
     let is_connected = |advertised| mesh.registry.session_at(advertised).is_some();
     match mesh.unreached(address) {
-        Some(Unreached::Myself) => Others::None,
-        _ if is_connected(address) || mesh.dials.advertised_at(address).is_some_and(is_connected) => Others::Connected,
-        Some(Unreached::Refused(_)) => Others::Refusing,
-        _ => Others::Missing,
+        Some(DialFailure::Myself) => SeedReach::None,
+        _ if is_connected(address) || mesh.dials.advertised_at(address).is_some_and(is_connected) => {
+            SeedReach::Connected
+        }
+        Some(DialFailure::Refused(_)) => SeedReach::Refusing,
+        _ => SeedReach::Missing,
     }
 }
 
@@ -114,7 +117,7 @@ pub(crate) async fn follow(
     mesh: Arc<Mesh>,
     roster: Arc<Mutex<Roster>>,
     untried: Arc<AtomicUsize>,
-    resolved: Arc<Resolved>,
+    resolved: Arc<SeedAddresses>,
 ) {
     let is_name = seed.parse::<SocketAddr>().is_err();
     let mut addresses = Vec::new();
@@ -123,7 +126,7 @@ pub(crate) async fn follow(
     let mut told = None;
     loop {
         let alone = roster.lock().is_alone();
-        let is_searching = alone || resolved.others(&seed, &mesh) == Others::Missing;
+        let is_searching = alone || resolved.others(&seed, &mesh) == SeedReach::Missing;
         let pace = if is_searching { RESOLVE_SEARCHING } else { RESOLVE_TOGETHER };
         if resolved_at.is_none_or(|at| at.elapsed() >= pace) {
             let outcome = resolve(&seed).await;
@@ -135,7 +138,7 @@ pub(crate) async fn follow(
         }
         // A seed that starts again may have no seed but itself. It must be dialed before it begins alone.
         for address in &addresses {
-            if other_at(*address, &mesh) != Others::Connected {
+            if other_at(*address, &mesh) != SeedReach::Connected {
                 mesh.dial(*address, None);
             } else if is_name {
                 resolved.reached.lock().insert(seed.clone(), Instant::now());

@@ -15,7 +15,7 @@ use crate::cluster::connections::session::MembershipMessage;
 /// Makes chitchat use the mesh as its network. The methods are written as the macro `async_trait` would expand them.
 pub(crate) struct MeshTransport {
     pub(crate) mesh: Arc<Mesh>,
-    /// Moves to the only socket that is opened.
+    /// The queue of received messages. It moves to the only socket that is opened.
     pub(crate) inbound: Mutex<Option<mpsc::Receiver<MembershipMessage>>>,
 }
 
@@ -41,7 +41,7 @@ impl Transport for MeshTransport {
 }
 
 impl Socket for MeshSocket {
-    /// Never waits, because chitchat does everything in one loop.
+    /// Sending never waits, because chitchat does everything in one loop.
     fn send<'s, 'a>(&'s mut self, to: SocketAddr, message: ChitchatMessage) -> Answer<'a, ()>
     where
         's: 'a,
@@ -55,7 +55,7 @@ impl Socket for MeshSocket {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// Loses no message when the future is dropped, because it only waits on a channel.
+    /// Receiving loses no message when the future is dropped, because it only waits on a channel.
     fn recv<'s, 'a>(&'s mut self) -> Answer<'a, (SocketAddr, ChitchatMessage)>
     where
         's: 'a,

@@ -13,12 +13,12 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::CertifiedKey;
 
-use super::names::{Names, SERVER_NAME, URI_PREFIX, names_dns};
+use super::names::{NameScheme, SERVER_NAME, URI_PREFIX, names_dns};
 use crate::cluster::error::ClusterError;
 
 /// This node's certificate and key, and the authorities that it trusts.
 pub(crate) struct TlsIdentity {
-    /// This node's certificate first, then the intermediate certificates.
+    /// The chain has this node's certificate first, then the intermediate certificates.
     pub(crate) chain: Vec<CertificateDer<'static>>,
     pub(crate) key: PrivateKeyDer<'static>,
     pub(crate) roots: Arc<RootCertStore>,
@@ -41,7 +41,7 @@ impl TlsIdentity {
         CertifiedKey::from_der(chain.clone(), private.clone_key(), &rustls::crypto::ring::default_provider()).map_err(
             |error| unusable(key, format!("it is no key for the certificate in {}: {error}", cert.display())),
         )?;
-        if !Names::Plain.covers(&chain[0], node) {
+        if !NameScheme::Plain.covers(&chain[0], node) {
             return Err(unusable(cert, format!("the certificate names neither DNS:{node} nor URI:{URI_PREFIX}{node}")));
         }
         if !names_dns(&chain[0], SERVER_NAME) {
@@ -63,6 +63,8 @@ pub(crate) struct Verifiers {
 }
 
 impl Verifiers {
+    /// Creates verifiers that trust `roots`.
+    ///
     /// # Errors
     /// `roots` is empty.
     pub(crate) fn new(roots: &Arc<RootCertStore>) -> Result<Self, rustls::server::VerifierBuilderError> {

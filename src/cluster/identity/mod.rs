@@ -4,3 +4,24 @@ pub(super) mod certificate;
 pub(super) mod names;
 pub(super) mod secret;
 pub(super) mod tls;
+
+use std::path::PathBuf;
+
+use secret::ClusterSecret;
+
+/// Proves that a node belongs to the cluster.
+#[derive(Clone, Debug)]
+pub enum Credentials {
+    /// One shared secret, or two during a rotation.
+    Secret(ClusterSecret),
+    /// PEM files. The authority must have signed the certificate for use by servers and clients. The certificate must
+    /// contain the DNS name `spillgate` and the node's id, as a DNS name or as the URI `spillgate:<id>`.
+    Files {
+        /// The certificates of the trusted authorities.
+        ca: PathBuf,
+        /// This node's certificate and the intermediate certificates.
+        cert: PathBuf,
+        /// The private key of this node's certificate.
+        key: PathBuf,
+    },
+}

@@ -10,14 +10,14 @@ pub(crate) const SERVER_NAME: &str = "spillgate";
 pub(crate) const URI_PREFIX: &str = "spillgate:";
 
 /// How a certificate contains the id of its node.
-pub(crate) enum Names {
-    /// As a keyed hash, with any accepted secret.
+pub(crate) enum NameScheme {
+    /// The certificate has a keyed hash of the id, made with any accepted secret.
     Hidden(ClusterSecret),
-    /// As plain text.
+    /// The certificate has the id as plain text.
     Plain,
 }
 
-impl Names {
+impl NameScheme {
     /// Returns whether the certificate belongs to the node. The caller must have verified the certificate's chain.
     pub(crate) fn covers(&self, leaf: &CertificateDer<'_>, node: &str) -> bool {
         match self {

@@ -16,7 +16,7 @@ const SECRET_BYTES_MIN: usize = 16;
 /// Larger files are refused, because they can't be a secret.
 const FILE_BYTES_MAX: usize = 4096;
 const PREFIX: &str = "spillgate-";
-/// Separates these keys from keys that are derived elsewhere from the same text.
+/// The salt separates these keys from keys that are derived elsewhere from the same text.
 const SALT: &[u8] = b"spillgate cluster secret 1";
 
 /// One shared secret, or two during a rotation. The first signs, and both are accepted.

@@ -17,10 +17,10 @@ use ring::hkdf;
 use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
+use super::Credentials;
 use super::certificate::{TlsIdentity, Validity, Verifiers};
-use super::names::{Names, SERVER_NAME, hidden_name};
+use super::names::{NameScheme, SERVER_NAME, hidden_name};
 use super::secret::{ClusterSecret, SecretKey};
-use crate::cluster::Credentials;
 use crate::cluster::error::ClusterError;
 use crate::private_file::warn_if_public;
 
@@ -32,20 +32,20 @@ pub(crate) const ALPN_SHOWN: &str = "spillgate/3";
 pub(crate) struct Tls {
     credentials: Credentials,
     node: String,
-    pub(crate) names: Names,
-    /// The same in each run of this node, and secret. With it, a restarted node can end its former connections.
+    pub(crate) names: NameScheme,
+    /// The seed of stateless resets is secret, and the same in each run. So a restarted node can end its connections.
     pub(crate) reset_seed: [u8; 32],
-    ends: RwLock<Ends>,
+    crypto: RwLock<QuicCrypto>,
 }
 
 /// The TLS configuration of both ends, made from the credentials as they were read at one time.
 #[derive(Clone)]
-pub(crate) struct Ends {
+pub(crate) struct QuicCrypto {
     pub(crate) server: Arc<QuicServerConfig>,
     pub(crate) client: Arc<QuicClientConfig>,
     chain: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
-    /// Only set for certificate files, because certificates from a secret never expire.
+    /// The validity is only set for certificate files, because certificates from a secret never expire.
     validity: Option<Validity>,
 }
 
@@ -56,27 +56,27 @@ impl Tls {
         let (identity, names, reset_seed) = match credentials {
             Credentials::Secret(secret) => {
                 let identity = from_secret(secret, cluster, node).map_err(tls_error)?;
-                (identity, Names::Hidden(secret.clone()), secret.signing().derive("stateless-reset", node))
+                (identity, NameScheme::Hidden(secret.clone()), secret.signing().derive("stateless-reset", node))
             }
             Credentials::Files { ca, cert, key } => {
                 warn_if_public(key, "this node's private key");
                 let identity = TlsIdentity::from_files(ca, cert, key, node)?;
                 let seed = reset_seed_of_key(identity.key.secret_der());
-                (identity, Names::Plain, seed)
+                (identity, NameScheme::Plain, seed)
             }
         };
-        let ends = RwLock::new(Ends::new(identity).map_err(tls_error)?);
-        Ok(Self { credentials: credentials.clone(), node: node.to_owned(), names, reset_seed, ends })
+        let crypto = RwLock::new(QuicCrypto::new(identity).map_err(tls_error)?);
+        Ok(Self { credentials: credentials.clone(), node: node.to_owned(), names, reset_seed, crypto })
     }
 
     /// Returns the configuration for the next handshake.
-    pub(crate) fn ends(&self) -> Ends {
-        self.ends.read().clone()
+    pub(crate) fn crypto(&self) -> QuicCrypto {
+        self.crypto.read().clone()
     }
 
     /// Returns when peers accept this node's certificate, or `None` if it never expires.
     pub(crate) fn validity(&self) -> Option<Validity> {
-        self.ends.read().validity
+        self.crypto.read().validity
     }
 
     /// Reads the certificate files again, and uses them if they have changed. Returns whether they have. A secret isn't
@@ -87,12 +87,12 @@ impl Tls {
     pub(crate) fn renew(&self) -> Result<bool, ClusterError> {
         let Credentials::Files { ca, cert, key } = &self.credentials else { return Ok(false) };
         let identity = TlsIdentity::from_files(ca, cert, key, &self.node)?;
-        let former = self.ends();
+        let former = self.crypto();
         if (&identity.chain, &identity.roots.roots) == (&former.chain, &former.roots.roots) {
             return Ok(false);
         }
         warn_if_public(key, "this node's private key");
-        *self.ends.write() = Ends::new(identity).map_err(tls_error)?;
+        *self.crypto.write() = QuicCrypto::new(identity).map_err(tls_error)?;
         Ok(true)
     }
 }
@@ -143,7 +143,7 @@ fn certificate_params() -> CertificateParams {
     params
 }
 
-impl Ends {
+impl QuicCrypto {
     fn new(identity: TlsIdentity) -> Result<Self, String> {
         let TlsIdentity { chain, key, roots, validity } = identity;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -210,10 +210,10 @@ mod tests {
     fn a_leaf_names_its_node_to_holders_of_the_secret_only() {
         let (old, new) = ("old-old-old-old-old", "new-new-new-new-new");
         let leaf = from_secret(&secret(old), "prod", "node-with.dots_1").unwrap().chain.remove(0);
-        let names = Names::Hidden(secret(&format!("{new}\n{old}")));
+        let names = NameScheme::Hidden(secret(&format!("{new}\n{old}")));
         assert!(names.covers(&leaf, "node-with.dots_1"));
         assert!(!names.covers(&leaf, "node-with.dots_2"));
-        assert!(!Names::Hidden(secret(new)).covers(&leaf, "node-with.dots_1"));
+        assert!(!NameScheme::Hidden(secret(new)).covers(&leaf, "node-with.dots_1"));
         let shown = leaf.as_ref().windows(4).any(|bytes| bytes == b"dots" || bytes == b"prod");
         assert!(!shown, "the leaf tells the node's id or the cluster's name");
     }
@@ -227,8 +227,8 @@ mod tests {
         params.subject_alt_names.push(SanType::URI("spillgate:by_uri".try_into().unwrap()));
         let leaf = params.signed_by(&key, &issuer).unwrap();
         for (node, covered) in [("by-dns", true), ("by_uri", true), ("by", false), ("spillgate:by_uri", false)] {
-            assert_eq!(Names::Plain.covers(leaf.der(), node), covered, "{node}");
+            assert_eq!(NameScheme::Plain.covers(leaf.der(), node), covered, "{node}");
         }
-        assert!(!Names::Plain.covers(&CertificateDer::from(vec![0x30, 0x80, 1, 2]), "by-dns"));
+        assert!(!NameScheme::Plain.covers(&CertificateDer::from(vec![0x30, 0x80, 1, 2]), "by-dns"));
     }
 }

@@ -31,7 +31,7 @@ use crate::api::server::rights::Need;
 use crate::api::server::timeouts::{Activity, ResponseInProgress};
 
 pub use reader::Reader;
-use reader::{Front, Kind, Plain};
+use reader::{Kind, Parsed, Plain};
 
 /// The initial and the largest size of the read buffer. A larger request is not plain.
 const INPUT_BYTES: usize = 4 << 10;
@@ -77,10 +77,10 @@ where
     let (mut reader, mut writer, mut output) = (Reader::default(), Writer::default(), Vec::new());
     loop {
         let plain = loop {
-            match reader.front(&input[read.clone()]) {
+            match reader.parse(&input[read.clone()]) {
                 // hyper's response closes the connection
-                Front::Request(_) if api.control.is_leaving() => break false,
-                Front::Request(request)
+                Parsed::Request(_) if api.control.is_leaving() => break false,
+                Parsed::Request(request)
                     if api.access.of_header(remote, request.authorization).allow(Need::Application) =>
                 {
                     output.clear();
@@ -91,8 +91,8 @@ where
                     stream.write_all(&output).await?;
                     read.start += request.bytes;
                 }
-                Front::Partial => break reserve_space(&mut input, &mut read),
-                Front::Request(_) | Front::Other => break false,
+                Parsed::Partial => break reserve_space(&mut input, &mut read),
+                Parsed::Request(_) | Parsed::Other => break false,
             }
         };
         if !plain {

@@ -29,13 +29,13 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub(super) fn front<'b>(&mut self, bytes: &'b [u8]) -> Front<'b> {
+    pub(super) fn parse<'b>(&mut self, bytes: &'b [u8]) -> Parsed<'b> {
         if let Some((head, length, body)) = self.known(bytes) {
             return with_body(self.kind, None, bytes, (head, length), body);
         }
-        let front = front(bytes);
+        let parsed = parse(bytes);
         // the id of a lease is in no later head
-        if let Front::Request(Plain { kind, authorization, body, bytes: whole, length }) = &front
+        if let Parsed::Request(Plain { kind, authorization, body, bytes: whole, length }) = &parsed
             && matches!(kind, Kind::One | Kind::Many | Kind::Lease)
         {
             let head = &bytes[..whole - body.len()];
@@ -45,7 +45,7 @@ impl Reader {
                 (self.length, self.kind) = (length.clone(), *kind);
             }
         }
-        front
+        parsed
     }
 
     /// Compares the head with the last one. If only the body's length differs, returns the length of the head, the
@@ -65,7 +65,7 @@ impl Reader {
     /// Reads the request at the start of `bytes`: its total length, its path and its body. Returns `None` if there is
     /// no complete plain request. This is for comparisons with another parser.
     pub fn read<'b>(&mut self, bytes: &'b [u8]) -> Option<(usize, &'b str, &'b [u8])> {
-        let Front::Request(request) = self.front(bytes) else { return None };
+        let Parsed::Request(request) = self.parse(bytes) else { return None };
         let path = std::str::from_utf8(bytes.split(|byte| *byte == b' ').nth(1)?).ok()?;
         Some((request.bytes, path, request.body))
     }
@@ -73,7 +73,7 @@ impl Reader {
 
 /// What the buffer begins with.
 #[derive(Debug, PartialEq)]
-pub(super) enum Front<'b> {
+pub(super) enum Parsed<'b> {
     Request(Plain<'b>),
     /// The beginning of what may be a plain request.
     Partial,
@@ -122,24 +122,24 @@ pub(super) struct Plain<'b> {
     length: Range<usize>,
 }
 
-fn front(bytes: &[u8]) -> Front<'_> {
+fn parse(bytes: &[u8]) -> Parsed<'_> {
     if !BEGINS.iter().any(|begin| bytes.starts_with(begin)) {
-        return if BEGINS.iter().any(|begin| begin.starts_with(bytes)) { Front::Partial } else { Front::Other };
+        return if BEGINS.iter().any(|begin| begin.starts_with(bytes)) { Parsed::Partial } else { Parsed::Other };
     }
     let mut headers = [const { MaybeUninit::<Header<'_>>::uninit() }; HEADERS_MAX];
     let mut head = httparse::Request::new(&mut []);
     let length = match head.parse_with_uninit_headers(bytes, &mut headers) {
         Ok(Status::Complete(length)) => length,
-        Ok(Status::Partial) => return Front::Partial,
-        Err(_) => return Front::Other,
+        Ok(Status::Partial) => return Parsed::Partial,
+        Err(_) => return Parsed::Other,
     };
     let kind = head.method.zip(head.path).and_then(|(method, path)| Kind::of(method, path));
-    let Some(kind) = kind.filter(|_| head.version == Some(1)) else { return Front::Other };
-    let Some([digits, authorization]) = read_headers(head.headers) else { return Front::Other };
+    let Some(kind) = kind.filter(|_| head.version == Some(1)) else { return Parsed::Other };
+    let Some([digits, authorization]) = read_headers(head.headers) else { return Parsed::Other };
     if digits.is_none() && matches!(kind, Kind::Change(..)) {
         return with_body(kind, authorization, bytes, (length, 0..0), 0);
     }
-    let Some((digits, body)) = digits.zip(digits.and_then(body_length)) else { return Front::Other };
+    let Some((digits, body)) = digits.zip(digits.and_then(body_length)) else { return Parsed::Other };
     let at = digits.as_ptr().addr() - bytes.as_ptr().addr();
     with_body(kind, authorization, bytes, (length, at..at + digits.len()), body)
 }
@@ -152,10 +152,10 @@ fn with_body<'b>(
     bytes: &'b [u8],
     (head, length): (usize, Range<usize>),
     body: usize,
-) -> Front<'b> {
+) -> Parsed<'b> {
     match bytes.get(head..head + body) {
-        Some(body) => Front::Request(Plain { kind, authorization, body, bytes: head + body.len(), length }),
-        None => Front::Partial,
+        Some(body) => Parsed::Request(Plain { kind, authorization, body, bytes: head + body.len(), length }),
+        None => Parsed::Partial,
     }
 }
 
@@ -215,14 +215,14 @@ mod tests {
         let one = with("Content-Type: application/json\r\nAuthorization: Bearer x\r\n", "{\"a\":1}");
         let two = format!("{one}POST /v1/checks");
         for end in 0..one.len() {
-            assert_eq!(front(&one.as_bytes()[..end]), Front::Partial, "{end}");
+            assert_eq!(parse(&one.as_bytes()[..end]), Parsed::Partial, "{end}");
         }
         let length = one.len() - 12..one.len() - 11;
         let whole =
             Plain { kind: Kind::One, authorization: Some(b"Bearer x"), body: b"{\"a\":1}", bytes: one.len(), length };
-        assert_eq!(front(two.as_bytes()), Front::Request(whole));
+        assert_eq!(parse(two.as_bytes()), Parsed::Request(whole));
         let batch = two.replace("/v1/check ", "/v1/checks ");
-        assert!(matches!(front(batch.as_bytes()), Front::Request(Plain { kind: Kind::Many, .. })));
+        assert!(matches!(parse(batch.as_bytes()), Parsed::Request(Plain { kind: Kind::Many, .. })));
     }
 
     /// Requests that hyper reads or answers in another way.
@@ -240,29 +240,29 @@ mod tests {
             "Host: y\r\n",
             "bad header\r\n",
         ] {
-            assert_eq!(front(with(headers, "{}").as_bytes()), Front::Other, "{headers}");
+            assert_eq!(parse(with(headers, "{}").as_bytes()), Parsed::Other, "{headers}");
         }
         for length in ["-1", "+2", "2,2", "0x2", "", "9999999999", "40000"] {
             assert_eq!(
-                front(format!("{HEAD}content-length: {length}\r\n\r\n{{}}").as_bytes()),
-                Front::Other,
+                parse(format!("{HEAD}content-length: {length}\r\n\r\n{{}}").as_bytes()),
+                Parsed::Other,
                 "{length}"
             );
         }
-        assert_eq!(front(format!("{HEAD}\r\n").as_bytes()), Front::Other, "no length");
+        assert_eq!(parse(format!("{HEAD}\r\n").as_bytes()), Parsed::Other, "no length");
         for host in ["", "Host: a b\r\n"] {
-            assert_eq!(front(with("", "{}").replacen("Host: x\r\n", host, 1).as_bytes()), Front::Other, "{host}");
+            assert_eq!(parse(with("", "{}").replacen("Host: x\r\n", host, 1).as_bytes()), Parsed::Other, "{host}");
         }
         for other in
             ["GET /v1/check", "POST /v1/refund", "POST /v1/check/", "POST /v1/check?x", "PRI * HTTP/2.0", "\r\n", "x"]
         {
             let whole = with("", "{}").replacen("POST /v1/check", other, 1);
-            assert_eq!(front(whole.as_bytes()), Front::Other, "{other}");
+            assert_eq!(parse(whole.as_bytes()), Parsed::Other, "{other}");
         }
-        assert_eq!(front(with("", "{}").replacen("HTTP/1.1", "HTTP/1.0", 1).as_bytes()), Front::Other);
+        assert_eq!(parse(with("", "{}").replacen("HTTP/1.1", "HTTP/1.0", 1).as_bytes()), Parsed::Other);
         let many: String = (0..HEADERS_MAX).map(|i| format!("x-{i}: y\r\n")).collect();
-        assert_eq!(front(with(&many, "{}").as_bytes()), Front::Other);
-        assert!(matches!(front(with("cOnNeCtIoN: Keep-Alive\r\nX: y\r\n", "{}").as_bytes()), Front::Request(_)));
+        assert_eq!(parse(with(&many, "{}").as_bytes()), Parsed::Other);
+        assert!(matches!(parse(with("cOnNeCtIoN: Keep-Alive\r\nX: y\r\n", "{}").as_bytes()), Parsed::Request(_)));
     }
 
     #[test]
@@ -276,7 +276,7 @@ mod tests {
             for whole in [with(headers, body), with(headers, body).replacen("check", "checks", 1)] {
                 for end in 0..=whole.len() {
                     let bytes = &whole.as_bytes()[..end];
-                    assert_eq!(reader.front(bytes), front(bytes), "{}", bytes.escape_ascii());
+                    assert_eq!(reader.parse(bytes), parse(bytes), "{}", bytes.escape_ascii());
                 }
                 assert_eq!(reader.head.is_empty(), [token, &long].contains(headers), "{headers}");
             }
