@@ -17,7 +17,6 @@ use std::time::SystemTime;
 use serde_json::{Map, Value};
 use spillgate_core::records::Record;
 use spillgate_core::time::Nanos;
-use spillgate_core::view::PeerState;
 use tokio::sync::Semaphore;
 
 use crate::driver::Driver;
@@ -31,7 +30,7 @@ pub use self::server::listen::{CONNECTIONS_MAX, Protocol, Remote, bind_unix, rai
 pub use self::server::timeouts::Timeouts;
 pub use self::server::tls::{Tls, TlsError, TlsFiles, WithTls};
 pub use self::server::token::{TokenError, read_text as read_token};
-pub use crate::responses::{CertificateHealth, Health, LinkHealth, SeedHealth};
+pub use crate::responses::{CertificateHealth, Health, LinkHealth, Member, Redis, SeedHealth};
 
 /// Whether this node should get traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,63 +73,6 @@ pub struct NodeView {
     pub uptime: Nanos,
 }
 
-/// A peer, as this node sees it.
-#[derive(Clone, Debug, PartialEq)]
-pub struct MemberView {
-    /// The node's id.
-    pub node: String,
-    /// Increases with each start of the peer.
-    pub incarnation: u64,
-    /// The address that peers connect to; `None` if this node doesn't know it.
-    pub address: Option<String>,
-    /// Whether the peer is joining, alive or silent.
-    pub state: PeerState,
-    /// Whether this node can connect to the address that the peer advertises, even if the peer opened the present
-    /// connection. `None` until an attempt has ended.
-    pub reachable: Option<bool>,
-    /// Why this node can't connect.
-    pub unreached: Option<String>,
-    /// The shortest recent round trip; `None` before the peer has confirmed a frame.
-    pub round_trip: Option<Nanos>,
-    /// The time since the peer's last frame; `None` before the first.
-    pub news_age: Option<Nanos>,
-    /// The peer's wall clock minus this node's, in seconds; `None` before the first estimate.
-    pub clock_offset: Option<f64>,
-    /// Frames sent to the peer.
-    pub frames_sent: u64,
-    /// Frames received from the peer.
-    pub frames_received: u64,
-    /// Frames to the peer that are known to be lost.
-    pub frames_lost: u64,
-    /// Limits for which the peer has a different rule than this node.
-    pub differing_limits: Vec<String>,
-    /// Whether the peer runs an older version, which skips some kinds of data that this node sends.
-    pub is_older: bool,
-}
-
-impl MemberView {
-    /// A node that is not connected, so that nothing else is known about it.
-    #[must_use]
-    pub const fn new(node: String, incarnation: u64, address: Option<String>, state: PeerState) -> Self {
-        Self {
-            node,
-            incarnation,
-            address,
-            state,
-            reachable: None,
-            unreached: None,
-            round_trip: None,
-            news_age: None,
-            clock_offset: None,
-            frames_sent: 0,
-            frames_received: 0,
-            frames_lost: 0,
-            differing_limits: Vec::new(),
-            is_older: false,
-        }
-    }
-}
-
 /// When and by whom a limit was set through the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangeView {
@@ -141,33 +83,12 @@ pub struct ChangeView {
 }
 
 /// Whether the nodes or Redis decide.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct DeciderView {
     /// `local`, `redis`, or `degraded` if Redis should decide but can't be reached.
     pub mode: &'static str,
     /// The central Redis, if one is configured.
-    pub store: Option<StoreView>,
-}
-
-/// The state of the central Redis.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoreView {
-    /// When Redis decides, as configured.
-    pub when: &'static str,
-    /// The address, without any secret.
-    pub address: String,
-    /// Whether Redis responds.
-    pub is_up: bool,
-    /// Whether it is a Redis Cluster; `None` before the first connection.
-    pub is_cluster: Option<bool>,
-    /// Whether some peers decide without Redis. A grant must then fit this node's share as well.
-    pub shares: bool,
-    /// How many times the decisions moved from the nodes to Redis.
-    pub switched_over: u64,
-    /// How many times they moved back.
-    pub switched_back: u64,
-    /// The last error, while Redis doesn't respond.
-    pub last_error: Option<String>,
+    pub store: Option<Redis>,
 }
 
 /// What the API needs from the daemon besides checks.
@@ -203,7 +124,7 @@ pub trait Control: Send + Sync + 'static {
     fn decider(&self) -> DeciderView;
 
     /// The other nodes of the cluster.
-    fn members(&self) -> Vec<MemberView>;
+    fn members(&self) -> Vec<Member>;
 
     /// Findings that may need an operator's attention.
     fn health(&self) -> Health {

@@ -21,7 +21,7 @@ pub struct ClusterConfig {
     /// The address at which peers reach this node. The default is `listen`, or this machine's outgoing address if
     /// `listen` is unspecified.
     pub advertise: Option<SocketAddr>,
-    /// Nodes through which this node finds the cluster, as `host:port`. NameScheme are resolved repeatedly. This node's own
+    /// Nodes through which this node finds the cluster, as `host:port`. Names are resolved repeatedly. This node's own
     /// address may be in the list.
     pub seeds: Vec<String>,
     /// Proves that this node belongs to the cluster.

@@ -1,5 +1,5 @@
-//! Reads a limit from JSON, with the same keys as `[[limit]]`. The reader of the file gets the values, so the checks and
-//! messages are the same as for the file.
+//! Reads a limit from JSON, with the same keys as `[[limit]]`. The reader of the file gets the values, so the checks
+//! and messages are the same as for the file.
 
 use std::path::Path;
 
@@ -22,7 +22,8 @@ const MISTAKES_MAX: usize = 10;
 /// All mistakes, each with its key, the value and what is allowed.
 pub fn limit_of_json(name: &str, members: &Map<String, Value>) -> Result<Limit, String> {
     let name_value = Value::from(name);
-    let members = [("name", &name_value)].into_iter().chain(present(members));
+    let members = members.iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.as_str(), value));
+    let members = [("name", &name_value)].into_iter().chain(members);
     // Messages quote values from this text, and are sorted by its lines.
     let text: String = members.clone().map(|(_, value)| format!("{value}\n")).collect();
     let mut start = 0;
@@ -43,11 +44,6 @@ pub fn limit_of_json(name: &str, members: &Map<String, Value>) -> Result<Limit, 
     limits.find(name).cloned().ok_or_else(|| format!("{name:?} is not a limit"))
 }
 
-/// Returns the members that aren't `null`.
-fn present(members: &Map<String, Value>) -> impl Iterator<Item = (&str, &Value)> + Clone {
-    members.iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.as_str(), value))
-}
-
 /// Converts a value whose JSON begins at the byte `start` of `text`.
 fn convert<'a>(value: &'a Value, text: &'a str, start: usize) -> Spanned<DeValue<'a>> {
     let span = start..start + value.to_string().len();
@@ -62,14 +58,13 @@ fn convert<'a>(value: &'a Value, text: &'a str, start: usize) -> Spanned<DeValue
         Value::Bool(flag) => DeValue::Boolean(*flag),
         Value::String(string) => DeValue::String(string.into()),
         Value::Array(items) => DeValue::Array(items.iter().map(|item| next(item, 0)).collect()),
-        Value::Object(members) => DeValue::Table(
-            (members
-                .iter()
-                .map(|(key, value)| (key, value, next(value, Value::from(key.as_str()).to_string().len() + 1))))
-            .filter(|(_, value, _)| !value.is_null())
-            .map(|(key, _, converted)| (Spanned::new(converted.span(), key.into()), converted))
-            .collect(),
-        ),
+        Value::Object(members) => {
+            let member = |(key, value): (&'a String, &'a Value)| {
+                let converted = next(value, Value::from(key.as_str()).to_string().len() + ":".len());
+                (!value.is_null()).then(|| (Spanned::new(converted.span(), key.into()), converted))
+            };
+            DeValue::Table(members.iter().filter_map(member).collect())
+        }
         // Only its parser can make a number of `toml`. `null` is no value there, and is a mistake in a list.
         Value::Number(_) | Value::Null => {
             let digits = &text[span.clone()];

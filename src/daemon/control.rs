@@ -19,15 +19,14 @@ use super::limits::LiveLimits;
 use super::live_config::{LiveConfig, Unused};
 use super::records::LiveRecords;
 use super::traffic::Traffic;
-use crate::api::{
-    Access, ChangeView, Control, DeciderView, Health, MemberView, NodeView, Readiness, RespCounts, StoreView,
-};
+use crate::api::{Access, ChangeView, Control, DeciderView, Health, Member, NodeView, Readiness, Redis, RespCounts};
 use crate::cluster::{Cluster, MemberState, Validity};
 use crate::config::{Config, CredentialFiles};
 use crate::config::{NEEDS_CLUSTER, limit_of_json};
 use crate::driver::Driver;
 use crate::gateways::{Gateways, UnknownAddresses};
 use crate::redis::{Central, Mode};
+use crate::responses;
 use crate::storage::snapshot::SnapshotFile;
 use crate::telemetry::history::History;
 use crate::telemetry::metrics::{Metrics, Sample};
@@ -272,11 +271,11 @@ impl Control for DaemonControl {
         let Some(view) = self.central.as_ref().map(Central::view) else {
             return DeciderView { mode: Mode::Local.as_str(), store: None };
         };
-        let store = StoreView {
-            when: self.redis_mode,
+        let store = Redis {
+            mode: self.redis_mode.to_owned(),
             address: view.address,
-            is_up: view.is_up,
-            is_cluster: view.is_cluster,
+            state: if view.is_up { "up" } else { "down" }.to_owned(),
+            cluster: view.is_cluster,
             shares: view.shares,
             switched_over: view.switches.0,
             switched_back: view.switches.1,
@@ -352,20 +351,20 @@ impl Control for DaemonControl {
         self.records.publish(changes)
     }
 
-    fn members(&self) -> Vec<MemberView> {
+    fn members(&self) -> Vec<Member> {
         let members = self.cluster.as_ref().map(Cluster::members).unwrap_or_default();
         let mut differing = self.cluster.as_ref().map(Cluster::differing_limits).unwrap_or_default();
         let address = |peer: &ReplicaId| members.iter().find(|m| m.replica == *peer).map(|m| m.address);
-        let mut views: Vec<MemberView> = self
+        let mut views: Vec<Member> = self
             .driver
             .peers()
             .into_iter()
-            .map(|p| MemberView {
+            .map(|p| Member {
                 differing_limits: differing.remove(&p.replica).unwrap_or_default(),
-                is_older: p.item_kinds.is_some_and(|kinds| kinds < ITEM_KINDS),
-                round_trip: p.round_trip,
-                news_age: p.news_age,
-                clock_offset: p.clock_offset,
+                older: p.item_kinds.is_some_and(|kinds| kinds < ITEM_KINDS),
+                round_trip_ms: p.round_trip.map(responses::millis),
+                news_age_ms: p.news_age.map(responses::millis),
+                clock_offset_ms: p.clock_offset.map(|seconds| seconds * 1e3),
                 frames_sent: p.frames_sent,
                 frames_received: p.frames_received,
                 frames_lost: p.frames_lost,
@@ -387,6 +386,6 @@ impl Control for DaemonControl {
 }
 
 /// A member whose connection is unknown.
-fn member(replica: &ReplicaId, address: Option<SocketAddr>, state: PeerState) -> MemberView {
-    MemberView::new(replica.node.to_string(), replica.incarnation, address.map(|a| a.to_string()), state)
+fn member(replica: &ReplicaId, address: Option<SocketAddr>, state: PeerState) -> Member {
+    Member::new(replica.node.to_string(), replica.incarnation, address.map(|a| a.to_string()), state)
 }

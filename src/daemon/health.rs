@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use rustix::process::{Resource, getrlimit};
 use spillgate_core::view::{PeerState, ReplicaId};
 
-use crate::api::{CertificateHealth, Health, MemberView, SeedHealth};
+use crate::api::{CertificateHealth, Health, Member, SeedHealth};
 use crate::cluster::{Cluster, DialFailure, Seed, Validity};
 
 /// The health of the process, and of the node's part in the cluster.
@@ -24,7 +24,7 @@ pub(super) fn of(cluster: Option<&Cluster>) -> Health {
 }
 
 /// Notes for each peer whether it can be reached at the address that it advertises.
-pub(super) fn add_reach(cluster: &Cluster, peers: &mut [MemberView]) {
+pub(super) fn add_reach(cluster: &Cluster, peers: &mut [Member]) {
     let tried = cluster.reach();
     for peer in peers {
         let id = ReplicaId { node: peer.node.as_str().into(), incarnation: peer.incarnation };
@@ -32,20 +32,18 @@ pub(super) fn add_reach(cluster: &Cluster, peers: &mut [MemberView]) {
             Some(Ok(())) => None,
             Some(Err(reason)) => Some(reason.clone()),
             // the peer is not connected, so the cluster keeps dialling it
-            None if peer.state != PeerState::Alive => {
-                match address(peer).and_then(|address| cluster.unreached(address)) {
-                    Some(DialFailure::Myself) => Some("that is this node's own address".to_owned()),
-                    Some(DialFailure::Silent(reason) | DialFailure::Refused(reason)) => Some(reason),
-                    None => continue,
-                }
-            }
+            None if !peer.is(PeerState::Alive) => match address(peer).and_then(|address| cluster.unreached(address)) {
+                Some(DialFailure::Myself) => Some("that is this node's own address".to_owned()),
+                Some(DialFailure::Silent(reason) | DialFailure::Refused(reason)) => Some(reason),
+                None => continue,
+            },
             None => continue,
         };
         (peer.reachable, peer.unreached) = (Some(failed.is_none()), failed);
     }
 }
 
-fn address(peer: &MemberView) -> Option<SocketAddr> {
+fn address(peer: &Member) -> Option<SocketAddr> {
     peer.address.as_ref()?.parse().ok()
 }
 

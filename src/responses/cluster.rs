@@ -35,14 +35,21 @@ pub struct Cluster {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Redis {
+    /// When Redis decides, as configured.
     pub mode: String,
+    /// The address, without any secret.
     pub address: String,
+    /// `up` if Redis responds, else `down`.
     pub state: String,
+    /// Whether it is a Redis Cluster; `null` before the first connection.
     pub cluster: Option<bool>,
     /// Whether a grant must fit this node's share as well.
     pub shares: bool,
+    /// How many times the decisions moved from the nodes to Redis.
     pub switched_over: u64,
+    /// How many times the decisions moved back to the nodes.
     pub switched_back: u64,
+    /// The last error, while Redis doesn't respond.
     pub last_error: Option<String>,
 }
 
@@ -50,21 +57,32 @@ pub struct Redis {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Member {
+    /// The node's id.
     pub node: String,
+    /// A number that increases with each start of the node.
     pub incarnation: u64,
+    /// The address that peers connect to; `null` if this node doesn't know it.
     pub address: Option<String>,
+    /// Whether the member is this node.
     #[serde(rename = "self")]
     pub is_self: bool,
+    /// `joining`, `alive` or `silent`.
     pub state: String,
     /// Whether this node can connect to the address that the peer advertises; `null` until an attempt has ended.
     pub reachable: Option<bool>,
     /// Why this node can't connect.
     pub unreached: Option<String>,
+    /// The shortest recent round trip; `null` before the peer has confirmed a frame.
     pub round_trip_ms: Option<f64>,
+    /// The time since the peer's last frame; `null` before the first.
     pub news_age_ms: Option<f64>,
+    /// The peer's wall clock minus this node's; `null` before the first estimate.
     pub clock_offset_ms: Option<f64>,
+    /// Frames sent to the peer.
     pub frames_sent: u64,
+    /// Frames received from the peer.
     pub frames_received: u64,
+    /// Frames to the peer that are known to be lost.
     pub frames_lost: u64,
     /// Limits for which the peer has a different rule than this node.
     pub differing_limits: Vec<String>,
@@ -82,6 +100,11 @@ impl Cluster {
 }
 
 impl Member {
+    /// Creates a member of which nothing else is known, because it is not connected.
+    pub fn new(node: String, incarnation: u64, address: Option<String>, state: PeerState) -> Self {
+        Self { node, incarnation, address, state: state.as_str().to_owned(), ..Self::default() }
+    }
+
     /// Returns whether the member is in that state.
     pub fn is(&self, state: PeerState) -> bool {
         self.state == state.as_str()

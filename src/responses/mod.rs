@@ -11,9 +11,16 @@ mod history;
 mod keys;
 mod limits;
 
+use spillgate_core::time::Nanos;
+
 pub use checks::{Decision, Lease, Leases, Problem, Refunded};
 pub use cluster::{Cluster, Member, Redis};
 pub use health::{CertificateHealth, Health, LinkHealth, SeedHealth};
 pub use history::{History, LimitHistory, NodeRates, Rates};
 pub use keys::{Ban, BansPage, Key, KeySettings, KeysPage, KeysSet, Replica, Top, TopKey};
 pub use limits::{BanRule, DeletedLimit, Limit, Limits, Override, Plan, Rate, SetLimit};
+
+/// Milliseconds with three decimals, since times between nodes are often shorter than one millisecond.
+pub fn millis(time: Nanos) -> f64 {
+    (time.0 / 1_000) as f64 / 1e3
+}

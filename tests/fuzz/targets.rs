@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{Request, StatusCode, Version, header};
 use spillgate::api::{
-    Api, Control, DeciderView, Http, MemberView, NodeView, Protocol as _, Reader, Readiness, Remote, Resp, Timeouts,
+    Api, Control, DeciderView, Http, Member, NodeView, Protocol as _, Reader, Readiness, Remote, Resp, Timeouts,
 };
 use spillgate::config::{Config, ConfigError, Overrides};
 use spillgate::driver::Driver;
@@ -398,7 +398,7 @@ impl Control for Alone {
         NodeView { cluster, node: "a".to_owned(), incarnation: 7, address, version: "0", uptime: Nanos::SECOND }
     }
 
-    fn members(&self) -> Vec<MemberView> {
+    fn members(&self) -> Vec<Member> {
         Vec::new()
     }
 

@@ -2,43 +2,8 @@
 
 use spillgate_core::view::PeerState;
 
-use super::view::millis;
-use crate::api::{DeciderView, Health, MemberView, NodeView, Readiness, StoreView};
-use crate::responses::{Cluster, Member, Redis};
-
-fn redis(store: StoreView) -> Redis {
-    Redis {
-        mode: store.when.to_owned(),
-        address: store.address,
-        state: if store.is_up { "up" } else { "down" }.to_owned(),
-        cluster: store.is_cluster,
-        shares: store.shares,
-        switched_over: store.switched_over,
-        switched_back: store.switched_back,
-        last_error: store.last_error,
-    }
-}
-
-fn member(peer: MemberView) -> Member {
-    Member {
-        node: peer.node,
-        incarnation: peer.incarnation,
-        address: peer.address,
-        is_self: false,
-        state: peer.state.as_str().to_owned(),
-        reachable: peer.reachable,
-        unreached: peer.unreached,
-        round_trip_ms: peer.round_trip.map(millis),
-        news_age_ms: peer.news_age.map(millis),
-        clock_offset_ms: peer.clock_offset.map(|s| s * 1e3),
-        frames_sent: peer.frames_sent,
-        frames_received: peer.frames_received,
-        frames_lost: peer.frames_lost,
-        differing_limits: peer.differing_limits,
-        older: peer.is_older,
-        counts_apart: false,
-    }
-}
+use crate::api::{DeciderView, Health, NodeView, Readiness};
+use crate::responses::{Cluster, Member};
 
 /// This node, and its peers as it sees them.
 pub fn cluster(
@@ -46,10 +11,10 @@ pub fn cluster(
     readiness: Readiness,
     decider: DeciderView,
     health: Health,
-    others: Vec<MemberView>,
+    others: Vec<Member>,
 ) -> Cluster {
-    let this = MemberView::new(identity.node.clone(), identity.incarnation, identity.address, PeerState::Alive);
-    let this = Member { is_self: true, ..member(this) };
+    let this = Member::new(identity.node.clone(), identity.incarnation, identity.address, PeerState::Alive);
+    let this = Member { is_self: true, ..this };
     Cluster {
         cluster: identity.cluster,
         node: identity.node,
@@ -59,9 +24,9 @@ pub fn cluster(
         state: readiness.as_str().to_owned(),
         began_alone: health.began_alone,
         mode: decider.mode.to_owned(),
-        redis: decider.store.map(redis),
+        redis: decider.store,
         health: Some(health),
-        members: std::iter::once(this).chain(others.into_iter().map(member)).collect(),
+        members: std::iter::once(this).chain(others).collect(),
     }
 }
 
@@ -82,21 +47,16 @@ mod tests {
             version: "0.1.0",
             uptime: Nanos::from_secs(5),
         };
-        let b = MemberView {
-            node: "b".into(),
-            incarnation: 4,
-            is_older: false,
-            address: None,
-            state: PeerState::Silent,
+        let b = Member {
             reachable: Some(false),
             unreached: Some("no answer in 3s".into()),
-            round_trip: Some(Nanos(1_500_000)),
-            news_age: None,
-            clock_offset: Some(-0.002),
+            round_trip_ms: Some(crate::responses::millis(Nanos(1_500_000))),
+            clock_offset_ms: Some(-2.0),
             frames_sent: 1,
             frames_received: 2,
             frames_lost: 3,
             differing_limits: vec!["api".into()],
+            ..Member::new("b".into(), 4, None, PeerState::Silent)
         };
         let decider = DeciderView { mode: "local", store: None };
         let json =

@@ -9,7 +9,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::api::{Api, ChangeView};
-use crate::responses;
+use crate::responses::{self, millis};
 
 /// Shows only the ends of the overrides' keys, where they are secret. A prefix names no key, and stays.
 pub fn hide_secret_keys(limits: &mut responses::Limits, api: &Api) {
@@ -155,11 +155,6 @@ pub fn top(api: &Api, by: TopBy, keys: Vec<TopKey>) -> responses::Top {
         demand: (by == "demand").then_some(k.demand),
     };
     responses::Top { by: by.to_owned(), keys: keys.into_iter().map(json).collect() }
-}
-
-/// Milliseconds with three decimals, since times between nodes are often shorter than one millisecond.
-pub(super) fn millis(time: Nanos) -> f64 {
-    (time.0 / 1_000) as f64 / 1e3
 }
 
 /// `None` for infinity, which JSON doesn't have.

@@ -22,7 +22,7 @@ mod increx;
 mod transaction;
 
 use super::*;
-use crate::api::{Access, AccessSettings, Control, DeciderView, MemberView, NodeView, Readiness};
+use crate::api::{Access, AccessSettings, Control, DeciderView, Member, NodeView, Readiness};
 use crate::driver::Driver;
 
 const DEADLINE: Duration = Duration::from_secs(100);
@@ -51,7 +51,7 @@ impl Control for FixedControl {
         let uptime = Nanos::from_secs(7);
         NodeView { cluster: None, node: "a".into(), incarnation: 1, address: None, version: "9.9.9", uptime }
     }
-    fn members(&self) -> Vec<MemberView> {
+    fn members(&self) -> Vec<Member> {
         Vec::new()
     }
     fn decider(&self) -> DeciderView {

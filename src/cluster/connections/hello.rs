@@ -20,8 +20,8 @@ pub(crate) struct Hello {
     pub(crate) node: Arc<str>,
     pub(crate) incarnation: u64,
     pub(crate) address: SocketAddr,
-    /// How many peers of the sender are up. Of two processes with the same id, the one with fewer peers stops. Versions that
-    /// don't send this field count as having none.
+    /// How many peers of the sender are up. Of two processes with the same id, the one with fewer peers stops.
+    /// Versions that don't send this field count as having none.
     #[serde(default)]
     pub(crate) peers: usize,
 }

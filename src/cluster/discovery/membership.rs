@@ -37,7 +37,7 @@ const DEAD_GRACE: Duration = Duration::from_secs(300);
 const FORGET_INTERVAL: Duration = Duration::from_secs(10);
 /// The chitchat key under which a node publishes the digests of its rules.
 const RULES: &str = "rules";
-/// The chitchat key under which a node publishes the text of [`Cluster::set_notice`](crate::cluster::Cluster::set_notice).
+/// The chitchat key under which a node publishes the text of [`crate::cluster::Cluster::set_notice`].
 const NOTICE: &str = "notice";
 
 /// What the nodes that count as alive have published.
@@ -201,7 +201,8 @@ impl Membership {
         }
     }
 
-    /// Carries out the roster's decisions. The roster must not be locked here, because the inbox may ask for the members.
+    /// Carries out the roster's decisions. The roster must not be locked here, because the inbox may ask for the
+    /// members.
     fn carry_out(&self, changes: Vec<Change>) {
         let (registry, inbox) = (&self.mesh.registry, &self.inbox);
         for change in changes {
