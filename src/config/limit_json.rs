@@ -25,7 +25,7 @@ pub fn limit_of_json(name: &str, members: &Map<String, Value>) -> Result<Limit, 
     let members = members.iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.as_str(), value));
     let members = [("name", &name_value)].into_iter().chain(members);
     // Messages quote values from this text, and are sorted by its lines.
-    let text: String = members.clone().map(|(_, value)| format!("{value}\n")).collect();
+    let text: String = members.clone().map(|(_, value)| quoted(value) + "\n").collect();
     let mut start = 0;
     let limit = members.map(|(key, value)| {
         let value = convert(value, &text, start);
@@ -44,9 +44,14 @@ pub fn limit_of_json(name: &str, members: &Map<String, Value>) -> Result<Limit, 
     limits.find(name).cloned().ok_or_else(|| format!("{name:?} is not a limit"))
 }
 
+/// Returns the JSON of a value for messages. JSON escapes all control characters except the delete character.
+fn quoted(value: &Value) -> String {
+    value.to_string().replace('\u{7f}', "\\u007f")
+}
+
 /// Converts a value whose JSON begins at the byte `start` of `text`.
 fn convert<'a>(value: &'a Value, text: &'a str, start: usize) -> Spanned<DeValue<'a>> {
-    let span = start..start + value.to_string().len();
+    let span = start..start + quoted(value).len();
     // each item or member follows a bracket or a comma
     let mut end = start;
     let mut next = |value: &'a Value, key_bytes: usize| {
@@ -60,7 +65,7 @@ fn convert<'a>(value: &'a Value, text: &'a str, start: usize) -> Spanned<DeValue
         Value::Array(items) => DeValue::Array(items.iter().map(|item| next(item, 0)).collect()),
         Value::Object(members) => {
             let member = |(key, value): (&'a String, &'a Value)| {
-                let converted = next(value, Value::from(key.as_str()).to_string().len() + ":".len());
+                let converted = next(value, quoted(&key.as_str().into()).len() + ":".len());
                 (!value.is_null()).then(|| (Spanned::new(converted.span(), key.into()), converted))
             };
             DeValue::Table(members.iter().filter_map(member).collect())
@@ -117,6 +122,7 @@ mod tests {
     fn a_mistake_is_told_with_its_key() {
         for (json, part) in [
             (json!({}), "rate is missing"),
+            (json!({"rate": "5/s", "burst": ["\u{7f}", null]}), r#"burst ["\u007f",null] must"#),
             (json!({"rate": 5}), "rate 5 must be a rate like"),
             (json!({"rate": "5/s", "burst": "many"}), "burst \"many\" must be a whole number"),
             (json!({"rate": "5/s", "brust": 5}), "brust is not a known key; did you mean \"burst\"?"),

@@ -225,7 +225,7 @@ fn confirmations(facts: &Facts) -> Check {
         return Check::new("confirmations", "not checked while a peer is silent", []);
     }
     let interval_ms = facts.history.interval_ms as f64;
-    // leave out the time up to the last change of the when nodes refuse requests until they have their shares
+    // leave out the time up to the last change of the members, when nodes refuse requests until they have their shares
     let since_joined = (steady_ms(facts) - JOINING_MS) / interval_ms;
     let total = |rates: &Vec<f32>| Rates::sum_of_last(rates, since_joined as usize) * interval_ms / 1000.0;
     let finding = |limit: &LimitHistory| {

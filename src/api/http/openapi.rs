@@ -35,8 +35,8 @@ pub fn document(routes: utoipa::openapi::OpenApi) -> Value {
     let schemas = &mut document["components"]["schemas"];
     for (name, schema) in members(schemas) {
         // only requests refuse unknown members
-        if schema["additionalProperties"] != false && !SPARSE.contains(&name.as_str()) {
-            require_all_members(schema);
+        if schema["additionalProperties"] != false {
+            remove_defaults(schema, !SPARSE.contains(&name.as_str()));
         }
     }
     schemas["ConfiguredLimit"] = limit_body(schemas);
@@ -74,13 +74,14 @@ fn complete_path(path: &str, item: &mut Value) {
     }
 }
 
-/// Adds the statuses with which a wrong token, parameter or body is refused.
+/// Adds the statuses with which a wrong token, parameter or body is refused. No body is optional.
 fn add_common_errors(method: &str, path: &str, operation: &mut Value) {
     let is_open = method.to_uppercase().parse::<Method>().is_ok_and(|method| need(&method, path) == Need::Nothing);
     let has_parameters = path.contains('{') || operation.get("parameters").is_some();
     let statuses: &[&str] = if path.starts_with(allow::PATH) {
         &["401", "403"]
-    } else if operation.get("requestBody").is_some() {
+    } else if let Some(body) = operation.get_mut("requestBody") {
+        body["required"] = json!(true);
         &["400", "401", "403", "408", "413", "415", "422"]
     } else {
         match (is_open, has_parameters) {
@@ -113,12 +114,15 @@ fn complete_response(status: &str, response: &mut Value, is_for_gateways: bool) 
     }
 }
 
-/// Marks all members of a response as required. Its type has defaults only for reading the responses of older nodes.
-fn require_all_members(schema: &mut Value) {
+/// Removes the defaults from the schema of a response, because its type has them only for reading older nodes. If the
+/// response `has_all` its members, they become required.
+fn remove_defaults(schema: &mut Value, has_all: bool) {
     schema.as_object_mut().map(|schema| schema.shift_remove("default"));
-    schema.get_mut("allOf").and_then(Value::as_array_mut).into_iter().flatten().for_each(require_all_members);
-    if let Some(properties) = schema.get_mut("properties") {
-        members(properties).for_each(|(_, member)| require_all_members(member));
+    let parts = schema.get_mut("allOf").and_then(Value::as_array_mut);
+    parts.into_iter().flatten().for_each(|part| remove_defaults(part, has_all));
+    let Some(properties) = schema.get_mut("properties") else { return };
+    members(properties).for_each(|(_, member)| remove_defaults(member, has_all));
+    if has_all {
         schema["required"] = members(properties).map(|(name, _)| name.as_str()).collect();
     }
 }
