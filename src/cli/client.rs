@@ -183,12 +183,6 @@ impl Client {
         Ok(Self { address, inner })
     }
 
-    /// The daemon's address.
-    #[must_use]
-    pub fn address(&self) -> &Address {
-        &self.address
-    }
-
     /// Sends `GET path`. The path must begin with a slash and be percent-encoded.
     ///
     /// # Errors

@@ -107,22 +107,6 @@ pub enum MemberState {
     Left,
 }
 
-impl MemberState {
-    /// All states.
-    pub const ALL: [Self; 4] = [Self::Connecting, Self::Alive, Self::Dead, Self::Left];
-
-    /// Returns the name of the state in responses and metrics.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Connecting => "connecting",
-            Self::Alive => "alive",
-            Self::Dead => "dead",
-            Self::Left => "left",
-        }
-    }
-}
-
 /// Another node of the cluster, as this node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {

@@ -31,7 +31,7 @@ use spillgate_core::limit::Limits;
 use spillgate_core::time::Nanos;
 use spillgate_toml::{Document, Place};
 
-pub use self::redis::{MIN_PEERS_DEFAULT, REDIS_TIMEOUT_DEFAULT, RedisMode, RedisSection, RedisUrl, RedisUrlError};
+pub use self::redis::{RedisMode, RedisSection, RedisUrl, RedisUrlError};
 pub use cluster::{
     CLUSTER_LISTEN_DEFAULT, CLUSTER_NAME_DEFAULT, ClusterSection, CredentialFiles, FORGET_AFTER_DEFAULT,
     GOSSIP_INTERVAL_DEFAULT, JOIN_TIMEOUT_DEFAULT, KEEP_ALIVE, STALE_AFTER_DEFAULT,
@@ -41,7 +41,7 @@ pub use error::ConfigError;
 pub use limit_flag::{LimitFlagError, parse_limits};
 pub use limit_json::limit_of_json;
 pub use limits::NEEDS_CLUSTER;
-pub use node::{HTTP_LISTEN_DEFAULT, MAX_KEYS_DEFAULT, RESP_LISTEN_DEFAULT, SNAPSHOT_INTERVAL_DEFAULT};
+pub use node::{HTTP_LISTEN_DEFAULT, RESP_LISTEN_DEFAULT};
 pub use overrides::Overrides;
 pub use schema::json_schema;
 pub use spillgate_toml::{Problem, Problems};
