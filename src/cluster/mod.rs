@@ -1,6 +1,9 @@
 //! Connects this node to its cluster. One UDP port carries membership and the messages between nodes, all inside QUIC
 //! with mutual TLS. This module doesn't interpret the messages.
 //!
+//! `identity` proves who a node is, `connections` carries bytes to peers, and `discovery` finds the peers. The
+//! roster combines what the last two report.
+//!
 //! ```text
 //! Cluster ── membership (chitchat) ── roster: who is up, dead, gone ──> Inbox: peer_up, peer_dead, peer_left, peer_lost
 //!    │            │ dial, admit, bar
@@ -8,38 +11,16 @@
 //!                 │ endpoint, tls, secret                    seeds ── dial
 //! ```
 
-mod agreement;
-mod certificate;
-mod code;
 mod config;
-mod congestion;
-mod dials;
-mod endpoint;
+mod connections;
+mod discovery;
 mod error;
-mod facts;
-mod hello;
-mod log_throttle;
-mod membership;
-mod mesh;
-mod names;
-mod notice;
-mod pacing;
-mod port;
-mod reach;
-mod refusal;
-mod registry;
-mod renewal;
+mod health;
+mod identity;
 mod roster;
-mod secret;
-mod seeds;
-mod session;
 mod settings;
-mod socket;
 #[cfg(test)]
 mod tests;
-mod tls;
-mod transport;
-mod watchdog;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -53,27 +34,29 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-pub use agreement::Definitions;
-pub use certificate::Validity;
-pub use config::{ClusterConfig, Credentials};
+pub use config::ClusterConfig;
+pub use connections::refusal::DialFailure;
+pub use discovery::agreement::Definitions;
+pub use discovery::notice::NOTICE_BYTES_MAX;
+pub use discovery::seeds::{Seed, SeedReach};
 pub use error::ClusterError;
-pub use facts::check_credentials;
-pub use notice::NOTICE_BYTES_MAX;
-pub use refusal::Unreached;
-pub use secret::ClusterSecret;
-pub use seeds::{Others, Seed};
+pub use health::check_credentials;
+pub use identity::Credentials;
+pub use identity::certificate::Validity;
+pub use identity::secret::ClusterSecret;
 
-use agreement::Agreement;
-use hello::{Hello, is_node_id};
-use membership::Membership;
-use mesh::Mesh;
-use notice::Notices;
-use port::Port;
-use reach::Reach;
+use connections::close_code;
+use connections::hello::{Hello, is_node_id};
+use connections::mesh::Mesh;
+use connections::port::Port;
+use connections::reachability::Reachability;
+use connections::session::{MembershipMessage, SessionEvent};
+use discovery::agreement::Agreement;
+use discovery::membership::Membership;
+use discovery::notice::Notices;
+use discovery::seeds::SeedAddresses;
+use identity::tls::Tls;
 use roster::Roster;
-use seeds::Resolved;
-use session::{MembershipMessage, SessionEvent};
-use tls::Tls;
 
 /// The shortest and the longest time between rounds of membership, whatever the gossip interval is.
 const MEMBERSHIP_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -124,22 +107,6 @@ pub enum MemberState {
     Left,
 }
 
-impl MemberState {
-    /// All states.
-    pub const ALL: [Self; 4] = [Self::Connecting, Self::Alive, Self::Dead, Self::Left];
-
-    /// Returns the name of the state in responses and metrics.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Connecting => "connecting",
-            Self::Alive => "alive",
-            Self::Dead => "dead",
-            Self::Left => "left",
-        }
-    }
-}
-
 /// Another node of the cluster, as this node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
@@ -166,28 +133,28 @@ struct Shared {
     local: SocketAddr,
     port: Port,
     seeds: Vec<String>,
-    resolved: Arc<Resolved>,
-    reach: Arc<Reach>,
+    resolved: Arc<SeedAddresses>,
+    reach: Arc<Reachability>,
     /// How many seeds haven't completed their first dial.
     untried: Arc<AtomicUsize>,
     membership_interval: Duration,
     runtime: Handle,
-    waiting: Mutex<Option<Waiting>>,
+    waiting: Mutex<Option<Queues>>,
     tasks: Mutex<JoinSet<()>>,
-    stopped: Arc<watch::Sender<Option<Ended>>>,
+    stopped: Arc<watch::Sender<Option<StopReason>>>,
 }
 
 /// Why this node's part in the cluster ended unexpectedly.
 #[derive(Clone, Debug)]
-enum Ended {
+enum StopReason {
     /// Membership stopped, for this reason.
     Membership(String),
     /// Another process at this address uses this node's id, and keeps running.
     Duplicate(SocketAddr),
 }
 
-/// What the tasks take over when they start.
-struct Waiting {
+/// The receiving ends of the queues, which the tasks take over when they start.
+struct Queues {
     membership: mpsc::Receiver<MembershipMessage>,
     events: mpsc::Receiver<SessionEvent>,
 }
@@ -199,7 +166,7 @@ impl Cluster {
     /// # Errors
     /// The port is taken (the error names it), a name isn't allowed, or the credentials can't be used.
     pub async fn bind(config: ClusterConfig) -> Result<Self, ClusterError> {
-        let socket = endpoint::bind(config.listen)?;
+        let socket = connections::endpoint::bind(config.listen)?;
         let bind_error = |source| ClusterError::Bind { address: config.listen, source };
         let local = socket.local_addr().map_err(bind_error)?;
         if !is_node_id(&config.node) {
@@ -215,10 +182,10 @@ impl Cluster {
             cluster: config.name,
             node: config.node.into(),
             incarnation: config.incarnation,
-            address: endpoint::advertised(config.advertise, local, towards),
+            address: connections::endpoint::advertised(config.advertise, local, towards),
             peers: 0,
         };
-        let endpoint = endpoint::open(socket, &tls).map_err(bind_error)?;
+        let endpoint = connections::endpoint::open(socket, &tls).map_err(bind_error)?;
         let (membership_in, membership) = mpsc::channel(QUEUE);
         let (events_in, events) = mpsc::channel(QUEUE);
         let roster = Arc::new(Mutex::new(Roster::new(hello.replica())));
@@ -238,7 +205,7 @@ impl Cluster {
                 seeds: config.seeds,
                 membership_interval: config.gossip_interval.clamp(MEMBERSHIP_INTERVAL_MIN, MEMBERSHIP_INTERVAL_MAX),
                 runtime: Handle::current(),
-                waiting: Mutex::new(Some(Waiting { membership, events })),
+                waiting: Mutex::new(Some(Queues { membership, events })),
                 tasks: Mutex::default(),
                 stopped,
             }),
@@ -249,7 +216,7 @@ impl Cluster {
     /// effect.
     pub fn start(&self, inbox: Arc<dyn Inbox>) {
         let Shared { mesh, roster, runtime, .. } = &*self.shared;
-        let Some(Waiting { membership, events }) = self.shared.waiting.lock().take() else {
+        let Some(Queues { membership, events }) = self.shared.waiting.lock().take() else {
             tracing::debug!("the cluster was started already");
             return;
         };
@@ -260,7 +227,10 @@ impl Cluster {
         for seed in &self.shared.seeds {
             let untried = self.shared.untried.clone();
             let resolved = self.shared.resolved.clone();
-            tasks.spawn_on(seeds::follow(seed.clone(), mesh.clone(), roster.clone(), untried, resolved), runtime);
+            tasks.spawn_on(
+                discovery::seeds::follow(seed.clone(), mesh.clone(), roster.clone(), untried, resolved),
+                runtime,
+            );
         }
         let interval = self.shared.membership_interval;
         let (agreement, notices) = (self.shared.agreement.clone(), self.shared.notices.clone());
@@ -269,7 +239,7 @@ impl Cluster {
         let run = async move {
             let error = member.run(membership, events).await;
             tracing::error!(%error, "membership stopped: this node does not notice which nodes join and leave");
-            stopped.send_replace(Some(Ended::Membership(error.to_string())));
+            stopped.send_replace(Some(StopReason::Membership(error.to_string())));
         };
         tasks.spawn_on(run, runtime);
     }
@@ -331,7 +301,7 @@ impl Cluster {
             let mut tasks = tasks.lock();
             while tasks.try_join_next().is_some() {}
             for session in mesh.registry.sessions() {
-                tasks.spawn_on(renewal::replace(mesh.clone(), session), runtime);
+                tasks.spawn_on(connections::renewal::replace(mesh.clone(), session), runtime);
             }
         }
         Ok(renewed)
@@ -347,10 +317,10 @@ impl Cluster {
             Err(_) => std::future::pending().await,
         };
         match ended {
-            Some(Ended::Duplicate(address)) => {
+            Some(StopReason::Duplicate(address)) => {
                 ClusterError::Duplicate { node: self.shared.mesh.hello.node.to_string(), address }
             }
-            Some(Ended::Membership(reason)) => ClusterError::MembershipStopped { reason },
+            Some(StopReason::Membership(reason)) => ClusterError::MembershipStopped { reason },
             None => ClusterError::MembershipStopped { reason: String::new() },
         }
     }
@@ -363,7 +333,7 @@ impl Cluster {
         mesh.say_goodbye().await;
         let mut tasks = std::mem::take(&mut *self.shared.tasks.lock());
         tasks.shutdown().await;
-        mesh.close(code::LEFT, b"left");
+        mesh.close(close_code::LEFT, b"left");
         if timeout(CLOSING, mesh.endpoint.wait_idle()).await.is_err() {
             tracing::debug!("connections were still closing when this node left");
         }
@@ -373,6 +343,6 @@ impl Cluster {
 impl Drop for Shared {
     fn drop(&mut self) {
         // dropping the set ends the tasks, and closing the connections ends what still serves them
-        self.mesh.close(code::LEFT, b"gone");
+        self.mesh.close(close_code::LEFT, b"gone");
     }
 }

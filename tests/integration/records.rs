@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::daemon::{Daemon, Setup, start_cluster, until};
-use crate::mount::{Mount, TOKENS};
+use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
+use crate::harness::mount::{Mount, TOKENS};
 
 const API: &str = "[[limit]]\nname = 'api'\nrate = '5/h'\n";
 const KEY: &str = "sk_live_0123456789abcdef";

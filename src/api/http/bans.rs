@@ -6,41 +6,31 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::{Request, StatusCode, Uri};
 use axum::response::IntoResponse as _;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use spillgate_core::bans::{self, BanError};
 use spillgate_core::decision::LimitRef;
 use spillgate_core::limit::{Origin, format_instant};
 use spillgate_core::records::{Kind as RecordKind, Record, Source, Subject, decode, encode};
 use spillgate_core::time::{Nanos, Now};
+use utoipa::ToSchema;
 
-use super::key_settings::KEYS_MAX;
-use super::parameters::{self, Page, PathResult};
+use super::parameters::{self, KEYS_MAX, Page, PageQuery, PathResult};
 use super::{Answered, Shared, guard, run_blocking};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Limit, invalid};
 use crate::api::server::body;
 use crate::api::{Api, answer};
+use crate::responses::{Ban, BansPage};
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = NewBan)]
 struct BanBody {
+    #[schema(example = "15m")]
     r#for: String,
 }
 
-#[derive(Serialize)]
-struct BanJson {
-    limit: String,
-    /// Whether requests define the limit.
-    inline: bool,
-    key: String,
-    until: String,
-    ends_in_ms: u64,
-    /// After a change, whether it is saved on this node's disk.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    persistent: Option<bool>,
-}
-
-impl BanJson {
+impl Ban {
     fn of(record: &Record, now: Now) -> Option<Self> {
         let (Subject { kind, limit, key }, ends) = (record.subject()?, record.value().ok()?.ends?);
         Some(Self {
@@ -52,12 +42,6 @@ impl BanJson {
             persistent: None,
         })
     }
-}
-
-#[derive(Serialize)]
-struct ListJson {
-    bans: Vec<BanJson>,
-    next: Option<String>,
 }
 
 pub fn is_banned(api: &Api, limit: LimitRef<'_>, key: &str) -> bool {
@@ -77,13 +61,15 @@ async fn ban(api: &Api, limit: LimitRef<'_>, key: &str, time: Nanos) -> Answered
         BanError::Check(error) => api.problem(&error),
         BanError::Full(_) => invalid(error.to_string()),
     })?;
-    let shown = BanJson::of(&record, now);
+    let shown = Ban::of(&record, now);
     api.driver.merge(vec![record], Source::Own).map_err(|error| invalid(error.to_string()))?;
     let persistent = Some(save(api).await?);
-    Ok(answer::json(&shown.map(|shown| BanJson { persistent, ..shown })))
+    Ok(answer::json(&shown.map(|shown| Ban { persistent, ..shown })))
 }
 
-/// `PUT /v1/bans/{limit}/{key}`.
+/// Bans a key on all nodes.
+#[utoipa::path(put, path = "/v1/bans/{limit}/{*key}", operation_id = "set_ban", request_body = BanBody,
+    responses((status = 200, body = Ban), (status = 404), (status = 503)))]
 pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let (limit, key) = parameters::limit_and_key(path)?;
@@ -91,7 +77,11 @@ pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request
     ban(&api, LimitRef::Named(&limit), &key, request::ban_time(&body.r#for)?).await
 }
 
-/// `POST /v1/ban`. Applications may use it, so it is only for the limits that they define themselves.
+/// Bans a key under a limit that requests define.
+///
+/// Applications may use this route, so it is only for the limits that they define themselves.
+#[utoipa::path(post, path = "/v1/ban", operation_id = "set_inline_ban", request_body = request::BanBody<'_>,
+    responses((status = 200, body = Ban), (status = 404), (status = 503)))]
 pub async fn set_inline(State(api): Shared, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let (target, time) = request::ban(&body)?;
@@ -102,7 +92,11 @@ pub async fn set_inline(State(api): Shared, request: Request<Body>) -> Answered 
     Ok(guard::Subject::note(limit, key, ban(&api, limit, key, time).await?))
 }
 
-/// `DELETE /v1/bans/{limit}/{key}`. Lifts the key's bans under the configured and the inline limit of that name.
+/// Lifts the ban of a key on all nodes.
+///
+/// This applies to the configured and to the inline limit of that name.
+#[utoipa::path(delete, path = "/v1/bans/{limit}/{*key}", operation_id = "delete_ban",
+    responses((status = 204), (status = 404), (status = 503)))]
 pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
     let (limit, key) = parameters::limit_and_key(path)?;
     api.refuse_if_draining()?;
@@ -116,7 +110,9 @@ pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> A
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// `GET /v1/bans`.
+/// Lists the keys that are banned.
+#[utoipa::path(get, path = "/v1/bans", operation_id = "list_bans", params(PageQuery),
+    responses((status = 200, body = BansPage), (status = 404), (status = 503)))]
 pub async fn list(State(api): Shared, uri: Uri) -> Answered {
     let page = parameters::page(&uri, KEYS_MAX)?;
     run_blocking(move || Ok(answer::json(&page_of(&api, &page)?))).await?
@@ -124,7 +120,7 @@ pub async fn list(State(api): Shared, uri: Uri) -> Answered {
 
 /// The bans of configured limits come first. `next` names the last ban of the page, so it stays valid when bans end. It is
 /// encrypted, because the key may be a secret.
-fn page_of(api: &Api, page: &Page) -> Result<ListJson, Problem> {
+fn page_of(api: &Api, page: &Page) -> Result<BansPage, Problem> {
     let malformed = || Problem::new(Kind::InvalidValue, "after must be the `next` of an earlier response");
     let last: (bool, String, String) = match page.after.as_str() {
         "" => Default::default(),
@@ -138,12 +134,12 @@ fn page_of(api: &Api, page: &Page) -> Result<ListJson, Problem> {
         api.driver.node().records().list(Subject { kind, limit, key }, within, now)
     };
     let kinds = [(RecordKind::Ban, false), (RecordKind::InlineBan, true)].into_iter().skip(last.0.into());
-    let mut all = kinds.flat_map(of_kind).filter_map(|record| BanJson::of(&record, now));
+    let mut all = kinds.flat_map(of_kind).filter_map(|record| Ban::of(&record, now));
     let mut bans: Vec<_> = all.by_ref().take(page.n).collect();
     let next = all.next().and(bans.last()).map(|last| api.seal(encode(&(last.inline, &last.limit, &last.key))));
     for ban in &mut bans {
         let origin = if ban.inline { Origin::Inline } else { Origin::Configured };
         ban.key = api.shown_key(&ban.limit, origin, &ban.key).into_owned();
     }
-    Ok(ListJson { bans, next })
+    Ok(BansPage { bans, next })
 }

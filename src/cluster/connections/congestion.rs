@@ -1,0 +1,109 @@
+//! Congestion control: how many bytes may be in flight on a connection.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quinn::congestion::{Controller, ControllerFactory, CubicConfig};
+
+/// A peer that acknowledges nothing for this time is cut off rather than congested, because acknowledgements arrive
+/// within 25 ms plus a round trip. If `CUT_OFF_TRIPS` round trips take longer, they count instead.
+const CUT_OFF: Duration = Duration::from_millis(200);
+const CUT_OFF_TRIPS: u32 = 3;
+/// The window while a peer is cut off. It holds a full packet per gossip tick until the connection times out.
+const CUT_OFF_BYTES: u64 = 1 << 20;
+
+/// Cubic, but gossip continues while a peer acknowledges nothing.
+///
+/// During a network partition nothing is acknowledged, so the window fills within about a second. QUIC then sends only
+/// probes, and doubles the time between them. After a partition of three seconds, the next probe can take up to three
+/// more seconds, and the peers hear nothing from each other until then. Gossip is only about one packet per tick, so it
+/// needs no window to limit it, and its first packet that arrives ends the silence.
+///
+/// If packets are lost while others are acknowledged, which is what congestion looks like, Cubic alone decides.
+pub(crate) struct CubicUnlessCutOff(CubicConfig);
+
+impl CubicUnlessCutOff {
+    pub(crate) fn config() -> Arc<Self> {
+        Arc::new(Self(CubicConfig::default()))
+    }
+}
+
+impl ControllerFactory for CubicUnlessCutOff {
+    fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
+        let cubic = Arc::new(self.0.clone()).build(now, current_mtu);
+        Box::new(Window { cubic, unconfirmed_since: None, cut_off_after: CUT_OFF, cut_off: false })
+    }
+}
+
+struct Window {
+    cubic: Box<dyn Controller>,
+    /// When the first packet after the last acknowledgement was sent.
+    unconfirmed_since: Option<Instant>,
+    cut_off_after: Duration,
+    cut_off: bool,
+}
+
+impl Controller for Window {
+    fn on_sent(&mut self, now: Instant, bytes: u64, last_packet_number: u64) {
+        let since = *self.unconfirmed_since.get_or_insert(now);
+        self.cut_off = now.saturating_duration_since(since) > self.cut_off_after;
+        self.cubic.on_sent(now, bytes, last_packet_number);
+    }
+
+    fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &quinn_proto::RttEstimator) {
+        (self.unconfirmed_since, self.cut_off) = (None, false);
+        self.cut_off_after = CUT_OFF.max(rtt.get() * CUT_OFF_TRIPS);
+        self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
+    }
+
+    fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, largest_packet_num_acked: Option<u64>) {
+        self.cubic.on_end_acks(now, in_flight, app_limited, largest_packet_num_acked);
+    }
+
+    fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent_congestion: bool, lost_bytes: u64) {
+        self.cubic.on_congestion_event(now, sent, is_persistent_congestion, lost_bytes);
+    }
+
+    fn on_mtu_update(&mut self, new_mtu: u16) {
+        self.cubic.on_mtu_update(new_mtu);
+    }
+
+    fn window(&self) -> u64 {
+        let window = self.cubic.window();
+        if self.cut_off { window.max(CUT_OFF_BYTES) } else { window }
+    }
+
+    fn clone_box(&self) -> Box<dyn Controller> {
+        Box::new(Self { cubic: self.cubic.clone_box(), ..*self })
+    }
+
+    fn initial_window(&self) -> u64 {
+        self.cubic.initial_window()
+    }
+
+    fn into_any(self: Box<Self>) -> Box<dyn Any> {
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DATAGRAM: u16 = 1200;
+
+    #[test]
+    fn the_window_opens_only_when_nothing_is_confirmed_for_long() {
+        let start = Instant::now();
+        let mut window = CubicUnlessCutOff::config().build(start, DATAGRAM);
+        let cubic = Arc::new(CubicConfig::default()).build(start, DATAGRAM);
+        for (packet, at) in [Duration::ZERO, CUT_OFF / 2, CUT_OFF].into_iter().enumerate() {
+            window.on_sent(start + at, u64::from(DATAGRAM), packet as u64);
+            assert_eq!(window.window(), cubic.window());
+        }
+        window.on_sent(start + CUT_OFF + Duration::from_millis(1), u64::from(DATAGRAM), 3);
+        assert_eq!((window.window(), window.clone_box().window()), (CUT_OFF_BYTES, CUT_OFF_BYTES));
+        assert_eq!(window.initial_window(), cubic.initial_window());
+    }
+}

@@ -1,0 +1,96 @@
+//! Remembers for each address whether it is being dialed, why the last dial failed, and when it may be dialed again.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use super::refusal::{DialFailure, Refusal};
+
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+/// The longest backoff. It is so short that a node that starts again is dialed while it still waits for others.
+const BACKOFF_MAX: Duration = Duration::from_secs(3);
+/// How long an address isn't dialed again after a successful dial, and after this node has met itself there
+/// (`BACKOFF_SELF`).
+const BACKOFF_DIALED: Duration = Duration::from_secs(1);
+const BACKOFF_SELF: Duration = Duration::from_secs(60);
+/// For how many addresses the last dial is remembered.
+const DIALS_MAX: usize = 4096;
+
+/// The last dial to each address.
+#[derive(Default)]
+pub(crate) struct Dials(Mutex<HashMap<SocketAddr, Dial>>);
+
+#[derive(Default)]
+struct Dial {
+    under_way: bool,
+    failures: u32,
+    not_before: Option<Instant>,
+    /// Why the last finished dial failed.
+    unreached: Option<DialFailure>,
+    /// The advertised address of the node that the last successful dial reached.
+    advertised: Option<SocketAddr>,
+}
+
+impl Dials {
+    /// Begins a dial. Returns `false` if one is in progress, if the last one was too recent, or if too many addresses
+    /// are remembered.
+    pub(crate) fn begin(&self, address: SocketAddr, now: Instant) -> bool {
+        let mut dials = self.0.lock();
+        if dials.len() >= DIALS_MAX {
+            dials.retain(|_, dial| dial.under_way || dial.not_before.is_some_and(|at| at > now));
+            if dials.len() >= DIALS_MAX {
+                return false;
+            }
+        }
+        let dial = dials.entry(address).or_default();
+        if dial.under_way || dial.not_before.is_some_and(|at| at > now) {
+            return false;
+        }
+        dial.under_way = true;
+        true
+    }
+
+    /// Ends a dial. `outcome` is the address that the node there advertises, or why the dial failed.
+    pub(crate) fn end(&self, address: SocketAddr, outcome: Result<SocketAddr, &Refusal>, now: Instant) {
+        let mut dials = self.0.lock();
+        let dial = dials.entry(address).or_default();
+        dial.unreached = outcome.err().map(DialFailure::from);
+        let backoff = match outcome {
+            Ok(advertised) => {
+                (dial.failures, dial.advertised) = (0, Some(advertised));
+                BACKOFF_DIALED
+            }
+            Err(Refusal::Myself) => BACKOFF_SELF,
+            Err(_) => {
+                dial.failures = (dial.failures + 1).min(16);
+                let doubled = BACKOFF_MIN.saturating_mul(1 << dial.failures.min(6)).min(BACKOFF_MAX);
+                doubled.mul_f64(rand::random_range(0.5..1.0))
+            }
+        };
+        (dial.under_way, dial.not_before) = (false, Some(now + backoff));
+    }
+
+    /// Returns whether a dial to the address is in progress. It ends when it fails or when its connection is
+    /// registered.
+    pub(crate) fn is_under_way(&self, address: SocketAddr) -> bool {
+        self.0.lock().get(&address).is_some_and(|dial| dial.under_way)
+    }
+
+    /// Returns why the last finished dial to the address failed.
+    pub(crate) fn last_failure(&self, address: SocketAddr) -> Option<DialFailure> {
+        self.0.lock().get(&address)?.unreached.clone()
+    }
+
+    /// Returns the advertised address of the node that the last successful dial of `address` reached.
+    pub(crate) fn advertised_at(&self, address: SocketAddr) -> Option<SocketAddr> {
+        self.0.lock().get(&address)?.advertised
+    }
+
+    #[cfg(test)]
+    pub(crate) fn backoff(&self, address: SocketAddr) -> Duration {
+        let not_before = self.0.lock().get(&address).and_then(|dial| dial.not_before);
+        not_before.map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now()))
+    }
+}

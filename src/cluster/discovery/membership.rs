@@ -1,0 +1,238 @@
+//! Runs membership and failure detection by chitchat over the mesh. Decides which peers this node dials and listens to,
+//! and reports changes to the inbox.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use chitchat::{ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, NodeState, spawn_chitchat};
+use parking_lot::Mutex;
+use spillgate_core::view::ReplicaId;
+use tokio::sync::mpsc;
+use tokio::time::MissedTickBehavior;
+
+use super::agreement::Agreement;
+use super::notice::Notices;
+use super::transport::MeshTransport;
+use crate::cluster::Inbox;
+use crate::cluster::connections::close_code;
+use crate::cluster::connections::mesh::Mesh;
+use crate::cluster::connections::pacing::FEW_PEERS;
+use crate::cluster::connections::session::{MembershipMessage, SessionEvent, Tag};
+use crate::cluster::connections::watchdog::{POLL_INTERVAL, Watchdog};
+use crate::cluster::error::ClusterError;
+use crate::cluster::roster::{Change, Roster};
+
+/// After a silence of this many mean heartbeat intervals, a node counts as dead. With [`SAMPLES`] and a round every 100
+/// ms, a crash was detected after 1.0 to 1.6 s in clusters of 2 to 12 nodes.
+const PHI: f64 = 16.0;
+/// How many heartbeat intervals the mean covers. In a larger cluster, heartbeats arrive over more paths, several per
+/// round. With few samples, chitchat's prior, which counts as five intervals of one round, keeps the mean from
+/// shrinking too much.
+const SAMPLES: usize = 10;
+/// Chitchat stops spreading news of a dead node after half of this time, and forgets the node after all of it.
+const DEAD_GRACE: Duration = Duration::from_secs(300);
+const FORGET_INTERVAL: Duration = Duration::from_secs(10);
+/// The chitchat key under which a node publishes the digests of its rules.
+const RULES: &str = "rules";
+/// The chitchat key under which a node publishes the text of [`crate::cluster::Cluster::set_notice`].
+const NOTICE: &str = "notice";
+
+/// What the nodes that count as alive have published.
+type Alive = BTreeMap<ChitchatId, NodeState>;
+
+/// Runs membership until the task is aborted. Returns only if chitchat stops.
+pub(crate) struct Membership {
+    pub(crate) mesh: Arc<Mesh>,
+    pub(crate) roster: Arc<Mutex<Roster>>,
+    pub(crate) inbox: Arc<dyn Inbox>,
+    pub(crate) agreement: Arc<Agreement>,
+    pub(crate) notices: Arc<Notices>,
+    /// The time between rounds of membership.
+    pub(crate) interval: Duration,
+}
+
+impl Membership {
+    pub(crate) async fn run(
+        self,
+        inbound: mpsc::Receiver<MembershipMessage>,
+        mut events: mpsc::Receiver<SessionEvent>,
+    ) -> ClusterError {
+        let transport = MeshTransport { mesh: self.mesh.clone(), inbound: Mutex::new(Some(inbound)) };
+        let chitchat = match spawn_chitchat(self.config(), Vec::new(), &transport).await {
+            Ok(chitchat) => chitchat,
+            Err(error) => return ClusterError::MembershipStopped { reason: error.to_string() },
+        };
+        let mut live = chitchat.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
+        let ended = chitchat.termination_watcher();
+        tokio::pin!(ended);
+        let (mut alive, mut watchdog) = (Alive::new(), Watchdog::default());
+        let mut polls = tokio::time::interval(POLL_INTERVAL);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut forget = tokio::time::interval(FORGET_INTERVAL);
+        loop {
+            tokio::select! {
+                result = &mut ended => {
+                    let reason = result.err().map_or_else(|| "it ended".into(), |error| error.to_string());
+                    return ClusterError::MembershipStopped { reason };
+                }
+                Some(event) = events.recv() => self.on_session(event, &chitchat),
+                Ok(()) = live.changed() => self.update_alive(&mut alive, &live.borrow_and_update(), &watchdog),
+                rules = self.agreement.changed() => {
+                    chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(RULES, &rules)).await;
+                }
+                notice = self.notices.changed() => {
+                    chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(NOTICE, &notice)).await;
+                }
+                _ = polls.tick() => {
+                    watchdog.poll(&self.mesh.registry.all_sessions());
+                    if alive.len() > live.borrow().len() {
+                        self.update_alive(&mut alive, &live.borrow(), &watchdog);
+                    }
+                    self.dial_missing();
+                }
+                _ = forget.tick() => {
+                    for replica in self.roster.lock().forget(Instant::now()) {
+                        tracing::debug!(%replica, "forgotten");
+                    }
+                }
+            }
+        }
+    }
+
+    fn config(&self) -> ChitchatConfig {
+        let hello = &self.mesh.hello;
+        ChitchatConfig {
+            chitchat_id: ChitchatId::new(hello.node.clone(), hello.incarnation, hello.address),
+            cluster_id: hello.cluster.clone(),
+            gossip_interval: self.interval,
+            listen_addr: hello.address,
+            // `seeds` resolves and dials the seeds, and chitchat meets them once they are connected
+            seed_nodes: Vec::new(),
+            failure_detector_config: FailureDetectorConfig::new(
+                PHI,
+                SAMPLES,
+                self.interval * 20,
+                self.interval,
+                DEAD_GRACE,
+            ),
+            marked_for_deletion_grace_period: DEAD_GRACE,
+            catchup_callback: None,
+            extra_liveness_predicate: None::<Box<dyn Fn(&NodeState) -> bool + Send>>,
+        }
+    }
+
+    fn on_session(&self, event: SessionEvent, chitchat: &ChitchatHandle) {
+        let now = Instant::now();
+        let changes = match event {
+            SessionEvent::Connected(replica, address) => {
+                self.mesh.pacing.note_update(now);
+                let changes = self.roster.lock().connected(&replica, address, now);
+                // exchanges membership with the new peer at once; if chitchat has stopped, `run` notices
+                let _ = chitchat.gossip(address);
+                changes
+            }
+            SessionEvent::Disconnected(replica) => {
+                if self.mesh.registry.session(&replica).is_none() {
+                    self.roster.lock().disconnected(&replica, now);
+                }
+                Vec::new()
+            }
+            SessionEvent::Goodbye(replica) => self.roster.lock().goodbye(&replica, now),
+        };
+        self.carry_out(changes);
+    }
+
+    /// Replaces `alive` by the nodes that chitchat takes for `live`, and those that it only suspects.
+    ///
+    /// In a large cluster heartbeats are rare and irregular, see [`crate::cluster::connections::pacing`]. A node whose
+    /// heartbeats stay away is probed, and stays alive until its connection is silent too.
+    fn update_alive(&self, alive: &mut Alive, live: &Alive, watchdog: &Watchdog) {
+        let is_paced = self.mesh.peers_up() > FEW_PEERS;
+        let responds = |id: &ChitchatId| {
+            let session = self.mesh.registry.session(&replica(id)).filter(|session| !watchdog.is_silent(session));
+            session.inspect(|session| _ = session.connection.send_datagram(vec![Tag::Probe as u8].into())).is_some()
+        };
+        let before = alive.len();
+        alive.retain(|id, _| live.contains_key(id) || is_paced && responds(id));
+        let mut is_news = alive.len() < before;
+        for (id, state) in live {
+            if alive.get(id).is_none_or(|known| known.max_version() != state.max_version()) {
+                alive.insert(id.clone(), state.clone());
+                is_news = true;
+            }
+        }
+        if is_news {
+            self.mesh.pacing.note_update(Instant::now());
+            self.on_alive(self.read_published(alive));
+        }
+    }
+
+    /// Takes in what live nodes publish, and returns these nodes.
+    fn read_published(&self, alive: &Alive) -> HashMap<ReplicaId, SocketAddr> {
+        let others = || alive.iter().filter(|(id, _)| *id.node_id != *self.mesh.hello.node);
+        self.agreement.set_published(others().filter_map(|(id, state)| Some((replica(id), state.get(RULES)?))));
+        let notices =
+            self.notices.set_published(others().filter_map(|(id, state)| Some((replica(id), state.get(NOTICE)?))));
+        notices.iter().for_each(|(peer, text)| self.inbox.notice(peer, text));
+        alive.keys().map(|id| (replica(id), id.gossip_advertise_addr)).collect()
+    }
+
+    fn on_alive(&self, alive: HashMap<ReplicaId, SocketAddr>) {
+        let hello = &self.mesh.hello;
+        let twin =
+            alive.iter().find(|(replica, _)| replica.node == hello.node && replica.incarnation > hello.incarnation);
+        if let Some((_, address)) = twin {
+            self.mesh.report_duplicate(*address);
+            // only the other process can prove that it exists
+            self.mesh.dial(*address, None);
+        }
+        let changes = self.roster.lock().set_alive(alive, Instant::now());
+        self.carry_out(changes);
+        self.dial_missing();
+    }
+
+    fn dial_missing(&self) {
+        let missing = self.roster.lock().missing();
+        for (replica, address) in missing {
+            self.mesh.dial(address, Some(&replica));
+        }
+    }
+
+    /// Carries out the roster's decisions. The roster must not be locked here, because the inbox may ask for the
+    /// members.
+    fn carry_out(&self, changes: Vec<Change>) {
+        let (registry, inbox) = (&self.mesh.registry, &self.inbox);
+        for change in changes {
+            match change {
+                Change::Up(replica, address) => {
+                    self.mesh.refused.store(false, Relaxed);
+                    tracing::debug!(peer = %replica, %address, "up");
+                    registry.admit(&replica, || inbox.peer_up(&replica, address));
+                }
+                Change::Dead(replica) => {
+                    tracing::debug!(peer = %replica, "dead or unreachable");
+                    registry.stop_delivery(&replica, || inbox.peer_dead(&replica));
+                }
+                Change::Left(replica) => {
+                    tracing::debug!(peer = %replica, "left");
+                    registry.stop_delivery(&replica, || inbox.peer_left(&replica));
+                }
+                Change::Lost(replica) => {
+                    tracing::debug!(peer = %replica, "gone");
+                    registry.stop_delivery(&replica, || inbox.peer_lost(&replica));
+                }
+                Change::Close(replica) => registry.close(&replica, close_code::LEFT, b"you have left"),
+                Change::Supersede(replica) => {
+                    registry.close(&replica, close_code::SUPERSEDED, b"a newer run of your node is known");
+                }
+            }
+        }
+    }
+}
+
+fn replica(id: &ChitchatId) -> ReplicaId {
+    ReplicaId { node: id.node_id.clone(), incarnation: id.generation_id }
+}

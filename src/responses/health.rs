@@ -1,0 +1,91 @@
+//! What may need an operator's attention: `health` in the response to `GET /v1/cluster`.
+
+use serde::{Deserialize, Serialize};
+use spillgate_core::view::BrokenLink;
+use utoipa::ToSchema;
+
+use crate::schemas;
+
+/// What the node has found. `null` means that the value is unknown or doesn't apply.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Health {
+    /// The configured seeds.
+    pub seeds: Vec<SeedHealth>,
+    /// Whether the node began without a peer although its seeds name others, and has met none since.
+    pub began_alone: bool,
+    /// The certificate of `[cluster.tls]`.
+    pub certificate: Option<CertificateHealth>,
+    /// The certificate of `[http.tls]`.
+    pub api_certificate: Option<CertificateHealth>,
+    /// The addresses of seeds at which a node answers that is not of this cluster.
+    pub seeds_refusing: Vec<String>,
+    /// Peers that vanished without leaving in the last day, and have neither returned nor been replaced.
+    pub members_away: Vec<String>,
+    /// Running nodes that can't hear each other, although a third hears both.
+    pub broken_links: Vec<LinkHealth>,
+    /// The time since a member last came, went or restarted.
+    pub members_changed_ms: Option<u64>,
+    /// The size of the system's buffer for packets from peers.
+    pub packet_buffer_bytes: Option<usize>,
+    /// Packets from peers that the system dropped because that buffer was full.
+    pub packets_dropped: Option<u64>,
+    /// The most files and connections that the process may have open.
+    pub open_files_max: Option<u64>,
+    /// Keys that were removed because the table was full, although some of their tokens were used.
+    pub keys_evicted: u64,
+    /// Always empty, because a crash costs no tokens. Clients may rely on the member.
+    pub depleted_limits: Vec<String>,
+    /// Whether the last snapshot could not be written.
+    pub snapshots_fail: bool,
+    /// What is wrong with the present configuration, while an earlier one stays in force.
+    pub configuration_error: Option<String>,
+    /// Whether the configuration has changes that need a restart.
+    pub restart_needed: bool,
+    /// Rules that needed a client's address in the last five minutes, and did not get it.
+    // `None` if the node is too old to report them
+    #[schema(nullable = false)]
+    pub rules_without_address: Option<Vec<String>>,
+}
+
+/// A configured address through which the node joins the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct SeedHealth {
+    /// `host:port`.
+    pub seed: String,
+    /// `ok`, `self` (this node's own address), `silent` (no response) or `refused` (one of the two nodes refuses the
+    /// other).
+    #[schema(schema_with = schemas::seed_state)]
+    pub state: String,
+    /// Why the state is `silent` or `refused`.
+    pub reason: Option<String>,
+}
+
+/// A link between two running nodes that does not work.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct LinkHealth {
+    /// The node at one end.
+    pub node: String,
+    /// The member that it does not hear.
+    pub peer: String,
+    /// Whether `node` stays out of the cluster because of it, and is not ready.
+    pub stays_out: bool,
+}
+
+impl From<BrokenLink> for LinkHealth {
+    fn from(BrokenLink { node, peer, is_out }: BrokenLink) -> Self {
+        Self { node: node.to_string(), peer: peer.to_string(), stays_out: is_out }
+    }
+}
+
+/// How long a certificate of this node is accepted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct CertificateHealth {
+    /// Negative once the certificate has expired.
+    pub expires_in_ms: i64,
+    /// Whether it is time to renew the certificate.
+    pub expires_soon: bool,
+}
