@@ -1,7 +1,7 @@
 //! The HTTP API and the Redis protocol: reads requests, asks the driver for decisions, and writes responses.
 
 mod answer;
-mod ask;
+mod decide;
 mod envoy;
 mod http;
 mod problem;

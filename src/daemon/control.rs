@@ -189,7 +189,7 @@ impl DaemonControl {
 
     /// Whether the node can get tokens now, from its cluster or from Redis.
     fn can_grant(&self) -> bool {
-        self.driver.node().standing().is_ready() || !self.driver.decides_alone()
+        self.driver.node().summary().is_ready() || !self.driver.decides_alone()
     }
 
     pub(super) fn begin_draining(&self) {
@@ -239,7 +239,7 @@ impl Control for DaemonControl {
             tallies: self.driver.node().tallies(),
             leases: self.driver.node().lease_tallies(self.driver.now()),
             peers: self.driver.peers(),
-            evictions: self.driver.node().evictions(),
+            evictions: self.driver.node().table().evictions(),
             records: self.driver.node().records().counts(),
             bytes: (self.traffic.sent.load(Relaxed), self.traffic.received.load(Relaxed)),
             frames_refused: self.traffic.refused.load(Relaxed),
@@ -305,7 +305,7 @@ impl Control for DaemonControl {
             members_away,
             broken_links: self.driver.node().broken_links(self.driver.now().at).into_iter().map(Into::into).collect(),
             members_changed_ms: changed_at.map(|at| millis(at.elapsed())),
-            keys_evicted: self.driver.node().evictions(),
+            keys_evicted: self.driver.node().table().evictions(),
             snapshots_fail: self.snapshots.as_ref().is_some_and(|file| file.is_failing()),
             configuration_error: error.or_else(|| self.access_error.lock().clone()),
             restart_needed,

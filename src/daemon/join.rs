@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use spillgate_core::node::Suspension;
 use spillgate_core::view::BrokenLink;
 use tokio::time::{Instant, sleep};
 
@@ -42,14 +43,14 @@ impl Join {
             self.log_staying_out(&mut is_out);
             self.follow_hash_key(&mut hash_key);
             sleep(LOOK_LATER).await;
-            if self.driver.node().standing().members > 1 || self.cluster.others() == SeedReach::None {
+            if self.driver.node().summary().members > 1 || self.cluster.others() == SeedReach::None {
                 self.control.began_alone.store(false, Relaxed);
             }
             // if another process has this node's id, this node must not grant anything beside it
             let now = self.cluster.is_refused();
             if std::mem::replace(&mut refused, now) != now {
                 self.control.set_refused(now);
-                self.driver.set_suspended(now);
+                self.driver.set_suspended(Suspension::Rejected, now);
             }
         }
     }
@@ -57,7 +58,7 @@ impl Join {
     /// Logs when the node steps out of the cluster because a link is broken, and when it comes back.
     fn log_staying_out(&self, was_out: &mut bool) {
         let node = self.driver.node();
-        if node.standing().is_ready() && !*was_out {
+        if node.summary().is_ready() && !*was_out {
             return;
         }
         let mut links = node.broken_links(self.driver.now().at).into_iter();
@@ -85,33 +86,33 @@ impl Join {
     /// Returns when the node can grant. Returns whether it began alone although its seeds name others.
     async fn join(&self) -> bool {
         let start = Instant::now();
-        let (mut waiting_since, mut has_warned, mut was_meeting) = (start, false, true);
+        let (mut waiting_since, mut has_warned, mut was_discovering) = (start, false, true);
         loop {
             if self.cluster.is_refused() {
                 // a peer that accepts this node in the end still needs time to send it the table
                 waiting_since = Instant::now();
             }
             let (waited, others) = (waiting_since.elapsed(), self.cluster.others());
-            let is_meeting = waited < self.patience(others);
-            if std::mem::replace(&mut was_meeting, is_meeting) != is_meeting {
-                self.driver.set_meeting(is_meeting);
+            let is_discovering = waited < self.patience(others);
+            if std::mem::replace(&mut was_discovering, is_discovering) != is_discovering {
+                self.driver.set_discovering(is_discovering);
             }
-            let standing = self.driver.node().standing();
-            let peers = standing.members.saturating_sub(1);
-            if standing.is_ready() {
+            let summary = self.driver.node().summary();
+            let peers = summary.members.saturating_sub(1);
+            if summary.is_ready() {
                 match peers {
                     0 => self.warn_alone(waited),
                     _ => tracing::info!(peers, after_ms = start.elapsed().as_millis(), "joined the cluster and ready"),
                 }
                 return peers == 0 && others != SeedReach::None;
             }
-            if waited >= self.timeout && (is_meeting || peers > 0) && !std::mem::replace(&mut has_warned, true) {
-                let why = if is_meeting {
+            if waited >= self.timeout && (is_discovering || peers > 0) && !std::mem::replace(&mut has_warned, true) {
+                let why = if is_discovering {
                     "it waits for seeds that don't answer, because they may have the cluster's counts"
                 } else {
                     "it is still copying the cluster's counts, or waits for a member"
                 };
-                tracing::warn!(?waited, peers, silent = standing.silent, "this node is not ready yet: {why}");
+                tracing::warn!(?waited, peers, silent = summary.silent, "this node is not ready yet: {why}");
             }
             // a long wait must leave the processor to the handshakes, also when many nodes share a machine
             sleep((LOOK_EVERY * (1 + u32::from(peers) / 5)).max((waited / 10).min(LOOK_LATER))).await;
@@ -121,7 +122,7 @@ impl Join {
     /// Returns for how long after its start this node keeps a new cluster from beginning. That would have full limits,
     /// although a node that knows the counts may be on its way. If a member has a table, nobody waits.
     fn patience(&self, others: SeedReach) -> Duration {
-        let is_alone = self.driver.node().standing().members < 2;
+        let is_alone = self.driver.node().summary().members < 2;
         match others {
             SeedReach::Missing => self.seeds_timeout,
             // a seed that has just been connected is not a member yet, and one that refuses may be repaired

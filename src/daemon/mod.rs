@@ -141,7 +141,7 @@ impl Daemon {
             access,
         };
         let control = Arc::new(DaemonControl::new(parts, &config, file, load));
-        let (hangup, restored_key) = (Some(hangup), (!driver.node().is_empty()).then_some(hash_key));
+        let (hangup, restored_key) = (Some(hangup), (!driver.node().table().is_empty()).then_some(hash_key));
         Ok(Self {
             config,
             driver,

@@ -22,7 +22,7 @@ pub(super) async fn run(
 ) {
     let length = INTERVAL.as_nanos() as u64;
     let me = driver.node().replica().node.clone();
-    let look = || (driver.now(), driver.node().counts().into_iter().collect::<HashMap<String, Tally>>());
+    let look = || (driver.now(), driver.node().table().counts().into_iter().collect::<HashMap<String, Tally>>());
     let (mut before, mut was_empty) = (look(), false);
     loop {
         // rounded to the nearest start of an interval, because timers and the clock may differ by a millisecond

@@ -95,7 +95,7 @@ impl Driver {
             self.hurry();
             let is_final = match &changed {
                 Ok(lease) => lease.is_booked || change == Change::Renew,
-                Err(LeaseError::Unknown) => self.0.node.standing().members <= 1,
+                Err(LeaseError::Unknown) => self.0.node.summary().members <= 1,
                 Err(error) => *error != LeaseError::Unavailable,
             };
             if is_final || !may_wait || self.0.closing.load(Relaxed) || self.now().at.since(start) >= PATIENCE {

@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Refunded};
 use spillgate_core::limit::Limits;
-use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox, Restored};
+use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox, Restored, Suspension};
 use spillgate_core::time::{Nanos, Now};
 use spillgate_core::view::{Explanation, PeerView, ReplicaId, TopBy, TopKey};
 use spillgate_core::wire::DecodeError;
@@ -297,7 +297,7 @@ impl Driver {
     /// The top `n` keys among those that callers of this node have used.
     #[must_use]
     pub fn top(&self, by: TopBy, n: usize) -> Vec<TopKey> {
-        self.0.node.top_at(by, n, Some(self.now().at))
+        self.0.node.table().top(by, n, Some(self.now().at))
     }
 
     /// The peers as this node sees them.
@@ -323,13 +323,13 @@ impl Driver {
 
     /// Sets whether nodes that this node has not met may be about to come up. Until they can't, no member begins a
     /// new cluster.
-    pub fn set_meeting(&self, meeting: bool) {
-        self.0.node.set_meeting(meeting, self.now(), &mut &*self.0);
+    pub fn set_discovering(&self, meeting: bool) {
+        self.0.node.set_discovering(meeting, self.now(), &mut &*self.0);
     }
 
-    /// Sets whether the node must grant nothing for now.
-    pub fn set_suspended(&self, suspended: bool) {
-        self.0.node.set_suspended(suspended, self.now());
+    /// Sets whether `reason` holds. The node grants nothing while any reason does.
+    pub fn set_suspended(&self, reason: Suspension, holds: bool) {
+        self.0.node.set_suspended(reason, holds, self.now());
     }
 
     /// Handles a message from a peer.

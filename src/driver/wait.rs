@@ -128,7 +128,7 @@ impl Driver {
         checks: &[Check<'_>],
         wait: impl Fn(usize) -> Nanos,
     ) -> Result<Vec<Decision>, BatchError> {
-        self.0.node.validate(checks)?;
+        self.0.node.limiter().validate(checks)?;
         let held = |(i, check): (usize, &_)| Held { check: *check, wait: wait(i), outcome: None };
         let mut held: Vec<Held<'_>> = checks.iter().enumerate().map(held).collect();
         self.hold_all(&mut held).await;
@@ -160,7 +160,7 @@ impl Driver {
         if let Some(store) = self.active_store() {
             // the node reports invalid requests itself, so that they don't fail the others
             let asked: Vec<usize> =
-                new.iter().copied().filter(|i| self.0.node.validate(&[held[*i].check]).is_ok()).collect();
+                new.iter().copied().filter(|i| self.0.node.limiter().validate(&[held[*i].check]).is_ok()).collect();
             let checks: Vec<Check<'_>> = asked.iter().map(|i| held[*i].check).collect();
             let attempts = vec![Attempt::First; checks.len()];
             let ruled = if asked.is_empty() { Ok(Vec::new()) } else { store.decide(&checks, &attempts, false).await };
@@ -201,13 +201,13 @@ impl Driver {
         // the store would charge a granted batch again, while the node only decides its open dry runs
         let is_granted = !before.is_empty() && before.iter().all(|decision| decision.allowed);
         if let Some(store) = self.active_store().filter(|_| !is_granted) {
-            self.0.node.validate(checks)?;
+            self.0.node.limiter().validate(checks)?;
             let attempt = |i: usize| before.get(i).map_or(Attempt::First, |d| Attempt::Again(d.reason));
             let attempts: Vec<Attempt> = (0..checks.len()).map(attempt).collect();
             let ruled = store.decide(checks, &attempts, true).await?;
             if let Some(mut decisions) = ruled.into_iter().collect::<Option<Vec<_>>>() {
                 if decisions.iter().any(|decision| !decision.allowed) {
-                    self.0.node.rule_out(checks, &mut decisions);
+                    self.0.node.limiter().rule_out(checks, &mut decisions);
                 }
                 return Ok(decisions);
             }

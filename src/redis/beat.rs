@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use spillgate_core::node::Suspension;
 use spillgate_core::time::Nanos;
 use spillgate_core::view::PeerState;
 use tokio::sync::watch;
@@ -159,7 +160,7 @@ impl Central {
     /// Lets a node grant that has waited for Redis to answer or to fail.
     fn release(&self) {
         if self.0.holds_back.swap(false, Relaxed) {
-            self.0.driver.set_suspended(false);
+            self.0.driver.set_suspended(Suspension::AwaitingStore, false);
         }
     }
 

@@ -37,7 +37,9 @@ impl Job {
         self.call = self.call.of_nothing();
         tokio::spawn(async move {
             match self.run(&connection).await {
-                Ok(_) => self.queries.iter().for_each(|query| self.central.0.driver.node().note_counted(query, 0)),
+                Ok(_) => {
+                    self.queries.iter().for_each(|query| self.central.0.driver.node().limiter().note_counted(query, 0))
+                }
                 Err(_) => self.undo_query(),
             }
         });
@@ -55,7 +57,7 @@ impl Job {
     /// avoid that, Redis would have to store for each key what every node told it last, and every check would have to
     /// read and write that.
     pub(super) fn undo_query(&self) {
-        self.queries.iter().for_each(|query| self.central.0.driver.node().undo_query(query));
+        self.queries.iter().for_each(|query| self.central.0.driver.node().limiter().undo_query(query));
     }
 
     /// Handles a reply that nobody waits for. What Redis counted is set against what the node has granted by itself
@@ -69,7 +71,7 @@ impl Job {
         let charged = !self.all || !self.queries.iter().zip(&words).any(|(b, w)| refuses(b, w));
         for ((query, word), cost) in self.queries.iter().zip(&words).zip(&self.costs) {
             let counted = if word.granted && charged { *cost } else { 0 };
-            self.central.0.driver.node().note_counted(query, counted);
+            self.central.0.driver.node().limiter().note_counted(query, counted);
         }
     }
 }

@@ -3,12 +3,12 @@
 //! when the decider changes. If Redis is slow, down, full or returns nonsense, the node decides, and gives back any
 //! tokens that Redis took for a late reply.
 
-mod ask;
 mod beat;
 mod connection;
 mod error;
 mod health;
 mod job;
+mod query;
 mod script;
 mod switch;
 
@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use redis::{ConnectionInfo, TlsCertificates};
 use spillgate_core::decision::{Check, CheckError, LimitRef};
 use spillgate_core::node::Attempt;
+use spillgate_core::node::Suspension;
 use spillgate_core::store::StoreQuery;
 use spillgate_core::time::Nanos;
 
@@ -177,7 +178,7 @@ impl Central {
         // other nodes that start at the same time would grant the same tokens
         let holds_back = matches!(when, When::Always { alone: true, .. });
         if holds_back {
-            driver.set_suspended(true);
+            driver.set_suspended(Suspension::AwaitingStore, true);
         }
         Self(Arc::new(Shared {
             driver,
@@ -239,7 +240,7 @@ impl Central {
 
     fn query(&self, check: &Check<'_>) -> Result<Option<StoreQuery>, CheckError> {
         let driver = &self.0.driver;
-        driver.node().store_query(check, driver.now(), self.0.episode.load(Relaxed))
+        driver.node().limiter().store_query(check, driver.now(), self.0.episode.load(Relaxed))
     }
 
     /// Tells Redis what this node has granted or given back on a key, without a check.
@@ -249,7 +250,7 @@ impl Central {
         if let (Some(connection), true) = (self.connection(), self.0.health.is_up()) {
             self.job(&[check], vec![query], false).tell(connection);
         } else {
-            self.0.driver.node().undo_query(&query);
+            self.0.driver.node().limiter().undo_query(&query);
         }
     }
 }

@@ -5,11 +5,11 @@ use spillgate_core::amount::Amount;
 use spillgate_core::counts::{Count, Counted, Lineage, Progress, RunId, RunIndex, Slot};
 use spillgate_core::decision::LimitRef;
 use spillgate_core::lease::{Booking, End, LeaseId, Record, Want};
-use spillgate_core::membership::{Listed, Listing, Run, RunState, Stage, Status, TableOf, first_run};
+use spillgate_core::membership::{Listed, Listing, Run, RunState, Stage, Status, TableId, first_run};
 use spillgate_core::time::{Nanos, Now};
 use spillgate_core::wire::saved::{Part, SavedKey, SavedLease, encode_leases, encode_part};
 use spillgate_core::wire::{
-    self, Copied, CopyHead, Describe, Header, Item, KeyItem, Piece, Reading, Refund, Reports, Used,
+    self, Copied, CopyHead, Header, Item, KeyItem, Piece, Reading, Refund, Reports, Used, WireRule,
 };
 
 use crate::targets::node;
@@ -24,8 +24,8 @@ fn key(limit: &str) -> [u8; 16] {
     node().key_id(LimitRef::Named(limit), "k").to_bytes()
 }
 
-fn describe(limit: &str, algorithm: u8) -> Describe {
-    Describe {
+fn describe(limit: &str, algorithm: u8) -> WireRule {
+    WireRule {
         limit: limit.to_owned(),
         inline: false,
         algorithm,
@@ -99,7 +99,7 @@ fn digest() -> Vec<Progress> {
 fn status(cluster: u64, stage: Stage, state: RunState) -> Item {
     let listed = |node: &str, state| Listed { node: node.into(), run: Run { number: first_run(7), state }, age: 9 };
     let nodes = vec![listed("a", state), listed("b", RunState::Member), listed("c", RunState::Ended)];
-    let (run, table) = (first_run(7), Some(TableOf { cluster, members: 2 }));
+    let (run, table) = (first_run(7), Some(TableId { cluster, members: 2 }));
     let (ended, ancestors) = (digest(), vec![(5, 6)]);
     let status = Status { run, table, stage, recount: 1, patience: 1000, ended, ancestors, ..Status::default() };
     Item::Status(Some(Listing { nodes, round: 0 }), Box::new(status))

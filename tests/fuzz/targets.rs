@@ -77,7 +77,7 @@ fn node_config(clustered: bool) -> NodeConfig {
 /// A node with a share, a peer "b" and some keys. No message mentions the key "quiet".
 pub fn node() -> Node {
     let node = Node::new(node_config(true), limits());
-    node.set_meeting(false, present(0), &mut Nowhere);
+    node.set_discovering(false, present(0), &mut Nowhere);
     for limit in ["api", "leaky", "fixed", "sliding", "counter"] {
         ask(&node, limit, "k", 10);
     }
@@ -105,7 +105,7 @@ fn still_well(node: &Node, speaks_of_quiet: bool) {
     }
     ask(node, "api", "k", 1);
     for (limit, key) in [("api", "k"), ("fixed", "k"), ("api", "new")] {
-        let slice = node.slice(LimitRef::Named(limit), key, present(400)).expect("the limit is known");
+        let slice = node.audit().slice(LimitRef::Named(limit), key, present(400)).expect("the limit is known");
         assert!(slice.share <= WHOLE && slice.level <= slice.capacity, "{slice:?}");
     }
     let quiet = node.explain(LimitRef::Named("api"), "quiet", present(1)).expect("the limit is known");
@@ -159,8 +159,8 @@ pub fn part(bytes: &[u8]) -> String {
     assert_eq!(decode_part(&encode_part(&read)).as_ref(), Ok(&read), "it does not survive");
     let node = Node::new(node_config(true), limits());
     let restored = node.restore(bytes, present(1)).expect("it decodes");
-    assert!(node.len() <= restored.keys);
-    node.set_meeting(false, present(1), &mut Nowhere);
+    assert!(node.table().len() <= restored.keys);
+    node.set_discovering(false, present(1), &mut Nowhere);
     let mut parts = node.saved_parts();
     while let Some(part) = parts.next(present(2)) {
         decode_part(&part).expect("what a node keeps can be read");

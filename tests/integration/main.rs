@@ -13,6 +13,5 @@ mod gateways;
 mod leases;
 mod limits;
 mod reality;
-mod records;
 mod redis;
 mod security;

@@ -135,10 +135,10 @@ fn pair(algorithm: Algorithm, accuracy: Accuracy, quotas: Quotas, clock: &Clock)
     for (node, peer) in [(&a, &b), (&b, &a)] {
         let mut output = Output::default();
         node.peer_up(peer.replica(), now, &mut output);
-        node.set_meeting(false, now, &mut output);
+        node.set_discovering(false, now, &mut output);
         deliver(output, node, peer, now);
     }
-    while !(a.standing().has_share && b.standing().has_share) {
+    while !(a.summary().has_share && b.summary().has_share) {
         now = Now::at(now.at.since_start().plus(TICK));
         tell(&a, &b, now);
         tell(&b, &a, now);

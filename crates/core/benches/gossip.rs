@@ -86,7 +86,7 @@ fn measure(keys: usize, delay: Nanos) {
         wire.from = from;
         let others = names.iter().filter(|name| *name != node.replica());
         others.for_each(|name| node.peer_up(name, Now::default(), &mut wire));
-        node.set_meeting(false, Now::default(), &mut wire);
+        node.set_discovering(false, Now::default(), &mut wire);
     }
     let mut spent = Spent::default();
     let mut next = 0;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use crate::amount::Amount;
-use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, check_key};
+use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
 use crate::key::KeyId;
 use crate::limit::{Accuracy, Algorithm, Ban, Limits, Origin, Rule, RuleSpec};
 use crate::rate::Rate;
@@ -39,7 +39,7 @@ pub fn prepare(
     time: Nanos,
     now: Now,
 ) -> Result<Record, BanError> {
-    check_key(key)?;
+    validate(key, 0)?;
     let most = match limit.origin() {
         Origin::Inline => AUTOMATIC_MAX,
         Origin::Configured => {
@@ -92,8 +92,8 @@ impl RefusalCounter {
     /// Counts a refusal in `shard`, which is that of [`refusals_of`] the key. Returns whether that is enough for a ban.
     pub fn count(&self, shard: &mut Shard, now: Now) -> bool {
         let levels = shard.entry_for(self.id, &self.rule, now).levels(now);
-        if let Some(place) = shard.place(self.id) {
-            shard.grant(place, 1, Amount::TOKEN, levels, now);
+        if let Some(index) = shard.index_of(self.id) {
+            shard.grant(index, 1, Amount::TOKEN, levels, now);
         }
         shard.note_urgent(self.id);
         levels.remaining() <= 1

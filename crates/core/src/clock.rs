@@ -71,7 +71,7 @@ impl Clock {
     fn note_jump(&mut self, from: WallClock, to: WallClock, has_peers: bool, now: Instant) -> Jump {
         let earlier = self.left.iter().position(|left| left.distance(to) < SAME.min(left.distance(from)));
         match earlier {
-            Some(place) => self.left.truncate(place),
+            Some(index) => self.left.truncate(index),
             None if self.left.len() < LEFT_MAX => self.left.push(from),
             None => self.left = vec![from],
         }

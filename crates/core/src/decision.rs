@@ -86,9 +86,13 @@ impl Catalog {
     }
 }
 
-/// Checks the length of a key.
-pub(crate) const fn check_key(key: &str) -> Result<(), CheckError> {
-    if key.is_empty() || key.len() > KEY_BYTES_MAX { Err(CheckError::KeyLength(key.len())) } else { Ok(()) }
+/// Checks the length of a key, and the size of a cost.
+#[inline]
+pub(crate) const fn validate(key: &str, cost: u64) -> Result<(), CheckError> {
+    if key.is_empty() || key.len() > KEY_BYTES_MAX {
+        return Err(CheckError::KeyLength(key.len()));
+    }
+    if cost > COST_MAX { Err(CheckError::Cost(cost)) } else { Ok(()) }
 }
 
 /// One request for tokens.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::decision::{CheckError, check_key};
+use crate::decision::{CheckError, validate};
 use crate::limit::{KeySettings, Limits, SettingsError};
 use crate::records::{Kind, RECORDS_MAX, Record, Records, SETTINGS_MAX, Subject};
 use crate::time::Now;
@@ -70,7 +70,7 @@ pub fn prepare(
     let known = limits.find(limit).ok_or_else(|| KeysError::Limit(CheckError::unknown_limit(limit)))?;
     let (mut keys, mut records, mut new) = (BTreeSet::new(), Vec::with_capacity(changes.len()), 0);
     for (index, KeyChange { key, settings, expires_at }) in changes.iter().enumerate() {
-        check_key(key).map_err(|error| KeysError::Key(index, error))?;
+        validate(key, 0).map_err(|error| KeysError::Key(index, error))?;
         let settings = settings.checked(known).map_err(|error| KeysError::Settings(index, error))?;
         if !keys.insert(key) {
             return Err(KeysError::Repeated(index));

@@ -113,7 +113,7 @@ enum Told {
 
 /// A message of membership about a peer. It names the number of the peer's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum News {
+pub enum MembershipEvent {
     /// The process is up.
     Up(u64),
     /// The process is dead or can't be reached.
@@ -214,7 +214,7 @@ impl Cluster {
     }
 
     /// What membership has yet to tell `node` about `peer`.
-    fn due(&self, node: Endpoint, peer: Endpoint, links: &Links) -> Option<News> {
+    fn due(&self, node: Endpoint, peer: Endpoint, links: &Links) -> Option<MembershipEvent> {
         if node == peer || !self.nodes[node].runs() {
             return None;
         }
@@ -224,26 +224,26 @@ impl Cluster {
         if state.runs() {
             let reach = self.component[node] == self.component[peer];
             return match told {
-                Told::Alive(known) if known == incarnation => (!reach).then_some(News::Dead(known)),
-                Told::Alive(old) if old != incarnation && reach => Some(News::Dead(old)),
-                _ => (reach && links.talk(node, peer)).then_some(News::Up(incarnation)),
+                Told::Alive(known) if known == incarnation => (!reach).then_some(MembershipEvent::Dead(known)),
+                Told::Alive(old) if old != incarnation && reach => Some(MembershipEvent::Dead(old)),
+                _ => (reach && links.talk(node, peer)).then_some(MembershipEvent::Up(incarnation)),
             };
         }
         match told {
             Told::Alive(known) | Told::Dead(known) if state.left && known == incarnation => {
-                links.talk(node, peer).then_some(News::Left(known)).or(match told {
-                    Told::Alive(known) => Some(News::Dead(known)),
+                links.talk(node, peer).then_some(MembershipEvent::Left(known)).or(match told {
+                    Told::Alive(known) => Some(MembershipEvent::Dead(known)),
                     _ => None,
                 })
             }
-            Told::Alive(known) => Some(News::Dead(known)),
+            Told::Alive(known) => Some(MembershipEvent::Dead(known)),
             _ => None,
         }
     }
 
     /// Whether `node` can reach a running peer of which it has been told neither that it is up nor that it has left.
     #[must_use]
-    pub fn is_meeting(&self, node: Endpoint) -> bool {
+    pub fn is_discovering(&self, node: Endpoint) -> bool {
         let told = &self.told[node * self.nodes.len()..];
         let other = |(peer, state): (Endpoint, &NodeState)| {
             let known = matches!(told[peer], Told::Alive(known) | Told::Left(known) if known == state.incarnation);
@@ -263,8 +263,8 @@ impl Cluster {
                 }
                 let (least, most) = match self.due(node, peer, links) {
                     None => continue,
-                    Some(News::Dead(_)) => self.membership.death,
-                    Some(News::Up(_) | News::Left(_)) => self.membership.news,
+                    Some(MembershipEvent::Dead(_)) => self.membership.death,
+                    Some(MembershipEvent::Up(_) | MembershipEvent::Left(_)) => self.membership.news,
                 };
                 looks.push((node, peer, Nanos(self.random.between(least.0, most.0))));
             }
@@ -273,25 +273,25 @@ impl Cluster {
     }
 
     /// Delivers what membership has to tell `node` about `peer`.
-    pub fn look(&mut self, node: Endpoint, peer: Endpoint, links: &Links) -> Option<News> {
+    pub fn look(&mut self, node: Endpoint, peer: Endpoint, links: &Links) -> Option<MembershipEvent> {
         let news = self.due(node, peer, links)?;
         self.tell(node, peer, news);
         Some(news)
     }
 
-    fn tell(&mut self, node: Endpoint, peer: Endpoint, news: News) {
+    fn tell(&mut self, node: Endpoint, peer: Endpoint, news: MembershipEvent) {
         let n = self.nodes.len();
         self.told[node * n + peer] = match news {
-            News::Up(incarnation) => Told::Alive(incarnation),
-            News::Dead(incarnation) => Told::Dead(incarnation),
-            News::Left(incarnation) => Told::Left(incarnation),
+            MembershipEvent::Up(incarnation) => Told::Alive(incarnation),
+            MembershipEvent::Dead(incarnation) => Told::Dead(incarnation),
+            MembershipEvent::Left(incarnation) => Told::Left(incarnation),
         };
     }
 
     /// Tells `node`, wrongly, that `peer` is dead. Does nothing unless `node` believes that the peer is alive.
-    pub fn suspect(&mut self, node: Endpoint, peer: Endpoint) -> Option<News> {
+    pub fn suspect(&mut self, node: Endpoint, peer: Endpoint) -> Option<MembershipEvent> {
         let Told::Alive(incarnation) = self.told[node * self.nodes.len() + peer] else { return None };
-        let news = News::Dead(incarnation);
+        let news = MembershipEvent::Dead(incarnation);
         self.tell(node, peer, news);
         Some(news)
     }

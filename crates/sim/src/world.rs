@@ -3,7 +3,7 @@
 use spillgate_core::limit::Rule;
 use spillgate_core::time::{Instant, Nanos, Now};
 
-use crate::cluster::{News, Status};
+use crate::cluster::{MembershipEvent, Status};
 use crate::event::Queue;
 use crate::network::Journey;
 use crate::observe::{Channel, Decided, Fate, Fault, Observation, Reason, Request, Verdict};
@@ -322,8 +322,8 @@ impl<'s, M: Clone> World<'s, M> {
 
     /// Whether membership may soon tell the node about a peer that it has not met.
     #[must_use]
-    pub fn is_meeting(&self, node: Endpoint) -> bool {
-        self.stage.cluster.is_meeting(node)
+    pub fn is_discovering(&self, node: Endpoint) -> bool {
+        self.stage.cluster.is_discovering(node)
     }
 
     /// Reports something that only the strategy can see, such as bounds or what nodes know.
@@ -364,17 +364,18 @@ impl<'s, M: Clone> World<'s, M> {
         let Some(news) = self.stage.cluster.look(node, peer, &self.stage.links) else { return };
         self.hear(node, peer, news);
         // if a new process has taken the place of the old one, the node is told of it at once
-        if let Some(next) = self.stage.cluster.look(node, peer, &self.stage.links).filter(|n| matches!(n, News::Up(_)))
+        if let Some(next) =
+            self.stage.cluster.look(node, peer, &self.stage.links).filter(|n| matches!(n, MembershipEvent::Up(_)))
         {
             self.hear(node, peer, next);
         }
     }
 
-    fn hear(&mut self, node: Endpoint, peer: Endpoint, news: News) {
+    fn hear(&mut self, node: Endpoint, peer: Endpoint, news: MembershipEvent) {
         self.faults.push(match news {
-            News::Up(incarnation) => Fault::PeerUp { node, peer, incarnation },
-            News::Dead(incarnation) => Fault::PeerDead { node, peer, incarnation },
-            News::Left(incarnation) => Fault::PeerLeft { node, peer, incarnation },
+            MembershipEvent::Up(incarnation) => Fault::PeerUp { node, peer, incarnation },
+            MembershipEvent::Dead(incarnation) => Fault::PeerDead { node, peer, incarnation },
+            MembershipEvent::Left(incarnation) => Fault::PeerLeft { node, peer, incarnation },
         });
     }
 

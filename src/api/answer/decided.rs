@@ -3,7 +3,7 @@
 use spillgate_core::decision::{Decision, LimitRef};
 use spillgate_core::time::Nanos;
 
-use crate::api::ask::retry_after;
+use crate::api::decide::retry_after;
 
 /// A decision, with the limit and the key of its check.
 #[derive(Clone, Copy, Debug)]

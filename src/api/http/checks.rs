@@ -12,7 +12,7 @@ use super::guard::Subject;
 use super::{Answered, Shared};
 use crate::api::Api;
 use crate::api::answer::{self, Answer};
-use crate::api::ask::refuse_mistake;
+use crate::api::decide::refuse_mistake;
 use crate::api::problem::Problem;
 use crate::api::request::{self, CheckRequest, Target};
 use crate::api::server::body;

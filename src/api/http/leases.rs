@@ -13,7 +13,7 @@ use super::parameters::{self, PathResult};
 use super::{Shared, run_blocking};
 use crate::api::Api;
 use crate::api::answer::{self, Answer};
-use crate::api::ask::{reached, refuse_mistake};
+use crate::api::decide::{reached, refuse_mistake};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, checked_key, shorten};
 use crate::api::server::body;
@@ -101,7 +101,7 @@ fn id_in(path: PathResult<String>) -> Result<LeaseId, Problem> {
 fn problem(api: &Api, error: &LeaseError) -> Problem {
     let kind = match error {
         LeaseError::Check(error) => return api.problem(error),
-        LeaseError::Unknown if api.driver.node().standing().silent > 0 => {
+        LeaseError::Unknown if api.driver.node().summary().silent > 0 => {
             let detail = "this node does not know the lease, but a silent peer may; try again, or ask another node";
             return Problem::new(Kind::Unavailable, detail);
         }

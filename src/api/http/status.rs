@@ -11,7 +11,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{Answered, Shared, cluster, history, parameters, run_blocking, view};
-use crate::api::ask::draining;
+use crate::api::decide::draining;
 use crate::api::problem::{Kind, Problem};
 use crate::api::{Api, Readiness, answer};
 use crate::diagnosis::{self, Facts, Findings};

@@ -16,7 +16,7 @@ use spillgate_core::time::Nanos;
 use super::reply::Reply;
 use super::wire::Args;
 use crate::api::Api;
-use crate::api::ask::{refuse_mistake, retry_after};
+use crate::api::decide::{refuse_mistake, retry_after};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{CheckRequest, Limit, WAIT_MS_MAX};
 

@@ -21,7 +21,7 @@ use super::check;
 use super::reply::Reply;
 use super::session::{Session, Then, Waiting};
 use super::wire::{Args, COMMAND_BYTES_MAX};
-use crate::api::ask::draining;
+use crate::api::decide::draining;
 use crate::api::server::listen::Remote;
 use crate::api::server::timeouts::Timeouts;
 use crate::driver::Held;

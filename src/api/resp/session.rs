@@ -12,7 +12,7 @@ use super::reply::Reply;
 use super::transaction::Transaction;
 use super::wire::Args;
 use super::{Resp, about};
-use crate::api::ask::FirstResult;
+use crate::api::decide::FirstResult;
 use crate::api::problem::Problem;
 use crate::api::request::CheckRequest;
 use crate::api::server::listen::Remote;

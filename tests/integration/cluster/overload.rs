@@ -14,11 +14,11 @@ use spillgate_core::counts::{Count, Counted, RunId, RunIndex, Slot};
 use spillgate_core::decision::LimitRef;
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::Limits;
-use spillgate_core::membership::{Listed, Listing, Run, Status, TableOf, first_run};
+use spillgate_core::membership::{Listed, Listing, Run, Status, TableId, first_run};
 use spillgate_core::node::{Node, NodeConfig};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::ReplicaId;
-use spillgate_core::wire::{self, Describe, Header, Item, KeyItem, Piece, Reports};
+use spillgate_core::wire::{self, Header, Item, KeyItem, Piece, Reports, WireRule};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -143,13 +143,13 @@ pub struct Liar {
     pub cluster: Cluster,
     id: ReplicaId,
     /// The table that it claims to have.
-    table: TableOf,
+    table: TableId,
     /// The number of messages sent to each peer.
     told: u64,
 }
 
 /// Passes on which table each peer says that it has.
-struct Tables(mpsc::UnboundedSender<(ReplicaId, TableOf)>);
+struct Tables(mpsc::UnboundedSender<(ReplicaId, TableId)>);
 
 impl Inbox for Tables {
     fn peer_up(&self, _: &ReplicaId, _: SocketAddr) {}
@@ -247,8 +247,8 @@ fn key_id(directory: &std::path::Path, key: &str) -> [u8; 16] {
     Node::new(config, Limits::default()).key_id(LimitRef::Named("api"), key).to_bytes()
 }
 
-fn describe() -> Describe {
-    Describe {
+fn describe() -> WireRule {
+    WireRule {
         limit: "api".to_owned(),
         inline: false,
         algorithm: 0,

@@ -16,7 +16,7 @@ use spillgate_core::node::{Node, NodeConfig};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::ReplicaId;
 use spillgate_core::wire::saved::{Part, SavedKey, encode_part};
-use spillgate_core::wire::{Describe, Used};
+use spillgate_core::wire::{Used, WireRule};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
@@ -136,7 +136,7 @@ fn write_format_1(directory: &TempDir, name: &str, cluster: Option<&str>, hash_k
     let bucket = Used::Bucket(YEAR / 1000 * used);
     let window = Used::Window(wall / YEAR, used, 0);
     let part = |(limit, algorithm, used): (&str, u8, Used)| {
-        let rule = Describe {
+        let rule = WireRule {
             limit: limit.to_owned(),
             inline: false,
             algorithm,

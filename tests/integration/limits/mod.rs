@@ -5,4 +5,5 @@ mod calendars;
 mod live;
 mod plans;
 mod quotas;
+mod records;
 mod reload;

@@ -178,8 +178,8 @@ impl<U: AsRef<[Amount]> + AsMut<[Amount]>> Window<U> {
         let ahead = usize::try_from(stamp.saturating_sub(self.number)).unwrap_or(usize::MAX);
         let uses = self.uses.as_mut();
         // uses at this index expire when that part begins, or earlier if it is more than one window ahead
-        let place = uses.len() - ahead.min(uses.len());
-        if let Some(used) = uses.get_mut(place) {
+        let position = uses.len() - ahead.min(uses.len());
+        if let Some(used) = uses.get_mut(position) {
             *used += amount;
         }
     }

@@ -7,10 +7,10 @@
 //!
 //! **Under a rate a lease is an ordinary grant.** A settlement only says what the grant should have cost. One node,
 //! the lease's keeper, charges or refunds the difference, and writes that into the record.
+//!
+//! This module has the types that callers and messages use. The module `leasing` keeps a node's leases.
 
-mod queue;
 mod record;
-mod registry;
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,10 +18,8 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-pub use self::queue::Want;
-pub(crate) use self::queue::{Queue, Waiter, Wanted};
 pub use self::record::{BOOKINGS_MAX, Booking, End, Record};
-pub(crate) use self::registry::{Lease, Registry};
+use crate::amount::Amount;
 use crate::decision::{Check, CheckError, Decision};
 use crate::limit::{LEASE_TTL_MAX, Rule};
 use crate::time::Nanos;
@@ -101,6 +99,17 @@ pub enum Change {
     Release,
     /// Replaces its cost.
     Settle(u64),
+}
+
+/// The oldest request that waits at a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Want {
+    /// The wall clock at its arrival.
+    pub since: u64,
+    /// Its cost. 0 if no request waits any more.
+    pub cost: u64,
+    /// The tokens that the node lacks.
+    pub need: Amount,
 }
 
 /// How far a lease has come.

@@ -82,9 +82,9 @@ impl Record {
     pub fn book(&mut self, run: u64, more: Counted) -> bool {
         match self.bookings.binary_search_by_key(&run, |known| known.run) {
             _ if more == Counted::default() => return false,
-            Ok(place) => self.bookings[place].counted = self.bookings[place].counted.plus(more),
-            Err(place) if self.bookings.len() < BOOKINGS_MAX => {
-                self.bookings.insert(place, Booking { run, counted: more });
+            Ok(index) => self.bookings[index].counted = self.bookings[index].counted.plus(more),
+            Err(index) if self.bookings.len() < BOOKINGS_MAX => {
+                self.bookings.insert(index, Booking { run, counted: more });
             }
             Err(_) => return false,
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::describe::Describe;
+use super::describe::WireRule;
 use super::limits::{Limit, Limits};
 use super::rule::{Origin, Rule};
 use super::settings::KeySettings;
@@ -138,7 +138,7 @@ impl Catalog {
     /// The rule that a peer describes. If this node has configured the limit too, its own settings apply where the peer
     /// sends none. `None` if the description is invalid.
     #[must_use]
-    pub fn described(&self, describe: &Describe) -> Option<Arc<Rule>> {
+    pub fn described(&self, describe: &WireRule) -> Option<Arc<Rule>> {
         let origin = if describe.inline { Origin::Inline } else { Origin::Configured };
         let limit = self.limits.find(&describe.limit).filter(|_| !describe.inline);
         // while a limit changes between a rate and a concurrency, its settings don't fit both

@@ -7,7 +7,8 @@ use bincode::{Decode, Encode};
 
 use super::anchor::Anchor;
 use super::rate::Rate;
-use super::rule::{Accuracy, Algorithm, Origin, Rule, RuleSpec};
+use super::rule::{Origin, Rule};
+use super::spec::{Accuracy, Algorithm, RuleSpec};
 use crate::time::Nanos;
 
 /// The algorithms by their numbers.
@@ -25,7 +26,7 @@ const CALENDAR: u8 = 5;
 
 /// A rule, as described to nodes that may not have configured it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Describe {
+pub struct WireRule {
     /// The limit's name.
     pub limit: String,
     /// Whether the rule came with a request.
@@ -48,7 +49,7 @@ pub struct Describe {
     pub calendar: Option<(u16, String, String)>,
 }
 
-impl Encode for Describe {
+impl Encode for WireRule {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let Self { limit, inline, algorithm, tokens, period, capacity, accuracy, overshoot_ppm, calendar } = self;
         (limit, inline, algorithm, tokens, period, capacity, accuracy, overshoot_ppm).encode(encoder)?;
@@ -56,7 +57,7 @@ impl Encode for Describe {
     }
 }
 
-impl<Context> Decode<Context> for Describe {
+impl<Context> Decode<Context> for WireRule {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let (limit, inline, algorithm, tokens, period, capacity, accuracy, overshoot_ppm) = Decode::decode(decoder)?;
         let calendar = if algorithm == CALENDAR { Decode::decode(decoder)? } else { None };
@@ -64,9 +65,9 @@ impl<Context> Decode<Context> for Describe {
     }
 }
 
-bincode::impl_borrow_decode!(Describe);
+bincode::impl_borrow_decode!(WireRule);
 
-impl Describe {
+impl WireRule {
     pub(super) fn is_concurrency(&self) -> bool {
         ALGORITHMS.get(usize::from(self.algorithm)) == Some(&Algorithm::Concurrency)
     }
@@ -99,14 +100,14 @@ impl Describe {
 
 /// The description of a rule for peers and snapshots.
 #[must_use]
-pub fn describe(rule: &Rule) -> Describe {
+pub fn describe(rule: &Rule) -> WireRule {
     let (accuracy, overshoot) = match rule.spec().accuracy {
         Accuracy::Strict => (0, 0.0),
         Accuracy::Bounded { max_overshoot } => (1, max_overshoot),
         Accuracy::Gossip => (2, 0.0),
     };
     let calendar = |anchor: &Anchor| (rule.rate().months(), anchor.zone.name().to_owned(), anchor.starts.to_string());
-    Describe {
+    WireRule {
         limit: rule.limit().to_owned(),
         inline: rule.origin() == Origin::Inline,
         algorithm: ALGORITHMS.iter().position(|algorithm| *algorithm == rule.algorithm()).unwrap_or(0) as u8,

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::error::LimitError;
 use super::rate::Rate;
-use super::rule::{KEY_BYTES_MAX, LimitError, NAME_BYTES_MAX, Origin, Rule, RuleSpec, is_name};
+use super::rule::{Origin, Rule, is_name};
+use super::spec::{KEY_BYTES_MAX, NAME_BYTES_MAX, RuleSpec};
 
 /// An override for some keys, not yet validated.
 #[derive(Clone, Debug, PartialEq)]

@@ -4,22 +4,26 @@ mod anchor;
 mod calendar;
 mod catalog;
 mod describe;
+mod error;
 mod fill;
 mod limits;
 pub mod rate;
 mod rule;
 mod settings;
+mod spec;
 #[cfg(test)]
 mod tests;
 
 pub use self::anchor::{Anchor, LocalTime, TimeError, Zone, format_instant, parse_instant};
 pub use self::catalog::{Catalog, LimitId, TALLY_OTHER, TALLY_OTHER_NAME, TallyId};
-pub use self::describe::{Describe, describe};
+pub use self::describe::{WireRule, describe};
+pub use self::error::LimitError;
 pub use self::fill::Fill;
 pub use self::limits::{Limit, Limits, OverrideSpec, PlanSpec, UnknownPlan};
 pub use self::rate::{CAPACITY_MAX, CONCURRENCY_MAX};
-pub use self::rule::{
-    Accuracy, Algorithm, Ban, CONFIRM_WAIT_DEFAULT, COST_MAX, KEY_BYTES_MAX, LEASE_TTL_DEFAULT, LEASE_TTL_MAX,
-    LimitError, MAX_OVERSHOOT_DEFAULT, NAME_BYTES_MAX, OnPartition, Origin, Reserve, Rule, RuleSpec,
-};
+pub use self::rule::{Origin, Rule};
 pub use self::settings::{KeySettings, SettingsError};
+pub use self::spec::{
+    Accuracy, Algorithm, Ban, CONFIRM_WAIT_DEFAULT, COST_MAX, KEY_BYTES_MAX, LEASE_TTL_DEFAULT, LEASE_TTL_MAX,
+    MAX_OVERSHOOT_DEFAULT, NAME_BYTES_MAX, OnPartition, Reserve, RuleSpec,
+};

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use super::anchor::{LocalTime, TimeError, Zone};
+use super::error::LimitError;
 use super::limits::{Limit, UnknownPlan};
 use super::rate::{Rate, RateError};
-use super::rule::{Algorithm, LimitError, Origin, Rule};
+use super::rule::{Origin, Rule};
+use super::spec::Algorithm;
 
 /// What one key has in place of its limit's settings. Members are added at the end.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]

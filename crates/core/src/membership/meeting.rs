@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{List, Membership, Phase, Run, RunState, Slices, Status, TableOf, run_after};
+use super::{List, Membership, Phase, Run, RunState, Slices, Status, TableId, run_after};
 use crate::time::{Instant, Nanos};
 
 /// What follows from a peer's status.
@@ -72,7 +72,7 @@ impl Membership {
             }
         }
         // the driver stops looking for other nodes once this one is ready
-        self.own.is_meeting &= self.own.table.is_none();
+        self.own.is_discovering &= self.own.table.is_none();
         (self.own.run, self.own.table, self.own.saved) = (run_after(self.own.run.max(known)), None, saved);
         (self.phase, self.slices, self.divided) = (Phase::Joining, Slices::None, None);
         // this side's view of the others is void, and so is the time of their silence
@@ -82,9 +82,9 @@ impl Membership {
     }
 
     /// Sets whether this node still expects to meet other nodes.
-    pub fn set_meeting(&mut self, is_meeting: bool) {
-        let was_meeting = std::mem::replace(&mut self.own.is_meeting, is_meeting);
-        self.version += u64::from(was_meeting != is_meeting && self.phase == Phase::Joining);
+    pub fn set_discovering(&mut self, is_discovering: bool) {
+        let was_discovering = std::mem::replace(&mut self.own.is_discovering, is_discovering);
+        self.version += u64::from(was_discovering != is_discovering && self.phase == Phase::Joining);
     }
 
     /// Sets the wall clock at which the counts that this node brings were current.
@@ -94,19 +94,19 @@ impl Membership {
 
     /// Whether this node has to begin a cluster. No member has a table or expects to meet another node, and this one
     /// brings the newest counts. A node that has just lost a peer first waits for `patience`, to find others.
-    pub fn must_found(&self, patience: Nanos, now: Instant) -> bool {
+    pub fn should_bootstrap(&self, patience: Nanos, now: Instant) -> bool {
         let rank = |node, status: &Status| (status.saved, std::cmp::Reverse(node));
         self.phase == Phase::Joining
-            && !self.own.is_meeting
+            && !self.own.is_discovering
             && self.lost_peer.is_none_or(|since| now.since(since) >= patience)
             && self.peers.iter().all(|(node, peer)| {
                 let is_lower = rank(node, &peer.status) < rank(&self.me, &self.own);
-                peer.agrees && peer.status.table.is_none() && !peer.status.is_meeting && is_lower
+                peer.agrees && peer.status.table.is_none() && !peer.status.is_discovering && is_lower
             })
     }
 
     /// The node now has this table.
-    pub fn set_table(&mut self, table: TableOf) {
+    pub fn set_table(&mut self, table: TableId) {
         debug_assert_eq!(self.phase, Phase::Joining);
         (self.own.table, self.phase) = (Some(table), Phase::Changed);
     }

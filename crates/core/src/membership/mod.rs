@@ -17,7 +17,7 @@ pub use self::list::{List, Listed, Listing, Run, RunState, first_run, process_of
 pub(crate) use self::meeting::Verdict;
 pub(crate) use self::recount::Action;
 pub use self::silence::Hearing;
-pub use self::status::{Stage, Status, TableOf};
+pub use self::status::{Stage, Status, TableId};
 use crate::counts::RunId;
 use crate::slice::portion::Portion;
 use crate::time::{Instant, Nanos};
@@ -57,7 +57,7 @@ enum Slices {
 }
 
 /// A node's run, table and division.
-pub(crate) type Essentials = (u64, Option<TableOf>, Option<u64>);
+pub(crate) type Essentials = (u64, Option<TableId>, Option<u64>);
 
 /// Another member.
 #[derive(Clone, Debug)]
@@ -112,7 +112,12 @@ impl Membership {
             peers: BTreeMap::new(),
             phase: Phase::Joining,
             slices: Slices::None,
-            own: Status { run, is_meeting: true, patience: recount::PATIENCE.as_millis_ceil(), ..Status::default() },
+            own: Status {
+                run,
+                is_discovering: true,
+                patience: recount::PATIENCE.as_millis_ceil(),
+                ..Status::default()
+            },
             divided: None,
             lost_peer: None,
             listed: Instant::START,
@@ -174,7 +179,7 @@ impl Membership {
     }
 
     /// `None` until the node has a table.
-    pub const fn table(&self) -> Option<TableOf> {
+    pub const fn table(&self) -> Option<TableId> {
         self.own.table
     }
 
@@ -270,7 +275,7 @@ impl Membership {
         let ended = self.peers.extract_if(.., |node, peer| !list.has(node, peer.status.run));
         self.recount_due = ended.map(|(_, peer)| peer.heard).chain([self.recount_due.unwrap_or(now)]).min();
         for (node, run) in list.members().filter(|(node, _)| **node != self.me) {
-            let status = Status { run, is_meeting: true, ..Status::default() };
+            let status = Status { run, is_discovering: true, ..Status::default() };
             let new = Peer { status, list: Arc::default(), agrees: false, heard: now, hearing: None };
             let peer = self.peers.entry(Arc::clone(node)).or_insert(new);
             peer.agrees = peer.list.is_same(&list, now);

@@ -18,7 +18,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Membership, Peer, Phase, Slices, Stage, TableOf};
+use super::{Membership, Peer, Phase, Slices, Stage, TableId};
 use crate::counts::Progress;
 use crate::key::fnv;
 use crate::limit::LimitId;
@@ -177,7 +177,7 @@ impl Membership {
         (self.phase, self.slices, self.divided) = (Phase::Divided, Slices::Open(division), Some(now.at));
         self.recount_due = None;
         let members = u16::try_from(self.members()).unwrap_or(u16::MAX);
-        self.own.table = self.own.table.map(|table| TableOf { members, ..table });
+        self.own.table = self.own.table.map(|table| TableId { members, ..table });
         (self.own.patience, self.own.ended) = (PATIENCE.as_millis_ceil(), Vec::new());
         Action::Step(Step { change: Change::Divide, portion: self.portion(), recount: self.own.recount, at: now })
     }

@@ -23,14 +23,14 @@ pub enum Stage {
 
 /// The cluster whose table a node has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct TableOf {
+pub struct TableId {
     /// See [`crate::counts::Lineage::cluster`].
     pub cluster: u64,
     /// The number of members at its last division.
     pub members: u16,
 }
 
-impl TableOf {
+impl TableId {
     /// When two clusters meet, the one with the lower rank joins the other. The larger one stays, or else the older.
     pub(crate) const fn rank(self) -> (u16, u64) {
         (self.members, u64::MAX - self.cluster)
@@ -43,9 +43,9 @@ pub struct Status {
     /// The node's run.
     pub run: u64,
     /// `None` until the node has a table.
-    pub table: Option<TableOf>,
+    pub table: Option<TableId>,
     /// Whether a node without a table still expects to meet other nodes.
-    pub is_meeting: bool,
+    pub is_discovering: bool,
     /// For a node without a table: the wall clock at which the counts that it brings were current. 0 if it has none.
     pub saved: u64,
     /// How far the node has come with its list.

@@ -25,19 +25,31 @@ pub struct Slice {
     pub total: Amount,
 }
 
+/// The inner state of a node, for tests and for the simulator's checkers.
+#[derive(Clone, Copy, Debug)]
+pub struct Audit<'a>(&'a Node);
+
 impl Node {
+    /// Gives access to the node's inner state.
+    #[must_use]
+    pub const fn audit(&self) -> Audit<'_> {
+        Audit(self)
+    }
+}
+
+impl Audit<'_> {
     /// This node's slice of a key. Changes nothing.
     ///
     /// # Errors
     /// [`CheckError::UnknownLimit`].
     pub fn slice(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Result<Slice, CheckError> {
-        let id = self.key_id(limit, key);
-        let mut shard = self.shard(id).lock();
+        let id = self.0.key_id(limit, key);
+        let mut shard = self.0.table().lock(id);
         let absent;
-        let entry = match shard.place(id) {
-            Some(place) => &*shard.at(place, now),
+        let entry = match shard.index_of(id) {
+            Some(index) => &*shard.at(index, now),
             None => {
-                absent = shard.absent(id, shard.catalog.rule(limit, key, now)?.into_owned(), now);
+                absent = shard.absent(id, shard.catalog().rule(limit, key, now)?.into_owned(), now);
                 &absent
             }
         };
@@ -48,42 +60,42 @@ impl Node {
     /// The current list of members, and this node's run.
     #[must_use]
     pub fn members(&self) -> (Arc<List>, u64) {
-        let cluster = self.cluster.lock();
-        (Arc::clone(cluster.membership.list()), cluster.membership.run())
+        let cluster = self.0.lock();
+        (Arc::clone(cluster.peers.membership().list()), cluster.peers.membership().run())
     }
 
     /// The division that this node's slices belong to. `None` while they are closed, or if it has none.
     #[must_use]
     pub fn division(&self) -> Option<u64> {
-        self.cluster.lock().membership.division()
+        self.0.lock().peers.membership().division()
     }
 
     /// The division in which this node's slices pay for what it grants. For closed slices that is the next one.
     #[must_use]
     pub fn paying_division(&self) -> Option<u64> {
-        self.cluster.lock().membership.paying_division()
+        self.0.lock().peers.membership().paying_division()
     }
 
     /// The number of links that this node probes and feeds.
     #[must_use]
     pub fn links(&self) -> usize {
-        self.cluster.lock().links.len()
+        self.0.lock().peers.all().count()
     }
 
     /// The counts in this node's table that none of `others` has, by key. They are forgotten if this node crashes now,
     /// unless messages in transit still arrive. Counts in folded slots and from snapshots are left out.
     #[must_use]
-    pub fn known_only_here(&self, others: &[&Self], now: Now) -> BTreeMap<KeyId, Counted> {
+    pub fn known_only_here(&self, others: &[&Node], now: Now) -> BTreeMap<KeyId, Counted> {
         let mut alone = BTreeMap::new();
-        let cluster = self.cluster.lock();
-        for shard in &self.shards {
-            let mut shard = shard.0.lock();
-            for place in 0..shard.len() {
-                let entry = shard.at(place, now);
+        let cluster = self.0.lock();
+        for mut shard in self.0.table().each_shard() {
+            for index in shard.indices() {
+                let entry = shard.at(index, now);
                 let mut counted = entry.unreported();
                 for slot in entry.slots().iter().filter(|slot| !slot.is_restored) {
-                    let Some(run) = cluster.runs.id(slot.run) else { continue };
-                    let unknown = others.iter().map(|other| slot.counted.since(other.known(entry.key, run, slot)));
+                    let Some(run) = cluster.replication.runs().id(slot.run) else { continue };
+                    let unknown =
+                        others.iter().map(|other| slot.counted.since(other.audit().known(entry.key, run, slot)));
                     counted = counted.plus(unknown.min_by_key(|c| (c.granted, c.refunded)).unwrap_or(slot.counted));
                 }
                 if counted != Counted::default() {
@@ -96,12 +108,14 @@ impl Node {
 
     /// How much this node has of another node's slot.
     fn known(&self, key: KeyId, run: &RunId, slot: &Slot) -> Counted {
-        let cluster = self.cluster.lock();
-        let Some(run) = cluster.runs.find(run).filter(|_| cluster.joining.is_none()) else { return Counted::default() };
-        if slot.report <= cluster.runs.complete(run) {
+        let cluster = self.0.lock();
+        let Some(run) = cluster.replication.runs().find(run).filter(|_| cluster.replication.has_table()) else {
+            return Counted::default();
+        };
+        if slot.report <= cluster.replication.runs().complete(run) {
             return slot.counted;
         }
-        let mut shard = self.shard(key).lock();
+        let mut shard = self.0.table().lock(key);
         let slots = shard.find_untouched(key).map(|entry| entry.slots()).unwrap_or_default();
         slots.iter().find(|own| (own.run, own.serial) == (run, slot.serial)).map(|own| own.counted).unwrap_or_default()
     }

@@ -1,56 +1,53 @@
 //! A node of the cluster. The daemon and the simulator drive it in the same way.
 //!
-//! Locks are always taken in the same order: the cluster, waiting requests, then shards by index.
+//! [`Node`] only routes: each of its methods passes an event to the parts that own the state. Checks go straight to the
+//! [`Limiter`]. All parts that deal with peers are in the `Cluster`, behind one lock.
+//!
+//! # Order of locks
+//!
+//! A thread that holds one of these locks takes only locks further down:
+//!
+//! 1. the exchange of records
+//! 2. the cluster
+//! 3. the requests that wait for tokens
+//! 4. the shards of the table, in the order of their indices
+//! 5. the catalog of limits; the keys that need a search
+//! 6. a bucket of records
 
 mod audit;
-mod batch;
-mod check;
-mod clock;
 mod cluster;
-mod decide;
-mod hasher;
-mod held;
 mod inspect;
-mod join_state;
-mod joining;
 mod leases;
 mod members;
 mod receive;
 mod records;
-mod refund;
-mod report;
-mod response;
-mod search;
-mod silence;
-mod small;
+mod recount;
+mod requests;
 mod snapshots;
-mod standing;
-mod store;
+mod suspension;
 mod tick;
-mod unsent;
-mod wait;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard};
 
-pub use self::audit::Slice;
-pub use self::check::Attempt;
+pub use self::audit::{Audit, Slice};
 use self::cluster::Cluster;
-use self::hasher::Hasher;
 pub use self::snapshots::{Origin, Restored, SavedParts};
-pub use self::standing::Standing;
-use crate::decision::{Decision, LimitRef};
+pub use self::suspension::Suspension;
+use crate::decision::LimitRef;
 use crate::gossip::Pace;
 use crate::key::KeyId;
-use crate::limit::{Catalog, Limits};
+use crate::limit::Limits;
+pub use crate::outbox::Outbox;
 use crate::records::{Exchange, Records};
-use crate::table::Shard;
-pub use crate::table::Tally;
-use crate::time::{Instant, Nanos, Now};
+use crate::requests::Retries;
+pub use crate::requests::{Attempt, Limiter};
+pub use crate::summary::ClusterSummary;
+pub use crate::table::{Table, Tally};
+use crate::time::{Instant, Now, WallClock};
 use crate::view::ReplicaId;
-use crate::waiting::Waiting;
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
@@ -69,29 +66,6 @@ pub struct NodeConfig {
     pub pace: Pace,
 }
 
-/// Receives the messages and responses of a call.
-pub trait Outbox {
-    /// Sends a message to a peer. Messages to a peer must arrive in order, unless the connection breaks.
-    fn send(&mut self, to: &ReplicaId, bytes: Vec<u8>);
-
-    /// Sends a message for [`Node::receive_records`] to a peer, or to all connected peers. These messages may be large,
-    /// and may be lost or reordered. Returns `false` if the driver carries no records, so that no response is awaited.
-    fn send_records(&mut self, _to: Option<&ReplicaId>, _bytes: Vec<u8>) -> bool {
-        false
-    }
-
-    /// Responds to a request that waited, see [`Node::wait`].
-    fn answer(&mut self, ticket: u64, decisions: Vec<Decision>);
-
-    /// Notes that the node has charged or refunded a key for a lease.
-    fn booked(&mut self, _limit: LimitRef<'_>, _key: &str) {}
-}
-
-/// On its own cache line, so that locks of neighbouring shards don't slow it down.
-#[derive(Debug)]
-#[repr(align(128))]
-struct Padded(Mutex<Shard>);
-
 /// A rate limiter that shares its limits with other nodes.
 ///
 /// Each call takes an event and the time, and hands messages and responses to an [`Outbox`]. All methods take `&self`,
@@ -104,8 +78,8 @@ struct Padded(Mutex<Shard>);
 ///    ready. To be safe from wrong wall clocks, call [`set_clock`](Self::set_clock) first and before each tick, and take
 ///    the time for all other calls from [`now`](Self::now).
 /// 2. **Join.** [`peer_up`](Self::peer_up) for each peer that is found, and [`receive`](Self::receive) for each message.
-///    [`set_meeting`](Self::set_meeting) with `false` once no more peers are expected. The node is ready while
-///    [`Standing::is_ready`] says so.
+///    [`set_discovering`](Self::set_discovering) with `false` once no more peers are expected. The node is ready while
+///    [`ClusterSummary::is_ready`] says so.
 /// 3. **Serve.** [`check`](Self::check), [`check_all`](Self::check_all), [`charge`](Self::charge),
 ///    [`refund`](Self::refund), [`reset`](Self::reset). After a refusal, [`wait`](Self::wait). After any call,
 ///    [`ask_peers`](Self::ask_peers) if [`needs_peers`](Self::needs_peers), and [`retry_due`](Self::retry_due) at
@@ -158,7 +132,7 @@ struct Padded(Mutex<Shard>);
 ///         for bytes in std::mem::take(&mut sent[1 - i].0) {
 ///             nodes[i].receive(nodes[1 - i].replica(), &bytes, now, &mut sent[i])?;
 ///         }
-///         nodes[i].set_meeting(nodes[i].standing().members < 2, now, &mut sent[i]);
+///         nodes[i].set_discovering(nodes[i].summary().members < 2, now, &mut sent[i]);
 ///         nodes[i].tick(now, &mut sent[i]);
 ///     }
 ///     if tick == 20 {
@@ -173,126 +147,98 @@ struct Padded(Mutex<Shard>);
 /// ```
 #[derive(Debug)]
 pub struct Node {
-    config: NodeConfig,
-    hasher: Hasher,
-    shards: Box<[Padded]>,
-    cluster: Mutex<Cluster>,
-    /// The packed [`Standing`].
-    standing: AtomicU64,
-    /// Until when `standing` is valid without another tick, in nanoseconds since the start. After a long pause, the
-    /// other members may have ended this run.
-    valid_until: AtomicU64,
-    /// Up to when all members have been heard, on the same clock.
-    heard_all: AtomicU64,
-    /// The cluster's time, as a [`crate::time::WallClock`].
-    wall: AtomicI64,
-    waiting: Mutex<Waiting>,
-    catalog: RwLock<Arc<Catalog>>,
-    /// Those of the catalog, which outlive a change of limits.
+    replica: ReplicaId,
+    limiter: Limiter,
+    retries: Retries,
+    /// The limits that callers have set, and the settings and bans of keys. They outlive a change of the configuration.
     records: Arc<Records>,
     exchange: Exchange<ReplicaId>,
-    /// Keys that need tokens from peers, see [`Node::needs_peers`].
-    wanted: Mutex<Vec<KeyId>>,
-    /// Whether `wanted` has keys. Checks read this without a lock.
-    has_wanted: AtomicBool,
+    /// The cluster's time, as a [`WallClock`].
+    wall: AtomicI64,
+    cluster: Mutex<Cluster>,
 }
-
-/// The least capacity of a shard, in keys. With smaller shards, an uneven distribution would evict keys long before the
-/// table is full.
-const SHARD_KEYS_MIN: usize = 256;
-/// The largest capacity of a shard. Work on all its keys then locks it for a few milliseconds at most.
-const SHARD_KEYS_MAX: usize = 16_384;
-/// The most shards that a large `max_keys` causes. Every tick locks each of them.
-const SHARDS_MAX: usize = 1024;
 
 impl Node {
     /// A node with these limits and an empty table.
     #[must_use]
     pub fn new(config: NodeConfig, limits: Limits) -> Self {
-        let catalog = Arc::new(Catalog::new(limits));
-        let shards = (config.max_keys / SHARD_KEYS_MIN).clamp(1, config.shards_max.max(1));
-        let shards = shards.max((config.max_keys / SHARD_KEYS_MAX).min(SHARDS_MAX));
-        // rounded down, so that the sum stays within `max_keys`
-        let keys = config.max_keys / shards;
-        let shard = |_| Padded(Mutex::new(Shard::new(Arc::clone(&catalog), keys, config.clustered)));
+        let table = Table::new(limits, config.hash_key, config.max_keys, config.shards_max, config.clustered);
+        let records = Arc::clone(&table.catalog().records);
         Self {
-            shards: (0..shards).map(shard).collect(),
-            cluster: Mutex::new(Cluster::new(&config)),
-            standing: AtomicU64::new(
-                Standing { members: 1, has_share: !config.clustered, ..Standing::default() }.pack(),
-            ),
-            valid_until: AtomicU64::new(u64::MAX),
-            heard_all: AtomicU64::new(0),
-            wall: AtomicI64::new(0),
-            waiting: Mutex::default(),
-            records: Arc::clone(&catalog.records),
+            limiter: Limiter::new(table, config.clustered, config.pace.forget_after),
+            retries: Retries::default(),
+            records,
             exchange: Exchange::new(config.replica.clone()),
-            catalog: RwLock::new(catalog),
-            wanted: Mutex::default(),
-            has_wanted: AtomicBool::new(false),
-            hasher: Hasher::new(config.hash_key),
-            config,
+            wall: AtomicI64::new(0),
+            cluster: Mutex::new(Cluster::new(&config)),
+            replica: config.replica,
         }
     }
 
-    /// Which replica this is.
+    /// The name and the incarnation of this node.
     #[must_use]
     pub const fn replica(&self) -> &ReplicaId {
-        &self.config.replica
+        &self.replica
+    }
+
+    /// The keys that this node knows.
+    #[must_use]
+    #[inline(always)]
+    pub const fn table(&self) -> &Table {
+        self.limiter.table()
+    }
+
+    /// The part that decides requests. A caller needs it to validate checks, or to let a central store decide them.
+    #[must_use]
+    pub const fn limiter(&self) -> &Limiter {
+        &self.limiter
     }
 
     /// The hash under which a key's state is kept.
     #[must_use]
     #[inline(always)]
     pub fn key_id(&self, limit: LimitRef<'_>, key: &str) -> KeyId {
-        self.hasher.hash(limit.name(), limit.origin(), key)
-    }
-
-    fn shard_of(&self, key: KeyId) -> usize {
-        // scales the upper half to the number of shards, which is faster than a remainder
-        (((key.0 >> 64) * self.shards.len() as u128) >> 64) as usize
-    }
-
-    fn shard(&self, key: KeyId) -> &Mutex<Shard> {
-        &self.shards[self.shard_of(key)].0
+        self.table().key_id(limit, key)
     }
 
     /// The state of the cluster for decisions.
     #[must_use]
-    pub fn standing(&self) -> Standing {
-        Standing::unpack(self.standing.load(Relaxed))
-    }
-
-    /// The state of the cluster for a decision at that time.
-    #[inline]
-    fn standing_at(&self, now: Now) -> Standing {
-        let standing = self.standing();
-        let is_valid = now.at.since_start().0 < self.valid_until.load(Relaxed) || standing.members <= 1;
-        Standing { has_share: standing.has_share && is_valid, is_guest: standing.is_guest && is_valid, ..standing }
-    }
-
-    /// Up to when all members have been heard.
-    fn heard_all(&self) -> Instant {
-        Instant::after_start(Nanos(self.heard_all.load(Relaxed)))
+    pub fn summary(&self) -> ClusterSummary {
+        self.limiter.summary().get()
     }
 
     /// The configured limits.
     #[must_use]
     pub fn limits(&self) -> Arc<Limits> {
-        Arc::clone(&self.catalog.read().limits)
+        Arc::clone(&self.table().catalog().limits)
     }
 
     /// Replaces the limits. Used tokens stay used.
     pub fn set_limits(&self, limits: Limits, now: Now) {
-        let (before, catalog) = {
-            let mut catalog = self.catalog.write();
-            let replaced = Arc::new(catalog.replaced(limits));
-            (std::mem::replace(&mut *catalog, Arc::clone(&replaced)), replaced)
-        };
-        self.cluster.lock().notice_limits(&before, &catalog);
-        for shard in &self.shards {
-            // a smaller limit may leave a debt here while peers still hold tokens
-            shard.0.lock().set_catalog(Arc::clone(&catalog), now, |entry| self.cover_debt(entry, now));
-        }
+        // a smaller limit may leave a debt here while peers still hold tokens
+        let [before, catalog] = self.table().set_limits(limits, now, |entry| self.limiter.cover_debt(entry, now));
+        let cluster = &mut *self.lock();
+        cluster.small_limits.follow_limits(&before, &catalog, cluster.peers.membership_mut());
+    }
+
+    /// Takes a reading of the machine's clocks, and sets the cluster's time by it and by the peers' clocks.
+    pub fn set_clock(&self, machine: Now) {
+        let mut cluster = self.lock();
+        let time = cluster.set_clock(self.table(), self.now(machine.at), machine);
+        self.wall.store(time.0, Relaxed);
+    }
+
+    /// That instant with the cluster's time. [`Self::set_clock`] must have been called.
+    #[must_use]
+    #[inline]
+    pub fn now(&self, at: Instant) -> Now {
+        WallClock(self.wall.load(Relaxed)).read(at)
+    }
+
+    /// Locks the cluster, and tells it whether the node still waits for the records of its peers.
+    fn lock(&self) -> MutexGuard<'_, Cluster> {
+        let mut cluster = self.cluster.lock();
+        cluster.suspensions.set(Suspension::AwaitingRecords, self.exchange.holds_node());
+        cluster
     }
 }

@@ -1,35 +1,19 @@
-//! Processes the messages of peers.
+//! Passes each item of a peer's message to the part that it is for.
 
 use std::sync::Arc;
 
-use crdts::Dot;
-
-use super::cluster::{Cluster, Passing, Service};
-use super::search::{give, take_piece};
+use super::cluster::Cluster;
 use super::{Node, Outbox};
 use crate::amount::Amount;
-use crate::counts::{Count, RUNS_KEPT, RunIndex};
 use crate::key::KeyId;
 use crate::limit::Rule;
-use crate::link::Feed;
-use crate::link::wire::{self, DecodeError, Item, KINDS_WITHOUT_HEARING, KeyItem, MESSAGE_BYTES, Refund, Reports};
-use crate::membership::{List, Listing, Status, Verdict};
-use crate::slice::policy::{self, Ask};
-use crate::table::{Timing, Urgency};
+use crate::membership::{Listing, Status, Verdict};
+use crate::peers::{Gap, PeerIndex};
+use crate::requests::{Limiter, PendingRefund, Searcher, lend};
+use crate::slice::policy::Ask;
 use crate::time::{Nanos, Now};
 use crate::view::ReplicaId;
-
-/// A node takes no more runs from peers once it knows this many.
-const RUNS_MAX: usize = 4 * RUNS_KEPT;
-
-/// An item about one key, and where it comes from.
-struct About {
-    /// The index of the sender's link.
-    place: usize,
-    key: KeyId,
-    /// The key's rule at the sender.
-    rule: Arc<Rule>,
-}
+use crate::wire::{self, DecodeError, Item, KeyItem, MESSAGE_BYTES};
 
 impl Node {
     /// Processes a message from a peer.
@@ -44,245 +28,135 @@ impl Node {
         outbox: &mut impl Outbox,
     ) -> Result<(), DecodeError> {
         let (header, mut items) = wire::decode(bytes)?;
-        let mut cluster = self.cluster.lock();
-        self.rejoin_after_pause(&mut cluster, now);
-        let place = cluster.meet(from, now.at);
-        let was_live = cluster.is_live(&cluster.links[place], now.at);
-        let machine_time = cluster.clock.machine_time(now);
-        let (mut changed, mut is_news, mut result) = (Vec::new(), !was_live, Ok(()));
-        if cluster.links[place].channel.receive(&header, machine_time) {
+        let mut guard = self.lock();
+        let (cluster, limiter) = (&mut *guard, &self.limiter);
+        cluster.rejoin_after_pause(limiter, now);
+        let peer = cluster.peers.meet(from, now.at);
+        // counts and pieces from a live peer can't change the members, so such a message ends with less work
+        let mut may_change_members = !cluster.peers.is_live(peer, now.at);
+        let (mut gained, mut result) = (Vec::new(), Ok(()));
+        if cluster.peers.begin_message(peer, &header, cluster.clock.machine_time(now)) {
             result = items.try_for_each(|item| {
                 let item = item?;
-                is_news |= !matches!(item, Item::Key { .. } | Item::Reported { .. });
-                self.handle(&mut cluster, place, item, now, &mut changed);
+                may_change_members |= !matches!(item, Item::Key { .. } | Item::Reported { .. });
+                gained.extend(cluster.take_item(limiter, peer, item, now));
                 Ok(())
             });
             // the sender may be waiting for room to send more
-            if is_news || bytes.len() >= MESSAGE_BYTES {
-                cluster.links[place].channel.hurry();
+            if may_change_members || bytes.len() >= MESSAGE_BYTES {
+                cluster.peers[peer].flush_soon();
             }
         }
-        let probing = cluster.probing();
-        cluster.links[place].channel.respond_after_rest(now.at, probing);
-        cluster.take_reports(place, header.reports, now);
-        let is_busy = cluster.links[place].feed.is_under_way();
-        if is_news || is_busy || cluster.service == Service::Leaving {
-            self.finish_call(cluster, now, outbox);
-        } else {
-            self.finish_quickly(cluster, now, outbox);
+        if cluster.peers.end_message(peer, &header, now.at) {
+            cluster.replication.take_header(&mut cluster.peers, peer, header.reports);
         }
-        self.retry_keys(&changed, now, outbox);
+        if may_change_members || cluster.peers[peer].feed().is_under_way() || cluster.is_leaving {
+            self.finish_call(guard, now, outbox);
+        } else {
+            self.finish_quickly(guard, now, outbox);
+        }
+        self.retries.retry_keys(limiter, &gained, now, outbox);
         result
     }
+}
 
-    /// Processes one item. Adds keys that may have more tokens now to `changed`.
-    fn handle(&self, cluster: &mut Cluster, place: usize, item: Item, now: Now, changed: &mut Vec<KeyId>) {
-        let link = &mut cluster.links[place];
+impl Cluster {
+    /// Processes one item. Returns the item's key if that key may have more tokens now.
+    fn take_item(&mut self, limiter: &Limiter, peer: PeerIndex, item: Item, now: Now) -> Option<KeyId> {
+        let (peers, replication, table) = (&mut self.peers, &mut self.replication, limiter.table());
         match item {
-            Item::Hello(kinds) => {
-                link.item_kinds = Some(kinds);
-                link.hearing = link.hearing.take().or_else(|| (kinds > KINDS_WITHOUT_HEARING).then(Arc::default));
+            Item::Hello(kinds) => peers[peer].take_hello(kinds),
+            Item::Hearing(hearing) => peers.take_hearing(peer, hearing, now.at),
+            Item::ClockCorrection(millis) => peers[peer].take_correction(millis),
+            Item::Rule(number, rule) => peers[peer].learn_rule(number, table.catalog().described(&rule)),
+            Item::Run(number, id) => peers[peer].learn_run(number, replication.learn_run(&id)),
+            Item::Status(listing, status) => self.take_status(limiter, peer, listing, &status, now),
+            Item::Key { key, rule, about } => {
+                let (key, rule) = (KeyId::from_bytes(key), peers[peer].rule(rule)?);
+                return self.take_key_item(limiter, peer, (key, &rule), about, now).then_some(key);
             }
-            Item::Hearing(hearing) => cluster.take_hearing(place, hearing, now.at),
-            Item::ClockCorrection(millis) => link.correction = millis,
-            Item::Rule(number, rule) => link.names.learn_rule(number, self.catalog.read().described(&rule)),
-            Item::Run(number, id) => {
-                let run =
-                    if cluster.runs.len() < RUNS_MAX { Some(cluster.runs.index(&id)) } else { cluster.runs.find(&id) };
-                link.names.learn_run(number, run.unwrap_or_default());
-            }
-            Item::Status(listing, status) => self.handle_status(cluster, place, listing, &status, now),
-            Item::Key { key, rule, about: item } => {
-                let Some(rule) = link.names.rule(rule) else { return };
-                let about = About { place, key: KeyId::from_bytes(key), rule };
-                if self.handle_for_key(cluster, &about, item, now) {
-                    changed.push(about.key);
+            Item::Reported { run, after, until } => replication.take_reported(peers, peer, Gap { run, after, until }),
+            Item::AskCopy(attempt) => replication.send_copy(peers, peer, table, attempt, now),
+            Item::BeginCopy(head) => replication.begin_copy(peers, peer, table, *head, now),
+            Item::EndCopy => {
+                if replication.end_copy(peers, peer, table) {
+                    self.leases.forget_all();
                 }
             }
-            Item::Reported { run, after, until } => {
-                if let Some(run) = cluster.reporter(place, run).filter(|run| cluster.runs.complete(*run) >= after) {
-                    cluster.runs.advance(Dot::new(run, until));
-                }
-            }
-            Item::AskCopy(attempt) => self.send_copy(cluster, place, attempt, now),
-            Item::BeginCopy(head) => self.begin_copy(cluster, place, *head, now),
-            Item::EndCopy => self.end_copy(cluster, place),
         }
+        None
     }
 
-    fn handle_status(&self, cluster: &mut Cluster, place: usize, listing: Option<Listing>, status: &Status, now: Now) {
-        let link = &mut cluster.links[place];
-        if std::mem::replace(&mut link.run, status.run) != status.run {
-            link.feed = Feed::default();
+    fn take_status(&mut self, limiter: &Limiter, peer: PeerIndex, listing: Option<Listing>, status: &Status, now: Now) {
+        let verdict = self.peers.take_status(peer, listing, status, now.at);
+        match verdict {
+            Verdict::Taken | Verdict::Outdated => {}
+            Verdict::Rejoin => self.rejoin(limiter, &Arc::clone(self.peers[peer].list()), now.wall, now),
+            Verdict::StepOut => self.step_out(limiter, now),
         }
-        if let Some(listing) = listing {
-            link.list = Arc::new(List::of(listing, now.at));
+        if matches!(verdict, Verdict::Rejoin | Verdict::StepOut) {
+            self.peers.take_status(peer, None, status, now.at);
         }
-        let (node, list) = (Arc::clone(&link.replica.node), Arc::clone(&link.list));
-        match cluster.membership.receive(&node, status, &list, now.at) {
-            Verdict::Taken => {}
-            Verdict::Outdated => cluster.links[place].tell(&cluster.membership, now.at),
-            Verdict::Rejoin => {
-                self.rejoin(cluster, &list, now.wall, now);
-                cluster.membership.receive(&node, status, &list, now.at);
-            }
-            Verdict::StepOut => {
-                self.step_out(cluster, now);
-                cluster.membership.receive(&node, status, &list, now.at);
-            }
-        }
-        cluster.membership.set_hearing(&node, status.run, cluster.links[place].hearing.as_ref());
-        if cluster.shares_counts(&cluster.links[place]) {
-            cluster.lineage.include(status.ancestors.iter().copied());
+        if self.peers.shares_counts(peer) {
+            self.replication.include_ancestors(&status.ancestors);
         }
         // the items that follow depend on the step that this status completes
-        self.advance(cluster, now);
+        self.advance(limiter, now);
     }
 
-    /// Returns whether the key may have more tokens now.
-    fn handle_for_key(&self, cluster: &mut Cluster, about: &About, item: KeyItem, now: Now) -> bool {
-        let About { place, key, ref rule } = *about;
-        let (link, stage) = (&cluster.links[place], cluster.reset_stage());
-        let is_partner =
-            link.peer(&cluster.membership).is_some_and(|peer| cluster.membership.shares_division_with(peer));
+    /// Processes an item about a key, which the peer has under `rule`. Returns whether the key may have more tokens now.
+    fn take_key_item(
+        &mut self,
+        limiter: &Limiter,
+        peer: PeerIndex,
+        (key, rule): (KeyId, &Arc<Rule>),
+        item: KeyItem,
+        now: Now,
+    ) -> bool {
+        let (peers, replication, table) = (&mut self.peers, &mut self.replication, limiter.table());
         match item {
-            // without a response, the peer's search would stall until it times out
-            KeyItem::Ask { .. } if !is_partner => {
-                cluster.queue(place, key, rule, KeyItem::Nothing { left: Amount::MAX })
-            }
             KeyItem::Ask { demand, share, need } => {
-                self.handle_ask(cluster, about, Ask { demand: demand.into(), share, need }, now);
+                let ask = Ask { demand: demand.into(), share, need };
+                lend::respond((peers, peer), replication, &mut table.lock(key), (key, rule), ask, now);
             }
             KeyItem::Piece(piece) => {
-                let mut shard = self.shard(key).lock();
-                // a piece of another division is dropped, and the counts bring its tokens back
-                if is_partner {
-                    let entry = shard.entry_for(key, rule, now);
-                    let is_current = entry.follow_reset(piece.reset, stage, now);
-                    take_piece(entry, &piece, rule, is_current, now);
-                    if entry.has_announcement() {
-                        shard.note_urgent(key);
-                    }
-                    shard.note_surplus(key, now);
-                    cluster.note_piece(key);
-                }
-                if let (Some(entry), Some(left)) = (shard.find(key, now), piece.left) {
-                    cluster.answered(
-                        entry,
-                        is_partner && policy::is_useful(rule, piece.share, piece.amount),
-                        left,
-                        now,
-                    );
+                if Searcher::new(peers, replication).take_piece(peer, &mut table.lock(key), (key, rule), &piece, now) {
+                    self.leases.note_piece(key);
                 }
                 return true;
             }
             KeyItem::Nothing { left } => {
                 // If the key was evicted, a retry would search again. With more keys waiting than the table holds, every
                 // response would then cause further searches.
-                let mut shard = self.shard(key).lock();
-                return shard.find(key, now).map(|entry| cluster.answered(entry, false, left, now)).is_some();
+                let mut searcher = Searcher::new(peers, replication);
+                return table
+                    .lock(key)
+                    .find(key, now)
+                    .map(|entry| searcher.take_response(entry, false, left, now))
+                    .is_some();
             }
-            KeyItem::Count(count) => return self.handle_count(cluster, about, count, now),
-            KeyItem::Refund(refund) if cluster.shares_counts(link) => {
-                let refund = Refund { unplaced: if is_partner { refund.unplaced } else { Amount::ZERO }, ..refund };
-                cluster.add_refund(Passing { key, rule: Arc::clone(rule), refund, since: now.at });
+            KeyItem::Count(count) => {
+                // a peer that is back may pay a debt that a central store has left
+                let cover_debt = |entry: &mut _| limiter.cover_debt(entry, now);
+                let shard = &mut table.lock(key);
+                return replication.take_count((peers, peer), shard, (key, rule), count, now, cover_debt) == Some(true);
             }
-            KeyItem::Refund(_) => {}
-            KeyItem::Copy(copied) => self.copy_key(cluster, place, key, rule, copied, now),
-            KeyItem::Lease(..) | KeyItem::Want(_) if !cluster.shares_counts(link) => {}
+            KeyItem::Copy(copied) => replication.copy_key((peers, peer), table, (key, rule), copied, now),
+            KeyItem::Refund(_) | KeyItem::Lease(..) | KeyItem::Want(_) if !peers.shares_counts(peer) => {}
+            KeyItem::Refund(mut refund) => {
+                if !peers.shares_division(peer) {
+                    // the recount between the two divisions has given out these tokens, because they are counted
+                    refund.unplaced = Amount::ZERO;
+                }
+                self.refunds.add(PendingRefund::passed_on(key, rule, refund, now.at), peers);
+            }
             KeyItem::Lease(record, kept) => {
-                self.merge_lease(cluster, Some(place), (key, rule), (*record, Nanos(kept)), now)
+                self.with_leases(limiter, |leases, cx| {
+                    leases.merge(cx, Some(peer), (key, rule), (*record, Nanos(kept)), now)
+                });
             }
-            KeyItem::Want(want) => cluster.hear_want(place, key, rule, want, now.at),
+            KeyItem::Want(want) => self.leases.take_want(peers[peer].run_id(), key, rule, want, now.at),
         }
         false
-    }
-
-    fn handle_ask(&self, cluster: &mut Cluster, &About { place, key, ref rule }: &About, ask: Ask, now: Now) {
-        let mut shard = self.shard(key).lock();
-        // the peer needs the latest grants to tell its caller when to retry
-        if shard.entry_for(key, rule, now).unreported().granted > 0 {
-            shard.note_urgent(key);
-            cluster.report_shard(&mut shard, Urgency::Urgent, now);
-            cluster.end_report();
-        }
-        let entry = shard.entry_for(key, rule, now);
-        // a caller may name another limit with each request, and the peer has the latest request
-        if rule.is_inline_counter() && entry.rule.is_inline_counter() {
-            entry.set_rule(Arc::clone(rule), now);
-        }
-        let response = give(entry, &cluster.links[place], &self.config.replica.node, ask, now);
-        cluster.queue(place, key, &entry.rule, response);
-    }
-
-    /// Returns whether the key may have more tokens now.
-    fn handle_count(
-        &self,
-        cluster: &mut Cluster,
-        &About { place, key, ref rule }: &About,
-        mut count: Count,
-        now: Now,
-    ) -> bool {
-        let Some(run) = cluster.reporter(place, count.slot.run) else { return false };
-        let complete = cluster.runs.complete(run);
-        let mut shard = self.shard(key).lock();
-        if count.slot.report <= complete {
-            return false;
-        }
-        count.slot.run = run;
-        cluster.runs.note(run, count.slot.report);
-        let closed =
-            cluster.links[place].peer(&cluster.membership).and_then(|peer| cluster.membership.closed_for(peer));
-        let entry = shard.entry_for(key, rule, now);
-        let before = entry.levels(now).total;
-        if entry.follow_reset(count.reset, cluster.reset_stage(), now) {
-            entry.count(
-                &count,
-                rule,
-                complete,
-                closed.map_or(Timing::Open, Timing::PeerClosed),
-                self.standing().members,
-                now,
-            );
-        }
-        // a peer that is back may pay a debt that a central store has left
-        self.cover_debt(entry, now);
-        let (level, tally) = (entry.levels(now).total, entry.tally);
-        let has_announcement = entry.has_announcement();
-        if !entry.rule.is_sliced() && level < before {
-            shard.tallies.note_debt(tally, -level);
-        }
-        if has_announcement {
-            shard.note_urgent(key);
-        }
-        level > before
-    }
-}
-
-impl Cluster {
-    /// The run that the peer at `place` names, if this node takes that run's counts from it. A member may only send its
-    /// own, and those of runs that have ended.
-    fn reporter(&self, place: usize, number: RunIndex) -> Option<RunIndex> {
-        let link = &self.links[place];
-        let run = link.names.run(number).filter(|_| self.shares_counts(link))?;
-        let id = self.runs.id(run)?;
-        let is_own = id.number == link.run && id.node == link.replica.node;
-        (is_own || !self.membership.list().has(&id.node, id.number)).then_some(run)
-    }
-
-    /// Processes what the header of a message says about reports.
-    fn take_reports(&mut self, place: usize, reports: Reports, now: Now) {
-        let link = &self.links[place];
-        self.membership.hear(&link.replica.node, reports.run, now.at);
-        if reports.run != link.run || !self.shares_counts(link) {
-            return;
-        }
-        if let Some(run) = self.runs.find(&link.run_id()) {
-            self.runs.set_stable(run, reports.stable);
-        }
-        if let Some((_, confirmed)) = reports.confirmed.filter(|(run, _)| *run == self.membership.run()) {
-            let feed = &mut self.links[place].feed;
-            feed.confirmed = feed.confirmed.max(Some(confirmed));
-        }
     }
 }

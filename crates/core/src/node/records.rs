@@ -2,7 +2,7 @@
 
 use super::{Node, Outbox};
 use crate::bans::{self, RefusalCounter, refusals_of};
-use crate::decision::{Check, CheckError, Decision, LimitRef, check_key};
+use crate::decision::{Check, CheckError, Decision, LimitRef, validate};
 use crate::limit::Origin;
 use crate::records::{Kind, Merged, Record, Records, Source, Subject};
 use crate::time::Now;
@@ -20,7 +20,7 @@ impl Node {
     pub fn merge(&self, records: Vec<Record>, source: Source, now: Now) -> Merged {
         let merged = self.records.merge(records, now);
         self.renew_rules(&merged.news, now);
-        if source == Source::Own && self.config.clustered {
+        if source == Source::Own && self.limiter.is_clustered() {
             self.exchange.queue(&merged.news);
         }
         merged
@@ -44,16 +44,16 @@ impl Node {
     pub fn renew_rules(&self, records: &[Record], now: Now) {
         for Subject { kind, limit, key } in records.iter().filter_map(Record::subject) {
             let origin = if kind == Kind::InlineBan { Origin::Inline } else { Origin::Configured };
-            let id = self.hasher.hash(limit, origin, key);
-            self.shard(id).lock().renew_rule(id, key, now, |entry| self.cover_debt(entry, now));
+            let id = self.table().hash(limit, origin, key);
+            self.table().lock(id).renew_rule(id, key, now, |entry| self.limiter.cover_debt(entry, now));
         }
     }
 
     /// Lifts the ban of a key, and forgets its refusals. Returns the record for the disk if the key was banned.
     pub fn lift_ban(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Option<Record> {
         let id = refusals_of(self.key_id(limit, key));
-        let stage = self.config.clustered.then(|| self.cluster.lock().reset_stage());
-        bans::forget_refusals(&mut self.shard(id).lock(), id, stage, now);
+        let stage = self.reset_stage();
+        bans::forget_refusals(&mut self.table().lock(id), id, stage, now);
         self.merge(vec![bans::lifting(&self.records, limit, key, now)?], Source::Own, now).news.pop()
     }
 
@@ -62,11 +62,11 @@ impl Node {
     pub fn note_refusal(&self, check: &Check<'_>, decision: &mut Decision, now: Now) -> Option<Record> {
         let id = bans::is_refusal(decision).then(|| self.key_id(check.limit, check.key))?;
         let counter =
-            RefusalCounter::new(id, self.shard(id).lock().rule(id, check.limit, check.key, now).ok()?.as_ref())?;
-        counter.count(&mut self.shard(refusals_of(id)).lock(), now).then_some(())?;
+            RefusalCounter::new(id, self.table().lock(id).rule(id, check.limit, check.key, now).ok()?.as_ref())?;
+        counter.count(&mut self.table().lock(refusals_of(id)), now).then_some(())?;
         let ban = counter.ban(&self.records, check, decision, now)?;
-        let (id, stage) = (refusals_of(id), self.config.clustered.then(|| self.cluster.lock().reset_stage()));
-        bans::forget_refusals(&mut self.shard(id).lock(), id, stage, now);
+        let (id, stage) = (refusals_of(id), self.reset_stage());
+        bans::forget_refusals(&mut self.table().lock(id), id, stage, now);
         self.merge(vec![ban], Source::Own, now).news.pop()
     }
 
@@ -75,8 +75,8 @@ impl Node {
     /// # Errors
     /// [`CheckError`].
     pub fn usage(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Result<KeyUsage, CheckError> {
-        check_key(key)?;
+        validate(key, 0)?;
         let id = self.key_id(limit, key);
-        self.shard(id).lock().usage(id, limit, key, now)
+        self.table().lock(id).usage(id, limit, key, now)
     }
 }

@@ -1,24 +1,15 @@
-//! Periodic work: reports, probes, returning borrowed shares, and dropping idle entries.
+//! Periodic work: looking for silent peers, reports, returning borrowed shares, and dropping idle entries.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
-use super::cluster::{Cluster, Service};
-use super::join_state::Stage;
+use super::cluster::Cluster;
 use super::{Node, Outbox};
-use crate::table::{Entry, Shard, Sweep, Urgency};
+use crate::replication::REPORT_SLOW_WITHIN;
+use crate::requests::{Limiter, Searcher, lend};
+use crate::table::{Entry, Sweep, Urgency};
 use crate::time::{Nanos, Now};
 
-/// The interval of reports of all grants.
-const REPORT_ALL_EVERY: Nanos = Nanos::from_millis(500);
-/// Grants under slow limits are reported within this time.
-const REPORT_SLOW_WITHIN: Nanos = Nanos::from_millis(50);
-/// How often a sweep begins.
-const SWEEP_EVERY: Nanos = Nanos::SECOND;
-/// How many entries a sweep visits in one tick, and while it locks a shard.
-const SWEPT_PER_TICK: usize = 8192;
-const SWEPT_PER_LOCK: usize = 256;
-/// How often a node checks for borrowed shares to return.
+/// How often a node looks for borrowed shares to return.
 const RETURN_EVERY: Nanos = Nanos::from_millis(50);
 
 impl Node {
@@ -26,29 +17,16 @@ impl Node {
     /// [`Self::may_rest`].
     pub fn tick(&self, now: Now, outbox: &mut impl Outbox) {
         self.tick_records(now, outbox);
-        let mut cluster = self.cluster.lock();
-        self.rejoin_after_pause(&mut cluster, now);
-        let pace = cluster.pace;
-        let passed = cluster.timers.tick.replace(now).map_or(Nanos::ZERO, |last| now.at.since(last.at));
-        if passed >= pace.stale_after {
-            cluster.membership.excuse_silence(passed);
-            cluster.links.iter_mut().for_each(|link| link.channel.excuse_silence(passed));
-            if self.config.clustered {
-                cluster.leasing.behind_until = now.at.plus(pace.stale_after.times(2));
-            }
-        }
-        // after that time, the other members may have ended this run
-        self.valid_until.store(now.at.plus(pace.forget_after).minus(pace.stale_after).since_start().0, Relaxed);
-        cluster.hear_resting(now.at);
-        self.act_on_silence(&mut cluster, now);
-        self.advance(&mut cluster, now);
-        let urgency = cluster.urgency(now);
-        self.report(&mut cluster, urgency, now);
-        cluster.note_confirmed(now.at);
-        self.tick_leases(&mut cluster, now);
-        self.return_shares(&mut cluster, now);
-        self.sweep(&mut cluster, now);
-        self.finish_call(cluster, now, outbox);
+        let mut guard = self.lock();
+        let (cluster, limiter) = (&mut *guard, &self.limiter);
+        cluster.note_tick(limiter, now);
+        cluster.act_on_silence(limiter, now);
+        cluster.advance(limiter, now);
+        cluster.replication.report_due(&mut cluster.peers, self.table(), cluster.is_leaving, now);
+        cluster.with_leases(limiter, |leases, cx| leases.tick(cx, now));
+        cluster.return_shares(limiter, now);
+        cluster.sweep(limiter, now);
+        self.finish_call(guard, now, outbox);
         if self.needs_peers() {
             self.ask_peers(now, outbox);
         }
@@ -59,124 +37,89 @@ impl Node {
     /// time.
     #[must_use]
     pub fn may_rest(&self) -> Option<Nanos> {
-        let cluster = self.cluster.lock();
-        let is_idle = |shard: &Shard| shard.news.is_empty() && shard.surplus.is_empty();
-        let is_adding = cluster.joining.as_ref().is_some_and(|joining| matches!(joining.stage, Stage::Adding(..)));
-        // messages drive a recount. Only a small cluster can afford to notice its timeouts sooner
-        let is_idle = (cluster.membership.is_settled() || !cluster.probing().is_constant() && !is_adding)
-            && cluster.service != Service::Leaving
+        let cluster = self.lock();
+        let (peers, replication) = (&cluster.peers, &cluster.replication);
+        // Messages drive a recount. Only a small cluster can afford to notice its timeouts sooner.
+        let is_idle = (peers.membership().is_settled() || !peers.are_watched() && !replication.is_adding())
+            && !cluster.is_leaving
             && cluster.refunds.is_empty()
-            && cluster.leasing.queues.is_empty()
-            && cluster.timers.sweep.is_none()
-            && cluster.links.iter().all(|link| !link.channel.has_items() && link.feed.walks.is_empty())
-            && self.shards.iter().all(|shard| is_idle(&shard.0.lock()));
-        is_idle.then(|| cluster.probing().waiting.min(REPORT_SLOW_WITHIN))
+            && !cluster.leases.has_queues()
+            && !cluster.sweeper.is_under_way();
+        let rest = peers.idle_for().filter(|_| is_idle && self.table().is_idle());
+        rest.map(|rest| rest.min(REPORT_SLOW_WITHIN))
     }
 
     /// Sends refunds, resets and changed records at once, instead of with the next tick.
     pub fn flush(&self, now: Now, outbox: &mut impl Outbox) {
         self.exchange.flush(|to: Option<&_>, bytes| outbox.send_records(to, bytes));
-        if self.config.clustered {
-            let mut cluster = self.cluster.lock();
-            self.report(&mut cluster, Urgency::Urgent, now);
-            self.finish_call(cluster, now, outbox);
+        let mut guard = self.lock();
+        if self.limiter.is_clustered() {
+            let cluster = &mut *guard;
+            cluster.replication.report(&mut cluster.peers, self.table(), Urgency::Urgent, now);
+            self.finish_call(guard, now, outbox);
         } else {
-            self.finish_quickly(self.cluster.lock(), now, outbox);
-        }
-    }
-
-    /// Begins a new run if the process was paused for so long that the other members must have ended this one.
-    pub(super) fn rejoin_after_pause(&self, cluster: &mut Cluster, now: Now) {
-        let (forget_after, membership) = (cluster.pace.forget_after, &cluster.membership);
-        let has_peers = membership.members() > 1 && !membership.has_left();
-        if let Some(last) = cluster.timers.tick.take_if(|last| has_peers && now.at.since(last.at) >= forget_after) {
-            let list = Arc::clone(cluster.membership.list());
-            self.rejoin(cluster, &list, last.wall, now);
-        }
-    }
-
-    /// Continues the sweep of the table: ends searches without a response, and drops idle entries.
-    fn sweep(&self, cluster: &mut Cluster, now: Now) {
-        // an incomplete table doesn't know which entries are idle
-        if cluster.joining.is_some() {
-            return;
-        }
-        if cluster.timers.sweep.is_none() && now.at.since(cluster.timers.swept) >= SWEEP_EVERY {
-            (cluster.timers.sweep, cluster.timers.swept) = (Some((0, None)), now.at);
-            cluster.runs.expire(now.at);
-            cluster.expire_unsent(now);
-        }
-        let mut visited = 0;
-        while let Some((place, left)) = cluster.timers.sweep.filter(|_| visited < SWEPT_PER_TICK) {
-            let sweep = Sweep { runs: &cluster.runs, members: cluster.membership.members(), now };
-            let mut shard = self.shards[place].0.lock();
-            let mut left = Some(left.unwrap_or_else(|| shard.begin_sweep(sweep)));
-            for _ in 0..SWEPT_PER_LOCK {
-                let Some(end) = left else { break };
-                left = shard.sweep_next(end, sweep, |entry| self.visit(cluster, entry, now));
-                visited += usize::from(left.is_some());
-            }
-            let next = (place + 1 < self.shards.len()).then_some((place + 1, None));
-            cluster.timers.sweep = if left.is_some() { Some((place, left)) } else { next };
-        }
-    }
-
-    fn visit(&self, cluster: &Cluster, entry: &mut Entry, now: Now) {
-        let search = entry.search();
-        if search.open > 0 && now.at.since(search.began) >= cluster.pace.stale_after {
-            cluster.end_search(entry, Nanos::ZERO, now.at);
-        }
-        // a central store or an overdraft may have left a debt
-        self.cover_debt(entry, now);
-    }
-
-    /// Returns borrowed shares that this node does not need, and asks for a recount if shares were evicted.
-    fn return_shares(&self, cluster: &mut Cluster, now: Now) {
-        if !self.config.clustered || now.at.since(cluster.timers.returned) < RETURN_EVERY {
-            return;
-        }
-        cluster.timers.returned = now.at;
-        // while a member is silent, its part could not reach it
-        let partners = cluster.partners(now.at);
-        let next = cluster.next_of(&partners).filter(|_| partners.len() + 1 == cluster.membership.members());
-        for shard in &self.shards {
-            let mut shard = shard.0.lock();
-            if std::mem::take(&mut shard.needs_recount) {
-                cluster.membership.request_recount();
-            }
-            if next.is_none() || shard.surplus.is_empty() {
-                continue;
-            }
-            let (mut keys, portion) = (std::mem::take(&mut shard.surplus), Arc::clone(shard.portion()));
-            keys.retain(|key| {
-                let Some(place) = shard.place(*key) else { return false };
-                let entry = shard.at(place, now);
-                let (before, holders) = (entry.slice.share(), portion.holders(*key, &entry.rule));
-                let next = if holders.is_empty() { next } else { cluster.next_of(&cluster.among(&partners, &holders)) };
-                let is_done = cluster.pass_on(entry, portion.share(*key, &entry.rule), next, now);
-                entry.set_has_surplus(!is_done);
-                if entry.slice.share() != before {
-                    shard.wake(place);
-                }
-                !is_done
-            });
-            shard.surplus = keys;
+            self.finish_quickly(guard, now, outbox);
         }
     }
 }
 
 impl Cluster {
-    /// Which counts this tick reports.
-    fn urgency(&mut self, now: Now) -> Urgency {
-        let timers = &mut self.timers;
-        if now.at.since(timers.full_report) >= REPORT_ALL_EVERY || self.service == Service::Leaving {
-            (timers.full_report, timers.slow_report) = (now.at, now.at);
-            Urgency::Regular
-        } else if now.at.since(timers.slow_report).plus(self.pace.interval) >= REPORT_SLOW_WITHIN {
-            timers.slow_report = now.at;
-            Urgency::Soon
-        } else {
-            Urgency::Urgent
+    /// Notes the time of a tick, and makes up for a pause of the process since the last one.
+    fn note_tick(&mut self, limiter: &Limiter, now: Now) {
+        self.rejoin_after_pause(limiter, now);
+        let pace = self.peers.pace();
+        let passed = self.last_tick.replace(now).map_or(Nanos::ZERO, |last| now.at.since(last.at));
+        if passed >= pace.stale_after {
+            self.peers.excuse_silence(passed);
+            if limiter.is_clustered() {
+                self.leases.note_pause(now.at.plus(pace.stale_after.times(2)));
+            }
         }
+        // after that time, the other members may have ended this run
+        limiter.summary().extend(now.at.plus(pace.forget_after).minus(pace.stale_after));
+    }
+
+    /// Ends silent members, steps out if a link is broken, and comes back when the link works again.
+    fn act_on_silence(&mut self, limiter: &Limiter, now: Now) {
+        if self.peers.watch(now.at) && !self.peers.membership().is_settled() {
+            self.leases.pass_on_orphans(&self.peers);
+        }
+        if self.peers.act_on_silence(now.at) {
+            self.step_out(limiter, now);
+        } else if self.peers.membership().is_out() && !self.is_leaving && !self.peers.must_stay_out(now.at) {
+            self.rejoin(limiter, &Arc::clone(self.peers.membership().list()), now.wall, now);
+        }
+    }
+
+    /// Returns the borrowed shares that this node does not need, and asks for a recount if shares were evicted.
+    fn return_shares(&mut self, limiter: &Limiter, now: Now) {
+        if !limiter.is_clustered() || now.at.since(self.last_return) < RETURN_EVERY {
+            return;
+        }
+        self.last_return = now.at;
+        if limiter.table().each_shard().fold(false, |any, mut shard| shard.take_needs_recount() | any) {
+            self.peers.membership_mut().request_recount();
+        }
+        let division = self.peers.membership().division();
+        let in_use = |entry: &Entry| entry.rule.is_concurrency() && self.leases.is_in_use(entry.key, division);
+        lend::return_shares(&mut self.peers, limiter.table(), in_use, now);
+    }
+
+    /// Continues the sweep of the table: ends searches without a response, and drops idle entries.
+    fn sweep(&mut self, limiter: &Limiter, now: Now) {
+        // an incomplete table doesn't know which entries are idle
+        if !self.replication.has_table() {
+            return;
+        }
+        if self.sweeper.begin(now.at) {
+            self.replication.expire(now);
+        }
+        let sweep = Sweep { runs: self.replication.runs(), members: self.peers.membership().members(), now };
+        let searcher = Searcher::new(&mut self.peers, &self.replication);
+        self.sweeper.advance(limiter.table(), sweep, |entry| {
+            searcher.time_out(entry, now.at);
+            // a central store or an overdraft may have left a debt
+            limiter.cover_debt(entry, now);
+        });
     }
 }

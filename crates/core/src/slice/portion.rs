@@ -82,25 +82,25 @@ impl Portion {
     #[inline]
     fn holder_count(&self, rule: &Rule) -> Option<usize> {
         let found = self.small.binary_search_by(|(limit, _)| limit.cmp(&rule.limit_id()));
-        found.ok().map(|place| self.small[place].1)
+        found.ok().map(|position| self.small[position].1)
     }
 
     /// This node's share of a key.
     #[inline]
     pub fn share(&self, key: KeyId, rule: &Rule) -> Share {
         let Some(holders) = self.holder_count(rule) else { return self.equal };
-        let rank = self.holder_places(key, holders).position(|place| place == self.own);
+        let rank = self.holder_places(key, holders).position(|position| position == self.own);
         rank.map_or(0, |rank| equal_share(rank, holders))
     }
 
     /// The names of a key's holders. Empty unless its limit is small.
     pub fn holders(&self, key: KeyId, rule: &Rule) -> Vec<&str> {
-        self.holder_places(key, self.holder_count(rule).unwrap_or(0)).map(|place| &*self.members[place]).collect()
+        self.holder_places(key, self.holder_count(rule).unwrap_or(0)).map(|position| &*self.members[position]).collect()
     }
 
     fn holder_places(&self, key: KeyId, holders: usize) -> impl Iterator<Item = usize> {
         let first = (key.0 >> 32) as u32 as usize;
-        (first..first + holders).map(|place| place % self.members.len())
+        (first..first + holders).map(|position| position % self.members.len())
     }
 }
 

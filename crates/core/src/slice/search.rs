@@ -24,41 +24,126 @@ const REPEATS_MAX: u8 = 6;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Search {
     /// When it began.
-    pub began: Instant,
+    began: Instant,
     /// Peers asked so far; 0 if no search is running.
-    pub asked: u16,
+    asked: u16,
     /// Responses that are still missing.
-    pub open: u16,
+    open: u16,
     /// How many peers earlier searches have asked. The next search begins with the peer after them.
-    pub turn: u16,
+    turn: u16,
     /// Whether a search has been requested and has not begun.
-    pub is_due: bool,
+    is_due: bool,
     /// Whether it has only asked the likely holders of a small limit's tokens so far.
-    pub is_narrow: bool,
+    is_narrow: bool,
     /// Whether it has found any tokens.
-    pub found: bool,
+    found: bool,
     /// The largest request that waits for it.
-    pub need: Amount,
+    need: Amount,
     /// Whether some peers were asked for less than that, so that they have to be asked again.
-    pub has_grown: bool,
+    has_grown: bool,
     /// How often it has asked all peers again, because tokens were in transit.
     repeats: u8,
     /// The tokens that the asked peers still hold, by their responses.
-    pub left: Amount,
+    left: Amount,
     /// The tokens that all nodes held when the last search failed, without those in transit.
-    pub seen: Option<Amount>,
+    seen: Option<Amount>,
     /// The larger result of the last two failed searches: tokens in transit during one have arrived by the next.
-    pub held: Amount,
+    held: Amount,
     /// The earliest time of the next search.
-    pub next: Instant,
+    next: Instant,
     /// Whether the last search ended during a recount, when some tokens were in no slice.
-    pub is_incomplete: bool,
+    is_incomplete: bool,
     /// Whether the last search was for a request that lacked tokens. Until `next`, such requests are refused at once.
     lacked: bool,
     pause: Nanos,
 }
 
 impl Search {
+    /// The tokens that the largest waiting request needs.
+    #[must_use]
+    pub const fn need(&self) -> Amount {
+        self.need
+    }
+
+    /// The most tokens that all nodes held in the last two failed searches.
+    #[must_use]
+    pub const fn held(&self) -> Amount {
+        self.held
+    }
+
+    /// The earliest time of the next search.
+    #[must_use]
+    pub const fn next(&self) -> Instant {
+        self.next
+    }
+
+    /// Whether the last search ended during a recount, when some tokens were in no slice.
+    #[must_use]
+    pub const fn is_incomplete(&self) -> bool {
+        self.is_incomplete
+    }
+
+    /// For how long the search has run. `None` unless it waits for a response.
+    #[must_use]
+    pub fn waited(&self, now: Instant) -> Option<Nanos> {
+        (self.open > 0).then(|| now.since(self.began))
+    }
+
+    /// Adds a request that lacks `need` tokens. Returns whether a new search has to begin. With `may_repeat`, peers that
+    /// were asked for less are asked again.
+    pub fn request(&mut self, need: Amount, may_repeat: bool) -> bool {
+        self.has_grown |= may_repeat && self.asked > 0 && need > self.need;
+        self.need = self.need.max(need);
+        self.asked == 0 && !std::mem::replace(&mut self.is_due, true)
+    }
+
+    /// Notes that `peers` more peers have been asked. With `is_narrow`, they are only the likely holders of the tokens.
+    pub fn note_asked(&mut self, peers: usize, is_narrow: bool) {
+        let batch = u16::try_from(peers).unwrap_or(u16::MAX);
+        (self.asked, self.open, self.is_narrow) = (self.asked.saturating_add(batch), batch, is_narrow && batch > 0);
+    }
+
+    /// Takes in a response of a peer that still holds `left`. Returns whether all peers that were asked have responded.
+    pub fn take_response(&mut self, is_useful: bool, left: Amount) -> bool {
+        self.open = self.open.saturating_sub(1);
+        self.found |= is_useful;
+        self.left += left;
+        self.open == 0 && self.asked > 0
+    }
+
+    /// Returns whether the responses have brought enough, now that this node holds `level`. If not, and only the likely
+    /// holders were asked, the search goes on with all peers.
+    pub fn has_succeeded(&mut self, level: Amount) -> bool {
+        let has_succeeded = self.found && level.covers(self.need);
+        if has_succeeded {
+            (self.need, self.seen) = (Amount::ZERO, None);
+        } else if std::mem::take(&mut self.is_narrow) {
+            (self.asked, self.left, self.has_grown) = (0, Amount::ZERO, false);
+        }
+        has_succeeded
+    }
+
+    /// Lets the search ask all of its `peers` again if it has asked them for too little, or if it `has_missed` tokens that
+    /// were in transit.
+    pub fn repeat_if_due(&mut self, peers: usize, has_missed: bool) {
+        if usize::from(self.asked) >= peers && (std::mem::take(&mut self.has_grown) || has_missed && self.repeat()) {
+            (self.asked, self.left) = (0, Amount::ZERO);
+        }
+    }
+
+    /// How many peers this search and the earlier ones have asked. The next peer to ask follows them.
+    #[must_use]
+    pub const fn turn(&self) -> usize {
+        self.turn as usize + self.asked as usize
+    }
+
+    /// Notes what all nodes hold, after the last peer has responded. `level` is what this node holds, or `None` if some
+    /// members could not be asked.
+    pub fn note_failure(&mut self, level: Option<Amount>) {
+        let seen = level.map_or(Amount::MAX, |level| level + self.left);
+        self.held = self.seen.replace(seen).map_or(Amount::MAX, |before| before.max(seen));
+    }
+
     /// Whether no search is running or requested.
     #[must_use]
     pub const fn is_idle(&self) -> bool {
@@ -110,7 +195,7 @@ impl Search {
     }
 
     /// Returns whether the search may ask all peers once more, and counts that.
-    pub const fn repeat(&mut self) -> bool {
+    const fn repeat(&mut self) -> bool {
         self.repeats = self.repeats.saturating_add(1);
         self.repeats <= REPEATS_MAX
     }
@@ -129,7 +214,8 @@ impl Search {
     }
 
     /// Ends the search. The pause until the next one grows with each failure, up to `longest`.
-    pub fn end(&mut self, now: Instant, trip: Nanos, longest: Nanos) {
+    pub fn end(&mut self, now: Instant, trip: Nanos, longest: Nanos, is_recounting: bool) {
+        self.is_incomplete = is_recounting;
         (self.left, self.has_grown, self.is_narrow, self.repeats) = (Amount::ZERO, false, false, 0);
         self.lacked = self.need > Amount::ZERO;
         self.pause = match (self.found, self.lacked) {
@@ -141,5 +227,26 @@ impl Search {
         self.next = now.plus(if self.found { trip.max(TRIP_MIN) } else { self.pause });
         self.turn = self.turn.wrapping_add(self.asked);
         (self.asked, self.open, self.need, self.found) = (0, 0, Amount::ZERO, false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_asks_ever_more_peers_and_pauses_after_a_failure() {
+        let (mut search, trip) = (Search::default(), Nanos::from_millis(1));
+        assert!(search.request(Amount::TOKEN, false) && !search.request(Amount::TOKEN, false));
+        search.begin(Instant::START);
+        for expected in [1, 2, 4, 2] {
+            assert_eq!(search.batch(9, trip, 0), expected);
+            search.note_asked(expected, false);
+            let last = (0..expected).position(|_| search.take_response(false, Amount::ZERO));
+            assert!(last == Some(expected - 1) && !search.has_succeeded(Amount::ZERO));
+        }
+        assert_eq!(search.batch(9, trip, 0), 0);
+        search.end(Instant::START, trip, PAUSE_MAX, false);
+        assert!(search.is_over(Instant::START) && search.may_begin(Instant::after_start(PAUSE_MIN)));
     }
 }

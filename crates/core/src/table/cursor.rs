@@ -1,6 +1,10 @@
 //! Walks the table a few entries at a time.
 
-use std::ops::Range;
+use super::EntryIndex;
+
+/// The position of a shard in the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ShardIndex(pub(super) usize);
 
 /// A position in the table, which may change between two steps.
 ///
@@ -18,15 +22,15 @@ impl Cursor {
     pub const START: Self = Self { shard: 0, left: usize::MAX };
 
     /// The index of the shard to walk next.
-    pub const fn shard(self) -> usize {
-        self.shard
+    pub const fn shard(self) -> ShardIndex {
+        ShardIndex(self.shard)
     }
 
     /// The indices of up to `most` entries of that shard, which has `len` entries.
-    pub fn advance(&mut self, len: usize, most: usize) -> Range<usize> {
+    pub fn advance(&mut self, len: usize, most: usize) -> impl Iterator<Item = EntryIndex> + use<> {
         let end = self.left.min(len);
         let start = end.saturating_sub(most);
         *self = if start == 0 { Self { shard: self.shard + 1, ..Self::START } } else { Self { left: start, ..*self } };
-        start..end
+        (start..end).map(EntryIndex)
     }
 }

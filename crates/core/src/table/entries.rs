@@ -1,11 +1,15 @@
 //! The entries of a shard: a vector, with an index by key and the time at which each entry is due for a sweep.
 
-use std::ops::{Deref, DerefMut};
+use std::ops;
 
 use super::entry::Entry;
 use super::index::Index;
 use crate::key::KeyId;
 use crate::time::{Instant, Nanos};
+
+/// The position of an entry in its shard. It is valid until an entry is added or removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EntryIndex(pub(super) usize);
 
 /// Entries by key. They iterate in the same order in every run with the same input.
 #[derive(Debug)]
@@ -33,43 +37,47 @@ impl Entries {
         Self { index: Index::new(), entries: Vec::new(), due: Vec::new(), first_due: u32::MAX }
     }
 
-    /// The index of a key's entry. Valid until an entry is added or removed.
+    pub(super) fn all(&self) -> &[Entry] {
+        &self.entries
+    }
+
+    /// The index of a key's entry.
     #[inline]
-    pub(super) fn find(&self, key: KeyId) -> Option<usize> {
-        self.index.find(hash_of(key), |place| self.entries[place].key == key)
+    pub(super) fn find(&self, key: KeyId) -> Option<EntryIndex> {
+        self.index.find(hash_of(key), |position| self.entries[position].key == key).map(EntryIndex)
     }
 
     /// Adds an entry whose key has none, and returns its index. The entry is due at once.
-    pub(super) fn insert(&mut self, entry: Entry) -> usize {
-        let place = self.entries.len();
-        if place == self.entries.capacity() {
+    pub(super) fn insert(&mut self, entry: Entry) -> EntryIndex {
+        let position = self.entries.len();
+        if position == self.entries.capacity() {
             // grows by an eighth: a vector that doubles is a quarter empty on average, and entries are most of the
             // table's memory
-            self.entries.reserve_exact((place / 8).max(4));
-            self.due.reserve_exact((place / 8).max(4));
+            self.entries.reserve_exact((position / 8).max(4));
+            self.due.reserve_exact((position / 8).max(4));
         }
         let entries = &self.entries;
-        self.index.insert(hash_of(entry.key), place, |place| hash_of(entries[place].key));
+        self.index.insert(hash_of(entry.key), position, |position| hash_of(entries[position].key));
         self.entries.push(entry);
         self.due.push(0);
         self.first_due = 0;
-        place
+        EntryIndex(position)
     }
 
     /// Removes an entry. The last one takes its index.
-    pub(super) fn remove(&mut self, place: usize) {
+    pub(super) fn remove(&mut self, EntryIndex(position): EntryIndex) {
         let entries = &self.entries;
-        self.index.remove(hash_of(entries[place].key), place, |place| hash_of(entries[place].key));
-        self.entries.swap_remove(place);
-        self.due.swap_remove(place);
-        if let Some(moved) = self.entries.get(place) {
-            self.index.moved(hash_of(moved.key), self.entries.len(), place);
+        self.index.remove(hash_of(entries[position].key), position, |position| hash_of(entries[position].key));
+        self.entries.swap_remove(position);
+        self.due.swap_remove(position);
+        if let Some(moved) = self.entries.get(position) {
+            self.index.moved(hash_of(moved.key), self.entries.len(), position);
         }
     }
 
     /// Makes an entry due at once.
-    pub(super) fn wake(&mut self, place: usize) {
-        (self.due[place], self.first_due) = (0, 0);
+    pub(super) fn wake(&mut self, EntryIndex(position): EntryIndex) {
+        (self.due[position], self.first_due) = (0, 0);
     }
 
     pub(super) fn wake_all(&mut self) {
@@ -78,13 +86,13 @@ impl Entries {
     }
 
     /// Whether no sweep has visited an entry since it was woken.
-    pub(super) fn is_awake(&self, place: usize) -> bool {
-        self.due[place] == 0
+    pub(super) fn is_awake(&self, EntryIndex(position): EntryIndex) -> bool {
+        self.due[position] == 0
     }
 
-    pub(super) fn set_due(&mut self, place: usize, at: Instant) {
-        self.due[place] = second(at).max(1);
-        self.first_due = self.first_due.min(self.due[place]);
+    pub(super) fn set_due(&mut self, EntryIndex(position): EntryIndex, at: Instant) {
+        self.due[position] = second(at).max(1);
+        self.first_due = self.first_due.min(self.due[position]);
     }
 
     /// Returns whether an entry may be due. If so, [`Self::last_due`] must follow until it returns `None`.
@@ -97,13 +105,14 @@ impl Entries {
     }
 
     /// The last entry below the index `end` that is due. It must be removed or get a new time.
-    pub(super) fn last_due(&mut self, end: usize, now: Instant) -> Option<usize> {
-        self.due[..end.min(self.due.len())].iter().rposition(|due| {
+    pub(super) fn last_due(&mut self, end: usize, now: Instant) -> Option<EntryIndex> {
+        let found = self.due[..end.min(self.due.len())].iter().rposition(|due| {
             if *due > second(now) {
                 self.first_due = self.first_due.min(*due);
             }
             *due <= second(now)
-        })
+        });
+        found.map(EntryIndex)
     }
 
     /// Removes all entries.
@@ -117,22 +126,24 @@ impl Entries {
             self.entries.shrink_to(self.entries.len() * 2);
             self.due.shrink_to(self.entries.len() * 2);
             let entries = &self.entries;
-            self.index.shrink(|place| hash_of(entries[place].key));
+            self.index.shrink(|position| hash_of(entries[position].key));
         }
     }
 }
 
-impl Deref for Entries {
-    type Target = [Entry];
+impl ops::Index<EntryIndex> for Entries {
+    type Output = Entry;
 
-    fn deref(&self) -> &[Entry] {
-        &self.entries
+    #[inline(always)]
+    fn index(&self, EntryIndex(position): EntryIndex) -> &Entry {
+        &self.entries[position]
     }
 }
 
 /// Callers must not change an entry's key.
-impl DerefMut for Entries {
-    fn deref_mut(&mut self) -> &mut [Entry] {
-        &mut self.entries
+impl ops::IndexMut<EntryIndex> for Entries {
+    #[inline(always)]
+    fn index_mut(&mut self, EntryIndex(position): EntryIndex) -> &mut Entry {
+        &mut self.entries[position]
     }
 }

@@ -43,7 +43,7 @@ impl Eviction {
     /// key without one.
     pub fn choose(&mut self, entries: &[Entry], is_usual: impl Fn(&Entry) -> bool, now: Now) -> usize {
         // the keys of the entry's limit, whether it has the usual share, and how full it is
-        let (mut best, mut place, mut compared) = ((0, false, f64::MIN), 0, 0);
+        let (mut best, mut index, mut compared) = ((0, false, f64::MIN), 0, 0);
         for _ in 0..SAMPLES_MAX {
             // Knuth's linear congruential generator, its high half
             self.dice = self.dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -55,14 +55,14 @@ impl Eviction {
             let keys = self.keys.get(&entry.rule.limit_id()).copied().unwrap_or(0);
             let rank = (keys, is_usual(entry), entry.levels(now).total.as_f64() / entry.rule.whole().as_f64());
             if rank > best {
-                (best, place) = (rank, at);
+                (best, index) = (rank, at);
             }
             compared += usize::from(2 * keys > entries.len());
             if compared == CANDIDATES {
                 break;
             }
         }
-        place
+        index
     }
 
     /// Records that an evicted key had lent or borrowed a share. The shard holds at most `keys_max` keys.

@@ -25,62 +25,62 @@ impl Index {
         self.slots.len() - 1
     }
 
-    /// The slot for `place` and `hash`. Its high bits come from the hash's upper half, because the lower half says
+    /// The slot for `position` and `hash`. Its high bits come from the hash's upper half, because the lower half says
     /// where the search begins.
-    const fn slot(&self, hash: u64, place: usize) -> u32 {
-        (hash >> 32) as u32 & !(self.mask() as u32) | place as u32
+    const fn slot(&self, hash: u64, position: usize) -> u32 {
+        (hash >> 32) as u32 & !(self.mask() as u32) | position as u32
     }
 
-    const fn place(&self, slot: u32) -> Option<usize> {
-        let place = slot as usize & self.mask();
-        if place == self.mask() { None } else { Some(place) }
+    const fn index_of(&self, slot: u32) -> Option<usize> {
+        let position = slot as usize & self.mask();
+        if position == self.mask() { None } else { Some(position) }
     }
 
     /// The index under `hash` for which `is_it` returns true.
     #[inline]
     pub(super) fn find(&self, hash: u64, is_it: impl Fn(usize) -> bool) -> Option<usize> {
-        self.search(hash, is_it).map(|(_, place)| place)
+        self.search(hash, is_it).map(|(_, position)| position)
     }
 
     #[inline]
     fn search(&self, hash: u64, is_it: impl Fn(usize) -> bool) -> Option<(usize, usize)> {
         let mut at = hash as usize & self.mask();
         loop {
-            let place = self.place(self.slots[at])?;
-            if self.slots[at] == self.slot(hash, place) && is_it(place) {
-                return Some((at, place));
+            let position = self.index_of(self.slots[at])?;
+            if self.slots[at] == self.slot(hash, position) && is_it(position) {
+                return Some((at, position));
             }
             at = (at + 1) & self.mask();
         }
     }
 
-    /// Adds `place`, which must not be in the table. `hash_of` returns the hash of any index in it.
-    pub(super) fn insert(&mut self, hash: u64, place: usize, hash_of: impl Fn(usize) -> u64) {
+    /// Adds `position`, which must not be in the table. `hash_of` returns the hash of any index in it.
+    pub(super) fn insert(&mut self, hash: u64, position: usize, hash_of: impl Fn(usize) -> u64) {
         // a quarter of the slots stays empty, so that searches stay short
         if (self.len + 1) * 4 > self.slots.len() * 3 {
             self.resize(self.slots.len() * 2, hash_of);
         }
-        self.put(hash, place);
+        self.put(hash, position);
         self.len += 1;
     }
 
-    fn put(&mut self, hash: u64, place: usize) {
+    fn put(&mut self, hash: u64, position: usize) {
         let mut at = hash as usize & self.mask();
-        while self.place(self.slots[at]).is_some() {
+        while self.index_of(self.slots[at]).is_some() {
             at = (at + 1) & self.mask();
         }
-        self.slots[at] = self.slot(hash, place);
+        self.slots[at] = self.slot(hash, position);
     }
 
-    /// Removes `place`, which is stored under `hash`.
-    pub(super) fn remove(&mut self, hash: u64, place: usize, hash_of: impl Fn(usize) -> u64) {
-        let Some((mut free, _)) = self.search(hash, |p| p == place) else { return };
+    /// Removes `position`, which is stored under `hash`.
+    pub(super) fn remove(&mut self, hash: u64, position: usize, hash_of: impl Fn(usize) -> u64) {
+        let Some((mut free, _)) = self.search(hash, |p| p == position) else { return };
         self.len -= 1;
         // later slots that this one has displaced move up, or they would not be found
         let mut at = free;
         loop {
             at = (at + 1) & self.mask();
-            let Some(next) = self.place(self.slots[at]) else { break };
+            let Some(next) = self.index_of(self.slots[at]) else { break };
             let home = hash_of(next) as usize & self.mask();
             if at.wrapping_sub(home) & self.mask() >= at.wrapping_sub(free) & self.mask() {
                 self.slots[free] = self.slots[at];
@@ -108,8 +108,8 @@ impl Index {
     fn resize(&mut self, slots: usize, hash_of: impl Fn(usize) -> u64) {
         let before = std::mem::replace(&mut self.slots, vec![u32::MAX; slots]);
         let mask = before.len() - 1;
-        for place in before.into_iter().map(|slot| slot as usize & mask).filter(|place| *place != mask) {
-            self.put(hash_of(place), place);
+        for position in before.into_iter().map(|slot| slot as usize & mask).filter(|position| *position != mask) {
+            self.put(hash_of(position), position);
         }
     }
 }
@@ -128,15 +128,15 @@ mod tests {
             let spread = |n: u64| n.wrapping_mul(0x2545_f491_4f6c_dd1d) & 0xffff_ffff_0000_001f;
             let (mut index, mut hashes) = (Index::new(), Vec::<u64>::new());
             for (kind, n) in steps {
-                let place = hashes.iter().position(|h| *h == spread(n));
-                prop_assert_eq!(index.find(spread(n), |p| hashes[p] == spread(n)), place);
-                match (kind, place) {
-                    (0, Some(place)) => {
-                        index.remove(spread(n), place, |p| hashes[p]);
+                let position = hashes.iter().position(|h| *h == spread(n));
+                prop_assert_eq!(index.find(spread(n), |p| hashes[p] == spread(n)), position);
+                match (kind, position) {
+                    (0, Some(position)) => {
+                        index.remove(spread(n), position, |p| hashes[p]);
                         let last = hashes.len() - 1;
-                        hashes.swap_remove(place);
-                        if place < last {
-                            index.moved(hashes[place], last, place);
+                        hashes.swap_remove(position);
+                        if position < last {
+                            index.moved(hashes[position], last, position);
                         }
                     }
                     (1, _) => index.shrink(|p| hashes[p]),
@@ -147,8 +147,8 @@ mod tests {
                     _ => {}
                 }
             }
-            for (place, hash) in hashes.iter().enumerate() {
-                prop_assert_eq!(index.find(*hash, |p| hashes[p] == *hash), Some(place));
+            for (position, hash) in hashes.iter().enumerate() {
+                prop_assert_eq!(index.find(*hash, |p| hashes[p] == *hash), Some(position));
             }
         }
     }

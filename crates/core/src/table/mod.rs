@@ -1,12 +1,19 @@
-//! One shard of the table: keys and their entries, up to a fixed number.
+//! The table of keys: one [`Entry`] for each key that is in use, within a memory bound.
+//!
+//! The [`Table`] hashes a key, and keeps its entry in one of many [`Shard`]s. Each shard has a lock of its own, so checks
+//! for different keys rarely wait for each other. A key without an entry has all its tokens. So the sweep drops entries
+//! that are full again, and a full shard evicts those that are nearly full.
 
 mod cursor;
+mod dirty;
 mod entries;
 mod entry;
 mod eviction;
+mod hasher;
 mod index;
-mod news;
 mod periods;
+mod saved;
+mod shards;
 mod sweep;
 mod tallies;
 mod upkeep;
@@ -15,13 +22,16 @@ mod usage;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-pub use self::cursor::Cursor;
+pub use self::cursor::{Cursor, ShardIndex};
+use self::dirty::DirtyKeys;
+pub use self::dirty::Urgency;
 use self::entries::Entries;
+pub use self::entries::EntryIndex;
 pub use self::entry::{Copied, Denial, Entry, LastReset, Levels, Reporter, Timing};
 use self::eviction::Eviction;
-pub use self::news::{News, Urgency};
 use self::periods::LeftPeriods;
-pub use self::sweep::Sweep;
+pub use self::shards::Table;
+pub use self::sweep::{Sweep, Sweeper};
 pub use self::tallies::{Tallies, Tally};
 use crate::amount::Amount;
 use crate::decision::{CheckError, LimitRef};
@@ -38,19 +48,19 @@ use crate::time::Now;
 #[derive(Debug)]
 #[repr(C)]
 pub struct Shard {
-    /// Counts by limit.
-    pub tallies: Tallies,
+    /// The requests that this shard has decided, by limit.
+    tallies: Tallies,
     /// Whether the node has peers.
     clustered: bool,
     /// Whether a level may have changed since this was last reset.
-    pub has_changed: bool,
+    has_changed: bool,
     entries: Entries,
     steps: Steps,
-    /// Keys with counts to report to peers.
-    pub news: News,
+    /// The keys whose counts have yet to be reported to peers.
+    dirty: DirtyKeys,
     entries_max: usize,
-    /// Keys of which this node has borrowed a share.
-    pub surplus: Vec<KeyId>,
+    /// The keys of which this node has borrowed a share.
+    surplus: Vec<KeyId>,
     eviction: Eviction,
     periods: LeftPeriods,
     /// The value of [`crate::counts::Runs::folds`] at the last sweep.
@@ -59,16 +69,16 @@ pub struct Shard {
     must_fold: bool,
     /// Whether a step has made all entries due.
     has_woken_all: bool,
-    /// The rules.
-    pub catalog: Arc<Catalog>,
+    /// The configured limits. Each shard has its own reference, so that a check takes no second lock.
+    catalog: Arc<Catalog>,
     /// The number of evicted entries that held information.
-    pub evictions: u64,
+    evictions: u64,
     /// Whether an eviction has dropped a share, which only a recount brings back.
-    pub needs_recount: bool,
+    needs_recount: bool,
 }
 
 impl Shard {
-    /// Empty, for at most `entries_max` keys.
+    /// An empty shard for at most `entries_max` keys.
     pub fn new(catalog: Arc<Catalog>, entries_max: usize, clustered: bool) -> Self {
         Self {
             tallies: Tallies::new(catalog.tally_names().len()),
@@ -76,7 +86,7 @@ impl Shard {
             has_changed: false,
             entries: Entries::new(),
             steps: Steps::new(if clustered { 0 } else { WHOLE }),
-            news: News::default(),
+            dirty: DirtyKeys::default(),
             entries_max: entries_max.max(1),
             surplus: Vec::new(),
             eviction: Eviction::default(),
@@ -90,9 +100,37 @@ impl Shard {
         }
     }
 
-    /// Keys in it.
+    /// The number of entries.
     pub fn len(&self) -> usize {
-        self.entries.len()
+        self.entries.all().len()
+    }
+
+    /// The indices of all entries.
+    pub fn indices(&self) -> impl Iterator<Item = EntryIndex> + use<> {
+        (0..self.len()).map(EntryIndex)
+    }
+
+    pub const fn catalog(&self) -> &Arc<Catalog> {
+        &self.catalog
+    }
+
+    #[inline(always)]
+    pub const fn tallies(&mut self) -> &mut Tallies {
+        &mut self.tallies
+    }
+
+    /// Returns whether an eviction has dropped a share since the last call.
+    pub fn take_needs_recount(&mut self) -> bool {
+        std::mem::take(&mut self.needs_recount)
+    }
+
+    /// Takes the keys whose counts are to be reported with that urgency. `None` if there are none.
+    pub fn take_dirty(&mut self, urgency: Urgency) -> Option<impl Iterator<Item = KeyId> + use<>> {
+        let mut keys = self.dirty.take(urgency).peekable();
+        keys.peek()?;
+        // a snapshot keeps the slots that peers lack
+        self.has_changed = true;
+        Some(keys)
     }
 
     /// Whether another key would evict one.
@@ -111,48 +149,48 @@ impl Shard {
         self.portion().share(key, rule)
     }
 
-    /// The timing of a count of this node under the entry at `place`.
+    /// The timing of a count of this node under the entry at `index`.
     #[inline]
-    pub fn timing(&self, place: usize) -> Timing {
-        Timing::of_own(self.steps.closed(), &self.entries[place])
+    pub fn timing(&self, index: EntryIndex) -> Timing {
+        Timing::of_own(self.steps.closed(), &self.entries[index])
     }
 
-    /// The index of the key's entry. Valid until an entry is added or removed.
+    /// The index of the key's entry.
     #[inline]
-    pub fn place(&self, key: KeyId) -> Option<usize> {
+    pub fn index_of(&self, key: KeyId) -> Option<EntryIndex> {
         self.entries.find(key)
     }
 
     /// The entry at an index.
     #[inline(always)]
-    pub fn at(&mut self, place: usize, now: Now) -> &mut Entry {
-        let entry = &mut self.entries[place];
+    pub fn at(&mut self, index: EntryIndex, now: Now) -> &mut Entry {
+        let entry = &mut self.entries[index];
         entry.touch(&self.steps, now);
         entry
     }
 
     /// The entry at an index, which has been touched since the shard was locked.
     #[inline(always)]
-    pub fn at_touched(&mut self, place: usize) -> &mut Entry {
-        &mut self.entries[place]
+    pub fn at_touched(&mut self, index: EntryIndex) -> &mut Entry {
+        &mut self.entries[index]
     }
 
     /// The key's entry. The next sweep visits it.
     #[inline]
     pub fn find(&mut self, key: KeyId, now: Now) -> Option<&mut Entry> {
-        let place = self.place(key)?;
-        self.entries.wake(place);
-        Some(self.at(place, now))
+        let index = self.index_of(key)?;
+        self.entries.wake(index);
+        Some(self.at(index, now))
     }
 
     /// The key's entry as it is, for a level that no recount changes.
     pub fn entry(&self, key: KeyId) -> Option<&Entry> {
-        self.place(key).map(|place| &self.entries[place])
+        self.index_of(key).map(|index| &self.entries[index])
     }
 
     /// The key's entry, for what depends on neither its counts nor its slice.
     pub fn find_untouched(&mut self, key: KeyId) -> Option<&mut Entry> {
-        self.place(key).map(|place| &mut self.entries[place])
+        self.index_of(key).map(|index| &mut self.entries[index])
     }
 
     /// The state of a key without an entry.
@@ -164,11 +202,11 @@ impl Shard {
         entry
     }
 
-    /// Whether the entry at `place` is known to have the rule of `limit`. That rule is neither blocked nor unlimited,
+    /// Whether the entry at `index` is known to have the rule of `limit`. That rule is neither blocked nor unlimited,
     /// and the key is not banned.
     #[inline(always)]
-    pub fn has_rule(&self, place: usize, limit: LimitRef<'_>) -> bool {
-        let entry = &self.entries[place];
+    pub fn has_rule(&self, index: EntryIndex, limit: LimitRef<'_>) -> bool {
+        let entry = &self.entries[index];
         entry.text.is_some()
             && entry.rule.banned_until().is_none()
             && match limit {
@@ -190,8 +228,8 @@ impl Shard {
         key: &str,
         now: Now,
     ) -> Result<Cow<'a, Arc<Rule>>, CheckError> {
-        match self.place(id).filter(|place| self.has_rule(*place, limit)) {
-            Some(place) => Ok(Cow::Borrowed(&self.entries[place].rule)),
+        match self.index_of(id).filter(|index| self.has_rule(*index, limit)) {
+            Some(index) => Ok(Cow::Borrowed(&self.entries[index].rule)),
             None => self.catalog.rule(limit, key, now),
         }
     }
@@ -207,7 +245,7 @@ impl Shard {
     ///
     /// # Errors
     /// [`CheckError::UnknownLimit`].
-    pub fn locate(&mut self, id: KeyId, limit: LimitRef<'_>, key: &str, now: Now) -> Result<usize, CheckError> {
+    pub fn locate(&mut self, id: KeyId, limit: LimitRef<'_>, key: &str, now: Now) -> Result<EntryIndex, CheckError> {
         self.locate_and(id, limit, key, now, |_| {})
     }
 
@@ -219,32 +257,32 @@ impl Shard {
         key: &str,
         now: Now,
         visit: impl FnOnce(&mut Entry),
-    ) -> Result<usize, CheckError> {
-        let known = self.place(id);
-        if let Some(place) = known.filter(|place| self.has_rule(*place, limit)) {
-            return Ok(place);
+    ) -> Result<EntryIndex, CheckError> {
+        let known = self.index_of(id);
+        if let Some(index) = known.filter(|index| self.has_rule(*index, limit)) {
+            return Ok(index);
         }
         let rule = self.catalog.rule(limit, key, now)?.into_owned();
         debug_assert!(!rule.rate().is_fixed());
         let tally = self.catalog.tally(&rule);
-        let place = known.unwrap_or_else(|| self.insert(id, Arc::clone(&rule), now));
-        self.note_changed(place);
-        let entry = self.at(place, now);
+        let index = known.unwrap_or_else(|| self.insert(id, Arc::clone(&rule), now));
+        self.note_changed(index);
+        let entry = self.at(index, now);
         entry.set_rule(rule, now);
         entry.tally = tally;
         entry.text.get_or_insert_with(|| key.into());
         visit(entry);
-        Ok(place)
+        Ok(index)
     }
 
     /// Returns the entry for a message of a peer or for a snapshot, and makes it if there is none.
     pub fn entry_for(&mut self, key: KeyId, rule: &Arc<Rule>, now: Now) -> &mut Entry {
-        let place = self.place(key).unwrap_or_else(|| self.insert(key, Arc::clone(rule), now));
-        self.note_changed(place);
-        let Entry { rule: own, text, .. } = &self.entries[place];
+        let index = self.index_of(key).unwrap_or_else(|| self.insert(key, Arc::clone(rule), now));
+        self.note_changed(index);
+        let Entry { rule: own, text, .. } = &self.entries[index];
         let is_other = (own.rate(), own.capacity()) != (rule.rate(), rule.capacity());
         let has_new_plan = is_other && text.as_ref().is_some_and(|key| self.catalog.has_choice(own, key, now));
-        let entry = self.at(place, now);
+        let entry = self.at(index, now);
         // the peer has had a request with another plan. The next request at this node chooses again
         entry.text.take_if(|_| has_new_plan);
         // if no request at this node has used the key, the peer's rule is the newer one
@@ -256,18 +294,21 @@ impl Shard {
         entry
     }
 
-    /// Lets the next sweep visit an entry.
-    pub fn wake(&mut self, place: usize) {
-        self.entries.wake(place);
+    /// Like [`Self::entry_for`], but the entry gets `rule` in any case. The next request applies this node's rule again.
+    pub fn entry_under(&mut self, key: KeyId, rule: &Arc<Rule>, now: Now) -> &mut Entry {
+        if let Some(entry) = self.find(key, now).filter(|entry| *entry.rule != **rule) {
+            entry.text = None;
+        }
+        self.entry_for(key, rule, now)
     }
 
     /// Notes that the level of an entry may change in another way than by a grant.
-    fn note_changed(&mut self, place: usize) {
-        self.entries.wake(place);
+    fn note_changed(&mut self, index: EntryIndex) {
+        self.entries.wake(index);
         self.has_changed = true;
     }
 
-    fn insert(&mut self, key: KeyId, rule: Arc<Rule>, now: Now) -> usize {
+    fn insert(&mut self, key: KeyId, rule: Arc<Rule>, now: Now) -> EntryIndex {
         if self.is_full() {
             self.evict(now);
         }
@@ -279,49 +320,49 @@ impl Shard {
         self.entries.insert(entry)
     }
 
-    fn remove(&mut self, place: usize) {
-        self.eviction.note_removed(&self.entries[place].rule);
-        self.entries.remove(place);
+    fn remove(&mut self, index: EntryIndex) {
+        self.eviction.note_removed(&self.entries[index].rule);
+        self.entries.remove(index);
     }
 
     fn evict(&mut self, now: Now) {
         let portion = Arc::clone(self.portion());
         let is_usual = |entry: &Entry| entry.slice.share() == portion.share(entry.key, &entry.rule);
-        let place = self.eviction.choose(&self.entries, is_usual, now);
-        let entry = self.at(place, now);
+        let index = EntryIndex(self.eviction.choose(self.entries.all(), is_usual, now));
+        let entry = self.at(index, now);
         let (key, has_moved, is_full) = (entry.key, !is_usual(entry), entry.is_full(now));
         self.evictions += u64::from(!is_full);
         if has_moved {
             self.eviction.note_moved(key, self.entries_max);
             self.needs_recount = true;
         }
-        self.remove(place);
+        self.remove(index);
     }
 
-    /// Counts a grant of `cost` tokens under the entry at `place`, and notes the key to be reported to peers. The slice
+    /// Counts a grant of `cost` tokens under the entry at `index`, and notes the key to be reported to peers. The slice
     /// pays `paid`. `levels` are the entry's levels before the grant.
     #[inline(always)]
-    pub fn grant(&mut self, place: usize, cost: u64, paid: Amount, levels: Levels, now: Now) {
-        let (timing, members) = (self.timing(place), self.portion().members());
+    pub fn grant(&mut self, index: EntryIndex, cost: u64, paid: Amount, levels: Levels, now: Now) {
+        let (timing, members) = (self.timing(index), self.portion().members());
         self.has_changed = true;
-        let entry = &mut self.entries[place];
+        let entry = &mut self.entries[index];
         if cost > 0 && entry.begin_window(now) && self.clustered {
             // the peers should not begin windows of their own
-            self.news.add(entry.key, Urgency::Urgent);
+            self.dirty.add(entry.key, Urgency::Urgent);
         }
         let before = entry.grant(cost, paid, levels, timing, members, now);
         if self.clustered {
-            self.news.note_grant(entry.key, &entry.rule, before, cost);
+            self.dirty.note_grant(entry.key, &entry.rule, before, cost);
         }
     }
 
     /// Notes that the key's counts have changed, and are to be reported with the next tick.
     pub fn note_urgent(&mut self, key: KeyId) {
-        if let Some(place) = self.place(key) {
-            self.note_changed(place);
+        if let Some(index) = self.index_of(key) {
+            self.note_changed(index);
         }
         if self.clustered {
-            self.news.add(key, Urgency::Urgent);
+            self.dirty.add(key, Urgency::Urgent);
         }
     }
 
@@ -329,14 +370,16 @@ impl Shard {
     pub fn take_step(&mut self, step: Step) {
         if self.steps.taken().is_multiple_of(Steps::MISSED_MAX / 2) {
             // the sweep touches all entries in time, unless it has fallen behind by this many steps
-            for place in 0..self.len() {
-                if self.has_woken_all && self.entries.is_awake(place) {
-                    self.at(place, step.at);
+            for index in self.indices() {
+                if self.has_woken_all && self.entries.is_awake(index) {
+                    self.at(index, step.at);
                 }
             }
             self.entries.wake_all();
             self.has_woken_all = true;
         }
+        // the recount brings evicted shares back
+        self.needs_recount &= step.change != Change::Close;
         if step.change == Change::Divide {
             self.eviction.forget_moved();
         }
@@ -345,7 +388,7 @@ impl Shard {
 
     /// Removes all entries.
     pub fn take_entries(&mut self) -> Vec<Entry> {
-        (self.news, self.surplus, self.eviction) = Default::default();
+        (self.dirty, self.surplus, self.eviction) = Default::default();
         self.entries.take()
     }
 }

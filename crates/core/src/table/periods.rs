@@ -84,8 +84,8 @@ impl Shard {
 
     /// Must be called before any entry is touched with the time `after` a jump.
     pub fn leave_periods(&mut self, jump: Jump, before: Now, after: Now) {
-        for place in 0..self.len() {
-            let entry = self.at(place, before);
+        for index in self.indices() {
+            let entry = self.at(index, before);
             let (key, rule, level) = (entry.key, Arc::clone(&entry.rule), entry.level().clone());
             for period in self.periods.by_key.get_mut(&key).into_iter().flatten() {
                 period.catch_up(rule.whole() - level.level(&rule, rule.whole(), before));
@@ -103,7 +103,7 @@ impl Shard {
         self.entries.wake_all();
         self.has_changed = true;
         if jump.moves_back {
-            (0..self.len()).for_each(|place| self.at(place, now).move_back(now));
+            self.indices().for_each(|index| self.at(index, now).move_back(now));
         }
         for (key, mut periods) in std::mem::take(&mut self.periods.by_key) {
             let counts = |period: &Period| now.at < period.until && period.level.counts_at(&period.rule, now);
@@ -112,8 +112,8 @@ impl Shard {
                 continue;
             };
             let mut period = periods.swap_remove(found);
-            let place = self.place(key).unwrap_or_else(|| self.insert(key, Arc::clone(&period.rule), now));
-            let entry = self.at(place, now);
+            let index = self.index_of(key).unwrap_or_else(|| self.insert(key, Arc::clone(&period.rule), now));
+            let entry = self.at(index, now);
             period.catch_up(entry.missing(now));
             entry.return_to(&period.rule, period.level, now);
         }

@@ -3,17 +3,23 @@
 //! Each entry has a second at which it is due. A visit sets the next one, usually to when the key will be full. A grant
 //! can only postpone that time, so checks leave it as it is. Whatever else looks a key up makes it due at once.
 
-use super::{Entry, Shard};
+use super::{Entry, Shard, ShardIndex, Table};
 use crate::amount::Amount;
 use crate::counts::Runs;
 use crate::slice::policy::return_after;
 use crate::slice::share::Share;
-use crate::time::{Nanos, Now};
+use crate::time::{Instant, Nanos, Now};
 
 /// A node without peers keeps a full key for this long after its last request, so that operators can see it.
 const VISIBLE_FOR: Nanos = Nanos::from_secs(60);
 /// The longest time between two visits. The wall clock may be set forward meanwhile.
 const REST_MAX: Nanos = Nanos::from_secs(3600);
+
+/// How often a sweep begins.
+const SWEEP_EVERY: Nanos = Nanos::SECOND;
+/// How many entries a sweep visits in one tick, and while it locks a shard.
+const SWEPT_PER_TICK: usize = 8192;
+const SWEPT_PER_LOCK: usize = 256;
 
 /// What a sweep needs to know of the cluster.
 #[derive(Clone, Copy, Debug)]
@@ -23,9 +29,48 @@ pub struct Sweep<'a> {
     pub now: Now,
 }
 
+/// The progress of the sweep through the table.
+#[derive(Debug, Default)]
+pub struct Sweeper {
+    /// When the last sweep began.
+    began: Instant,
+    /// The shard that a sweep under way has reached, and how many of that shard's entries are left.
+    position: Option<(usize, Option<usize>)>,
+}
+
+impl Sweeper {
+    pub const fn is_under_way(&self) -> bool {
+        self.position.is_some()
+    }
+
+    /// Begins a sweep if one is due, and returns whether it did.
+    pub const fn begin(&mut self, now: Instant) -> bool {
+        let is_due = self.position.is_none() && now.since(self.began).0 >= SWEEP_EVERY.0;
+        if is_due {
+            (self.position, self.began) = (Some((0, None)), now);
+        }
+        is_due
+    }
+
+    /// Continues the sweep under way. Passes each entry that is due to `visit`.
+    pub fn advance(&mut self, table: &Table, sweep: Sweep<'_>, mut visit: impl FnMut(&mut Entry)) {
+        let mut visited = 0;
+        while let Some((index, left)) = self.position.take_if(|_| visited < SWEPT_PER_TICK) {
+            let Some(mut shard) = table.lock_shard(ShardIndex(index)) else { return };
+            let mut left = Some(left.unwrap_or_else(|| shard.begin_sweep(sweep)));
+            for _ in 0..SWEPT_PER_LOCK {
+                let Some(end) = left else { break };
+                left = shard.sweep_next(end, sweep, &mut visit);
+                visited += usize::from(left.is_some());
+            }
+            self.position = Some(if left.is_some() { (index, left) } else { (index + 1, None) });
+        }
+    }
+}
+
 impl Shard {
     /// Begins a sweep. Returns the number of entries that it has to look at, which is 0 if none is due.
-    pub fn begin_sweep(&mut self, sweep: Sweep<'_>) -> usize {
+    fn begin_sweep(&mut self, sweep: Sweep<'_>) -> usize {
         self.periods.expire(sweep.now.at);
         self.must_fold = std::mem::replace(&mut self.folds, sweep.runs.folds()) != sweep.runs.folds();
         if self.must_fold {
@@ -36,32 +81,32 @@ impl Shard {
 
     /// Passes the next entry that is due below the index `end` to `visit`, and returns its index. Drops the entry if it
     /// holds no information. `None` at the end of the sweep.
-    pub fn sweep_next(&mut self, end: usize, sweep: Sweep<'_>, visit: impl FnOnce(&mut Entry)) -> Option<usize> {
-        let Some(place) = self.entries.last_due(end, sweep.now.at) else {
+    fn sweep_next(&mut self, end: usize, sweep: Sweep<'_>, visit: impl FnOnce(&mut Entry)) -> Option<usize> {
+        let Some(entry_index) = self.entries.last_due(end, sweep.now.at) else {
             self.entries.shrink();
             return None;
         };
-        visit(self.at(place, sweep.now));
+        visit(self.at(entry_index, sweep.now));
         if self.must_fold {
-            self.entries[place].fold(sweep.runs);
+            self.entries[entry_index].fold(sweep.runs);
         }
-        let (entry, now) = (&self.entries[place], sweep.now);
+        let (entry, now) = (&self.entries[entry_index], sweep.now);
         let (key, usual) = (entry.key, self.usual_share(entry.key, &entry.rule));
         let is_needed = || match self.clustered {
             true => !entry.is_counted(sweep.runs, now) || self.steps.closed().is_some(),
             false => entry.granted > 0 && entry.slice.demand.quiet_for(now.at) < VISIBLE_FOR,
         };
         if entry.slice.share() == usual && entry.is_full(now) && entry.is_answered() && !is_needed() {
-            self.remove(place);
-            return Some(place);
+            self.remove(entry_index);
+            return Some(entry_index.0);
         }
         let (rest, has_borrowed) = (self.rest(entry, usual, sweep), entry.slice.share() > usual);
         if has_borrowed {
             // a share that could not be returned earlier may be now
             self.note_surplus(key, now);
         }
-        self.entries.set_due(place, now.at.plus(rest.min(REST_MAX)));
-        Some(place)
+        self.entries.set_due(entry_index, now.at.plus(rest.min(REST_MAX)));
+        Some(entry_index.0)
     }
 
     /// For how long an entry that stays needs no visit.
@@ -107,9 +152,9 @@ mod tests {
         let (mut shard, now) = (Shard::new(Arc::new(Catalog::new(Limits::default())), 99, false), Now::at(Nanos::ZERO));
         // each token takes 100 s to come back
         for cost in 1..=5 {
-            let place = shard.locate(KeyId(cost.into()), LimitRef::Inline(&rule), "k", now).expect("an entry");
-            let levels = shard.at(place, now).levels(now);
-            shard.grant(place, cost, Amount::tokens(cost), levels, now);
+            let entry_index = shard.locate(KeyId(cost.into()), LimitRef::Inline(&rule), "k", now).expect("an entry");
+            let levels = shard.at(entry_index, now).levels(now);
+            shard.grant(entry_index, cost, Amount::tokens(cost), levels, now);
         }
         assert_eq!(visits(&mut shard, 1), 5);
         assert_eq!((2..50).map(|second| visits(&mut shard, second)).sum::<usize>(), 0);

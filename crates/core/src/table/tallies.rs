@@ -20,6 +20,17 @@ pub struct Tally {
     pub keys: u64,
 }
 
+impl Tally {
+    /// Adds the tally of another shard.
+    pub(super) fn add(&mut self, other: &Self) {
+        self.allowed += other.allowed;
+        self.granted = self.granted.saturating_add(other.granted);
+        self.would_deny += other.would_deny;
+        self.overshoot = self.overshoot.max(other.overshoot);
+        self.denied.iter_mut().zip(other.denied).for_each(|(sum, denied)| *sum += denied);
+    }
+}
+
 /// A tally for each limit. Allowed requests of the most recent limit are counted in separate fields, so that a check
 /// writes fewer cache lines. With several threads, each line written is expensive.
 #[derive(Debug)]

@@ -5,19 +5,41 @@ use std::sync::Arc;
 
 use arcstr::ArcStr;
 
-use super::{Entry, Shard};
+use super::{Entry, EntryIndex, Shard};
 use crate::decision::LimitRef;
 use crate::key::KeyId;
 use crate::limit::{Catalog, Origin};
+use crate::slice::portion::Portion;
 use crate::time::{Instant, Now};
 use crate::view::{TopBy, TopKey};
 
 impl Shard {
-    /// Adds the key to [`Self::surplus`] if the node has borrowed a share of it.
+    /// Passes each entry of which this node has borrowed a share to `give_back`, with the portion that the last division
+    /// has given the node. An entry stays on the list unless `give_back` returns true.
+    pub fn return_surplus(&mut self, now: Now, mut give_back: impl FnMut(&mut Entry, &Portion) -> bool) {
+        if self.surplus.is_empty() {
+            return;
+        }
+        let (mut keys, portion) = (std::mem::take(&mut self.surplus), Arc::clone(self.portion()));
+        keys.retain(|key| {
+            let Some(index) = self.index_of(*key) else { return false };
+            let entry = self.at(index, now);
+            let before = entry.slice.share();
+            let is_done = give_back(entry, &portion);
+            entry.set_has_surplus(!is_done);
+            if entry.slice.share() != before {
+                self.entries.wake(index);
+            }
+            !is_done
+        });
+        self.surplus = keys;
+    }
+
+    /// Lists the key for [`Self::return_surplus`] if the node has borrowed a share of it.
     pub fn note_surplus(&mut self, key: KeyId, now: Now) {
-        let Some(place) = self.place(key) else { return };
-        let usual = self.usual_share(key, &self.entries[place].rule);
-        let entry = self.at(place, now);
+        let Some(index) = self.index_of(key) else { return };
+        let usual = self.usual_share(key, &self.entries[index].rule);
+        let entry = self.at(index, now);
         if entry.slice.share() > usual && !entry.set_has_surplus(true) {
             self.surplus.push(key);
         }
@@ -29,33 +51,33 @@ impl Shard {
         self.entries.wake_all();
         self.has_changed = true;
         self.catalog = catalog;
-        for place in 0..self.len() {
-            let entry = self.at(place, now);
+        for index in self.indices() {
+            let entry = self.at(index, now);
             if let Some(key) = entry.text.clone().filter(|_| entry.rule.origin() == Origin::Configured) {
-                self.renew_configured(place, key, now, &mut visit);
+                self.renew_configured(index, key, now, &mut visit);
             }
         }
     }
 
     /// Applies the settings and the ban that a key has now to its entry, if it has one. Used tokens stay used.
     pub fn renew_rule(&mut self, id: KeyId, key: &str, now: Now, visit: impl FnMut(&mut Entry)) {
-        let Some(place) = self.place(id) else { return };
-        self.note_changed(place);
-        let entry = self.at(place, now);
+        let Some(index) = self.index_of(id) else { return };
+        self.note_changed(index);
+        let entry = self.at(index, now);
         if entry.rule.origin() == Origin::Inline {
             // no request has a rule at this address, so the next one looks for a ban
             entry.rule = Arc::new(entry.rule.with_ban(None));
         } else {
-            self.renew_configured(place, key.into(), now, visit);
+            self.renew_configured(index, key.into(), now, visit);
         }
     }
 
-    fn renew_configured(&mut self, place: usize, key: ArcStr, now: Now, mut visit: impl FnMut(&mut Entry)) {
-        let (id, before) = (self.entries[place].key, Arc::clone(&self.entries[place].rule));
+    fn renew_configured(&mut self, index: EntryIndex, key: ArcStr, now: Now, mut visit: impl FnMut(&mut Entry)) {
+        let (id, before) = (self.entries[index].key, Arc::clone(&self.entries[index].rule));
         let limit = LimitRef::Named(before.limit());
         let plan = self.last_plan(id, limit);
         let rule = self.catalog.rule(limit.or_plan(plan.as_deref()), &key, now).map(Cow::into_owned);
-        let entry = &mut self.entries[place];
+        let entry = &mut self.entries[index];
         let Ok(rule) = rule else {
             // a removed limit keeps its rule until its keys are idle, but new requests for it are refused
             entry.text = None;
@@ -77,7 +99,7 @@ impl Shard {
             TopBy::Denied => u64::from(entry.denied),
             TopBy::Demand => (demand(entry) * 1000.0) as u64,
         };
-        let mut busy: Vec<&Entry> = self.entries.iter().filter(|e| count(e) > 0 && e.text.is_some()).collect();
+        let mut busy: Vec<&Entry> = self.entries.all().iter().filter(|e| count(e) > 0 && e.text.is_some()).collect();
         if busy.len() > n && n > 0 {
             busy.select_nth_unstable_by_key(n - 1, |entry| std::cmp::Reverse(count(entry)));
             busy.truncate(n);
@@ -91,8 +113,8 @@ impl Shard {
         }));
     }
 
-    /// The tally of each entry, see [`Self::tallies`].
+    /// The id of each entry's tally.
     pub fn tallied(&self) -> impl Iterator<Item = u16> {
-        self.entries.iter().map(|e| e.tally)
+        self.entries.all().iter().map(|e| e.tally)
     }
 }

@@ -19,9 +19,9 @@ impl Shard {
         let mut usage = KeyUsage { rule: Arc::clone(&rule), plan, used: 0, resets_at: None };
         let mut reset_after = Nanos::ZERO;
         let id = if rule.is_concurrency() { id.of_slots() } else { id };
-        if let Some(known) = self.place(id) {
-            let place = if rule.rate().is_fixed() { known } else { self.locate(id, limit, key, now)? };
-            let entry = self.at(place, now);
+        if let Some(known) = self.index_of(id) {
+            let index = if rule.rate().is_fixed() { known } else { self.locate(id, limit, key, now)? };
+            let entry = self.at(index, now);
             usage.used = entry.rule.capacity().saturating_sub_signed(entry.levels(now).total.floor());
             let whole = entry.rule.whole();
             reset_after = entry.known().wait_for(&entry.rule, whole, now, whole).max(entry.window_left(now));

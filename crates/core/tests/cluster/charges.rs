@@ -47,7 +47,10 @@ fn a_rate_of_zero_grants_nothing_and_an_unlimited_one_grants_everything() {
         assert_eq!((blocked.reason, blocked.retry_after), (Some(Reason::OverLimit), Nanos::MAX));
         assert!(cluster.request(1, "partner", cost, 0).allowed);
     }
-    assert!(cluster.node(0).is_empty() && cluster.node(1).is_empty(), "blocked and unlimited keys need no entries");
+    assert!(
+        cluster.node(0).table().is_empty() && cluster.node(1).table().is_empty(),
+        "blocked and unlimited keys need no entries"
+    );
 
     // a limit becomes unlimited, and then has its old rate again
     assert!(cluster.request(0, "k", 10, 100 * MS).allowed && !cluster.request(0, "k", 1, 0).allowed);

@@ -159,7 +159,7 @@ fn a_reset_counts_once_even_if_a_node_has_dropped_the_key() {
         reset(&mut cluster, 0);
         let dropped = loop {
             cluster.run(MS);
-            if let Some(i) = (0..2).find(|i| cluster.node(*i).is_empty()) {
+            if let Some(i) = (0..2).find(|i| cluster.node(*i).table().is_empty()) {
                 break i;
             }
         };
@@ -220,7 +220,7 @@ fn a_single_node_drops_full_keys_and_counts_no_loss() {
         assert!(cluster.check(0, &key.to_string(), 1).allowed);
         cluster.run(SECOND);
     }
-    assert_eq!((cluster.node(0).len(), cluster.node(0).evictions()), (10, 0));
+    assert_eq!((cluster.node(0).table().len(), cluster.node(0).table().evictions()), (10, 0));
     cluster.run(61 * SECOND);
-    assert_eq!(cluster.node(0).len(), 0);
+    assert_eq!(cluster.node(0).table().len(), 0);
 }

@@ -63,7 +63,7 @@ fn a_node_that_joins_while_a_member_is_silent_borrows_tokens() {
         cluster.crash(2);
         cluster.start(3);
         cluster.run(500 * MS);
-        assert!(cluster.node(3).standing().is_guest);
+        assert!(cluster.node(3).summary().is_guest);
         spend(&mut cluster, 3, 200);
         cluster.run(FORGET);
         assert_left(cluster, 500);
@@ -109,11 +109,12 @@ fn closed_slices_are_widened_if_a_member_dies_during_a_recount() {
     let shares_after = |wait| {
         let mut cluster = clusters().next().expect("a cluster");
         cluster.start(3);
-        cluster.run_until(|cluster| cluster.node(0).standing().is_closed);
+        cluster.run_until(|cluster| cluster.node(0).summary().is_closed);
         cluster.hold(2, 0);
         cluster.crash(2);
         cluster.run(wait);
-        let slice = cluster.node(0).slice(LimitRef::Named("api"), "customer", cluster.present(0)).expect("a limit");
+        let slice =
+            cluster.node(0).audit().slice(LimitRef::Named("api"), "customer", cluster.present(0)).expect("a limit");
         WHOLE / slice.share.min(WHOLE / 2).saturating_sub(10)
     };
     assert_eq!([100 * MS, 2 * SECOND].map(shares_after), [12, 4]);
@@ -133,7 +134,8 @@ fn a_flood_of_keys_costs_no_count_of_another_limit_and_duplicates_no_share() {
     let rule = Arc::new(Rule::new("flood", Origin::Inline, rule).expect("a rule"));
     let keys: Vec<String> = (0..500).map(|key| key.to_string()).collect();
     let shares = |cluster: &Cluster, key: &str| -> u64 {
-        let share = |i| cluster.node(i).slice(LimitRef::Inline(&rule), key, cluster.present(i)).expect("a rule").share;
+        let share =
+            |i| cluster.node(i).audit().slice(LimitRef::Inline(&rule), key, cluster.present(i)).expect("a rule").share;
         u64::from(share(0)) + u64::from(share(1))
     };
     for key in &keys {

@@ -51,7 +51,7 @@ fn a_window_begins_with_the_first_request_and_ends_one_period_later_at_all_nodes
         assert_all(&mut cluster, 0, None);
     }
     cluster.run(4 * SECOND);
-    assert!(cluster.up().into_iter().all(|i| cluster.node(i).is_empty()));
+    assert!(cluster.up().into_iter().all(|i| cluster.node(i).table().is_empty()));
 }
 
 #[test]

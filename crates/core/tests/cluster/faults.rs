@@ -25,7 +25,7 @@ impl Cluster {
 
     /// The machines whose nodes are ready.
     pub fn ready(&self) -> Vec<usize> {
-        self.up().into_iter().filter(|i| self.node(*i).standing().is_ready()).collect()
+        self.up().into_iter().filter(|i| self.node(*i).summary().is_ready()).collect()
     }
 
     /// Takes tokens of a key at these nodes until none grants more, and returns how many.

@@ -18,7 +18,7 @@ fn strict(nodes: usize, algorithm: Algorithm, rate: &str) -> Cluster {
 
 /// The number of nodes that have a share of the key. Their shares must add up to the whole.
 fn holders(cluster: &Cluster, limit: LimitRef<'_>, key: &str) -> usize {
-    let share = |i: usize| u64::from(cluster.node(i).slice(limit, key, cluster.present(i)).unwrap().share);
+    let share = |i: usize| u64::from(cluster.node(i).audit().slice(limit, key, cluster.present(i)).unwrap().share);
     let shares: Vec<u64> = cluster.up().into_iter().map(share).filter(|share| *share > 0).collect();
     assert_eq!(shares.iter().sum::<u64>(), u64::from(WHOLE));
     shares.len()
@@ -36,8 +36,8 @@ fn a_node_at_rest_sends_no_more_in_a_larger_cluster() {
         let each_second = (cluster.sent.0 - before) / nodes as u64 / (4 * FORGET / SECOND);
         assert!((2..=6).contains(&each_second), "{nodes} nodes send {each_second} messages a second each");
         for i in 0..nodes {
-            let standing = cluster.node(i).standing();
-            assert_eq!((usize::from(standing.members), standing.silent), (nodes, 0));
+            let summary = cluster.node(i).summary();
+            assert_eq!((usize::from(summary.members), summary.silent), (nodes, 0));
             assert!(cluster.node(i).may_rest().is_some());
         }
     }
@@ -82,9 +82,9 @@ fn a_peer_is_forgotten_no_sooner_than_forget_after_its_crash() {
     cluster.run(3 * SECOND);
     cluster.crash(7);
     cluster.run(FORGET - 100 * MS);
-    assert!(cluster.up().into_iter().all(|i| cluster.node(i).standing().members == 20));
+    assert!(cluster.up().into_iter().all(|i| cluster.node(i).summary().members == 20));
     cluster.run(FORGET);
-    assert!(cluster.up().into_iter().all(|i| cluster.node(i).standing().members == 19));
+    assert!(cluster.up().into_iter().all(|i| cluster.node(i).summary().members == 19));
 }
 
 /// Each slice has a millionth less than 30 tokens.
@@ -137,7 +137,7 @@ fn borrowed_shares_of_a_small_limit_return_to_its_holders() {
     (0..5).for_each(|i| assert!(cluster.request(i, "k", 1, 0).allowed));
     cluster.run(70 * SECOND);
     assert_eq!(holders(&cluster, API, "k"), 3);
-    assert!((0..8).all(|i| cluster.node(i).is_empty()));
+    assert!((0..8).all(|i| cluster.node(i).table().is_empty()));
 }
 
 #[test]
@@ -175,12 +175,12 @@ fn a_charge_at_a_closed_node_without_a_share_stays_a_debt() {
     let mut cluster = Cluster::new(9, limits(limit(Algorithm::FixedWindow, "5/d", Accuracy::Strict)));
     cluster.start_all(&vec![Default::default(); 8]);
     cluster.start(8);
-    cluster.run_until(|cluster| cluster.node(0).standing().is_closed);
+    cluster.run_until(|cluster| cluster.node(0).summary().is_closed);
     let keys: Vec<String> = (0..20).map(|key| key.to_string()).collect();
     keys.iter().for_each(|key| _ = cluster.call(0, |node, now, _| node.charge(API, key, 2, now)).unwrap());
     cluster.run(3 * SECOND);
     for key in &keys {
-        let held = (0..9).map(|i| cluster.node(i).slice(API, key, cluster.present(i)).unwrap().level.as_f64());
+        let held = (0..9).map(|i| cluster.node(i).audit().slice(API, key, cluster.present(i)).unwrap().level.as_f64());
         assert_eq!(held.sum::<f64>().round(), 3.0, "key {key}");
     }
 }

@@ -51,7 +51,8 @@ impl Trial {
         self.cluster.run(4 * SECOND);
         let cluster = &self.cluster;
         [("used", QUOTA - self.granted), ("unused", QUOTA)].map(|(key, left)| {
-            let level = |i| cluster.node(i).slice(LimitRef::Named("api"), key, cluster.present(i)).unwrap().level;
+            let level =
+                |i| cluster.node(i).audit().slice(LimitRef::Named("api"), key, cluster.present(i)).unwrap().level;
             let held: Amount = cluster.up().into_iter().map(level).sum();
             (left as f64 - held.as_f64()).round() as i64
         })
@@ -76,7 +77,7 @@ fn restart_all(trial: &mut Trial, before_each_step: impl Fn(&mut Trial)) {
         trial.cluster.leave(i);
         before_each_step(trial);
         trial.cluster.start(i);
-        while !trial.cluster.node(i).standing().has_share {
+        while !trial.cluster.node(i).summary().has_share {
             trial.cluster.run(MS);
         }
     }

@@ -41,7 +41,7 @@ fn full_node() -> Node {
     for i in 0..MAX_KEYS {
         assert!(node.check(&check(&format!("known{i}"), 1, "normal"), now(1), Attempt::First).expect("a rule").allowed);
     }
-    assert_eq!((node.len(), node.evictions()), (MAX_KEYS, 0));
+    assert_eq!((node.table().len(), node.table().evictions()), (MAX_KEYS, 0));
     node
 }
 
@@ -87,7 +87,7 @@ fn peeks_refunds_and_resets_add_no_key_to_the_table() {
         assert_eq!(node.reset(LimitRef::Named("api"), &key, now(2)).expect("a rule").refunded, 0);
         assert_eq!(node.explain(LimitRef::Named("api"), &key, now(2)), Ok(None));
     }
-    assert_eq!((node.len(), node.evictions(), names()), (MAX_KEYS, 0, MAX_KEYS));
+    assert_eq!((node.table().len(), node.table().evictions(), names()), (MAX_KEYS, 0, MAX_KEYS));
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn a_cost_that_can_never_be_granted_counts_as_no_demand_and_adds_no_key() {
         assert_eq!((denied.allowed, denied.reason, denied.remaining), (false, Some(Reason::TooLarge), left));
         assert_eq!(denied.retry_after, Nanos::MAX);
     }
-    assert_eq!((node.len(), node.evictions()), (MAX_KEYS, 0));
+    assert_eq!((node.table().len(), node.table().evictions()), (MAX_KEYS, 0));
     let explained = node.explain(LimitRef::Named("api"), "known1", now(1000)).expect("a rule").expect("known");
     assert!(explained.demand < 1.0, "{explained:?}");
     let (_, tally, _) = node.tallies().into_iter().find(|(name, ..)| name == "api").expect("configured");
@@ -140,7 +140,7 @@ fn a_refused_batch_counts_only_the_check_that_was_denied() {
 fn granted_tokens_are_counted_per_limit_without_those_of_refused_batches() {
     let node = full_node();
     let counted = || {
-        let (_, tally) = node.counts().into_iter().find(|(name, _)| name == "api").expect("configured");
+        let (_, tally) = node.table().counts().into_iter().find(|(name, _)| name == "api").expect("configured");
         (tally.allowed, tally.granted, tally.keys)
     };
     let (allowed, granted, _) = counted();

@@ -156,8 +156,8 @@ impl Cluster {
     pub fn settle(&mut self) {
         self.run(500 * MS);
         for i in self.up() {
-            let standing = self.node(i).standing();
-            assert!(standing.has_share, "node {i} has no share: {standing:?}");
+            let summary = self.node(i).summary();
+            assert!(summary.has_share, "node {i} has no share: {summary:?}");
         }
     }
 
@@ -264,7 +264,7 @@ impl Cluster {
         let known = self.node(i).peers(self.present(i).at);
         let is_known = |j: &usize| known.iter().any(|view| view.replica == *self.node(*j).replica());
         let meeting = !self.up().iter().all(|j| *j == i || is_known(j));
-        self.call(i, |node, now, output| node.set_meeting(meeting, now, output));
+        self.call(i, |node, now, output| node.set_discovering(meeting, now, output));
     }
 
     pub fn crash(&mut self, i: usize) {
@@ -396,7 +396,7 @@ impl Cluster {
                 self.call(i, Node::tick);
                 match self.machines[i].ends_by {
                     Some(latest) if at >= latest || self.node(i).has_left(self.present(i).at) => self.end(i),
-                    None if !self.node(i).standing().has_share => self.update_meeting(i),
+                    None if !self.node(i).summary().has_share => self.update_meeting(i),
                     _ => {}
                 }
             } else {

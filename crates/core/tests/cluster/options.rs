@@ -120,11 +120,11 @@ fn on_partition_continue_grants_the_tokens_of_dead_nodes() {
 fn two_sides_that_have_forgotten_each_other_become_one_cluster_when_they_meet() {
     let mut cluster = partitioned(OnPartition::Share);
     cluster.run(FORGET + SECOND);
-    assert_eq!([0, 2].map(|i| cluster.node(i).standing().members), [2, 1]);
+    assert_eq!([0, 2].map(|i| cluster.node(i).summary().members), [2, 1]);
     assert_eq!([0, 2].map(|i| granted(&mut cluster, i, "normal")), [100, 100], "each side has all that was left");
     cluster.heal();
     cluster.run(SECOND);
-    let standings = [0, 1, 2].map(|i| cluster.node(i).standing());
+    let standings = [0, 1, 2].map(|i| cluster.node(i).summary());
     assert!(standings.iter().all(|s| s.members == 3 && s.has_share && s.silent == 0), "{standings:?}");
     (0..3).for_each(|i| assert!(!cluster.check(i, "k", 1).allowed));
     cluster.run(SECOND);
@@ -208,7 +208,7 @@ fn first_attempts_and_retries_get_the_same_decisions() {
                     cluster.node(0).check(&check, cluster.present(0), attempt).expect("a decision")
                 };
                 let decisions: Vec<Decision> = (0..80).map(&mut decide).collect();
-                (decisions, cluster.node(0).counts())
+                (decisions, cluster.node(0).table().counts())
             };
             assert_eq!(decisions(Attempt::First), decisions(Attempt::Again(None)), "{spec:?}, {nodes} nodes");
         }

@@ -64,7 +64,7 @@ fn a_node_that_restarted_on_the_side_that_was_ended_gets_all_counts_when_the_sid
         cluster.restart(i);
         cluster.run(4 * SECOND);
     }
-    assert_eq!(cluster.node(4).standing().members, 3);
+    assert_eq!(cluster.node(4).summary().members, 3);
     cluster.heal();
     cluster.settle();
     assert_eq!((cluster.agreed(), cluster.exhaust(&[0], "k")), (600, 600));
@@ -239,7 +239,8 @@ fn a_dead_node_blocks_only_its_part_of_the_locks() {
 fn a_rate_of_one_or_two_tokens_is_owned_in_whole_tokens() {
     for (nodes, tokens) in [(2, 1), (3, 1), (3, 2), (7, 2)] {
         let cluster = patient(nodes, limits(limit(Algorithm::FixedWindow, &format!("{tokens}/d"), Accuracy::Strict)));
-        let held = |i: usize| cluster.node(i).slice(LimitRef::Named("api"), "k", cluster.present(i)).unwrap().level;
+        let held =
+            |i: usize| cluster.node(i).audit().slice(LimitRef::Named("api"), "k", cluster.present(i)).unwrap().level;
         assert_eq!((0..nodes).map(|i| held(i).floor()).sum::<i64>(), tokens, "{nodes} nodes");
     }
 }
@@ -254,7 +255,7 @@ fn the_link_to_a_vanished_machine_is_freed_and_works_if_it_returns() {
         assert!([0, 2].into_iter().all(|i| cluster.request(i, &key.to_string(), 10, 0).allowed));
         cluster.run(2 * SECOND);
     }
-    assert_eq!([0, 1].map(|i| cluster.node(i).links()), [1, 1]);
+    assert_eq!([0, 1].map(|i| cluster.node(i).audit().links()), [1, 1]);
     cluster.heal();
     cluster.settle();
     assert!((0..3).all(|i| (0..50).all(|key| cluster.remaining(i, &key.to_string()) == 880)));

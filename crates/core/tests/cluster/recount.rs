@@ -17,7 +17,7 @@ fn three_nodes(algorithm: Algorithm, rate: &str) -> Cluster {
 
 /// The whole tokens in a node's slice.
 fn held(cluster: &Cluster, i: usize) -> u64 {
-    cluster.node(i).slice(API, "k", cluster.present(i)).unwrap().level.floor().max(0).unsigned_abs()
+    cluster.node(i).audit().slice(API, "k", cluster.present(i)).unwrap().level.floor().max(0).unsigned_abs()
 }
 
 /// Lets a node join, and calls `each` every millisecond of the recount and for some time after it.
@@ -41,7 +41,8 @@ fn the_slices_hold_exactly_what_was_not_granted_during_a_recount() {
             left -= if cluster.check(i, "k", cost).allowed { cost.cast_signed() } else { 0 };
         });
         cluster.run(2 * SECOND);
-        let slices = (0..4).map(|i| cluster.node(i).slice(API, "k", cluster.present(i)).unwrap().level.as_f64());
+        let slices =
+            (0..4).map(|i| cluster.node(i).audit().slice(API, "k", cluster.present(i)).unwrap().level.as_f64());
         assert_eq!(slices.sum::<f64>().round() as i64, left, "seed {seed}");
     }
 }
@@ -55,8 +56,8 @@ fn closed_and_new_slices_never_hold_the_same_tokens() {
         let (mut grants, rule) = (Grants::default(), cluster.limits.find("api").unwrap().rule().clone());
         join(&mut cluster, seed, |cluster| {
             let i = cluster.random.below(4) as usize;
-            let is_due = cluster.node(i).standing().is_closed || cluster.random.below(30) == 0;
-            let (cost, has_begun) = (held(cluster, i), (0..4).any(|i| cluster.node(i).standing().is_closed));
+            let is_due = cluster.node(i).summary().is_closed || cluster.random.below(30) == 0;
+            let (cost, has_begun) = (held(cluster, i), (0..4).any(|i| cluster.node(i).summary().is_closed));
             if is_due && (has_begun || !grants.0.is_empty()) && cost > 0 && cluster.check(i, "k", cost).allowed {
                 grants.0.push((cluster.present(i).wall, cost));
             }
@@ -72,11 +73,11 @@ fn a_closed_slice_takes_no_piece() {
         let (mut cluster, mut least) = (three_nodes(Algorithm::FixedWindow, "1200/365d"), [u32::MAX; 4]);
         join(&mut cluster, seed, |cluster| {
             for (i, least) in least.iter_mut().enumerate() {
-                let is_closed = cluster.node(i).standing().is_closed;
+                let is_closed = cluster.node(i).summary().is_closed;
                 if !is_closed && cluster.random.below(40) == 0 && held(cluster, i) < 1200 {
                     cluster.check(i, "k", 1200);
                 }
-                let share = cluster.node(i).slice(API, "k", cluster.present(i)).unwrap().share;
+                let share = cluster.node(i).audit().slice(API, "k", cluster.present(i)).unwrap().share;
                 assert!(!is_closed || share <= *least, "seed {seed}");
                 *least = if is_closed { share } else { u32::MAX };
             }
@@ -91,7 +92,7 @@ fn the_slots_of_an_ended_run_stay_until_all_members_have_divided() {
     assert!(cluster.check(2, "k", 100).allowed);
     cluster.run(100 * MS);
     cluster.begin_leaving(2);
-    cluster.run_until(|cluster| cluster.node(1).standing().members == 2);
+    cluster.run_until(|cluster| cluster.node(1).summary().members == 2);
     let counts = |cluster: &Cluster| cluster.explain(1, "k").unwrap().replicas.len();
     cluster.hold(0, 1);
     cluster.run(2 * SECOND);
@@ -108,7 +109,7 @@ fn no_node_closes_before_all_members_have_sent_the_missing_counts() {
     cluster.hold(3, 2);
     cluster.start(3);
     cluster.run(500 * MS);
-    assert!((0..4).all(|i| !cluster.node(i).standing().is_closed));
+    assert!((0..4).all(|i| !cluster.node(i).summary().is_closed));
     assert_eq!(held(&cluster, 0), 300);
 }
 
@@ -122,10 +123,10 @@ fn a_node_that_is_late_to_close_begins_another_round() {
         cluster.run(moment * MS / 2);
         cluster.hold(2, 1);
         cluster.run(FORGET / 2);
-        let is_late = cluster.node(0).standing().is_closed && !cluster.node(1).standing().is_closed;
+        let is_late = cluster.node(0).summary().is_closed && !cluster.node(1).summary().is_closed;
         cluster.heal();
         cluster.settle();
-        let round = cluster.node(1).members().0.listing(cluster.present(1).at).round;
+        let round = cluster.node(1).audit().members().0.listing(cluster.present(1).at).round;
         rounds.extend(is_late.then_some(round));
     }
     assert!(!rounds.is_empty() && rounds.iter().all(|round| *round > 0), "{rounds:?}");

@@ -17,7 +17,7 @@ fn three_nodes(seed: u64) -> Cluster {
 /// Asserts that the nodes have the whole limit, that each can use all of it, and that each has one link to each other.
 fn assert_complete(cluster: &mut Cluster) {
     cluster.settle();
-    let share = |i| cluster.node(i).slice(LimitRef::Named("api"), "unused", cluster.present(i)).unwrap().share;
+    let share = |i| cluster.node(i).audit().slice(LimitRef::Named("api"), "unused", cluster.present(i)).unwrap().share;
     assert_eq!(cluster.up().into_iter().map(share).sum::<u32>(), WHOLE);
     for i in cluster.up() {
         assert_eq!(cluster.node(i).peers(cluster.present(i).at).len() + 1, cluster.up().len(), "node {i}");
@@ -114,5 +114,5 @@ fn a_forgotten_node_does_not_reappear_when_the_list_drops_its_run() {
     cluster.run(86_401 * SECOND);
     cluster.start(3);
     assert_complete(&mut cluster);
-    assert!(cluster.node(0).members().0.run("n1").is_none());
+    assert!(cluster.node(0).audit().members().0.run("n1").is_none());
 }

@@ -131,7 +131,7 @@ impl History {
             Event::Start(_) | Event::Crash(_) | Event::Leave(_) => {}
         }
         // if no node with a share is left, the limit is full again, like a central meter after a restart
-        if self.cluster.up().iter().all(|i| !self.cluster.node(*i).standing().has_share) {
+        if self.cluster.up().iter().all(|i| !self.cluster.node(*i).summary().has_share) {
             self.grants.0.clear();
         }
     }
@@ -211,11 +211,11 @@ fn a_joining_node_that_loses_its_only_peer_looks_for_others_before_it_takes_the_
     cluster.start(0);
     cluster.hold(0, 1);
     cluster.start(1);
-    cluster.call(1, |node, now, output| node.set_meeting(false, now, output));
+    cluster.call(1, |node, now, output| node.set_discovering(false, now, output));
     let gone = cluster.node(0).replica().clone();
     cluster.crash(0);
     cluster.call(1, |node, now, output| node.peer_ended(&gone, now, output));
-    assert!(!cluster.node(1).standing().has_share);
+    assert!(!cluster.node(1).summary().has_share);
     cluster.run(300 * MS);
-    assert!(cluster.node(1).standing().has_share, "without another peer, the node takes the whole limit");
+    assert!(cluster.node(1).summary().has_share, "without another peer, the node takes the whole limit");
 }

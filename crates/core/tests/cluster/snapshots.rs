@@ -41,7 +41,7 @@ fn a_restarted_node_has_all_keys_of_a_large_table() {
         let saved = all_saved(&cluster);
         assert!(saved[0].parts.len() >= 3000 / 512, "{} parts", saved[0].parts.len());
         restart_all(&mut cluster, &saved, 60 * SECOND);
-        assert_eq!(cluster.node(0).len(), 3000);
+        assert_eq!(cluster.node(0).table().len(), 3000);
         for k in 0..3000_u64 {
             let refilled = if algorithm.windowed() { 0.0 } else { 60.5 * 1000.0 / 86_400.0 };
             let expected = (999.0 - (k % 100) as f64 + refilled).min(1000.0);
@@ -154,5 +154,5 @@ fn invalid_snapshots_are_rejected() {
         assert!(fresh.node(0).restore(&saved[..length], fresh.present(0)).is_err(), "{length} bytes");
     }
     assert!(fresh.node(0).restore(&[&saved[..], &[0]].concat(), fresh.present(0)).is_err());
-    assert!(fresh.node(0).is_empty());
+    assert!(fresh.node(0).table().is_empty());
 }

@@ -35,8 +35,8 @@ fn left(cluster: &mut Cluster) -> u64 {
 
 /// Lets node 2 begin a cluster of its own, as it does after `join_timeout`.
 fn begin_alone(cluster: &mut Cluster) {
-    cluster.call(2, |node, now, output| node.set_meeting(false, now, output));
-    assert!(cluster.node(2).standing().has_share);
+    cluster.call(2, |node, now, output| node.set_discovering(false, now, output));
+    assert!(cluster.node(2).summary().has_share);
 }
 
 #[test]

@@ -200,7 +200,7 @@ fn each_request_that_waited_is_counted_once_by_its_last_decision() {
     assert!(cluster.request(1, "k", 30, SECOND).allowed);
     assert_eq!((0..10).filter_map(|_| queue(&mut cluster, 0, 1, SECOND)).count(), 10);
     cluster.run(2 * SECOND);
-    let tally = cluster.node(0).counts().into_iter().find(|(name, _)| name == "api").expect("configured").1;
+    let tally = cluster.node(0).table().counts().into_iter().find(|(name, _)| name == "api").expect("configured").1;
     assert_eq!((tally.allowed, tally.denied), (0, [10, 0, 0, 0, 0]), "all are over the limit");
 }
 

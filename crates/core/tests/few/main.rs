@@ -162,7 +162,7 @@ fn nodes_that_join_in_quick_succession_cost_no_token() {
                 }
             }
             for new in 3..6 {
-                cluster.call(new, |node, now, output| node.set_meeting(false, now, output));
+                cluster.call(new, |node, now, output| node.set_discovering(false, now, output));
             }
             assert_eq!(spent + cluster.drain(&[0, 1, 2, 3, 4, 5], 300), 200, "{algorithm:?}");
         }
@@ -259,7 +259,7 @@ fn idle_nodes_return_to_equal_shares() {
         cluster.pass(Nanos::from_secs(3));
         for i in 0..6 {
             let node = cluster.nodes[i].as_ref().unwrap();
-            let slice = node.slice(LimitRef::Named("api"), "k", cluster.present()).unwrap();
+            let slice = node.audit().slice(LimitRef::Named("api"), "k", cluster.present()).unwrap();
             assert!(
                 (f64::from(slice.share) / f64::from(WHOLE) * 6.0 - 1.0).abs() < 0.01,
                 "{algorithm:?} at {i}: {slice:?}"
@@ -296,7 +296,7 @@ fn nodes_that_start_together_have_the_whole_limit_even_if_one_is_late() {
         for (one, other) in [(0, 1), (1, 0)] {
             cluster.call(one, |node, now, output| node.peer_up(&replica(other), now, output));
         }
-        cluster.call(1, |node, now, output| node.set_meeting(false, now, output));
+        cluster.call(1, |node, now, output| node.set_discovering(false, now, output));
         cluster.pass(Nanos::from_millis(100));
         cluster.meet();
         assert_eq!(cluster.drain(&[0, 1, 2], 400), 300, "{algorithm:?}");

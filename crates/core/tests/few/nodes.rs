@@ -83,7 +83,7 @@ impl Cluster {
             for peer in (0..self.nodes.len()).filter(|peer| *peer != i) {
                 self.call(i, |node, now, output| node.peer_up(&replica(peer), now, output));
             }
-            self.call(i, |node, now, output| node.set_meeting(false, now, output));
+            self.call(i, |node, now, output| node.set_discovering(false, now, output));
         }
         self.pass(Nanos::SECOND);
     }
@@ -195,7 +195,7 @@ impl Cluster {
             self.call(new, |node, now, output| node.peer_up(&replica(peer), now, output));
             self.call(peer, |node, now, output| node.peer_up(&replica(new), now, output));
         }
-        self.call(new, |node, now, output| node.set_meeting(false, now, output));
+        self.call(new, |node, now, output| node.set_discovering(false, now, output));
         self.pass(Nanos::from_millis(100));
     }
 
@@ -208,7 +208,7 @@ impl Cluster {
             let (one, other) = meetings.swap_remove(self.chance(meetings.len()));
             self.poke(one, |node, now, output| node.peer_up(&replica(other), now, output));
         }
-        self.poke(new, |node, now, output| node.set_meeting(false, now, output));
+        self.poke(new, |node, now, output| node.set_discovering(false, now, output));
     }
 
     /// Stops a node once the others have confirmed its messages. They notice its end one after the other.

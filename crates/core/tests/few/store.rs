@@ -15,11 +15,11 @@ fn a_late_grant_of_the_store_counts_even_if_the_key_was_idle() {
     for algorithm in Algorithm::ALL {
         for nodes in [1, 3] {
             let mut cluster = Cluster::new(nodes, &limits(algorithm, 300));
-            let query = cluster.call(0, |node, now, _| node.store_query(&check, now, 1)).unwrap().unwrap();
+            let query = cluster.call(0, |node, now, _| node.limiter().store_query(&check, now, 1)).unwrap().unwrap();
             cluster.pass(Nanos::from_secs(5));
             assert_eq!(cluster.drain(&[0], 40), 40);
-            cluster.call(0, |node, _, _| node.note_counted(&query, 40));
-            let query = cluster.call(0, |node, now, _| node.store_query(&check, now, 1)).unwrap().unwrap();
+            cluster.call(0, |node, _, _| node.limiter().note_counted(&query, 40));
+            let query = cluster.call(0, |node, now, _| node.limiter().store_query(&check, now, 1)).unwrap().unwrap();
             assert_eq!(query.owed, 0, "{algorithm:?}, {nodes} nodes");
         }
     }
@@ -37,7 +37,7 @@ fn a_node_owes_the_store_at_least_the_tokens_used_here() {
         cluster.crash(2);
         assert_eq!(cluster.drain(&[0], 5), 5);
         cluster.pass(Nanos::from_millis(10 * u64::from(episode)));
-        let query = cluster.call(0, |node, now, _| node.store_query(&check, now, episode)).unwrap().unwrap();
+        let query = cluster.call(0, |node, now, _| node.limiter().store_query(&check, now, episode)).unwrap().unwrap();
         let used = 5.0 - 0.1 * f64::from(episode);
         assert!(query.owed as f64 > used - 0.01, "{} owed, {used} used", query.owed);
     }
@@ -49,10 +49,11 @@ fn a_refused_batch_takes_nothing_from_what_the_store_has_reported() {
     let check = |key, cost| Check { limit: LimitRef::Named("api"), key, cost, priority: "normal" };
     let first = check("k", 10);
     let remaining = cluster.call(0, |node, now, _| {
-        let query = node.store_query(&first, now, 1).unwrap().unwrap();
+        let query = node.limiter().store_query(&first, now, 1).unwrap().unwrap();
         let number = now.wall / query.rule.part();
         let reply = StoreReply { granted: true, used: StoreUsage::Window { number, current: 10 }, wall: now.wall };
-        node.apply_replies(&[(&first, &query, reply)], now, |_| Attempt::First, false, true).unwrap()[0].remaining
+        node.limiter().apply_replies(&[(&first, &query, reply)], now, |_| Attempt::First, false, true).unwrap()[0]
+            .remaining
     });
     assert_eq!(remaining, 90);
     let batch = [check("k", 20), check("other", 60), check("other", 60)];

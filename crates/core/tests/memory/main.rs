@@ -83,7 +83,7 @@ fn alone() {
     let peak = heap::peak() - before;
     let allowed = MAX_KEYS * KEY_BYTES + NODE_BYTES;
     assert!(peak <= allowed, "{peak} bytes, {allowed} allowed");
-    assert!((MAX_KEYS * 9 / 10..=MAX_KEYS).contains(&node.len()), "{} keys in the table", node.len());
+    assert!((MAX_KEYS * 9 / 10..=MAX_KEYS).contains(&node.table().len()), "{} keys in the table", node.table().len());
     for i in 0..HOT {
         assert_eq!(ask(&node, "api", &format!("hot{i}"), 0, at(1)).remaining, 900);
         assert_eq!(ask(&node, "api", &format!("spent{i}"), 0, at(1)).remaining, 800);
@@ -108,7 +108,7 @@ fn with_a_peer() {
     for (one, other) in [(&a, &b), (&b, &a)] {
         let mut messages = Messages::default();
         one.peer_up(other.replica(), at(0), &mut messages);
-        one.set_meeting(false, at(0), &mut messages);
+        one.set_discovering(false, at(0), &mut messages);
         deliver(messages, one, other, at(0));
     }
     for round in 0..100 {
@@ -118,7 +118,7 @@ fn with_a_peer() {
             one.tick(now, &mut messages);
             deliver(messages, one, other, now);
         }
-        assert!(a.standing().has_share && b.standing().has_share);
+        assert!(a.summary().has_share && b.summary().has_share);
         for i in 0..MAX_KEYS / 10 {
             assert!(ask(&a, "told", &format!("{round}-{i}"), 1, now).allowed);
         }
@@ -126,5 +126,9 @@ fn with_a_peer() {
     let peak = heap::peak() - before;
     let allowed = 2 * (MAX_KEYS * (KEY_BYTES + PEER_BYTES) + NODE_BYTES);
     assert!(peak <= allowed, "{peak} bytes, {allowed} allowed");
-    assert!(b.len() > MAX_KEYS * 9 / 10 && b.len() <= MAX_KEYS, "{} keys in the table", b.len());
+    assert!(
+        b.table().len() > MAX_KEYS * 9 / 10 && b.table().len() <= MAX_KEYS,
+        "{} keys in the table",
+        b.table().len()
+    );
 }

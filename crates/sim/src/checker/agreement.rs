@@ -4,7 +4,7 @@ use spillgate_core::slice::policy::return_after;
 use spillgate_core::time::Nanos;
 use spillgate_core::view::Explanation;
 
-use super::ground::{ClusterState, named};
+use super::cluster_state::{ClusterState, named};
 use super::{Checker, Finding};
 use crate::observe::Observation;
 use crate::scenario::{Endpoint, KeyIndex, LimitIndex, Scenario};
@@ -18,7 +18,7 @@ const ROUNDING: f64 = 0.001;
 /// a window stay with the node that granted them until the window ends, and so does the part of the share that they
 /// fill. A debt keeps its share until it is repaid. The share of a node that has crashed is back once the others have forgotten it.
 pub(super) struct Agreement<'s> {
-    ground: ClusterState<'s>,
+    state: ClusterState<'s>,
     settling: Option<Nanos>,
     at: Nanos,
     /// When a node last had requests for tokens.
@@ -28,24 +28,24 @@ pub(super) struct Agreement<'s> {
 
 impl<'s> Agreement<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
-        let ground = ClusterState::new(scenario);
-        let settling = ground.settling();
-        Self { ground, settling, at: Nanos::ZERO, asked: Nanos::ZERO, found: None }
+        let state = ClusterState::new(scenario);
+        let settling = state.settling();
+        Self { state, settling, at: Nanos::ZERO, asked: Nanos::ZERO, found: None }
     }
 
     fn settled(&self, at: Nanos) -> bool {
-        let since = self.ground.quiet_since();
-        self.settling.is_some_and(|settling| at.since(since) >= settling) && self.ground.whole()
+        let since = self.state.quiet_since();
+        self.settling.is_some_and(|settling| at.since(since) >= settling) && self.state.whole()
     }
 
     fn known(&mut self, node: Endpoint, limit: LimitIndex, key: KeyIndex, explanation: &Explanation) {
         // refused requests also draw shares to their node
-        let (scenario, quiet) = (self.ground.scenario, self.at.since(self.ground.quiet_since().max(self.asked)));
+        let (scenario, quiet) = (self.state.scenario, self.at.since(self.state.quiet_since().max(self.asked)));
         // shares return from one node to the next
-        let way = Nanos(self.ground.way().0 / 8 * scenario.nodes.all.len() as u64);
-        let kept = kept_for(scenario, limit, key).plus(way).max(self.ground.restored_within());
+        let way = Nanos(self.state.way().0 / 8 * scenario.nodes.all.len() as u64);
+        let kept = kept_for(scenario, limit, key).plus(way).max(self.state.restored_within());
         let returned = self.settling.is_some_and(|settling| quiet >= settling.plus(kept));
-        if explanation.unacked > ROUNDING && explanation.level >= 0.0 && returned && self.ground.nobody_missing(self.at)
+        if explanation.unacked > ROUNDING && explanation.level >= 0.0 && returned && self.state.nobody_missing(self.at)
         {
             let (name, lent) = (scenario.nodes.name(node), explanation.unacked);
             let what = format!("{name} has not got back {lent} tokens that it lent, after {quiet} without activity");
@@ -68,7 +68,7 @@ impl Checker for Agreement<'_> {
     }
 
     fn observe(&mut self, seen: &Observation<'_>) {
-        self.ground.note(seen);
+        self.state.note(seen);
         let Observation::Known { at, node, limit, key, explanation: Some(explanation) } = *seen else { return };
         if explanation.demand > 0.0 {
             self.asked = at;

@@ -2,7 +2,7 @@
 
 use spillgate_core::time::Nanos;
 
-use super::ground::ClusterState;
+use super::cluster_state::ClusterState;
 use super::{Checker, Finding};
 use crate::observe::{Fault, Observation, Reach};
 use crate::scenario::{Endpoint, Scenario};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use spillgate_core::time::Nanos;
 
-use super::ground::{ClusterState, named};
+use super::cluster_state::{ClusterState, named};
 use super::{Checker, Finding};
 use crate::observe::{Decided, Observation};
 use crate::scenario::{Endpoint, KeyIndex, LimitIndex, Scenario};
@@ -20,7 +20,7 @@ type Grant = (Nanos, Endpoint, u64);
 /// dying node can take along only later grants: its own, and those of processes that have ended before. Only the last
 /// node with a share takes all grants along.
 pub(super) struct Forgotten<'s> {
-    ground: ClusterState<'s>,
+    state: ClusterState<'s>,
     /// The grants under each key. Safe ones are dropped.
     recent: BTreeMap<(LimitIndex, KeyIndex), Vec<Grant>>,
     /// When each node's last process ended.
@@ -30,11 +30,11 @@ pub(super) struct Forgotten<'s> {
 
 impl<'s> Forgotten<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
-        Self { ground: ClusterState::new(scenario), recent: BTreeMap::new(), ended: BTreeMap::new(), found: None }
+        Self { state: ClusterState::new(scenario), recent: BTreeMap::new(), ended: BTreeMap::new(), found: None }
     }
 
     fn granted(&mut self, Decided { at, request, .. }: &Decided) {
-        let safe = self.ground.reported_until(self.ground.scenario.rule(request.limit, request.key));
+        let safe = self.state.reported_until(self.state.scenario.rule(request.limit, request.key));
         let recent = self.recent.entry((request.limit, request.key)).or_default();
         if recent.len() == recent.capacity() {
             recent.retain(|(at, ..)| *at >= safe);
@@ -43,17 +43,17 @@ impl<'s> Forgotten<'s> {
     }
 
     fn forgotten(&mut self, at: Nanos, node: Endpoint, (limit, key): (LimitIndex, KeyIndex), tokens: u64) {
-        let scenario = self.ground.scenario;
+        let scenario = self.state.scenario;
         let rule = scenario.rule(limit, key);
-        let safe = self.ground.reported_until(rule);
+        let safe = self.state.reported_until(rule);
         // a survivor drops the slots of a bucket that has refilled, and then seems never to have had their counts
-        if !rule.is_slow() && self.ground.troubled_for(at) >= rule.window() {
+        if !rule.is_slow() && self.state.troubled_for(at) >= rule.window() {
             return;
         }
         let recent = self.recent.get(&(limit, key)).into_iter().flatten();
         let has_ended = |by, at| self.ended.get(by).is_some_and(|ended| at <= ended);
         let allowed: u64 = recent.filter(|(at, by, _)| *at >= safe && has_ended(by, at)).map(|(.., cost)| cost).sum();
-        if tokens > allowed && self.ground.with_share() > 0 {
+        if tokens > allowed && self.state.with_share() > 0 {
             let name = scenario.nodes.name(node);
             let what = format!("{tokens} tokens died with {name}, but only {allowed} were granted since {safe}");
             self.found.get_or_insert(Finding { at, key: Some(named(scenario, limit, key)), what });
@@ -68,7 +68,7 @@ impl Checker for Forgotten<'_> {
 
     fn observe(&mut self, seen: &Observation<'_>) {
         use crate::observe::Fault::{Crashed, Gone};
-        self.ground.note(seen);
+        self.state.note(seen);
         match *seen {
             Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {
                 self.granted(decided);

@@ -7,7 +7,7 @@ use spillgate_core::node::Slice;
 use spillgate_core::slice::share::{Share, WHOLE};
 use spillgate_core::time::Nanos;
 
-use super::ground::{ClusterState, named};
+use super::cluster_state::{ClusterState, named};
 use super::{Checker, Finding};
 use crate::observe::{Fault, Observation};
 use crate::scenario::{Endpoint, KeyIndex, LimitIndex, Scenario};
@@ -42,7 +42,7 @@ impl Shares {
 /// `forget_after`, a shorter one while the members change, or a start when not all nodes could be reached. A node must
 /// not take its first share before all nodes that it counts as members have heard of it.
 pub(super) struct Ledger<'s> {
-    ground: ClusterState<'s>,
+    state: ClusterState<'s>,
     shares: BTreeMap<(LimitIndex, KeyIndex), Shares>,
     /// Nodes that have crashed or were told to leave. They grant nothing, so their shares don't count.
     stopped: BTreeSet<Endpoint>,
@@ -51,12 +51,12 @@ pub(super) struct Ledger<'s> {
 
 impl<'s> Ledger<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
-        Self { ground: ClusterState::new(scenario), shares: BTreeMap::new(), stopped: BTreeSet::new(), found: None }
+        Self { state: ClusterState::new(scenario), shares: BTreeMap::new(), stopped: BTreeSet::new(), found: None }
     }
 
     fn find(&mut self, at: Nanos, key: Option<(LimitIndex, KeyIndex)>, what: impl FnOnce(&Scenario) -> String) {
         if self.found.is_none() {
-            let scenario = self.ground.scenario;
+            let scenario = self.state.scenario;
             let key = key.map(|(limit, key)| named(scenario, limit, key));
             self.found = Some(Finding { at, key, what: what(scenario) });
         }
@@ -72,7 +72,7 @@ impl<'s> Ledger<'s> {
                 format!("{} holds {level} millionths of a token, but has room for {capacity}", s.nodes.name(node))
             });
         }
-        if sum > u64::from(WHOLE) && self.ground.apart() == 0 {
+        if sum > u64::from(WHOLE) && self.state.apart() == 0 {
             let parts = self.shares[&of].by_node.clone();
             self.find(at, Some(of), |_| {
                 let part = |share: u64| share as f64 / f64::from(WHOLE);
@@ -89,7 +89,7 @@ impl Checker for Ledger<'_> {
     }
 
     fn observe(&mut self, seen: &Observation<'_>) {
-        self.ground.note(seen);
+        self.state.note(seen);
         match *seen {
             Observation::Slice { at, node, limit, key, slice } if !self.stopped.contains(&node) => {
                 self.slice(at, node, (limit, key), slice)
@@ -102,7 +102,7 @@ impl Checker for Ledger<'_> {
             Observation::Sides { at, too_early, .. } if too_early > 0 => {
                 self.find(at, None, |_| "a node took its first share before all members had heard of it".to_owned());
             }
-            Observation::Sides { at, apart, .. } if apart > 0 && !self.ground.may_part(at) => {
+            Observation::Sides { at, apart, .. } if apart > 0 && !self.state.may_part(at) => {
                 self.find(at, None, |_| {
                     format!("{apart} pairs of nodes do not count each other as members, without a reason")
                 });

@@ -2,7 +2,7 @@
 
 use spillgate_core::time::Nanos;
 
-use super::ground::{ByKey, ClusterState, named};
+use super::cluster_state::{ByKey, ClusterState, named};
 use super::{Checker, Finding};
 use crate::measure::{Excess, Stated, Uncovered};
 use crate::observe::{Decided, Observation};
@@ -19,7 +19,7 @@ const ROUNDING: f64 = 1e-4;
 /// Keys with their own rule are left out, because the bound is that of the limit's rule. No node can state what is forgotten,
 /// what other sides grant, or what it has evicted. So forgotten tokens are subtracted, and `promise` checks the rest.
 pub(super) struct LiveBound<'s> {
-    ground: ClusterState<'s>,
+    state: ClusterState<'s>,
     excess: ByKey<Excess>,
     faster: f64,
     stated: Vec<Stated>,
@@ -29,24 +29,24 @@ pub(super) struct LiveBound<'s> {
 impl<'s> LiveBound<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
         Self {
-            ground: ClusterState::new(scenario),
+            state: ClusterState::new(scenario),
             excess: ByKey::new(scenario),
-            faster: super::ground::fastest(scenario),
+            faster: super::cluster_state::fastest(scenario),
             stated: vec![Stated::default(); scenario.limits.len()],
             found: None,
         }
     }
 
     fn admitted(&mut self, Decided { at, request, .. }: &Decided) {
-        let rule = self.ground.scenario.rule(request.limit, request.key);
+        let rule = self.state.scenario.rule(request.limit, request.key);
         let excess = self.excess.at(request.limit, request.key, &Excess::EMPTY);
         let over = excess.admit_faster(rule, *at, request.cost, self.faster);
-        let over = over - self.ground.forgotten(request.limit, request.key);
+        let over = over - self.state.forgotten(request.limit, request.key);
         if over <= 0.0 {
             return;
         }
-        let own = rule == self.ground.scenario.limits[request.limit].own_rule();
-        if own && self.ground.further_limits(rule) == 0 && !self.ground.scenario.is_crowded() {
+        let own = rule == self.state.scenario.limits[request.limit].own_rule();
+        if own && self.state.further_limits(rule) == 0 && !self.state.scenario.is_crowded() {
             self.stated[request.limit].admitted(*at, request.key, over);
         }
     }
@@ -58,7 +58,7 @@ impl<'s> LiveBound<'s> {
 
     fn compare(&mut self, limit: LimitIndex, uncovered: Option<Uncovered>) {
         let Some(Uncovered { at, key, over, stated }) = uncovered else { return };
-        let scenario = self.ground.scenario;
+        let scenario = self.state.scenario;
         let rounding = ROUNDING * scenario.rule(limit, key).capacity() as f64;
         if self.found.is_none() && over > stated + rounding {
             let what = format!("the limit was exceeded by {over:.3} tokens, but the nodes state at most {stated:.3}");
@@ -73,7 +73,7 @@ impl Checker for LiveBound<'_> {
     }
 
     fn observe(&mut self, seen: &Observation<'_>) {
-        self.ground.note(seen);
+        self.state.note(seen);
         match seen {
             Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {
                 self.admitted(decided);

@@ -2,8 +2,8 @@
 
 mod agreement;
 mod available;
+mod cluster_state;
 mod forgotten;
-mod ground;
 mod holders;
 mod ledger;
 mod live_bound;

@@ -123,7 +123,7 @@ impl<const HOW: u8> Strategy for Broken<HOW> {
     fn fault(&mut self, world: &mut World<'_, PeerMessage>, fault: Fault) {
         self.sound.fault(world, fault);
         if let (Fault::Up(node), UNMET) = (fault, HOW) {
-            self.sound.node(node).expect("it runs").set_meeting(false, world.clock(node), &mut Nobody);
+            self.sound.node(node).expect("it runs").set_discovering(false, world.clock(node), &mut Nobody);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use spillgate_core::time::Nanos;
 
-use super::ground::{ByKey, ClusterState, named};
+use super::cluster_state::{ByKey, ClusterState, named};
 use super::{Checker, Finding};
 use crate::measure::Excess;
 use crate::observe::{Decided, Observation, Reason};
@@ -21,7 +21,7 @@ use crate::stage::Stage;
 /// - Under `gossip`, a link or node has ever been in trouble. Nodes assume nothing about silent peers. When they hear a
 ///   peer again, they charge all its grants at once, to a bucket that was full and gained no refill in the meantime.
 pub(super) struct NotForGood<'s> {
-    ground: ClusterState<'s>,
+    state: ClusterState<'s>,
     settling: Option<Nanos>,
     gossip: bool,
     /// Whether any link or node has ever been in trouble.
@@ -37,11 +37,11 @@ pub(super) struct NotForGood<'s> {
 
 impl<'s> NotForGood<'s> {
     pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
-        let ground = ClusterState::new(scenario);
-        let (settling, excess, granted) = (ground.settling(), ByKey::new(scenario), ByKey::new(scenario));
+        let state = ClusterState::new(scenario);
+        let (settling, excess, granted) = (state.settling(), ByKey::new(scenario), ByKey::new(scenario));
         let gossip = strategy == "gossip";
         Self {
-            ground,
+            state,
             settling,
             gossip,
             troubled: false,
@@ -55,7 +55,7 @@ impl<'s> NotForGood<'s> {
 
     fn refused(&mut self, decided: &Decided) {
         let Decided { at, request, verdict } = decided;
-        let scenario = self.ground.scenario;
+        let scenario = self.state.scenario;
         let rule = scenario.rule(request.limit, request.key);
         let excess = self.excess.at(request.limit, request.key, &Excess::EMPTY);
         let worst = excess.worst();
@@ -67,11 +67,11 @@ impl<'s> NotForGood<'s> {
         } else {
             quiet.as_secs_f64() * rule.rate().per_second() >= rule.capacity() as f64 + worst
         };
-        let settled = self.settling.is_some_and(|settling| quiet >= settling.max(self.ground.restored_within()));
-        let excused = !self.ground.whole() || !self.ground.nobody_missing(*at) || self.gossip && self.troubled;
+        let settled = self.settling.is_some_and(|settling| quiet >= settling.max(self.state.restored_within()));
+        let excused = !self.state.whole() || !self.state.nobody_missing(*at) || self.gossip && self.troubled;
         let answered = match verdict.reason {
             Reason::OverLimit => true,
-            Reason::Unconfirmed => self.ground.asked_within().is_some_and(|time| time <= rule.spec().confirm_wait),
+            Reason::Unconfirmed => self.state.asked_within().is_some_and(|time| time <= rule.spec().confirm_wait),
             _ => false,
         };
         if level > 0 && refilled && settled && !excused && answered {
@@ -91,16 +91,16 @@ impl Checker for NotForGood<'_> {
     }
 
     fn observe(&mut self, seen: &Observation<'_>) {
-        self.ground.note(seen);
-        self.troubled |= !self.ground.whole();
+        self.state.note(seen);
+        self.troubled |= !self.state.whole();
         self.probing |= matches!(seen, Observation::Probed(_));
         if !self.probing {
-            self.quiet_since = self.ground.quiet_since();
+            self.quiet_since = self.state.quiet_since();
         }
         let (Observation::Decided(decided) | Observation::Probed(decided)) = seen else { return };
         if decided.verdict.allowed {
             let Decided { at, request, .. } = decided;
-            let rule = self.ground.scenario.rule(request.limit, request.key);
+            let rule = self.state.scenario.rule(request.limit, request.key);
             self.excess.at(request.limit, request.key, &Excess::EMPTY).admit(rule, *at, request.cost);
             if matches!(seen, Observation::Probed(_)) {
                 *self.granted.at(request.limit, request.key, &0) += request.cost;

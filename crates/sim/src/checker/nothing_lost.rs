@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use spillgate_core::limit::Rule;
 use spillgate_core::time::{Instant, Nanos, Now};
 
-use super::ground::{ClusterState, fastest, named};
+use super::cluster_state::{ClusterState, fastest, named};
 use super::{Checker, Finding};
 use crate::bucket::Bucket;
 use crate::cluster::WALL_AT_START;
@@ -42,7 +42,7 @@ struct Account {
 /// may be in different windows (see [`ClusterState::windows_differ`]). The same goes for an expiring counter whose
 /// windows may have shifted.
 pub(super) struct NothingLost<'s> {
-    ground: ClusterState<'s>,
+    state: ClusterState<'s>,
     accounts: BTreeMap<Key, Account>,
     /// The time of the present sample.
     at: Nanos,
@@ -60,14 +60,14 @@ impl<'s> NothingLost<'s> {
             ((limit, key), Account { central, levels: Vec::new(), slices: BTreeMap::new(), short_since: None })
         };
         let accounts = scenario.watched().into_iter().map(account).collect();
-        Self { ground: ClusterState::new(scenario), accounts, at: Nanos::ZERO, found: None }
+        Self { state: ClusterState::new(scenario), accounts, at: Nanos::ZERO, found: None }
     }
 
     /// Judges the last sample, unless that is done.
     fn judge(&mut self) {
         for (&(limit, key), account) in self.accounts.iter_mut().filter(|(_, account)| !account.levels.is_empty()) {
-            if let Some(what) = account.judge(&self.ground, (limit, key), self.at) {
-                let key = Some(named(self.ground.scenario, limit, key));
+            if let Some(what) = account.judge(&self.state, (limit, key), self.at) {
+                let key = Some(named(self.state.scenario, limit, key));
                 self.found.get_or_insert(Finding { at: self.at, key, what });
             }
         }
@@ -81,23 +81,23 @@ fn tolerance(scenario: &Scenario, rule: &Rule, at: Nanos) -> f64 {
 }
 
 impl Account {
-    fn judge(&mut self, ground: &ClusterState<'_>, (limit, key): Key, at: Nanos) -> Option<String> {
-        let rule = ground.scenario.rule(limit, key);
-        let (central, tolerance) = (self.central.level(rule, central_time(at)), tolerance(ground.scenario, rule, at));
+    fn judge(&mut self, state: &ClusterState<'_>, (limit, key): Key, at: Nanos) -> Option<String> {
+        let rule = state.scenario.rule(limit, key);
+        let (central, tolerance) = (self.central.level(rule, central_time(at)), tolerance(state.scenario, rule, at));
         let levels = std::mem::take(&mut self.levels);
         let (low, high) = levels.iter().fold((f64::MAX, f64::MIN), |(low, high), l| (low.min(*l), high.max(*l)));
-        if ground.may_shift(rule) || ground.windows_differ(rule) {
+        if state.may_shift(rule) || state.windows_differ(rule) {
             return None;
         }
         if low < central - tolerance {
             return Some(format!("a node's level is {low:.3}, but a central limiter has {central:.3} left"));
         }
-        if !ground.has_all_counts(at) {
+        if !state.has_all_counts(at) {
             self.short_since = None;
             return None;
         }
-        let forgotten = ground.forgotten(limit, key);
-        if ground.evictions() == 0 && (high > low + tolerance || high > central + forgotten + tolerance) {
+        let forgotten = state.forgotten(limit, key);
+        if state.evictions() == 0 && (high > low + tolerance || high > central + forgotten + tolerance) {
             return Some(format!(
                 "the levels are {levels:.3?}, a central limiter has {central:.3} left, and {forgotten} are forgotten"
             ));
@@ -106,7 +106,7 @@ impl Account {
         // under `gossip` there are no slices
         let is_short = !self.slices.is_empty() && held < central - tolerance;
         self.short_since = is_short.then(|| self.short_since.unwrap_or(at));
-        let is_lasting = self.short_since.is_some_and(|since| at.since(since) > ground.restored_within());
+        let is_lasting = self.short_since.is_some_and(|since| at.since(since) > state.restored_within());
         is_lasting.then(|| format!("the slices hold {held:.3} tokens, but a central limiter has {central:.3} left"))
     }
 }
@@ -128,8 +128,8 @@ impl Checker for NothingLost<'_> {
         if !is_sample {
             self.judge();
         }
-        self.ground.note(seen);
-        let scenario = self.ground.scenario;
+        self.state.note(seen);
+        let scenario = self.state.scenario;
         match *seen {
             Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {
                 let request = &decided.request;

@@ -2,7 +2,7 @@
 
 use spillgate_core::limit::Rule;
 
-use super::ground::{ByKey, ClusterState, fastest, named};
+use super::cluster_state::{ByKey, ClusterState, fastest, named};
 use super::{Checker, Finding};
 use crate::measure::Excess;
 use crate::observe::{Decided, Observation};
@@ -23,7 +23,7 @@ const ROUNDING: f64 = 1e-4;
 /// - Nodes that are apart have one limit for each side (see [`ClusterState::further_limits`]).
 /// - An evicted key begins anew, so each eviction allows one more capacity.
 pub(super) struct Promise<'s> {
-    ground: ClusterState<'s>,
+    state: ClusterState<'s>,
     strict: bool,
     /// Whether the strategy promises anything. Gossip does not.
     promises: bool,
@@ -36,7 +36,7 @@ pub(super) struct Promise<'s> {
 impl<'s> Promise<'s> {
     pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
         Self {
-            ground: ClusterState::new(scenario),
+            state: ClusterState::new(scenario),
             strict: strategy == "strict",
             promises: strategy != "gossip",
             faster: fastest(scenario),
@@ -46,9 +46,9 @@ impl<'s> Promise<'s> {
     }
 
     fn admitted(&mut self, Decided { at, request, .. }: &Decided) {
-        let scenario = self.ground.scenario;
+        let scenario = self.state.scenario;
         let rule = scenario.rule(request.limit, request.key);
-        let further = self.ground.further_limits(rule) as f64;
+        let further = self.state.further_limits(rule) as f64;
         let excess = self.excess.at(request.limit, request.key, &Excess::EMPTY);
         let over = excess.admit_faster(rule, *at, request.cost, self.faster + further);
         let over = (over - further * rule.capacity() as f64).max(0.0);
@@ -56,7 +56,7 @@ impl<'s> Promise<'s> {
             return;
         }
         let promised = self.allowed(rule, scenario.limits[request.limit].max_overshoot());
-        let allowed = promised + self.ground.forgotten(request.limit, request.key);
+        let allowed = promised + self.state.forgotten(request.limit, request.key);
         let beyond = (over - allowed) / rule.capacity() as f64 - ROUNDING;
         if beyond > self.worst.as_ref().map_or(0.0, |(worst, _)| *worst) {
             let what = format!("the limit was exceeded by {over:.3} tokens, and at most {allowed:.3} are allowed");
@@ -69,7 +69,7 @@ impl<'s> Promise<'s> {
         if self.strict {
             return 0.0;
         }
-        (max_overshoot * rule.capacity() as f64).max(self.ground.scenario.nodes.all.len() as f64)
+        (max_overshoot * rule.capacity() as f64).max(self.state.scenario.nodes.all.len() as f64)
     }
 }
 
@@ -82,7 +82,7 @@ impl Checker for Promise<'_> {
         if !self.promises {
             return;
         }
-        self.ground.note(seen);
+        self.state.note(seen);
         if let Observation::Decided(decided) | Observation::Probed(decided) = seen
             && decided.verdict.allowed
         {
@@ -92,7 +92,7 @@ impl Checker for Promise<'_> {
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {
         // evictions are only known from the next sample
-        let evictions = self.ground.evictions() as f64;
+        let evictions = self.state.evictions() as f64;
         self.worst.take().filter(|(beyond, _)| *beyond > evictions).map(|(_, finding)| finding)
     }
 }

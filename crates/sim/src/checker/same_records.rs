@@ -3,7 +3,7 @@
 use spillgate_core::records::{COMPARE_EVERY, PULL_TIMEOUT};
 use spillgate_core::time::Nanos;
 
-use super::ground::ClusterState;
+use super::cluster_state::ClusterState;
 use super::{Checker, Finding};
 use crate::observe::Observation;
 use crate::scenario::{Endpoint, EventKind, Scenario};
@@ -15,7 +15,7 @@ const CLOCK_ERROR_MAX: Nanos = Nanos::from_secs(10 * 86_400);
 /// A pull that a fault has broken ends after [`PULL_TIMEOUT`]. From then on, a node pulls from each of its peers in turn,
 /// and so gets the latest record of every name.
 pub(super) struct SameRecords<'s> {
-    ground: ClusterState<'s>,
+    state: ClusterState<'s>,
     /// How long after the last change and the last fault the nodes must agree. `None` if they need not.
     within: Option<Nanos>,
     /// When a node or a link has last failed or recovered.
@@ -27,17 +27,17 @@ pub(super) struct SameRecords<'s> {
 
 impl<'s> SameRecords<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
-        let ground = ClusterState::new(scenario);
-        let turns = COMPARE_EVERY.max(ground.way()).times(scenario.nodes.all.len() as u64 - 1);
+        let state = ClusterState::new(scenario);
+        let turns = COMPARE_EVERY.max(state.way()).times(scenario.nodes.all.len() as u64 - 1);
         let jumps =
             scenario.events.iter().map(|event| if let EventKind::Clock { jump, .. } = event.what { jump } else { 0 });
         let errors = jumps.chain(scenario.nodes.all.iter().map(|node| node.wall_offset));
         let error = errors.fold(Nanos::ZERO, |sum, error| sum.plus(Nanos(error.unsigned_abs())));
-        let within = ground
+        let within = state
             .settling()
             .filter(|_| error <= CLOCK_ERROR_MAX)
             .map(|settling| settling.plus(PULL_TIMEOUT).plus(turns));
-        Self { ground, within, troubled: Nanos::ZERO, last: None, found: None }
+        Self { state, within, troubled: Nanos::ZERO, last: None, found: None }
     }
 }
 
@@ -47,15 +47,15 @@ impl Checker for SameRecords<'_> {
     }
 
     fn observe(&mut self, seen: &Observation<'_>) {
-        self.ground.note(seen);
+        self.state.note(seen);
         if let Observation::Fault { at, .. } | Observation::Links { at, .. } = *seen {
             self.troubled = at;
         }
         let Observation::Records { at, node, count, hash } = *seen else { return };
-        let (scenario, last) = (self.ground.scenario, self.last.replace((at, node, count, hash)));
+        let (scenario, last) = (self.state.scenario, self.last.replace((at, node, count, hash)));
         let quiet = at.since(self.troubled.max(scenario.duration));
         if let Some((_, other, theirs, _)) = last.filter(|(then, _, _, theirs)| *then == at && *theirs != hash)
-            && self.ground.whole()
+            && self.state.whole()
             && self.within.is_some_and(|within| quiet >= within)
         {
             let (name, other) = (scenario.nodes.name(node), scenario.nodes.name(other));

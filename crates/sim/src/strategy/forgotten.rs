@@ -16,15 +16,15 @@ pub(super) fn forgotten(
     survivors: &[&Node],
     now: Now,
 ) -> Vec<(LimitIndex, KeyIndex, u64)> {
-    let is_last = !survivors.iter().any(|node| node.standing().may_grant());
-    let alone = dying.known_only_here(survivors, now);
+    let is_last = !survivors.iter().any(|node| node.summary().may_grant());
+    let alone = dying.audit().known_only_here(survivors, now);
     let mut all = Vec::new();
     for (limit, spec) in scenario.limits.iter().enumerate() {
         let name = LimitRef::Named(spec.name());
         for key in 0..scenario.keys.len() as KeyIndex {
             let text = scenario.keys.text(key);
             let tokens = if is_last {
-                let left = dying.slice(name, text, now).expect("the limit is in the scenario").total;
+                let left = dying.audit().slice(name, text, now).expect("the limit is in the scenario").total;
                 (scenario.rule(limit, key).whole() - left).max(Amount::ZERO).ceil()
             } else {
                 alone.get(&dying.key_id(name, text)).map_or(0, |counted| counted.granted)

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use spillgate_core::membership::List;
-use spillgate_core::node::Standing;
 
 use crate::scenario::Endpoint;
 
@@ -20,15 +19,10 @@ pub(super) struct Side {
     pub cluster: Option<u64>,
     /// Whether the node has a share.
     pub has_share: bool,
-    /// Whether it has none, but has slices: it borrows from other nodes, or has closed for its first division.
-    pub is_guest: bool,
-    /// The division in which its slices pay for what it grants.
+    /// Whether the node has slices. It has some without a share while it borrows, divides for the first time, or leaves.
+    pub has_slices: bool,
+    /// The division that the node's slices belong to, unless they are closed.
     pub division: Option<u64>,
-}
-
-/// See [`Side::is_guest`].
-pub(super) const fn is_guest(standing: Standing) -> bool {
-    standing.is_guest || standing.is_closed && !standing.has_share
 }
 
 /// The membership of all running nodes.
@@ -49,13 +43,9 @@ impl Sides {
     }
 
     /// Whether the node's membership is still what was last [`set`](Self::set).
-    pub fn is(&self, node: Endpoint, list: &Arc<List>, run: u64, standing: Standing, division: Option<u64>) -> bool {
-        let is_same = |side: &Side| {
-            Arc::ptr_eq(&side.list, list)
-                && (side.run, side.has_share, side.is_guest) == (run, standing.has_share, is_guest(standing))
-                && side.division == division
-        };
-        self.all[node].as_ref().is_some_and(is_same)
+    pub fn is(&self, node: Endpoint, side: &Side) -> bool {
+        let state = |side: &Side| (side.run, side.has_share, side.has_slices, side.division);
+        self.all[node].as_ref().is_some_and(|last| Arc::ptr_eq(&last.list, &side.list) && state(last) == state(side))
     }
 
     /// Sets the node's membership. `None` means that its process has ended.
@@ -71,7 +61,10 @@ impl Sides {
             let pair = (node.min(other), node.max(other));
             let is_apart = match (&self.all[node], &self.all[other]) {
                 (Some(a), Some(b)) if a.may_grant() && b.may_grant() => {
-                    let must_count = a.has_share && b.has_share || a.division != b.division;
+                    let must_count = a.has_share && b.has_share
+                        || a.division.zip(b.division).is_some_and(|(a, b)| a != b)
+                        || a.has_ended(b)
+                        || b.has_ended(a);
                     a.cluster != b.cluster || must_count && !(a.counts(b) && b.counts(a))
                 }
                 _ => false,
@@ -112,11 +105,15 @@ impl Sides {
 
 impl Side {
     const fn may_grant(&self) -> bool {
-        self.has_share || self.is_guest
+        self.has_share || self.has_slices
     }
 
     fn counts(&self, other: &Self) -> bool {
         self.list.has(&other.name, other.run)
+    }
+
+    fn has_ended(&self, other: &Self) -> bool {
+        self.list.has_ended(&other.name, other.run)
     }
 
     fn knows(&self, other: &Self) -> bool {

@@ -40,7 +40,7 @@ impl Entry {
     pub(super) fn pending(&self) -> impl Iterator<Item = Pending> + Clone {
         let counted = Counted::grant(self.unreported.into());
         let last = (self.unreported > 0).then_some(Pending { part: self.part(), counted, is_restored: false });
-        self.rare().into_iter().flat_map(|rare| rare.pending.iter().copied()).chain(last)
+        self.cold().into_iter().flat_map(|cold| cold.pending.iter().copied()).chain(last)
     }
 
     /// The sum of this node's counts that are not in its slots yet.
@@ -68,7 +68,7 @@ impl Entry {
     }
 
     pub(super) fn add_pending(&mut self, part: u64, counted: Counted, is_restored: bool) {
-        let all = &mut self.rare_mut().pending;
+        let all = &mut self.cold_mut().pending;
         match all.iter_mut().find(|pending| pending.part == part && !pending.is_restored && !is_restored) {
             Some(pending) => pending.counted = pending.counted.plus(counted),
             None => all.push(Pending { part, counted, is_restored }),
@@ -79,8 +79,8 @@ impl Entry {
     pub fn report(&mut self, reporter: &mut Reporter<'_>, now: Now, mut send: impl FnMut(&Self, Count)) {
         let last = self.pending().last().filter(|_| self.unreported > 0);
         self.unreported = 0;
-        let rare = self.shared.as_mut().and_then(|shared| shared.rare.as_mut());
-        let earlier = rare.map(|rare| std::mem::take(&mut rare.pending)).unwrap_or_default();
+        let cold = self.shared.as_mut().and_then(|shared| shared.cold.as_mut());
+        let earlier = cold.map(|cold| std::mem::take(&mut cold.pending)).unwrap_or_default();
         for Pending { part, counted, is_restored } in earlier.into_iter().chain(last) {
             let shared = self.shared.get_or_insert_default();
             let is_own = |slot: &&Slot| slot.run == reporter.run && slot.part == part && !slot.is_restored;
@@ -207,7 +207,7 @@ impl Entry {
             self.take_own(Use { part, amount: -Amount::tokens(refunded), floor: None }, timing, now);
             if self.shared.is_some() {
                 self.add_pending(part, Counted { granted: 0, refunded }, false);
-                self.rare_mut().refunded = self.rare_mut().refunded.saturating_add(refunded);
+                self.cold_mut().refunded = self.cold_mut().refunded.saturating_add(refunded);
             }
         }
         tokens
@@ -219,12 +219,12 @@ impl Entry {
         self.level.convert(rules, wholes, now);
         let part = self.level.uses().0;
         let Some(shared) = &mut self.shared else { return };
-        if let Some((_, next)) = shared.rare.as_mut().and_then(|rare| rare.next.as_mut()) {
+        if let Some((_, next)) = shared.cold.as_mut().and_then(|cold| cold.next.as_mut()) {
             next.convert(rules, wholes, now);
         }
         if !before.has_same_parts(&self.rule) {
             shared.counter.move_to(part);
-            shared.rare.iter_mut().flat_map(|rare| &mut rare.pending).for_each(|pending| pending.part = part);
+            shared.cold.iter_mut().flat_map(|cold| &mut cold.pending).for_each(|pending| pending.part = part);
         }
         self.forget_stored();
     }

@@ -1,9 +1,9 @@
-//! The last denial of a key.
+//! Counts the denials of a key, and remembers the last one.
 
 use std::num::NonZeroU32;
 
 use super::Entry;
-use crate::decision::Reason;
+use crate::decision::{Decision, Reason};
 use crate::time::{Instant, Nanos};
 
 /// Why and when a request was denied. The low two bits are the reason. The others are the seconds since the node's
@@ -25,6 +25,25 @@ impl Denial {
 }
 
 impl Entry {
+    /// Counts a decision if it is a denial. `before` is why the request's last attempt was refused; that no longer counts.
+    #[inline(always)]
+    pub fn note_decision(&mut self, decision: &Decision, before: Option<Reason>, now: Instant) {
+        if decision.allowed && before.is_none() {
+            return;
+        }
+        let undone = u32::from(self.rule.spec().enforce && before.is_some());
+        // a cost above the capacity is a caller's mistake and no sign of load
+        let denied = !decision.allowed && decision.reason.is_some_and(|reason| reason != Reason::TooLarge);
+        self.denied = self.denied.saturating_sub(undone).saturating_add(denied.into());
+        // a request that waits for peers may still be granted, so it does not replace an earlier denial yet
+        if denied && (decision.confirm_wait == Nanos::ZERO || self.last_denial.is_none()) {
+            self.note_denied(decision.reason, now);
+        } else if self.denied == 0 {
+            self.last_denial = None;
+        }
+    }
+
+    /// Replaces the last denial.
     pub fn note_denied(&mut self, reason: Option<Reason>, now: Instant) {
         let seconds = (now.since_start().0 / Nanos::SECOND.0 + 1).min(u64::from(u32::MAX / 4)) as u32;
         self.last_denial = reason.and_then(|reason| NonZeroU32::new(seconds * 4 + reason as u32)).map(Denial);

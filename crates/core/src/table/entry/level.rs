@@ -3,6 +3,7 @@
 use super::{Entry, Levels};
 use crate::algorithm::Meter;
 use crate::amount::Amount;
+use crate::decision::Decision;
 use crate::limit::Rule;
 use crate::slice::Step;
 use crate::slice::policy::overshoot_max;
@@ -102,6 +103,19 @@ impl Entry {
         }
     }
 
+    /// Counts the final decision on a request for a lease under a concurrency limit. `key` is the key's text.
+    pub fn note_lease(&mut self, key: &str, decision: &Decision, now: Now) {
+        self.text.get_or_insert_with(|| key.into());
+        self.slice.demand.add(now.at, decision.cost);
+        self.note_decision(decision, None, now.at);
+        if decision.reason.is_none() {
+            self.granted = self.granted.saturating_add(decision.cost);
+            // a closed slice is not made anew from the leases
+            let own = self.levels(now).own;
+            self.slice.spend(&self.rule, now, own, Amount::tokens(decision.cost));
+        }
+    }
+
     /// Whether the counts leave too little for `need`, whatever the slices hold.
     #[inline]
     pub fn is_used_up(&self, levels: Levels, need: Amount) -> bool {
@@ -135,8 +149,8 @@ impl Entry {
     #[inline(never)]
     pub(super) fn take_own(&mut self, used: Use, timing: Timing, now: Now) {
         self.take(used, timing, now);
-        let rare = self.shared.as_mut().and_then(|shared| shared.rare.as_mut());
-        if let Some(stored) = rare.and_then(|rare| rare.stored.as_mut()) {
+        let cold = self.shared.as_mut().and_then(|shared| shared.cold.as_mut());
+        if let Some(stored) = cold.and_then(|cold| cold.stored.as_mut()) {
             let whole = self.rule.whole();
             stored.resize(&self.rule, whole, whole, now, -used.amount);
         }
@@ -151,7 +165,7 @@ impl Entry {
                 // a refund reaches the slices after the division
                 let amount = used.amount.max(Amount::ZERO);
                 if share == 0 {
-                    let owed = &mut self.rare_mut().owed;
+                    let owed = &mut self.cold_mut().owed;
                     *owed = (recount, if owed.0 == recount { owed.1 + amount } else { amount });
                 } else {
                     Use { amount: amount.scaled(WHOLE, share), ..used }.apply(self.next_for(recount), &rule, now);
@@ -168,13 +182,13 @@ impl Entry {
     }
 
     fn next_recount(&self) -> Option<u32> {
-        self.rare()?.next.as_ref().map(|(recount, _)| *recount)
+        self.cold()?.next.as_ref().map(|(recount, _)| *recount)
     }
 
     /// The level that this recount will divide. Until it is first needed, it is the same as the level.
     fn next_for(&mut self, recount: u32) -> &mut Meter {
         self.has_more_meters = true;
-        let next = &mut self.shared.get_or_insert_default().rare.get_or_insert_default().next;
+        let next = &mut self.shared.get_or_insert_default().cold.get_or_insert_default().next;
         next.take_if(|(of, _)| *of != recount);
         &mut next.get_or_insert_with(|| (recount, self.level.clone())).1
     }
@@ -185,7 +199,7 @@ impl Entry {
         if amount >= Amount::ZERO {
             let used = self.credit(now).min(amount);
             if used > Amount::ZERO {
-                self.rare_mut().credit.0 -= used;
+                self.cold_mut().credit.0 -= used;
             }
             return amount - used;
         }
@@ -193,7 +207,7 @@ impl Entry {
         let excess = self.level.level(&self.rule, whole, now) - amount - whole;
         // refunds are rounded up to whole tokens, and the bucket may have been refilled since
         if excess.as_f64() > 0.99 && excess > error_max(&self.rule) {
-            self.rare_mut().credit = (self.credit(now) + excess, now.at);
+            self.cold_mut().credit = (self.credit(now) + excess, now.at);
         }
         amount
     }
@@ -210,7 +224,7 @@ impl Entry {
     }
 
     pub(super) fn credit(&self, now: Now) -> Amount {
-        let credit = self.rare().map(|rare| rare.credit).filter(|(_, at)| now.at.since(*at) < DELAY_MAX);
+        let credit = self.cold().map(|cold| cold.credit).filter(|(_, at)| now.at.since(*at) < DELAY_MAX);
         credit.unwrap_or_default().0
     }
 }

@@ -53,7 +53,7 @@ pub struct Entry {
     pub tally: TallyId,
     /// See [`Steps::taken`].
     steps_taken: u8,
-    /// Whether [`Rare::next`] or [`Rare::stored`] may exist. A grant reads nothing outside the entry otherwise.
+    /// Whether [`ColdState::next`] or [`ColdState::stored`] may exist. A grant reads nothing outside the entry otherwise.
     has_more_meters: bool,
     shared: Option<Box<Shared>>,
 }
@@ -71,12 +71,12 @@ struct Shared {
     /// Whether the shard's list of borrowed keys contains it.
     has_surplus: bool,
     search: Option<Box<Search>>,
-    rare: Option<Box<Rare>>,
+    cold: Option<Box<ColdState>>,
 }
 
 /// State that few keys need.
 #[derive(Clone, Debug, Default)]
-struct Rare {
+struct ColdState {
     /// Counts of this node that are neither reported nor in [`Entry::unreported`].
     pending: Vec<Pending>,
     /// Tokens refunded here since the entry was made.
@@ -148,12 +148,12 @@ impl Entry {
         self.shared.get_or_insert_default();
     }
 
-    fn rare(&self) -> Option<&Rare> {
-        self.shared.as_ref()?.rare.as_deref()
+    fn cold(&self) -> Option<&ColdState> {
+        self.shared.as_ref()?.cold.as_deref()
     }
 
-    fn rare_mut(&mut self) -> &mut Rare {
-        self.shared.get_or_insert_default().rare.get_or_insert_default()
+    fn cold_mut(&mut self) -> &mut ColdState {
+        self.shared.get_or_insert_default().cold.get_or_insert_default()
     }
 
     /// The search for tokens at peers.
@@ -263,7 +263,7 @@ impl Entry {
 
     /// Whether neither a search nor a query to a central store is waiting for a response.
     pub fn is_answered(&self) -> bool {
-        let account = self.rare().and_then(|rare| rare.account.as_ref());
+        let account = self.cold().and_then(|cold| cold.account.as_ref());
         self.search().is_idle() && account.is_none_or(|account| account.questions == 0)
     }
 }

@@ -37,11 +37,11 @@ impl Entry {
     fn divide(&mut self, &Step { recount, at, .. }: &Step, share: Share) {
         self.roll(at);
         let debt = -self.slice.level(&self.rule, at).min(Amount::ZERO);
-        let next = self.shared.as_mut().and_then(|shared| shared.rare.as_mut()?.next.take());
+        let next = self.shared.as_mut().and_then(|shared| shared.cold.as_mut()?.next.take());
         let whole = next.filter(|(of, _)| *of == recount).map_or_else(|| self.level.clone(), |(_, meter)| meter);
         self.slice.divide(&self.rule, at, share, whole);
         self.has_more_meters = self.stored().is_some();
-        if let Some((_, owed)) = self.rare().map(|rare| rare.owed).filter(|(of, _)| *of == recount && share == 0) {
+        if let Some((_, owed)) = self.cold().map(|cold| cold.owed).filter(|(of, _)| *of == recount && share == 0) {
             self.slice.spend(&self.rule, at, Amount::ZERO, owed.min(debt));
         }
         if let Some(search) = self.shared.as_mut().and_then(|shared| shared.search.as_mut()) {
@@ -60,9 +60,9 @@ impl Entry {
         }
         self.fold_all();
         self.forget_stored();
-        if let Some(rare) = self.shared.as_mut().and_then(|shared| shared.rare.as_mut()) {
-            rare.pending.iter_mut().for_each(|pending| pending.part = part);
-            rare.next.iter_mut().for_each(|(_, next)| next.move_back(&self.rule, now));
+        if let Some(cold) = self.shared.as_mut().and_then(|shared| shared.cold.as_mut()) {
+            cold.pending.iter_mut().for_each(|pending| pending.part = part);
+            cold.next.iter_mut().for_each(|(_, next)| next.move_back(&self.rule, now));
         }
     }
 
@@ -104,7 +104,7 @@ impl Entry {
         let counts = |part: u64| present > before && part.saturating_add(parts) > present;
         if let Some(shared) = &mut self.shared {
             shared.counter.retain(|slot| counts(slot.part));
-            shared.rare.iter_mut().for_each(|rare| rare.pending.retain(|pending| counts(pending.part)));
+            shared.cold.iter_mut().for_each(|cold| cold.pending.retain(|pending| counts(pending.part)));
         }
     }
 }

@@ -57,12 +57,12 @@ impl LastReset {
 impl Entry {
     /// The last reset, unless that many stages of forgetting it have passed.
     fn reset_within(&self, stages: u64, now: Now) -> Option<Reset> {
-        self.rare()?.reset.filter(|reset| now.at.plus(reset.stage.times(3 - stages)) < reset.ends)
+        self.cold()?.reset.filter(|reset| now.at.plus(reset.stage.times(3 - stages)) < reset.ends)
     }
 
     /// The last reset that the entry knows of, however long ago that was.
     pub fn last_reset(&self) -> LastReset {
-        self.rare().and_then(|rare| rare.reset).map(|reset| reset.last).unwrap_or_default()
+        self.cold().and_then(|cold| cold.reset).map(|reset| reset.last).unwrap_or_default()
     }
 
     /// Whether the entry must stay for its last reset. Peers would ignore counts without the mark, or a node that joins
@@ -73,7 +73,7 @@ impl Entry {
 
     /// Notes which report has brought the last reset, if `count` is the first with its mark.
     pub(super) fn note_carrier(&mut self, count: &Count) {
-        let reset = self.shared.as_mut().and_then(|shared| shared.rare.as_mut()?.reset.as_mut());
+        let reset = self.shared.as_mut().and_then(|shared| shared.cold.as_mut()?.reset.as_mut());
         if let Some(Reset { last, .. }) = reset.filter(|reset| reset.last.mark == count.reset) {
             last.carrier.get_or_insert((count.slot.run, count.slot.report));
         }
@@ -100,7 +100,7 @@ impl Entry {
         if mark > self.last_reset().mark {
             self.fill(now);
             let (last, ends) = (LastReset { mark, carrier: None }, now.at.plus(stage.times(4)));
-            self.rare_mut().reset = Some(Reset { last, ends, stage });
+            self.cold_mut().reset = Some(Reset { last, ends, stage });
         }
         self.reset_within(0, now).is_none_or(|reset| mark >= reset.last.mark)
     }
@@ -114,9 +114,9 @@ impl Entry {
         let Some(shared) = &mut self.shared else { return };
         shared.counter = Counter::default();
         shared.search.iter_mut().for_each(|search| search.forget_results());
-        if let Some(rare) = &mut shared.rare {
-            (rare.next, rare.stored, rare.credit.0, rare.owed.1) = (None, None, Amount::ZERO, Amount::ZERO);
-            rare.pending.clear();
+        if let Some(cold) = &mut shared.cold {
+            (cold.next, cold.stored, cold.credit.0, cold.owed.1) = (None, None, Amount::ZERO, Amount::ZERO);
+            cold.pending.clear();
         }
     }
 }

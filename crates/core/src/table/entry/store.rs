@@ -14,13 +14,13 @@ impl Entry {
     /// longest sent its last message.
     pub fn query(&mut self, now: Now, reserved: u64, episode: u32, heard: Instant) -> StoreQuery {
         let Levels { own, total } = self.levels(now);
-        let net = self.granted.wrapping_sub(self.rare_mut().refunded).cast_signed();
+        let net = self.granted.wrapping_sub(self.cold_mut().refunded).cast_signed();
         // tokens that have been refilled since are not owed; a part of a token counts as a whole one, so that the store
         // never grants too much
         let missing = (self.capacity() - own).ceil().cast_signed();
         let unheard = self.shared.as_ref().filter(|shared| shared.reported >= heard).map(|shared| shared.unheard);
         let unheard = self.unreported().granted.saturating_add(unheard.unwrap_or(0).into());
-        let last = self.rare_mut().account;
+        let last = self.cold_mut().account;
         // nor are tokens that the store counted when it last decided
         let newer = last.map_or(i64::MAX, |account| net.wrapping_sub(account.counted).max(0));
         let unreported = i64::try_from(unheard).unwrap_or(i64::MAX).min(missing).min(newer);
@@ -31,7 +31,7 @@ impl Entry {
         let owed = uncounted.wrapping_sub(account.under_way);
         account.under_way = uncounted;
         account.questions += 1;
-        self.rare_mut().account = Some(account);
+        self.cold_mut().account = Some(account);
         let mut known = StoreUsage::of(&self.rule, total, now).less(uncounted);
         if let (StoreUsage::Window { number, .. }, Some(span)) = (&mut known, self.level.span()) {
             *number = span.left(now).as_millis_ceil();
@@ -41,7 +41,7 @@ impl Entry {
     }
 
     fn account(&mut self) -> Option<&mut Account> {
-        self.shared.as_mut()?.rare.as_mut()?.account.as_mut()
+        self.shared.as_mut()?.cold.as_mut()?.account.as_mut()
     }
 
     fn account_of(&mut self, query: &StoreQuery) -> Option<&mut Account> {
@@ -92,7 +92,7 @@ impl Entry {
         if rest == Amount::ZERO || self.slice.level(&self.rule, now) < level - rest {
             self.slice.set_level(&self.rule, now, level - rest);
         }
-        let stored = &mut self.shared.get_or_insert_default().rare.get_or_insert_default().stored;
+        let stored = &mut self.shared.get_or_insert_default().cold.get_or_insert_default().stored;
         let stored = stored.get_or_insert_with(|| Meter::full(&self.rule, whole, now));
         stored.set_span(self.level.span().unwrap_or_default());
         stored.set(&self.rule, whole, now, level);
@@ -102,14 +102,14 @@ impl Entry {
     /// What is left of the whole limit according to a central store. Other nodes may then have spent tokens that this
     /// node's slice still holds.
     pub fn stored(&self) -> Option<&Meter> {
-        self.rare().filter(|_| self.has_more_meters)?.stored.as_ref()
+        self.cold().filter(|_| self.has_more_meters)?.stored.as_ref()
     }
 
     /// Lets the counts decide again.
     pub(super) fn forget_stored(&mut self) {
         if self.has_more_meters {
-            self.rare_mut().stored = None;
-            self.has_more_meters = self.rare_mut().next.is_some();
+            self.cold_mut().stored = None;
+            self.has_more_meters = self.cold_mut().next.is_some();
         }
     }
 }

@@ -31,7 +31,7 @@ impl Entry {
     /// The key's counts. This node's own must all be reported.
     pub fn copy(&self, now: Now) -> Copied {
         debug_assert!(self.pending().next().is_none());
-        let reset = self.rare().and_then(|rare| rare.reset).filter(|_| self.was_reset(now));
+        let reset = self.cold().and_then(|cold| cold.reset).filter(|_| self.was_reset(now));
         Copied {
             level: Reading::of(&self.level, &self.rule, now),
             reset: reset.map(|reset| (reset.last.mark, reset.ends.since(now.at).as_millis_ceil())),
@@ -43,14 +43,14 @@ impl Entry {
     pub fn install(&mut self, copied: &Copied, stage: Nanos, now: Now) {
         let own: Vec<_> = self.pending().collect();
         self.unreported = 0;
-        self.shared.iter_mut().flat_map(|shared| &mut shared.rare).for_each(|rare| rare.pending.clear());
+        self.shared.iter_mut().flat_map(|shared| &mut shared.cold).for_each(|cold| cold.pending.clear());
         self.level = copied.level.meter(&self.rule, now);
         self.share_window();
         let slots = copied.slots.iter().map(|slot| slot.changed(now.at)).collect();
         self.shared.get_or_insert_default().counter.merge(slots);
         if let Some((mark, left)) = copied.reset {
             let (last, ends) = (LastReset { mark, carrier: None }, now.at.plus(Nanos::from_millis(left)));
-            self.rare_mut().reset = Some(Reset { last, ends, stage });
+            self.cold_mut().reset = Some(Reset { last, ends, stage });
         }
         self.roll(now);
         let rule = Arc::clone(&self.rule);

@@ -54,10 +54,10 @@ impl Entry {
         let Some(shared) = &mut self.shared else { return };
         shared.counter.retain(|_| was_running && span.is_running());
         shared.counter.move_to(span.0);
-        if let Some(rare) = &mut shared.rare {
+        if let Some(cold) = &mut shared.cold {
             // an empty count announces a reset
-            rare.pending.retain(|pending| span.is_running() || pending.counted == Counted::default());
-            rare.pending.iter_mut().for_each(|pending| pending.part = span.0);
+            cold.pending.retain(|pending| span.is_running() || pending.counted == Counted::default());
+            cold.pending.iter_mut().for_each(|pending| pending.part = span.0);
         }
         if !span.is_running() {
             shared.search.iter_mut().for_each(|search| search.forget_results());
@@ -68,9 +68,9 @@ impl Entry {
     pub(super) fn share_window(&mut self) {
         let Some(span) = self.level.span() else { return };
         self.slice.set_span(span);
-        if let Some(rare) = self.shared.as_mut().and_then(|shared| shared.rare.as_mut()) {
-            let next = rare.next.iter_mut().map(|(_, next)| next);
-            next.chain(&mut rare.stored).for_each(|meter| meter.set_span(span));
+        if let Some(cold) = self.shared.as_mut().and_then(|shared| shared.cold.as_mut()) {
+            let next = cold.next.iter_mut().map(|(_, next)| next);
+            next.chain(&mut cold.stored).for_each(|meter| meter.set_span(span));
         }
     }
 
@@ -99,7 +99,7 @@ impl Entry {
 
     /// Whether [`Self::merge_window`] has left an empty count to report.
     pub fn has_announcement(&self) -> bool {
-        self.rare().is_some_and(|rare| rare.pending.iter().any(|pending| pending.counted == Counted::default()))
+        self.cold().is_some_and(|cold| cold.pending.iter().any(|pending| pending.counted == Counted::default()))
     }
 
     /// The part of this entry's window for tokens that were `counted` in that part of the rule `of`. `None` if an

@@ -250,7 +250,7 @@ impl Strategy for Spillgate {
             let Some(Process { node: core, .. }) = process else { continue };
             for (limit, spec) in scenario.limits.iter().enumerate() {
                 // under gossip there is no bound
-                let bound = self.limits.find(spec.name()).map(|own| core.bound(own.rule()));
+                let bound = self.limits.find(spec.name()).map(|own| core.limiter().bound(own.rule()));
                 if let Some(tokens) = bound.filter(|tokens| tokens.is_finite()) {
                     world.observe(&Observation::Bound { at, node, limit, tokens });
                 }
@@ -258,7 +258,7 @@ impl Strategy for Spillgate {
             for took in core.take_converged() {
                 world.observe(&Observation::Converged { at, node, took });
             }
-            let (keys, evictions) = (core.len(), core.evictions());
+            let (keys, evictions) = (core.table().len(), core.table().evictions());
             world.observe(&Observation::Table { at, node, keys, evictions });
             for (limit, key) in self.watched.iter().copied() {
                 let name = LimitRef::Named(scenario.limits[limit].name());
@@ -321,7 +321,12 @@ impl Spillgate {
         self.sides.set(node, None);
         self.tell_sides(world);
         let at = world.stage().scenario_time();
-        world.observe(&Observation::Table { at, node, keys: dying.len(), evictions: dying.evictions() });
+        world.observe(&Observation::Table {
+            at,
+            node,
+            keys: dying.table().len(),
+            evictions: dying.table().evictions(),
+        });
         if world.scenario().has_leases() {
             return self.tell_lost_leases(world, node);
         }
@@ -345,17 +350,17 @@ impl Spillgate {
         if process.ready {
             return;
         }
-        let meeting = !is_over && (world.is_meeting(node) || process.node.standing().members < 2);
-        self.call(world, node, |node, now, out| node.set_meeting(meeting, now, out));
+        let meeting = !is_over && (world.is_discovering(node) || process.node.summary().members < 2);
+        self.call(world, node, |node, now, out| node.set_discovering(meeting, now, out));
         let Some(process) = &mut self.processes[node] else { return };
-        process.ready = is_over || process.node.standing().is_ready();
+        process.ready = is_over || process.node.summary().is_ready();
         if process.ready { self.route_traffic(world, node) } else { world.timer(node, LOOK_EVERY, LOOK) }
     }
 
     /// Sends requests to a node only while it says that it is ready, as a load balancer does.
     fn route_traffic(&self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let Some(process) = self.processes[node].as_ref().filter(|process| process.ready) else { return };
-        if process.node.standing().is_ready() { world.admit_traffic(node) } else { world.hold_traffic(node) }
+        if process.node.summary().is_ready() { world.admit_traffic(node) } else { world.hold_traffic(node) }
     }
 
     /// Calls the node, then sends its messages and answers.
@@ -372,13 +377,13 @@ impl Spillgate {
     /// Reports the members that the node counts, if they have changed.
     fn tell_side(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let Some(process) = &self.processes[node] else { return };
-        let ((list, run), standing) = (process.node.members(), process.node.standing());
-        let division = process.node.paying_division();
-        if !self.sides.is(node, &list, run, standing, division) {
-            let (has_share, is_guest) = (standing.has_share, super::sides::is_guest(standing));
-            let name = Arc::clone(&self.names[node]);
+        let (audit, name) = (process.node.audit(), Arc::clone(&self.names[node]));
+        let ((list, run), has_share) = (audit.members(), process.node.summary().has_share);
+        let (has_slices, division) = (audit.paying_division().is_some(), audit.division());
+        let side = Side { name, list, run, cluster: None, has_share, has_slices, division };
+        if !self.sides.is(node, &side) {
             let cluster = process.node.origin().map(|origin| origin.lineage.cluster);
-            self.sides.set(node, Some(Side { name, list, run, cluster, has_share, is_guest, division }));
+            self.sides.set(node, Some(Side { cluster, ..side }));
             self.tell_sides(world);
         }
     }
@@ -395,7 +400,7 @@ impl Spillgate {
         let (at, now, scenario) = (world.stage().scenario_time(), time(world, node, &process.node), world.scenario());
         for (limit, key) in self.watched.iter().copied() {
             let name = LimitRef::Named(scenario.limits[limit].name());
-            if let Ok(slice) = process.node.slice(name, scenario.keys.text(key), now) {
+            if let Ok(slice) = process.node.audit().slice(name, scenario.keys.text(key), now) {
                 world.observe(&Observation::Slice { at, node, limit, key, slice });
             }
         }

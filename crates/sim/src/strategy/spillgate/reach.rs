@@ -22,13 +22,13 @@ impl Spillgate {
             self.processes[node].as_ref().filter(|process| is_awake && !process.leaving)
         };
         let share = |node: Endpoint| {
-            let Process { node: core, .. } = serving(node).filter(|process| process.node.standing().may_grant())?;
-            let slice = core.slice(LimitRef::Named(limit.name()), UNUSED_KEY, time(world, node, core)).ok()?;
+            let Process { node: core, .. } = serving(node).filter(|process| process.node.summary().may_grant())?;
+            let slice = core.audit().slice(LimitRef::Named(limit.name()), UNUSED_KEY, time(world, node, core)).ok()?;
             Some(f64::from(slice.share) / f64::from(WHOLE))
         };
         let is_member = |node: Endpoint| {
             serving(node)
-                .map(|process| process.node.members())
+                .map(|process| process.node.audit().members())
                 .is_some_and(|(list, run)| list.has(&self.names[node], run))
         };
         let members: Vec<Endpoint> = (0..nodes).filter(|node| is_member(*node)).collect();
@@ -40,12 +40,12 @@ impl Spillgate {
         let reach = |node: Endpoint| {
             let Process { node: core, .. } = serving(node)?;
             Some(Reach {
-                is_ready: core.standing().is_ready(),
-                has_majority: is_member(node) && 2 * near(node).count() > core.members().0.members().count(),
+                is_ready: core.summary().is_ready(),
+                has_majority: is_member(node) && 2 * near(node).count() > core.audit().members().0.members().count(),
                 has_broken_link: running.iter().any(|peer| !stage.links.talk(node, *peer) && is_bridged(node, *peer)),
                 shares: sums[node],
                 shares_nearby: near(node).map(|peer| sums[peer]).fold(0.0, f64::max),
-                division: core.division(),
+                division: core.audit().division(),
             })
         };
         let (at, all): (_, Vec<_>) = (stage.scenario_time(), (0..nodes).map(reach).collect());

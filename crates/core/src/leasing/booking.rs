@@ -1,0 +1,97 @@
+//! Charges or refunds the difference between what a lease under a rate has cost and what it should cost.
+
+use std::sync::Arc;
+
+use super::Leases;
+use super::context::Context;
+use super::registry::Lease;
+use crate::amount::Amount;
+use crate::counts::Counted;
+use crate::key::fnv;
+use crate::lease::LeaseId;
+use crate::requests::PendingRefund;
+use crate::table::{EntryIndex, Shard};
+use crate::time::{Nanos, Now};
+
+/// Up to this age, the refund of another node's lease waits for the counts of its grant.
+const COUNTS_AWAITED: Nanos = Nanos::from_secs(60);
+
+impl Leases {
+    /// Books what is missing of a lease. Only its keeper may.
+    pub(super) fn book(&mut self, cx: &mut Context<'_>, id: LeaseId, now: Now) {
+        let run = cx.peers.membership().run_id();
+        let Some(lease) = self.registry.get_mut(id) else { return };
+        let unbooked = lease.unbooked(now.at);
+        let before = lease.clone();
+        if before.record.run != run && precedes_its_grant(cx, &before, unbooked.refunded, now) {
+            return;
+        }
+        if !lease.record.book(fnv(run.number, run.node.bytes()), unbooked) {
+            return;
+        }
+        self.registry.log(id);
+        self.outcomes.booked.push((before.key, Arc::clone(&before.rule), Arc::clone(&before.record.key)));
+        let mut shard = cx.table().lock(before.key);
+        let record = &before.record;
+        // the key may have got another plan since the lease was granted
+        let rule = Arc::clone(shard.entry(before.key).map_or(&before.rule, |entry| &entry.rule));
+        let is_in_window = shard.entry_for(before.key, &rule, now).counts_in(record.part, record.window_end, now);
+        let Some(index) = shard.index_of(before.key) else { return };
+        if unbooked.granted > 0 {
+            // a later window has not got what was refunded, so it only pays what exceeds the estimate
+            let beyond = before.due_cost(now.at).saturating_sub(record.cost);
+            let cost = if is_in_window { unbooked.granted } else { unbooked.granted.min(beyond) };
+            let levels = shard.at(index, now).levels(now);
+            shard.grant(index, cost, Amount::tokens(cost), levels, now);
+            let timing = shard.timing(index);
+            // if two keepers have refunded the same tokens, the bucket may not have had room for both
+            shard.at(index, now).pay_from_credit(Amount::tokens(cost), timing, now);
+            cx.limiter.cover_debt(shard.at(index, now), now);
+        } else if is_in_window {
+            refund_lease(cx, &mut shard, index, &before, unbooked, now);
+        }
+        if cx.limiter.is_clustered() {
+            // the counts travel with the record that says so
+            cx.replication.report_key(cx.peers, &mut shard, before.key, now);
+        }
+    }
+}
+
+/// Whether a bucket is too full to have counted the grant that is to be refunded. After a fault, a lease can arrive
+/// before its counts. The bucket would drop the refund, and then take the grant.
+fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) -> bool {
+    let (rule, age) = (&lease.rule, Nanos(now.wall.saturating_sub(lease.record.granted)));
+    if rule.algorithm().windowed() || !rule.is_slow() || age > COUNTS_AWAITED {
+        return false;
+    }
+    let mut shard = cx.table().lock(lease.key);
+    let missing = shard.index_of(lease.key).map_or(Amount::ZERO, |index| {
+        let entry = shard.at(index, now);
+        entry.rule.whole() - entry.levels(now).total
+    });
+    (missing + rule.fill().refilled(rule.whole(), age)).ceil() < refund
+}
+
+/// Refunds tokens of a lease to the entry at `index`.
+fn refund_lease(cx: &mut Context<'_>, shard: &mut Shard, index: EntryIndex, of: &Lease, unbooked: Counted, now: Now) {
+    let timing = shard.timing(index);
+    let entry = shard.at(index, now);
+    let mut unplaced = Amount::tokens(entry.count_refund_up_to(of.record.part, unbooked.refunded, timing, now));
+    if !cx.limiter.is_clustered() {
+        entry.slice.give_back(&entry.rule, now, unplaced);
+        return;
+    }
+    // A node that this one does not hear may be refunding the same tokens. So they are counted at once, but only a
+    // recount puts them into slices.
+    let is_only_keeper = of.record.run == cx.peers.membership().run_id()
+        || cx.peers.membership().is_settled() && cx.limiter.summary().get().silent == 0;
+    if is_only_keeper && cx.peers.membership().division().is_some() {
+        unplaced -= entry.slice.give_back(&entry.rule, now, unplaced);
+    }
+    let pending = PendingRefund::counted(of.key, &entry.rule, unplaced, cx.peers, now.at);
+    if !is_only_keeper {
+        pending.give_up(cx.peers);
+    } else if unplaced > Amount::SLACK {
+        cx.refunds.add(pending, cx.peers);
+    }
+}

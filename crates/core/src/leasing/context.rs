@@ -1,0 +1,57 @@
+//! The other parts of a node that leases work with.
+
+use std::sync::Arc;
+
+use crate::counts::RunId;
+use crate::decision::{Check, CheckError};
+use crate::limit::Rule;
+use crate::peers::{PeerIndex, Peers};
+use crate::replication::Replication;
+use crate::requests::{Limiter, Refunds, SmallLimits};
+use crate::table::Table;
+use crate::time::{Instant, Now};
+
+/// The parts of a node that leases call. A lease takes tokens from the table, and its grant and refund go to the peers.
+pub struct Context<'a> {
+    pub limiter: &'a Limiter,
+    pub peers: &'a mut Peers,
+    pub replication: &'a mut Replication,
+    pub refunds: &'a mut Refunds,
+    pub small_limits: &'a mut SmallLimits,
+}
+
+impl<'a> Context<'a> {
+    pub(super) const fn table(&self) -> &'a Table {
+        self.limiter.table()
+    }
+
+    /// The rule that applies to a check now.
+    pub(super) fn rule_of(&self, check: &Check<'_>, now: Now) -> Result<Arc<Rule>, CheckError> {
+        Ok(self.table().catalog().rule(check.limit, check.key, now)?.into_owned())
+    }
+
+    /// Whether this node has a table, and its peers take its changes of leases.
+    pub(super) const fn keeps_leases(&self) -> bool {
+        self.replication.has_table() && !self.peers.membership().has_left()
+    }
+
+    /// Whether this node is the keeper of the leases that a run has granted. The keeper is that run as long as it
+    /// responds, and otherwise the first by name of the members that do.
+    pub(super) fn is_keeper(&self, run: &RunId, now: Instant) -> bool {
+        let peers = &*self.peers;
+        let goes_first = |(peer, _)| {
+            peers.shares_counts(peer) && (peers[peer].is_run(&run.node, run.number) || peers[peer].node() < peers.me())
+        };
+        self.keeps_leases() && (*run == peers.membership().run_id() || !peers.live_members(now).any(goes_first))
+    }
+
+    /// The link to that run, if the run is a member and responds.
+    pub(super) fn live_member(&self, run: &RunId, now: Instant) -> Option<PeerIndex> {
+        self.peers.find_run(run).filter(|peer| self.peers.member(*peer).is_some() && self.peers.is_live(*peer, now))
+    }
+
+    /// The link to that run, if the run can exchange pieces with this node now.
+    pub(super) fn partner(&self, run: &RunId, now: Instant) -> Option<PeerIndex> {
+        self.live_member(run, now).filter(|peer| self.peers.shares_division(*peer))
+    }
+}

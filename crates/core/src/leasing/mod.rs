@@ -1,0 +1,251 @@
+//! Keeps a node's leases, and the requests that wait for one. [`crate::lease`] explains how leases work.
+//!
+//! | file | does |
+//! | --- | --- |
+//! | `registry.rs` | stores the leases, and logs their changes for the peers |
+//! | `slots.rs`, `queue.rs` | decide requests under a concurrency, in order of arrival |
+//! | `booking.rs` | charges or refunds the difference of a settlement under a rate |
+//! | `upkeep.rs` | expires leases, and exchanges them with the peers |
+//!
+//! [`Leases`] is behind the cluster's lock, which checks never take. Leases travel on the same links as counts, because a
+//! peer must have a grant before it refunds that grant.
+
+mod booking;
+mod context;
+mod queue;
+mod registry;
+mod slots;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub use self::context::Context;
+use self::queue::Queue;
+pub use self::registry::Lease;
+use self::registry::Registry;
+use crate::decision::{Check, CheckError, Decision, Refunded, validate};
+use crate::key::KeyId;
+use crate::lease::{
+    Acquired, Change, End, HOLDER_BYTES_MAX, LeaseError, LeaseId, LeaseRequest, LeaseView, REMEMBERED, Record, State,
+    Terms,
+};
+use crate::limit::{Algorithm, COST_MAX, Rule, RuleSpec, TallyId};
+use crate::rate::Rate;
+use crate::requests::reserved;
+use crate::time::{Instant, Nanos, Now};
+
+/// What has become of leases during a call. The node passes it on after it has unlocked the cluster.
+#[derive(Debug, Default)]
+pub struct Outcomes {
+    /// The final decisions on requests that have waited, by ticket.
+    pub answers: Vec<(u64, Decision)>,
+    /// The keys that this node has charged or refunded for a lease, with their rules and texts.
+    pub booked: Vec<(KeyId, Arc<Rule>, Arc<str>)>,
+}
+
+/// The leases at a node, and the requests that wait for one.
+#[derive(Debug, Default)]
+pub struct Leases {
+    registry: Registry,
+    queues: BTreeMap<KeyId, Queue>,
+    /// The keys whose queues have to be served.
+    changed: Vec<KeyId>,
+    outcomes: Outcomes,
+    /// After a pause of the process, the peers' renewals may be unread until this instant.
+    behind_until: Instant,
+    /// For each limit, how many leases have expired while this node was their keeper.
+    expired: BTreeMap<TallyId, u64>,
+}
+
+impl Leases {
+    /// Decides a request for a lease, see [`crate::node::Node::acquire`].
+    pub fn acquire(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &LeaseRequest<'_>,
+        ticket: Option<u64>,
+        now: Now,
+    ) -> Result<Acquired, LeaseError> {
+        let LeaseRequest { check, terms, .. } = request;
+        validate(check.key, check.cost)?;
+        if let Some(holder) = terms.holder.as_ref().filter(|holder| holder.len() > HOLDER_BYTES_MAX) {
+            return Err(LeaseError::Holder(holder.len()));
+        }
+        let rule = cx.rule_of(check, now)?;
+        reserved(&rule, check.priority)?;
+        if self.registry.is_full() {
+            return Err(LeaseError::TooMany);
+        }
+        Ok(if rule.is_concurrency() { self.take_slots(cx, request, &rule, ticket, now) } else { Acquired::NeedsCheck })
+    }
+
+    /// Makes a lease of a check under a rate, which `decision` has just allowed.
+    pub fn reserve(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &LeaseRequest<'_>,
+        decision: &Decision,
+        now: Now,
+    ) -> Result<(), CheckError> {
+        let LeaseRequest { check, terms, .. } = request;
+        let (rule, key) = (cx.rule_of(check, now)?, cx.table().key_id(check.limit, check.key));
+        let mut lease = new_lease(cx, check, terms, key, &rule, decision, now);
+        lease.record.is_counted &= !rule.is_concurrency();
+        if rule.algorithm().windowed() {
+            lease.record.window_end = now.wall.saturating_add(decision.reset_after.0);
+        }
+        let mut shard = cx.table().lock(key);
+        lease.record.part = shard.find(key, now).map_or(0, |entry| entry.part());
+        // a peer that has the lease must have its grant, or it could refund what it has never counted
+        if cx.peers.membership().table().is_some() {
+            cx.replication.report_key(cx.peers, &mut shard, key, now);
+        }
+        drop(shard);
+        self.add_own(cx, lease, now);
+        Ok(())
+    }
+
+    /// Takes back a request whose caller has gone, whether it still waits or has its lease by now.
+    pub fn abandon(&mut self, cx: &mut Context<'_>, request: &LeaseRequest<'_>, now: Now) {
+        let (key, id) = (cx.table().key_id(request.check.limit, request.check.key).of_slots(), request.terms.id);
+        if let Some(queue) = self.queues.get_mut(&key) {
+            queue.waiters.retain(|waiter| waiter.terms.id != id);
+            self.changed.push(key);
+        }
+        self.end_lease(cx, id, None, now);
+    }
+
+    /// Renews, releases or settles a lease of any node. Only the first release or settlement counts.
+    pub fn change(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: LeaseId,
+        change: Change,
+        now: Now,
+    ) -> Result<LeaseView, LeaseError> {
+        if !cx.keeps_leases() {
+            return Err(LeaseError::Unavailable);
+        }
+        let lease = self.registry.get_mut(id).ok_or(LeaseError::Unknown)?;
+        match (change, lease.state(now.at)) {
+            (Change::Settle(cost), _) if cost > COST_MAX => return Err(CheckError::Cost(cost).into()),
+            (Change::Settle(_), _) if lease.rule.is_concurrency() => {
+                return Err(LeaseError::NoRate(lease.rule.limit().to_owned()));
+            }
+            (Change::Renew, State::Held) => {
+                lease.record.renewed = lease.record.renewed.saturating_add(1).max(now.wall);
+                lease.until = now.at.plus(Nanos(lease.record.ttl)).plus(REMEMBERED);
+                self.registry.log(id);
+                self.review(cx, id, now);
+            }
+            (Change::Renew, state) | (_, state @ State::Expired) => return Err(LeaseError::Ended(state)),
+            (Change::Release, _) => self.end_lease(cx, id, None, now),
+            (Change::Settle(cost), _) => self.end_lease(cx, id, Some(cost), now),
+        }
+        self.get(id).map(|lease| lease.view(now)).ok_or(LeaseError::Unknown)
+    }
+
+    /// The lease with that id, held or ended.
+    pub fn get(&self, id: LeaseId) -> Option<&Lease> {
+        self.registry.get(id)
+    }
+
+    /// All leases in the order of their ids, or those behind that id.
+    pub fn after(&self, id: Option<LeaseId>) -> impl Iterator<Item = &Lease> {
+        self.registry.after(id)
+    }
+
+    /// How many leases of a limit have expired while this node was their keeper.
+    pub fn expired(&self, tally: TallyId) -> u64 {
+        self.expired.get(&tally).copied().unwrap_or(0)
+    }
+
+    /// Whether a request waits, at this node or at a peer.
+    pub fn has_queues(&self) -> bool {
+        !self.queues.is_empty()
+    }
+
+    /// Returns whether a lease has changed since the last call.
+    pub fn take_changed(&mut self) -> bool {
+        self.registry.take_changed()
+    }
+
+    pub fn take_outcomes(&mut self) -> Outcomes {
+        std::mem::take(&mut self.outcomes)
+    }
+
+    /// Forgets all leases, because they come from a snapshot that the cluster has gone on from.
+    pub fn forget_all(&mut self) {
+        self.registry = Registry::default();
+    }
+
+    /// Releases all leases of a key under a concurrency limit.
+    pub fn release_all(&mut self, cx: &mut Context<'_>, key: KeyId, rule: &Rule, now: Now) -> Refunded {
+        let refunded = self.registry.held(key).ceil();
+        let all = self.registry.after(None).filter(|lease| lease.key == key && lease.is_paid());
+        let ids: Vec<LeaseId> = all.map(|lease| lease.record.id).collect();
+        ids.into_iter().for_each(|id| self.end_lease(cx, id, None, now));
+        Refunded { refunded, capacity: rule.capacity(), remaining: rule.capacity() }
+    }
+
+    fn add_own(&mut self, cx: &mut Context<'_>, lease: Lease, now: Now) {
+        let id = lease.record.id;
+        self.registry.merge(lease);
+        self.registry.log(id);
+        self.review(cx, id, now);
+    }
+
+    /// Releases a lease or settles it at `cost`, unless its holder has ended it before.
+    fn end_lease(&mut self, cx: &mut Context<'_>, id: LeaseId, cost: Option<u64>, now: Now) {
+        if let Some(lease) = self.registry.get_mut(id).filter(|lease| lease.record.end.is_none()) {
+            lease.record.end = Some(End { at: now.wall, cost });
+            self.registry.log(id);
+            self.review(cx, id, now);
+        }
+    }
+}
+
+/// The lease for a check that `decision` allows.
+fn new_lease(
+    cx: &Context<'_>,
+    check: &Check<'_>,
+    terms: &Terms,
+    key: KeyId,
+    rule: &Arc<Rule>,
+    decision: &Decision,
+    now: Now,
+) -> Lease {
+    let longest = rule.spec().lease_ttl;
+    let ttl = terms.ttl.map_or(longest, |ttl| ttl.min(longest));
+    let record = Record {
+        id: terms.id,
+        key: check.key.into(),
+        holder: terms.holder.clone(),
+        run: cx.peers.membership().run_id(),
+        division: cx.peers.membership().paying_division().unwrap_or(0),
+        cost: check.cost,
+        is_counted: decision.reason.is_none() && !rule.rate().is_fixed(),
+        refunds_on_expiry: terms.refunds_on_expiry,
+        ttl: ttl.0,
+        granted: now.wall,
+        part: 0,
+        window_end: u64::MAX,
+        renewed: 0,
+        end: None,
+        bookings: Vec::new(),
+    };
+    Lease::new(record, key, describable(rule), now.at.plus(ttl).plus(REMEMBERED), true)
+}
+
+/// A rule of the same limit that peers can be told. Blocked and unlimited rules have no description, and count nothing.
+fn describable(rule: &Arc<Rule>) -> Arc<Rule> {
+    if !rule.rate().is_fixed() {
+        return Arc::clone(rule);
+    }
+    let rate = if rule.is_concurrency() { Rate::at_once(1) } else { Rate::new(1, Nanos::SECOND) };
+    let other = |rate| Rule::new(rule.limit(), rule.origin(), RuleSpec::new(Algorithm::TokenBucket, rate)).ok();
+    rate.ok().and_then(other).map_or_else(|| Arc::clone(rule), Arc::new)
+}

@@ -1,0 +1,299 @@
+//! All leases that a node knows, the log of those that it sends to peers, and what they hold of each key.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+use crate::amount::Amount;
+use crate::counts::{Counted, RunId};
+use crate::key::KeyId;
+use crate::lease::{ENDED_MAX, End, LEASES_MAX, LeaseId, LeaseView, REMEMBERED, Record, State};
+use crate::limit::Rule;
+use crate::slice::share::{Share, part_of};
+use crate::time::{Instant, Nanos, Now};
+
+/// A lease at one node.
+#[derive(Clone, Debug)]
+pub struct Lease {
+    pub record: Record,
+    /// The id of its key's entry.
+    pub key: KeyId,
+    pub rule: Arc<Rule>,
+    /// When the node forgets it: [`REMEMBERED`] after its expiry. An [`Instant`] could not name an expiry before the
+    /// node's start.
+    pub until: Instant,
+    /// The peer whose message has last changed it. `None` if this node has changed it since.
+    pub source: Option<RunId>,
+    /// Whether this node has granted it.
+    is_own: bool,
+    /// Whether it counts as held, and whether slices pay for it. They may do so for longer.
+    is_held: bool,
+    is_paid: bool,
+    /// Its number in the log; 0 if it has none.
+    logged: u64,
+    /// When it is next reviewed. `None` until its first review.
+    due: Option<Instant>,
+}
+
+impl Lease {
+    /// A lease that the node forgets at `until`.
+    pub const fn new(record: Record, key: KeyId, rule: Arc<Rule>, until: Instant, is_own: bool) -> Self {
+        Self { record, key, rule, until, source: None, is_own, is_held: false, is_paid: false, logged: 0, due: None }
+    }
+
+    pub const fn is_own(&self) -> bool {
+        self.is_own
+    }
+
+    pub const fn is_held(&self) -> bool {
+        self.is_held
+    }
+
+    pub const fn is_paid(&self) -> bool {
+        self.is_paid
+    }
+
+    /// Whether it takes tokens of a concurrency limit while it is held.
+    pub fn takes_slots(&self) -> bool {
+        self.record.is_counted && self.record.cost > 0 && self.rule.is_concurrency()
+    }
+
+    pub const fn expires_in(&self, now: Instant) -> Nanos {
+        self.until.since(now).since(REMEMBERED)
+    }
+
+    /// A lease that has expired here is held again if a renewal arrives late.
+    pub fn state(&self, now: Instant) -> State {
+        match self.record.end {
+            Some(End { cost: None, .. }) => State::Released,
+            Some(End { cost: Some(_), .. }) => State::Settled,
+            None if self.expires_in(now) > Nanos::ZERO => State::Held,
+            None => State::Expired,
+        }
+    }
+
+    /// What a lease under a rate should cost by now.
+    pub fn due_cost(&self, now: Instant) -> u64 {
+        match self.record.end {
+            Some(end) => end.cost.unwrap_or(0),
+            None if self.record.refunds_on_expiry && self.state(now) == State::Expired => 0,
+            None => self.record.cost,
+        }
+    }
+
+    /// What its keeper has yet to charge or to refund.
+    pub fn unbooked(&self, now: Instant) -> Counted {
+        if !self.record.is_counted || self.rule.is_concurrency() {
+            return Counted::default();
+        }
+        let Counted { granted, refunded } = self.record.counted();
+        let due = self.due_cost(now).saturating_add(refunded);
+        Counted { granted: due.saturating_sub(granted), refunded: granted.saturating_sub(due) }
+    }
+
+    pub fn view(&self, now: Now) -> LeaseView {
+        let (record, state) = (&self.record, self.state(now.at));
+        LeaseView {
+            id: record.id,
+            rule: Arc::clone(&self.rule),
+            key: Arc::clone(&record.key),
+            cost: record.end.and_then(|end| end.cost).unwrap_or(record.cost),
+            holder: record.holder.clone(),
+            node: Arc::clone(&record.run.node),
+            state,
+            age: Nanos(now.wall.saturating_sub(record.granted)),
+            ttl: Nanos(record.ttl),
+            expires_in: if state == State::Held { self.expires_in(now.at) } else { Nanos::ZERO },
+            is_booked: self.unbooked(now.at) == Counted::default(),
+        }
+    }
+}
+
+/// The tokens that leases take of one key under a concurrency limit.
+#[derive(Debug)]
+struct Taken {
+    rule: Arc<Rule>,
+    held: u64,
+    /// The tokens that slices pay for, by the division of their grant and by whether this node has granted them.
+    paid: Vec<((u64, bool), u64)>,
+}
+
+/// The leases at a node.
+#[derive(Debug, Default)]
+pub struct Registry {
+    leases: BTreeMap<LeaseId, Box<Lease>>,
+    /// How many of them are held.
+    held: usize,
+    /// The leases that this node must send to every peer, in the order of their changes. They are those that it has
+    /// changed itself, and those that a run has changed which has ended since.
+    log: BTreeMap<u64, LeaseId>,
+    last_logged: u64,
+    due: BTreeSet<(Instant, LeaseId)>,
+    /// The leases that have ended, in that order. Some may have been removed.
+    ended: VecDeque<LeaseId>,
+    taken: BTreeMap<KeyId, Taken>,
+    /// Whether a record has changed since this was last reset.
+    has_changed: bool,
+}
+
+impl Registry {
+    /// Returns whether a record has changed since the last call.
+    pub fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.has_changed)
+    }
+
+    /// Whether the node must grant no more leases.
+    pub const fn is_full(&self) -> bool {
+        self.held >= LEASES_MAX
+    }
+
+    pub fn get(&self, id: LeaseId) -> Option<&Lease> {
+        self.leases.get(&id).map(|lease| &**lease)
+    }
+
+    /// [`Self::count`] must follow a change.
+    pub fn get_mut(&mut self, id: LeaseId) -> Option<&mut Lease> {
+        self.leases.get_mut(&id).map(|lease| &mut **lease)
+    }
+
+    /// The leases in the order of their ids, or those behind that id.
+    pub fn after(&self, id: Option<LeaseId>) -> impl Iterator<Item = &Lease> {
+        self.leases.range((id.map_or(Unbounded, Excluded), Unbounded)).map(|(_, lease)| &**lease)
+    }
+
+    /// Adds a lease, or merges it with the known one. Returns whether anything has changed; [`Self::count`] must follow
+    /// then.
+    pub fn merge(&mut self, lease: Lease) -> bool {
+        let id = lease.record.id;
+        let Some(known) = self.leases.get_mut(&id) else {
+            // nodes grant at the same time, so together they may exceed the maximum
+            let has_room = self.held < 2 * LEASES_MAX;
+            self.has_changed |= has_room;
+            return has_room && self.leases.insert(id, Box::new(lease)).is_none();
+        };
+        let until = if lease.record.renewed == known.record.renewed { known.until } else { lease.until };
+        if !known.record.merge(&lease.record) && until <= known.until {
+            return false;
+        }
+        (known.until, known.source, self.has_changed) = (known.until.max(until), lease.source, true);
+        if known.record != lease.record {
+            // this state is in no log yet
+            self.log(id);
+        }
+        true
+    }
+
+    /// Lets all peers receive the lease as it is by then.
+    pub fn log(&mut self, id: LeaseId) {
+        let Some(lease) = self.leases.get_mut(&id) else { return };
+        self.last_logged += 1;
+        self.log.remove(&std::mem::replace(&mut lease.logged, self.last_logged));
+        self.log.insert(self.last_logged, id);
+        (lease.source, self.has_changed) = (None, true);
+    }
+
+    /// Logs the leases whose last change came from a run that `has_ended`. That run may not have reached all peers.
+    pub fn adopt(&mut self, has_ended: impl Fn(&RunId) -> bool) {
+        let orphans = self.after(None).filter(|lease| lease.source.as_ref().is_some_and(&has_ended));
+        let orphans: Vec<LeaseId> = orphans.map(|lease| lease.record.id).collect();
+        orphans.into_iter().for_each(|id| self.log(id));
+    }
+
+    /// Logs the leases whose last change came from one of these silent runs, for the nodes that join meanwhile. The
+    /// runs stay their sources, because they may still renew them.
+    pub fn pass_on(&mut self, silent: &[RunId]) {
+        let sources = self.after(None).filter_map(|lease| Some((lease.record.id, lease.source.as_ref()?)));
+        let passed: Vec<_> =
+            sources.filter(|(_, run)| silent.contains(run)).map(|(id, run)| (id, run.clone())).collect();
+        for (id, source) in passed {
+            self.log(id);
+            self.leases.entry(id).and_modify(|lease| lease.source = Some(source));
+        }
+    }
+
+    /// The leases in the log behind that number, with their numbers.
+    pub fn logged_after(&self, number: u64) -> impl Iterator<Item = (u64, &Lease)> {
+        self.log.range(number + 1..).filter_map(|(number, id)| Some((*number, self.get(*id)?)))
+    }
+
+    /// Whether the log has nothing behind that number.
+    pub fn is_sent(&self, number: u64) -> bool {
+        number == self.last_logged || self.log.last_key_value().is_none_or(|(last, _)| *last <= number)
+    }
+
+    /// A lease whose review is due.
+    pub fn next_due(&self, now: Instant) -> Option<LeaseId> {
+        self.due.first().filter(|(due, _)| *due <= now).map(|(_, id)| *id)
+    }
+
+    /// Sets whether the lease is held and paid for, and when it is next reviewed.
+    pub fn count(&mut self, id: LeaseId, is_held: bool, is_paid: bool, due: Instant) {
+        let Some(lease) = self.leases.get_mut(&id) else { return };
+        let before = lease.due.replace(due);
+        before.inspect(|before| _ = self.due.remove(&(*before, id)));
+        self.due.insert((due, id));
+        let has_ended = !is_held && (lease.is_held || before.is_none());
+        self.held = self.held + usize::from(is_held) - usize::from(lease.is_held);
+        if lease.takes_slots() && (lease.is_held, lease.is_paid) != (is_held, is_paid) {
+            let new = || Taken { rule: Arc::clone(&lease.rule), held: 0, paid: Vec::new() };
+            let taken = self.taken.entry(lease.key).or_insert_with(new);
+            taken.change(lease, is_held, is_paid);
+            if taken.paid.is_empty() {
+                self.taken.remove(&lease.key);
+            }
+        }
+        (lease.is_held, lease.is_paid) = (is_held, is_paid);
+        if has_ended {
+            self.ended.push_back(id);
+        }
+        if self.ended.len() > ENDED_MAX
+            && let Some(oldest) = self.ended.pop_front()
+        {
+            self.forget(oldest);
+        }
+    }
+
+    /// Removes a lease, unless it is held or paid for.
+    pub fn forget(&mut self, id: LeaseId) {
+        if self.get(id).is_some_and(|lease| !lease.is_held && !lease.is_paid)
+            && let Some(lease) = self.leases.remove(&id)
+        {
+            self.log.remove(&lease.logged);
+            lease.due.inspect(|due| _ = self.due.remove(&(*due, id)));
+        }
+    }
+
+    /// The keys of which leases take tokens, with a rule of each.
+    pub fn keys(&self) -> impl Iterator<Item = (KeyId, &Arc<Rule>)> {
+        self.taken.iter().map(|(key, taken)| (*key, &taken.rule))
+    }
+
+    /// The tokens of a key that are held in the whole cluster.
+    pub fn held(&self, key: KeyId) -> Amount {
+        Amount::tokens(self.taken.get(&key).map_or(0, |taken| taken.held))
+    }
+
+    /// What this node's slice pays for the leases of a key, in a `division` that has given it `share`: for all that it
+    /// has granted in that division, and for its share of those that are older.
+    pub fn paid(&self, key: KeyId, division: Option<u64>, share: Share) -> Amount {
+        let paid = |&((of, is_own), tokens): &((u64, bool), u64)| match (Some(of) == division, is_own) {
+            (true, true) => Amount::tokens(tokens),
+            (true, false) => Amount::ZERO,
+            (false, _) => part_of(Amount::tokens(tokens), share),
+        };
+        self.taken.get(&key).map_or(Amount::ZERO, |taken| taken.paid.iter().map(paid).sum())
+    }
+}
+
+impl Taken {
+    fn change(&mut self, lease: &Lease, is_held: bool, is_paid: bool) {
+        let (cost, of) = (lease.record.cost, (lease.record.division, lease.is_own));
+        let changed = |sum: u64, was: bool, is: bool| sum + cost * u64::from(is) - cost * u64::from(was);
+        self.held = changed(self.held, lease.is_held, is_held);
+        match self.paid.iter_mut().find(|(known, _)| *known == of) {
+            Some((_, sum)) => *sum = changed(*sum, lease.is_paid, is_paid),
+            None => self.paid.push((of, changed(0, lease.is_paid, is_paid))),
+        }
+        self.paid.retain(|(_, sum)| *sum > 0);
+    }
+}

@@ -1,0 +1,215 @@
+//! The settings of a rule, before they are validated, with their defaults and bounds.
+
+use super::anchor::Anchor;
+use super::rate::Rate;
+use crate::time::Nanos;
+
+/// The largest cost of one request, in tokens.
+pub const COST_MAX: u64 = 1_000_000_000;
+/// The longest key, in bytes.
+pub const KEY_BYTES_MAX: usize = 1024;
+/// The longest name of a limit, in bytes. Peers receive it in messages.
+pub const NAME_BYTES_MAX: usize = 128;
+/// The default of [`RuleSpec::confirm_wait`].
+pub const CONFIRM_WAIT_DEFAULT: Nanos = Nanos::from_millis(20);
+/// The same under a concurrency limit. There a request only waits for a token that is known to be free.
+const CONFIRM_SLOT_DEFAULT: Nanos = Nanos::from_millis(500);
+/// The default of [`RuleSpec::lease_ttl`].
+pub const LEASE_TTL_DEFAULT: Nanos = Nanos::from_secs(60);
+/// The largest [`RuleSpec::lease_ttl`].
+pub const LEASE_TTL_MAX: Nanos = Nanos::from_secs(7 * 86_400);
+/// The default of `max_overshoot`, as a fraction of the capacity.
+pub const MAX_OVERSHOOT_DEFAULT: f64 = 0.05;
+
+/// How tokens are counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Algorithm {
+    /// Up to `burst` tokens at once, refilled at the rate.
+    TokenBucket,
+    /// A queue that drains at the rate. An allowed request may have to wait for its turn.
+    LeakyBucket,
+    /// At most `rate` tokens in each window aligned to the epoch.
+    FixedWindow,
+    /// At most `rate` tokens in any span as long as the window, counted in tenths of it.
+    SlidingWindow,
+    /// At most `rate` tokens in a window that begins with a key's first request.
+    ExpiringCounter,
+    /// At most `rate` tokens in each day, week, month, quarter or year of a time zone.
+    CalendarWindow,
+    /// Leases hold at most so many tokens at once, see [`Rate::at_once`]. Its meters are windows that never end.
+    Concurrency,
+}
+
+impl Algorithm {
+    /// Every algorithm for a rate.
+    pub const ALL: [Self; 6] = [
+        Self::TokenBucket,
+        Self::LeakyBucket,
+        Self::FixedWindow,
+        Self::SlidingWindow,
+        Self::ExpiringCounter,
+        Self::CalendarWindow,
+    ];
+
+    /// The algorithm of a limit that names none.
+    #[must_use]
+    pub const fn default_for(rate: Rate) -> Self {
+        match rate.concurrency() {
+            Some(_) => Self::Concurrency,
+            None if rate.months() > 0 => Self::CalendarWindow,
+            None => Self::TokenBucket,
+        }
+    }
+
+    /// Whether it counts by windows of wall time rather than by a refilling bucket.
+    #[must_use]
+    pub const fn windowed(self) -> bool {
+        !matches!(self, Self::TokenBucket | Self::LeakyBucket)
+    }
+
+    /// The name in configuration and answers.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::TokenBucket => "token-bucket",
+            Self::LeakyBucket => "leaky-bucket",
+            Self::FixedWindow => "fixed-window",
+            Self::SlidingWindow => "sliding-window",
+            Self::ExpiringCounter => "expiring-counter",
+            Self::CalendarWindow => "calendar-window",
+            Self::Concurrency => "concurrency",
+        }
+    }
+}
+
+/// How much all nodes together may exceed a limit. `docs/accuracy.md` explains the choices.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Accuracy {
+    /// Not at all.
+    Strict,
+    /// By at most `max_overshoot`, or one token for each node if that is more, and only while peers don't respond in
+    /// time.
+    Bounded {
+        /// A fraction of the capacity, above 0 and at most 1.
+        max_overshoot: f64,
+    },
+    /// Every node counts the whole limit, and subtracts other nodes' grants when it hears of them.
+    Gossip,
+}
+
+impl Accuracy {
+    /// The name in configuration and answers.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Strict => "strict",
+            Self::Bounded { .. } => "bounded",
+            Self::Gossip => "gossip",
+        }
+    }
+}
+
+impl Default for Accuracy {
+    fn default() -> Self {
+        Self::Bounded { max_overshoot: MAX_OVERSHOOT_DEFAULT }
+    }
+}
+
+/// What a node does while a peer is silent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum OnPartition {
+    /// Goes on with its share of the limit until the peer is forgotten.
+    #[default]
+    Share,
+    /// Also grants what silent peers should hold, once the membership protocol considers a peer dead.
+    Continue,
+    /// Refuses.
+    Deny,
+}
+
+impl OnPartition {
+    /// The name in configuration and answers.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Share => "share",
+            Self::Continue => "continue",
+            Self::Deny => "deny",
+        }
+    }
+}
+
+/// The part of the capacity that requests of one priority may not take.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Reserve {
+    /// The priority, as requests name it.
+    pub priority: String,
+    /// The fraction of the capacity that its requests must leave, 0 to 1.
+    pub fraction: f64,
+}
+
+/// When a key is banned for its refusals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ban {
+    /// The number of refusals for `over_limit`, at all nodes together, within one period of the rate.
+    pub after: u64,
+    /// How long the ban lasts.
+    pub time: Nanos,
+}
+
+/// The settings of a rule, which [`Rule::new`] validates.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RuleSpec {
+    /// How tokens are counted.
+    pub algorithm: Algorithm,
+    /// Tokens a period.
+    pub rate: Rate,
+    /// The capacity of a bucket, in tokens. `None` means the tokens in the rate, 60 for `60/m`.
+    pub burst: Option<u64>,
+    /// How much all nodes together may exceed the limit.
+    pub accuracy: Accuracy,
+    /// How long a request may wait for tokens from peers.
+    pub confirm_wait: Nanos,
+    /// What to do while peers are silent.
+    pub on_partition: OnPartition,
+    /// Whether requests are refused. If not, the rule is a dry run.
+    pub enforce: bool,
+    /// The longest delay of a request under a leaky bucket. `None` means as long as the queue.
+    pub max_delay: Option<Nanos>,
+    /// Priorities whose requests must leave a part of the capacity.
+    pub reserve: Vec<Reserve>,
+    /// The default and the longest life of a lease without a renewal.
+    pub lease_ttl: Nanos,
+    /// Where the periods of a calendar window begin. Other algorithms ignore it.
+    pub anchor: Anchor,
+    /// When a key is banned for its refusals. `None` means never.
+    pub ban: Option<Ban>,
+}
+
+impl RuleSpec {
+    /// Default settings for this algorithm and rate. A concurrency implies its algorithm.
+    #[must_use]
+    pub fn new(algorithm: Algorithm, rate: Rate) -> Self {
+        let is_concurrency = rate.concurrency().is_some();
+        Self {
+            algorithm: if is_concurrency { Algorithm::Concurrency } else { algorithm },
+            rate,
+            burst: None,
+            accuracy: Accuracy::default(),
+            confirm_wait: if is_concurrency { CONFIRM_SLOT_DEFAULT } else { CONFIRM_WAIT_DEFAULT },
+            on_partition: OnPartition::default(),
+            enforce: true,
+            max_delay: None,
+            reserve: Vec::new(),
+            anchor: Anchor::default(),
+            ban: None,
+            lease_ttl: LEASE_TTL_DEFAULT,
+        }
+    }
+
+    /// The settings of an override, a plan or a key. If only the rate is given, the burst is the number of its tokens.
+    #[must_use]
+    pub fn with_rate(&self, rate: Option<Rate>, burst: Option<u64>) -> Self {
+        Self { rate: rate.unwrap_or(self.rate), burst: burst.or(self.burst.filter(|_| rate.is_none())), ..self.clone() }
+    }
+}

@@ -1,0 +1,119 @@
+//! The calls that take, change and list leases. [`crate::leasing`] does the work.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Node, Outbox};
+use crate::decision::{CheckError, Decision};
+use crate::lease::{Acquired, Change, LeaseError, LeaseId, LeaseRequest, LeaseTally, LeaseView, State};
+use crate::leasing::{Context, Lease, Leases};
+use crate::time::Now;
+
+/// A list of leases locks the cluster for this many leases at a time.
+const LISTED_PER_LOCK: usize = 4096;
+
+impl Node {
+    /// Decides a request for a lease under a concurrency limit. If it has to wait, it does so under `ticket`; without
+    /// one it is refused. Requests are served in order of arrival.
+    ///
+    /// # Errors
+    /// [`LeaseError`].
+    pub fn acquire(
+        &self,
+        request: &LeaseRequest<'_>,
+        ticket: Option<u64>,
+        now: Now,
+        outbox: &mut impl Outbox,
+    ) -> Result<Acquired, LeaseError> {
+        self.call_leases(now, outbox, |leases, cx| leases.acquire(cx, request, ticket, now))
+    }
+
+    /// Makes a lease of a check under a rate, which `decision` has just allowed.
+    ///
+    /// # Errors
+    /// [`CheckError`] if the limit has been removed meanwhile.
+    pub fn reserve(
+        &self,
+        request: &LeaseRequest<'_>,
+        decision: &Decision,
+        now: Now,
+        outbox: &mut impl Outbox,
+    ) -> Result<(), CheckError> {
+        self.call_leases(now, outbox, |leases, cx| leases.reserve(cx, request, decision, now))
+    }
+
+    /// Takes back a request whose caller has gone, whether it still waits or has its lease by now.
+    pub fn abandon(&self, request: &LeaseRequest<'_>, now: Now, outbox: &mut impl Outbox) {
+        self.call_leases(now, outbox, |leases, cx| leases.abandon(cx, request, now));
+    }
+
+    /// Renews, releases or settles a lease of any node. Only the first release or settlement counts.
+    ///
+    /// # Errors
+    /// [`LeaseError`]. A lease that another node has just granted may be [`LeaseError::Unknown`] for a moment.
+    pub fn change_lease(
+        &self,
+        id: LeaseId,
+        change: Change,
+        now: Now,
+        outbox: &mut impl Outbox,
+    ) -> Result<LeaseView, LeaseError> {
+        self.call_leases(now, outbox, |leases, cx| leases.change(cx, id, change, now))
+    }
+
+    /// The lease with that id, held or ended.
+    #[must_use]
+    pub fn lease(&self, id: LeaseId, now: Now) -> Option<LeaseView> {
+        self.lock().leases.get(id).map(|lease| lease.view(now))
+    }
+
+    /// The leases that are held in the whole cluster, the oldest first. All, or those of one limit or of one key.
+    #[must_use]
+    pub fn leases(&self, limit: Option<&str>, key: Option<&str>, now: Now) -> Vec<LeaseView> {
+        let mut views = Vec::new();
+        self.visit_held(now, |lease| {
+            if limit.is_none_or(|limit| limit == lease.rule.limit()) && key.is_none_or(|key| *key == *lease.record.key)
+            {
+                views.push(lease.view(now));
+            }
+        });
+        views.sort_by_key(|view| std::cmp::Reverse(view.age));
+        views
+    }
+
+    /// The leases of each limit, by the names of [`Self::tallies`].
+    #[must_use]
+    pub fn lease_tallies(&self, now: Now) -> Vec<(String, LeaseTally)> {
+        let (catalog, mut held) = (Arc::clone(&self.table().catalog()), BTreeMap::new());
+        self.visit_held(now, |lease| *held.entry(catalog.tally(&lease.rule)).or_default() += 1);
+        let cluster = self.lock();
+        let of = |id| LeaseTally { held: held.get(&id).copied().unwrap_or(0), expired: cluster.leases.expired(id) };
+        let names = catalog.tally_names().iter().cloned().zip(0..=u16::MAX);
+        names.map(|(name, tally)| (name, of(tally))).collect()
+    }
+
+    fn visit_held(&self, now: Now, mut visit: impl FnMut(&Lease)) {
+        let mut last = None;
+        loop {
+            let cluster = self.lock();
+            let some = cluster.leases.after(last.take()).take(LISTED_PER_LOCK);
+            let some = some.inspect(|lease| last = Some(lease.record.id));
+            some.filter(|lease| lease.state(now.at) == State::Held).for_each(&mut visit);
+            if last.is_none() {
+                return;
+            }
+        }
+    }
+
+    fn call_leases<T>(
+        &self,
+        now: Now,
+        outbox: &mut impl Outbox,
+        call: impl FnOnce(&mut Leases, &mut Context<'_>) -> T,
+    ) -> T {
+        let mut cluster = self.lock();
+        let result = cluster.with_leases(&self.limiter, call);
+        self.finish_quickly(cluster, now, outbox);
+        result
+    }
+}

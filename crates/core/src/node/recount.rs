@@ -1,0 +1,136 @@
+//! Carries out what the membership decides: joining, the steps of a recount, and the end of a run.
+
+use std::sync::Arc;
+
+use super::cluster::Cluster;
+use crate::membership::{Action, List};
+use crate::peers::PeerIndex;
+use crate::replication::Replication;
+use crate::requests::{Limiter, Refunds};
+use crate::slice::{Change, Step};
+use crate::table::{Table, Urgency};
+use crate::time::{Instant, Now};
+
+impl Cluster {
+    /// Takes all steps of joining, recounting and leaving that are due.
+    pub fn advance(&mut self, limiter: &Limiter, now: Now) {
+        if !limiter.is_clustered() {
+            return;
+        }
+        let table = limiter.table();
+        let has_time = !self.replication.has_table() && self.clock.follows(&self.peers.votes());
+        if let Some(id) = self.replication.join(&mut self.peers, table, has_time, now) {
+            self.with_leases(limiter, |leases, cx| leases.divide(cx, now));
+            self.peers.membership_mut().set_table(id);
+        }
+        loop {
+            let is_synced = self.peers.membership().preparation().is_some() && self.catch_up(table, now);
+            match self.peers.membership_mut().advance(is_synced, now) {
+                Some(Action::Prepare) => self.prepare(table, now.at),
+                Some(Action::Step(step)) => self.take_step(limiter, &step),
+                Some(Action::Settle) => self.replication.settle(self.peers.membership().list(), now.at),
+                Some(Action::Announce) => {}
+                None => break,
+            }
+            // the counts that follow belong to the new status
+            self.peers.tell(now.at);
+        }
+        if self.peers.membership().preparation().is_none() {
+            self.catch_up(table, now);
+        } else if !self.peers.membership().has_share() && self.peers.is_recount_delayed(now.at) {
+            self.peers.membership_mut().become_guest();
+        }
+        if self.is_leaving && !self.peers.membership().has_left() && self.may_leave(now.at) {
+            self.peers.membership_mut().leave(now.at);
+        }
+        self.peers.tell(now.at);
+    }
+
+    /// Begins a new run if the process was paused for so long that the other members must have ended this one.
+    pub fn rejoin_after_pause(&mut self, limiter: &Limiter, now: Now) {
+        let (forget_after, membership) = (self.peers.pace().forget_after, self.peers.membership());
+        let has_peers = membership.members() > 1 && !membership.has_left();
+        if let Some(last) = self.last_tick.take_if(|last| has_peers && now.at.since(last.at) >= forget_after) {
+            self.rejoin(limiter, &Arc::clone(membership.list()), last.wall, now);
+        }
+    }
+
+    /// Begins a new run, which joins the members of `list`. The table was current when the wall clock showed `saved`.
+    pub fn rejoin(&mut self, limiter: &Limiter, list: &List, saved: u64, now: Now) {
+        self.end_run(limiter, saved, now);
+        self.replication.begin_run(&mut self.peers, list, now);
+        self.publish(limiter, now.at);
+    }
+
+    /// Ends this node's run because one of its links is broken. The node rejoins when it hears all members again.
+    pub fn step_out(&mut self, limiter: &Limiter, now: Now) {
+        self.end_run(limiter, now.wall, now);
+        self.peers.membership_mut().step_out(now.at);
+        self.publish(limiter, now.at);
+    }
+
+    /// Empties the slices, and reports this run's last counts. The next run passes the counts of this one on.
+    fn end_run(&mut self, limiter: &Limiter, saved: u64, now: Now) {
+        self.take_step(limiter, &Step::uniform(0, now));
+        self.replication.end_run(&mut self.peers, limiter.table(), saved, now);
+        self.refunds = Refunds::default();
+    }
+
+    /// Announces the current list, with the digest of the ended runs that not all members may have.
+    fn prepare(&mut self, table: &Table, now: Instant) {
+        self.leases.pass_on_orphans(&self.peers);
+        let membership = self.peers.membership_mut();
+        let ended = self.replication.ended(membership.list(), now);
+        let capacities = self.small_limits.announced(&table.catalog(), membership.members());
+        membership.prepare(ended, self.replication.lineage().ancestors.clone(), capacities);
+    }
+
+    /// Applies a step of a recount to all shards.
+    fn take_step(&mut self, limiter: &Limiter, step: &Step) {
+        self.must_retry = true;
+        let is_closing = step.change == Change::Close;
+        if is_closing {
+            // a closed slice has a smaller overdraft
+            self.publish(limiter, step.at.at);
+        }
+        for mut shard in limiter.table().each_shard() {
+            if is_closing {
+                // the shard stays locked, so that every grant is either reported now or made from a closed slice
+                self.replication.add_to_report(&mut self.peers, &mut shard, Urgency::Regular, step.at);
+                shard.take_needs_recount();
+            }
+            shard.take_step(step.clone());
+        }
+        if is_closing {
+            self.replication.end_report(&mut self.peers);
+            self.refunds.forget_unplaced();
+        } else if step.change == Change::Divide {
+            self.with_leases(limiter, |leases, cx| leases.divide(cx, step.at));
+        }
+    }
+
+    /// Queues the counts and leases that peers lack. Returns whether all members have been sent everything.
+    fn catch_up(&mut self, table: &Table, now: Now) -> bool {
+        // a peer takes counts only after a status, and a new link has had none
+        self.peers.tell(now.at);
+        let mut complete = 0;
+        for peer in self.peers.all() {
+            self.replication.catch_up(&mut self.peers, peer, table, now);
+            self.leases.send_to(&mut self.peers, peer, now.at);
+            complete += usize::from(self.has_sent_all(peer) && self.peers.member(peer).is_some());
+        }
+        complete + 1 == self.peers.membership().members()
+    }
+
+    fn has_sent_all(&self, peer: PeerIndex) -> bool {
+        Replication::has_sent_all(&self.peers, peer) && self.leases.has_sent_all(&self.peers, peer)
+    }
+
+    /// Whether all members that can be reached have the counts and leases of this node.
+    fn may_leave(&self, now: Instant) -> bool {
+        let peers = &self.peers;
+        let mut awaited = peers.all().filter(|peer| peers.member(*peer).is_some() && peers.expects(*peer, now));
+        peers.membership().table().is_none()
+            || awaited.all(|peer| self.has_sent_all(peer) && peers[peer].backlog() == 0)
+    }
+}

@@ -1,0 +1,152 @@
+//! The calls that decide requests, and that let them wait. [`crate::requests`] does the work.
+
+use super::{Attempt, Node, Outbox};
+use crate::decision::{Check, CheckError, Decision, LimitRef, Refunded, validate};
+use crate::replication::reset_stage;
+use crate::requests::Searcher;
+use crate::time::{Instant, Nanos, Now};
+
+impl Node {
+    /// Decides a request, and takes its tokens if it is granted.
+    ///
+    /// # Errors
+    /// [`CheckError`]; nothing was changed then.
+    #[inline]
+    pub fn check(&self, check: &Check<'_>, now: Now, attempt: Attempt) -> Result<Decision, CheckError> {
+        self.limiter.check(check, now, attempt)
+    }
+
+    /// Takes `cost` tokens even if there are fewer, and returns what is left. A negative result means that the key is
+    /// in debt. Then all its checks are refused, even those of cost 0, until refunds or refill have paid the debt.
+    ///
+    /// # Errors
+    /// [`CheckError`]; nothing was changed then.
+    pub fn charge(&self, limit: LimitRef<'_>, key: &str, cost: u64, now: Now) -> Result<(Decision, i64), CheckError> {
+        self.limiter.charge(limit, key, cost, now)
+    }
+
+    /// Takes the cost of a check that was `refused`, as [`Self::charge`] does. Returns the refusal as it stands then.
+    ///
+    /// # Errors
+    /// [`CheckError`]; nothing was changed then.
+    pub fn count_refused(&self, check: &Check<'_>, refused: &Decision, now: Now) -> Result<Decision, CheckError> {
+        self.limiter.count_refused(check, refused, now)
+    }
+
+    /// Decides several requests, each by itself.
+    ///
+    /// # Errors
+    /// Those of [`super::Limiter::validate`]. Nothing was changed then, unless the limits were replaced at that moment.
+    pub fn check_each(&self, checks: &[Check<'_>], now: Now) -> Result<Vec<Decision>, (usize, CheckError)> {
+        self.limiter.check_each(checks, now)
+    }
+
+    /// Decides several requests together: if one is refused, none takes tokens.
+    ///
+    /// `before` has the decisions of the last attempt. It is empty for a new batch. If that attempt was granted, only its
+    /// dry runs that waited for peers are decided again.
+    ///
+    /// # Errors
+    /// As for [`Node::check_each`].
+    pub fn check_all(
+        &self,
+        checks: &[Check<'_>],
+        now: Now,
+        before: &[Decision],
+    ) -> Result<Vec<Decision>, (usize, CheckError)> {
+        self.limiter.check_all(checks, now, before)
+    }
+
+    /// Returns tokens to a key, at most up to its capacity. [`Self::flush`] should follow.
+    ///
+    /// # Errors
+    /// [`CheckError`].
+    pub fn refund(&self, limit: LimitRef<'_>, key: &str, cost: u64, now: Now) -> Result<Refunded, CheckError> {
+        let mut cluster = self.limiter.is_clustered().then(|| self.lock());
+        let (refunded, pending) =
+            self.limiter.refund((limit, key), cost, cluster.as_ref().map(|cluster| &cluster.peers), now)?;
+        if let Some((cluster, pending)) = cluster.as_deref_mut().zip(pending) {
+            cluster.refunds.add(pending, &mut cluster.peers);
+        }
+        Ok(refunded)
+    }
+
+    /// Fills a key to its whole capacity. The peers follow when they hear of it. Under a concurrency limit, that
+    /// releases the key's leases. [`Self::flush`] should follow.
+    ///
+    /// # Errors
+    /// [`CheckError`].
+    pub fn reset(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Result<Refunded, CheckError> {
+        validate(key, 0)?;
+        let rule = self.table().catalog().rule(limit, key, now)?.into_owned();
+        if rule.is_concurrency() {
+            let slots = self.key_id(limit, key).of_slots();
+            return Ok(self.lock().with_leases(&self.limiter, |leases, cx| leases.release_all(cx, slots, &rule, now)));
+        }
+        self.limiter.reset(limit, key, self.reset_stage(), now)
+    }
+
+    /// See [`reset_stage`]. `None` for a node without peers, which need not remember resets.
+    pub(super) fn reset_stage(&self) -> Option<Nanos> {
+        self.limiter.is_clustered().then(|| reset_stage(&self.lock().peers))
+    }
+
+    /// Whether a request lacks tokens that peers may have. The caller must then call [`Self::ask_peers`] at once.
+    #[must_use]
+    #[inline]
+    pub fn needs_peers(&self) -> bool {
+        self.limiter.needs_peers()
+    }
+
+    /// Asks peers for the tokens that requests here lack.
+    pub fn ask_peers(&self, now: Now, outbox: &mut impl Outbox) {
+        let mut guard = self.lock();
+        let cluster = &mut *guard;
+        let mut searcher = Searcher::new(&mut cluster.peers, &cluster.replication);
+        let without_peer = searcher.begin_all(&self.limiter, &mut cluster.small_limits, now);
+        cluster.send(true, now, outbox);
+        drop(guard);
+        // without a peer to ask, the requests can be decided now
+        self.retries.retry_keys(&self.limiter, &without_peer, now, outbox);
+    }
+
+    /// Lets a request that was just `refused` wait until it is granted, for at most `wait` or the `confirm_wait` of its
+    /// limits. Then [`Outbox::answer`] receives the decisions. Each `ticket` must be greater than those before. Returns
+    /// false if waiting is useless; then `refused` is final.
+    pub fn wait(&self, ticket: u64, checks: &[Check<'_>], refused: &[Decision], wait: Nanos, now: Now) -> bool {
+        self.retries.add(&self.limiter, ticket, (checks, refused), wait, now)
+    }
+
+    /// Removes a request whose caller has gone.
+    pub fn cancel(&self, ticket: u64) {
+        self.retries.cancel(ticket);
+    }
+
+    /// When [`Self::retry_due`] is to be called next.
+    #[must_use]
+    pub fn next_due(&self) -> Option<Instant> {
+        self.retries.next_due()
+    }
+
+    /// Retries the requests that are due.
+    pub fn retry_due(&self, now: Now, outbox: &mut impl Outbox) {
+        self.retries.retry_due(&self.limiter, now, outbox);
+    }
+
+    /// Retries all waiting requests.
+    pub fn retry_all(&self, now: Now, outbox: &mut impl Outbox) {
+        self.retries.retry_all(&self.limiter, now, outbox);
+    }
+
+    /// Retries the requests that wait for a key, after a refund or a reset.
+    pub fn retry_key(&self, limit: LimitRef<'_>, key: &str, now: Now, outbox: &mut impl Outbox) {
+        self.retries.retry_keys(&self.limiter, &[self.key_id(limit, key)], now, outbox);
+    }
+
+    /// Responds to all waiting requests with their last decisions.
+    pub fn answer_all(&self, outbox: &mut impl Outbox) {
+        let refused = self.lock().leases.refuse_waiters();
+        refused.into_iter().for_each(|(ticket, decision)| outbox.answer(ticket, vec![decision]));
+        self.retries.answer_all(outbox);
+    }
+}

@@ -1,0 +1,22 @@
+//! How messages and responses leave the core.
+
+use crate::decision::{Decision, LimitRef};
+use crate::view::ReplicaId;
+
+/// Receives the messages and responses of a call.
+pub trait Outbox {
+    /// Sends a message to a peer. Messages to a peer must arrive in order, unless the connection breaks.
+    fn send(&mut self, to: &ReplicaId, bytes: Vec<u8>);
+
+    /// Sends a message for [`crate::node::Node::receive_records`] to a peer, or to all connected peers. These messages may be large,
+    /// and may be lost or reordered. Returns `false` if the driver carries no records, so that no response is awaited.
+    fn send_records(&mut self, _to: Option<&ReplicaId>, _bytes: Vec<u8>) -> bool {
+        false
+    }
+
+    /// Responds to a request that waited, see [`crate::node::Node::wait`].
+    fn answer(&mut self, ticket: u64, decisions: Vec<Decision>);
+
+    /// Notes that the node has charged or refunded a key for a lease.
+    fn booked(&mut self, _limit: LimitRef<'_>, _key: &str) {}
+}

@@ -1,0 +1,167 @@
+//! Which counts a peer still needs from this node.
+
+use std::collections::VecDeque;
+
+use crate::counts::RunIndex;
+use crate::table::Cursor;
+
+/// How this run's reports reach the peer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Flow {
+    /// They are not queued: the peer has no table, or has not confirmed too many.
+    #[default]
+    Stopped,
+    /// They are queued, while the table is searched for what the peer has missed.
+    CatchingUp,
+    /// The peer gets every report.
+    Complete,
+}
+
+/// A range of reports of one run.
+#[derive(Clone, Copy, Debug)]
+pub struct Gap {
+    pub run: RunIndex,
+    /// The peer has all reports up to this one.
+    pub after: u64,
+    /// This node has all reports up to this one.
+    pub until: u64,
+}
+
+/// What a walk through the table sends.
+#[derive(Clone, Debug)]
+pub enum Wanted {
+    /// All keys, for a peer that joins.
+    Copy,
+    /// The slots that this run has changed after that report.
+    Own(u64),
+    /// The slots of ended runs.
+    Ended(Vec<Gap>),
+}
+
+/// The state of the counts that go to one run of a peer.
+#[derive(Debug, Default)]
+pub struct Feed {
+    flow: Flow,
+    /// The number up to which the peer has this run's reports. `None` while it takes none.
+    confirmed: Option<u64>,
+    /// The recount for which the peer's digest of ended runs has been compared.
+    compared: u32,
+    /// The number in the log of leases up to which the peer has been sent them.
+    leases: u64,
+    /// The walks through the table. The first is under way.
+    walks: VecDeque<(Wanted, Cursor)>,
+}
+
+impl Feed {
+    pub const fn flow(&self) -> Flow {
+        self.flow
+    }
+
+    /// The number up to which the peer has this run's reports. `None` while it takes none.
+    pub const fn confirmed(&self) -> Option<u64> {
+        self.confirmed
+    }
+
+    /// Notes that the peer has this run's reports up to that number.
+    pub fn confirm(&mut self, report: u64) {
+        self.confirmed = self.confirmed.max(Some(report));
+    }
+
+    /// The number in the log of leases up to which the peer has been sent them.
+    pub const fn leases(&self) -> u64 {
+        self.leases
+    }
+
+    pub const fn note_leases_sent(&mut self, number: u64) {
+        self.leases = number;
+    }
+
+    /// Begins to send a copy of the table, in place of any that is under way.
+    pub fn begin_copy(&mut self) {
+        self.cancel_copy();
+        self.walks.push_back((Wanted::Copy, Cursor::START));
+    }
+
+    /// Queues reports again after a stop. If the peer lacks some up to the `last` one, a walk sends them.
+    pub fn resume(&mut self, last: u64) {
+        match self.confirmed.filter(|_| self.flow == Flow::Stopped) {
+            Some(confirmed) if confirmed >= last => self.flow = Flow::Complete,
+            Some(confirmed) => {
+                self.flow = Flow::CatchingUp;
+                self.walks.push_back((Wanted::Own(confirmed), Cursor::START));
+            }
+            None => {}
+        }
+    }
+
+    /// Notes that the walk of [`Self::resume`] has ended.
+    pub const fn note_caught_up(&mut self) {
+        self.flow = Flow::Complete;
+    }
+
+    /// Whether the peer's digest of ended runs has been compared for that recount.
+    pub const fn has_compared(&self, recount: u32) -> bool {
+        self.compared == recount
+    }
+
+    /// Begins to send the reports of ended runs that the peer lacks in that recount.
+    pub fn fill_gaps(&mut self, recount: u32, gaps: Vec<Gap>) {
+        self.compared = recount;
+        self.walks.retain(|(wanted, _)| !matches!(wanted, Wanted::Ended(_)));
+        if !gaps.is_empty() {
+            self.walks.push_back((Wanted::Ended(gaps), Cursor::START));
+        }
+    }
+
+    /// Takes the walk that is under way. Unless it has ended, [`Self::continue_walk`] must follow.
+    pub fn take_walk(&mut self) -> Option<(Wanted, Cursor)> {
+        self.walks.pop_front()
+    }
+
+    pub fn continue_walk(&mut self, wanted: Wanted, cursor: Cursor) {
+        self.walks.push_front((wanted, cursor));
+    }
+
+    pub fn has_walks(&self) -> bool {
+        !self.walks.is_empty()
+    }
+
+    /// Stops queueing reports. The peer catches up later.
+    pub fn stop(&mut self) {
+        self.flow = Flow::Stopped;
+        self.walks.retain(|(wanted, _)| !matches!(wanted, Wanted::Own(_)));
+    }
+
+    pub fn cancel_copy(&mut self) {
+        self.walks.retain(|(wanted, _)| !matches!(wanted, Wanted::Copy));
+    }
+
+    /// Whether the peer's confirmations may allow more to be queued.
+    pub fn is_under_way(&self) -> bool {
+        self.flow != Flow::Complete && self.confirmed.is_some() || !self.walks.is_empty()
+    }
+
+    /// Whether all counts that the peer lacks have been queued.
+    pub fn is_complete(&self) -> bool {
+        self.flow == Flow::Complete && self.walks.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_that_has_missed_reports_catches_up_from_its_last_confirmation() {
+        let mut feed = Feed::default();
+        feed.resume(9);
+        assert_eq!(feed.flow(), Flow::Stopped, "the peer takes no reports yet");
+        [4, 2].into_iter().for_each(|report| feed.confirm(report));
+        feed.resume(9);
+        assert!(feed.flow() == Flow::CatchingUp && matches!(feed.take_walk(), Some((Wanted::Own(4), _))));
+        feed.stop();
+        feed.confirm(9);
+        feed.resume(9);
+        assert!(feed.is_complete());
+    }
+}

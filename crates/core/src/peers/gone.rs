@@ -1,0 +1,44 @@
+//! What is left of the links to processes that have vanished.
+//!
+//! Such a process may only be cut off. When it comes back, it goes on with the numbers of its messages, rules and runs. So
+//! these numbers stay, in a few hundred bytes. The queued items go, because the process has to join anew in any case.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::feed::Feed;
+use super::link::Link;
+use crate::counts::RunId;
+use crate::view::ReplicaId;
+use crate::wire::{ITEM_KINDS, Item, RUNS_MAX};
+
+/// The links that are neither probed nor fed, the oldest first. Each has the number of its unconfirmed messages.
+#[derive(Debug, Default)]
+pub struct GoneLinks(VecDeque<(Link, u64)>);
+
+impl GoneLinks {
+    /// Frees a link of the run `own`. Beyond the number of runs that a list may name, the oldest link is dropped.
+    pub fn add(&mut self, mut link: Link, own: &RunId) {
+        let unconfirmed = link.channel.suspend();
+        link.names.forget_own();
+        (link.feed, link.told, link.told_hearing, link.told_correction) =
+            (Feed::default(), Default::default(), None, None);
+        // otherwise the peer sends a new list, or has to rejoin whatever its list is
+        if !link.list.has_ended(&own.node, own.number) {
+            link.list = Arc::default();
+        }
+        if self.0.len() >= RUNS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back((link, unconfirmed));
+    }
+
+    /// The link to that process, ready for use. Drops the links to earlier processes of its node.
+    pub fn take(&mut self, replica: &ReplicaId) -> Option<Link> {
+        self.0.retain(|(link, _)| link.replica.node != replica.node || link.replica.incarnation >= replica.incarnation);
+        let (mut link, unconfirmed) = self.0.remove(self.0.iter().position(|(link, _)| link.replica == *replica)?)?;
+        link.channel.resume(unconfirmed);
+        link.channel.queue(&Item::Hello(ITEM_KINDS));
+        Some(link)
+    }
+}

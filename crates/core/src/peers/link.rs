@@ -1,0 +1,216 @@
+//! The link to one process of a peer.
+
+use std::sync::Arc;
+
+use super::channel::Channel;
+use super::feed::{Feed, Gap};
+use super::names::Names;
+use crate::counts::{RunId, RunIndex, Runs};
+use crate::key::KeyId;
+use crate::limit::Rule;
+use crate::membership::{Essentials, Hearing, List, Membership, Peer, first_run};
+use crate::time::{Instant, Nanos};
+use crate::view::ReplicaId;
+use crate::wire::{ITEM_KINDS, Item, KINDS_WITHOUT_HEARING, KeyItem};
+
+/// The link to one process of a peer.
+#[derive(Debug)]
+pub struct Link {
+    /// The peer's process.
+    pub(super) replica: ReplicaId,
+    /// When the link was made.
+    pub(super) made: Instant,
+    /// The run in the peer's last status. It is later than the first run of its process if the peer has rejoined.
+    pub(super) run: u64,
+    /// The peer's list of members.
+    pub(super) list: Arc<List>,
+    /// How many kinds of items the peer understands.
+    pub(super) item_kinds: Option<u32>,
+    /// Whom the peer does not hear. `None` for a node of version 0.2.0, which does not say.
+    pub(super) hearing: Option<Arc<Hearing>>,
+    /// How many milliseconds the peer adds to its wall clock to get the cluster's time.
+    pub(super) correction: i64,
+    /// Whether the membership protocol considers the peer dead.
+    pub(super) is_dead: bool,
+    pub(super) channel: Channel,
+    pub(super) names: Names,
+    pub(super) feed: Feed,
+    /// The version of this node's status that was last queued, with its list and its essentials.
+    pub(super) told: (u64, Arc<List>, Essentials),
+    /// What the peer takes for this node's hearing and for the correction of its clock. `None` if that is unknown.
+    pub(super) told_hearing: Option<Arc<Hearing>>,
+    pub(super) told_correction: Option<i64>,
+}
+
+impl Link {
+    pub(super) fn new(replica: ReplicaId, now: Instant) -> Self {
+        let mut channel = Channel::default();
+        channel.queue(&Item::Hello(ITEM_KINDS));
+        Self {
+            run: first_run(replica.incarnation),
+            replica,
+            made: now,
+            list: Arc::default(),
+            item_kinds: None,
+            hearing: None,
+            correction: 0,
+            is_dead: false,
+            channel,
+            names: Names::default(),
+            feed: Feed::default(),
+            told: Default::default(),
+            told_hearing: Some(Arc::default()),
+            told_correction: Some(0),
+        }
+    }
+
+    /// The peer's run.
+    pub fn run_id(&self) -> RunId {
+        RunId { node: Arc::clone(&self.replica.node), number: self.run }
+    }
+
+    /// Whether the peer's run is that one.
+    pub fn is_run(&self, node: &str, number: u64) -> bool {
+        self.run == number && *self.replica.node == *node
+    }
+
+    /// The id of the peer's node.
+    pub fn node(&self) -> &str {
+        &self.replica.node
+    }
+
+    /// The peer's list of members.
+    pub const fn list(&self) -> &Arc<List> {
+        &self.list
+    }
+
+    /// The shortest recent round trip.
+    pub const fn trip(&self) -> Option<Nanos> {
+        self.channel.trip()
+    }
+
+    /// The bytes of the items that the peer has not confirmed.
+    pub const fn backlog(&self) -> usize {
+        self.channel.backlog()
+    }
+
+    /// Whether the peer runs version 0.2.0, or has yet to say what it runs.
+    pub const fn is_of_older_version(&self) -> bool {
+        self.hearing.is_none()
+    }
+
+    /// The rule to which the peer has assigned this number.
+    pub fn rule(&self, number: u16) -> Option<Arc<Rule>> {
+        self.names.rule(number)
+    }
+
+    /// The run to which the peer has assigned this number.
+    pub fn run_of(&self, number: RunIndex) -> Option<RunIndex> {
+        self.names.run(number)
+    }
+
+    /// Which counts the peer still needs.
+    pub const fn feed(&self) -> &Feed {
+        &self.feed
+    }
+
+    pub const fn feed_mut(&mut self) -> &mut Feed {
+        &mut self.feed
+    }
+
+    /// Records how many kinds of items the peer understands.
+    pub fn take_hello(&mut self, kinds: u32) {
+        self.item_kinds = Some(kinds);
+        self.hearing = self.hearing.take().or_else(|| (kinds > KINDS_WITHOUT_HEARING).then(Arc::default));
+    }
+
+    /// Records how many milliseconds the peer adds to its wall clock.
+    pub const fn take_correction(&mut self, millis: i64) {
+        self.correction = millis;
+    }
+
+    /// Records a rule that the peer describes. `None` stands for an invalid one.
+    pub fn learn_rule(&mut self, number: u16, rule: Option<Arc<Rule>>) {
+        self.names.learn_rule(number, rule);
+    }
+
+    /// Records a run that the peer describes.
+    pub fn learn_run(&mut self, number: RunIndex, run: RunIndex) {
+        self.names.learn_run(number, run);
+    }
+
+    /// Sends a message with the end of the present call, even without items.
+    pub const fn flush_soon(&mut self) {
+        self.channel.flush_soon();
+    }
+
+    /// Queues an item that is about no key.
+    pub fn queue(&mut self, item: &Item) {
+        self.channel.queue(item);
+    }
+
+    /// The member at the other end, if the peer is one.
+    pub(super) fn peer<'a>(&self, membership: &'a Membership) -> Option<&'a Peer> {
+        membership.peer(&self.replica.node, self.run)
+    }
+
+    /// Whether this node's current status has been queued.
+    pub(super) const fn is_told(&self, membership: &Membership) -> bool {
+        self.told.0 == membership.version()
+    }
+
+    /// Whether the last queued status has the current essentials.
+    pub(super) fn is_told_essentials(&self, membership: &Membership) -> bool {
+        self.has_told() && self.told.2 == membership.essentials()
+    }
+
+    /// Whether any status has been queued.
+    pub(super) const fn has_told(&self) -> bool {
+        self.told.0 > 0
+    }
+
+    /// Queues this node's status.
+    pub(super) fn tell(&mut self, membership: &Membership, now: Instant) {
+        let list = membership.list();
+        let listing = (!Arc::ptr_eq(list, &self.told.1)).then(|| list.listing(now));
+        self.channel.queue(&Item::Status(listing, Box::new(membership.status())));
+        self.told = (membership.version(), Arc::clone(list), membership.essentials());
+    }
+
+    /// Queues this node's hearing and the correction of its clock, unless the peer has them.
+    pub(super) fn tell_health(&mut self, hearing: &Arc<Hearing>, correction: i64) {
+        if self.told_hearing.as_ref() != Some(hearing) {
+            self.told_hearing = Some(Arc::clone(hearing));
+            self.channel.queue(&Item::Hearing(Hearing::clone(hearing)));
+        }
+        if self.told_correction.replace(correction) != Some(correction) {
+            self.channel.queue(&Item::ClockCorrection(correction));
+        }
+    }
+
+    /// Queues an item about a key with this rule. All items except counts are sent with the end of the present call.
+    pub fn queue_for_key(&mut self, key: KeyId, rule: &Arc<Rule>, about: KeyItem) {
+        if !matches!(about, KeyItem::Count(_)) {
+            self.channel.flush_soon();
+        }
+        let rule = self.names.name_rule(rule, &mut self.channel);
+        self.channel.queue(&Item::Key { key: key.to_bytes(), rule, about });
+    }
+
+    /// Like [`Self::queue_for_key`], for an item whose slots name their runs as `runs` does.
+    pub fn queue_slots(&mut self, key: KeyId, rule: &Arc<Rule>, mut about: KeyItem, runs: &Runs) {
+        let slots = match &mut about {
+            KeyItem::Count(count) => std::slice::from_mut(&mut count.slot),
+            KeyItem::Copy(copied) => &mut copied.slots,
+            _ => &mut [],
+        };
+        self.names.name_runs(slots.iter_mut().map(|slot| &mut slot.run), runs, &mut self.channel);
+        self.queue_for_key(key, rule, about);
+    }
+
+    /// Tells the peer that it has been sent these reports.
+    pub fn queue_reported(&mut self, Gap { mut run, after, until }: Gap, runs: &Runs) {
+        self.names.name_runs(std::iter::once(&mut run), runs, &mut self.channel);
+        self.channel.queue(&Item::Reported { run, after, until });
+    }
+}

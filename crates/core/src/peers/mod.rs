@@ -1,0 +1,322 @@
+//! The other nodes: who they are, who is silent, and the links to them.
+//!
+//! [`Peers`] has the [`Membership`], and a [`Link`] to each process that has made contact. Not every link leads to a
+//! member, and not every member has a link. Other parts of the core queue items on the links, and each call of the node
+//! ends by sending them. This module knows no keys.
+
+mod channel;
+mod feed;
+mod gone;
+mod link;
+mod names;
+mod silence;
+#[cfg(test)]
+pub mod tests;
+mod traffic;
+
+use std::ops::{Index, IndexMut};
+use std::sync::Arc;
+
+use self::channel::Probing;
+pub use self::feed::{Flow, Gap, Wanted};
+use self::gone::GoneLinks;
+pub use self::link::Link;
+use crate::clock::Votes;
+use crate::counts::RunId;
+use crate::gossip::Pace;
+use crate::membership::{Hearing, Membership, Peer, first_run, process_of};
+use crate::summary::ClusterSummary;
+use crate::time::{Instant, Nanos, WallClock};
+use crate::view::{PeerView, ReplicaId};
+
+/// While a node leaves, it waits this long for a silent peer.
+const LEAVING_PATIENCE: Nanos = Nanos::SECOND;
+/// In a cluster of up to this many members, all probe each other all the time. So they notice a silence at once.
+const WATCHED_MEMBERS_MAX: usize = 5;
+/// In a larger cluster, a node at rest sends one probe in this time, to each peer in turn. The membership protocol
+/// usually finds a silent peer sooner.
+const PROBE_EVERY: Nanos = Nanos::from_millis(200);
+/// A new peer may take this long to send its first message.
+const FIRST_MESSAGE: Nanos = Nanos::from_secs(1);
+/// All peers together may leave this many bytes unconfirmed before reports to some of them stop. Those peers catch up
+/// from the table later.
+const BACKLOGS_MAX: usize = 32 << 20;
+/// Each peer may leave this many bytes unconfirmed, however large the cluster is.
+const BACKLOG_MIN: usize = 2 << 20;
+
+/// The position of a link in [`Peers`]. It is valid until the end of the present call of the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PeerIndex(usize);
+
+/// The members, and the links to other processes.
+#[derive(Debug)]
+pub struct Peers {
+    me: Arc<str>,
+    pace: Pace,
+    membership: Membership,
+    links: Vec<Link>,
+    /// What is left of the links to processes that have vanished.
+    gone: GoneLinks,
+    /// What the peers are told of the members that this node does not hear, and when that was last updated.
+    hearing: Arc<Hearing>,
+    hearing_updated: Instant,
+    /// How many milliseconds this node adds to its wall clock to get the cluster's time. The peers are told that too.
+    correction: i64,
+}
+
+impl Index<PeerIndex> for Peers {
+    type Output = Link;
+
+    fn index(&self, peer: PeerIndex) -> &Link {
+        &self.links[peer.0]
+    }
+}
+
+impl IndexMut<PeerIndex> for Peers {
+    fn index_mut(&mut self, peer: PeerIndex) -> &mut Link {
+        &mut self.links[peer.0]
+    }
+}
+
+impl Peers {
+    /// The peers of a process that has met no other.
+    pub fn new(me: &ReplicaId, pace: Pace) -> Self {
+        Self {
+            me: Arc::clone(&me.node),
+            pace,
+            membership: Membership::new(Arc::clone(&me.node), me.incarnation, pace.forget_after),
+            links: Vec::new(),
+            gone: GoneLinks::default(),
+            hearing: Arc::default(),
+            hearing_updated: Instant::START,
+            correction: 0,
+        }
+    }
+
+    /// The id of this node.
+    pub fn me(&self) -> &str {
+        &self.me
+    }
+
+    pub const fn pace(&self) -> Pace {
+        self.pace
+    }
+
+    pub const fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    pub const fn membership_mut(&mut self) -> &mut Membership {
+        &mut self.membership
+    }
+
+    /// The indices of all links.
+    pub fn all(&self) -> impl Iterator<Item = PeerIndex> + use<> {
+        (0..self.links.len()).map(PeerIndex)
+    }
+
+    /// The link to that run.
+    pub fn find_run(&self, run: &RunId) -> Option<PeerIndex> {
+        self.links.iter().position(|link| link.is_run(&run.node, run.number)).map(PeerIndex)
+    }
+
+    /// The process that a run belongs to. Without a link to the run, that is only a guess.
+    pub fn process_of(&self, run: &RunId) -> ReplicaId {
+        let guess = || ReplicaId { node: Arc::clone(&run.node), incarnation: process_of(run.number) };
+        self.find_run(run).map_or_else(guess, |peer| self[peer].replica.clone())
+    }
+
+    fn find(&self, replica: &ReplicaId) -> Option<PeerIndex> {
+        self.links.iter().position(|link| link.replica == *replica).map(PeerIndex)
+    }
+
+    /// The link to a process that has made contact. Makes the link if there is none, and removes the links to earlier
+    /// processes of that node.
+    pub fn meet(&mut self, replica: &ReplicaId, now: Instant) -> PeerIndex {
+        self.find(replica).unwrap_or_else(|| {
+            self.links
+                .retain(|link| link.replica.node != replica.node || link.replica.incarnation > replica.incarnation);
+            self.links.push(self.gone.take(replica).unwrap_or_else(|| Link::new(replica.clone(), now)));
+            PeerIndex(self.links.len() - 1)
+        })
+    }
+
+    /// Notes that a process has a new connection. Messages on the old one may be lost, so they are sent again.
+    pub fn note_up(&mut self, replica: &ReplicaId, now: Instant) {
+        let peer = self.meet(replica, now);
+        self[peer].is_dead = false;
+        self[peer].channel.resend();
+        self[peer].flush_soon();
+    }
+
+    /// Notes that the membership protocol considers a process dead, and probes it.
+    pub fn note_dead(&mut self, replica: &ReplicaId, now: Instant) {
+        if let Some(peer) = self.find(replica) {
+            self[peer].is_dead = true;
+            self[peer].channel.probe(now);
+            self[peer].flush_soon();
+        }
+    }
+
+    /// Removes the link to a process that has ended, and ends its run.
+    pub fn note_ended(&mut self, replica: &ReplicaId, now: Instant) {
+        let link = self.find(replica).map(|peer| self.links.remove(peer.0)).or_else(|| self.gone.take(replica));
+        let run = link.map_or_else(|| first_run(replica.incarnation), |link| link.run);
+        self.membership.end(&replica.node, run, now);
+    }
+
+    /// The member at the other end of a link, if the peer is one.
+    pub fn member(&self, peer: PeerIndex) -> Option<&Peer> {
+        self[peer].peer(&self.membership)
+    }
+
+    /// Whether the peer responds.
+    pub fn is_live(&self, peer: PeerIndex, now: Instant) -> bool {
+        self[peer].channel.is_live(now, self.pace.stale_after)
+    }
+
+    /// Whether the peer may still respond. A short silence does not rule that out.
+    pub fn expects(&self, peer: PeerIndex, now: Instant) -> bool {
+        let since = self[peer].channel.awaited().unwrap_or(now);
+        self.is_live(peer, now) || !self[peer].is_dead && now.since(since) < LEAVING_PATIENCE
+    }
+
+    /// Whether some peer that may still respond has yet to send its list of members.
+    pub fn awaits_a_list(&self, now: Instant) -> bool {
+        self.all().any(|peer| self[peer].list.members().next().is_none() && self.expects(peer, now))
+    }
+
+    /// The members that are not silent.
+    pub fn live_members(&self, now: Instant) -> impl Iterator<Item = (PeerIndex, &Peer)> {
+        self.all().filter(move |peer| self.is_live(*peer, now)).filter_map(|peer| Some((peer, self.member(peer)?)))
+    }
+
+    /// Whether the peer and this node take each other's counts.
+    pub fn shares_counts(&self, peer: PeerIndex) -> bool {
+        self.member(peer).is_some_and(|member| self.membership.shares_table_with(member))
+    }
+
+    /// Whether the slices of the peer and of this node belong to the same division, so that they can exchange pieces.
+    pub fn shares_division(&self, peer: PeerIndex) -> bool {
+        self.member(peer).is_some_and(|member| self.membership.shares_division_with(member))
+    }
+
+    /// The members that can exchange pieces with this node now.
+    pub fn partners(&self, now: Instant) -> Vec<PeerIndex> {
+        let partners = self.live_members(now).filter(|(_, member)| self.membership.shares_division_with(member));
+        partners.map(|(peer, _)| peer).filter(|peer| self.has_room(*peer)).collect()
+    }
+
+    /// Whether requests may be queued for the peer. A peer that confirms nothing would make its queue grow.
+    pub fn has_room(&self, peer: PeerIndex) -> bool {
+        self[peer].backlog() < 2 * self.backlog_max()
+    }
+
+    /// The number of unconfirmed bytes up to which a peer gets reports.
+    pub fn backlog_max(&self) -> usize {
+        (BACKLOGS_MAX / self.membership.members()).max(BACKLOG_MIN)
+    }
+
+    /// The one of these peers that follows this node in the order of names, as in a ring.
+    pub fn next_of(&self, peers: &[PeerIndex]) -> Option<PeerIndex> {
+        peers.iter().copied().min_by_key(|peer| (self[*peer].node() <= self.me(), self[*peer].node()))
+    }
+
+    /// Those of the peers whose nodes have one of these names.
+    pub fn among(&self, peers: &[PeerIndex], names: &[&str]) -> Vec<PeerIndex> {
+        peers.iter().copied().filter(|peer| names.contains(&self[*peer].node())).collect()
+    }
+
+    /// The longest round trip to one of these peers.
+    pub fn longest_trip(&self, peers: impl Iterator<Item = PeerIndex>) -> Nanos {
+        peers.filter_map(|peer| self[peer].trip()).max().unwrap_or_default()
+    }
+
+    /// Whether only silent members hold up the recount, and all others know of this node.
+    pub fn is_recount_delayed(&self, now: Instant) -> bool {
+        // a new peer may be far away rather than silent
+        let is_new =
+            |link: &Link| link.channel.heard().is_none() && !link.is_dead && now.since(link.made) < FIRST_MESSAGE;
+        self.live_members(now).count() + 1 < self.membership.members()
+            && self.live_members(now).all(|(_, member)| member.agrees)
+            && !self.links.iter().any(is_new)
+    }
+
+    /// The time between two probes of a peer.
+    fn probing(&self) -> Probing {
+        let (waiting, members) = (Nanos(self.pace.stale_after.0 / 4), self.membership.members());
+        let in_turn = PROBE_EVERY.times(members as u64).max(waiting.times(2));
+        Probing { waiting, resting: if members <= WATCHED_MEMBERS_MAX { waiting } else { in_turn } }
+    }
+
+    /// Whether the cluster is so small that all members probe each other all the time.
+    pub fn are_watched(&self) -> bool {
+        self.probing().is_constant()
+    }
+
+    /// If nothing waits to be sent, returns the time within which the next probe may be due.
+    pub fn idle_for(&self) -> Option<Nanos> {
+        let is_idle = self.links.iter().all(|link| !link.channel.has_items() && !link.feed.has_walks());
+        is_idle.then(|| self.probing().waiting)
+    }
+
+    /// How many nodes may have overdrawn their slices: the members, or those of the last division if they were more.
+    pub fn debtors(&self) -> u16 {
+        let members = u16::try_from(self.membership.members()).unwrap_or(u16::MAX);
+        members.max(self.membership.table().map_or(0, |table| table.members))
+    }
+
+    /// The state of the cluster for decisions. Unless the node `is_serving`, it has no share and is no guest.
+    pub fn summary(&self, is_serving: bool, now: Instant) -> ClusterSummary {
+        let membership = &self.membership;
+        let live: Vec<PeerIndex> = self.live_members(now).map(|(peer, _)| peer).collect();
+        let is_guest = is_serving && !membership.has_share() && membership.division().is_some();
+        let can_lend = |(_, member): (_, &Peer)| membership.shares_division_with(member) && member.has_open_share();
+        ClusterSummary {
+            members: self.debtors(),
+            silent: u16::try_from((membership.members() - 1).saturating_sub(live.len())).unwrap_or(u16::MAX),
+            has_dead: self.links.iter().any(|link| link.is_dead && link.peer(membership).is_some()),
+            has_share: is_serving && membership.has_share(),
+            is_guest,
+            has_lender: is_guest && self.live_members(now).any(can_lend),
+            is_recounting: !membership.is_settled(),
+            is_closed: membership.is_closed(),
+            trip_ms: u16::try_from(self.longest_trip(live.into_iter()).as_millis_ceil()).unwrap_or(u16::MAX),
+        }
+    }
+
+    /// The clocks of the other members. A silent member's clock is taken to run on as it did.
+    pub fn votes(&self) -> Votes {
+        let members = self.links.iter().filter_map(|link| Some((link, link.peer(&self.membership)?)));
+        let mut hosts = members.clone().filter(|(_, member)| member.status.table.is_some()).peekable();
+        if self.membership.table().is_some() || hosts.peek().is_none() {
+            return Votes::Members(members.filter_map(|(link, _)| link.channel.wall()).collect());
+        }
+        let time = |link: &Link| Some(link.channel.wall()?.0.saturating_add(link.correction.saturating_mul(1_000_000)));
+        Votes::Hosts(hosts.filter_map(|(link, _)| time(link)).map(WallClock).collect())
+    }
+
+    /// The peers as this node sees them, without those that have ended. `own` is the wall clock of this machine.
+    pub fn views(&self, own: Option<WallClock>, now: Instant) -> Vec<PeerView> {
+        let list = self.membership.list();
+        // the list drops an ended run after a day, but its process may still run
+        let is_there = |peer: &PeerIndex| {
+            self.member(*peer).is_some()
+                || !list.has_ended(self[*peer].node(), self[*peer].run) && self.expects(*peer, now)
+        };
+        let view = |link: &Link| PeerView {
+            item_kinds: link.item_kinds,
+            clock_offset: link.channel.wall().zip(own).map(|(theirs, own)| theirs.ahead_of(own) as f64 / 1e9),
+            ..link.channel.view(link.replica.clone(), now, self.pace.stale_after, self.probing())
+        };
+        let mut views: Vec<PeerView> = self.all().filter(is_there).map(|peer| view(&self[peer])).collect();
+        for (node, run) in list.members().filter(|(node, _)| **node != self.me) {
+            if views.iter().all(|view| view.replica.node != *node) {
+                // only other nodes have met this member
+                let replica = ReplicaId { node: Arc::clone(node), incarnation: process_of(run) };
+                views.push(view(&Link::new(replica, now)));
+            }
+        }
+        views
+    }
+}

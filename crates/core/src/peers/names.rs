@@ -1,0 +1,76 @@
+//! The numbers by which the two sides of a link name rules and runs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::channel::Channel;
+use crate::counts::{RunIndex, Runs};
+use crate::limit::{Rule, describe};
+use crate::wire::{Item, RULES_MAX, RUNS_MAX, SLOTS_MAX};
+
+/// The numbers in use on a link, in both directions.
+#[derive(Debug, Default)]
+pub struct Names {
+    /// Each rule with its number, by its address.
+    own_rules: BTreeMap<usize, (u16, Arc<Rule>)>,
+    own_runs: BTreeMap<RunIndex, RunIndex>,
+    their_rules: BTreeMap<u16, Option<Arc<Rule>>>,
+    their_runs: BTreeMap<RunIndex, RunIndex>,
+}
+
+impl Names {
+    /// The number of the rule. A new rule is described to the peer first.
+    pub fn name_rule(&mut self, rule: &Arc<Rule>, channel: &mut Channel) -> u16 {
+        let address = Arc::as_ptr(rule).addr();
+        if let Some((number, _)) = self.own_rules.get(&address) {
+            return *number;
+        }
+        if self.own_rules.len() >= RULES_MAX {
+            self.own_rules.clear();
+        }
+        let number = self.own_rules.len() as u16;
+        self.own_rules.insert(address, (number, Arc::clone(rule)));
+        channel.queue(&Item::Rule(number, describe(rule)));
+        number
+    }
+
+    /// Replaces each of the runs in one item by its number. A new run is described to the peer first.
+    pub fn name_runs<'a>(&mut self, named: impl Iterator<Item = &'a mut RunIndex>, runs: &Runs, channel: &mut Channel) {
+        if self.own_runs.len() + SLOTS_MAX > RUNS_MAX {
+            self.own_runs.clear();
+        }
+        for run in named {
+            let (number, id) = (RunIndex(self.own_runs.len() as u32), runs.id(*run));
+            debug_assert!(id.is_some(), "the slots of a forgotten run are not sent");
+            *run = *self.own_runs.entry(*run).or_insert_with(|| {
+                id.into_iter().for_each(|id| channel.queue(&Item::Run(number, id.clone())));
+                number
+            });
+        }
+    }
+
+    /// Forgets the numbers that this node has assigned, so that it describes each rule and run again.
+    pub fn forget_own(&mut self) {
+        (self.own_rules, self.own_runs) = Default::default();
+    }
+
+    /// Records a rule that the peer describes. `None` stands for an invalid one.
+    pub fn learn_rule(&mut self, number: u16, rule: Option<Arc<Rule>>) {
+        self.their_rules.insert(number, rule);
+    }
+
+    /// Records a run that the peer describes.
+    pub fn learn_run(&mut self, number: RunIndex, run: RunIndex) {
+        self.their_runs.insert(number, run);
+    }
+
+    /// The rule to which the peer has assigned this number.
+    pub fn rule(&self, number: u16) -> Option<Arc<Rule>> {
+        self.their_rules.get(&number).cloned().flatten()
+    }
+
+    /// The run to which the peer has assigned this number.
+    pub fn run(&self, number: RunIndex) -> Option<RunIndex> {
+        self.their_runs.get(&number).copied()
+    }
+}

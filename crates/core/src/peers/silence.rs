@@ -1,0 +1,127 @@
+//! Finds out who is silent, tells a dead member from a broken link, and frees the links to vanished processes.
+//!
+//! `membership/silence.rs` has the rules for ending a silent member.
+
+use std::sync::Arc;
+
+use super::link::Link;
+use super::{PeerIndex, Peers};
+use crate::counts::RunId;
+use crate::membership::{Hearing, List};
+use crate::time::{Instant, Nanos};
+use crate::view::BrokenLink;
+
+/// A node updates its list of unheard members at most once in this time for each member. When many nodes start at once,
+/// that list changes all the time, and each change goes to all peers.
+const HEARING_PAUSE_PER_MEMBER: Nanos = Nanos::from_millis(20);
+
+impl Peers {
+    /// This process was paused for that time, so the peers are not to blame for their silence.
+    pub fn excuse_silence(&mut self, pause: Nanos) {
+        self.membership.excuse_silence(pause);
+        self.links.iter_mut().for_each(|link| link.channel.excuse_silence(pause));
+    }
+
+    /// Looks at who is silent. Returns whether [`Self::unheard`] may have changed. Must be called with each tick.
+    pub fn watch(&mut self, now: Instant) -> bool {
+        if !self.are_watched() {
+            // a member that owes this node no response counts as heard
+            let is_answered = |link: &&Link| link.channel.heard().is_some() && link.channel.awaited().is_none();
+            for link in self.links.iter().filter(is_answered) {
+                self.membership.hear(&link.replica.node, link.run, now);
+            }
+        }
+        if now.since(self.hearing_updated) < self.hearing_pause() {
+            return false;
+        }
+        self.hearing_updated = now;
+        self.free_links(now);
+        let hearing = self.membership.hearing(|node, run| self.responds(node, run, now), now);
+        let has_changed = hearing != *self.hearing;
+        if has_changed {
+            self.hearing = Arc::new(hearing);
+        }
+        has_changed
+    }
+
+    /// The members that this node does not hear.
+    pub fn unheard(&self) -> &[RunId] {
+        &self.hearing.unheard
+    }
+
+    /// Ends the members that have been silent for too long. Returns whether this node has to step out of the cluster,
+    /// because only its link to such a member is broken.
+    pub fn act_on_silence(&mut self, now: Instant) -> bool {
+        let outside = self.outside(now);
+        self.membership.act_on_silence(self.hearing_pause().times(2), |node, run| hears(&outside, node, run), now)
+    }
+
+    /// Whether some member does not respond to this node, although a peer hears it.
+    pub fn must_stay_out(&self, now: Instant) -> bool {
+        let outside = self.outside(now);
+        let is_heard = |node, run| self.membership.is_heard_elsewhere(node, run, now) || hears(&outside, node, run);
+        self.membership.list().members().any(|(node, run)| !self.responds(node, run, now) && is_heard(node, run))
+    }
+
+    /// The list of members and the hearing of each node that has stepped out and responds.
+    fn outside(&self, now: Instant) -> Vec<(Arc<List>, Arc<Hearing>)> {
+        let live = self.all().filter(|peer| self.is_live(*peer, now)).map(|peer| &self[peer]);
+        let out = live.filter(|link| link.list.has_ended(link.node(), link.run));
+        out.filter_map(|link| Some((Arc::clone(&link.list), Arc::clone(link.hearing.as_ref()?)))).collect()
+    }
+
+    /// Takes in whom a peer does not hear, and probes these members. Their links may be at rest.
+    pub fn take_hearing(&mut self, peer: PeerIndex, hearing: Hearing, now: Instant) {
+        for link in self.links.iter_mut().filter(|link| hearing.unheard.contains(&link.run_id())) {
+            if link.channel.awaited().is_none() {
+                link.channel.probe(now);
+                link.flush_soon();
+            }
+        }
+        let link = &mut self.links[peer.0];
+        link.hearing = Some(Arc::new(hearing));
+        self.membership.set_hearing(&link.replica.node, link.run, link.hearing.as_ref());
+    }
+
+    /// The links that are broken although the nodes at both ends run, as far as this node knows.
+    pub fn broken_links(&self, now: Instant) -> Vec<BrokenLink> {
+        let (membership, is_out) = (&self.membership, self.membership.is_out());
+        let own = self.unheard().iter().filter(|to| membership.is_heard_elsewhere(&to.node, to.number, now));
+        let mut all: Vec<BrokenLink> =
+            own.map(|to| BrokenLink { node: Arc::clone(&self.me), peer: Arc::clone(&to.node), is_out }).collect();
+        for peer in self.all().filter(|peer| self.is_live(*peer, now)) {
+            let (node, is_out) = (&self[peer].replica.node, self.member(peer).is_none());
+            let unheard = self[peer].hearing.iter().flat_map(|hearing| &hearing.unheard);
+            for to in unheard.filter(|to| self.responds(&to.node, to.number, now)) {
+                if !all.iter().any(|known| known.node == to.node && known.peer == *node) {
+                    all.push(BrokenLink { node: Arc::clone(node), peer: Arc::clone(&to.node), is_out });
+                }
+            }
+        }
+        all
+    }
+
+    fn hearing_pause(&self) -> Nanos {
+        HEARING_PAUSE_PER_MEMBER.times(self.membership.members() as u64)
+    }
+
+    /// Whether that run has a link, and responds on it.
+    fn responds(&self, node: &str, run: u64, now: Instant) -> bool {
+        self.all().any(|peer| self[peer].is_run(node, run) && self.is_live(peer, now))
+    }
+
+    /// Frees the links to processes that are dead, are no members, and have been silent for `forget_after`.
+    fn free_links(&mut self, now: Instant) {
+        let is_gone = |link: &mut Link| {
+            let silent = now.since(link.channel.heard().unwrap_or(link.made));
+            link.is_dead && silent >= self.pace.forget_after && link.peer(&self.membership).is_none()
+        };
+        let own = self.membership.run_id();
+        self.links.extract_if(.., is_gone).for_each(|link| self.gone.add(link, &own));
+    }
+}
+
+/// Whether one of these nodes hears that member.
+fn hears(nodes: &[(Arc<List>, Arc<Hearing>)], node: &str, run: u64) -> bool {
+    nodes.iter().any(|(list, hearing)| list.has(node, run) && !hearing.misses(node, run))
+}

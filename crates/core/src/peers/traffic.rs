@@ -1,0 +1,106 @@
+//! Sends the queued messages, and takes in the headers and statuses of those that arrive.
+
+use std::sync::Arc;
+
+use super::feed::Feed;
+use super::link::Link;
+use super::{PeerIndex, Peers, WATCHED_MEMBERS_MAX};
+use crate::membership::{List, Listing, Status, Verdict};
+use crate::time::{Instant, Nanos, Now};
+use crate::view::ReplicaId;
+use crate::wire::{Header, Reports};
+
+/// In a larger cluster, a node announces a list once it has stayed the same for this long for each member. When many
+/// nodes start at once, every node would otherwise send every intermediate list to every other.
+const CALM_PER_MEMBER: Nanos = Nanos::from_millis(5);
+
+impl Peers {
+    /// Sets how many milliseconds this node adds to its wall clock. [`Self::tell`] passes that on.
+    pub const fn set_correction(&mut self, millis: i64) {
+        self.correction = millis;
+    }
+
+    /// Queues this node's status for the peers that lack it. A silent peer that is not a member may be gone for good,
+    /// so it only receives the last one, when it is heard again.
+    pub fn tell(&mut self, now: Instant) {
+        let (membership, members) = (&self.membership, self.membership.members());
+        let is_calm = |time| members <= WATCHED_MEMBERS_MAX || time >= CALM_PER_MEMBER.times(members as u64);
+        let may_wait = !membership.announcing_for(now).is_none_or(is_calm);
+        let is_due = |link: &&mut Link| !(link.is_told(membership) || may_wait && link.is_told_essentials(membership));
+        for link in self.links.iter_mut().filter(|link| link.channel.is_live(now, self.pace.stale_after)) {
+            // first, because a peer that joins needs the cluster's time before it asks for the table
+            link.tell_health(&self.hearing, self.correction);
+        }
+        for link in self.links.iter_mut().filter(is_due) {
+            let is_live = link.channel.is_live(now, self.pace.stale_after);
+            if is_live || !link.has_told() || link.peer(&self.membership).is_some() {
+                link.tell(&self.membership, now);
+            }
+        }
+    }
+
+    /// Passes the queued messages and the probes that are due to `send`. With `only_urgent`, links that have only counts
+    /// wait for the next tick. `now` has the wall clock of this machine.
+    pub fn send(
+        &mut self,
+        only_urgent: bool,
+        now: Now,
+        reports: impl Fn(&Self, PeerIndex) -> Reports,
+        mut send: impl FnMut(&ReplicaId, Vec<u8>),
+    ) {
+        let probing = self.probing();
+        for peer in self.all() {
+            if only_urgent && !self[peer].channel.is_due() {
+                continue;
+            }
+            while self[peer].channel.has_next(now.at, probing) {
+                let (reports, link) = (reports(self, peer), &mut self[peer]);
+                send(&link.replica, link.channel.next(reports, probing, now));
+            }
+        }
+    }
+
+    /// Takes in the header of a message. Returns whether its items are the next ones to be processed. `now` has the wall
+    /// clock of this machine.
+    pub fn begin_message(&mut self, peer: PeerIndex, header: &Header, now: Now) -> bool {
+        self[peer].channel.receive(header, now)
+    }
+
+    /// Notes that a message has been processed. Returns whether it comes from the run of the peer's last status.
+    pub fn end_message(&mut self, peer: PeerIndex, header: &Header, now: Instant) -> bool {
+        let (probing, link) = (self.probing(), &mut self.links[peer.0]);
+        link.channel.respond_after_rest(now, probing);
+        self.membership.hear(&link.replica.node, header.reports.run, now);
+        header.reports.run == link.run
+    }
+
+    /// Takes in a peer's status, and its list of members if that has changed. If the verdict ends this node's run,
+    /// the caller must do so, and pass the status in again.
+    pub fn take_status(&mut self, peer: PeerIndex, listing: Option<Listing>, status: &Status, now: Instant) -> Verdict {
+        let link = &mut self.links[peer.0];
+        if std::mem::replace(&mut link.run, status.run) != status.run {
+            link.feed = Feed::default();
+        }
+        if let Some(listing) = listing {
+            link.list = Arc::new(List::of(listing, now));
+        }
+        let verdict = self.membership.receive(&link.replica.node, status, &link.list, now);
+        match verdict {
+            Verdict::Taken => self.membership.set_hearing(&link.replica.node, status.run, link.hearing.as_ref()),
+            Verdict::Outdated => link.tell(&self.membership, now),
+            Verdict::Rejoin | Verdict::StepOut => {}
+        }
+        verdict
+    }
+
+    /// Begins a new run under `list`, see [`crate::membership::Membership::rejoin`]. The peers have none of its counts.
+    pub fn rejoin(&mut self, list: &List, saved: u64, now: Instant) {
+        self.membership.rejoin(list, saved, now);
+        self.links.iter_mut().for_each(|link| link.feed = Feed::default());
+    }
+
+    /// Whether all peers that may still respond have confirmed all items.
+    pub fn have_confirmed(&self, now: Instant) -> bool {
+        self.all().all(|peer| self[peer].backlog() == 0 || !self.expects(peer, now))
+    }
+}

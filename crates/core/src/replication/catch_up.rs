@@ -1,0 +1,125 @@
+//! Walks through the table for a peer that lacks counts: it has missed reports, lacks those of an ended run, or joins.
+
+use super::Replication;
+use super::reports::SILENT_BACKLOG_MAX;
+use crate::counts::{Progress, Slot};
+use crate::membership::Stage;
+use crate::peers::{Gap, Link, PeerIndex, Peers, Wanted};
+use crate::table::{Copied, Entry, Table, Urgency};
+use crate::time::Now;
+use crate::wire::{CopyHead, Item, KeyItem, SLOTS_MAX};
+
+/// A walk through the table pauses while the peer has left this many bytes unconfirmed.
+const WALK_BACKLOG_MAX: usize = 1 << 20;
+/// A walk locks a shard for this many entries at a time.
+const WALK_KEYS: usize = 512;
+/// A walk visits about this many entries in one call.
+const WALK_KEYS_PER_CALL: usize = 16_384;
+
+impl Replication {
+    /// Whether all counts that a peer lacks have been queued, also those that a recount under way needs.
+    pub fn has_sent_all(peers: &Peers, peer: PeerIndex) -> bool {
+        let (feed, preparation) = (peers[peer].feed(), peers.membership().preparation());
+        feed.is_complete() && preparation.is_none_or(|(recount, _)| feed.has_compared(recount))
+    }
+
+    /// Queues the counts that a peer lacks, as far as its link takes them.
+    pub fn catch_up(&mut self, peers: &mut Peers, peer: PeerIndex, table: &Table, now: Now) {
+        if !Self::has_sent_all(peers, peer) && peers.member(peer).is_some() {
+            self.plan_walks(peers, peer);
+            self.walk(peers, peer, table, now);
+        }
+    }
+
+    /// Begins to send a copy of the table to a member that has asked for one.
+    pub fn send_copy(&self, peers: &mut Peers, peer: PeerIndex, table: &Table, attempt: u32, now: Now) {
+        if peers.membership().table().is_none() || peers.member(peer).is_none() {
+            return;
+        }
+        let (hash_key, lineage) = (table.hash_key(), self.lineage.clone());
+        let head = CopyHead { attempt, hash_key, lineage, digest: self.runs.progress(now.at).collect() };
+        peers[peer].queue(&Item::BeginCopy(Box::new(head)));
+        peers[peer].feed_mut().begin_copy();
+    }
+
+    /// Begins the walks that a member with the table needs.
+    fn plan_walks(&self, peers: &mut Peers, peer: PeerIndex) {
+        let membership = peers.membership();
+        let Some(member) = peers.member(peer).filter(|member| membership.shares_table_with(member)) else { return };
+        let compared = membership.preparation().filter(|(recount, _)| {
+            !peers[peer].feed().has_compared(*recount) && membership.has_reached(member, Stage::Prepared)
+        });
+        let gap = |own: &Progress| {
+            let theirs = member.status.ended.iter().find(|theirs| theirs.run == own.run);
+            let after = theirs.map_or(0, |theirs| theirs.complete);
+            Some(Gap { run: self.runs.find(&own.run)?, after, until: own.complete }).filter(|_| own.highest > after)
+        };
+        let gaps = compared.map(|(recount, ended)| (recount, ended.iter().filter_map(gap).collect()));
+        let is_drained = peers[peer].backlog() < SILENT_BACKLOG_MAX / 2;
+        let feed = peers[peer].feed_mut();
+        feed.cancel_copy();
+        if is_drained {
+            feed.resume(self.runs.complete(self.own));
+        }
+        if let Some((recount, gaps)) = gaps {
+            feed.fill_gaps(recount, gaps);
+        }
+    }
+
+    /// Continues the walks through the table for one peer.
+    fn walk(&mut self, peers: &mut Peers, peer: PeerIndex, table: &Table, now: Now) {
+        let mut visited = 0;
+        while visited < WALK_KEYS_PER_CALL && peers[peer].backlog() < WALK_BACKLOG_MAX {
+            let Some((wanted, mut cursor)) = peers[peer].feed_mut().take_walk() else { return };
+            let Some(mut shard) = table.lock_shard(cursor.shard()) else {
+                self.end_walk(&mut peers[peer], wanted);
+                continue;
+            };
+            if matches!(wanted, Wanted::Copy) {
+                // a copied level must include nothing that a later report repeats
+                self.add_to_report(peers, &mut shard, Urgency::Regular, now);
+                self.end_report(peers);
+            }
+            for index in cursor.advance(shard.len(), WALK_KEYS) {
+                self.send_wanted(&mut peers[peer], &wanted, shard.at(index, now), now);
+                visited += 1;
+            }
+            peers[peer].feed_mut().continue_walk(wanted, cursor);
+        }
+    }
+
+    fn send_wanted(&self, link: &mut Link, wanted: &Wanted, entry: &mut Entry, now: Now) {
+        let is_wanted = |slot: &&Slot| match wanted {
+            Wanted::Copy => false,
+            Wanted::Own(after) => slot.run == self.own && slot.report > *after,
+            Wanted::Ended(gaps) => gaps.iter().any(|gap| slot.run == gap.run && slot.report > gap.after),
+        };
+        for slot in entry.slots().iter().filter(is_wanted) {
+            link.queue_slots(entry.key, &entry.rule, KeyItem::Count(entry.count_of(slot, now)), &self.runs);
+        }
+        // the level of a concurrency limit follows from its leases
+        if matches!(wanted, Wanted::Copy) && !entry.rule.is_concurrency() {
+            entry.fold(&self.runs);
+            let mut copied = entry.copy(now);
+            // a node of version 0.2.0 would send the mark of an old reset again
+            copied.reset.take_if(|(_, left)| *left == 0 && link.is_of_older_version());
+            while copied.slots.len() > SLOTS_MAX {
+                let slots = copied.slots.split_off(copied.slots.len() - SLOTS_MAX);
+                let part = Copied { slots, level: copied.level.clone(), ..copied };
+                link.queue_slots(entry.key, &entry.rule, KeyItem::Copy(part), &self.runs);
+            }
+            link.queue_slots(entry.key, &entry.rule, KeyItem::Copy(copied), &self.runs);
+        }
+    }
+
+    fn end_walk(&self, link: &mut Link, wanted: Wanted) {
+        match wanted {
+            Wanted::Copy => link.queue(&Item::EndCopy),
+            Wanted::Own(after) => {
+                link.queue_reported(Gap { run: self.own, after, until: self.runs.complete(self.own) }, &self.runs);
+                link.feed_mut().note_caught_up();
+            }
+            Wanted::Ended(gaps) => gaps.into_iter().for_each(|gap| link.queue_reported(gap, &self.runs)),
+        }
+    }
+}

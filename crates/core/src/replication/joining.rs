@@ -1,0 +1,275 @@
+//! How a node gets its table.
+//!
+//! A node that joins sets its previous table aside, which comes from a snapshot or from an earlier run. It gets a copy
+//! from one member, and then adds what the previous table has beyond that. If no member has a table, one of them begins
+//! a cluster with its own.
+
+use std::sync::Arc;
+
+use super::Replication;
+use crate::counts::{Addition, Lineage, Progress, RunId};
+use crate::key::{KeyId, fnv};
+use crate::limit::Rule;
+use crate::membership::{List, TableId};
+use crate::peers::{PeerIndex, Peers};
+use crate::table::{Copied, Entry, Table};
+use crate::time::Now;
+use crate::wire::{CopyHead, Item};
+
+/// How many entries of the previous table are added in one call.
+const ADDED_PER_CALL: usize = 8192;
+
+/// The progress of a node that has no table yet.
+#[derive(Debug, Default)]
+pub(super) struct Joining {
+    stage: Stage,
+    /// The number of the last request for a copy.
+    attempt: u32,
+    /// The wall clock at which the previous table was current. 0 if there is none.
+    saved: u64,
+    /// Whether the previous table comes from an earlier run of this process, and not from a snapshot.
+    is_rejoining: bool,
+    /// Whether the snapshot has leases that the cluster may lack.
+    has_unsent_leases: bool,
+    /// The previous table, once a copy has begun to replace it.
+    previous: Option<PreviousTable>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    /// No member has been asked.
+    #[default]
+    Looking,
+    /// That member has been asked for a copy.
+    Asked(RunId),
+    /// That member is sending a copy of that table.
+    Copying(RunId, TableId),
+    /// The node has that table, and adds its previous one.
+    Adding(TableId, Addition),
+}
+
+/// A table that has been set aside.
+#[derive(Debug)]
+struct PreviousTable {
+    hash_key: [u8; 16],
+    lineage: Lineage,
+    digest: Vec<Progress>,
+    shards: Vec<Vec<Entry>>,
+}
+
+impl Replication {
+    /// Takes in the lineage of a snapshot. Must be called before the node meets a peer.
+    pub fn restore_lineage(&mut self, lineage: Lineage) {
+        self.lineage.cluster = lineage.cluster;
+        self.lineage.include(lineage.ancestors);
+    }
+
+    /// Notes that a part of the snapshot was current when the wall clock showed `saved`.
+    pub fn note_saved(&mut self, peers: &mut Peers, saved: u64) {
+        if let Some(joining) = &mut self.joining {
+            joining.saved = joining.saved.max(saved);
+            peers.membership_mut().set_saved(joining.saved);
+        }
+    }
+
+    /// Keeps a part of the snapshot with unsent counts, until the node has joined. See [`crate::wire::saved::Unsent`].
+    pub fn restore_unsent(&mut self, saved: u64, part: &[u8], has_leases: bool) {
+        self.joining.iter_mut().for_each(|joining| joining.has_unsent_leases |= has_leases);
+        self.unsent.push((saved, part.to_vec()));
+    }
+
+    /// Whether the node is adding its previous table. No message drives that, so the node must not rest.
+    pub fn is_adding(&self) -> bool {
+        self.joining.as_ref().is_some_and(|joining| matches!(joining.stage, Stage::Adding(..)))
+    }
+
+    /// Takes the next steps toward a table, if the node has none. Returns the table's id once it is complete.
+    /// `has_time` says whether the node goes by the cluster's time. Under another, the table would lose its windows.
+    pub fn join(&mut self, peers: &mut Peers, table: &Table, has_time: bool, now: Now) -> Option<TableId> {
+        let mut joining = self.joining.take_if(|_| !peers.membership().has_left())?;
+        if !matches!(joining.stage, Stage::Adding(..)) && has_time {
+            // a peer that has just come up may have a table
+            if peers.membership().should_bootstrap(peers.pace().stale_after, now.at) && !peers.awaits_a_list(now.at) {
+                self.bootstrap(&mut joining, peers.me(), table, now);
+            } else {
+                joining.ask_for_copy(peers, now);
+            }
+        }
+        if let Stage::Adding(id, addition) = joining.stage
+            && self.add_previous(&mut joining, peers, table, addition, now)
+            // a node that begins a cluster may still meet the one that lacks its unsent counts
+            && (id.members == 0 || self.add_unsent(peers, table, now))
+        {
+            return Some(id);
+        }
+        self.joining = Some(joining);
+        None
+    }
+
+    /// Begins a cluster with the node's own table.
+    fn bootstrap(&mut self, joining: &mut Joining, me: &str, table: &Table, now: Now) {
+        if let Some(previous) = &joining.previous {
+            // an incomplete copy has replaced the node's own table
+            self.replace_table(table, previous.hash_key, previous.lineage.clone(), &[], now);
+        }
+        // a table with reports comes from an earlier run of this process, whose cluster goes on
+        let has_reports = joining.previous.as_ref().is_some_and(|previous| !previous.digest.is_empty());
+        if !has_reports && self.runs.progress(now.at).next().is_none() {
+            let before = std::mem::take(&mut self.lineage);
+            // nodes may begin in the same microsecond
+            self.lineage.cluster = (now.wall / 1024 * 1024 + fnv(0, me.bytes()) % 1024).max(1);
+            if joining.saved > 0 {
+                self.lineage.include_table(&before, joining.saved);
+            }
+        }
+        joining.stage = Stage::Adding(TableId { cluster: self.lineage.cluster, members: 0 }, Addition::Both);
+    }
+
+    /// Empties the table for another, and returns what it was.
+    fn replace_table(
+        &mut self,
+        table: &Table,
+        hash_key: [u8; 16],
+        lineage: Lineage,
+        digest: &[Progress],
+        now: Now,
+    ) -> PreviousTable {
+        let previous = PreviousTable {
+            hash_key: table.hash_key(),
+            lineage: std::mem::replace(&mut self.lineage, lineage),
+            digest: self.runs.progress(now.at).collect(),
+            shards: table.clear(hash_key),
+        };
+        self.runs.replace(digest, now.at);
+        previous
+    }
+
+    /// Begins to receive a copy, if this node has asked that peer for it.
+    pub fn begin_copy(&mut self, peers: &Peers, peer: PeerIndex, table: &Table, head: CopyHead, now: Now) {
+        let Some(id) = peers.member(peer).and_then(|member| member.status.table) else { return };
+        let donor = peers[peer].run_id();
+        let is_asked =
+            |joining: &mut Joining| joining.attempt == head.attempt && joining.stage == Stage::Asked(donor.clone());
+        let Some(mut joining) = self.joining.take_if(is_asked) else { return };
+        let replaced = self.replace_table(table, head.hash_key, head.lineage, &head.digest, now);
+        joining.previous.get_or_insert(replaced);
+        joining.stage = Stage::Copying(donor, id);
+        self.joining = Some(joining);
+    }
+
+    /// Takes in one key of the copy that a peer is sending.
+    pub fn copy_key(
+        &self,
+        (peers, peer): (&Peers, PeerIndex),
+        table: &Table,
+        (key, rule): (KeyId, &Arc<Rule>),
+        mut copied: Copied,
+        now: Now,
+    ) {
+        if self.joining.as_ref().and_then(|joining| joining.copied_from(peers, peer)).is_some() {
+            copied.slots.retain_mut(|slot| peers[peer].run_of(slot.run).map(|run| slot.run = run).is_some());
+            table.lock(key).entry_under(key, rule, now).install(&copied, super::reset_stage(peers), now);
+        }
+    }
+
+    /// Ends the copy that a peer is sending. Returns whether the leases that this node knows are out of date.
+    pub fn end_copy(&mut self, peers: &Peers, peer: PeerIndex, table: &Table) -> bool {
+        let Some(joining) = &mut self.joining else { return false };
+        let Some(id) = joining.copied_from(peers, peer) else { return false };
+        // keys that were hashed in another way mean nothing here
+        let previous = joining.previous.as_ref().filter(|previous| previous.hash_key == table.hash_key());
+        let addition = previous.map(|previous| self.lineage.addition(&previous.lineage, joining.saved));
+        joining.stage = Stage::Adding(id, addition.unwrap_or(Addition::Nothing));
+        // the cluster has gone on since a snapshot, and may have forgotten that the snapshot's leases have ended
+        match addition {
+            None => true,
+            Some(Addition::Nothing) => !joining.is_rejoining,
+            Some(Addition::Slots) => !joining.is_rejoining && !joining.has_unsent_leases,
+            Some(Addition::Usage | Addition::Both) => false,
+        }
+    }
+
+    /// Adds some entries of the previous table. Returns whether all have been added.
+    fn add_previous(
+        &mut self,
+        joining: &mut Joining,
+        peers: &Peers,
+        table: &Table,
+        addition: Addition,
+        now: Now,
+    ) -> bool {
+        let Some(previous) = joining.previous.as_mut().filter(|_| addition != Addition::Nothing) else { return true };
+        for _ in 0..ADDED_PER_CALL {
+            let Some(shard) = previous.shards.last_mut() else { break };
+            match shard.pop() {
+                Some(entry) if entry.rule.is_concurrency() => {}
+                Some(entry) => self.add_entry(peers, table, entry, (addition, previous.lineage.cluster), now),
+                None => drop(previous.shards.pop()),
+            }
+        }
+        if !previous.shards.is_empty() {
+            return false;
+        }
+        for of in previous.digest.iter().filter(|_| addition != Addition::Usage) {
+            let run = self.runs.index(&of.run);
+            self.runs.advance(crdts::Dot::new(run, of.complete));
+        }
+        if addition == Addition::Both && !previous.digest.is_empty() {
+            // The counts of that table have come as slots, and so must those of its cluster's other nodes. As usage, they
+            // would count twice.
+            self.lineage.include(previous.lineage.ancestors.iter().copied());
+        } else if addition != Addition::Slots && joining.saved > 0 {
+            self.lineage.include_table(&previous.lineage, joining.saved);
+        }
+        joining.previous = None;
+        true
+    }
+
+    /// Reports the last counts of this run, which ends. The table was current when the wall clock showed `saved`.
+    pub fn end_run(&mut self, peers: &mut Peers, table: &Table, saved: u64, now: Now) {
+        self.report(peers, table, crate::table::Urgency::Regular, now);
+        let joining = self.joining.get_or_insert_default();
+        if peers.membership().table().is_some() {
+            joining.saved = saved;
+        }
+        if !matches!(joining.stage, Stage::Adding(..)) {
+            joining.stage = Stage::Looking;
+        }
+        (joining.is_rejoining, self.measured) = (true, None);
+    }
+
+    /// Begins the next run after [`Self::end_run`]. It joins the members of `list`, and brings the table's counts along.
+    pub fn begin_run(&mut self, peers: &mut Peers, list: &List, now: Now) {
+        peers.rejoin(list, self.joining.as_ref().map_or(0, |joining| joining.saved), now.at);
+        self.own = self.runs.index(&peers.membership().run_id());
+    }
+}
+
+impl Joining {
+    /// The id of the table that this peer is sending a copy of.
+    fn copied_from(&self, peers: &Peers, peer: PeerIndex) -> Option<TableId> {
+        match &self.stage {
+            Stage::Copying(donor, id) if peers[peer].is_run(&donor.node, donor.number) => Some(*id),
+            _ => None,
+        }
+    }
+
+    /// Asks a member for a copy, unless one that still responds has been asked.
+    fn ask_for_copy(&mut self, peers: &mut Peers, now: Now) {
+        if let Stage::Asked(donor) | Stage::Copying(donor, _) = &self.stage
+            && peers.find_run(donor).is_some_and(|peer| peers.member(peer).is_some() && peers.expects(peer, now.at))
+        {
+            return;
+        }
+        let ranked = peers.live_members(now.at).filter_map(|(peer, member)| Some((member.status.table?.rank(), peer)));
+        let ranked: Vec<_> = ranked.collect();
+        let best = ranked.iter().map(|(rank, _)| *rank).max();
+        let donors: Vec<_> = ranked.into_iter().filter(|(rank, _)| Some(*rank) == best).map(|(_, peer)| peer).collect();
+        let Some(donor) = peers.next_of(&donors) else { return };
+        // the member must know this run
+        peers.tell(now.at);
+        self.attempt += 1;
+        self.stage = Stage::Asked(peers[donor].run_id());
+        peers[donor].queue(&Item::AskCopy(self.attempt));
+    }
+}

@@ -1,0 +1,122 @@
+//! Brings the [counts](crate::counts) of every run to every node.
+//!
+//! | file | does |
+//! | --- | --- |
+//! | `reports.rs` | sends this run's new counts to all peers, and takes in those of other runs |
+//! | `catch_up.rs` | walks through the table for a peer that has missed reports, or needs a copy |
+//! | `joining.rs` | gets this node a table: a copy from a member, or its own if it begins a cluster |
+//! | `unsent.rs` | adds the counts that this node could not send before it joined |
+//!
+//! [`Replication`] owns what these need: the digest of reports, the table's lineage, and the progress of a join. The
+//! counts themselves are in the entries of the table.
+
+mod catch_up;
+mod joining;
+mod reports;
+#[cfg(test)]
+mod tests;
+mod unsent;
+
+use self::joining::Joining;
+pub use self::reports::REPORT_SLOW_WITHIN;
+use crate::counts::{Lineage, Progress, RUNS_KEPT, RunId, RunIndex, Runs};
+use crate::membership::List;
+use crate::peers::Peers;
+use crate::time::{Instant, Nanos, Now};
+
+/// A node takes no more runs from peers once it knows this many.
+const RUNS_MAX: usize = 4 * RUNS_KEPT;
+
+/// The state of a node's exchange of counts.
+#[derive(Debug)]
+pub struct Replication {
+    runs: Runs,
+    /// The index of this node's run in `runs`.
+    own: RunIndex,
+    /// The serial number of the last slot that this node has begun.
+    serial: u32,
+    /// Where the counts in the table come from.
+    lineage: Lineage,
+    /// The progress of this node's join. `None` once the node has a table.
+    joining: Option<Joining>,
+    /// The parts of the restored snapshot with counts that the cluster may lack, each with its wall clock.
+    unsent: Vec<(u64, Vec<u8>)>,
+    /// When the counts of slow limits were last reported, and when all counts were.
+    reported_slow: Instant,
+    reported_all: Instant,
+    /// The report whose time of convergence is being measured: when it was sent, and its number.
+    measured: Option<(Instant, u64)>,
+    /// How long each measured report took until all members had confirmed it.
+    converged: Vec<Nanos>,
+}
+
+/// The length of a stage in which a node forgets a reset. Within that time, every member has heard of the stage before.
+pub const fn reset_stage(peers: &Peers) -> Nanos {
+    peers.pace().forget_after.times(2)
+}
+
+impl Replication {
+    /// The state of the run `own`. A node without a cluster has its table from the start.
+    pub fn new(own: &RunId, clustered: bool) -> Self {
+        let mut runs = Runs::default();
+        Self {
+            own: runs.index(own),
+            runs,
+            serial: 0,
+            lineage: Lineage::default(),
+            joining: clustered.then(Joining::default),
+            unsent: Vec::new(),
+            reported_slow: Instant::START,
+            reported_all: Instant::START,
+            measured: None,
+            converged: Vec::new(),
+        }
+    }
+
+    /// The runs whose counts this node knows.
+    pub const fn runs(&self) -> &Runs {
+        &self.runs
+    }
+
+    /// The index of this node's run.
+    pub const fn own(&self) -> RunIndex {
+        self.own
+    }
+
+    pub const fn lineage(&self) -> &Lineage {
+        &self.lineage
+    }
+
+    /// Whether the node's table is complete. It is not while the node joins.
+    pub const fn has_table(&self) -> bool {
+        self.joining.is_none()
+    }
+
+    /// The index of a run that a peer names. It is the index of no run if this node knows too many.
+    pub fn learn_run(&mut self, id: &RunId) -> RunIndex {
+        if self.runs.len() < RUNS_MAX { self.runs.index(id) } else { self.runs.find(id).unwrap_or_default() }
+    }
+
+    /// Records that the cluster's table includes the counts of these earlier clusters.
+    pub fn include_ancestors(&mut self, ancestors: &[(u64, u64)]) {
+        self.lineage.include(ancestors.iter().copied());
+    }
+
+    /// This node's digest of the runs that have ended, and whose counts some member may lack.
+    pub fn ended(&self, list: &List, now: Instant) -> Vec<Progress> {
+        let open = self.runs.progress(now).filter(|of| of.forgotten_in.is_none());
+        open.filter(|of| !list.has(&of.run.node, of.run.number)).collect()
+    }
+
+    /// Notes that all members of `list` have all counts of the runs that have ended.
+    pub fn settle(&mut self, list: &List, now: Instant) {
+        // a run that was ended for its silence may come back, and needs all slots to tell what is new
+        self.runs.settle(|run| list.has(&run.node, run.number), !list.has_silent(now), now);
+    }
+
+    /// Forgets the runs and the unsent counts whose time has come.
+    pub fn expire(&mut self, now: Now) {
+        self.runs.expire(now.at);
+        self.expire_unsent(now);
+    }
+}

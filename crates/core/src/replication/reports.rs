@@ -1,0 +1,192 @@
+//! Sends this run's new counts to all peers in numbered reports, and takes in the counts of other runs.
+
+use std::sync::Arc;
+
+use crdts::Dot;
+
+use super::{Replication, reset_stage};
+use crate::counts::{Count, RunIndex};
+use crate::key::KeyId;
+use crate::limit::Rule;
+use crate::peers::{Flow, Gap, PeerIndex, Peers};
+use crate::table::{Entry, Reporter, Shard, Table, Timing, Urgency};
+use crate::time::{Instant, Nanos, Now};
+use crate::wire::{KeyItem, Reports};
+
+/// The interval between two reports of all grants.
+const REPORT_ALL_EVERY: Nanos = Nanos::from_millis(500);
+/// Grants under slow limits are reported within this time.
+pub const REPORT_SLOW_WITHIN: Nanos = Nanos::from_millis(50);
+/// A silent peer gets no more reports once it has left this many bytes unconfirmed.
+pub(super) const SILENT_BACKLOG_MAX: usize = 256 << 10;
+/// The most times of convergence that are kept until the caller takes them.
+const CONVERGED_MAX: usize = 1000;
+
+impl Replication {
+    /// Reports the counts that are due with this tick. A node that `is_leaving` reports all.
+    pub fn report_due(&mut self, peers: &mut Peers, table: &Table, is_leaving: bool, now: Now) {
+        let urgency = if now.at.since(self.reported_all) >= REPORT_ALL_EVERY || is_leaving {
+            (self.reported_all, self.reported_slow) = (now.at, now.at);
+            Urgency::Regular
+        } else if now.at.since(self.reported_slow).plus(peers.pace().interval) >= REPORT_SLOW_WITHIN {
+            self.reported_slow = now.at;
+            Urgency::Soon
+        } else {
+            Urgency::Urgent
+        };
+        self.report(peers, table, urgency, now);
+        self.note_confirmed(peers, now.at);
+    }
+
+    /// Reports the counts of that urgency to all peers.
+    pub fn report(&mut self, peers: &mut Peers, table: &Table, urgency: Urgency, now: Now) {
+        if peers.membership().table().is_none() {
+            return;
+        }
+        for peer in peers.all() {
+            if peers[peer].feed().flow() != Flow::Stopped && peers.member(peer).is_none() {
+                peers[peer].feed_mut().stop();
+            }
+        }
+        table.each_shard().for_each(|mut shard| self.add_to_report(peers, &mut shard, urgency, now));
+        self.end_report(peers);
+        let last = self.runs.complete(self.own);
+        if peers.membership().members() > 1 && last > self.runs.stable(self.own) {
+            self.measured.get_or_insert((now.at, last));
+        }
+    }
+
+    /// Reports the counts of a key at once, because the next item to a peer depends on them. `shard` has the key.
+    pub fn report_key(&mut self, peers: &mut Peers, shard: &mut Shard, key: KeyId, now: Now) {
+        shard.note_urgent(key);
+        self.add_to_report(peers, shard, Urgency::Urgent, now);
+        self.end_report(peers);
+    }
+
+    /// Adds the counts of a shard to the next report. [`Self::end_report`] must follow.
+    pub fn add_to_report(&mut self, peers: &mut Peers, shard: &mut Shard, urgency: Urgency, now: Now) {
+        let Some(keys) = shard.take_dirty(urgency) else { return };
+        for peer in peers.all() {
+            let most = if peers.is_live(peer, now.at) { peers.backlog_max() } else { SILENT_BACKLOG_MAX };
+            if peers[peer].backlog() > most {
+                peers[peer].feed_mut().stop();
+            }
+        }
+        let (report, heard) = (self.runs.complete(self.own) + 1, peers.membership().heard_all());
+        self.runs.note(self.own, report);
+        let mut reporter = Reporter { run: self.own, report, serial: &mut self.serial, heard };
+        for key in keys {
+            let Some(entry) = shard.find(key, now) else { continue };
+            entry.report(&mut reporter, now, |entry, count| {
+                for peer in peers.all() {
+                    let increase = match peers[peer].feed().flow() {
+                        Flow::Stopped => continue,
+                        Flow::CatchingUp => None,
+                        Flow::Complete => count.increase,
+                    };
+                    peers[peer].queue_slots(key, &entry.rule, KeyItem::Count(Count { increase, ..count }), &self.runs);
+                }
+            });
+        }
+    }
+
+    /// Completes the report, if it has any counts.
+    pub fn end_report(&mut self, peers: &mut Peers) {
+        let gap = Gap { run: self.own, after: self.runs.complete(self.own), until: self.runs.highest(self.own) };
+        if gap.until > gap.after {
+            self.runs.advance(Dot::new(self.own, gap.until));
+            for peer in peers.all() {
+                if peers[peer].feed().flow() == Flow::Complete {
+                    peers[peer].queue_reported(gap, &self.runs);
+                }
+            }
+        }
+    }
+
+    /// Records the last report that all members have confirmed, and how long they took.
+    fn note_confirmed(&mut self, peers: &Peers, now: Instant) {
+        let members = peers.all().filter(|peer| peers.member(*peer).is_some());
+        let confirmed: Vec<u64> = members.filter_map(|peer| peers[peer].feed().confirmed()).collect();
+        if confirmed.len() + 1 < peers.membership().members() {
+            return;
+        }
+        let stable = confirmed.into_iter().min().unwrap_or(u64::MAX).min(self.runs.complete(self.own));
+        self.runs.set_stable(self.own, stable);
+        if let Some((sent, _)) = self.measured.take_if(|(_, report)| *report <= stable) {
+            self.converged.truncate(CONVERGED_MAX - 1);
+            self.converged.push(now.since(sent));
+        }
+    }
+
+    /// Returns how long a sample of the reports took until all members had confirmed them, since the last call.
+    pub fn take_converged(&mut self) -> Vec<Nanos> {
+        std::mem::take(&mut self.converged)
+    }
+
+    /// What the header of a message to that peer says about reports.
+    pub fn header_for(&self, peers: &Peers, peer: PeerIndex) -> Reports {
+        let theirs = peers.shares_counts(peer).then(|| peers[peer].run_id());
+        let confirmed = theirs.map(|run| (run.number, self.runs.complete_of(&run)));
+        Reports { run: peers.membership().run(), stable: self.runs.stable(self.own), confirmed }
+    }
+
+    /// Takes in what the header of a peer's message says about reports.
+    pub fn take_header(&mut self, peers: &mut Peers, peer: PeerIndex, reports: Reports) {
+        if !peers.shares_counts(peer) {
+            return;
+        }
+        if let Some(run) = self.runs.find(&peers[peer].run_id()) {
+            self.runs.set_stable(run, reports.stable);
+        }
+        if let Some((_, confirmed)) = reports.confirmed.filter(|(run, _)| *run == peers.membership().run()) {
+            peers[peer].feed_mut().confirm(confirmed);
+        }
+    }
+
+    /// Notes that a peer has sent all counts in a range of reports. `gap` names their run by the peer's number.
+    pub fn take_reported(&mut self, peers: &Peers, peer: PeerIndex, gap: Gap) {
+        if let Some(run) = self.reporter(peers, peer, gap.run).filter(|run| self.runs.complete(*run) >= gap.after) {
+            self.runs.advance(Dot::new(run, gap.until));
+        }
+    }
+
+    /// Applies a peer's count to its key, which the peer has under `rule`. `shard` has the key. Unless the count is
+    /// refused or known, passes the key's entry to `visit`, and returns whether its level has risen.
+    pub fn take_count(
+        &mut self,
+        (peers, peer): (&Peers, PeerIndex),
+        shard: &mut Shard,
+        (key, rule): (KeyId, &Arc<Rule>),
+        mut count: Count,
+        now: Now,
+        visit: impl FnOnce(&mut Entry),
+    ) -> Option<bool> {
+        let run = self.reporter(peers, peer, count.slot.run)?;
+        let complete = Some(self.runs.complete(run)).filter(|complete| count.slot.report > *complete)?;
+        count.slot.run = run;
+        self.runs.note(run, count.slot.report);
+        let closed = peers.member(peer).and_then(|member| peers.membership().closed_for(member));
+        let entry = shard.entry_for(key, rule, now);
+        let before = entry.levels(now).total;
+        if entry.follow_reset(count.reset, reset_stage(peers), now) {
+            entry.count(&count, rule, complete, closed.map_or(Timing::Open, Timing::PeerClosed), peers.debtors(), now);
+        }
+        visit(entry);
+        let (level, tally, has_announcement) = (entry.levels(now).total, entry.tally, entry.has_announcement());
+        if !entry.rule.is_sliced() && level < before {
+            shard.tallies().note_debt(tally, -level);
+        }
+        if has_announcement {
+            shard.note_urgent(key);
+        }
+        Some(level > before)
+    }
+
+    /// The run that a peer names by `number`, if this node takes that run's counts from the peer. A member may only send
+    /// its own counts, and those of runs that have ended.
+    fn reporter(&self, peers: &Peers, peer: PeerIndex, number: RunIndex) -> Option<RunIndex> {
+        let run = peers[peer].run_of(number).filter(|_| peers.shares_counts(peer))?;
+        let id = self.runs.id(run)?;
+        (peers[peer].is_run(&id.node, id.number) || !peers.membership().list().has(&id.node, id.number)).then_some(run)
+    }
+}

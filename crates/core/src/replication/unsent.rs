@@ -1,0 +1,163 @@
+//! Counts that a node could not send to its cluster, and brings along when it joins.
+//!
+//! They come from the table of an earlier run of the process, see `joining.rs`, or from a snapshot. The levels in a
+//! snapshot don't say what the cluster lacks. So it also has the slots of this node that some other node may lack. A slot
+//! is cumulative, so it does no harm if the cluster has it already.
+
+use std::sync::Arc;
+
+use super::{Replication, reset_stage};
+use crate::counts::{AWAY_MAX, Addition, Count, RunId, RunIndex, Slot};
+use crate::key::KeyId;
+use crate::limit::Rule;
+use crate::peers::Peers;
+use crate::table::{Cursor, Entry, LastReset, Table, Timing};
+use crate::time::{Nanos, Now};
+use crate::wire::saved::{KEYS_MAX, Part, PartBuilder, SavedSlots, Unsent, decode_all};
+
+/// What a node that joins knows of a key beyond the cluster's table.
+struct Brought<'a> {
+    key: KeyId,
+    rule: &'a Arc<Rule>,
+    /// The last reset that the counts follow.
+    reset: LastReset,
+    /// Whether this node has made that reset while it had no run to report it in.
+    is_reset_unreported: bool,
+    /// The slots were counted after this time of the wall clock.
+    began: u64,
+    /// See [`Entry::bases`].
+    bases: Vec<(u64, u64)>,
+    counts: Vec<Count>,
+}
+
+impl Replication {
+    /// Adds an entry of the previous table. That table's cluster `began` at about that time of the wall clock.
+    pub(super) fn add_entry(
+        &mut self,
+        peers: &Peers,
+        table: &Table,
+        mut entry: Entry,
+        (addition, began): (Addition, u64),
+        now: Now,
+    ) {
+        entry.roll(now);
+        if addition == Addition::Usage {
+            entry.fold_all();
+        }
+        let is_new = |slot: &Slot| self.runs.id(slot.run).is_some() && slot.report > self.runs.complete(slot.run);
+        let counts = entry.counts(is_new, now);
+        let bases = if addition == Addition::Slots { Vec::new() } else { entry.bases(now) };
+        let has_unreported = entry.has_announcement() || entry.unreported() != Default::default();
+        if counts.is_empty() && bases.is_empty() && !has_unreported {
+            return;
+        }
+        let (key, rule, reset) = (entry.key, &entry.rule, entry.last_reset());
+        let is_reset_unreported = has_unreported && reset.carrier.is_none();
+        self.add_brought(peers, table, Brought { key, rule, reset, is_reset_unreported, began, bases, counts }, now);
+        table.lock(key).entry_for(key, rule, now).take_unreported(&entry, now);
+    }
+
+    /// Adds to the cluster's table what a reset has not cancelled. A reset that the cluster lacks cancels its counts.
+    fn add_brought(&mut self, peers: &Peers, table: &Table, brought: Brought<'_>, now: Now) {
+        let Brought { key, rule, reset, is_reset_unreported, began, bases, counts } = brought;
+        let mut shard = table.lock(key);
+        let entry = shard.entry_for(key, rule, now);
+        // a missing mark proves nothing, because the entry may have been evicted, or copied from version 0.2.0
+        let is_unheard =
+            is_reset_unreported || reset.carrier.is_some_and(|(run, report)| report > self.runs.complete(run));
+        let is_news = is_unheard && reset.matters(rule, now) || counts.iter().any(|count| count.reset > 0);
+        if is_news && reset.mark > entry.last_reset().mark {
+            entry.repeat_reset(reset.mark, reset_stage(peers), now);
+        }
+        let missed = Some(entry.last_reset().mark).filter(|mark| *mark > reset.mark && entry.was_reset(now));
+        for (part, tokens) in bases.into_iter().filter(|_| missed.is_none()) {
+            entry.raise_base(rule, part, tokens, now);
+        }
+        for count in counts {
+            self.runs.note(count.slot.run, count.slot.report);
+            if missed.is_none_or(|mark| Nanos::from_millis(mark) < Nanos(began)) {
+                let complete = self.runs.complete(count.slot.run);
+                entry.count(&count, rule, complete, Timing::Open, peers.debtors(), now);
+            }
+        }
+        shard.note_urgent(key);
+    }
+
+    /// Adds one part of the snapshot's unsent counts to the cluster's table. Returns whether none is left.
+    pub(super) fn add_unsent(&mut self, peers: &Peers, table: &Table, now: Now) -> bool {
+        self.expire_unsent(now);
+        let Some((_, bytes)) = self.unsent.pop() else { return true };
+        let Ok((part, _, Some(Unsent { lineage, keys, .. }))) = decode_all(&bytes) else { return false };
+        // a cluster that began from a snapshot has these counts in its levels
+        if self.lineage.addition(&lineage, part.wall) != Addition::Slots {
+            return false;
+        }
+        let runs = self.runs_of(&part);
+        let run = |saved: RunIndex| runs.get(saved.0 as usize).copied().flatten();
+        for SavedSlots { key, rule, reset, mut counts } in keys {
+            let rule = part.rules.get(usize::from(rule)).and_then(|rule| table.catalog().described(rule));
+            let Some(rule) = rule else { continue };
+            let is_refilled = !rule.algorithm().windowed() && Nanos(now.wall).since(Nanos(part.wall)) >= rule.window();
+            counts.retain_mut(|Count { slot, reset, .. }| {
+                *reset = 0;
+                run(slot.run).map(|run| slot.run = run).is_some() && slot.report > self.runs.complete(slot.run)
+            });
+            if !counts.is_empty() && !is_refilled {
+                let carrier = reset.carrier.and_then(|(saved, report)| Some((run(saved)?, report)));
+                let (key, reset) = (KeyId::from_bytes(key), LastReset { carrier, ..reset });
+                let (began, bases) = (lineage.cluster, Vec::new());
+                let brought = Brought { key, rule: &rule, reset, is_reset_unreported: false, began, bases, counts };
+                self.add_brought(peers, table, brought, now);
+            }
+        }
+        self.unsent.is_empty()
+    }
+
+    /// Drops the unsent counts that are too old. The cluster may have forgotten which of them it has.
+    pub(super) fn expire_unsent(&mut self, now: Now) {
+        self.unsent.retain(|(saved, _)| Nanos(now.wall).since(Nanos(*saved)) < AWAY_MAX);
+    }
+
+    /// The runs that a part names. `None` stands for a folded one, whose slots can't be compared any more.
+    fn runs_of(&mut self, part: &Part) -> Vec<Option<RunIndex>> {
+        let ids = part.replicas.iter().map(|(node, number)| RunId { node: node.as_str().into(), number: *number });
+        ids.map(|id| Some(self.runs.index(&id)).filter(|run| !self.runs.is_folded(*run))).collect()
+    }
+
+    /// Encodes the unsent counts of some keys behind `cursor`, for a snapshot. `None` at the end of the table. The part is
+    /// empty if these keys have no such counts, unless the cluster may lack leases, which `has_leases` says.
+    pub fn save_unsent(
+        &self,
+        peers: &Peers,
+        table: &Table,
+        cursor: &mut Cursor,
+        has_leases: bool,
+        now: Now,
+    ) -> Option<Vec<u8>> {
+        let (mut shard, membership) = (table.lock_shard(cursor.shard())?, peers.membership());
+        // a node that is no member may lack any count
+        let may_be_split = membership.members() == 1 || membership.list().has_silent(now.at);
+        let is_own =
+            |slot: &Slot| !slot.is_restored && self.runs.id(slot.run).is_some_and(|id| *id.node == *peers.me());
+        let (mut part, mut keys) = (PartBuilder::new(now.wall), Vec::new());
+        for index in cursor.advance(shard.len(), KEYS_MAX) {
+            let entry = shard.at(index, now);
+            let mut counts = entry.counts(|slot| (may_be_split || !self.runs.is_stable(slot)) && is_own(slot), now);
+            let mut number = |run: RunIndex| self.runs.id(run).map(|id| part.number_run(id));
+            counts.retain_mut(|count| number(count.slot.run).map(|run| count.slot.run = run).is_some());
+            if !counts.is_empty() {
+                let LastReset { mark, carrier } = entry.last_reset();
+                let reset = LastReset { mark, carrier: carrier.and_then(|(run, report)| Some((number(run)?, report))) };
+                keys.push(SavedSlots { key: entry.key.to_bytes(), rule: part.number_rule(&entry.rule), reset, counts });
+            }
+        }
+        let is_needed = has_leases || !keys.is_empty();
+        let unsent = is_needed.then(|| Unsent { lineage: self.lineage.clone(), keys, has_leases });
+        Some(unsent.map(|unsent| part.with_unsent(&unsent)).unwrap_or_default())
+    }
+
+    /// The part with that number among those that were restored and not added. The next snapshot must keep them.
+    pub fn restored_unsent(&self, number: usize) -> Option<Vec<u8>> {
+        self.unsent.get(number).map(|(_, part)| part.clone())
+    }
+}

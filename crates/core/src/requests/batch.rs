@@ -1,0 +1,174 @@
+//! Batches of checks.
+
+use std::collections::BTreeMap;
+
+use parking_lot::MutexGuard;
+
+use super::Limiter;
+use super::check::{Attempt, Plan, Request, count, plan, reserved};
+use super::response::Outcome;
+use crate::amount::Amount;
+use crate::decision::{Check, CheckError, Decision, Reason, validate};
+use crate::key::KeyId;
+use crate::table::{Shard, ShardIndex};
+use crate::time::{Nanos, Now};
+
+/// What a check of a batch comes to, if the others let it.
+#[derive(Clone, Copy, Debug)]
+enum Planned {
+    /// The check needs no entry. These are its decision, its tally, and whether its rule is enforced.
+    Decided(Decision, u16, bool),
+    /// The check has an entry. `enforced` says whether a refusal counts.
+    Entry { plan: Plan, enforced: bool },
+}
+
+impl Planned {
+    const fn is_allowed(&self) -> bool {
+        match self {
+            Self::Decided(decision, ..) => decision.allowed,
+            Self::Entry { plan, enforced } => plan.result.is_ok() || !*enforced,
+        }
+    }
+}
+
+impl Limiter {
+    /// Decides several requests, each by itself.
+    pub(crate) fn check_each(&self, checks: &[Check<'_>], now: Now) -> Result<Vec<Decision>, (usize, CheckError)> {
+        self.validate(checks)?;
+        let decide = |(i, check)| self.check(check, now, Attempt::First).map_err(|e| (i, e));
+        checks.iter().enumerate().map(decide).collect()
+    }
+
+    /// Decides several requests together: if one is refused, none takes tokens. See [`crate::node::Node::check_all`].
+    pub(crate) fn check_all(
+        &self,
+        checks: &[Check<'_>],
+        now: Now,
+        before: &[Decision],
+    ) -> Result<Vec<Decision>, (usize, CheckError)> {
+        self.validate(checks)?;
+        if !before.is_empty() && before.iter().all(|decision| decision.allowed) {
+            let again = |(i, (check, decision)): (usize, (_, &Decision))| match decision.reason {
+                Some(Reason::Unconfirmed) => {
+                    self.check(check, now, Attempt::Again(decision.reason)).map_err(|e| (i, e))
+                }
+                _ => Ok(*decision),
+            };
+            // the batch stays granted, even if a limit is enforced by now
+            let decisions = checks.iter().zip(before).enumerate().map(again);
+            return decisions.map(|decision| decision.map(|decision| Decision { allowed: true, ..decision })).collect();
+        }
+        let summary = self.summary.at(now.at);
+        let request = |(i, check): (usize, _)| Request {
+            check,
+            id: self.table.key_id(check.limit, check.key),
+            now,
+            attempt: before.get(i).map_or(Attempt::First, |decision| Attempt::Again(decision.reason)),
+            summary,
+        };
+        let requests: Vec<Request<'_>> = checks.iter().enumerate().map(request).collect();
+        let mut decisions = self.decide_all(&requests)?;
+        if decisions.iter().any(|decision| !decision.allowed) {
+            self.rule_out(checks, &mut decisions);
+        }
+        Ok(decisions)
+    }
+
+    /// Plans all checks before it carries out any, so that nothing has to be undone.
+    fn decide_all(&self, requests: &[Request<'_>]) -> Result<Vec<Decision>, (usize, CheckError)> {
+        let mut indices: Vec<ShardIndex> = requests.iter().map(|request| self.table.shard_of(request.id)).collect();
+        // always in the same order, so that two batches can't deadlock
+        indices.sort_unstable();
+        indices.dedup();
+        let mut shards: Vec<MutexGuard<'_, Shard>> = indices.iter().filter_map(|p| self.table.lock_shard(*p)).collect();
+        let shard_of = |id: KeyId| indices.binary_search(&self.table.shard_of(id)).unwrap_or_default();
+        let mut wanted = BTreeMap::new();
+        let mut planned = Vec::with_capacity(requests.len());
+        for (i, request) in requests.iter().enumerate() {
+            let earlier = wanted.entry(request.id).or_insert(0);
+            planned.push(self.plan_one(&mut shards[shard_of(request.id)], request, earlier).map_err(|e| (i, e))?);
+        }
+        let is_granted = planned.iter().all(Planned::is_allowed);
+        let finish = |(i, (request, planned)): (usize, (&Request<'_>, _))| {
+            self.finish_one(&mut shards[shard_of(request.id)], request, planned, is_granted).map_err(|e| (i, e))
+        };
+        requests.iter().zip(planned).enumerate().map(finish).collect()
+    }
+
+    /// Plans a check. `earlier` has the tokens of its key that the batch takes so far.
+    fn plan_one(&self, shard: &mut Shard, request: &Request<'_>, earlier: &mut u64) -> Result<Planned, CheckError> {
+        if let Some((decision, tally, enforced)) = self.check_without_entry(shard, request)? {
+            return Ok(Planned::Decided(decision, tally, enforced));
+        }
+        let Request { check, id, now, .. } = *request;
+        let index = self.locate(shard, id, check.limit, check.key, now)?;
+        let plan = plan(shard, index, request, if check.cost > 0 { *earlier } else { 0 })?;
+        *earlier += if plan.result.is_ok() { check.cost } else { 0 };
+        Ok(Planned::Entry { plan, enforced: shard.at_touched(index).rule.spec().enforce })
+    }
+
+    /// Carries out a planned check. In a refused batch, a check that is not at fault has no reason and takes nothing.
+    fn finish_one(
+        &self,
+        shard: &mut Shard,
+        request: &Request<'_>,
+        planned: Planned,
+        is_granted: bool,
+    ) -> Result<Decision, CheckError> {
+        let Request { check, id, now, attempt, summary } = *request;
+        let (decision, tally, enforced) = match planned {
+            Planned::Decided(decision, tally, enforced) => (decision, tally, enforced),
+            Planned::Entry { plan, enforced } => {
+                // later checks may have moved the entry, or changed its rule
+                let index = self.locate(shard, id, check.limit, check.key, now)?;
+                let entry = shard.at(index, now);
+                let levels = entry.levels(now);
+                if is_granted || plan.result.is_err() {
+                    let result = plan.result.map(|paid| (paid - Amount::tokens(plan.earlier)).max(Amount::ZERO));
+                    return Ok(self.carry_out(shard, request, Plan { index, levels, result, ..plan }));
+                }
+                let outcome = Outcome { cost: check.cost, reserved: plan.reserved, reason: None };
+                let decision = self.decided(entry, levels, outcome, now, summary);
+                entry.note_decision(&decision, attempt.reason(), now.at);
+                (decision, entry.tally, enforced)
+            }
+        };
+        if is_granted || decision.reason.is_some() {
+            count(shard, tally, &decision, attempt, enforced);
+            return Ok(decision);
+        }
+        shard.tallies().undo(tally, attempt.reason(), enforced);
+        Ok(Decision { allowed: false, ..decision })
+    }
+
+    /// Marks checks of a refused batch as `too_large` if the batch needs more tokens of their key than its capacity.
+    pub fn rule_out(&self, checks: &[Check<'_>], decisions: &mut [Decision]) {
+        let mut asked = BTreeMap::new();
+        for check in checks {
+            *asked.entry(self.table.key_id(check.limit, check.key)).or_insert(0) += check.cost;
+        }
+        for (check, decision) in checks.iter().zip(decisions) {
+            let is_too_much = asked[&self.table.key_id(check.limit, check.key)] > decision.capacity;
+            if is_too_much && !decision.allowed && decision.reason.is_some() {
+                decision.reason = Some(Reason::TooLarge);
+                (decision.retry_after, decision.confirm_wait) = (Nanos::MAX, Nanos::ZERO);
+            }
+        }
+    }
+
+    /// Validates `checks` without deciding them.
+    ///
+    /// # Errors
+    /// The index of the first invalid check, and why it is invalid.
+    pub fn validate(&self, checks: &[Check<'_>]) -> Result<(), (usize, CheckError)> {
+        let catalog = self.table.catalog();
+        checks.iter().enumerate().try_for_each(|(i, check)| {
+            let whole = validate(check.key, check.cost).and_then(|()| {
+                let (rule, _) = catalog.asked_rule(check.limit, check.key)?;
+                rule.refuse_without_lease(check.cost)?;
+                reserved(rule, check.priority)
+            });
+            whole.map(|_| ()).map_err(|e| (i, e))
+        })
+    }
+}

@@ -1,0 +1,270 @@
+//! Checks and charges. They use this node's slice alone. Missing tokens are requested from peers, see `search.rs`.
+//!
+//! The functions that a grant passes through are always inlined. That saves a tenth of its time in `benches/check.rs`.
+
+use std::sync::Arc;
+
+use super::Limiter;
+use super::concurrency::peek;
+use super::decide::{decide, delay};
+use super::response::{Outcome, banned, fixed};
+use crate::amount::Amount;
+use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
+use crate::key::KeyId;
+use crate::limit::Rule;
+use crate::slice::policy;
+use crate::slice::portion::is_small;
+use crate::summary::ClusterSummary;
+use crate::table::{EntryIndex, Levels, Shard};
+use crate::time::{Nanos, Now};
+
+/// Whether a request is new or a retry of one that waited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Attempt {
+    /// The request is new, and counts as demand.
+    First,
+    /// The request is tried again. Its last decision had this reason. The caller has not seen that decision, so it is
+    /// taken out of the tallies.
+    Again(Option<Reason>),
+}
+
+impl Attempt {
+    /// Why the last attempt was refused.
+    pub(super) const fn reason(self) -> Option<Reason> {
+        match self {
+            Self::First => None,
+            Self::Again(reason) => reason,
+        }
+    }
+}
+
+/// A check with its circumstances.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Request<'a> {
+    pub check: &'a Check<'a>,
+    pub id: KeyId,
+    pub now: Now,
+    pub attempt: Attempt,
+    pub summary: ClusterSummary,
+}
+
+/// A decision that has not been carried out.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Plan {
+    /// The index of the key's entry.
+    pub index: EntryIndex,
+    pub levels: Levels,
+    /// The tokens that the request must leave.
+    pub reserved: u64,
+    /// The tokens that earlier checks of the same batch want of this key.
+    pub earlier: u64,
+    /// What the slice pays, or why the request is refused.
+    pub result: Result<Amount, Reason>,
+}
+
+impl Limiter {
+    /// Decides a request, and takes its tokens if it is granted. After an error, nothing has changed.
+    #[inline]
+    pub(crate) fn check(&self, check: &Check<'_>, now: Now, attempt: Attempt) -> Result<Decision, CheckError> {
+        validate(check.key, check.cost)?;
+        let id = self.table.key_id(check.limit, check.key);
+        let shard = &mut *self.table.lock(id);
+        let request = Request { check, id, now, attempt, summary: self.summary.at(now.at) };
+        let index = match shard.index_of(id).filter(|index| shard.has_rule(*index, check.limit)) {
+            Some(index) => index,
+            None => match self.check_without_entry(shard, &request)? {
+                Some((decision, tally, enforced)) => {
+                    count(shard, tally, &decision, attempt, enforced);
+                    return Ok(decision);
+                }
+                None => self.locate(shard, id, check.limit, check.key, now)?,
+            },
+        };
+        let plan = plan(shard, index, &request, 0)?;
+        Ok(self.carry_out(shard, &request, plan))
+    }
+
+    /// See [`Shard::locate`]. A smaller rule may leave a debt here while peers still hold tokens.
+    pub(super) fn locate(
+        &self,
+        shard: &mut Shard,
+        id: KeyId,
+        limit: LimitRef<'_>,
+        key: &str,
+        now: Now,
+    ) -> Result<EntryIndex, CheckError> {
+        shard.locate_and(id, limit, key, now, |entry| self.cover_debt(entry, now))
+    }
+
+    /// Decides requests that need no entry: those of a banned key, those under a blocked or unlimited rule, and for a key
+    /// without an entry those of cost 0 and those that can never be granted. So a flood of mistakes can't evict other
+    /// keys. Also returns the tally, and whether the rule is enforced. `None` for all other requests.
+    #[inline(never)]
+    pub(super) fn check_without_entry(
+        &self,
+        shard: &Shard,
+        &Request { check, id, now, summary, .. }: &Request<'_>,
+    ) -> Result<Option<(Decision, u16, bool)>, CheckError> {
+        let rule = &*shard.rule(id, check.limit, check.key, now)?;
+        let (cost, reserved) = (check.cost, reserved(rule, check.priority)?);
+        let decision = if let Some(until) = rule.banned_until() {
+            rule.refuse_without_lease(cost)?;
+            banned(rule, cost, until, now)
+        } else if rule.is_concurrency() {
+            peek(shard, id, rule, cost, now)?
+        } else if rule.rate().is_fixed() {
+            fixed(rule, cost)
+        } else if shard.index_of(id).is_none() && (cost == 0 || rule.can_never_grant(cost, reserved)) {
+            let entry = shard.absent(id, Arc::clone(rule), now);
+            let levels = entry.levels(now);
+            let reason = decide(&entry, levels, cost, reserved, now, summary).err();
+            self.decided(&entry, levels, Outcome { cost, reserved, reason }, now, summary)
+        } else {
+            return Ok(None);
+        };
+        Ok(Some((decision, shard.catalog().tally(rule), rule.spec().enforce)))
+    }
+
+    /// Takes the tokens of a granted request or asks peers for those of a refused one, and counts the request.
+    #[inline(always)]
+    pub(super) fn carry_out(&self, shard: &mut Shard, request: &Request<'_>, plan: Plan) -> Decision {
+        let (Request { check, now, attempt, summary, .. }, Plan { index, mut levels, reserved, .. }) = (*request, plan);
+        let (cost, reason, before) = (check.cost, plan.result.err(), levels.own);
+        if let (Ok(paid), true) = (plan.result, cost > 0) {
+            shard.grant(index, cost, paid, levels, now);
+            (levels.own, levels.total) = (levels.own - paid, levels.total - Amount::tokens(cost));
+        }
+        let entry = shard.at_touched(index);
+        // a cost that can never be granted is no demand, or it would attract the peers' tokens
+        if attempt == Attempt::First && reason != Some(Reason::TooLarge) {
+            entry.slice.demand.add(now.at, cost);
+        }
+        let delay = if reason.is_none() && cost > 0 { delay(entry, before) } else { Nanos::ZERO };
+        if reason == Some(Reason::Unconfirmed) && summary.may_grant() && !summary.is_closed {
+            self.request_search(entry, entry.needed(Amount::tokens(cost + plan.earlier), reserved), now.at);
+        } else if reason.is_none() && cost > 0 && summary.members > 1 && entry.rule.is_sliced() {
+            let demand = || entry.slice.demand.rate(now.at);
+            // tokens of a small limit that are fetched ahead would be missing at the node of the next request
+            let is_low = policy::is_low(levels.own, entry.capacity(), summary.trip_ms, demand)
+                && !is_small(entry.rule.capacity(), summary.members.into());
+            // if requests queue here, tokens from peers shorten the queue
+            let is_low = is_low || delay > Nanos::ZERO;
+            if is_low && !summary.is_closed && entry.search().may_begin(now.at) {
+                self.request_search(entry, Amount::ZERO, now.at);
+            }
+        }
+        let outcome = Outcome { cost: if reason.is_some() { cost + plan.earlier } else { cost }, reserved, reason };
+        let decision = Decision { cost, delay, ..self.decided(entry, levels, outcome, now, summary) };
+        entry.note_decision(&decision, attempt.reason(), now.at);
+        let (tally, enforced) = (entry.tally, entry.rule.spec().enforce);
+        count(shard, tally, &decision, attempt, enforced);
+        if reason.is_none() && !levels.own.covers(Amount::ZERO) {
+            shard.tallies().note_debt(tally, -levels.own);
+        }
+        decision
+    }
+
+    /// Takes `cost` tokens even if there are fewer, and returns what is left.
+    pub(crate) fn charge(
+        &self,
+        limit: LimitRef<'_>,
+        key: &str,
+        cost: u64,
+        now: Now,
+    ) -> Result<(Decision, i64), CheckError> {
+        self.take_in_full(limit, key, cost, None, now)
+    }
+
+    /// Takes the cost of a check that was `refused`, as [`Self::charge`] does. Returns the refusal as it stands then.
+    pub(crate) fn count_refused(
+        &self,
+        check: &Check<'_>,
+        refused: &Decision,
+        now: Now,
+    ) -> Result<Decision, CheckError> {
+        if refused.reason == Some(Reason::Banned) {
+            return Ok(*refused);
+        }
+        let (own, _) = self.take_in_full(check.limit, check.key, check.cost, Some(refused), now)?;
+        // a central store may have refused for grants that this node does not know of
+        let is_counted = own.used > 0;
+        Ok(Decision {
+            used: if is_counted { own.used.max(refused.used.saturating_add(check.cost)) } else { 0 },
+            remaining: own.remaining.min(refused.remaining.saturating_sub(check.cost)),
+            retry_after: own.retry_after.max(refused.retry_after),
+            reset_after: own.reset_after.max(refused.reset_after),
+            ..own
+        })
+    }
+
+    fn take_in_full(
+        &self,
+        limit: LimitRef<'_>,
+        key: &str,
+        cost: u64,
+        refused: Option<&Decision>,
+        now: Now,
+    ) -> Result<(Decision, i64), CheckError> {
+        validate(key, cost)?;
+        let id = self.table.key_id(limit, key);
+        let mut shard = self.table.lock(id);
+        let last_plan = shard.last_plan(id, limit);
+        let limit = limit.or_plan(last_plan.as_deref());
+        let rule = &*shard.rule(id, limit, key, now)?;
+        rule.refuse_without_lease(1)?;
+        if rule.rate().is_fixed() {
+            let decision = refused.copied().unwrap_or(Decision { allowed: true, reason: None, ..fixed(rule, cost) });
+            return Ok((decision, decision.remaining.cast_signed()));
+        }
+        let index = self.locate(&mut shard, id, limit, key, now)?;
+        let levels = shard.at(index, now).levels(now);
+        shard.grant(index, cost, Amount::tokens(cost), levels, now);
+        let entry = shard.at(index, now);
+        if refused.is_none() {
+            entry.slice.demand.add(now.at, cost);
+        }
+        self.cover_debt(entry, now);
+        let (levels, outcome) =
+            (entry.levels(now), Outcome { cost, reserved: 0, reason: refused.and_then(|d| d.reason) });
+        let decision = self.decided(entry, levels, outcome, now, self.summary.at(now.at));
+        let (tally, enforced) = (entry.tally, entry.rule.spec().enforce);
+        if refused.is_none() {
+            count(&mut shard, tally, &decision, Attempt::First, enforced);
+        }
+        Ok((decision, levels.total.floor()))
+    }
+}
+
+/// Decides a request for the entry at `index`, and takes nothing. Earlier checks of its batch want `earlier` tokens.
+#[inline(always)]
+pub(super) fn plan(
+    shard: &mut Shard,
+    index: EntryIndex,
+    request: &Request<'_>,
+    earlier: u64,
+) -> Result<Plan, CheckError> {
+    let Request { check, now, summary, .. } = *request;
+    let entry = shard.at(index, now);
+    let (reserved, levels) = (reserved(&entry.rule, check.priority)?, entry.levels(now));
+    let result = decide(entry, levels, check.cost + earlier, reserved, now, summary);
+    Ok(Plan { index, levels, reserved, earlier, result })
+}
+
+#[inline]
+pub(crate) fn reserved(rule: &Rule, priority: &str) -> Result<u64, CheckError> {
+    rule.reserved(priority).ok_or_else(|| CheckError::Priority {
+        limit: rule.limit().to_owned(),
+        priority: priority.chars().take(64).collect(),
+        known: rule.spec().reserve.iter().map(|r| format!(", {}", r.priority)).collect(),
+    })
+}
+
+/// Counts a request in the tally of its limit.
+#[inline(always)]
+pub(crate) fn count(shard: &mut Shard, tally: u16, decision: &Decision, attempt: Attempt, enforced: bool) {
+    shard.tallies().undo(tally, attempt.reason(), enforced);
+    match decision.reason {
+        None => shard.tallies().allow(tally, decision.cost),
+        Some(reason) => shard.tallies().deny(tally, reason, enforced),
+    }
+}

@@ -1,0 +1,43 @@
+//! What a decision under a concurrency limit tells the caller.
+
+use crate::amount::Amount;
+use crate::decision::{CheckError, Decision, Reason};
+use crate::key::KeyId;
+use crate::limit::Rule;
+use crate::table::Shard;
+use crate::time::{Nanos, Now};
+
+/// When a refused request should be repeated. Nobody knows when a holder will be done.
+const RETRY_AFTER: Nanos = Nanos::SECOND;
+
+/// The decision on a request, after which `held` tokens are held.
+pub fn decision(rule: &Rule, cost: u64, held: Amount, reason: Option<Reason>) -> Decision {
+    let (enforced, remaining) = (rule.spec().enforce, rule.capacity().saturating_sub(held.ceil()));
+    Decision {
+        allowed: reason.is_none() || !enforced,
+        reason,
+        cost,
+        capacity: rule.capacity(),
+        window: Nanos::ZERO,
+        remaining,
+        used: held.ceil(),
+        retry_after: match reason.filter(|_| enforced) {
+            Some(Reason::TooLarge) => Nanos::MAX,
+            Some(_) if rule.rate().is_blocked() => Nanos::MAX,
+            Some(_) => RETRY_AFTER,
+            None if cost == 0 && remaining == 0 => RETRY_AFTER,
+            None => Nanos::ZERO,
+        },
+        reset_after: Nanos::ZERO,
+        delay: Nanos::ZERO,
+        confirm_wait: if reason == Some(Reason::Unconfirmed) { rule.spec().confirm_wait } else { Nanos::ZERO },
+    }
+}
+
+/// Decides a check under a concurrency limit. Only a peek is valid, because nothing would give other tokens back.
+pub(super) fn peek(shard: &Shard, id: KeyId, rule: &Rule, cost: u64, now: Now) -> Result<Decision, CheckError> {
+    rule.refuse_without_lease(cost)?;
+    let held = shard.entry(id.of_slots()).map_or(Amount::ZERO, |entry| entry.rule.whole() - entry.levels(now).total);
+    let is_over = rule.rate().is_blocked() || held > rule.whole();
+    Ok(decision(rule, 0, held, is_over.then_some(Reason::OverLimit)))
+}

@@ -1,0 +1,115 @@
+//! Decides whether a request is granted. Changes nothing.
+
+use crate::amount::Amount;
+use crate::decision::Reason;
+use crate::limit::{Algorithm, OnPartition, Rule};
+use crate::slice::policy;
+use crate::slice::portion::is_small;
+use crate::slice::share::part_of;
+use crate::summary::ClusterSummary;
+use crate::table::{Entry, Levels};
+use crate::time::{Nanos, Now};
+
+/// The most millionths of a token that a slice and its pieces lose to rounding.
+const ROUNDING_MAX: i64 = 2;
+
+/// Returns how much of the cost this node's slice pays, or why the request is refused. The request must leave
+/// `reserved` tokens.
+#[inline(always)]
+pub(super) fn decide(
+    entry: &Entry,
+    levels: Levels,
+    cost: u64,
+    reserved: u64,
+    now: Now,
+    summary: ClusterSummary,
+) -> Result<Amount, Reason> {
+    let (rule, need) = (&entry.rule, Amount::tokens(cost));
+    if cost == 0 {
+        // reports of other nodes' grants arrive late, so a debt of less than a token is ignored
+        return if levels.total > -Amount::TOKEN { Ok(need) } else { Err(Reason::OverLimit) };
+    }
+    if rule.can_never_grant(cost, reserved) {
+        return Err(Reason::TooLarge);
+    }
+    if !summary.may_grant() || summary.silent > 0 && rule.spec().on_partition == OnPartition::Deny {
+        return Err(if summary.silent > 0 { Reason::Partition } else { Reason::Unconfirmed });
+    }
+    // the slice only holds back its own part of the reserve, and other priorities may have taken the rest elsewhere
+    if entry.is_used_up(levels, need) || reserved > 0 && !levels.total.covers(need + Amount::tokens(reserved)) {
+        return Err(Reason::OverLimit);
+    }
+    let amount = entry.needed(need, reserved);
+    let own = match entry.stored() {
+        // other nodes may have spent tokens that this slice holds
+        Some(_) if rule.is_sliced() => levels.own.min(part_of(levels.total, entry.slice.share())),
+        _ => levels.own,
+    };
+    if own.covers(amount) {
+        Ok(need)
+    } else {
+        decide_beyond_slice(entry, Levels { own, ..levels }, need, amount, now, summary)
+    }
+}
+
+/// Decides a request for `need` tokens, for which the slice would have to hold `amount`.
+#[inline(never)]
+fn decide_beyond_slice(
+    entry: &Entry,
+    levels: Levels,
+    need: Amount,
+    amount: Amount,
+    now: Now,
+    summary: ClusterSummary,
+) -> Result<Amount, Reason> {
+    let (rule, search) = (&entry.rule, entry.search());
+    if !rule.is_sliced() || summary.members <= 1 && !summary.is_recounting {
+        return Err(Reason::OverLimit);
+    }
+    // every slice is rounded down, so the last token of a quota may lack a little for each member
+    let rounding = Amount::from_millionths(ROUNDING_MAX * i64::from(summary.members));
+    if (rule.is_slow() || rule.algorithm().windowed()) && (levels.own + rounding).covers(amount) {
+        return Ok(levels.own.min(need));
+    }
+    if summary.has_dead && rule.spec().on_partition == OnPartition::Continue && levels.total >= amount {
+        // the rest are tokens that silent peers should hold
+        return Ok(levels.own.clamp(Amount::ZERO, need));
+    }
+    let is_over = summary.is_closed || search.is_over(now.at) && (summary.is_recounting || !search.is_incomplete());
+    let waited = search.waited(now.at).is_some_and(|waited| waited >= rule.spec().confirm_wait);
+    // a peer that may have tokens does not respond
+    let is_unanswered = waited || is_over && summary.silent > 0;
+    if is_unanswered && summary.has_share && levels.own - amount >= -overdraft(rule, levels, summary) {
+        return Ok(need);
+    }
+    Err(match is_over {
+        true if summary.silent > 0 => Reason::Partition,
+        // during a recount, tokens may be in no slice
+        true if !summary.is_recounting || !levels.total.covers(need) => Reason::OverLimit,
+        _ => Reason::Unconfirmed,
+    })
+}
+
+/// How far this node's slice may go into debt now.
+fn overdraft(rule: &Rule, levels: Levels, summary: ClusterSummary) -> Amount {
+    let is_small = is_small(rule.capacity(), summary.members.into());
+    match (summary.is_closed, is_small) {
+        // a recount moves the debts of a small limit to its holders, and the other nodes must not add to them
+        (is_closed, true) if is_closed || !levels.total.covers(Amount::ZERO) => Amount::ZERO,
+        // the division adds a part of the peers' debts
+        (true, _) => policy::overdraft(rule, summary.members).scaled(1, summary.members.max(1).into()),
+        (false, _) => policy::overdraft(rule, summary.members),
+    }
+}
+
+/// How long a request that is granted at this `level` has to be delayed. Zero except for a leaky bucket.
+#[inline(always)]
+pub(super) fn delay(entry: &Entry, level: Amount) -> Nanos {
+    if entry.rule.algorithm() != Algorithm::LeakyBucket {
+        return Nanos::ZERO;
+    }
+    let (rule, capacity) = (&entry.rule, entry.capacity());
+    // an overdrawn slice may have lent all of its share, and would never drain
+    let longest = rule.spec().max_delay.map_or(rule.window(), |most| most.min(rule.window()));
+    rule.fill().time_for(capacity, capacity - level).min(longest)
+}

@@ -1,0 +1,125 @@
+//! Gives pieces of this node's slices to peers that ask, and returns the shares that this node has borrowed.
+
+use std::sync::Arc;
+
+use crate::algorithm::Span;
+use crate::amount::Amount;
+use crate::key::KeyId;
+use crate::limit::Rule;
+use crate::peers::{Link, PeerIndex, Peers};
+use crate::replication::Replication;
+use crate::slice::policy::{self, Ask, Giver};
+use crate::slice::share::{Share, WHOLE, part_of, share_for};
+use crate::table::{Entry, Shard, Table};
+use crate::time::{Nanos, Now};
+use crate::wire::{KeyItem, Piece};
+
+/// Responds to a peer that asks for tokens of a key under `rule`. `shard` has the key.
+pub fn respond(
+    (peers, peer): (&mut Peers, PeerIndex),
+    replication: &mut Replication,
+    shard: &mut Shard,
+    (key, rule): (KeyId, &Arc<Rule>),
+    ask: Ask,
+    now: Now,
+) {
+    if !peers.shares_division(peer) {
+        // without a response, the peer's search would stall until it times out
+        return peers[peer].queue_for_key(key, rule, KeyItem::Nothing { left: Amount::MAX });
+    }
+    // the peer needs the latest grants to tell its caller when to retry
+    if shard.entry_for(key, rule, now).unreported().granted > 0 {
+        replication.report_key(peers, shard, key, now);
+    }
+    let entry = shard.entry_for(key, rule, now);
+    // a caller may name another limit with each request, and the peer has the latest request
+    if rule.is_inline_counter() && entry.rule.is_inline_counter() {
+        entry.set_rule(Arc::clone(rule), now);
+    }
+    let response = give(entry, &peers[peer], peers.me(), ask, now);
+    peers[peer].queue_for_key(key, &entry.rule, response);
+}
+
+/// Returns the borrowed shares that this node does not need. The shares of entries that are `in_use` stay.
+pub fn return_shares(peers: &mut Peers, table: &Table, in_use: impl Fn(&Entry) -> bool, now: Now) {
+    let partners = peers.partners(now.at);
+    // while a member is silent, its part could not reach it
+    let Some(next) = peers.next_of(&partners).filter(|_| partners.len() + 1 == peers.membership().members()) else {
+        return;
+    };
+    for mut shard in table.each_shard() {
+        shard.return_surplus(now, |entry, portion| {
+            let (usual, holders) = (portion.share(entry.key, &entry.rule), portion.holders(entry.key, &entry.rule));
+            let next = if holders.is_empty() { Some(next) } else { peers.next_of(&peers.among(&partners, &holders)) };
+            entry.slice.share() <= usual || in_use(entry) || pass_on(peers, entry, usual, next, now)
+        });
+    }
+}
+
+/// Gives back what this node has beyond its `usual` share and does not need. The `next` member receives it, and passes
+/// it on until a member has less than its own share. Returns false if this node must try again soon.
+fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<PeerIndex>, now: Now) -> bool {
+    let (rule, share) = (Arc::clone(&entry.rule), entry.slice.share());
+    let (level, total) = (entry.slice.level(&rule, now), entry.levels(now).total);
+    let used = policy::to_keep(&rule, share, level, &entry.slice.demand, peers.membership().members(), now.at);
+    let Some(peer) = next.filter(|_| used < share && entry.search().is_idle()) else {
+        // a sweep is soon enough for a share that is kept for long
+        return policy::return_after(&rule, peers.membership().members()) > Nanos::SECOND;
+    };
+    let (share, tokens) = if rule.algorithm().windowed() && !level.covers(entry.slice.capacity(&rule)) {
+        // Used tokens of a window stay here until the window ends. This node keeps its own part of what is left and
+        // passes on the rest, which would be out of reach while it is silent.
+        let tokens = level - part_of(total.max(Amount::ZERO), usual).max(part_of(rule.whole(), used));
+        if tokens < Amount::TOKEN { (0, Amount::ZERO) } else { (share_for(rule.whole(), tokens), tokens) }
+    } else {
+        let spare = share - used.max(usual);
+        (spare, level.max(Amount::ZERO).scaled(spare, share).min(part_of(rule.whole(), spare)))
+    };
+    if share > 0 {
+        let piece = cut(entry, share, tokens, now);
+        peers[peer].queue_for_key(entry.key, &rule, KeyItem::Piece(piece));
+    }
+    true
+}
+
+/// The response to a peer that asks for tokens.
+fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, now: Now) -> KeyItem {
+    if !entry.rule.is_sliced() {
+        return KeyItem::Nothing { left: Amount::ZERO };
+    }
+    let (key, level, trip) = (entry.key, entry.levels(now).own, link.trip().unwrap_or_default());
+    let is_short = entry.search().is_short(level, now.at);
+    // of two nodes that search for the same last tokens, one must give its own to the other
+    let need = if entry.rule.is_slow() { entry.search().need().max(Amount::TOKEN) } else { Amount::TOKEN };
+    let is_far = entry.wait_for(need, now) > policy::FAR_TOKEN.max(trip.times(8));
+    let gives_last = is_far && policy::rank(key, me) < policy::rank(key, link.node());
+    // demand has not ended while a request waits for this node's search
+    let ended = if is_short && !entry.search().is_idle() { 0.0 } else { entry.slice.demand.ended(now.at) };
+    let demand = entry.slice.demand.recent(now.at);
+    let own = Giver { demand, ended, share: entry.slice.share(), level, trip, is_short, gives_last };
+    match policy::to_give(&entry.rule, &own, &ask) {
+        (0, _) => KeyItem::Nothing { left: level },
+        (share, amount) => {
+            let piece = cut(entry, share, amount, now);
+            KeyItem::Piece(Piece { left: Some(entry.levels(now).own), ..piece })
+        }
+    }
+}
+
+/// Cuts a piece off this node's slice.
+pub fn cut(entry: &mut Entry, share: Share, amount: Amount, now: Now) -> Piece {
+    let stamp = entry.slice.cut(&entry.rule, now, share, amount);
+    Piece { share, amount, stamp, reset: entry.reset_mark(now), left: None }
+}
+
+/// Adds a piece to this node's slice. Its sender has the rule `of`. `is_current` is false if it precedes a reset.
+pub(super) fn take_piece(entry: &mut Entry, piece: &Piece, of: &Rule, is_current: bool, now: Now) {
+    let share = piece.share.min(WHOLE - entry.slice.share());
+    // while a limit is being changed, the sender may have another capacity, and used tokens must stay used
+    let used = if is_current { (part_of(of.whole(), share) - piece.amount).max(Amount::ZERO) } else { Amount::ZERO };
+    let stamp = if entry.rule.has_same_parts(of) { piece.stamp } else { 0 };
+    if is_current {
+        entry.merge_window(Span(stamp), now);
+    }
+    entry.slice.add(&entry.rule, now, share, part_of(entry.rule.whole(), share) - used, stamp);
+}

@@ -1,0 +1,129 @@
+//! Decides requests, and finds the tokens that they lack.
+//!
+//! The [`Limiter`] decides from this node's slices alone. It locks only shards of the table, never the cluster.
+//!
+//! | file | does |
+//! | --- | --- |
+//! | `check.rs`, `batch.rs` | one check or charge, and several checks together |
+//! | `decide.rs` | whether a request is granted |
+//! | `response.rs`, `concurrency.rs` | what a decision tells the caller |
+//! | `store.rs` | checks that a central store decides |
+//! | `retry.rs` | requests that wait for tokens |
+//! | `search.rs`, `lend.rs` | asking peers for tokens; giving and returning them |
+//! | `refund.rs` | refunds and resets |
+//! | `small.rs` | which limits have fewer tokens than the cluster has nodes |
+//!
+//! The last four also use the peers, so the node calls them under the cluster's lock.
+
+mod batch;
+mod check;
+pub(crate) mod concurrency;
+mod decide;
+pub(crate) mod lend;
+mod refund;
+mod response;
+mod retry;
+mod search;
+mod small;
+mod store;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+
+pub use self::check::Attempt;
+pub(crate) use self::check::{count, reserved};
+pub(crate) use self::refund::{PendingRefund, Refunds};
+pub(crate) use self::response::banned;
+pub(crate) use self::retry::Retries;
+pub(crate) use self::search::Searcher;
+pub(crate) use self::small::SmallLimits;
+use crate::amount::Amount;
+use crate::key::KeyId;
+use crate::limit::{Accuracy, Rule};
+use crate::slice::policy;
+use crate::summary::SharedSummary;
+use crate::table::{Entry, Table};
+use crate::time::{Instant, Nanos, Now};
+
+/// Decides requests from this node's slices.
+#[derive(Debug)]
+pub struct Limiter {
+    table: Table,
+    summary: SharedSummary,
+    /// The keys for which a search at the peers has to begin.
+    wanted: Mutex<Vec<KeyId>>,
+    /// Whether `wanted` has keys. The caller reads this after each check, so it needs no lock.
+    has_wanted: AtomicBool,
+    /// Whether the node has peers.
+    clustered: bool,
+    forget_after: Nanos,
+}
+
+impl Limiter {
+    pub(crate) fn new(table: Table, clustered: bool, forget_after: Nanos) -> Self {
+        let summary = SharedSummary::new(clustered);
+        Self { table, summary, wanted: Mutex::default(), has_wanted: AtomicBool::new(false), clustered, forget_after }
+    }
+
+    #[inline(always)]
+    pub(crate) const fn table(&self) -> &Table {
+        &self.table
+    }
+
+    #[inline(always)]
+    pub(crate) const fn summary(&self) -> &SharedSummary {
+        &self.summary
+    }
+
+    /// Whether the node has peers.
+    pub(crate) const fn is_clustered(&self) -> bool {
+        self.clustered
+    }
+
+    /// The most that all nodes may grant beyond a limit, in tokens. It is infinite under `gossip`.
+    #[must_use]
+    pub fn bound(&self, rule: &Rule) -> f64 {
+        match rule.spec().accuracy {
+            _ if !self.clustered || rule.rate().is_fixed() => 0.0,
+            Accuracy::Gossip => f64::INFINITY,
+            _ => policy::overshoot_max(rule, self.summary.get().members).as_f64(),
+        }
+    }
+
+    /// Whether a search at the peers has to begin.
+    #[inline]
+    pub(crate) fn needs_peers(&self) -> bool {
+        self.has_wanted.load(Relaxed)
+    }
+
+    /// Takes the keys for which a search has to begin.
+    fn take_wanted(&self) -> Vec<KeyId> {
+        self.has_wanted.store(false, Relaxed);
+        std::mem::take(&mut *self.wanted.lock())
+    }
+
+    /// Requests tokens from peers if this node's slice is in debt.
+    pub(crate) fn cover_debt(&self, entry: &mut Entry, now: Now) {
+        let is_in_debt = entry.rule.is_sliced() && !entry.slice.level(&entry.rule, now).covers(Amount::ZERO);
+        // the debt of a concurrency limit ends with its leases
+        if is_in_debt && !entry.rule.is_concurrency() && self.clustered && entry.search().may_begin(now.at) {
+            self.request_search(entry, Amount::ZERO, now.at);
+        }
+    }
+
+    /// Requests a search for `need` tokens at the peers. [`Searcher::begin_all`] begins it.
+    fn request_search(&self, entry: &mut Entry, need: Amount, now: Instant) {
+        let (key, is_slow, search) = (entry.key, entry.rule.is_slow(), entry.search_mut());
+        if search.is_incomplete() && !self.summary.get().is_recounting {
+            search.forget_results();
+        }
+        // under a fast limit, a refused request can retry sooner than a second round would end
+        if !search.is_over(now) && search.request(need, is_slow) {
+            self.wanted.lock().push(key);
+            self.has_wanted.store(true, Relaxed);
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Refunds and resets.
+//!
+//! A node counts a refund at once, as far as it knows that tokens are missing. The tokens go into its slice. What
+//! doesn't fit, and what it could not count, passes from member to member.
+
+use std::sync::Arc;
+
+use super::Limiter;
+use crate::amount::Amount;
+use crate::decision::validate;
+use crate::decision::{CheckError, LimitRef, Refunded};
+use crate::key::KeyId;
+use crate::limit::Rule;
+use crate::peers::Peers;
+use crate::table::{EntryIndex, Shard};
+use crate::time::{Instant, Nanos, Now};
+use crate::wire::{KeyItem, MEMBERS_MAX, Refund};
+
+/// A refund waits this long for all members to divide. Its uncounted part expires then, or it would cancel later
+/// grants.
+const PATIENCE: Nanos = Nanos::SECOND;
+/// The most refunds that wait at a node. A recount brings the tokens of further ones back.
+const WAITING_MAX: usize = 65_536;
+
+/// The rest of a refund, which has yet to reach the slices.
+#[derive(Debug)]
+pub struct PendingRefund {
+    key: KeyId,
+    rule: Arc<Rule>,
+    refund: Refund,
+    /// When the refund arrived at this node.
+    since: Instant,
+}
+
+impl PendingRefund {
+    /// A refund that a peer has passed on.
+    pub fn passed_on(key: KeyId, rule: &Arc<Rule>, refund: Refund, now: Instant) -> Self {
+        Self { key, rule: Arc::clone(rule), refund, since: now }
+    }
+
+    /// Tokens that this node has counted as refunded, and has no room for.
+    pub fn counted(key: KeyId, rule: &Arc<Rule>, unplaced: Amount, peers: &Peers, now: Instant) -> Self {
+        Self::passed_on(key, rule, Refund { unplaced, uncounted: 0, hops: hops(peers) }, now)
+    }
+
+    /// Drops the refund although its tokens have found no slice. Under a slow limit, a recount has to bring them back.
+    pub fn give_up(self, peers: &mut Peers) {
+        // a part of a token is left over whenever a bucket has been refilled since the grant
+        let ignored = if self.rule.algorithm().windowed() { 0.0 } else { 0.99 };
+        if self.rule.is_slow() && self.refund.unplaced.as_f64() > ignored {
+            peers.membership_mut().request_recount();
+        }
+    }
+}
+
+/// How often a refund may be passed on. That is two rounds, because a node may have room only after the tokens have
+/// passed it.
+fn hops(peers: &Peers) -> u16 {
+    2 * peers.membership().members().min(MEMBERS_MAX) as u16
+}
+
+/// The refunds that wait at this node.
+#[derive(Debug, Default)]
+pub struct Refunds(Vec<PendingRefund>);
+
+impl Refunds {
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn add(&mut self, pending: PendingRefund, peers: &mut Peers) {
+        match pending.rule.is_sliced() {
+            true if self.0.len() < WAITING_MAX => self.0.push(pending),
+            true => pending.give_up(peers),
+            false => {}
+        }
+    }
+
+    /// Forgets the tokens that are counted and in no slice, because a recount is about to divide them.
+    pub fn forget_unplaced(&mut self) {
+        self.0.iter_mut().for_each(|pending| pending.refund.unplaced = Amount::ZERO);
+    }
+
+    /// Puts the refunds into this node's slices, and passes the rest on. Returns the keys that have got tokens.
+    pub fn pass_on(&mut self, limiter: &Limiter, peers: &mut Peers, now: Now) -> Vec<KeyId> {
+        if self.0.is_empty() || peers.membership().division().is_none() {
+            return Vec::new();
+        }
+        let (partners, mut keys) = (peers.partners(now.at), Vec::new());
+        let is_complete = peers.membership().is_settled() || partners.len() + 1 == peers.membership().members();
+        for mut pending in std::mem::take(&mut self.0) {
+            let is_overdue = now.at.since(pending.since) >= PATIENCE;
+            if is_overdue {
+                pending.refund.uncounted = 0;
+            }
+            if put_into_slice(&mut limiter.table.lock(pending.key), pending.key, &mut pending.refund, now) {
+                keys.push(pending.key);
+            }
+            let PendingRefund { key, rule, refund, .. } = &pending;
+            if refund.unplaced <= Amount::SLACK && refund.uncounted == 0 {
+                continue;
+            }
+            match peers.next_of(&partners).filter(|_| refund.hops > 0) {
+                _ if !is_complete && !is_overdue && limiter.summary.get().silent == 0 => self.0.push(pending),
+                Some(next) => {
+                    peers[next].queue_for_key(*key, rule, KeyItem::Refund(Refund { hops: refund.hops - 1, ..*refund }))
+                }
+                None => pending.give_up(peers),
+            }
+        }
+        keys
+    }
+}
+
+impl Limiter {
+    /// Returns tokens to a key, at most up to its capacity. A node with `peers` also gets what it has to pass on.
+    pub(crate) fn refund(
+        &self,
+        (limit, key): (LimitRef<'_>, &str),
+        cost: u64,
+        peers: Option<&Peers>,
+        now: Now,
+    ) -> Result<(Refunded, Option<PendingRefund>), CheckError> {
+        validate(key, cost)?;
+        let id = self.table.key_id(limit, key);
+        let mut shard = self.table.lock(id);
+        let last_plan = shard.last_plan(id, limit);
+        let limit = limit.or_plan(last_plan.as_deref());
+        let rule = shard.rule(id, limit, key, now)?.into_owned();
+        rule.refuse_without_lease(1)?;
+        let mut refunded = Refunded { refunded: 0, capacity: rule.capacity(), remaining: rule.capacity() };
+        if rule.rate().is_fixed() {
+            return Ok((refunded, None));
+        }
+        let mut refund = Refund { unplaced: Amount::ZERO, uncounted: cost, hops: peers.map_or(0, hops) };
+        // a key without an entry gets none, so that a flood of refunds can't evict other keys
+        if shard.index_of(id).is_some() {
+            let index = shard.locate(id, limit, key, now)?;
+            refunded.refunded = count(&mut shard, index, &mut refund, cost, now);
+            let is_open = peers.is_none_or(|peers| peers.membership().division().is_some());
+            let entry = shard.at(index, now);
+            if is_open {
+                refund.unplaced -= entry.slice.give_back(&rule, now, refund.unplaced);
+            }
+            refunded.remaining = entry.levels(now).remaining();
+        }
+        Ok((refunded, peers.map(|_| PendingRefund { key: id, rule, refund, since: now.at })))
+    }
+
+    /// Fills a key under a rate to its whole capacity. A node with peers passes the `stage` in which it forgets resets.
+    pub(crate) fn reset(
+        &self,
+        limit: LimitRef<'_>,
+        key: &str,
+        stage: Option<Nanos>,
+        now: Now,
+    ) -> Result<Refunded, CheckError> {
+        let id = self.table.key_id(limit, key);
+        let mut shard = self.table.lock(id);
+        let last_plan = shard.last_plan(id, limit);
+        let limit = limit.or_plan(last_plan.as_deref());
+        let rule = shard.rule(id, limit, key, now)?.into_owned();
+        let capacity = rule.capacity();
+        shard.forget_periods(id);
+        // peers may have grants that they have not reported, but a flood of mistakes must not evict other keys
+        if rule.rate().is_fixed() || shard.index_of(id).is_none() && (stage.is_none() || shard.is_full()) {
+            return Ok(Refunded { refunded: 0, capacity, remaining: capacity });
+        }
+        let index = shard.locate(id, limit, key, now)?;
+        let entry = shard.at(index, now);
+        let refunded = (entry.rule.whole() - entry.levels(now).total).ceil();
+        match stage {
+            Some(stage) => entry.announce_reset(stage, now),
+            None => entry.fill(now),
+        }
+        entry.note_reset(refunded);
+        shard.note_urgent(id);
+        Ok(Refunded { refunded, capacity, remaining: capacity })
+    }
+}
+
+/// Counts up to `most` tokens of a refund, and returns how many were missing.
+fn count(shard: &mut Shard, index: EntryIndex, refund: &mut Refund, most: u64, now: Now) -> u64 {
+    let timing = shard.timing(index);
+    let entry = shard.at(index, now);
+    let key = entry.key;
+    let counted = entry.count_refund(most.min(refund.uncounted), timing, now);
+    refund.uncounted -= counted;
+    refund.unplaced += Amount::tokens(counted);
+    if counted > 0 {
+        shard.note_urgent(key);
+    }
+    counted
+}
+
+/// Puts as much of a refund into this node's slice as fits. Returns whether that is anything.
+fn put_into_slice(shard: &mut Shard, key: KeyId, refund: &mut Refund, now: Now) -> bool {
+    let Some(index) = shard.index_of(key) else { return false };
+    let entry = shard.at(index, now);
+    // room beyond the counted tokens comes from grants that the nodes before did not know of
+    let room = entry.slice.capacity(&entry.rule) - entry.slice.level(&entry.rule, now);
+    count(shard, index, refund, (room - refund.unplaced).ceil(), now);
+    let entry = shard.at(index, now);
+    let given = entry.slice.give_back(&entry.rule, now, refund.unplaced);
+    refund.unplaced -= given;
+    given > Amount::ZERO
+}

@@ -1,0 +1,146 @@
+//! What a decision tells the caller: the remaining tokens, when to retry, and when the limit is full again.
+
+use super::Limiter;
+use crate::amount::Amount;
+use crate::decision::{Decision, Reason};
+use crate::limit::Rule;
+use crate::summary::ClusterSummary;
+use crate::table::{Entry, Levels};
+use crate::time::{Nanos, Now};
+
+/// What a request has asked for, and why it was refused.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Outcome {
+    pub cost: u64,
+    /// The tokens that it must leave.
+    pub reserved: u64,
+    pub reason: Option<Reason>,
+}
+
+/// The decision of a rule that is blocked or unlimited.
+pub(super) fn fixed(rule: &Rule, cost: u64) -> Decision {
+    let (is_granted, enforced) = (rule.rate().is_unlimited(), rule.spec().enforce);
+    Decision {
+        allowed: is_granted || !enforced,
+        reason: (!is_granted).then_some(Reason::OverLimit),
+        cost,
+        capacity: rule.capacity(),
+        window: rule.window(),
+        remaining: rule.capacity(),
+        used: 0,
+        retry_after: if is_granted || !enforced { Nanos::ZERO } else { Nanos::MAX },
+        reset_after: Nanos::ZERO,
+        delay: Nanos::ZERO,
+        confirm_wait: Nanos::ZERO,
+    }
+}
+
+/// The decision for a key that is banned until that millisecond since the Unix epoch.
+pub(crate) fn banned(rule: &Rule, cost: u64, until: u64, now: Now) -> Decision {
+    let (left, enforced) = (Nanos::from_millis(until).since(Nanos(now.wall)), rule.spec().enforce);
+    Decision {
+        allowed: !enforced,
+        reason: Some(Reason::Banned),
+        window: if rule.is_concurrency() { Nanos::ZERO } else { rule.window_at(now.wall) },
+        remaining: 0,
+        retry_after: if enforced { left } else { Nanos::ZERO },
+        reset_after: left,
+        ..fixed(rule, cost)
+    }
+}
+
+impl Limiter {
+    /// Makes the decision. `levels` are the tokens left after it.
+    #[inline(always)]
+    pub(super) fn decided(
+        &self,
+        entry: &Entry,
+        levels: Levels,
+        outcome: Outcome,
+        now: Now,
+        summary: ClusterSummary,
+    ) -> Decision {
+        let (rule, Outcome { cost, reason, .. }) = (&entry.rule, outcome);
+        let enforced = rule.spec().enforce;
+        // a refused request must not report tokens that a search has not found
+        let search = reason.map(|_| entry.search()).filter(|search| search.is_over(now.at));
+        let remaining =
+            Levels { total: search.map_or(levels.total, |s| s.held().min(levels.total)), ..levels }.remaining();
+        let retry_after = match reason {
+            Some(_) if enforced => self.retry_after(entry, outcome, now, summary),
+            // a request of cost 0 learns when the next token is due
+            None if cost == 0 && remaining == 0 => self.wait_for(entry, 1, 0, now, summary),
+            _ => Nanos::ZERO,
+        };
+        let mut reset_after = entry.known().wait_for(rule, rule.whole(), now, rule.whole());
+        reset_after = reset_after.max(entry.window_left(now));
+        if reset_after == Nanos::ZERO && remaining < rule.capacity() {
+            reset_after = entry.wait_for(entry.capacity(), now);
+        }
+        Decision {
+            allowed: reason.is_none() || !enforced,
+            reason,
+            cost,
+            capacity: rule.capacity(),
+            window: rule.window_at(now.wall),
+            remaining,
+            used: rule.capacity().saturating_sub_signed(levels.total.floor()),
+            retry_after,
+            reset_after,
+            delay: Nanos::ZERO,
+            confirm_wait: if reason == Some(Reason::Unconfirmed) { rule.spec().confirm_wait } else { Nanos::ZERO },
+        }
+    }
+
+    /// The time until a retry can succeed, never zero.
+    #[inline(never)]
+    fn retry_after(&self, entry: &Entry, outcome: Outcome, now: Now, summary: ClusterSummary) -> Nanos {
+        match outcome.reason {
+            Some(Reason::TooLarge) => Nanos::MAX,
+            Some(Reason::Unconfirmed) => {
+                // a peer that has been silent for some time is expected to stay silent for as long again
+                let waited = entry.search().waited(now.at).unwrap_or_default();
+                Nanos::from_millis(summary.trip_ms.max(1).into()).max(waited)
+            }
+            reason => {
+                let wait = self.wait_for(entry, outcome.cost, outcome.reserved, now, summary).max(Nanos(1));
+                self.at_most_until_forgotten(wait, reason, now)
+            }
+        }
+    }
+
+    /// Shortens the `wait` after a refusal for `partition`: the tokens are back when the silent member is forgotten.
+    pub(crate) fn at_most_until_forgotten(&self, wait: Nanos, reason: Option<Reason>, now: Now) -> Nanos {
+        match self.summary.heard_all().plus(self.forget_after).since(now.at) {
+            _ if reason != Some(Reason::Partition) => wait,
+            // only a link is broken, and nobody knows for how long
+            Nanos::ZERO => wait.min(Nanos::SECOND),
+            left => wait.min(left),
+        }
+    }
+
+    /// The time until enough tokens are available: at this node, or at all nodes together once they may be asked again.
+    /// The second takes a round trip longer, because tokens in transit are not refilled.
+    #[inline(never)]
+    fn wait_for(&self, entry: &Entry, cost: u64, reserved: u64, now: Now, summary: ClusterSummary) -> Nanos {
+        let (rule, need, all) = (&entry.rule, Amount::tokens(cost), Amount::tokens(cost + reserved));
+        let own = entry.wait_for(entry.needed(need, reserved), now);
+        // a peer that has been silent for some time is expected to stay silent for as long again
+        let silent = if summary.silent > 0 { now.at.since(self.summary.heard_all()) } else { Nanos::ZERO };
+        if entry.capacity() == rule.whole() && own > Nanos::ZERO {
+            // no other node has a slice
+            return own.max(entry.used_up_for(need, now));
+        }
+        let together = entry.known().wait_for(rule, rule.whole(), now, all);
+        // some of these tokens may be in transit
+        let refill = |tokens| match rule.algorithm().windowed() {
+            true => entry.wait_for(entry.capacity(), now),
+            false => rule.fill().time_for(rule.whole(), tokens),
+        };
+        let together = entry.search().correct(together, all, now.at, refill);
+        let trip = Nanos::from_millis(summary.trip_ms.max(1).into());
+        // if this slice already holds enough, the request does not wait for its refill
+        let own = if own == Nanos::ZERO { Nanos::MAX } else { own.max(entry.used_up_for(need, now)) };
+        own.min(together.plus(trip).max(entry.search().next().since(now.at)).max(silent))
+    }
+}

@@ -1,0 +1,152 @@
+//! Searches for tokens at peers. `lend.rs` has the side of the peer that is asked.
+
+use std::sync::Arc;
+
+use super::Limiter;
+use super::lend::take_piece;
+use super::small::SmallLimits;
+use crate::amount::Amount;
+use crate::key::KeyId;
+use crate::limit::Rule;
+use crate::peers::{PeerIndex, Peers};
+use crate::replication::{Replication, reset_stage};
+use crate::slice::policy;
+use crate::slice::portion::Portion;
+use crate::table::{Entry, Levels, Shard};
+use crate::time::{Instant, Nanos, Now};
+use crate::wire::{KeyItem, Piece};
+
+/// How many of the nodes that have last granted under a key of a small limit are asked together with its holders.
+const LAST_GRANTORS: usize = 5;
+
+/// Carries searches forward. The state of each search is in its key's entry, see [`crate::slice::Search`].
+pub struct Searcher<'a> {
+    peers: &'a mut Peers,
+    replication: &'a Replication,
+}
+
+impl<'a> Searcher<'a> {
+    pub const fn new(peers: &'a mut Peers, replication: &'a Replication) -> Self {
+        Self { peers, replication }
+    }
+
+    /// Begins the searches that requests have asked for. Returns the keys for which there is no peer to ask.
+    pub fn begin_all(&mut self, limiter: &Limiter, small: &mut SmallLimits, now: Now) -> Vec<KeyId> {
+        let (mut keys, partners) = (limiter.take_wanted(), self.peers.partners(now.at));
+        keys.retain(|key| {
+            let mut shard = limiter.table.lock(*key);
+            let (portion, catalog) = (Arc::clone(shard.portion()), Arc::clone(shard.catalog()));
+            let Some(entry) = shard.find(*key, now) else { return false };
+            small.notice(&entry.rule, &portion, &catalog, self.peers.membership_mut());
+            entry.search_mut().begin(now.at);
+            !self.ask_likely(entry, &portion, &partners, now) && !self.ask_some(entry, &partners, now)
+        });
+        keys
+    }
+
+    /// Takes in a piece that a peer has cut under `rule`. `shard` has the key. Returns whether this node has kept it.
+    pub fn take_piece(
+        &mut self,
+        peer: PeerIndex,
+        shard: &mut Shard,
+        (key, rule): (KeyId, &Arc<Rule>),
+        piece: &Piece,
+        now: Now,
+    ) -> bool {
+        // a piece of another division is dropped, and the counts bring its tokens back
+        let is_kept = self.peers.shares_division(peer);
+        if is_kept {
+            let entry = shard.entry_for(key, rule, now);
+            let is_current = entry.follow_reset(piece.reset, reset_stage(self.peers), now);
+            take_piece(entry, piece, rule, is_current, now);
+            if entry.has_announcement() {
+                shard.note_urgent(key);
+            }
+            shard.note_surplus(key, now);
+        }
+        if let (Some(entry), Some(left)) = (shard.find(key, now), piece.left) {
+            self.take_response(entry, is_kept && policy::is_useful(rule, piece.share, piece.amount), left, now);
+        }
+        is_kept
+    }
+
+    /// Takes in the response of a peer that still holds `left`. If tokens are still missing, the search asks more peers.
+    pub fn take_response(&mut self, entry: &mut Entry, is_useful: bool, left: Amount, now: Now) {
+        let level = entry.levels(now).own;
+        if !entry.search_mut().take_response(is_useful, left) {
+            return;
+        }
+        if entry.search_mut().has_succeeded(level) {
+            self.end(entry, self.peers.longest_trip(self.peers.all()), now.at);
+        } else {
+            self.ask_some(entry, &self.peers.partners(now.at), now);
+        }
+    }
+
+    /// Ends the entry's search if a peer has left it without a response for `stale_after`.
+    pub fn time_out(&self, entry: &mut Entry, now: Instant) {
+        if entry.search().waited(now).is_some_and(|waited| waited >= self.peers.pace().stale_after) {
+            self.end(entry, Nanos::ZERO, now);
+        }
+    }
+
+    /// Begins the search for a key of a small limit. Its tokens are most likely at its holders, or at the nodes that
+    /// have borrowed them. Returns false if there is no such peer to ask.
+    fn ask_likely(&mut self, entry: &mut Entry, portion: &Portion, partners: &[PeerIndex], now: Now) -> bool {
+        let mut names = portion.holders(entry.key, &entry.rule);
+        if names.is_empty() {
+            return false;
+        }
+        let mut slots: Vec<_> = entry.slots().iter().filter(|slot| slot.run != self.replication.own()).collect();
+        slots.sort_by_key(|slot| std::cmp::Reverse(slot.changed));
+        let grantors = slots.iter().filter_map(|slot| self.replication.runs().id(slot.run));
+        names.extend(grantors.map(|run| &*run.node).take(LAST_GRANTORS));
+        let likely = self.peers.among(partners, &names);
+        self.ask(entry, &likely, true, now);
+        !likely.is_empty()
+    }
+
+    /// Asks the next peers of a search. If none is left, ends the search and returns false.
+    fn ask_some(&mut self, entry: &mut Entry, partners: &[PeerIndex], now: Now) -> bool {
+        let (key, whole, Levels { own: level, total }) = (entry.key, entry.rule.whole(), entry.levels(now));
+        let (membership, need) = (self.peers.membership(), entry.search().need());
+        // a silent member may hold tokens, and during a recount some tokens are in no slice
+        let are_all = partners.len() + 1 == membership.members() && membership.is_settled();
+        // the peers have sent their counts, so tokens that these leave were on their way between other nodes
+        let has_missed = entry.rule.is_slow() && are_all && need > level.max(Amount::ZERO) && total.covers(need);
+        let (search, trip) = (entry.search_mut(), self.peers.longest_trip(partners.iter().copied()));
+        search.repeat_if_due(partners.len(), has_missed);
+        let each = whole.as_f64() / (partners.len() + 1) as f64;
+        let batch = search.batch(partners.len(), trip, ((need - level).as_f64() / each) as usize);
+        if batch == 0 {
+            search.note_failure(are_all.then_some(level));
+            self.end(entry, trip, now.at);
+            return false;
+        }
+        // searches for different keys begin with different peers
+        let first = (key.0 as usize).wrapping_add(search.turn());
+        let next: Vec<PeerIndex> = (0..batch).map(|i| partners[first.wrapping_add(i) % partners.len()]).collect();
+        self.ask(entry, &next, false, now);
+        true
+    }
+
+    /// Asks these peers for what the entry's search needs. With `are_likely`, all other peers are asked if these fail.
+    fn ask(&mut self, entry: &mut Entry, peers: &[PeerIndex], are_likely: bool, now: Now) {
+        let (share, demand, level) =
+            (entry.slice.share(), entry.slice.demand.rate(now.at) as f32, entry.levels(now).own);
+        // the need includes a debt, unless refill covers it soon
+        let held =
+            if level < Amount::ZERO { (level + policy::soon(&entry.rule, share)).min(Amount::ZERO) } else { level };
+        let need = (entry.search().need() - held).max(Amount::ZERO);
+        for peer in peers {
+            self.peers[*peer].queue_for_key(entry.key, &entry.rule, KeyItem::Ask { demand, share, need });
+        }
+        entry.search_mut().note_asked(peers.len(), are_likely);
+    }
+
+    fn end(&self, entry: &mut Entry, trip: Nanos, now: Instant) {
+        let membership = self.peers.membership();
+        let longest = policy::longest_pause(&entry.rule, membership.members());
+        entry.search_mut().end(now, trip, longest, !membership.is_settled());
+    }
+}

@@ -1,0 +1,62 @@
+//! Finds out which limits are small, see [`crate::slice::portion`].
+//!
+//! Each member announces capacities of limits when it prepares a recount. A limit is small if the largest capacity that
+//! any member has announced for it is. The configuration names some limits. Those that come with requests are noticed
+//! when this node first searches for their tokens, or is asked for a lease.
+
+use std::collections::BTreeMap;
+
+use crate::limit::{Catalog, LimitId, Origin, Rule};
+use crate::membership::Membership;
+use crate::slice::portion::{Portion, is_small};
+use crate::wire::CAPACITIES_MAX;
+
+/// A node notices no further limits once this many are small, because each costs a recount.
+const NOTICED_MAX: usize = CAPACITIES_MAX / 4;
+
+/// The capacities of the limits that requests at this node have shown to be small, or to be small no longer.
+#[derive(Debug, Default)]
+pub struct SmallLimits {
+    capacities: BTreeMap<LimitId, u64>,
+}
+
+impl SmallLimits {
+    /// Asks for a recount if the last division has given the rule's limit too few owners, or too many.
+    pub fn notice(&mut self, rule: &Rule, portion: &Portion, catalog: &Catalog, membership: &mut Membership) {
+        let owners = portion.owners(rule);
+        if portion.owners_for(rule.capacity()) == owners || !membership.is_settled() {
+            return;
+        }
+        // an override for a few keys does not make its limit small
+        let limit = catalog.limits.find(rule.limit()).filter(|_| rule.origin() == Origin::Configured);
+        let capacity = rule.capacity().max(limit.map_or(0, |limit| limit.rule().capacity()));
+        let is_full = self.capacities.len().max(portion.small_limits()) >= NOTICED_MAX;
+        let (wanted, is_equal) = (portion.owners_for(capacity), owners == usize::from(portion.members()));
+        let is_news = match self.capacities.get(&rule.limit_id()) {
+            Some(known) => wanted > owners.max(portion.owners_for(*known)),
+            None => wanted > owners || wanted < owners && is_equal && !is_full,
+        };
+        if is_news {
+            self.capacities.insert(rule.limit_id(), capacity);
+            membership.request_recount();
+        }
+    }
+
+    /// Asks for a recount if the new limits of `catalog` are to be divided in another way than the old ones.
+    pub fn follow_limits(&mut self, before: &Catalog, catalog: &Catalog, membership: &mut Membership) {
+        self.capacities.clear();
+        if self.announced(before, membership.members()) != self.announced(catalog, membership.members()) {
+            membership.request_recount();
+        }
+    }
+
+    /// The capacities that this node announces in a recount among that many members.
+    pub fn announced(&self, catalog: &Catalog, members: usize) -> Vec<(LimitId, u64)> {
+        let rules = catalog.limits.iter().map(|(_, limit)| limit.rule()).filter(|rule| !rule.rate().is_fixed());
+        let small = rules.filter(|rule| rule.is_sliced() && is_small(rule.capacity(), members));
+        let mut all: BTreeMap<LimitId, u64> =
+            small.map(|rule| (rule.limit_id(), rule.capacity())).take(CAPACITIES_MAX / 2).collect();
+        all.extend(&self.capacities);
+        all.into_iter().take(CAPACITIES_MAX).collect()
+    }
+}

@@ -1,0 +1,83 @@
+//! Tests the limiter and its neighbours at a node without peers.
+
+use std::sync::Arc;
+
+use super::*;
+use crate::decision::{Check, Decision, LimitRef, Reason};
+use crate::limit::{Algorithm, Limit, Limits, RuleSpec};
+use crate::outbox::Outbox;
+use crate::peers::tests::{PACE, alone, at};
+use crate::slice::portion::Portion;
+use crate::summary::ClusterSummary;
+use crate::view::ReplicaId;
+
+/// The tickets of the requests that got a response, each with whether it was granted.
+#[derive(Default)]
+pub struct Responses(pub Vec<(u64, bool)>);
+
+impl Outbox for Responses {
+    fn send(&mut self, _: &ReplicaId, _: Vec<u8>) {}
+
+    fn answer(&mut self, ticket: u64, decisions: Vec<Decision>) {
+        self.0.push((ticket, decisions.iter().all(|decision| decision.allowed)));
+    }
+}
+
+/// A limiter whose only limit, `api`, has that rate.
+pub fn limiter(rate: &str, clustered: bool) -> Limiter {
+    let spec = RuleSpec::new(Algorithm::TokenBucket, rate.parse().expect("a rate"));
+    let limits = Limits::new([Limit::new("api", spec, &[]).expect("a limit")]).expect("limits");
+    Limiter::new(Table::new(limits, [1; 16], 100, 1, clustered), clustered, PACE.forget_after)
+}
+
+pub const fn check(cost: u64) -> Check<'static> {
+    Check { limit: LimitRef::Named("api"), key: "k", cost, priority: "normal" }
+}
+
+#[test]
+fn a_request_that_lacks_tokens_asks_for_one_search() {
+    let limiter = limiter("10/s", true);
+    limiter.summary.publish(ClusterSummary { members: 2, has_share: true, ..ClusterSummary::default() });
+    for _ in 0..2 {
+        assert_eq!(limiter.check(&check(1), at(0), Attempt::First).unwrap().reason, Some(Reason::Unconfirmed));
+    }
+    assert!(limiter.needs_peers() && limiter.take_wanted().len() == 1 && !limiter.needs_peers());
+}
+
+#[test]
+fn a_waiting_request_is_granted_when_its_token_is_due_unless_it_was_cancelled() {
+    let (limiter, retries, mut responses) = (limiter("10/s", false), Retries::default(), Responses::default());
+    limiter.check(&check(10), at(0), Attempt::First).unwrap();
+    for ticket in 1..=2 {
+        let refused = limiter.check(&check(1), at(0), Attempt::First).unwrap();
+        assert!(retries.add(&limiter, ticket, (&[check(1)], &[refused]), Nanos::SECOND, at(0)));
+    }
+    retries.cancel(1);
+    for ms in [0, 99, 100] {
+        assert_eq!(responses.0, []);
+        retries.retry_due(&limiter, at(ms), &mut responses);
+    }
+    assert_eq!((responses.0, retries.next_due()), (vec![(2, true)], None));
+}
+
+#[test]
+fn a_refund_that_finds_no_slice_under_a_slow_limit_asks_for_a_recount() {
+    for (rate, recounts) in [("10/d", true), ("10/s", false)] {
+        let (limiter, mut peers, mut refunds) = (limiter(rate, true), alone(), Refunds::default());
+        let rule = Arc::clone(limiter.table.catalog().limits.find("api").unwrap().rule());
+        refunds.add(PendingRefund::counted(KeyId(1), &rule, Amount::tokens(3), &peers, at(0).at), &mut peers);
+        assert!(refunds.pass_on(&limiter, &mut peers, at(0)).is_empty() && refunds.is_empty());
+        assert_eq!(peers.membership_mut().advance(true, at(5000)).is_some(), recounts, "{rate}");
+    }
+}
+
+#[test]
+fn a_limit_that_comes_with_a_request_is_announced_once_it_is_found_to_be_small() {
+    let (limiter, mut peers, mut small) = (limiter("100/s", true), alone(), SmallLimits::default());
+    let spec = RuleSpec::new(Algorithm::TokenBucket, "2/m".parse().unwrap());
+    let rule = Rule::new("login", crate::limit::Origin::Inline, spec).unwrap();
+    let portion = Portion::new(["a", "b", "c"].map(Arc::from).into(), 0, Default::default(), true);
+    assert_eq!(small.announced(&limiter.table.catalog(), 3), []);
+    small.notice(&rule, &portion, &limiter.table.catalog(), peers.membership_mut());
+    assert_eq!(small.announced(&limiter.table.catalog(), 3), [(rule.limit_id(), 2)]);
+}

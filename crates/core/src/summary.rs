@@ -1,0 +1,149 @@
+//! What a decision needs to know of the cluster. Checks read it without a lock.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use crate::time::{Instant, Nanos};
+
+/// The state of the cluster, as this node sees it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClusterSummary {
+    /// The number of members, this node included. A member that has left counts until the others have divided without it.
+    pub members: u16,
+    /// The number of members that have sent nothing for `stale_after`.
+    pub silent: u16,
+    /// Whether the membership protocol considers a member dead.
+    pub has_dead: bool,
+    /// Whether this node has a share.
+    pub has_share: bool,
+    /// Whether this node has no share yet because a member is silent, and borrows pieces from the others.
+    pub is_guest: bool,
+    /// Whether this node is a guest, and hears a member that has a share to lend.
+    pub has_lender: bool,
+    /// Whether some members have yet to divide by the current list.
+    pub is_recounting: bool,
+    /// Whether this node's slices are closed, so that they neither give nor take pieces.
+    pub is_closed: bool,
+    /// The longest round trip to a member that is not silent, in milliseconds, rounded up.
+    pub trip_ms: u16,
+}
+
+impl ClusterSummary {
+    /// Whether the node may grant anything.
+    #[must_use]
+    #[inline]
+    pub const fn may_grant(self) -> bool {
+        self.has_share || self.is_guest
+    }
+
+    /// Whether the node can get tokens, so that requests should be sent to it.
+    #[must_use]
+    pub const fn is_ready(self) -> bool {
+        self.has_share || self.has_lender
+    }
+
+    /// Whether the node hears no majority of the members, or is the only one.
+    pub(crate) const fn is_cut_off(self) -> bool {
+        self.members <= 1 || self.silent >= self.members.div_ceil(2)
+    }
+
+    const fn pack(self) -> u64 {
+        self.members as u64
+            | (self.silent as u64) << 16
+            | (self.trip_ms as u64) << 32
+            | (self.has_dead as u64) << 48
+            | (self.has_share as u64) << 49
+            | (self.is_guest as u64) << 50
+            | (self.is_recounting as u64) << 51
+            | (self.is_closed as u64) << 52
+            | (self.has_lender as u64) << 53
+    }
+
+    #[inline]
+    const fn unpack(word: u64) -> Self {
+        Self {
+            members: word as u16,
+            silent: (word >> 16) as u16,
+            trip_ms: (word >> 32) as u16,
+            has_dead: word >> 48 & 1 == 1,
+            has_share: word >> 49 & 1 == 1,
+            is_guest: word >> 50 & 1 == 1,
+            is_recounting: word >> 51 & 1 == 1,
+            is_closed: word >> 52 & 1 == 1,
+            has_lender: word >> 53 & 1 == 1,
+        }
+    }
+}
+
+/// The last [`ClusterSummary`] that the node has published, and the times that go with it.
+#[derive(Debug)]
+pub(crate) struct SharedSummary {
+    packed: AtomicU64,
+    /// The node may grant until this many nanoseconds after its start. Each tick moves that time. After a long pause,
+    /// the other members may have ended this run.
+    valid_until: AtomicU64,
+    /// When the member that has been silent the longest sent its last message, in nanoseconds after the start.
+    heard_all: AtomicU64,
+}
+
+impl SharedSummary {
+    /// The state of a node that has met no other. A node without a cluster has the whole limit from the start.
+    pub fn new(clustered: bool) -> Self {
+        let summary = ClusterSummary { members: 1, has_share: !clustered, ..ClusterSummary::default() };
+        Self { packed: summary.pack().into(), valid_until: u64::MAX.into(), heard_all: 0.into() }
+    }
+
+    #[inline]
+    pub fn get(&self) -> ClusterSummary {
+        ClusterSummary::unpack(self.packed.load(Relaxed))
+    }
+
+    /// The state for a decision at that instant. A node that was paused for too long has no share.
+    #[inline]
+    pub fn at(&self, now: Instant) -> ClusterSummary {
+        let summary = self.get();
+        let is_valid = now.since_start().0 < self.valid_until.load(Relaxed) || summary.members <= 1;
+        ClusterSummary { has_share: summary.has_share && is_valid, is_guest: summary.is_guest && is_valid, ..summary }
+    }
+
+    /// When the member that has been silent the longest sent its last message.
+    pub fn heard_all(&self) -> Instant {
+        Instant::after_start(Nanos(self.heard_all.load(Relaxed)))
+    }
+
+    /// Replaces the state, and returns the one before.
+    pub fn publish(&self, summary: ClusterSummary) -> ClusterSummary {
+        ClusterSummary::unpack(self.packed.swap(summary.pack(), Relaxed))
+    }
+
+    pub fn set_heard_all(&self, at: Instant) {
+        self.heard_all.store(at.since_start().0, Relaxed);
+    }
+
+    /// Lets the node grant until that instant without another tick.
+    pub fn extend(&self, until: Instant) {
+        self.valid_until.store(until.since_start().0, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_was_paused_for_too_long_has_no_share_unless_it_is_alone() {
+        let (shared, at) = (SharedSummary::new(true), |s| Instant::after_start(Nanos::from_secs(s)));
+        let summary = ClusterSummary {
+            members: 3,
+            silent: 1,
+            trip_ms: 9,
+            has_share: true,
+            is_closed: true,
+            ..ClusterSummary::default()
+        };
+        shared.publish(summary);
+        shared.extend(at(60));
+        assert_eq!((shared.at(at(59)), shared.at(at(60)).may_grant()), (summary, false));
+        assert_eq!(shared.publish(ClusterSummary { members: 1, ..summary }), summary);
+        assert!(shared.at(at(60)).may_grant());
+    }
+}

@@ -1,0 +1,192 @@
+//! All shards of the table, the hash function that selects one, and the limits that they share.
+
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
+
+use super::hasher::Hasher;
+use super::{Entry, Shard, ShardIndex, Tally};
+use crate::decision::LimitRef;
+use crate::key::KeyId;
+use crate::limit::{Catalog, Limits, Origin};
+use crate::time::{Instant, Now};
+use crate::view::{TopBy, TopKey};
+
+/// The least capacity of a shard, in keys. With smaller shards, an uneven distribution would evict keys long before the
+/// table is full.
+const SHARD_KEYS_MIN: usize = 256;
+/// The largest capacity of a shard. Work on all its keys then locks it for a few milliseconds at most.
+const SHARD_KEYS_MAX: usize = 16_384;
+/// The most shards that a large `max_keys` causes. Every tick locks each of them.
+const SHARDS_MAX: usize = 1024;
+
+/// A shard on cache lines of its own, so that the locks of its neighbours don't slow it down.
+#[derive(Debug)]
+#[repr(align(128))]
+struct Padded(Mutex<Shard>);
+
+/// The keys that a node knows.
+#[derive(Debug)]
+pub struct Table {
+    hasher: Hasher,
+    shards: Box<[Padded]>,
+    catalog: RwLock<Arc<Catalog>>,
+}
+
+impl Table {
+    /// An empty table for `max_keys` keys. A table of usual size has `shards_max` shards.
+    pub(crate) fn new(limits: Limits, hash_key: [u8; 16], max_keys: usize, shards_max: usize, clustered: bool) -> Self {
+        let catalog = Arc::new(Catalog::new(limits));
+        let shards = (max_keys / SHARD_KEYS_MIN).clamp(1, shards_max.max(1));
+        let shards = shards.max((max_keys / SHARD_KEYS_MAX).min(SHARDS_MAX));
+        // the division rounds down, so that the sum stays within `max_keys`
+        let shard = |_| Padded(Mutex::new(Shard::new(Arc::clone(&catalog), max_keys / shards, clustered)));
+        Self { hasher: Hasher::new(hash_key), shards: (0..shards).map(shard).collect(), catalog: RwLock::new(catalog) }
+    }
+
+    /// The hash under which a key's state is kept.
+    #[must_use]
+    #[inline(always)]
+    pub fn key_id(&self, limit: LimitRef<'_>, key: &str) -> KeyId {
+        self.hash(limit.name(), limit.origin(), key)
+    }
+
+    /// Like [`Self::key_id`], for a limit of which only the name and the origin are known.
+    #[inline(always)]
+    pub(crate) fn hash(&self, limit: &str, origin: Origin, key: &str) -> KeyId {
+        self.hasher.hash(limit, origin, key)
+    }
+
+    /// The secret key of the hash function.
+    pub(crate) fn hash_key(&self) -> [u8; 16] {
+        self.hasher.key()
+    }
+
+    /// Removes all entries and returns them, shard by shard. From now on, keys are hashed with `hash_key`.
+    pub(crate) fn clear(&self, hash_key: [u8; 16]) -> Vec<Vec<Entry>> {
+        let entries = self.each_shard().map(|mut shard| shard.take_entries()).collect();
+        self.hasher.set_key(hash_key);
+        entries
+    }
+
+    #[inline]
+    pub(crate) fn shard_of(&self, key: KeyId) -> ShardIndex {
+        // scales the upper half to the number of shards, which is faster than a remainder
+        ShardIndex((((key.0 >> 64) * self.shards.len() as u128) >> 64) as usize)
+    }
+
+    /// Locks the shard of a key.
+    #[inline]
+    pub(crate) fn lock(&self, key: KeyId) -> MutexGuard<'_, Shard> {
+        self.shards[self.shard_of(key).0].0.lock()
+    }
+
+    /// Locks a shard. `None` beyond the last one.
+    pub(crate) fn lock_shard(&self, index: ShardIndex) -> Option<MutexGuard<'_, Shard>> {
+        self.shards.get(index.0).map(|shard| shard.0.lock())
+    }
+
+    /// Locks one shard after the other.
+    pub(crate) fn each_shard(&self) -> impl Iterator<Item = MutexGuard<'_, Shard>> {
+        self.shards.iter().map(|shard| shard.0.lock())
+    }
+
+    /// The configured limits. No other lock of the table may be taken while the guard lives.
+    pub(crate) fn catalog(&self) -> RwLockReadGuard<'_, Arc<Catalog>> {
+        self.catalog.read()
+    }
+
+    /// Replaces the limits, and passes each entry of a configured limit to `visit`. Used tokens stay used. Returns the
+    /// catalog from before and the new one.
+    pub(crate) fn set_limits(&self, limits: Limits, now: Now, visit: impl Fn(&mut Entry)) -> [Arc<Catalog>; 2] {
+        let mut catalog = self.catalog.write();
+        let new = Arc::new(catalog.replaced(limits));
+        let before = std::mem::replace(&mut *catalog, Arc::clone(&new));
+        drop(catalog);
+        self.each_shard().for_each(|mut shard| shard.set_catalog(Arc::clone(&new), now, &visit));
+        [before, new]
+    }
+
+    /// Returns whether a level may have changed since the last call, other than by the passing of time.
+    pub(crate) fn take_changed(&self) -> bool {
+        self.each_shard().fold(false, |any, mut shard| std::mem::take(&mut shard.has_changed) | any)
+    }
+
+    /// Whether no count waits to be reported, and no share to be returned.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.each_shard().all(|shard| shard.dirty.is_empty() && shard.surplus.is_empty())
+    }
+
+    /// The number of keys.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.each_shard().map(|shard| shard.len()).sum()
+    }
+
+    /// Whether the table has no key.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The number of evicted keys that held information.
+    #[must_use]
+    pub fn evictions(&self) -> u64 {
+        self.each_shard().map(|shard| shard.evictions).sum()
+    }
+
+    /// The tally of each limit without [`Tally::keys`]. Its cost does not grow with the number of keys.
+    #[must_use]
+    pub fn counts(&self) -> Vec<(String, Tally)> {
+        let mut sums: Vec<_> =
+            self.catalog().tally_names().iter().map(|name| (name.clone(), Tally::default())).collect();
+        for mut shard in self.each_shard() {
+            sums.iter_mut().zip(shard.tallies.all()).for_each(|((_, sum), tally)| sum.add(tally));
+        }
+        sums
+    }
+
+    /// The tally of each limit, with the number of its keys.
+    pub(crate) fn tallies(&self) -> Vec<(String, Tally)> {
+        let mut sums = self.counts();
+        for shard in self.each_shard() {
+            for tally in shard.tallied() {
+                sums.get_mut(usize::from(tally)).into_iter().for_each(|(_, sum)| sum.keys += 1);
+            }
+        }
+        sums
+    }
+
+    /// The `n` busiest keys at this node. Their demand is that at `now`, or else that at their last requests.
+    #[must_use]
+    pub fn top(&self, by: TopBy, n: usize, now: Option<Instant>) -> Vec<TopKey> {
+        let mut top = Vec::new();
+        self.each_shard().for_each(|shard| shard.top(by, n, now, &mut top));
+        top.sort_by(|a, b| match by {
+            TopBy::Granted => b.granted.cmp(&a.granted),
+            TopBy::Denied => b.denied.cmp(&a.denied),
+            TopBy::Demand => b.demand.total_cmp(&a.demand),
+        });
+        top.truncate(n);
+        top
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shards_together_have_no_room_for_more_than_the_most_keys() {
+        for (max_keys, shards_max, shards) in [(10, 64, 1), (1000, 64, 3), (100_000, 64, 64), (10_000_000, 4, 610)] {
+            let table = Table::new(Limits::default(), [1; 16], max_keys, shards_max, false);
+            let room: Vec<usize> = table.each_shard().map(|shard| shard.entries_max).collect();
+            assert!(
+                room.len() == shards && room.iter().sum::<usize>() <= max_keys,
+                "{max_keys}: {} shards",
+                room.len()
+            );
+            assert_eq!(table.shard_of(KeyId(u128::MAX)), ShardIndex(shards - 1));
+        }
+    }
+}

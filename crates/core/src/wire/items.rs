@@ -1,0 +1,128 @@
+//! The items of a message.
+
+use bincode::{Decode, Encode};
+
+use crate::amount::Amount;
+use crate::counts::{Count, Lineage, Progress, RunId, RunIndex};
+use crate::lease::{Record, Want};
+use crate::limit::WireRule;
+use crate::membership::{Hearing, Listing, Status};
+use crate::slice::share::Share;
+use crate::table::Copied;
+
+/// How many kinds of [`Item`], [`KeyItem`] and [`crate::records::Kind`] this version understands together. A new kind is
+/// added at the end of its enum, and a new field at the end of its item.
+pub const ITEM_KINDS: u32 = 23;
+/// The [`ITEM_KINDS`] of version 0.2.0, which sends no [`Item::Hearing`].
+pub(crate) const KINDS_WITHOUT_HEARING: u32 = 20;
+
+/// An item of a message.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum Item {
+    /// The first item on a link: the sender's [`ITEM_KINDS`].
+    Hello(u32),
+    /// Assigns a number to a rule.
+    Rule(u16, WireRule),
+    /// Assigns a number to a run.
+    Run(RunIndex, RunId),
+    /// The sender's list of members, unless that is the same as before, and its status under that list.
+    Status(Option<Listing>, Box<Status>),
+    /// Concerns one key.
+    Key {
+        /// Hash of limit and key.
+        key: [u8; 16],
+        /// The number of its rule.
+        rule: u16,
+        /// The content.
+        about: KeyItem,
+    },
+    /// The sender has sent what a run has counted in a range of reports.
+    Reported {
+        /// The run.
+        run: RunIndex,
+        /// The last report before the range.
+        after: u64,
+        /// The last report in the range.
+        until: u64,
+    },
+    /// The sender has no table, and asks for a copy. The number tells its attempts apart.
+    AskCopy(u32),
+    /// Begins a copy.
+    BeginCopy(Box<CopyHead>),
+    /// Ends the copy.
+    EndCopy,
+    /// Whom the sender does not hear. It replaces the last such item. Until the first, the sender hears all members.
+    Hearing(Hearing),
+    /// How many milliseconds the sender adds to its wall clock to get the cluster's time. Until the first such item, none.
+    ClockCorrection(i64),
+}
+
+/// What a copy has beside its keys.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct CopyHead {
+    /// The number in [`Item::AskCopy`].
+    pub attempt: u32,
+    /// The key with which the cluster hashes keys.
+    pub hash_key: [u8; 16],
+    /// Where the counts come from.
+    pub lineage: Lineage,
+    /// The reports that the copy includes.
+    pub digest: Vec<Progress>,
+}
+
+/// An item about one key. Pieces and refunded tokens belong to the division in the sender's last status.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum KeyItem {
+    /// The sender asks for tokens.
+    Ask {
+        /// The demand at the sender, in tokens per second.
+        demand: f32,
+        /// Its share.
+        share: Share,
+        /// What it needs immediately.
+        need: Amount,
+    },
+    /// Transfers a share with its tokens to the receiver.
+    Piece(Piece),
+    /// The sender has nothing to give.
+    Nothing {
+        /// The tokens that it holds nevertheless. [`Amount::MAX`] if it is in another division.
+        left: Amount,
+    },
+    /// A slot of the key's counter.
+    Count(Count),
+    /// The rest of a refund, on its way from member to member.
+    Refund(Refund),
+    /// A part of a copy.
+    Copy(Copied),
+    /// A lease, and for how many more nanoseconds the sender remembers it. That tells when it expires.
+    Lease(Box<Record>, u64),
+    /// What the sender waits for under a concurrency limit. It replaces the last such item.
+    Want(Want),
+}
+
+/// A share with its tokens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Piece {
+    /// The share.
+    pub share: Share,
+    /// Its tokens.
+    pub amount: Amount,
+    /// The part of the window that the tokens belong to.
+    pub stamp: u64,
+    /// The key's last reset. 0 if there has been none recently.
+    pub reset: u64,
+    /// The tokens that the sender still holds. `None` if the receiver did not ask for the piece.
+    pub left: Option<Amount>,
+}
+
+/// What is left of a refund.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Refund {
+    /// Tokens that are counted as refunded, and have fitted no slice yet.
+    pub unplaced: Amount,
+    /// Tokens that no node has found missing yet. Their grants may not be reported.
+    pub uncounted: u64,
+    /// How many more nodes may pass it on.
+    pub hops: u16,
+}

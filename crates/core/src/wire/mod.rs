@@ -1,0 +1,289 @@
+//! The messages between nodes, encoded with bincode under hard limits.
+//!
+//! A message is a version byte, a [`Header`] and any number of items ([`Item`]). The messages of a link are numbered
+//! and processed in order, each once. So an item may depend on earlier ones: a rule or a run is described once and then
+//! named by a number, and all items after a status belong to that status.
+//!
+//! Each item follows its length. A node skips the items and the trailing fields that it doesn't know, so that it can
+//! share limits with nodes of the next version.
+
+mod items;
+pub mod saved;
+
+use bincode::config::{Configuration, Limit};
+use bincode::error::DecodeError as Bincode;
+use bincode::{Decode, Encode};
+
+pub(crate) use self::items::KINDS_WITHOUT_HEARING;
+pub use self::items::{CopyHead, ITEM_KINDS, Item, KeyItem, Piece, Refund};
+pub use crate::algorithm::usage::{Reading, Used};
+use crate::amount::Amount;
+use crate::counts::{ANCESTORS_MAX, Counted, Progress, RunIndex, Slot};
+use crate::lease::{BOOKINGS_MAX, HOLDER_BYTES_MAX, KEPT_MAX, Record};
+pub use crate::limit::WireRule;
+use crate::limit::{CAPACITY_MAX, COST_MAX, KEY_BYTES_MAX, LEASE_TTL_MAX};
+use crate::membership::{Listing, Status};
+use crate::slice::share::WHOLE;
+pub use crate::table::Copied;
+
+/// The version that this node speaks.
+pub const VERSION: u8 = 3;
+/// The longest message accepted, in bytes.
+pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// A message is closed when it reaches this length, in bytes, because a long one delays those behind it.
+pub const MESSAGE_BYTES: usize = 16 << 10;
+/// Rules that a link can name at a time.
+pub const RULES_MAX: usize = 4096;
+/// The most runs that a list may name, ended ones included. A link can name as many at a time.
+pub const RUNS_MAX: usize = 4096;
+/// The most members among them. Each member receives the whole list.
+pub const MEMBERS_MAX: usize = 1024;
+/// The most limits whose capacities a status names.
+pub const CAPACITIES_MAX: usize = 1024;
+/// The most slots in one item.
+pub const SLOTS_MAX: usize = 1024;
+/// The largest count, or number of a run, round or report: far above any real one, and far below an overflow.
+const COUNT_MAX: u64 = 1 << 62;
+
+/// The head of a message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Header {
+    /// The number of the message on this link, from 1. 0 for a message without items, which may get lost.
+    pub number: u64,
+    /// The number of the last message that the sender has processed.
+    pub taken: u64,
+    /// Whether the sender expects a response although the message has no items.
+    pub is_probe: bool,
+    /// The sender's monotonic clock, microseconds.
+    pub at: u64,
+    /// [`Self::at`] of the last message received, and how long ago that arrived, in microseconds.
+    pub echo: (u64, u64),
+    /// The wall clock of the sender's machine, in microseconds since the epoch.
+    pub wall: u64,
+    /// What the two runs have of each other's reports.
+    pub reports: Reports,
+}
+
+/// The part of a [`Header`] that confirms reports.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Reports {
+    /// The sender's run.
+    pub run: u64,
+    /// All members have the reports of that run up to this number.
+    pub stable: u64,
+    /// The receiver's run, and the number up to which the sender has its reports. `None` if the sender takes none.
+    pub confirmed: Option<(u64, u64)>,
+}
+
+/// Why a message is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DecodeError {
+    /// Empty, or longer than allowed.
+    #[error("{0} bytes are not from 1 to {1}")]
+    Length(usize, usize),
+    /// Another version of the protocol.
+    #[error("version {0} is not {VERSION}")]
+    Version(u8),
+    /// Not what bincode expects.
+    #[error("malformed: {0}")]
+    Malformed(String),
+    /// Bytes are left over.
+    #[error("{0} bytes left over")]
+    Trailing(usize),
+    /// A list is longer than allowed.
+    #[error("{1} {0}, at most {2} are allowed")]
+    TooMany(&'static str, usize, usize),
+    /// A value that no correct node sends.
+    #[error("{0} is out of range")]
+    Value(&'static str),
+}
+
+const CONFIG: Configuration<bincode::config::LittleEndian, bincode::config::Varint, Limit<MESSAGE_BYTES_MAX>> =
+    bincode::config::standard().with_limit::<MESSAGE_BYTES_MAX>();
+
+/// Appends the bincode of `value`; encoding into memory can't fail for these types.
+pub fn append(value: &impl Encode, out: &mut Vec<u8>) {
+    bincode::encode_into_std_write(value, out, bincode::config::standard())
+        .expect("encoding plain values into memory has no way to fail");
+}
+
+/// Appends an item behind its length.
+pub fn append_item(item: &Item, out: &mut Vec<u8>) {
+    let start = out.len();
+    out.push(0);
+    append(item, out);
+    let length = out.len() - start - 1;
+    // bincode writes smaller numbers as one byte
+    if let Ok(length @ ..=250) = u8::try_from(length) {
+        out[start] = length;
+    } else {
+        let mut bytes = Vec::new();
+        append(&length, &mut bytes);
+        out.splice(start..=start, bytes);
+    }
+}
+
+/// Encodes a message. `items` has the encoded items, one after the other.
+#[must_use]
+pub fn encode(header: &Header, items: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(items.len() + 48);
+    out.push(VERSION);
+    append(header, &mut out);
+    out.extend_from_slice(items);
+    out
+}
+
+/// Decodes the header of a message, and returns an iterator over its items.
+///
+/// # Errors
+/// [`DecodeError`].
+pub fn decode(bytes: &[u8]) -> Result<(Header, Items<'_>), DecodeError> {
+    let Some((version, body)) = bytes.split_first().filter(|_| bytes.len() <= MESSAGE_BYTES_MAX) else {
+        return Err(DecodeError::Length(bytes.len(), MESSAGE_BYTES_MAX));
+    };
+    if *version != VERSION {
+        return Err(DecodeError::Version(*version));
+    }
+    let (header, used) = read(body)?;
+    Ok((header, Items(&body[used..])))
+}
+
+fn read<T: Decode<()>>(bytes: &[u8]) -> Result<(T, usize), DecodeError> {
+    bincode::decode_from_slice(bytes, CONFIG).map_err(|e| DecodeError::Malformed(e.to_string()))
+}
+
+/// Iterates over the items of a message that this version knows.
+#[derive(Clone, Debug)]
+pub struct Items<'a>(&'a [u8]);
+
+impl Items<'_> {
+    /// `None` for an unknown item.
+    fn read_item(&mut self) -> Result<Option<Item>, DecodeError> {
+        let (length, used): (usize, usize) = read(self.0)?;
+        let (bytes, rest) = self.0[used..].split_at_checked(length).ok_or(DecodeError::Value("an item's length"))?;
+        self.0 = rest;
+        match bincode::decode_from_slice(bytes, CONFIG) {
+            Ok((item, _)) => validate(&item).map(|()| Some(item)),
+            Err(Bincode::UnexpectedVariant { type_name: "Item" | "KeyItem", .. }) => Ok(None),
+            Err(error) => Err(DecodeError::Malformed(error.to_string())),
+        }
+    }
+}
+
+impl Iterator for Items<'_> {
+    type Item = Result<Item, DecodeError>;
+
+    /// Ends after the first error.
+    fn next(&mut self) -> Option<Self::Item> {
+        while !self.0.is_empty() {
+            if let Some(item) = self.read_item().inspect_err(|_| self.0 = &[]).transpose() {
+                return Some(item);
+            }
+        }
+        None
+    }
+}
+
+const fn within(what: &'static str, is_valid: bool) -> Result<(), DecodeError> {
+    if is_valid { Ok(()) } else { Err(DecodeError::Value(what)) }
+}
+
+const fn at_most(what: &'static str, found: usize, most: usize) -> Result<(), DecodeError> {
+    if found > most { Err(DecodeError::TooMany(what, found, most)) } else { Ok(()) }
+}
+
+/// Checks the limits that every item of a correct node respects.
+fn validate(item: &Item) -> Result<(), DecodeError> {
+    match item {
+        Item::Rule(number, _) => within("a rule's number", usize::from(*number) < RULES_MAX),
+        Item::Run(run, id) => within("a run", is_run(*run) && id.number <= COUNT_MAX),
+        Item::Status(listing, status) => validate_status(listing.as_ref(), status),
+        Item::Key { about, .. } => validate_for_key(about),
+        Item::Reported { run, until, .. } => within("a report", is_run(*run) && *until <= COUNT_MAX),
+        Item::BeginCopy(head) => {
+            at_most("ancestors", head.lineage.ancestors.len(), ANCESTORS_MAX)?;
+            validate_digest(&head.digest)
+        }
+        Item::Hearing(hearing) => at_most("members", hearing.unheard.len(), MEMBERS_MAX),
+        Item::Hello(_) | Item::AskCopy(_) | Item::EndCopy | Item::ClockCorrection(_) => Ok(()),
+    }
+}
+
+fn validate_status(listing: Option<&Listing>, status: &Status) -> Result<(), DecodeError> {
+    if let Some(Listing { nodes, round }) = listing {
+        at_most("runs", nodes.len(), RUNS_MAX)?;
+        at_most("members", nodes.iter().filter(|node| node.run.is_member()).count(), MEMBERS_MAX)?;
+        within("a run", *round <= COUNT_MAX && nodes.iter().all(|node| node.run.number <= COUNT_MAX))?;
+    }
+    within("a run", status.run <= COUNT_MAX)?;
+    at_most("ancestors", status.ancestors.len(), ANCESTORS_MAX)?;
+    at_most("capacities", status.capacities.len(), CAPACITIES_MAX)?;
+    validate_digest(&status.ended)
+}
+
+fn validate_digest(digest: &[Progress]) -> Result<(), DecodeError> {
+    within("a digest", digest.iter().all(|of| of.run.number.max(of.complete).max(of.highest) <= COUNT_MAX))
+}
+
+fn validate_for_key(about: &KeyItem) -> Result<(), DecodeError> {
+    let is_amount = |amount: Amount| (Amount::ZERO..=Amount::tokens(CAPACITY_MAX)).contains(&amount);
+    match about {
+        KeyItem::Ask { demand, share, need } => within(
+            "a request for tokens",
+            demand.is_finite() && *demand >= 0.0 && *share <= WHOLE && *need >= Amount::ZERO,
+        ),
+        KeyItem::Piece(piece) => within("a piece", piece.share <= WHOLE && is_amount(piece.amount)),
+        KeyItem::Nothing { .. } => Ok(()),
+        KeyItem::Count(count) => within("a count", is_slot(&count.slot) && count.increase.is_none_or(is_counted)),
+        KeyItem::Refund(Refund { unplaced, uncounted, hops }) => {
+            within("a refund", is_amount(*unplaced) && *uncounted <= COST_MAX && usize::from(*hops) <= 2 * MEMBERS_MAX)
+        }
+        KeyItem::Copy(copied) => {
+            at_most("slots", copied.slots.len(), SLOTS_MAX)?;
+            within("a count", copied.level.part <= COUNT_MAX && copied.slots.iter().all(is_slot))
+        }
+        KeyItem::Lease(record, kept) => validate_lease(record, *kept),
+        KeyItem::Want(want) => within("a request for tokens", want.cost <= COST_MAX && want.need >= Amount::ZERO),
+    }
+}
+
+fn validate_lease(record: &Record, kept: u64) -> Result<(), DecodeError> {
+    let Record { key, holder, run, cost, ttl, end, bookings, .. } = record;
+    at_most("bookings", bookings.len(), BOOKINGS_MAX)?;
+    within("a booking", bookings.is_sorted_by(|a, b| a.run < b.run) && bookings.iter().all(|b| is_counted(b.counted)))?;
+    within("a lease's cost", end.and_then(|end| end.cost).unwrap_or(0).max(*cost) <= COST_MAX)?;
+    within("a lease's life", *ttl <= LEASE_TTL_MAX.0 && kept <= KEPT_MAX.0.saturating_mul(2))?;
+    let is_short = holder.as_ref().is_none_or(|holder| holder.len() <= HOLDER_BYTES_MAX);
+    within("a lease's text", is_short && key.len().max(run.node.len()) <= KEY_BYTES_MAX)
+}
+
+const fn is_run(run: RunIndex) -> bool {
+    (run.0 as usize) < RUNS_MAX
+}
+
+fn is_counted(counted: Counted) -> bool {
+    counted.granted.max(counted.refunded) <= COUNT_MAX
+}
+
+fn is_slot(slot: &Slot) -> bool {
+    is_run(slot.run) && is_counted(slot.counted) && slot.report <= COUNT_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_items_and_trailing_fields_are_skipped() {
+        let long = Item::Run(RunIndex(1), crate::counts::RunId { node: "n".repeat(300).into(), number: 1 });
+        let mut items = Vec::new();
+        append_item(&long, &mut items);
+        // an unknown kind, an unknown kind of item about a key, and `Hello(7)` with a further field
+        items.extend([3, 200, 1, 2]);
+        items.extend([&[20, 4][..], &[0; 17], &[200, 1]].concat());
+        items.extend([3, 0, 7, 9]);
+        let bytes = encode(&Header::default(), &items);
+        let read: Result<Vec<_>, _> = decode(&bytes).expect("a header").1.collect();
+        assert_eq!(read, Ok(vec![long, Item::Hello(7)]));
+    }
+}

@@ -1,0 +1,216 @@
+//! The binary format of snapshots. A part of a snapshot has some keys with their usage, some leases, or some counts that
+//! were not sent.
+
+use std::sync::Arc;
+
+use bincode::config::{Configuration, Limit};
+use bincode::{Decode, Encode};
+
+use super::{COUNT_MAX, DecodeError, at_most, is_slot, validate_lease, within};
+use crate::algorithm::usage::Used;
+use crate::counts::{ANCESTORS_MAX, Count, Lineage, RunId, RunIndex};
+use crate::key::KeyId;
+use crate::lease::Record;
+use crate::limit::{Rule, WireRule, describe};
+pub use crate::table::LastReset;
+use crate::view::ReplicaId;
+
+/// The longest part accepted, in bytes: enough for [`KEYS_MAX`] keys with the counters of a thousand nodes.
+pub const PART_BYTES_MAX: usize = 16 << 20;
+/// The most keys in a part, so that its shard is locked only for a moment.
+pub const KEYS_MAX: usize = 512;
+
+/// A part of a snapshot.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Part {
+    /// When it was taken, in nanoseconds since the Unix epoch.
+    pub wall: u64,
+    /// The name and incarnation of each process that counters may refer to. The first one wrote the snapshot. Before
+    /// [`Unsent`], the name and number of each run that its slots refer to.
+    pub replicas: Vec<(String, u64)>,
+    /// The rules of its keys.
+    pub rules: Vec<WireRule>,
+    /// The keys.
+    pub keys: Vec<SavedKey>,
+}
+
+/// One key of a part.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct SavedKey {
+    /// Hash of limit and key.
+    pub key: [u8; 16],
+    /// The index of its rule in [`Part::rules`].
+    pub rule: u16,
+    /// Its usage.
+    pub used: Used,
+    /// Counters of other processes: index in [`Part::replicas`], granted, refunded. Not written by this version.
+    pub counts: Vec<(u16, u64, u64)>,
+    /// Tokens that not all peers knew to be granted. Not written by this version.
+    pub unheard: u64,
+}
+
+/// One lease of a part. Leases follow the encoded [`Part`], which names their rules.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct SavedLease {
+    /// The id of its key's entry.
+    pub key: [u8; 16],
+    /// The index of its rule in [`Part::rules`].
+    pub rule: u16,
+    /// The lease.
+    pub record: Record,
+    /// For how many more nanoseconds it was to be remembered.
+    pub kept: u64,
+}
+
+/// Counts that the cluster may lack. They follow an encoded [`Part`] and an empty list of leases.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Unsent {
+    /// The lineage of the table that they come from.
+    pub lineage: Lineage,
+    /// The keys.
+    pub keys: Vec<SavedSlots>,
+    /// Whether the cluster may also lack the leases of the snapshot, because the node was cut off.
+    pub has_leases: bool,
+}
+
+/// The unsent counts of one key. Their runs are indices in [`Part::replicas`].
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct SavedSlots {
+    /// Hash of limit and key.
+    pub key: [u8; 16],
+    /// The index of its rule in [`Part::rules`].
+    pub rule: u16,
+    /// The last reset that the counts follow.
+    pub reset: LastReset,
+    /// The counts.
+    pub counts: Vec<Count>,
+}
+
+const PART: Configuration<bincode::config::LittleEndian, bincode::config::Varint, Limit<PART_BYTES_MAX>> =
+    bincode::config::standard().with_limit::<PART_BYTES_MAX>();
+
+/// Encodes a part.
+#[must_use]
+pub fn encode_part(part: &Part) -> Vec<u8> {
+    let mut out = Vec::new();
+    super::append(part, &mut out);
+    out
+}
+
+/// Encodes a part with leases.
+#[must_use]
+pub fn encode_leases(part: &Part, leases: &[SavedLease]) -> Vec<u8> {
+    let mut out = encode_part(part);
+    super::append(&leases, &mut out);
+    out
+}
+
+/// Collects one part, and numbers the rules and runs that it names.
+#[derive(Debug)]
+pub(crate) struct PartBuilder {
+    part: Part,
+    rules: Vec<Arc<Rule>>,
+}
+
+impl PartBuilder {
+    /// An empty part that is taken when the wall clock shows `wall`.
+    pub const fn new(wall: u64) -> Self {
+        Self { part: Part { wall, replicas: Vec::new(), rules: Vec::new(), keys: Vec::new() }, rules: Vec::new() }
+    }
+
+    /// The index of a rule in the part. There are at most [`KEYS_MAX`] rules.
+    pub fn number_rule(&mut self, rule: &Arc<Rule>) -> u16 {
+        let number = self.rules.iter().rposition(|known| Arc::ptr_eq(known, rule)).unwrap_or_else(|| {
+            self.rules.push(Arc::clone(rule));
+            self.part.rules.push(describe(rule));
+            self.rules.len() - 1
+        });
+        number as u16
+    }
+
+    /// The index of a run in the part.
+    pub fn number_run(&mut self, run: &RunId) -> RunIndex {
+        let runs = &mut self.part.replicas;
+        let known = runs.iter().position(|(node, number)| *node == *run.node && *number == run.number);
+        let number = known.unwrap_or_else(|| {
+            runs.push((run.node.to_string(), run.number));
+            runs.len() - 1
+        });
+        RunIndex(number as u32)
+    }
+
+    pub fn add_key(&mut self, key: KeyId, rule: &Arc<Rule>, used: Used) {
+        let rule = self.number_rule(rule);
+        self.part.keys.push(SavedKey { key: key.to_bytes(), rule, used, counts: Vec::new(), unheard: 0 });
+    }
+
+    /// Encodes the keys as a part of that process's snapshot. `None` if there are none.
+    pub fn with_keys(mut self, of: &ReplicaId) -> Option<Vec<u8>> {
+        self.part.replicas.push((of.node.to_string(), of.incarnation));
+        (!self.part.keys.is_empty()).then(|| encode_part(&self.part))
+    }
+
+    pub fn with_leases(self, leases: &[SavedLease]) -> Vec<u8> {
+        encode_leases(&self.part, leases)
+    }
+
+    pub fn with_unsent(self, unsent: &Unsent) -> Vec<u8> {
+        let mut out = self.with_leases(&[]);
+        super::append(unsent, &mut out);
+        out
+    }
+}
+
+/// Decodes a part, without what follows it.
+///
+/// # Errors
+/// As [`decode_all`].
+pub fn decode_part(bytes: &[u8]) -> Result<Part, DecodeError> {
+    decode_all(bytes).map(|(part, ..)| part)
+}
+
+/// Decodes a part with its leases and its unsent counts.
+///
+/// # Errors
+/// [`DecodeError`]; no input panics or allocates more than a small multiple of [`PART_BYTES_MAX`].
+pub fn decode_all(bytes: &[u8]) -> Result<(Part, Vec<SavedLease>, Option<Unsent>), DecodeError> {
+    if bytes.is_empty() || bytes.len() > PART_BYTES_MAX {
+        return Err(DecodeError::Length(bytes.len(), PART_BYTES_MAX));
+    }
+    let (part, used): (Part, usize) =
+        bincode::decode_from_slice(bytes, PART).map_err(|e| DecodeError::Malformed(e.to_string()))?;
+    let rest = &bytes[used..];
+    let (leases, unsent) = match bincode::decode_from_slice::<Vec<SavedLease>, _>(rest, PART) {
+        _ if rest.is_empty() => (Vec::new(), None),
+        Ok((leases, used)) if used == rest.len() && !leases.is_empty() => (leases, None),
+        Ok((leases, used)) if leases.is_empty() => (leases, Some(decode_unsent(&rest[used..], &part)?)),
+        _ => return Err(DecodeError::Trailing(rest.len())),
+    };
+    at_most("leases", leases.len(), KEYS_MAX)?;
+    leases.iter().try_for_each(|lease| validate_lease(&lease.record, lease.kept))?;
+    at_most("keys", part.keys.len(), KEYS_MAX)?;
+    for key in &part.keys {
+        if key.counts.iter().any(|(_, granted, refunded)| *granted.max(refunded) > COUNT_MAX) {
+            return Err(DecodeError::Value("counts"));
+        }
+        if key.unheard > COUNT_MAX {
+            return Err(DecodeError::Value("unheard"));
+        }
+        if matches!(key.used, Used::Window(_, used, previous) if used.max(previous) > COUNT_MAX) {
+            return Err(DecodeError::Value("used"));
+        }
+    }
+    Ok((part, leases, unsent))
+}
+
+fn decode_unsent(bytes: &[u8], part: &Part) -> Result<Unsent, DecodeError> {
+    let decoded = bincode::decode_from_slice::<Unsent, _>(bytes, PART).ok().filter(|(_, used)| *used == bytes.len());
+    let (unsent, _) = decoded.ok_or(DecodeError::Trailing(bytes.len() + 1))?;
+    at_most("keys", unsent.keys.len(), KEYS_MAX)?;
+    at_most("ancestors", unsent.lineage.ancestors.len(), ANCESTORS_MAX)?;
+    at_most("runs", part.replicas.len(), super::RUNS_MAX)?;
+    within("a run", part.replicas.iter().all(|(_, number)| *number <= COUNT_MAX))?;
+    let is_valid = |count: &Count| is_slot(&count.slot) && count.increase.is_none();
+    within("counts", unsent.keys.iter().flat_map(|key| &key.counts).all(is_valid))?;
+    Ok(unsent)
+}
