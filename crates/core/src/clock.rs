@@ -1,28 +1,29 @@
-//! The cluster's time, which windows, bans and resets go by.
+//! The cluster's time, which windows, bans and resets use.
 //!
-//! It is the median of the members' wall clocks. Of two middle clocks, the one counts that is closer to the time so far.
-//! So one wrong clock changes nothing, even among two nodes. A node without a table takes the time from the members that
-//! have one.
+//! The cluster's time is the median of the members' wall clocks. With an even number of members, it is the middle clock
+//! that is closer to the previous cluster time. So one wrong clock changes nothing, even among two nodes. A node
+//! without a table takes the time from the members that have a table.
 
 use crate::time::{Instant, Nanos, Now, WallClock};
 
-/// A node goes by its own clock while the cluster's time is this close. The estimates of other clocks are no better.
+/// A node uses its own clock while the cluster's time is this close to it. The estimates of other clocks are no more
+/// accurate than this.
 const AGREEING: Nanos = Nanos::from_millis(50);
-/// A larger change of a clock is a jump.
+/// A change of a clock by more than this is a jump.
 const JUMP: Nanos = Nanos::SECOND;
-/// A jump that ends this close to an earlier clock returns to it.
+/// A jump that ends this close to a clock from before an earlier jump counts as a return to that clock.
 const SAME: Nanos = Nanos::from_secs(10);
-/// How many earlier clocks a node remembers.
+/// How many clocks from before its jumps a node remembers.
 const LEFT_MAX: usize = 8;
-/// By this time after a jump, no call has a time from before it any more.
+/// This long after a jump, the jump has *settled*: no call still uses a time from before the jump.
 const SETTLED_AFTER: Nanos = Nanos::from_millis(100);
-/// For this long after its last peer has gone, a node keeps the cluster's time against its own clock.
+/// For this long after its last peer has gone, a node keeps the cluster's time even if its own clock disagrees.
 const KEPT_ALONE: Nanos = Nanos::from_secs(86_400);
 
 /// The clocks of the other members.
 #[derive(Clone, Debug)]
 pub enum Votes {
-    /// Their wall clocks. This node's counts too.
+    /// The wall clocks of the other members. This node's clock has a vote too.
     Members(Vec<WallClock>),
     /// The cluster's time at the members that have a table, while this node has none.
     Hosts(Vec<WallClock>),
@@ -31,10 +32,10 @@ pub enum Votes {
 /// A jump of the cluster's time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Jump {
-    /// Whether it undoes an earlier jump, so that the time in between was wrong.
+    /// Whether the jump undoes an earlier jump, so that the time in between was wrong.
     pub is_return: bool,
-    /// Whether windows must follow it backwards. Otherwise they wait for the clock, so that none is granted twice. Peers
-    /// can't wait, because some may never have been in the later window.
+    /// Whether windows must follow the jump backwards. Otherwise windows wait for the clock, so that no window is
+    /// granted twice. A node with peers can't wait, because some peers may never have been in the later window.
     pub moves_back: bool,
 }
 
@@ -45,14 +46,15 @@ pub struct Clock {
     clocks: Option<(WallClock, WallClock)>,
     /// Until when the node would keep the cluster's time without peers.
     kept_until: Instant,
-    /// What the time was before its last jumps.
+    /// The clocks that the cluster's time has left by its last jumps.
     left: Vec<WallClock>,
     /// The last jump, until it has settled.
     jump: Option<(Instant, Jump)>,
 }
 
 impl Clock {
-    /// Takes a reading of the machine's clocks. Returns the cluster's time, and its jump if it has made one.
+    /// Takes a reading of the machine's clocks. Returns the cluster's time, and the jump if the cluster's time has
+    /// jumped.
     pub fn set(&mut self, machine: Now, votes: &Votes) -> (WallClock, Option<Jump>) {
         let own = WallClock::of(machine);
         let (own_before, before) = self.clocks.unwrap_or((own, own));
@@ -81,12 +83,13 @@ impl Clock {
         jump
     }
 
-    /// Returns the last jump once, when no call has a time from before it any more.
+    /// Returns the last jump once, as soon as no call still uses a time from before the jump.
     pub fn take_settled(&mut self, now: Instant) -> Option<Jump> {
         self.jump.take_if(|(at, _)| now.since(*at) >= SETTLED_AFTER).map(|(_, jump)| jump)
     }
 
-    /// Whether the time is what these votes say, and its last jump has settled. Always true before the first reading.
+    /// Whether the cluster's time agrees with `votes`, and the last jump has settled. Always true before the first
+    /// reading.
     pub fn follows(&self, votes: &Votes) -> bool {
         self.clocks.is_none_or(|(own, time)| {
             let unvoted = matches!(votes, Votes::Members(_));
@@ -94,13 +97,13 @@ impl Clock {
         })
     }
 
-    /// That instant by the machine's own wall clock.
+    /// Converts `now` from the cluster's time to the machine's own wall clock.
     pub fn machine_time(&self, now: Now) -> Now {
         self.clocks.map_or(now, |(own, _)| own.read(now.at))
     }
 
-    /// By how many milliseconds the cluster's time is ahead of the machine's clock. It is rounded, so that it rarely
-    /// changes.
+    /// By how many milliseconds the cluster's time is ahead of the machine's clock. The result is rounded to 20 ms, so
+    /// that it rarely changes.
     pub fn correction_millis(&self) -> i64 {
         self.clocks.map_or(0, |(own, time)| time.ahead_of(own).saturating_add(10_000_000).div_euclid(20_000_000) * 20)
     }
@@ -127,7 +130,7 @@ mod tests {
         WallClock((1000 + hours) * HOUR)
     }
 
-    /// Sets the clock at that second. This node's wall clock and those of its peers are that many hours ahead.
+    /// Sets the clock at the given second. `own` and `peers` say by how many hours each wall clock is ahead.
     fn set(time: &mut Clock, second: u64, own: i64, peers: &[i64]) -> (i64, Option<Jump>) {
         let machine = clock(own).read(Instant::after_start(Nanos::from_secs(second)));
         let (time, jump) = time.set(machine, &Votes::Members(peers.iter().copied().map(clock).collect()));

@@ -44,7 +44,7 @@ impl<'a> LimitRef<'a> {
         }
     }
 
-    /// What the ban of `key` under this limit belongs to.
+    /// The subject of the record that holds a ban of `key` under this limit.
     #[must_use]
     pub fn ban_of(self, key: &'a str) -> Subject<'a> {
         let kind = if self.origin() == Origin::Inline { Kind::InlineBan } else { Kind::Ban };
@@ -53,8 +53,8 @@ impl<'a> LimitRef<'a> {
 }
 
 impl Catalog {
-    /// The rule that a request asks for, and the configured limit that it belongs to. That is the rule of its plan, else
-    /// of an override, else of the limit.
+    /// The rule that a request asks for, and the configured limit that the rule belongs to. The rule of the request's
+    /// plan comes first, then an override for the key, then the limit's own rule.
     pub(crate) fn asked_rule<'a>(
         &'a self,
         limit: LimitRef<'a>,
@@ -68,7 +68,7 @@ impl Catalog {
         }
     }
 
-    /// The rule of `key` now: that which the request asks for, with the key's own settings and its ban.
+    /// The current rule of `key`: the rule that the request asks for, with the key's own settings and ban applied.
     pub(crate) fn rule<'a>(
         &'a self,
         limit: LimitRef<'a>,
@@ -104,7 +104,7 @@ pub struct Check<'a> {
     pub key: &'a str,
     /// Tokens wanted, 0 (a peek) to [`COST_MAX`].
     pub cost: u64,
-    /// `normal`, or one that the limit's `reserve` names.
+    /// The request's priority: `normal`, or a priority that the limit's `reserve` names.
     pub priority: &'a str,
 }
 
@@ -123,7 +123,7 @@ pub enum CheckError {
     /// The cost is out of range.
     #[error("cost {0} must be from 0 to {COST_MAX}")]
     Cost(u64),
-    /// The limit has a concurrency, so only a lease can take its tokens.
+    /// The limit is a concurrency limit, so only a lease can take its tokens.
     #[error(
         "limit {0:?} limits concurrency: its tokens can only be taken with a lease, and given back by releasing it"
     )]
@@ -190,13 +190,13 @@ impl Reason {
 pub struct Decision {
     /// Whether the caller may proceed. A dry run always allows; `reason` then says why it would have refused.
     pub allowed: bool,
-    /// Why it was refused, or would have been.
+    /// Why the request was refused, or would have been.
     pub reason: Option<Reason>,
     /// Requested tokens.
     pub cost: u64,
     /// The capacity of the limit, in tokens.
     pub capacity: u64,
-    /// The time in which the whole capacity comes back. Zero for a concurrency limit, and only for that.
+    /// The time in which the whole capacity comes back. Zero if and only if the limit is a concurrency limit.
     pub window: Nanos,
     /// Whole tokens left after this decision.
     pub remaining: u64,

@@ -7,21 +7,23 @@ use crate::time::{Instant, Nanos};
 /// The state of the cluster, as this node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterSummary {
-    /// The number of members, this node included. A member that has left counts until the others have divided without it.
+    /// The number of members, this node included. A member that has left counts until the other members have finished a
+    /// recount without it.
     pub members: u16,
     /// The number of members that have sent nothing for `stale_after`.
     pub silent: u16,
-    /// Whether the membership protocol considers a member dead.
+    /// Whether the failure detector considers a member dead.
     pub has_dead: bool,
     /// Whether this node has a share.
     pub has_share: bool,
-    /// Whether this node has no share yet because a member is silent, and borrows pieces from the others.
+    /// Whether this node is a guest: it has no share yet because a member is silent, and borrows pieces from the other
+    /// members.
     pub is_guest: bool,
     /// Whether this node is a guest, and hears a member that has a share to lend.
     pub has_lender: bool,
-    /// Whether some members have yet to divide by the current list.
+    /// Whether some members have yet to finish the recount for the current list of members.
     pub is_recounting: bool,
-    /// Whether this node's slices are closed, so that they neither give nor take pieces.
+    /// Whether this node's slices are closed for a recount, so that they neither give nor take pieces.
     pub is_closed: bool,
     /// The longest round trip to a member that is not silent, in milliseconds, rounded up.
     pub trip_ms: u16,
@@ -78,15 +80,16 @@ impl ClusterSummary {
 #[derive(Debug)]
 pub(crate) struct SharedSummary {
     packed: AtomicU64,
-    /// The node may grant until this many nanoseconds after its start. Each tick moves that time. After a long pause,
-    /// the other members may have ended this run.
+    /// The node may grant until this many nanoseconds after its start. Each tick extends the time. The bound exists
+    /// because the other members may have ended this run during a long pause of the process.
     valid_until: AtomicU64,
     /// When the member that has been silent the longest sent its last message, in nanoseconds after the start.
     heard_all: AtomicU64,
 }
 
 impl SharedSummary {
-    /// The state of a node that has met no other. A node without a cluster has the whole limit from the start.
+    /// Creates the summary of a node that has met no other node. A node without a cluster has the whole limit from the
+    /// start.
     pub fn new(clustered: bool) -> Self {
         let summary = ClusterSummary { members: 1, has_share: !clustered, ..ClusterSummary::default() };
         Self { packed: summary.pack().into(), valid_until: u64::MAX.into(), heard_all: 0.into() }
@@ -97,7 +100,7 @@ impl SharedSummary {
         ClusterSummary::unpack(self.packed.load(Relaxed))
     }
 
-    /// The state for a decision at that instant. A node that was paused for too long has no share.
+    /// The summary for a decision at `now`. A node that was paused for too long has no share.
     #[inline]
     pub fn at(&self, now: Instant) -> ClusterSummary {
         let summary = self.get();
@@ -110,7 +113,7 @@ impl SharedSummary {
         Instant::after_start(Nanos(self.heard_all.load(Relaxed)))
     }
 
-    /// Replaces the state, and returns the one before.
+    /// Replaces the summary, and returns the previous one.
     pub fn publish(&self, summary: ClusterSummary) -> ClusterSummary {
         ClusterSummary::unpack(self.packed.swap(summary.pack(), Relaxed))
     }
@@ -119,7 +122,7 @@ impl SharedSummary {
         self.heard_all.store(at.since_start().0, Relaxed);
     }
 
-    /// Lets the node grant until that instant without another tick.
+    /// Lets the node grant up to the instant `until` without another tick.
     pub fn extend(&self, until: Instant) {
         self.valid_until.store(until.since_start().0, Relaxed);
     }

@@ -184,7 +184,7 @@ impl WallClock {
         self.0.saturating_sub(other.0)
     }
 
-    /// How far it is ahead of `other`, or behind.
+    /// The absolute difference between this clock and `other`.
     pub const fn distance(self, other: Self) -> Nanos {
         Nanos(self.0.abs_diff(other.0))
     }

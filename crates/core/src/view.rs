@@ -26,11 +26,11 @@ impl fmt::Display for ReplicaId {
 /// The state of a peer, as this node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PeerState {
-    /// Known, but no round trip has been completed yet.
+    /// The peer is known, but no round trip has been completed yet.
     Joining,
-    /// Has sent a message within `stale_after`.
+    /// The peer has sent a message within `stale_after`.
     Alive,
-    /// Has sent nothing for `stale_after`.
+    /// The peer has sent nothing for `stale_after`.
     Silent,
 }
 
@@ -54,32 +54,32 @@ impl PeerState {
 pub struct PeerView {
     /// The peer's process.
     pub replica: ReplicaId,
-    /// Its state.
+    /// The peer's state.
     pub state: PeerState,
     /// The shortest recent round trip. `None` before the first one.
     pub round_trip: Option<Nanos>,
-    /// The time since its last message. `None` before the first one.
+    /// The time since the peer's last message. `None` before the first message.
     pub news_age: Option<Nanos>,
-    /// Its machine's wall clock minus this one's, in seconds. `None` before the first estimate.
+    /// The wall clock of the peer's machine minus this machine's, in seconds. `None` before the first estimate.
     pub clock_offset: Option<f64>,
-    /// Messages sent to it.
+    /// Messages sent to the peer.
     pub frames_sent: u64,
-    /// Messages received from it.
+    /// Messages received from the peer.
     pub frames_received: u64,
-    /// Messages that had to be sent to it again.
+    /// Messages that had to be sent to the peer again.
     pub frames_lost: u64,
-    /// How many kinds of items it understands. `None` before it has said so.
+    /// How many kinds of items the peer understands. `None` until the peer has sent this number.
     pub item_kinds: Option<u32>,
 }
 
 /// Two running nodes that can't hear each other, although a third hears both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokenLink {
-    /// The node that has told of it.
+    /// The node that has reported the broken link.
     pub node: Arc<str>,
-    /// The member that this node does not hear.
+    /// The member that `node` does not hear.
     pub peer: Arc<str>,
-    /// Whether `node` stays out of the cluster because of it.
+    /// Whether `node` stays out of the cluster because of the broken link.
     pub is_out: bool,
 }
 
@@ -92,24 +92,24 @@ pub struct ReplicaCount {
     pub granted: u64,
     /// Tokens refunded in the same time.
     pub refunded: u64,
-    /// [`Self::granted`], wrapped around at the largest number.
+    /// The low 32 bits of [`Self::granted`].
     pub recent: u32,
     /// Tokens requested at this node each second; 0 for peers.
     pub demand: f64,
-    /// The time since its last report; zero for this node.
+    /// The time since the replica's last report; zero for this node.
     pub age: Nanos,
 }
 
 /// What a key has used, and under which rule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KeyUsage {
-    /// Its rule, with its settings and its ban.
+    /// The key's rule, with the key's settings and ban applied.
     pub rule: Arc<Rule>,
     /// The plan that applies.
     pub plan: Option<String>,
     /// The tokens that count as used.
     pub used: u64,
-    /// For a window, when none of them will count any more, in nanoseconds since the Unix epoch.
+    /// For a window, when none of the used tokens will count any more, in nanoseconds since the Unix epoch.
     pub resets_at: Option<u64>,
 }
 
@@ -120,7 +120,7 @@ pub struct Explanation {
     pub algorithm: &'static str,
     /// The accuracy's name.
     pub accuracy: &'static str,
-    /// Tokens a period.
+    /// The tokens per period.
     pub rate: Rate,
     /// The capacity, in tokens.
     pub capacity: u64,
@@ -140,7 +140,7 @@ pub struct Explanation {
     pub window: Option<u64>,
     /// Why this node last denied a request.
     pub denied: Option<Reason>,
-    /// How long ago that was, to the second.
+    /// The time since the last denial, to the second.
     pub denied_age: Nanos,
     /// Counters by replica, this node's own first.
     pub replicas: Vec<ReplicaCount>,

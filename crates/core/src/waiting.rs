@@ -10,7 +10,7 @@ use crate::time::{Instant, Nanos};
 
 /// The shortest time until a retry, unless tokens arrive.
 const SOONEST: Nanos = Nanos(100_000);
-/// A request that waits for peers is retried after a round trip, but not earlier or later than this.
+/// A request that waits for peers is retried after a round trip, clamped to these bounds.
 const LOOK_AGAIN: (Nanos, Nanos) = (Nanos::from_millis(20), Nanos::from_millis(200));
 
 /// A [`Check`] that owns its strings.
@@ -53,12 +53,12 @@ pub struct Request {
     checks: Vec<Owned>,
     /// The keys of the checks.
     pub keys: Vec<KeyId>,
-    /// The last decisions.
+    /// The decisions of the last attempt, one for each check.
     pub refused: Vec<Decision>,
-    /// When it arrived, and how long its caller is willing to wait.
+    /// When the request arrived. `wait` is how long its caller is willing to wait.
     start: Instant,
     wait: Nanos,
-    /// When it was tried last.
+    /// When the request was last tried.
     tried: Instant,
 }
 
@@ -80,13 +80,14 @@ impl Request {
         (self.refused, self.tried) = (refused, now);
     }
 
-    /// When to retry if no tokens arrive. `None` if its time is up.
+    /// When to retry if no tokens arrive. `None` if the request may wait no longer.
     #[must_use]
     pub fn next(&self, now: Instant) -> Option<Instant> {
         next(&self.refused, self.start, self.wait, now)
     }
 
-    /// Whether its time is up and its last decision still holds, because no tokens can have arrived since.
+    /// Whether the request may wait no longer and its last decision still holds, because no tokens can have arrived
+    /// since.
     #[must_use]
     pub fn is_settled(&self, now: Instant) -> bool {
         let is_over = |d: &Decision| d.reason != Some(Reason::Unconfirmed) && self.tried.plus(d.retry_after) > now;
@@ -107,8 +108,8 @@ pub fn hold_time(decision: &Decision, wait: Nanos) -> Nanos {
     }
 }
 
-/// The decisions that a request waits for. A dry run holds up nothing, so it only counts once the request is granted,
-/// and only while peers may still have its tokens.
+/// The decisions that a request waits for. A dry run refuses nothing. So the decision of a dry run is awaited only if
+/// all checks are allowed, and only while peers may still have the tokens for it.
 fn awaited(decisions: &[Decision]) -> impl Iterator<Item = &Decision> {
     let is_granted = decisions.iter().all(|d| d.allowed);
     decisions.iter().filter(move |d| match is_granted {
@@ -140,13 +141,14 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    /// Whether none waits.
+    /// Whether no request waits.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }
 
-    /// Adds a request, to be retried at `next`. Tickets must increase.
+    /// Adds a request, to be retried at `next`. `ticket` identifies the request, and later requests must have higher
+    /// tickets.
     pub fn add(&mut self, ticket: u64, request: Request, next: Instant) {
         self.by_key.extend(request.keys.iter().map(|key| (*key, ticket)));
         self.by_time.insert((next, ticket));
@@ -163,7 +165,7 @@ impl Waiting {
         Some(request)
     }
 
-    /// The requests that wait for a key, in order of arrival.
+    /// The tickets of the requests that wait for a key, in order of arrival.
     #[must_use]
     pub fn of(&self, key: KeyId) -> Vec<u64> {
         self.by_key.range((key, 0)..=(key, u64::MAX)).map(|(_, ticket)| *ticket).collect()
@@ -175,7 +177,7 @@ impl Waiting {
         self.requests.keys().copied().collect()
     }
 
-    /// The requests that are due for a retry.
+    /// The tickets of the requests that are due for a retry.
     #[must_use]
     pub fn due(&self, now: Instant) -> Vec<u64> {
         self.by_time.range(..=(now, u64::MAX)).map(|(_, ticket)| *ticket).collect()

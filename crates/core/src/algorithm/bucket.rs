@@ -4,7 +4,8 @@ use crate::amount::Amount;
 use crate::limit::Fill;
 use crate::time::{Instant, Nanos};
 
-/// The level at an instant. Both algorithms share it: what drains from a leaky bucket is what refills a token bucket.
+/// A bucket's level at an instant. Both algorithms use this type: what drains from a leaky bucket is what refills a
+/// token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bucket {
     level: Amount,
@@ -24,15 +25,15 @@ impl Bucket {
         (self.level + fill.refilled(capacity, now.since(self.at))).min(capacity)
     }
 
-    /// The instant never moves back. Callers read the clock before they lock the key, so `now` may lie before it, and
-    /// the time in between would be refilled twice.
+    /// Sets the level, but never moves the bucket's instant back. Callers read the clock before they lock the key, so
+    /// `now` may lie before the stored instant. The time in between would otherwise be refilled twice.
     #[inline]
     pub(super) fn set(&mut self, level: Amount, now: Instant) {
         *self = Self { level, at: self.at.max(now) };
     }
 
-    /// Moves the instant only if the bucket is full or has had the time to fill. Otherwise every grant would lose a
-    /// part of the refill to rounding.
+    /// Takes `amount`. The bucket's instant moves only if the bucket is full or has had the time to fill. Otherwise
+    /// every grant would lose a part of the refill to rounding.
     #[inline]
     pub(super) fn spend(&mut self, fill: &Fill, capacity: Amount, now: Instant, level: Amount, amount: Amount) {
         if level >= capacity || now.since(self.at) >= fill.time() {

@@ -1,8 +1,8 @@
 //! The expiring counter: a window that begins with the first token taken, and ends one period later.
 //!
-//! Nodes may begin windows before they hear of each other. Such windows are merged, and the earlier end counts. But a
-//! window never moves so far that it overlaps one that has ended at any of these nodes. So each share of the limit is
-//! granted at most once in each of a series of periods that don't overlap.
+//! Nodes may begin windows before they hear of each other. These windows are merged, and the earlier end counts. But a
+//! window never moves so far that it overlaps a window that has ended at any of the nodes. So each share of the limit
+//! is granted at most once in each of a series of periods that don't overlap.
 
 use super::CLOCK_TOLERANCE;
 use crate::amount::Amount;
@@ -18,8 +18,8 @@ const END_MAX: u64 = (1 << 45) - 1;
 
 /// The window that is running, or else the end of the last one. Times are whole milliseconds of the wall clock.
 ///
-/// Messages and snapshots carry it as the number of a window's part. From the highest bit to the lowest, that has the
-/// end, by how much the end may move back, and whether the window is running.
+/// Messages and snapshots carry a span as the number of a window's part. From the highest bit to the lowest, the number
+/// holds the end, how far the end may move back, and whether the window is running.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Span(pub u64);
 
@@ -41,7 +41,7 @@ impl Span {
         Self(end << (LEEWAY_BITS + 1))
     }
 
-    /// A window that ends in that many milliseconds.
+    /// A window that ends in `left` milliseconds.
     #[must_use]
     pub fn ending_in(left: u64, now: Now) -> Self {
         Self::running(millis(now).saturating_add(left), 0)
@@ -72,7 +72,8 @@ impl Span {
         if self.is_running() { Nanos::from_millis(self.end()).since(Nanos(now.wall)) } else { Nanos::ZERO }
     }
 
-    /// Whether it lies too far ahead: a clock is wrong or was set back, or the period has become much shorter.
+    /// Whether the window lies too far ahead. This happens if a clock is wrong or was set back, or if the period has
+    /// become much shorter.
     #[must_use]
     #[inline]
     pub fn is_too_far(self, rule: &Rule, now: Now) -> bool {
@@ -80,7 +81,7 @@ impl Span {
         self.end() > millis(now) + ahead + if self.is_running() { period(rule) } else { 0 }
     }
 
-    /// What has become of it by now. A window that lies too far ahead ends one period from now.
+    /// The state of the window at `now`. A running window that lies too far ahead ends one period from now.
     #[must_use]
     #[inline]
     pub fn at(self, rule: &Rule, now: Now) -> Self {
@@ -104,13 +105,14 @@ impl Span {
         Self::ended(self.end())
     }
 
-    /// Whether the node that has `other` is past this window. Its clock may be ahead.
+    /// Whether the node that has the span `other` is already past this window. The other node's clock may be ahead.
     #[must_use]
     pub const fn precedes(self, other: Self, rule: &Rule) -> bool {
         self.end() + if other.is_running() { period(rule) } else { 0 } <= other.end()
     }
 
-    /// What two nodes agree on. Neither may have a running window that [`Self::precedes`] the other's.
+    /// Merges the spans of two nodes into the span that both agree on. Neither span may be a running window that
+    /// [`Self::precedes`] the other.
     #[must_use]
     pub fn merge(self, other: Self, rule: &Rule) -> Self {
         match [self, other].into_iter().filter(|span| span.is_running()).map(Self::end).min() {
@@ -119,7 +121,7 @@ impl Span {
         }
     }
 
-    /// Whether it no longer restricts the next window.
+    /// Whether the window has ended and no longer restricts the next window.
     #[must_use]
     pub fn is_past(self, rule: &Rule, now: Now) -> bool {
         !self.is_running() && self.past_in(rule, now) == Nanos::ZERO
@@ -165,7 +167,7 @@ impl Expiring {
         *self = Self::new(self.span, self.used + amount);
     }
 
-    /// Begins no window.
+    /// Sets the used tokens, without beginning a window.
     pub(super) fn set(&mut self, rule: &Rule, now: Now, used: Amount) {
         *self = Self::new(self.span.at(rule, now), used);
     }

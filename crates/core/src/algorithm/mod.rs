@@ -1,4 +1,4 @@
-//! The algorithms.
+//! The rate limiting algorithms: buckets, windows, and the expiring counter.
 //!
 //! A [`Meter`] counts the tokens of one key, in the whole limit or in a node's slice of it. The capacity is passed with
 //! every call, because it changes when shares move between nodes. However a limit is divided, the meters of its slices
@@ -22,14 +22,14 @@ use crate::time::{Nanos, Now};
 /// The deepest debt that [`Meter::level`] returns, so that sums and differences of amounts never overflow.
 const DEBT_MAX: Amount = Amount::from_millionths(1 << 61);
 
-/// Counts the tokens in a slice.
+/// Counts the tokens in a slice, or in a whole limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Meter {
     /// Token bucket and leaky bucket.
     Bucket(Bucket),
     /// Fixed window and calendar window: one part as long as the window.
     Fixed(Window<[Amount; 1]>),
-    /// Sliding window: the current tenth of it and the ten before.
+    /// Sliding window: the current tenth of the window and the ten tenths before it.
     Sliding(Window<Parts>),
     /// Expiring counter: one part, whose number is a [`Span`].
     Expiring(Expiring),
@@ -62,8 +62,10 @@ impl Meter {
         level.max(-DEBT_MAX)
     }
 
-    /// Moves a window to the part that the wall clock is in. If the clock was set back by more than
-    /// [`CLOCK_TOLERANCE`], used tokens stay used for one window from now on.
+    /// Moves a window forward to the part that the wall clock is in. Does nothing for a bucket.
+    ///
+    /// A fixed or sliding window moves back only if the clock is before the start of the window's current part by more
+    /// than both [`CLOCK_TOLERANCE`] and the length of a part. Its used tokens move with it and stay used.
     pub fn roll(&mut self, rule: &Rule, now: Now) {
         match self {
             Self::Bucket(_) => {}
@@ -82,7 +84,7 @@ impl Meter {
         }
     }
 
-    /// Whether this meter of a whole window has used tokens that count at that time, and are not from a later one.
+    /// Whether this meter of a whole limit has used tokens that count at `now` and don't belong to a later window.
     #[must_use]
     pub fn counts_at(&self, rule: &Rule, now: Now) -> bool {
         let has_begun =
@@ -121,8 +123,8 @@ impl Meter {
         }
     }
 
-    /// Changes the slice's capacity `from` one value `to` another and adds `amount`, which may be negative. Tokens that
-    /// exceed the new capacity are lost.
+    /// Changes the slice's capacity from `from` to `to`, and adds `amount`, which may be negative. Tokens that exceed
+    /// the new capacity are lost.
     pub fn resize(&mut self, rule: &Rule, from: Amount, to: Amount, now: Now, amount: Amount) {
         let level = self.level(rule, from, now) + amount;
         self.set(rule, to, now, level);
@@ -141,8 +143,8 @@ impl Meter {
         self.set(to, capacities.1, now, capacities.1 - used);
     }
 
-    /// The time until the slice holds `amount` if no tokens are taken, or [`Nanos::MAX`] if that exceeds its capacity.
-    /// It is exact to the nanosecond. For a window it is wall time.
+    /// The time until the slice holds `amount` if no tokens are taken, or [`Nanos::MAX`] if `amount` exceeds the
+    /// capacity. The result is exact to the nanosecond. For a window, it is measured on the wall clock.
     #[must_use]
     #[inline(always)]
     pub fn wait_for(&self, rule: &Rule, capacity: Amount, now: Now, amount: Amount) -> Nanos {
@@ -162,8 +164,8 @@ impl Meter {
         windowed.then(|| self.stamp(rule, now).saturating_mul(rule.part()) / rule.rate().period().0)
     }
 
-    /// The number of the window's current part. A piece carries it, so that a receiver whose clock is behind doesn't
-    /// use the tokens before that part begins. 0 for a bucket.
+    /// The number of the window's current part; 0 for a bucket. A piece carries this number, so that a receiver whose
+    /// clock is behind doesn't use the tokens before the part begins.
     #[must_use]
     pub fn stamp(&self, rule: &Rule, now: Now) -> u64 {
         match self {
@@ -221,14 +223,14 @@ impl Meter {
         }
     }
 
-    /// The tokens used in the part with that number. `None` if that is not among [`Self::uses`].
+    /// The tokens used in the part with the given number. `None` if the part is not among [`Self::uses`].
     pub fn used_in(&mut self, part: u64) -> Option<&mut Amount> {
         let (newest, uses) = self.uses_mut();
         uses.get_mut(usize::try_from(newest.checked_sub(part)?).ok()?)
     }
 
-    /// Makes this meter of a slice of `capacity` the meter of a part of that slice. `part_of` returns that part of an
-    /// amount. The tokens of a window come back at the same times as before.
+    /// Scales this meter of a slice with `capacity` down to a fraction of the slice. `part_of` returns that fraction of
+    /// an amount. The tokens of a window come back at the same times as before.
     pub fn scale(&mut self, rule: &Rule, capacity: Amount, now: Now, part_of: impl Fn(Amount) -> Amount) {
         if let Self::Bucket(m) = self {
             m.set(part_of(m.level(rule.fill(), capacity, now.at)), now.at);
@@ -236,8 +238,8 @@ impl Meter {
         self.uses_mut().1.iter_mut().for_each(|used| *used = part_of(*used));
     }
 
-    /// Holds back `amount`, which [`Self::resize`] has just added, if the part of the window with that number has not
-    /// begun by this node's clock. The tokens count as used until then.
+    /// Holds back `amount`, which [`Self::resize`] has just added, if the part `stamp` of the window has not begun by
+    /// this node's clock. The tokens count as used until the part begins.
     pub fn keep_for(&mut self, rule: &Rule, now: Now, stamp: u64, amount: Amount) {
         match self {
             Self::Bucket(_) | Self::Expiring(_) => {}

@@ -76,7 +76,7 @@ fn a_bucket_refills_at_the_rate_and_no_nanosecond_early() {
             [0, 1, 5, 6].map(|n| bucket.wait(ms(0), n)),
             [Nanos::ZERO, Nanos::from_millis(100), Nanos::from_millis(500), Nanos::MAX]
         );
-        // after an idle hour, it holds no more than its capacity
+        // after an idle hour, the bucket holds no more than its capacity
         bucket.spend(ms(3_600_000), 4);
         assert_eq!(bucket.tokens(ms(3_600_000)), 1);
     }
@@ -267,7 +267,7 @@ proptest! {
             prop_assert_eq!(meter.wait_for(&rule, capacity, now, capacity + Amount::from_millionths(1)), Nanos::MAX);
             let need = capacity.scaled(1, 2);
             let wait = meter.wait_for(&rule, capacity, now, need).0;
-            // only within the ranges of clocks and debts
+            // waits are exact only while the clocks and the debt are within their ranges
             if at.max(wall).max(wait) < 1 << 62 && meter.level(&rule, capacity, now) > -DEBT_MAX {
                 prop_assert!(meter.level(&rule, capacity, after(now, wait)) >= need);
                 prop_assert!(wait == 0 || meter.level(&rule, capacity, after(now, wait - 1)) < need);

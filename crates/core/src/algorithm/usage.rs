@@ -14,7 +14,7 @@ pub struct Reading {
     pub level: Amount,
     /// For a window, the number of its current part.
     pub part: u64,
-    /// For a window, the tokens used in that part and in those before it.
+    /// For a window, the tokens used in the current part and in the earlier parts, the newest first.
     pub uses: Vec<Amount>,
 }
 
@@ -46,8 +46,8 @@ impl Reading {
 pub enum Used {
     /// For a bucket, the nanoseconds until it is full again. Whole tokens would be less exact.
     Bucket(u64),
-    /// For a window, its number, the tokens used in it, and those used in the window before. The number of
-    /// an expiring counter's window is its [`Span`].
+    /// For a window: the window's number, the tokens used in the window, and the tokens used in the previous window.
+    /// The number of an expiring counter's window is its [`Span`].
     Window(u64, u64, u64),
 }
 
@@ -99,8 +99,8 @@ mod tests {
     const NOON: u64 = 20_000 * 86_400_000_000_000 + 43_200_000_000_000;
 
     proptest! {
-        /// After a restart, a node has as many tokens as without it, or fewer in a sliding window. The start of the
-        /// monotonic clock does not matter.
+        /// After a restart, a node has as many tokens as it would have had without the restart, or fewer in a sliding
+        /// window. The start of the monotonic clock does not matter.
         #[test]
         fn a_restart_adds_no_tokens(
             which in 0..Algorithm::ALL.len(), spent in 0..3000u64, down in 0..200_000_000_000_000u64, up in 0..86_400_000_000_000u64,

@@ -43,7 +43,7 @@ impl AsMut<[Amount]> for Parts {
 pub struct Window<U> {
     /// The number of the current part since the epoch.
     number: u64,
-    /// The current part first.
+    /// The tokens used in each part, the current part first.
     uses: U,
 }
 
@@ -65,7 +65,8 @@ impl<U: AsRef<[Amount]> + AsMut<[Amount]>> Window<U> {
         (rule.part_start(self.number)..rule.part_start(self.number.saturating_add(1))).contains(&now.wall)
     }
 
-    /// The number of the part that was current at the last change, and the tokens used in it and in those before.
+    /// The number of the part that was current at the last change, and the tokens used in that part and in the earlier
+    /// parts.
     pub(super) fn uses(&self) -> (u64, &[Amount]) {
         (self.number, self.uses.as_ref())
     }
@@ -129,7 +130,7 @@ impl<U: AsRef<[Amount]> + AsMut<[Amount]>> Window<U> {
         }
     }
 
-    /// The tokens used that many parts ago, if the clock is `passed` parts ahead of [`Self::number`].
+    /// The tokens used `parts` parts ago, if the clock is `passed` parts ahead of [`Self::number`].
     fn ago(&self, parts: usize, passed: u64) -> Amount {
         let passed = usize::try_from(passed).unwrap_or(usize::MAX);
         parts.checked_sub(passed).and_then(|i| self.uses.as_ref().get(i)).copied().unwrap_or_default()
@@ -151,15 +152,15 @@ impl<U: AsRef<[Amount]> + AsMut<[Amount]>> Window<U> {
         Nanos::MAX
     }
 
-    /// The tokens used since the beginning of the part with that number.
+    /// The tokens used since the beginning of the part with the number `first`.
     pub(super) fn used_from(&self, rule: &Rule, now: Now, first: u64) -> Amount {
         let (passed, present) = (self.passed(rule, now), self.present(rule, now));
         let parts = usize::try_from(present.saturating_sub(first).saturating_add(1)).unwrap_or(usize::MAX);
         (0..parts.min(self.uses.as_ref().len())).map(|i| self.ago(i, passed)).sum()
     }
 
-    /// Restores the tokens used in the window with that number and in the one before it. Each counts as used at the end
-    /// of its window, or now if that is earlier.
+    /// Restores the tokens `used` in the window `number` and the tokens used in the `previous` window. The tokens count
+    /// as used at the end of their window, or now if that is earlier.
     pub(super) fn restore(&mut self, rule: &Rule, number: u64, used: u64, previous: u64) {
         let end = |number: u64| {
             number.saturating_add(1).saturating_mul(rule.rate().period().0).saturating_sub(1) / rule.part()
@@ -177,7 +178,7 @@ impl<U: AsRef<[Amount]> + AsMut<[Amount]>> Window<U> {
         self.roll(rule, now);
         let ahead = usize::try_from(stamp.saturating_sub(self.number)).unwrap_or(usize::MAX);
         let uses = self.uses.as_mut();
-        // uses at this index expire when that part begins, or earlier if it is more than one window ahead
+        // tokens at this position expire when the part `stamp` begins, or earlier if it is more than one window ahead
         let position = uses.len() - ahead.min(uses.len());
         if let Some(used) = uses.get_mut(position) {
             *used += amount;

@@ -28,13 +28,13 @@ pub struct Counted {
 }
 
 impl Counted {
-    /// Only a grant.
+    /// A count of `granted` tokens, without refunds.
     #[must_use]
     pub const fn grant(granted: u64) -> Self {
         Self { granted, refunded: 0 }
     }
 
-    /// The sum of both.
+    /// The sum of two counts.
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
         Self {
@@ -65,7 +65,7 @@ impl Counted {
 pub struct Slot {
     /// The run.
     pub run: RunIndex,
-    /// Tells the slots of a run apart. Each new slot begins at zero, under another serial number.
+    /// Tells the slots of a run apart. Each new slot has a new serial number, and its counts begin at zero.
     pub serial: u32,
     /// The number of the window's part. 0 for a bucket.
     pub part: u64,
@@ -73,10 +73,11 @@ pub struct Slot {
     pub counted: Counted,
     /// The number of the run's report that last changed the slot.
     pub report: u64,
-    /// Whether the run has read this count from a snapshot. Several snapshots contain the same grants, so of such slots
-    /// only the highest counts.
+    /// Whether the run has read this count from a snapshot. Several snapshots contain the same grants, so only the
+    /// highest of the restored slots counts.
     pub is_restored: bool,
-    /// When this node last changed the slot, in tenths of a second since its start. Means nothing to other nodes.
+    /// When this node last changed the slot, in tenths of a second since the node's start. The value means nothing to
+    /// other nodes.
     pub changed: u32,
 }
 
@@ -85,13 +86,13 @@ pub struct Slot {
 pub struct Count {
     /// The slot.
     pub slot: Slot,
-    /// Its increase in this report, for a receiver that has dropped the key. `None` if the receiver may have missed
-    /// earlier reports.
+    /// The slot's increase in this report, for a receiver that has dropped the key. `None` if the receiver may have
+    /// missed earlier reports.
     pub increase: Option<Counted>,
     /// What is missing of the whole limit, as far as the sender knows. Under a slow limit, refunded tokens still count
     /// as missing, because the receiver may not have the refund yet.
     pub missing: Amount,
-    /// The key's last reset. 0 if there has been none recently.
+    /// The mark of the key's last reset. 0 if there has been no reset recently.
     pub reset: u64,
 }
 
@@ -108,7 +109,7 @@ impl Counter {
         &self.0
     }
 
-    /// This counter's state of `slot`.
+    /// Finds the slot with the same run and serial number as `slot`.
     pub fn find(&self, slot: &Slot) -> Option<&Slot> {
         self.0.iter().find(|known| known.is_same(slot))
     }
@@ -120,19 +121,19 @@ impl Counter {
         }
     }
 
-    /// Assigns all slots to that part of a window.
+    /// Assigns all slots to the given part of a window.
     pub fn move_to(&mut self, part: u64) {
         self.0.iter_mut().for_each(|slot| slot.part = part);
     }
 
-    /// The grants minus the refunds in that part of a window, without restored slots.
+    /// The grants minus the refunds in the given part of a window, without restored slots.
     pub fn net_in(&self, part: u64) -> Amount {
         self.0.iter().filter(|slot| slot.part == part && !slot.is_restored).map(|slot| slot.counted.net()).sum()
     }
 }
 
 impl Slot {
-    /// The slot as it is when this node changes it at that instant.
+    /// Returns the slot with `at` as the time of its last change.
     pub(crate) const fn changed(self, at: Instant) -> Self {
         Self { changed: (at.since_start().0 / TENTH.0) as u32, ..self }
     }

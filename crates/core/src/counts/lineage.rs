@@ -6,34 +6,37 @@ use crate::time::Nanos;
 
 /// The most ancestors that a lineage remembers.
 pub const ANCESTORS_MAX: usize = 16;
-/// Nodes that stop together write their snapshots within this time. None of those snapshots replaces another.
+/// Nodes that stop together write their snapshots within this time. Snapshots that are this close in time don't replace
+/// each other.
 const TOGETHER: Nanos = Nanos::from_secs(60);
 
-/// Where the counts in a table come from. A cluster begins when a node finds no other with a table, and lasts as long
-/// as one node has that table.
+/// Where the counts in a table come from. A cluster begins when a node finds no other node with a table. The cluster
+/// lasts as long as any node has its table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Lineage {
-    /// Identifies the cluster. An older cluster has a smaller number. 0 stands for snapshots that name none.
+    /// Identifies the cluster. An older cluster has a smaller number. 0 stands for a snapshot that names no cluster.
     pub cluster: u64,
     /// Earlier clusters whose counts are included, each with the wall clock at which those counts were saved.
     pub ancestors: Vec<(u64, u64)>,
 }
 
-/// What another table adds to a cluster's.
+/// What another table, such as the table that a joining node brings, adds to a cluster's table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Addition {
-    /// The cluster knows better.
+    /// The other table adds nothing, because the cluster includes a later state of it.
     Nothing,
-    /// The slots that the cluster lacks. The rest of the table comes from this cluster.
+    /// The other table adds the slots that the cluster lacks. The rest of the other table came from this cluster.
     Slots,
-    /// Its usage, where that is higher. The cluster began from an earlier state of that table.
+    /// The other table adds its usage where that is higher than the cluster's. The cluster began from an earlier state
+    /// of the other table.
     Usage,
-    /// The slots that the cluster lacks, and the rest of its usage where that is higher.
+    /// The other table adds the slots that the cluster lacks, and the rest of its usage where that is higher than the
+    /// cluster's.
     Both,
 }
 
 impl Lineage {
-    /// What a table of the lineage `other` adds, which was last current when the wall clock showed `saved`.
+    /// What a table of the lineage `other` adds. `saved` is the wall time at which that table was last current.
     pub(crate) fn addition(&self, other: &Self, saved: u64) -> Addition {
         if other.cluster == self.cluster {
             return Addition::Slots;

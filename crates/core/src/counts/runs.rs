@@ -9,10 +9,11 @@ use crdts::{CmRDT as _, Dot, VClock};
 use super::counter::{RunIndex, Slot};
 use crate::time::{Instant, Nanos};
 
-/// The most runs that a node remembers, unless more have counts that not all members have.
+/// The most runs that a node remembers. A node exceeds this number only with runs that are not folded yet.
 pub const RUNS_KEPT: usize = 8192;
-/// A node that has been away for up to this long can bring its counts. So the slots of a settled run are folded after this
-/// time at the latest. The run is forgotten after twice this time.
+/// A node that has been away for up to this long can still bring its counts. So the slots of a settled run are folded
+/// (dropped, while their counts stay in the levels) after this time at the latest. The run is forgotten after twice
+/// this time.
 pub const AWAY_MAX: Nanos = Nanos::from_secs(86_400);
 
 /// A run of a node.
@@ -24,29 +25,30 @@ pub struct RunId {
     pub number: u64,
 }
 
-/// How far a node has the reports of a run.
+/// Which reports of a run a node has.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Progress {
     /// The run.
     pub run: RunId,
     /// The node has all reports up to this number.
     pub complete: u64,
-    /// The last report of which it has a part.
+    /// The number of the last report that the node has at least in part.
     pub highest: u64,
-    /// If the run is settled, the seconds until the node forgets it.
+    /// If the run is settled (it has ended, and all members have its reports), the seconds until the node forgets the
+    /// run.
     pub forgotten_in: Option<u64>,
-    /// Whether its slots are folded.
+    /// Whether the run is folded: its slots are dropped, and its counts stay only in the levels.
     pub is_folded: bool,
 }
 
-/// A run that has ended is first settled and then folded.
+/// The state of a run. A run that has ended is first settled and then folded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// All members have its reports up to this number, but may lack later ones.
+    /// All members have the run's reports up to the number `stable`, but may lack later ones.
     Open { stable: u64 },
-    /// All members have all its reports.
+    /// All members have all reports of the run.
     Settled { forgotten: Instant },
-    /// Its slots are dropped, and its counts stay only in the levels.
+    /// The run's slots are dropped, and its counts stay only in the levels.
     Folded { forgotten: Instant },
 }
 
@@ -86,12 +88,12 @@ impl Runs {
         self.indices.get(id).copied()
     }
 
-    /// The last report of the run of which this node has a part.
+    /// The number of the run's last report that this node has at least in part.
     pub fn highest(&self, run: RunIndex) -> u64 {
         self.known.get(&run).map_or(0, |known| known.highest)
     }
 
-    /// `None` if the run has been forgotten.
+    /// The id of a run. `None` if the run has been forgotten.
     pub fn id(&self, run: RunIndex) -> Option<&RunId> {
         self.known.get(&run).map(|known| &known.id)
     }
@@ -110,7 +112,7 @@ impl Runs {
         self.find(id).map_or(0, |run| self.complete(run))
     }
 
-    /// Records that this node has a part of that report. Other members may lack it.
+    /// Records that this node has at least a part of the given report. Other members may lack the report.
     pub fn note(&mut self, run: RunIndex, report: u64) {
         if let Some(known) = self.known.get_mut(&run).filter(|known| report > known.highest) {
             known.highest = report;
@@ -198,11 +200,11 @@ impl Runs {
         let folded = self.known.iter().filter(|(_, known)| matches!(known.state, State::Folded { .. }));
         let oldest: Vec<RunIndex> = folded.map(|(run, _)| *run).take(self.len().saturating_sub(RUNS_KEPT)).collect();
         oldest.into_iter().for_each(|run| self.forget(run));
-        // a copy may have brought slots of runs that were already folded
+        // a copied table may have brought slots of runs that were already folded
         self.folds = self.folds.wrapping_add(1);
     }
 
-    /// Folds and forgets the runs whose time has come.
+    /// Folds the settled runs that are due, and forgets the folded runs that are due.
     pub fn expire(&mut self, now: Instant) {
         self.fold(now);
         let is_due = |known: &Known| matches!(known.state, State::Folded { forgotten } if forgotten <= now);

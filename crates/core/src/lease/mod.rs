@@ -2,11 +2,12 @@
 //!
 //! Every node has a [`Record`] of every lease. Any node may change it, and two states of it merge in any order.
 //!
-//! **Under a concurrency limit the records are the counts.** What is used is the sum of the leases that are held. So
-//! nothing can leak, and nothing can be given back twice. Slices and pieces work as under a rate.
+//! **Under a concurrency limit the records are the counts.** A key's usage is the sum of its held leases. So no token
+//! can leak, and no token can be given back twice. Slices and pieces work as under a rate.
 //!
-//! **Under a rate a lease is an ordinary grant.** A settlement only says what the grant should have cost. One node,
-//! the lease's keeper, charges or refunds the difference, and writes that into the record.
+//! **Under a rate a lease is an ordinary grant.** A settlement only says what the grant should have cost. One node, the
+//! lease's *keeper*, charges or refunds the difference. The keeper writes that amount into the record, which is called
+//! *booking* it.
 //!
 //! This module has the types that callers and messages use. The module `leasing` keeps a node's leases.
 
@@ -28,7 +29,7 @@ use crate::time::Nanos;
 pub const LEASES_MAX: usize = 100_000;
 /// A node remembers this many leases that have ended.
 pub const ENDED_MAX: usize = 50_000;
-/// A node remembers a lease for this long after it has expired, or would have.
+/// A node remembers a lease for this long after its expiry time, even if the lease was ended earlier.
 pub const REMEMBERED: Nanos = Nanos::from_secs(600);
 /// The longest label of a holder, in bytes.
 pub const HOLDER_BYTES_MAX: usize = 256;
@@ -55,12 +56,12 @@ impl FromStr for LeaseId {
     }
 }
 
-/// What a request for a lease has beside its check.
+/// The parameters of a request for a lease, apart from its check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Terms {
     /// The id that the lease gets.
     pub id: LeaseId,
-    /// Its life without a renewal. The rule's `lease_ttl` is the default and the maximum.
+    /// How long the lease lasts without a renewal. The rule's `lease_ttl` is the default and the maximum.
     pub ttl: Option<Nanos>,
     /// A label of at most [`HOLDER_BYTES_MAX`] bytes.
     pub holder: Option<Arc<str>>,
@@ -73,16 +74,16 @@ pub struct Terms {
 pub struct LeaseRequest<'a> {
     /// The tokens to hold.
     pub check: Check<'a>,
-    /// How long the request may wait for them.
+    /// How long the request may wait for the tokens.
     pub wait: Nanos,
-    /// The lease.
+    /// The id and the options of the lease.
     pub terms: Terms,
 }
 
 /// The result of [`crate::node::Node::acquire`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acquired {
-    /// The final decision. The lease exists if it allows.
+    /// The final decision. The lease exists if the decision allows the request.
     Decided(Decision),
     /// The request waits after this refusal. [`crate::node::Outbox::answer`] receives the final decision.
     Waiting(Decision),
@@ -93,35 +94,35 @@ pub enum Acquired {
 /// What a holder does with a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Begins its life again.
+    /// Renews the lease, so that its time to live starts again.
     Renew,
-    /// Gives all its tokens back.
+    /// Gives all tokens of the lease back.
     Release,
-    /// Replaces its cost.
+    /// Replaces the lease's estimated cost by the actual cost.
     Settle(u64),
 }
 
 /// The oldest request that waits at a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Want {
-    /// The wall clock at its arrival.
+    /// The wall-clock time at which the request arrived.
     pub since: u64,
-    /// Its cost. 0 if no request waits any more.
+    /// The request's cost. 0 if no request waits any more.
     pub cost: u64,
     /// The tokens that the node lacks.
     pub need: Amount,
 }
 
-/// How far a lease has come.
+/// Whether a lease is held, or how it has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It holds its tokens.
+    /// The lease holds its tokens.
     Held,
-    /// Its holder has given the tokens back.
+    /// The holder has given the tokens back.
     Released,
-    /// Its holder has named the actual cost.
+    /// The holder has named the actual cost.
     Settled,
-    /// It was not renewed in time.
+    /// The lease was not renewed in time.
     Expired,
 }
 
@@ -141,27 +142,27 @@ impl State {
 /// A lease as a node sees it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LeaseView {
-    /// Its id.
+    /// The lease's id.
     pub id: LeaseId,
-    /// The rule under which it was granted.
+    /// The rule under which the lease was granted.
     pub rule: Arc<Rule>,
     /// The key.
     pub key: Arc<str>,
-    /// Its tokens. After a settlement, the actual cost.
+    /// The tokens that were granted, or the actual cost after a settlement.
     pub cost: u64,
     /// The holder's label.
     pub holder: Option<Arc<str>>,
-    /// The node that has granted it.
+    /// The node that has granted the lease.
     pub node: Arc<str>,
-    /// How far it has come.
+    /// Whether the lease is held, or how it has ended.
     pub state: State,
     /// The time since the grant, by the wall clock.
     pub age: Nanos,
-    /// Its life without a renewal.
+    /// How long the lease lasts without a renewal.
     pub ttl: Nanos,
-    /// The time until it expires. Zero unless it is held.
+    /// The time until the lease expires. Zero unless the lease is held.
     pub expires_in: Nanos,
-    /// Whether the key's counts have what the lease costs by now.
+    /// Whether the key's counts reflect the lease's current cost, so that nothing is left to charge or refund.
     pub is_booked: bool,
 }
 
@@ -170,7 +171,8 @@ pub struct LeaseView {
 pub struct LeaseTally {
     /// Leases that are held in the whole cluster.
     pub held: u64,
-    /// Leases that have expired while this node was their keeper. So one node counts each.
+    /// Leases that have expired while this node was their keeper. Only the keeper counts an expiry, so that the sum
+    /// over all nodes counts each lease once.
     pub expired: u64,
 }
 
@@ -189,7 +191,7 @@ pub enum LeaseError {
     /// The node has no record of the lease.
     #[error("the lease has ended long ago, or has never existed")]
     Unknown,
-    /// The node has no cluster that it could pass a change on to.
+    /// The node is joining or has left the cluster, so it could not send a change to its peers.
     #[error("this node is joining or leaving its cluster; try again, or ask another node")]
     Unavailable,
     /// The lease has ended in this way.

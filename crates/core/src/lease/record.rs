@@ -7,55 +7,56 @@ use bincode::{Decode, Encode};
 use super::LeaseId;
 use crate::counts::{Counted, RunId};
 
-/// The most runs that may book under one lease. Usually one does.
+/// The most runs that may charge or refund tokens for one lease. Usually only one run does.
 pub const BOOKINGS_MAX: usize = 64;
 
 /// A lease, as it is sent to peers and saved in snapshots. Times are in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Record {
-    /// Its id.
+    /// The lease's id.
     pub id: LeaseId,
     /// The key's text.
     pub key: Arc<str>,
     /// The holder's label.
     pub holder: Option<Arc<str>>,
-    /// The run that has granted it.
+    /// The run that has granted the lease.
     pub run: RunId,
-    /// The division in which that run's slice pays for all of it. In any other, each slice pays its part.
+    /// The division in which the lease was granted. In that division, the slice of `run` pays for the whole lease. In
+    /// any other division, each slice pays its share.
     pub division: u64,
     /// The tokens that were granted.
     pub cost: u64,
-    /// Whether the limit has counted them. A dry run may not have, and an unlimited rule never does.
+    /// Whether the limit has counted the tokens. A dry run may not have counted them, and an unlimited rule never does.
     pub is_counted: bool,
     /// Whether the tokens of a rate come back if the lease expires.
     pub refunds_on_expiry: bool,
-    /// Its life without a renewal.
+    /// How long the lease lasts without a renewal.
     pub ttl: u64,
     /// The wall clock at the grant.
     pub granted: u64,
     /// The part of the window in which the tokens were counted.
     pub part: u64,
-    /// The wall clock at which they stop counting in that window.
+    /// The wall-clock time at which the tokens stop counting in their window.
     pub window_end: u64,
-    /// Grows with each renewal.
+    /// A version that grows with each renewal. 0 if the lease has not been renewed.
     pub renewed: u64,
-    /// How its holder has ended it.
+    /// The release or settlement with which the holder has ended the lease.
     pub end: Option<End>,
-    /// What its keepers have charged and refunded since the grant.
+    /// What the lease's keepers have charged and refunded since the grant.
     pub bookings: Vec<Booking>,
 }
 
-/// A release or a settlement. Of several, the smallest counts, which is the earliest.
+/// A release or a settlement. If a lease has several, the smallest one wins, which is the earliest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct End {
-    /// The wall clock of the node that received it.
+    /// The wall-clock time at the node that received the release or settlement.
     pub at: u64,
     /// The actual cost. `None` for a release.
     pub cost: Option<u64>,
 }
 
-/// What one run has charged and refunded under a lease. If two runs have booked the same difference, the sum shows
-/// it, and the keeper takes one back.
+/// What one run has charged and refunded for a lease. If two runs have booked the same difference, the sum of the
+/// bookings shows the excess, and the keeper takes it back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Booking {
     /// A hash of the run.
@@ -65,7 +66,7 @@ pub struct Booking {
 }
 
 impl Record {
-    /// Takes in another state of the same lease. Returns whether that changes this one.
+    /// Merges another state of the same lease into this record. Returns whether this record has changed.
     pub fn merge(&mut self, other: &Self) -> bool {
         let before = (self.renewed, self.end);
         self.renewed = self.renewed.max(other.renewed);
@@ -91,7 +92,7 @@ impl Record {
         true
     }
 
-    /// The grant and all bookings.
+    /// The sum of the grant and all bookings.
     #[must_use]
     pub fn counted(&self) -> Counted {
         self.bookings.iter().fold(Counted::grant(self.cost), |sum, booking| sum.plus(booking.counted))

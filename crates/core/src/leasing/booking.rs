@@ -13,11 +13,11 @@ use crate::requests::PendingRefund;
 use crate::table::{EntryIndex, Shard};
 use crate::time::{Nanos, Now};
 
-/// Up to this age, the refund of another node's lease waits for the counts of its grant.
+/// A refund for another node's lease waits for the counts of the lease's grant, until the lease is this old.
 const COUNTS_AWAITED: Nanos = Nanos::from_secs(60);
 
 impl Leases {
-    /// Books what is missing of a lease. Only its keeper may.
+    /// Charges or refunds the part of a lease's cost that has not been booked. Only the lease's keeper may call this.
     pub(super) fn book(&mut self, cx: &mut Context<'_>, id: LeaseId, now: Now) {
         let run = cx.peers.membership().run_id();
         let Some(lease) = self.registry.get_mut(id) else { return };
@@ -38,7 +38,7 @@ impl Leases {
         let is_in_window = shard.entry_for(before.key, &rule, now).counts_in(record.part, record.window_end, now);
         let Some(index) = shard.index_of(before.key) else { return };
         if unbooked.granted > 0 {
-            // a later window has not got what was refunded, so it only pays what exceeds the estimate
+            // an earlier refund did not go to the current window, so this window pays only what exceeds the estimate
             let beyond = before.due_cost(now.at).saturating_sub(record.cost);
             let cost = if is_in_window { unbooked.granted } else { unbooked.granted.min(beyond) };
             let levels = shard.at(index, now).levels(now);
@@ -51,14 +51,14 @@ impl Leases {
             refund_lease(cx, &mut shard, index, &before, unbooked, now);
         }
         if cx.limiter.is_clustered() {
-            // the counts travel with the record that says so
+            // send the counts together with the record that shows them as booked
             cx.replication.report_key(cx.peers, &mut shard, before.key, now);
         }
     }
 }
 
-/// Whether a bucket is too full to have counted the grant that is to be refunded. After a fault, a lease can arrive
-/// before its counts. The bucket would drop the refund, and then take the grant.
+/// Whether a refund would overtake its grant, because the bucket is too full to have counted that grant. After a fault,
+/// a lease can arrive before its counts. The full bucket would drop the refund, and then count the grant.
 fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) -> bool {
     let (rule, age) = (&lease.rule, Nanos(now.wall.saturating_sub(lease.record.granted)));
     if rule.algorithm().windowed() || !rule.is_slow() || age > COUNTS_AWAITED {
@@ -81,8 +81,8 @@ fn refund_lease(cx: &mut Context<'_>, shard: &mut Shard, index: EntryIndex, of: 
         entry.slice.give_back(&entry.rule, now, unplaced);
         return;
     }
-    // A node that this one does not hear may be refunding the same tokens. So they are counted at once, but only a
-    // recount puts them into slices.
+    // A node that this node does not hear may be refunding the same tokens. In that case the tokens are counted at
+    // once, but only a recount puts them into slices.
     let is_only_keeper = of.record.run == cx.peers.membership().run_id()
         || cx.peers.membership().is_settled() && cx.limiter.summary().get().silent == 0;
     if is_only_keeper && cx.peers.membership().division().is_some() {

@@ -30,13 +30,13 @@ impl<'a> Context<'a> {
         Ok(self.table().catalog().rule(check.limit, check.key, now)?.into_owned())
     }
 
-    /// Whether this node has a table, and its peers take its changes of leases.
+    /// Whether this node has a table and has not left, so that its peers accept its changes to leases.
     pub(super) const fn keeps_leases(&self) -> bool {
         self.replication.has_table() && !self.peers.membership().has_left()
     }
 
-    /// Whether this node is the keeper of the leases that a run has granted. The keeper is that run as long as it
-    /// responds, and otherwise the first by name of the members that do.
+    /// Whether this node is the keeper of the leases that `run` has granted. The keeper is `run` itself as long as it
+    /// responds. Otherwise the keeper is the responding member whose name sorts first.
     pub(super) fn is_keeper(&self, run: &RunId, now: Instant) -> bool {
         let peers = &*self.peers;
         let goes_first = |(peer, _)| {

@@ -7,8 +7,8 @@
 //! | `booking.rs` | charges or refunds the difference of a settlement under a rate |
 //! | `upkeep.rs` | expires leases, and exchanges them with the peers |
 //!
-//! [`Leases`] is behind the cluster's lock, which checks never take. Leases travel on the same links as counts, because a
-//! peer must have a grant before it refunds that grant.
+//! [`Leases`] is behind the cluster's lock, which checks never take. Leases travel on the same links as counts, because
+//! a peer must have a grant before it refunds that grant.
 
 mod booking;
 mod context;
@@ -37,12 +37,12 @@ use crate::rate::Rate;
 use crate::requests::reserved;
 use crate::time::{Instant, Nanos, Now};
 
-/// What has become of leases during a call. The node passes it on after it has unlocked the cluster.
+/// The results of a call that the node has to pass on. The node does so after it has unlocked the cluster.
 #[derive(Debug, Default)]
 pub struct Outcomes {
     /// The final decisions on requests that have waited, by ticket.
     pub answers: Vec<(u64, Decision)>,
-    /// The keys that this node has charged or refunded for a lease, with their rules and texts.
+    /// The keys that this node has charged or refunded for a lease, each with its rule and its text.
     pub booked: Vec<(KeyId, Arc<Rule>, Arc<str>)>,
 }
 
@@ -82,7 +82,7 @@ impl Leases {
         Ok(if rule.is_concurrency() { self.take_slots(cx, request, &rule, ticket, now) } else { Acquired::NeedsCheck })
     }
 
-    /// Makes a lease of a check under a rate, which `decision` has just allowed.
+    /// Makes a lease for a check under a rate. `decision` has just allowed the check.
     pub fn reserve(
         &mut self,
         cx: &mut Context<'_>,
@@ -99,7 +99,7 @@ impl Leases {
         }
         let mut shard = cx.table().lock(key);
         lease.record.part = shard.find(key, now).map_or(0, |entry| entry.part());
-        // a peer that has the lease must have its grant, or it could refund what it has never counted
+        // a peer must get the grant's counts before the lease, or it could refund tokens that it has never counted
         if cx.peers.membership().table().is_some() {
             cx.replication.report_key(cx.peers, &mut shard, key, now);
         }
@@ -153,7 +153,7 @@ impl Leases {
         self.registry.get(id)
     }
 
-    /// All leases in the order of their ids, or those behind that id.
+    /// The leases in the order of their ids. If `id` is given, the list begins after that id.
     pub fn after(&self, id: Option<LeaseId>) -> impl Iterator<Item = &Lease> {
         self.registry.after(id)
     }
@@ -177,7 +177,7 @@ impl Leases {
         std::mem::take(&mut self.outcomes)
     }
 
-    /// Forgets all leases, because they come from a snapshot that the cluster has gone on from.
+    /// Forgets all leases. They are out of date if they come from a snapshot and the cluster has moved on since.
     pub fn forget_all(&mut self) {
         self.registry = Registry::default();
     }
@@ -240,7 +240,8 @@ fn new_lease(
     Lease::new(record, key, describable(rule), now.at.plus(ttl).plus(REMEMBERED), true)
 }
 
-/// A rule of the same limit that peers can be told. Blocked and unlimited rules have no description, and count nothing.
+/// Returns a rule of the same limit that can be described to peers. Blocked and unlimited rules have no description, so
+/// they get a placeholder. That is safe, because their leases count no tokens.
 fn describable(rule: &Arc<Rule>) -> Arc<Rule> {
     if !rule.rate().is_fixed() {
         return Arc::clone(rule);

@@ -21,7 +21,7 @@ pub struct Waiter {
     pub terms: Terms,
     pub start: Now,
     pub wait: Nanos,
-    /// Its first refusal, which stands if its limit is removed.
+    /// The request's first refusal. It becomes the final decision if the limit is removed.
     pub refused: Decision,
 }
 
@@ -33,30 +33,31 @@ pub struct Wanted {
     pub want: Want,
     /// The rule of the peer's request.
     pub rule: Arc<Rule>,
-    /// When it counts as ended, unless the peer repeats it.
+    /// When this node forgets the peer's request, unless the peer repeats it.
     pub until: Instant,
 }
 
 /// The requests for one key.
 #[derive(Debug, Default)]
 pub struct Queue {
-    /// In order of arrival.
+    /// The requests that wait at this node, in order of arrival.
     pub waiters: VecDeque<Waiter>,
-    /// The oldest first.
+    /// The oldest request of each peer that has one, the oldest first.
     pub wanted: Vec<Wanted>,
-    /// What the peers were last told, under which rule, and when to repeat it.
+    /// The request that the peers were last told of, its rule, and when to tell them again.
     pub told: Option<(Want, Arc<Rule>, Instant)>,
 }
 
 impl Wanted {
-    /// Whether it precedes a request that arrived at `node` when the wall clock showed `since`.
+    /// Whether the peer's request precedes a request that arrived at `node` at the wall-clock time `since`.
     pub fn precedes(&self, since: u64, node: &str) -> bool {
         (self.want.since, &*self.run.node) < (since, node)
     }
 }
 
 impl Queue {
-    /// Whether no request waits anywhere, once the peers have been told.
+    /// Whether no request waits here or at a peer. The result is only valid once the peers have been told of this
+    /// node's requests.
     pub const fn is_idle(&self) -> bool {
         self.wanted.is_empty() && self.told.is_none()
     }
@@ -70,7 +71,8 @@ impl Queue {
         }
     }
 
-    /// Lets the node tell its peers again. Their pieces may have been dropped or passed on.
+    /// Makes the node tell its peers of its oldest request again. Pieces that they have sent may have been dropped or
+    /// passed on.
     pub const fn repeat(&mut self) {
         if let Some((.., again)) = &mut self.told {
             *again = Instant::START;

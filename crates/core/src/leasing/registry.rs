@@ -1,4 +1,5 @@
-//! All leases that a node knows, the log of those that it sends to peers, and what they hold of each key.
+//! Stores all leases that a node knows, the log of the leases to send to peers, and the tokens that leases hold of each
+//! key.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -16,22 +17,23 @@ use crate::time::{Instant, Nanos, Now};
 #[derive(Clone, Debug)]
 pub struct Lease {
     pub record: Record,
-    /// The id of its key's entry.
+    /// The id of the entry of the lease's key.
     pub key: KeyId,
     pub rule: Arc<Rule>,
-    /// When the node forgets it: [`REMEMBERED`] after its expiry. An [`Instant`] could not name an expiry before the
-    /// node's start.
+    /// When the node forgets the lease, which is [`REMEMBERED`] after the expiry. The expiry itself is not stored,
+    /// because an [`Instant`] can't express a time before the node's start.
     pub until: Instant,
-    /// The peer whose message has last changed it. `None` if this node has changed it since.
+    /// The peer whose message has last changed the lease. `None` if this node has changed the lease since.
     pub source: Option<RunId>,
-    /// Whether this node has granted it.
+    /// Whether this node has granted the lease.
     is_own: bool,
-    /// Whether it counts as held, and whether slices pay for it. They may do so for longer.
+    /// Whether the lease counts as held, and whether slices pay for it. Slices may go on paying for an expired lease
+    /// while a silent node could be renewing it.
     is_held: bool,
     is_paid: bool,
-    /// Its number in the log; 0 if it has none.
+    /// The lease's number in the log, or 0 if it is not in the log.
     logged: u64,
-    /// When it is next reviewed. `None` until its first review.
+    /// When the lease is next reviewed. `None` until the first review.
     due: Option<Instant>,
 }
 
@@ -53,7 +55,7 @@ impl Lease {
         self.is_paid
     }
 
-    /// Whether it takes tokens of a concurrency limit while it is held.
+    /// Whether the lease takes tokens of a concurrency limit while it is held.
     pub fn takes_slots(&self) -> bool {
         self.record.is_counted && self.record.cost > 0 && self.rule.is_concurrency()
     }
@@ -62,7 +64,7 @@ impl Lease {
         self.until.since(now).since(REMEMBERED)
     }
 
-    /// A lease that has expired here is held again if a renewal arrives late.
+    /// The lease's state at `now`. A lease that has expired here is held again if a renewal arrives late.
     pub fn state(&self, now: Instant) -> State {
         match self.record.end {
             Some(End { cost: None, .. }) => State::Released,
@@ -81,7 +83,7 @@ impl Lease {
         }
     }
 
-    /// What its keeper has yet to charge or to refund.
+    /// The tokens that the lease's keeper has yet to charge or to refund.
     pub fn unbooked(&self, now: Instant) -> Counted {
         if !self.record.is_counted || self.rule.is_concurrency() {
             return Counted::default();
@@ -122,17 +124,17 @@ struct Taken {
 #[derive(Debug, Default)]
 pub struct Registry {
     leases: BTreeMap<LeaseId, Box<Lease>>,
-    /// How many of them are held.
+    /// How many of the leases are held.
     held: usize,
-    /// The leases that this node must send to every peer, in the order of their changes. They are those that it has
-    /// changed itself, and those that a run has changed which has ended since.
+    /// The leases that this node must send to every peer, in the order of their changes. These are the leases that this
+    /// node has changed itself, and the leases that were last changed by a run that has ended or is silent.
     log: BTreeMap<u64, LeaseId>,
     last_logged: u64,
     due: BTreeSet<(Instant, LeaseId)>,
-    /// The leases that have ended, in that order. Some may have been removed.
+    /// The leases that have ended, in the order of their ends. Some may have been removed from `leases` already.
     ended: VecDeque<LeaseId>,
     taken: BTreeMap<KeyId, Taken>,
-    /// Whether a record has changed since this was last reset.
+    /// Whether a record has changed since the last call of `take_changed`.
     has_changed: bool,
 }
 
@@ -151,18 +153,18 @@ impl Registry {
         self.leases.get(&id).map(|lease| &**lease)
     }
 
-    /// [`Self::count`] must follow a change.
+    /// Returns a lease for changing. The caller must call [`Self::count`] after a change.
     pub fn get_mut(&mut self, id: LeaseId) -> Option<&mut Lease> {
         self.leases.get_mut(&id).map(|lease| &mut **lease)
     }
 
-    /// The leases in the order of their ids, or those behind that id.
+    /// The leases in the order of their ids. If `id` is given, the list begins after that id.
     pub fn after(&self, id: Option<LeaseId>) -> impl Iterator<Item = &Lease> {
         self.leases.range((id.map_or(Unbounded, Excluded), Unbounded)).map(|(_, lease)| &**lease)
     }
 
-    /// Adds a lease, or merges it with the known one. Returns whether anything has changed; [`Self::count`] must follow
-    /// then.
+    /// Adds a lease, or merges it with the known lease of the same id. Returns whether anything has changed. If so, the
+    /// caller must call [`Self::count`].
     pub fn merge(&mut self, lease: Lease) -> bool {
         let id = lease.record.id;
         let Some(known) = self.leases.get_mut(&id) else {
@@ -177,13 +179,13 @@ impl Registry {
         }
         (known.until, known.source, self.has_changed) = (known.until.max(until), lease.source, true);
         if known.record != lease.record {
-            // this state is in no log yet
+            // the merged record differs from the sender's, so no other node will send it
             self.log(id);
         }
         true
     }
 
-    /// Lets all peers receive the lease as it is by then.
+    /// Moves a lease to the end of the log. Each peer gets the state that the lease has when it is sent.
     pub fn log(&mut self, id: LeaseId) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         self.last_logged += 1;
@@ -199,8 +201,8 @@ impl Registry {
         orphans.into_iter().for_each(|id| self.log(id));
     }
 
-    /// Logs the leases whose last change came from one of these silent runs, for the nodes that join meanwhile. The
-    /// runs stay their sources, because they may still renew them.
+    /// Logs the leases whose last change came from one of the `silent` runs, so that nodes that join meanwhile get
+    /// them. Each lease keeps its `source`, because the silent run may still renew the lease.
     pub fn pass_on(&mut self, silent: &[RunId]) {
         let sources = self.after(None).filter_map(|lease| Some((lease.record.id, lease.source.as_ref()?)));
         let passed: Vec<_> =
@@ -211,12 +213,12 @@ impl Registry {
         }
     }
 
-    /// The leases in the log behind that number, with their numbers.
+    /// The leases in the log after the entry `number`, each with its number.
     pub fn logged_after(&self, number: u64) -> impl Iterator<Item = (u64, &Lease)> {
         self.log.range(number + 1..).filter_map(|(number, id)| Some((*number, self.get(*id)?)))
     }
 
-    /// Whether the log has nothing behind that number.
+    /// Whether the log has no entry after `number`.
     pub fn is_sent(&self, number: u64) -> bool {
         number == self.last_logged || self.log.last_key_value().is_none_or(|(last, _)| *last <= number)
     }
@@ -263,7 +265,7 @@ impl Registry {
         }
     }
 
-    /// The keys of which leases take tokens, with a rule of each.
+    /// The keys whose tokens are taken by leases, each with the rule of one of its leases.
     pub fn keys(&self) -> impl Iterator<Item = (KeyId, &Arc<Rule>)> {
         self.taken.iter().map(|(key, taken)| (*key, &taken.rule))
     }
@@ -273,8 +275,9 @@ impl Registry {
         Amount::tokens(self.taken.get(&key).map_or(0, |taken| taken.held))
     }
 
-    /// What this node's slice pays for the leases of a key, in a `division` that has given it `share`: for all that it
-    /// has granted in that division, and for its share of those that are older.
+    /// The tokens that this node's slice pays for the leases of a key. `share` is the share that `division` has given
+    /// this node. The slice pays in full for the leases that this node has granted in `division`. It pays `share` of
+    /// the leases from other divisions.
     pub fn paid(&self, key: KeyId, division: Option<u64>, share: Share) -> Amount {
         let paid = |&((of, is_own), tokens): &((u64, bool), u64)| match (Some(of) == division, is_own) {
             (true, true) => Amount::tokens(tokens),

@@ -21,10 +21,10 @@ use crate::time::{Nanos, Now};
 use crate::waiting::{Owned, hold_time};
 use crate::wire::KeyItem;
 
-/// A node repeats what it waits for this often, and its peers forget it after four times as long.
+/// A node tells its peers of its oldest request this often. The peers forget the request after four times as long.
 pub(super) const REPEAT_EVERY: Nanos = Nanos::from_millis(250);
 
-/// The position of a request among those that wait.
+/// A request's place in the queue of waiting requests.
 #[derive(Clone, Copy, Debug, Default)]
 struct Turn {
     /// The tokens that earlier requests want, at this node and at peers.
@@ -66,7 +66,8 @@ impl Leases {
         Acquired::Waiting(decision)
     }
 
-    /// Hands out the free tokens of a key, responds to the requests whose time is up, and tells the peers of the rest.
+    /// Hands out the free tokens of a key, and responds to the requests whose time is up. Then tells the peers of the
+    /// oldest request that still waits.
     pub(super) fn serve(&mut self, cx: &mut Context<'_>, key: KeyId, now: Now) {
         let Some(mut queue) = self.queues.remove(&key) else { return };
         queue.wanted.retain(|wanted| now.at < wanted.until);
@@ -78,7 +79,7 @@ impl Leases {
             }
             let waiter = &queue.waiters[position];
             let waited = now.at.since(start.at);
-            // a request behind the first can't be granted
+            // only the first request can be granted, so a later one is decided only when its time is up
             if position == 0 || waited >= waiter.wait {
                 let turn = Turn { here, elsewhere: Self::wanted_before(cx, &queue, start.wall, now), waited };
                 match self.retry_waiter(cx, key, waiter, turn, now) {
@@ -101,7 +102,7 @@ impl Leases {
         }
     }
 
-    /// Returns the final decision on a request, or its rule if it goes on waiting.
+    /// Returns the final decision on a request. If the request goes on waiting, returns its rule as the error.
     fn retry_waiter(
         &mut self,
         cx: &mut Context<'_>,
@@ -111,7 +112,7 @@ impl Leases {
         now: Now,
     ) -> Result<Decision, Arc<Rule>> {
         let check = waiter.check.as_check();
-        // the limit may have been replaced, and a node that joins may hash keys in another way since
+        // the limit may have been replaced, and the node may hash keys in another way if it has joined a cluster since
         let is_same =
             |rule: &Arc<Rule>| rule.is_concurrency() && cx.table().key_id(check.limit, check.key).of_slots() == key;
         let Some(rule) = cx.rule_of(&check, now).ok().filter(is_same) else {
@@ -154,7 +155,7 @@ impl Leases {
         Decision { retry_after: cx.limiter.at_most_until_forgotten(decision.retry_after, reason, now), ..decision }
     }
 
-    /// Counts a final decision, and grants the lease if it allows.
+    /// Counts a final decision in the tallies, and grants the lease if the decision allows the request.
     fn conclude(
         &mut self,
         cx: &mut Context<'_>,
@@ -179,13 +180,13 @@ impl Leases {
         decision
     }
 
-    /// The tokens that peers want for requests which precede one that arrived here at `since`.
+    /// The tokens that peers want for requests that are older than a request that arrived here at `since`.
     fn wanted_before(cx: &Context<'_>, queue: &Queue, since: u64, now: Now) -> u64 {
         let earlier = queue.wanted.iter().take_while(|wanted| wanted.precedes(since, cx.peers.me()));
         earlier.filter(|wanted| cx.partner(&wanted.run, now.at).is_some()).map(|wanted| wanted.want.cost).sum()
     }
 
-    /// Gives this node's free tokens to peers whose requests precede one that arrived here at `since`.
+    /// Gives this node's free tokens to peers whose requests are older than a request that arrived here at `since`.
     fn give(&self, cx: &mut Context<'_>, key: KeyId, queue: &mut Queue, since: u64, now: Now) {
         let earlier = queue.wanted.iter().take_while(|wanted| wanted.precedes(since, cx.peers.me())).count();
         for Wanted { run, want, rule, .. } in
@@ -206,7 +207,8 @@ impl Leases {
         }
     }
 
-    /// Tells the peers what has changed. `waiting` has the rule of the first request, and the cost of all.
+    /// Tells the peers of this node's oldest request, if that has changed or is due to be repeated. `waiting` has the
+    /// rule of that request, and the total cost of all requests that wait here.
     fn tell_want(
         &self,
         cx: &mut Context<'_>,
@@ -269,7 +271,7 @@ impl Leases {
     }
 }
 
-/// What a slice may lack and still grant, because shares are rounded. All members together lack less than a token.
+/// How much a slice may lack and still grant, because shares are rounded. All members together lack less than a token.
 fn rounding(summary: ClusterSummary) -> Amount {
     Amount::TOKEN.scaled(1, 2 * u32::from(summary.members.max(1)))
 }
@@ -287,7 +289,7 @@ fn verdict(rule: &Rule, levels: Levels, cost: u64, turn: Turn, summary: ClusterS
     if !levels.total.covers(need + Amount::tokens(turn.here + turn.elsewhere)) {
         return Err(Reason::OverLimit);
     }
-    // the peers that respond have had the time to give, so the tokens are at those that don't
+    // after this time, the responding peers have given what they can, so the missing tokens are at silent peers
     let patience = CONFIRM_WAIT_DEFAULT.plus(Nanos::from_millis(2 * u64::from(summary.trip_ms)));
     if summary.silent == 0 || turn.here > 0 || turn.waited < patience.min(rule.spec().confirm_wait) {
         return Err(Reason::Unconfirmed);

@@ -22,13 +22,15 @@ use crate::wire::KeyItem;
 const REVIEW_EVERY: Nanos = Nanos::from_millis(100);
 /// The most leases that one tick reviews.
 const REVIEWED_PER_TICK: usize = 4096;
-/// Leases are not queued for a peer that has left this many bytes unconfirmed. It gets their later states instead.
+/// Leases are not queued for a peer that has left this many bytes unconfirmed. The peer gets their latest states once
+/// its backlog has shrunk.
 const BACKLOG_MAX: usize = 2 << 20;
 /// The most keys for which a node remembers what peers wait for.
 const QUEUES_MAX: usize = 65_536;
 
 impl Leases {
-    /// Counts a lease as what it is now. Must follow each change of it.
+    /// Brings the counts up to date with a lease's current state, and schedules its next review. Must be called after
+    /// each change of the lease.
     pub(super) fn review(&mut self, cx: &mut Context<'_>, id: LeaseId, now: Now) {
         let is_unbooked = |lease: &&Lease| lease.unbooked(now.at) != Counted::default();
         let unbooked = self.registry.get(id).filter(is_unbooked);
@@ -68,7 +70,8 @@ impl Leases {
     }
 
     /// Whether a lease that has expired here must keep its tokens, because its holder may be renewing it at a node that
-    /// this one does not hear. The likely nodes are the one that has granted it, and the one that has last changed it.
+    /// this node does not hear. A renewal is most likely at the node that granted the lease, or at the node that last
+    /// changed it.
     fn may_be_renewed(&self, cx: &Context<'_>, lease: &Lease, now: Instant) -> bool {
         let (summary, own) = (cx.limiter.summary().get(), cx.peers.membership().run_id());
         let is_heard = |run: &RunId| *run == own || cx.live_member(run, now).is_some();
@@ -95,7 +98,8 @@ impl Leases {
         self.changed.extend(self.queues.keys());
     }
 
-    /// Takes in a lease from a peer, or else from a snapshot. The lease is to be remembered for `kept`.
+    /// Merges a lease from the peer `from`, or from a snapshot if `from` is `None`. The node remembers the lease for
+    /// `kept`.
     pub fn merge(
         &mut self,
         cx: &mut Context<'_>,
@@ -138,12 +142,13 @@ impl Leases {
         self.registry.is_sent(peers[peer].feed().leases())
     }
 
-    /// Queues the leases that a peer lacks, as far as its link takes them.
+    /// Queues the leases that a peer lacks, until the link's backlog is full.
     pub fn send_to(&self, peers: &mut Peers, peer: PeerIndex, now: Instant) {
         if self.has_sent_all(peers, peer) {
             return;
         }
-        // the time that a record spends in a queue would prolong the lease
+        // queue nothing that can't be delivered soon, because the time that a record spends in a queue prolongs the
+        // lease
         if peers[peer].feed().confirmed().is_none() || !peers.shares_counts(peer) || !peers.expects(peer, now) {
             return;
         }
@@ -158,14 +163,14 @@ impl Leases {
         }
     }
 
-    /// Takes on the sending of the leases whose last change came from a run that has ended or is silent. That run may not
-    /// have reached all peers, and does not reach those that join.
+    /// Takes over sending the leases whose last change came from a run that has ended or is silent. That run may not
+    /// have reached all peers, and does not reach the peers that join later.
     pub fn pass_on_orphans(&mut self, peers: &Peers) {
         self.registry.adopt(|run| !peers.membership().list().has(&run.node, run.number));
         self.registry.pass_on(peers.unheard());
     }
 
-    /// Notes that this process was paused, so that renewals from peers may be unread until that instant.
+    /// Notes that this process was paused, so renewals from peers may be unread until `until`.
     pub const fn note_pause(&mut self, until: Instant) {
         self.behind_until = until;
     }

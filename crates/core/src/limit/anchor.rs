@@ -44,8 +44,8 @@ impl Zone {
         self.0.iana_name().unwrap_or("UTC")
     }
 
-    /// The second since the Unix epoch at which the zone's clocks show `time`. A time that they skip moves forward by
-    /// the length of the gap. Of a time that they show twice, the first counts.
+    /// The second since the Unix epoch at which the zone's clocks show `time`. A time that the clocks skip moves
+    /// forward by the length of the gap. If the clocks show a time twice, the first occurrence counts.
     pub(super) fn second_of(&self, time: DateTime) -> Option<i64> {
         self.0.to_ambiguous_timestamp(time).compatible().ok().map(Timestamp::as_second)
     }
@@ -73,7 +73,7 @@ impl FromStr for Zone {
 pub struct LocalTime(pub(super) DateTime);
 
 impl Default for LocalTime {
-    /// The beginning of a year that is also a Monday.
+    /// Midnight on January 1, 2024, which begins both a year and a week (it is a Monday).
     fn default() -> Self {
         Self(date(2024, 1, 1).at(0, 0, 0, 0))
     }

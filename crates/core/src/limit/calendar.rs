@@ -1,7 +1,7 @@
 //! The boundaries of calendar windows.
 //!
-//! Periods are numbered from one that begins before the Unix epoch. Every boundary is computed from the anchor and its
-//! number, never from the boundary before. So January 31 is followed by February 28 and by March 31.
+//! Periods are numbered from 0, and period 0 begins before the Unix epoch. Every boundary is computed from the anchor
+//! and the period's number, never from the boundary before. So January 31 is followed by February 28 and by March 31.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -16,7 +16,8 @@ const DAY_SECONDS: i64 = 86_400;
 /// The mean length of a month.
 const MONTH_SECONDS: i64 = 2_629_746;
 const EPOCH: Date = date(1970, 1, 1);
-/// A cached boundary has the number of its period in the high bits, and its second plus [`SECOND_BIAS`] in these.
+/// A cached boundary has the number of its period in the high bits. This many low bits hold the boundary's second plus
+/// [`SECOND_BIAS`].
 const SECOND_BITS: u32 = 40;
 const SECOND_BIAS: i64 = 1 << 33;
 
@@ -35,7 +36,8 @@ enum Step {
         first: i64,
         time: Time,
     },
-    /// Periods that are no whole days have a fixed length. Period 0 begins `before` the epoch. Both are nanoseconds.
+    /// Periods that are not whole days have a fixed `length`. Period 0 begins `before` the epoch. Both are in
+    /// nanoseconds.
     Fixed {
         length: u64,
         before: u64,
@@ -80,7 +82,7 @@ impl Calendar {
         Self { step, zone: anchor.zone.clone(), cached: Default::default() }
     }
 
-    /// When that period begins, in nanoseconds since the Unix epoch. Saturates at both ends.
+    /// When the period `number` begins, in nanoseconds since the Unix epoch. Saturates at both ends.
     #[must_use]
     #[inline]
     pub fn start(&self, number: u64) -> u64 {
@@ -90,7 +92,7 @@ impl Calendar {
         }
     }
 
-    /// The number of the period that includes that time.
+    /// The number of the period that includes the time `wall`.
     #[must_use]
     pub fn number_at(&self, wall: u64) -> u64 {
         let second = (wall / Nanos::SECOND.0).cast_signed();
@@ -109,7 +111,7 @@ impl Calendar {
         number
     }
 
-    /// The second in which that period begins. `i64::MAX` beyond the year 9999.
+    /// The second in which the period `number` begins. `i64::MAX` beyond the year 9999.
     #[inline]
     fn second(&self, number: u64) -> i64 {
         let cached = self.cached[number as usize % self.cached.len()].load(Relaxed);

@@ -1,4 +1,4 @@
-//! The configured limits with their tallies, and the settings of single keys.
+//! The configured limits, and the settings of single keys. Each limit has a *tally*, which counts its decisions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::key::fnv;
 use crate::records::{Kind, Records, Subject};
 use crate::time::Now;
 
-/// The most rules that are kept for keys with the same settings to share.
+/// The most rules that are cached, so that keys with the same settings can share one rule.
 const SHARED_RULES_MAX: usize = 16_384;
 
 /// The index of a limit's tally. Reloads don't change it.
@@ -32,10 +32,11 @@ impl Rule {
 
 /// The tally of all limits that this node has not configured.
 pub const TALLY_OTHER: TallyId = 0;
-/// The name of that tally.
+/// The name of the tally for limits that this node has not configured.
 pub const TALLY_OTHER_NAME: &str = "(other)";
 
-/// Rules by the address of the rule that a key would otherwise have, and by its encoded settings.
+/// The rules that result from the settings of keys. The map's key is the address of the rule that would apply without
+/// the settings, and the encoded settings.
 type SharedRules = BTreeMap<(usize, Vec<u8>), Arc<Rule>>;
 
 /// The configured limits, and the tally of each.
@@ -101,7 +102,8 @@ impl Catalog {
         KeySettings::decode(&self.content(rule.limit(), key, now).filter(|_| rule.origin() == Origin::Configured)?)
     }
 
-    /// The rule that the settings of `key` make of `asked`, which is one of the rules of `limit`. `None` if it has none.
+    /// Applies the settings of `key` to `asked`, which is one of the rules of `limit`. Returns `None` if the key has no
+    /// valid settings.
     pub(crate) fn rule_by_settings(&self, limit: &Limit, asked: &Arc<Rule>, key: &str, now: Now) -> Option<Arc<Rule>> {
         let id = (Arc::as_ptr(asked).addr(), self.content(asked.limit(), key, now)?);
         if let Some(rule) = self.shared.lock().get(&id) {
@@ -135,13 +137,13 @@ impl Catalog {
             && !self.settings(rule, key, now).is_some_and(|settings| settings.has_rate())
     }
 
-    /// The rule that a peer describes. If this node has configured the limit too, its own settings apply where the peer
-    /// sends none. `None` if the description is invalid.
+    /// The rule that a peer describes. If this node has configured the limit too, the local settings fill in what the
+    /// description lacks. Returns `None` if the description is invalid.
     #[must_use]
     pub fn described(&self, describe: &WireRule) -> Option<Arc<Rule>> {
         let origin = if describe.inline { Origin::Inline } else { Origin::Configured };
         let limit = self.limits.find(&describe.limit).filter(|_| !describe.inline);
-        // while a limit changes between a rate and a concurrency, its settings don't fit both
+        // while a limit changes between a rate and a concurrency, the local settings don't fit the peer's rule
         let limit = limit.filter(|limit| limit.rule().is_concurrency() == describe.is_concurrency());
         let spec = describe.spec(limit.map(|limit| limit.rule().spec()))?;
         let mut own = limit.into_iter().flat_map(|limit| [limit.rule()].into_iter().chain(limit.plans().map(|p| p.1)));

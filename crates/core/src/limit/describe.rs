@@ -34,9 +34,9 @@ pub struct WireRule {
     /// 0 token bucket, 1 leaky bucket, 2 fixed window, 3 sliding window, 4 expiring counter, 5 calendar window,
     /// 6 concurrency.
     pub algorithm: u8,
-    /// Tokens a period.
+    /// The number of tokens in each period.
     pub tokens: u64,
-    /// Nanoseconds a period.
+    /// The length of a period, in nanoseconds.
     pub period: u64,
     /// Capacity in tokens.
     pub capacity: u64,
@@ -44,8 +44,8 @@ pub struct WireRule {
     pub accuracy: u8,
     /// The `max_overshoot` of `bounded`, in millionths.
     pub overshoot_ppm: u32,
-    /// The months of a period, the time zone, and the start of a period. Only encoded for a calendar window, because
-    /// snapshots of format 1 have no room for further members.
+    /// The months of a period, the time zone, and the start of a period. This field is only encoded for a calendar
+    /// window, because snapshots of format 1 have no room for further fields.
     pub calendar: Option<(u16, String, String)>,
 }
 
@@ -72,7 +72,8 @@ impl WireRule {
         ALGORITHMS.get(usize::from(self.algorithm)) == Some(&Algorithm::Concurrency)
     }
 
-    /// The settings that are described, with the others from `own` or the defaults. `None` if they are invalid.
+    /// The described settings. Settings that the description lacks come from `own`, or are the defaults. Returns `None`
+    /// if the description is invalid.
     pub(super) fn spec(&self, own: Option<&RuleSpec>) -> Option<RuleSpec> {
         let algorithm = *ALGORITHMS.get(usize::from(self.algorithm))?;
         let rate = match self.calendar {

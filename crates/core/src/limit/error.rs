@@ -37,19 +37,19 @@ pub enum LimitError {
     /// Two overrides of a limit have the same pattern.
     #[error("override key {0:?} is given twice")]
     DuplicatePattern(String),
-    /// A limit has either rates or concurrencies.
+    /// The limit mixes rates and concurrencies.
     #[error("{0} does not fit this limit: either all its rules have a rate, or all have a concurrency")]
     Kind(Rate),
-    /// A concurrency limit can't have this setting, for this reason.
+    /// A concurrency limit can't have a setting. The fields are the setting's name and the reason.
     #[error("{0} does not work with concurrency: {1}")]
     NotForConcurrency(&'static str, &'static str),
-    /// The life of leases is out of range.
+    /// The time to live of leases is out of range.
     #[error("lease_ttl {0} must be above 0 and at most {LEASE_TTL_MAX}")]
     LeaseTtl(Nanos),
-    /// Only a calendar has months.
+    /// The rate is in months, but the algorithm is not a calendar window.
     #[error("rate {0} needs the algorithm calendar-window, not {1}; for a fixed length, write 30d or 365d")]
     MonthsOfOther(Rate, &'static str),
-    /// The name of a plan is invalid, or another plan has it in any case of its letters.
+    /// The name of a plan is invalid, or another plan has the same name, ignoring case.
     #[error("plan name {0:?} must be 1 to {NAME_BYTES_MAX} letters, digits, '-', '_', '.' or ':', and be given once")]
     PlanName(String),
     /// The number of refusals or the time of a ban is out of range.

@@ -1,5 +1,5 @@
-//! How fast a bucket refills. Until it is full, integer arithmetic keeps the error near a millionth of a token, for any
-//! rate and capacity.
+//! How fast a bucket refills. Until the bucket is full, integer arithmetic keeps the error near a millionth of a token,
+//! for any rate and capacity.
 
 use super::rate::{CAPACITY_MAX, Rate};
 use crate::amount::Amount;
@@ -17,7 +17,7 @@ pub struct Fill {
 }
 
 impl Fill {
-    /// For a bucket of `capacity` tokens that is refilled at `rate`.
+    /// Computes the fill time of a bucket of `capacity` tokens that is refilled at `rate`.
     pub fn new(capacity: u64, rate: Rate) -> Self {
         // at most 2^102: a capacity is below 2^40, a period below 2^62
         let time = (u128::from(capacity) * u128::from(rate.period().0)).max(1);

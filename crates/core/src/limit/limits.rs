@@ -44,9 +44,9 @@ pub struct UnknownPlan {
 pub struct Limit {
     rule: Arc<Rule>,
     exact: BTreeMap<String, Arc<Rule>>,
-    /// Longest first, so that the first match wins.
+    /// The overrides for prefixes, the longest first, so that the first match wins.
     prefixes: Vec<(String, Arc<Rule>)>,
-    /// By their names in lower case.
+    /// The rules of the plans, by the plans' names in lower case.
     plans: BTreeMap<String, Arc<Rule>>,
     has_secret_keys: bool,
 }
@@ -84,7 +84,7 @@ impl Limit {
         Ok(Self { rule, exact, prefixes, plans: BTreeMap::new(), has_secret_keys: false })
     }
 
-    /// The same limit, whose keys are secrets or not.
+    /// Sets whether the limit's keys are secrets.
     #[must_use]
     pub fn with_secret_keys(self, has_secret_keys: bool) -> Self {
         Self { has_secret_keys, ..self }
@@ -116,7 +116,7 @@ impl Limit {
         self.plans.get(name).or_else(|| self.plans.get(&name.to_ascii_lowercase()))
     }
 
-    /// Like [`Self::find_plan`].
+    /// Like [`Self::find_plan`], but an unknown name is an error.
     ///
     /// # Errors
     /// [`UnknownPlan`], which names the first ten plans.
@@ -189,18 +189,18 @@ impl Limits {
         self.0.get(name)
     }
 
-    /// All of them, by name.
+    /// All limits, in the order of their names.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Limit)> {
         self.0.iter().map(|(n, l)| (n.as_str(), l))
     }
 
-    /// How many there are.
+    /// The number of limits.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no limits.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -42,7 +42,7 @@ impl RuleSpec {
     }
 }
 
-/// Whether labels, headers and paths can contain the name of a limit or a plan.
+/// Whether `name` is valid for a limit or a plan. A valid name can be used in labels, headers and paths.
 pub(super) fn is_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c))
 }
@@ -114,7 +114,7 @@ impl Rule {
         Ok(Self { limit, origin, capacity, fill, window, part, spec, calendar, asked_plan: None, banned_until: None })
     }
 
-    /// This rule for requests that name `plan`.
+    /// Returns this rule, marked as the rule for requests that name `plan`.
     pub(super) fn asked_for(self, plan: Option<Arc<str>>) -> Self {
         Self { asked_plan: plan, ..self }
     }
@@ -126,7 +126,7 @@ impl Rule {
         self.asked_plan.as_ref()
     }
 
-    /// This rule for a key that is banned until then, or for one that is not.
+    /// Returns a copy of this rule for a key that is banned until `until`. `None` means that the key is not banned.
     pub(crate) fn with_ban(&self, until: Option<u64>) -> Self {
         Self { banned_until: until, ..self.clone() }
     }
@@ -156,7 +156,7 @@ impl Rule {
         self.origin
     }
 
-    /// All its settings.
+    /// All settings of the rule.
     #[must_use]
     pub const fn spec(&self) -> &RuleSpec {
         &self.spec
@@ -168,20 +168,21 @@ impl Rule {
         self.spec.algorithm
     }
 
-    /// Whether it limits the tokens that leases hold at once.
+    /// Whether the rule limits the tokens that leases hold at once.
     #[must_use]
     pub const fn is_concurrency(&self) -> bool {
         matches!(self.spec.algorithm, Algorithm::Concurrency)
     }
 
-    /// Whether nodes have shares of it. Under `gossip`, every node counts the whole limit.
+    /// Whether the limit is divided into a slice for each node. Under `gossip` it is not, and every node counts the
+    /// whole limit.
     #[must_use]
     #[inline]
     pub const fn is_sliced(&self) -> bool {
         !matches!(self.spec.accuracy, Accuracy::Gossip)
     }
 
-    /// Tokens a period.
+    /// The rule's rate or concurrency.
     #[must_use]
     pub const fn rate(&self) -> Rate {
         self.spec.rate
@@ -212,21 +213,21 @@ impl Rule {
         self.part
     }
 
-    /// The number of the part that includes that time of the wall clock.
+    /// The number of the window's part that includes the wall-clock time `wall`.
     #[must_use]
     #[inline]
     pub fn part_at(&self, wall: u64) -> u64 {
         self.calendar.as_ref().map_or_else(|| wall / self.part, |calendar| calendar.number_at(wall))
     }
 
-    /// The time of the wall clock at which that part begins, at most `u64::MAX`.
+    /// The wall-clock time at which the part `number` begins, at most `u64::MAX`.
     #[must_use]
     #[inline]
     pub fn part_start(&self, number: u64) -> u64 {
         self.calendar.as_ref().map_or_else(|| number.saturating_mul(self.part), |calendar| calendar.start(number))
     }
 
-    /// Like [`Self::window`], but for a calendar the true length of the period that includes that time.
+    /// Like [`Self::window`], but for a calendar window returns the true length of the period that includes `wall`.
     #[must_use]
     #[inline]
     pub fn window_at(&self, wall: u64) -> Nanos {
@@ -246,7 +247,8 @@ impl Rule {
         }
     }
 
-    /// Whether it is an expiring counter that came with a request. The next request may have another limit or period.
+    /// Whether the rule is an expiring counter that came with a request. The next request may have another limit or
+    /// period.
     pub(crate) fn is_inline_counter(&self) -> bool {
         self.origin == Origin::Inline && self.algorithm() == Algorithm::ExpiringCounter
     }
@@ -289,7 +291,7 @@ impl Rule {
             return Some(0);
         }
         if let Some(r) = self.spec.reserve.iter().find(|r| r.priority == priority) {
-            // rounded to the nearest, because a percentage of a whole number is often slightly below one
+            // round to the nearest token, because in floating point the product is often slightly below a whole number
             return Some((r.fraction * self.capacity as f64).round() as u64);
         }
         (priority == "normal").then_some(0)

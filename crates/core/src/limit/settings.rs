@@ -11,7 +11,8 @@ use super::rate::{Rate, RateError};
 use super::rule::{Origin, Rule};
 use super::spec::Algorithm;
 
-/// What one key has in place of its limit's settings. Members are added at the end.
+/// The settings that one key has in place of its limit's settings. New fields must be added at the end, because this
+/// struct is encoded in records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct KeySettings {
     /// The name of a plan.
@@ -32,7 +33,7 @@ pub enum SettingsError {
     /// Nothing is set.
     #[error("the settings change nothing: give a plan, a rate, a burst, a concurrency, a timezone or starts")]
     Empty,
-    /// A plan has its own rate and burst.
+    /// Both a plan and a rate or burst are set, but a plan has its own rate and burst.
     #[error("a plan has its own rate and burst: give either the plan, or a rate and a burst")]
     PlanAndRate,
     /// Only calendars have a time zone and a start.
@@ -47,7 +48,7 @@ pub enum SettingsError {
     /// The time zone or the start can't be read.
     #[error(transparent)]
     Time(#[from] TimeError),
-    /// The result is no valid rule.
+    /// The settings would make an invalid rule.
     #[error(transparent)]
     Limit(#[from] LimitError),
 }
@@ -79,7 +80,7 @@ impl KeySettings {
         })
     }
 
-    /// Whether the key has its capacity whatever plan a request names.
+    /// Whether the settings fix the key's rate, whatever plan a request names.
     pub(super) const fn has_rate(&self) -> bool {
         self.plan.is_some() || self.rate.is_some()
     }

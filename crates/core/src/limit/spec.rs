@@ -12,7 +12,8 @@ pub const KEY_BYTES_MAX: usize = 1024;
 pub const NAME_BYTES_MAX: usize = 128;
 /// The default of [`RuleSpec::confirm_wait`].
 pub const CONFIRM_WAIT_DEFAULT: Nanos = Nanos::from_millis(20);
-/// The same under a concurrency limit. There a request only waits for a token that is known to be free.
+/// The default of [`RuleSpec::confirm_wait`] under a concurrency limit. Under such a limit, a request only waits for a
+/// token that is known to be free.
 const CONFIRM_SLOT_DEFAULT: Nanos = Nanos::from_millis(500);
 /// The default of [`RuleSpec::lease_ttl`].
 pub const LEASE_TTL_DEFAULT: Nanos = Nanos::from_secs(60);
@@ -36,7 +37,8 @@ pub enum Algorithm {
     ExpiringCounter,
     /// At most `rate` tokens in each day, week, month, quarter or year of a time zone.
     CalendarWindow,
-    /// Leases hold at most so many tokens at once, see [`Rate::at_once`]. Its meters are windows that never end.
+    /// Leases hold a bounded number of tokens at once, see [`Rate::at_once`]. The tokens are counted in a window that
+    /// never ends.
     Concurrency,
 }
 
@@ -61,7 +63,7 @@ impl Algorithm {
         }
     }
 
-    /// Whether it counts by windows of wall time rather than by a refilling bucket.
+    /// Whether the algorithm counts by windows of wall time rather than by a refilling bucket.
     #[must_use]
     pub const fn windowed(self) -> bool {
         !matches!(self, Self::TokenBucket | Self::LeakyBucket)
@@ -144,7 +146,7 @@ impl OnPartition {
 pub struct Reserve {
     /// The priority, as requests name it.
     pub priority: String,
-    /// The fraction of the capacity that its requests must leave, 0 to 1.
+    /// The fraction of the capacity that requests of this priority must leave, 0 to 1.
     pub fraction: f64,
 }
 
@@ -162,7 +164,7 @@ pub struct Ban {
 pub struct RuleSpec {
     /// How tokens are counted.
     pub algorithm: Algorithm,
-    /// Tokens a period.
+    /// The tokens in each period, or the concurrency.
     pub rate: Rate,
     /// The capacity of a bucket, in tokens. `None` means the tokens in the rate, 60 for `60/m`.
     pub burst: Option<u64>,
@@ -178,7 +180,7 @@ pub struct RuleSpec {
     pub max_delay: Option<Nanos>,
     /// Priorities whose requests must leave a part of the capacity.
     pub reserve: Vec<Reserve>,
-    /// The default and the longest life of a lease without a renewal.
+    /// How long a lease lasts without a renewal. This is both the default and the maximum.
     pub lease_ttl: Nanos,
     /// Where the periods of a calendar window begin. Other algorithms ignore it.
     pub anchor: Anchor,
@@ -187,7 +189,7 @@ pub struct RuleSpec {
 }
 
 impl RuleSpec {
-    /// Default settings for this algorithm and rate. A concurrency implies its algorithm.
+    /// Default settings for this algorithm and rate. If `rate` is a concurrency, `algorithm` is ignored.
     #[must_use]
     pub fn new(algorithm: Algorithm, rate: Rate) -> Self {
         let is_concurrency = rate.concurrency().is_some();
@@ -207,7 +209,8 @@ impl RuleSpec {
         }
     }
 
-    /// The settings of an override, a plan or a key. If only the rate is given, the burst is the number of its tokens.
+    /// Returns these settings with the rate and burst of an override, a plan or a key. If only the rate is given, the
+    /// burst is the number of tokens in that rate.
     #[must_use]
     pub fn with_rate(&self, rate: Option<Rate>, burst: Option<u64>) -> Self {
         Self { rate: rate.unwrap_or(self.rate), burst: burst.or(self.burst.filter(|_| rate.is_none())), ..self.clone() }

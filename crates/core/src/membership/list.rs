@@ -13,27 +13,28 @@ use crate::time::{Instant, Nanos};
 
 /// Runs that ended this long ago are removed, so that the list does not grow forever.
 const REMEMBERED: Nanos = Nanos::from_secs(86_400);
-/// A run that ended this long ago is ignored if only one of two lists has it. So a node that has removed it and one
-/// that has not still agree.
+/// When two lists are compared, a run that ended this long ago is ignored if only one list has it. So a node that has
+/// removed the run still agrees with a node that has not.
 const SETTLED: Nanos = Nanos::from_secs(43_200);
 
 /// Whether a run is a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum RunState {
-    /// It is a member.
+    /// The run is a member.
     Member,
-    /// It was ended without its own word. It may be alive, or have left a snapshot, so more counts may come.
+    /// The run was ended without a goodbye from its node. The node may be alive, or may have left a snapshot, so more
+    /// counts of the run may arrive.
     Silent,
-    /// It has left, or its process has begun another run.
+    /// The run has left the cluster, or its process has begun another run.
     Ended,
 }
 
-/// A run of a node. A later run is greater, and so is the same run once it has ended.
+/// A run of a node. Runs are ordered by number, and an ended run is greater than the same run as a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Run {
     /// Increases with each run, see [`first_run`].
     pub number: u64,
-    /// Whether it is a member.
+    /// Whether the run is a member.
     pub state: RunState,
 }
 
@@ -44,7 +45,7 @@ impl Run {
         Self { number, state: RunState::Member }
     }
 
-    /// Whether it is a member.
+    /// Whether the run is a member.
     #[must_use]
     pub fn is_member(self) -> bool {
         self.state == RunState::Member
@@ -56,7 +57,7 @@ impl Run {
 pub struct Listed {
     /// The node's id.
     pub node: Arc<str>,
-    /// Its newest run.
+    /// The node's newest run.
     pub run: Run,
     /// The seconds since the entry last changed.
     pub age: u64,
@@ -71,7 +72,8 @@ pub struct Listing {
     pub round: u64,
 }
 
-/// The first run of a process is this multiple of its incarnation. No later run is a multiple of it.
+/// The number of a process's first run is its incarnation times this factor. The numbers of its later runs are never
+/// multiples of the factor.
 const RUNS: u64 = 1 << 8;
 
 /// The first run of a process.
@@ -93,8 +95,10 @@ pub const fn process_of(run: u64) -> u64 {
     run / RUNS
 }
 
-/// For each node name, its newest run and the time at which that is a day old. The time at which it was added may lie
-/// before this node's start, which an [`Instant`] can't express.
+/// The list of members: the newest run of each node, by the node's name.
+///
+/// Each entry stores the time at which it will be a day old, not the time at which it was added. An entry may have been
+/// added before this node started, and an [`Instant`] can't express such a time.
 #[derive(Clone, Debug, Default)]
 pub struct List {
     runs: BTreeMap<Arc<str>, (Run, Instant)>,
@@ -102,7 +106,7 @@ pub struct List {
 }
 
 impl List {
-    /// The list with this run of a node, unless it already has a later one.
+    /// Returns a copy of the list with `run` added for the node `name`, unless the list has a later run of that node.
     #[must_use]
     pub fn with(&self, name: &Arc<str>, run: Run, now: Instant) -> Self {
         let mut list = self.clone();
@@ -110,7 +114,7 @@ impl List {
         list
     }
 
-    /// A later list of the same members, so that they recount.
+    /// Returns a list with the same members and a higher round number. The new list makes the members recount.
     #[must_use]
     pub fn next_round(&self) -> Self {
         Self { round: self.round + 1, ..self.clone() }
@@ -147,13 +151,13 @@ impl List {
         self.round == other.round && held(self, other) && held(other, self)
     }
 
-    /// The newest run of that node.
+    /// The newest run of the node `name`.
     #[must_use]
     pub fn run(&self, name: &str) -> Option<Run> {
         self.runs.get(name).map(|(run, _)| *run)
     }
 
-    /// Whether that run of the node has ended.
+    /// Whether the run `number` of the node `name` has ended.
     #[must_use]
     pub fn has_ended(&self, name: &str, number: u64) -> bool {
         self.run(name).is_some_and(|run| run > Run::member(number))
@@ -164,7 +168,7 @@ impl List {
         self.runs.iter().filter(|(_, (run, _))| run.is_member()).map(|(name, (run, _))| (name, run.number))
     }
 
-    /// Whether that run of the node is a member.
+    /// Whether the run `number` of the node `name` is a member.
     #[must_use]
     pub fn has(&self, name: &str, number: u64) -> bool {
         self.run(name) == Some(Run::member(number))
@@ -176,8 +180,9 @@ impl List {
         self.runs.values().any(|(run, expiry)| run.state == RunState::Silent && *expiry > now)
     }
 
-    /// After a long partition, both sides may have ended each other's runs. Returns whether the other side has to join
-    /// this one: the one with more members stays, or else the one with the first name.
+    /// Returns whether the side with the list `other` has to join the side with this list. After a long partition, both
+    /// sides may have ended each other's runs. The side with more members stays. In a tie, the side whose names sort
+    /// first stays.
     #[must_use]
     pub fn outranks(&self, other: &Self) -> bool {
         let (own, theirs) = (self.members().count(), other.members().count());
@@ -195,7 +200,7 @@ impl List {
         Listing { nodes: self.runs.iter().map(listed).collect(), round: self.round }
     }
 
-    /// The list that a peer has sent.
+    /// Converts a listing that a peer has sent to a list.
     #[must_use]
     pub fn of(listing: Listing, now: Instant) -> Self {
         let entry = |Listed { node, run, age }| (node, (run, now.plus(REMEMBERED.since(Nanos::from_secs(age)))));

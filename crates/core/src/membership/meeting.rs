@@ -1,14 +1,14 @@
-//! How a node comes by a table, and which side has to join the other when two meet.
+//! How a node gets a table, and which side has to join the other when two clusters or two sides of a partition meet.
 
 use std::sync::Arc;
 
 use super::{List, Membership, Phase, Run, RunState, Slices, Status, TableId, run_after};
 use crate::time::{Instant, Nanos};
 
-/// What follows from a peer's status.
+/// What a node has to do after it has received a peer's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing, apart from the actions that [`Membership::advance`] returns.
+    /// The node has nothing to do, apart from the actions that [`Membership::advance`] returns.
     Taken,
     /// The peer has to rejoin. It must receive this node's status to learn that.
     Outdated,
@@ -25,12 +25,12 @@ impl Membership {
             return Verdict::Taken;
         }
         let is_leaving = theirs.has_ended(node, status.run);
-        // A run that began during a partition is in no list of the other side. If that side has divided since, the run
-        // lacks its counts, so it has to join like one that was ended.
+        // A run that began during a partition is in no list of the other side. If the other side has finished a recount
+        // since, the run lacks that side's counts. The run then has to join as if it had been ended.
         let have_diverged = self.division().zip(status.division).is_some_and(|(own, theirs)| own != theirs);
         let is_ended = |list: &List, node, run| list.has_ended(node, run) || have_diverged && !list.has(node, run);
         let self_ended = is_ended(theirs, &self.me, self.own.run);
-        // a joiner may bring the list of a smaller side, which has ended this one
+        // a joining node may bring the list of a smaller side, in which this node's run has ended
         let peer_ended = is_ended(&self.list, node, status.run) || self_ended && !self.list.has(node, status.run);
         let outranks = match (self.own.table, status.table) {
             _ if (is_leaving || self.is_out()) && peer_ended => return Verdict::Taken,
@@ -38,7 +38,7 @@ impl Membership {
             (Some(own), Some(other)) if own.cluster != other.cluster => own.rank() > other.rank() || is_leaving,
             _ if peer_ended && self_ended => {
                 if theirs.members().any(|(node, run)| self.list.has(node, run)) {
-                    // one side had not forgotten all of the other yet, so a later list decides which is the larger one
+                    // the lists still share a member, so wait for a later list to decide which side is larger
                     return Verdict::Taken;
                 }
                 let tables = (self.own.table.is_some(), status.table.is_some());
@@ -60,8 +60,8 @@ impl Membership {
         Verdict::Taken
     }
 
-    /// Begins a new run without a table, under the list of the side that this node joins. `saved` is the wall clock at
-    /// which the counts that it brings were current.
+    /// Begins a new run without a table. `list` is the list of the side that this node joins. `saved` is the wall-clock
+    /// time at which the counts that this node brings along were current.
     pub fn rejoin(&mut self, list: &List, saved: u64, now: Instant) {
         let known = list.run(&self.me).map_or(0, |run| run.number);
         let mut ended = list.with(&self.me, Run { number: self.own.run, state: RunState::Ended }, now);
@@ -75,7 +75,7 @@ impl Membership {
         self.own.is_discovering &= self.own.table.is_none();
         (self.own.run, self.own.table, self.own.saved) = (run_after(self.own.run.max(known)), None, saved);
         (self.phase, self.slices, self.divided) = (Phase::Joining, Slices::None, None);
-        // this side's view of the others is void, and so is the time of their silence
+        // the statuses of the peers, and the times at which they were last heard, belong to the old run
         self.peers.clear();
         self.recount_due = None;
         self.replace_list(ended.with(&self.me, Run::member(self.own.run), now), now);
@@ -87,13 +87,14 @@ impl Membership {
         self.version += u64::from(was_discovering != is_discovering && self.phase == Phase::Joining);
     }
 
-    /// Sets the wall clock at which the counts that this node brings were current.
+    /// Sets the wall-clock time at which the counts that this node brings along were current.
     pub const fn set_saved(&mut self, saved: u64) {
         self.own.saved = saved;
     }
 
-    /// Whether this node has to begin a cluster. No member has a table or expects to meet another node, and this one
-    /// brings the newest counts. A node that has just lost a peer first waits for `patience`, to find others.
+    /// Whether this node has to begin a new cluster. It does so if no member has a table or expects to meet another
+    /// node, and this node has the newest saved counts. A node that has just lost a peer first waits for `patience`, so
+    /// that it can find other nodes.
     pub fn should_bootstrap(&self, patience: Nanos, now: Instant) -> bool {
         let rank = |node, status: &Status| (status.saved, std::cmp::Reverse(node));
         self.phase == Phase::Joining
@@ -105,7 +106,7 @@ impl Membership {
             })
     }
 
-    /// The node now has this table.
+    /// Records that this node has finished joining, and now has `table`.
     pub fn set_table(&mut self, table: TableId) {
         debug_assert_eq!(self.phase, Phase::Joining);
         (self.own.table, self.phase) = (Some(table), Phase::Changed);

@@ -1,8 +1,8 @@
 //! Who the members are, and when their slices are made anew.
 //!
-//! The [`List`] of members only grows, and merges without agreement. Every new list begins a recount (`recount.rs`).
-//! Joining, leaving, crashing and healing all take this one path. This module knows no keys and no links: it takes the
-//! [`Status`] of peers and the time, and returns what the node has to do.
+//! Two versions of the [`List`] of members merge without a vote. Every new list begins a recount (`recount.rs`),
+//! whether a node has joined, left or crashed, or a partition has healed. This module knows no keys and no links. It
+//! takes the [`Status`] of peers and the time, and returns what the node has to do.
 
 mod list;
 mod meeting;
@@ -22,37 +22,39 @@ use crate::counts::RunId;
 use crate::slice::portion::Portion;
 use crate::time::{Instant, Nanos};
 
-/// Where a node is on its way from a list to slices.
+/// How far this node has come in joining and in the recount for the current list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// It has no table.
+    /// The node has no table.
     Joining,
     /// The list has changed, and the node has yet to prepare.
     Changed,
-    /// It waits until all members have the table and the list, and sends them the counts that they lack.
+    /// The node waits until all members have the table and the list, and sends them the counts that they lack.
     Prepared,
-    /// Since that instant, it waits until all members have sent such counts.
+    /// The node has sent each member the counts that it lacked. Since the given instant, the node waits until all
+    /// members have done the same.
     Synced(Instant),
-    /// It has closed, and waits until all members have.
+    /// The node has closed its slices, and waits until all members have closed theirs.
     Ready,
-    /// It has divided, and waits until all members have.
+    /// The node has made its new slices, and waits until all members have made theirs.
     Divided,
     /// All members have divided.
     Settled,
-    /// Its run has ended.
+    /// The node has left the cluster, so its run has ended.
     Left,
-    /// It has ended its run because a link is broken, see `silence.rs`.
+    /// The node has ended its run because a link is broken, see `silence.rs`.
     Out,
 }
 
-/// The state of a node's slices. A new list does not change it.
+/// The state of a node's slices. A new list of members does not by itself change this state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Slices {
-    /// It has none.
+    /// The node has no slices.
     None,
-    /// They belong to this division, and exchange pieces with those of peers in the same division.
+    /// The slices belong to the given division. They can exchange pieces with the slices of peers in the same division.
     Open(u64),
-    /// They were closed for a recount that gives the node `portion` in `division`. They are widened at that instant.
+    /// The slices are closed for a recount, which will give the node `portion` in `division`. If the recount is still
+    /// under way at `widen`, the slices are widened, see `recount.rs`.
     Closed { recount: u32, division: u64, portion: Arc<Portion>, widen: Instant },
 }
 
@@ -62,14 +64,14 @@ pub(crate) type Essentials = (u64, Option<TableId>, Option<u64>);
 /// Another member.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
-    /// The last status of its run.
+    /// The last status that the member's run has sent.
     pub status: Status,
     list: Arc<List>,
-    /// Whether it has the same list as this node.
+    /// Whether the member has the same list as this node.
     pub agrees: bool,
-    /// When its run last sent a message, or became a member.
+    /// When the member's run last sent a message, or became a member.
     heard: Instant,
-    /// Whom it does not hear. `None` before its first status, and for a node of version 0.2.0.
+    /// Which members this member does not hear. `None` before its first status, and for a node of version 0.2.0.
     hearing: Option<Arc<Hearing>>,
 }
 
@@ -82,7 +84,7 @@ pub(crate) struct Membership {
     peers: BTreeMap<Arc<str>, Peer>,
     phase: Phase,
     slices: Slices,
-    /// What the peers are told. [`Self::status`] adds the phase and the slices.
+    /// The status that this node sends to its peers. [`Self::status`] fills in the stage and the division.
     own: Status,
     /// When this run last divided. `None` if it has not.
     divided: Option<Instant>,
@@ -92,18 +94,18 @@ pub(crate) struct Membership {
     listed: Instant,
     /// How long a silent member keeps its share.
     forget_after: Nanos,
-    /// Since when a recount has been due. For a run that has ended, that counts from its last message.
+    /// Since when a recount has been due. If a run has ended, the recount counts as due since that run's last message.
     recount_due: Option<Instant>,
-    /// Since when some member has been silent here and heard elsewhere.
+    /// Since when this node has not heard some member that another node still hears.
     link_broken: Option<Instant>,
-    /// Whether some tokens are in no slice.
+    /// Whether a recount has been requested, because some tokens are in no slice.
     wants_recount: bool,
     /// Changes with every change of the list or the status.
     version: u64,
 }
 
 impl Membership {
-    /// For a process that has met no other.
+    /// Creates the membership of a process that has not met any other process.
     pub fn new(me: Arc<str>, incarnation: u64, forget_after: Nanos) -> Self {
         let run = first_run(incarnation);
         Self {
@@ -146,7 +148,7 @@ impl Membership {
         self.peers.len() + 1
     }
 
-    /// That run of a node, if it is another member.
+    /// The other member with that node id and run number, if there is one.
     pub fn peer(&self, node: &str, run: u64) -> Option<&Peer> {
         self.peers.get(node).filter(|peer| peer.status.run == run)
     }
@@ -167,18 +169,18 @@ impl Membership {
         Status { stage, division: self.division(), ..self.own.clone() }
     }
 
-    /// What a peer must know of this node's status before it receives further items.
+    /// The part of this node's status that a peer must know before it receives further items.
     pub const fn essentials(&self) -> Essentials {
         (self.own.run, self.own.table, self.division())
     }
 
-    /// For how long the list has been the same, if the recount has not come further than its announcement. Until then,
-    /// peers lose nothing but time if they hear of the list later.
+    /// The time since the list last changed, or `None` once the recount has gone beyond the prepare step. Up to that
+    /// step it is safe to announce the list late, because that only delays the recount.
     pub fn announcing_for(&self, now: Instant) -> Option<Nanos> {
         matches!(self.phase, Phase::Joining | Phase::Changed | Phase::Prepared).then(|| now.since(self.listed))
     }
 
-    /// `None` until the node has a table.
+    /// The id of this node's table. `None` until the node has a table.
     pub const fn table(&self) -> Option<TableId> {
         self.own.table
     }
@@ -196,7 +198,8 @@ impl Membership {
         }
     }
 
-    /// The division in which this node's slices pay for what it grants now. For closed slices that is the next one.
+    /// The division whose slices pay for what this node grants now. While the slices are closed, this is the division
+    /// that the recount will make.
     pub const fn paying_division(&self) -> Option<u64> {
         match self.slices {
             Slices::Open(division) | Slices::Closed { division, .. } => Some(division),
@@ -228,7 +231,7 @@ impl Membership {
         matches!(self.phase, Phase::Left | Phase::Out)
     }
 
-    /// Records a message of that run.
+    /// Records that a message has arrived from the run `run` of `node`.
     pub fn hear(&mut self, node: &str, run: u64, now: Instant) {
         if let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.status.run == run) {
             peer.heard = now;
@@ -240,12 +243,13 @@ impl Membership {
         self.peers.values().map(|peer| peer.heard).min().unwrap_or(Instant::NEVER)
     }
 
-    /// This process was paused for that time, so it has missed the peers' messages.
+    /// Excludes `pause` from the peers' silence. This process was paused for that long, so it could not hear them.
     pub fn excuse_silence(&mut self, pause: Nanos) {
         self.peers.values_mut().for_each(|peer| peer.heard = peer.heard.plus(pause));
     }
 
-    /// Ends the run of a process that has ended without saying so. Its next process may bring counts in a snapshot.
+    /// Ends the run of a process that has stopped without a goodbye. The run is marked as silent, because the node's
+    /// next process may bring more of its counts in a snapshot.
     pub fn end(&mut self, node: &Arc<str>, number: u64, now: Instant) {
         self.end_as(node, Run { number, state: RunState::Silent }, now);
     }
@@ -263,7 +267,7 @@ impl Membership {
         self.end_as(&Arc::clone(&self.me), Run { number: self.own.run, state: RunState::Ended }, now);
     }
 
-    /// Merges another list into this node's. If that changes it, a recount begins.
+    /// Merges another list into this node's list. If the list changes, a recount begins.
     fn adopt(&mut self, other: &List, now: Instant) {
         let list = self.list.merged(other, now);
         if !list.is_same(&self.list, now) {

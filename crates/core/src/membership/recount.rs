@@ -1,19 +1,21 @@
 //! The recount: makes all slices anew from the counts.
 //!
-//! 1. **Prepare.** A node with the table announces the list. It goes on as before, and sends each member the counts
+//! 1. **Prepare.** A node with the table announces the list. It keeps granting, and sends each member the counts
 //!    that the member lacks. A silent member only delays this step.
 //! 2. **Close.** Once all members have done so, the node keeps `1/n` of each slice, and sends its unreported counts.
 //! 3. **Divide.** Once all members have closed, each slice becomes `1/n` of the level, less what the node has granted
 //!    since it closed.
 //!
-//! Every member has closed before any divides, so all divide a level that includes every grant of the old slices. A
-//! closed slice grants at most `1/n` of tokens that are really there, which is no more than it will be given.
+//! Every member closes before any member divides. So all members divide a level that includes every grant of the old
+//! slices. A closed slice grants at most `1/n` of the tokens that are really left, which is no more than the division
+//! will give it.
 //!
 //! For a small limit, read a node's share of the key in place of `1/n`, see [`Portion`].
 //!
-//! If a member fails between steps 2 and 3, the others would stay closed until it is forgotten. So closed slices are
-//! widened once every member has either closed or lost its patience. A node that has lost its patience begins another
-//! round in place of closing.
+//! If a member fails between steps 2 and 3, the others would stay closed until that member is forgotten. So each node
+//! has a time limit for closing, called its *patience*. A node that misses the limit does not close, but begins another
+//! round of the recount. Once the longest patience has passed, no member can still close. The closed slices are then
+//! *widened*: each gets its share back, up to the share that the recount would give it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +28,8 @@ use crate::slice::portion::Portion;
 use crate::slice::{Change, Step};
 use crate::time::{Instant, Nanos, Now};
 
-/// See [`super::Status::patience`]. It doubles with each round that it was too short for.
+/// How long a node may take to close, at first; see [`super::Status::patience`]. A node doubles its patience after each
+/// round in which it could not close in time.
 pub(super) const PATIENCE: Nanos = Nanos::SECOND;
 const PATIENCE_MAX: Nanos = Nanos::from_secs(64);
 /// The least time between a division and a recount that no change of members has caused.
@@ -39,9 +42,9 @@ pub enum Action {
     Prepare,
     /// Apply this step to all slices. With [`Change::Close`], report all counts before the step.
     Step(Step),
-    /// All members have all counts of the runs that have ended.
+    /// Record that all members have all counts of the runs that have ended.
     Settle,
-    /// Only the status has changed.
+    /// Send the node's new status to the peers. Nothing else has changed.
     Announce,
 }
 
@@ -80,12 +83,13 @@ impl Membership {
         self.own.recount += 1;
     }
 
-    /// The number of the recount at this node and its digest of ended runs, while it has yet to close.
+    /// This node's number for the current recount, and its digest of ended runs. `None` unless the node has prepared
+    /// and has yet to close.
     pub fn preparation(&self) -> Option<(u32, &[Progress])> {
         matches!(self.phase, Phase::Prepared | Phase::Synced(_)).then_some((self.own.recount, &self.own.ended))
     }
 
-    /// Whether the peer has come that far under this node's list.
+    /// Whether the peer has this node's list and table, and has reached `stage`.
     pub fn has_reached(&self, peer: &Peer, stage: Stage) -> bool {
         peer.agrees && peer.status.stage >= stage && self.shares_table_with(peer)
     }
@@ -94,7 +98,7 @@ impl Membership {
         self.peers.values().all(|peer| self.has_reached(peer, stage))
     }
 
-    /// The number of the recount that the peer has closed for, if this node has yet to divide.
+    /// This node's number for the current recount, if the peer has closed for it and this node has yet to divide.
     pub fn closed_for(&self, peer: &Peer) -> Option<u32> {
         let is_under_way = matches!(self.phase, Phase::Prepared | Phase::Synced(_) | Phase::Ready);
         (is_under_way && self.has_reached(peer, Stage::Ready)).then_some(self.own.recount)
@@ -105,7 +109,8 @@ impl Membership {
         self.wants_recount = true;
     }
 
-    /// Lets a node that has the table but no slices borrow pieces in a peer's division, while the recount is delayed.
+    /// Makes this node a guest while the recount is delayed. A guest has the table but no share of its own, and borrows
+    /// pieces in a peer's division.
     pub fn become_guest(&mut self) {
         if self.slices == Slices::None && self.preparation().is_some() {
             let hosts = self.peers.values().filter(|peer| self.has_reached(peer, Stage::Prepared));
@@ -136,7 +141,7 @@ impl Membership {
         Action::Step(Step { change: Change::Close, portion, recount, at: now })
     }
 
-    /// What the current list gives this node. All members must have prepared it.
+    /// The portion of each key that the current list gives this node. All members must have prepared under that list.
     fn portion(&self) -> Arc<Portion> {
         let mut largest = BTreeMap::new();
         let statuses = self.peers.values().map(|peer| &peer.status).chain([&self.own]);
@@ -160,8 +165,8 @@ impl Membership {
         Some(Action::Step(Step { change: Change::Widen, portion: Arc::clone(portion), recount: *recount, at: now }))
     }
 
-    /// The number of the division under the current list. All members compute the same once they have prepared, and no
-    /// two recounts have the same.
+    /// The number of the division under the current list. All members compute the same number once they have prepared,
+    /// and each recount has a different number.
     fn next_division(&self) -> u64 {
         let mark = |node: &str, run: u64, recount: u32| {
             let hash = fnv(0, node.bytes().chain(run.to_le_bytes()).chain(recount.to_le_bytes()));

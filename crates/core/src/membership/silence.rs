@@ -1,17 +1,17 @@
 //! What a node does about members that it does not hear.
 //!
-//! A silent member keeps its share for `forget_after`. Meanwhile no recount can end, so the share of each run that ends
-//! goes to nobody. A node that hears a majority therefore acts after [`EARLY`] in two cases:
+//! A silent member keeps its share for `forget_after`. Meanwhile no recount can finish, so nobody gets the share of a
+//! run that ends. A node that hears a majority therefore acts sooner, after [`EARLY`], in two cases:
 //!
 //! 1. **Too little is left.** Fewer than half of the runs of the last division still have their shares and respond.
 //! 2. **The recount is overdue.** It has been due for `forget_after`.
 //!
-//! If no peer hears the member either, the node ends the member's run. Otherwise only a link is broken, and one of its
-//! two ends **steps out**: it ends its own run, and begins a new one when it hears all members again. That is the end
-//! with more broken links, or else the younger run.
+//! If no peer hears the member either, the node ends the member's run. Otherwise only a link is broken, and the node at
+//! one end of the link **steps out**: it ends its own run, and begins a new one when it hears all members again. The
+//! node with more broken links steps out. In a tie, the node with the younger run does.
 //!
-//! A node that hears no majority, but hears of members through another node, ends nobody. Its list would reach the
-//! majority over that node. It steps out after [`EARLY`].
+//! A node that hears no majority, but hears of members through another node, ends no member's run. Its list would reach
+//! the majority through that other node, and end healthy runs there. The node steps out after [`EARLY`] instead.
 
 use std::sync::Arc;
 
@@ -23,7 +23,8 @@ use crate::time::{Instant, Nanos};
 
 /// The shortest silence that a node acts on before `forget_after`.
 const EARLY: Nanos = Nanos::from_secs(3);
-/// A node tells its peers of a member that has been silent for this long, or for a third of `forget_after`.
+/// A node tells its peers of a member that has been silent for this long, or for a third of `forget_after` if that is
+/// shorter.
 const UNHEARD_AFTER: Nanos = Nanos::SECOND;
 
 /// What a node tells its peers, so that they can tell a dead member from a broken link.
@@ -56,15 +57,16 @@ impl Peer {
 }
 
 impl Membership {
-    /// Records what a member has told this node.
+    /// Records which members the run `run` of `node` says it does not hear.
     pub fn set_hearing(&mut self, node: &str, run: u64, hearing: Option<&Arc<Hearing>>) {
         if let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.status.run == run) {
             peer.hearing = hearing.cloned();
         }
     }
 
-    /// What this node tells its peers. A member that a peer misses is unheard as soon as it has no link that `responds`.
-    /// Otherwise a node that has just joined would seem to hear a dead member.
+    /// Returns the members that this node does not hear, to be sent to its peers. A member that some peer does not hear
+    /// counts as unheard here as soon as it has no link that `responds`. Otherwise a node that has just joined would
+    /// seem to hear a dead member.
     pub fn hearing(&self, responds: impl Fn(&str, u64) -> bool, now: Instant) -> Hearing {
         let is_missed = |node, run| self.heard_peers(now).any(|peer| peer.misses(node, run));
         let unheard = self.peers.iter().filter(|(node, peer)| {
@@ -83,8 +85,9 @@ impl Membership {
     }
 
     /// Ends the runs of members that have been silent for too long. Returns whether this node has to step out.
-    /// A peer may take the time `news` to tell that it misses a member too. `is_heard_outside` says whether a node that
-    /// has stepped out hears a member.
+    ///
+    /// `news` is how long a peer may take to report that it does not hear a member either. `is_heard_outside` says
+    /// whether a node that has stepped out hears a member.
     pub fn act_on_silence(&mut self, news: Nanos, is_heard_outside: impl Fn(&str, u64) -> bool, now: Instant) -> bool {
         let unheard = self.peers.iter().filter(|(_, peer)| !self.has_left() && !self.is_heard(peer, now));
         let (cut_off, gone): (Vec<_>, Vec<_>) =
@@ -118,7 +121,7 @@ impl Membership {
         must_step_out && self.link_broken.is_some_and(|since| now.since(since) >= news.plus(UNHEARD_AFTER))
     }
 
-    /// Ends this node's run and its use of the table, until [`Self::rejoin`]. It goes on following the list.
+    /// Ends this node's run and its use of the table, until [`Self::rejoin`]. The node still merges its peers' lists.
     pub fn step_out(&mut self, now: Instant) {
         (self.phase, self.slices, self.divided, self.own.table) = (Phase::Out, Slices::None, None, None);
         self.link_broken = None;
@@ -131,8 +134,8 @@ impl Membership {
         self.phase == Phase::Out
     }
 
-    /// Whether silent members must not wait for `forget_after`. A peer of version 0.2.0 does not say whom it hears, so
-    /// no member is ended early beside one.
+    /// Whether silent members have to be ended before `forget_after` has passed. A peer of version 0.2.0 does not say
+    /// whom it hears, so no member is ended early while this node hears such a peer.
     fn must_hurry(&self, now: Instant) -> bool {
         let heard = self.heard_peers(now).try_fold(1, |heard, peer| peer.hearing.as_ref().map(|_| heard + 1));
         let table = self.own.table.or_else(|| self.peers.values().find_map(|peer| peer.status.table));

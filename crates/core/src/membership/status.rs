@@ -5,19 +5,19 @@ use bincode::{Decode, Encode};
 use crate::counts::Progress;
 use crate::limit::LimitId;
 
-/// How far a node has come with its list.
+/// How far a node has come in the recount for its list of members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Stage {
-    /// It has no table yet, or it has left.
+    /// The node has no table, has yet to prepare under its list, or has left.
     #[default]
     Absent,
-    /// It has the table and the list.
+    /// The node has the table and the list.
     Prepared,
-    /// It has sent every member the counts that the member lacked.
+    /// The node has sent every member the counts that the member lacked.
     Synced,
-    /// It has closed its slices, and has sent all counts up to then.
+    /// The node has closed its slices, and has sent all counts from before it closed.
     Ready,
-    /// It has made its slices anew.
+    /// The node has made its new slices.
     Divided,
 }
 
@@ -26,18 +26,20 @@ pub enum Stage {
 pub struct TableId {
     /// See [`crate::counts::Lineage::cluster`].
     pub cluster: u64,
-    /// The number of members at its last division.
+    /// The number of members at the cluster's last division.
     pub members: u16,
 }
 
 impl TableId {
-    /// When two clusters meet, the one with the lower rank joins the other. The larger one stays, or else the older.
+    /// When two clusters meet, the one with the lower rank joins the other. The larger cluster has the higher rank. In
+    /// a tie, the older cluster does.
     pub(crate) const fn rank(self) -> (u16, u64) {
         (self.members, u64::MAX - self.cluster)
     }
 }
 
-/// A node's state under its list. It is sent whenever it changes, and applies to all items after it.
+/// A node's state under its list of members. The node sends its status whenever it changes. A status applies to all
+/// items that follow it on the link.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Status {
     /// The node's run.
@@ -46,20 +48,22 @@ pub struct Status {
     pub table: Option<TableId>,
     /// Whether a node without a table still expects to meet other nodes.
     pub is_discovering: bool,
-    /// For a node without a table: the wall clock at which the counts that it brings were current. 0 if it has none.
+    /// For a node without a table, the wall-clock time at which the counts that it brings along were current. 0 if the
+    /// node has no such counts.
     pub saved: u64,
-    /// How far the node has come with its list.
+    /// How far the node has come in the recount.
     pub stage: Stage,
-    /// The number of the recount at the node.
+    /// The node's own number for the current recount.
     pub recount: u32,
-    /// The node closes within this many milliseconds of [`Stage::Synced`], or not under this list at all.
+    /// The node's time limit for closing, in milliseconds from [`Stage::Synced`]. A node that misses the limit never
+    /// closes under this list.
     pub patience: u64,
     /// The node's digest of the ended runs that not all members may have.
     pub ended: Vec<Progress>,
     /// See [`crate::counts::Lineage::ancestors`].
     pub ancestors: Vec<(u64, u64)>,
-    /// The largest capacity that the node knows of each limit that is or was small. The members divide a limit among
-    /// a few holders if all its capacities are below their number.
+    /// For each limit that is or was small, the largest capacity that the node knows. If all announced capacities of a
+    /// limit are below the number of members, each of its keys is divided among only a few members, the holders.
     pub capacities: Vec<(LimitId, u64)>,
     /// The division that the node's slices belong to. `None` while they are closed, or if it has none.
     pub division: Option<u64>,

@@ -136,7 +136,8 @@ impl Cluster {
                     .is_some();
             }
             KeyItem::Count(count) => {
-                // a peer that is back may pay a debt that a central store has left
+                // A slice may be in debt after a central store has decided. The count shows that the peer can be
+                // reached again, so this node asks for tokens.
                 let cover_debt = |entry: &mut _| limiter.cover_debt(entry, now);
                 let shard = &mut table.lock(key);
                 return replication.take_count((peers, peer), shard, (key, rule), count, now, cover_debt) == Some(true);

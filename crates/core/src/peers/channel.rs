@@ -21,9 +21,9 @@ const ROUNDING: Nanos = Nanos(4000);
 /// How often a channel without items sends a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Probing {
-    /// While the peer waits for a response.
+    /// The interval while the peer waits for a response.
     pub waiting: Nanos,
-    /// While neither side does.
+    /// The interval while neither side waits for a response.
     pub resting: Nanos,
 }
 
@@ -39,13 +39,13 @@ impl Probing {
 pub struct Channel {
     /// When the peer's last message arrived.
     heard: Option<Instant>,
-    /// Since when this node has waited for the next one.
+    /// Since when this node has waited for the peer's next message.
     awaited: Option<Instant>,
     /// Whether the peer waits for a message.
     owes_response: bool,
     /// The shortest recent round trip.
     trip: Option<Nanos>,
-    /// The peer's wall clock.
+    /// This node's estimate of the peer's wall clock.
     wall: Option<WallClock>,
     /// Messages sent, received, and sent again.
     messages: (u64, u64, u64),
@@ -60,11 +60,11 @@ pub struct Channel {
     taken: u64,
     /// Messages that the peer has not confirmed: number, when last sent, items.
     kept: VecDeque<(u64, Instant, Vec<u8>)>,
-    /// How many of the last kept messages are to be sent again.
+    /// How many messages at the end of `kept` have to be sent again.
     lost: usize,
     /// The bytes in `items`, `full` and `kept`.
     backlog: usize,
-    /// The peer's clock in its last message, and when that arrived.
+    /// The timestamp in the peer's last message, and when that message arrived.
     echo: (u64, Instant),
 }
 
@@ -113,7 +113,7 @@ impl Channel {
         self.awaited.get_or_insert(now);
     }
 
-    /// Whether this node needs a message of the peer.
+    /// Whether this node waits for a response or a confirmation from the peer.
     fn is_waiting(&self) -> bool {
         self.awaited.is_some() || !self.kept.is_empty()
     }
@@ -133,7 +133,7 @@ impl Channel {
         self.is_due = true;
     }
 
-    /// Responds at once if the link has been at rest. No other message would carry the response soon.
+    /// Responds at once if the link has been idle, because no other message would carry the response soon.
     pub fn respond_after_rest(&mut self, now: Instant, probing: Probing) {
         self.is_due |= self.owes_response && now.since(self.sent_at) >= probing.waiting.times(2);
     }
@@ -143,7 +143,7 @@ impl Channel {
         self.lost = self.kept.len();
     }
 
-    /// Drops all items that the peer has not confirmed. Returns the number of its unconfirmed messages, which
+    /// Drops all items that the peer has not confirmed. Returns the number of unconfirmed messages, which
     /// [`Self::resume`] needs.
     pub fn suspend(&mut self) -> u64 {
         (self.items, self.full, self.lost, self.backlog) = Default::default();
@@ -166,7 +166,7 @@ impl Channel {
         if self.owes_response || probing.is_constant() {
             return probing.waiting;
         }
-        // ever more rarely, or probes to many slow peers would slow them down further
+        // probe less often the longer the peer is silent, or probes to many slow peers would slow them down further
         let oldest = self.kept.front().map(|(_, sent, _)| *sent).into_iter().chain(self.awaited).min();
         let waited = oldest.map(|since| self.sent_at.since(since).min(PAUSE_MAX).max(probing.waiting.times(4)));
         waited.map_or(probing.resting, |waited| waited.min(probing.resting))
@@ -202,8 +202,9 @@ impl Channel {
         wire::encode(&Header { number: *number, ..header }, items)
     }
 
-    /// Processes the header of a received message. Returns false if its items must not be processed, because they
-    /// already were, or because an earlier message is missing. `now` has the wall clock of this machine.
+    /// Processes the header of a received message. Returns false if the message's items must not be processed, because
+    /// they have been processed before, or because an earlier message is missing. `now` has the wall clock of this
+    /// machine.
     pub fn receive(&mut self, header: &Header, now: Now) -> bool {
         self.messages.1 += 1;
         (self.heard, self.awaited) = (Some(now.at), None);
@@ -231,9 +232,10 @@ impl Channel {
         }
         let trip = micros(now.at.since_start()).saturating_sub(echo).saturating_sub(held);
         let trip = Nanos(trip.saturating_mul(1000).max(1));
-        // the shortest recent one, because longer ones include waiting
+        // keep the shortest recent round trip, because longer ones include time in queues
         self.trip = Some(self.trip.map_or(trip, |known| trip.min(Nanos(known.0 + known.0 / 16))));
-        // The message has taken at most this round trip. So a late message can't disprove an estimate, but a jump does.
+        // The message was under way for at most this round trip, which gives a range for the peer's clock. An estimate
+        // within the range is kept. So a late message does not change the estimate, but a jump of the clock does.
         let after = |time: Nanos| WallClock::of(Now { wall: Nanos(header.wall).times(1000).plus(time).0, ..now });
         let possible = after(Nanos::ZERO)..=after(trip.plus(ROUNDING));
         let known = [Some(WallClock::of(now)), self.wall].into_iter().flatten().find(|wall| possible.contains(wall));
@@ -246,7 +248,7 @@ impl Channel {
         self.heard.is_some() && self.awaited.is_none_or(|since| now.since(since) < patience)
     }
 
-    /// This process was paused for that time, so it has missed the peer's messages.
+    /// Excludes `pause` from the peer's silence. This process was paused for that long, so it could not hear the peer.
     pub fn excuse_silence(&mut self, pause: Nanos) {
         self.awaited = self.awaited.map(|since| since.plus(pause));
     }

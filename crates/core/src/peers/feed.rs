@@ -8,10 +8,10 @@ use crate::table::Cursor;
 /// How this run's reports reach the peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Flow {
-    /// They are not queued: the peer has no table, or has not confirmed too many.
+    /// Reports are not queued, because the peer has no table or has left too many bytes unconfirmed.
     #[default]
     Stopped,
-    /// They are queued, while the table is searched for what the peer has missed.
+    /// Reports are queued, and a walk through the table sends the counts that the peer has missed.
     CatchingUp,
     /// The peer gets every report.
     Complete,
@@ -32,23 +32,23 @@ pub struct Gap {
 pub enum Wanted {
     /// All keys, for a peer that joins.
     Copy,
-    /// The slots that this run has changed after that report.
+    /// The slots that this run has changed after the report with the given number.
     Own(u64),
     /// The slots of ended runs.
     Ended(Vec<Gap>),
 }
 
-/// The state of the counts that go to one run of a peer.
+/// The progress of sending counts and leases to one run of a peer.
 #[derive(Debug, Default)]
 pub struct Feed {
     flow: Flow,
-    /// The number up to which the peer has this run's reports. `None` while it takes none.
+    /// The last of this run's reports that the peer has confirmed. `None` while the peer accepts no reports.
     confirmed: Option<u64>,
-    /// The recount for which the peer's digest of ended runs has been compared.
+    /// The number of the last recount in which the peer's digest of ended runs was compared with this node's.
     compared: u32,
-    /// The number in the log of leases up to which the peer has been sent them.
+    /// The number of the last entry in the log of leases that has been queued for the peer.
     leases: u64,
-    /// The walks through the table. The first is under way.
+    /// The pending walks through the table. The first walk is under way.
     walks: VecDeque<(Wanted, Cursor)>,
 }
 
@@ -57,7 +57,7 @@ impl Feed {
         self.flow
     }
 
-    /// The number up to which the peer has this run's reports. `None` while it takes none.
+    /// The last of this run's reports that the peer has confirmed. `None` while the peer accepts no reports.
     pub const fn confirmed(&self) -> Option<u64> {
         self.confirmed
     }
@@ -67,7 +67,7 @@ impl Feed {
         self.confirmed = self.confirmed.max(Some(report));
     }
 
-    /// The number in the log of leases up to which the peer has been sent them.
+    /// The number of the last entry in the log of leases that has been queued for the peer.
     pub const fn leases(&self) -> u64 {
         self.leases
     }
@@ -82,7 +82,8 @@ impl Feed {
         self.walks.push_back((Wanted::Copy, Cursor::START));
     }
 
-    /// Queues reports again after a stop. If the peer lacks some up to the `last` one, a walk sends them.
+    /// Queues reports again after a stop. `last` is the number of this run's latest report. If the peer lacks reports
+    /// up to `last`, a walk through the table sends their counts.
     pub fn resume(&mut self, last: u64) {
         match self.confirmed.filter(|_| self.flow == Flow::Stopped) {
             Some(confirmed) if confirmed >= last => self.flow = Flow::Complete,
@@ -136,7 +137,7 @@ impl Feed {
         self.walks.retain(|(wanted, _)| !matches!(wanted, Wanted::Copy));
     }
 
-    /// Whether the peer's confirmations may allow more to be queued.
+    /// Whether more counts wait to be queued once the peer has confirmed earlier ones.
     pub fn is_under_way(&self) -> bool {
         self.flow != Flow::Complete && self.confirmed.is_some() || !self.walks.is_empty()
     }

@@ -1,7 +1,8 @@
 //! What is left of the links to processes that have vanished.
 //!
-//! Such a process may only be cut off. When it comes back, it goes on with the numbers of its messages, rules and runs. So
-//! these numbers stay, in a few hundred bytes. The queued items go, because the process has to join anew in any case.
+//! A process that has vanished may only be cut off. When it comes back, it continues with the same numbering of
+//! messages, rules and runs. So this node keeps those numbers, which take a few hundred bytes. The queued items are
+//! dropped, because the process has to join anew in any case.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,18 +13,20 @@ use crate::counts::RunId;
 use crate::view::ReplicaId;
 use crate::wire::{ITEM_KINDS, Item, RUNS_MAX};
 
-/// The links that are neither probed nor fed, the oldest first. Each has the number of its unconfirmed messages.
+/// The links on which nothing is sent any more, the oldest first. Each has the count of its unconfirmed messages.
 #[derive(Debug, Default)]
 pub struct GoneLinks(VecDeque<(Link, u64)>);
 
 impl GoneLinks {
-    /// Frees a link of the run `own`. Beyond the number of runs that a list may name, the oldest link is dropped.
+    /// Drops a link's queued items and keeps the rest. `own` is this node's run. If there are as many links as a list
+    /// may name runs, the oldest link is dropped.
     pub fn add(&mut self, mut link: Link, own: &RunId) {
         let unconfirmed = link.channel.suspend();
         link.names.forget_own();
         (link.feed, link.told, link.told_hearing, link.told_correction) =
             (Feed::default(), Default::default(), None, None);
-        // otherwise the peer sends a new list, or has to rejoin whatever its list is
+        // The peer's list only matters if this node's run has ended in it. Otherwise the peer will send a new list, or
+        // has to rejoin whatever its list is.
         if !link.list.has_ended(&own.node, own.number) {
             link.list = Arc::default();
         }
@@ -33,7 +36,8 @@ impl GoneLinks {
         self.0.push_back((link, unconfirmed));
     }
 
-    /// The link to that process, ready for use. Drops the links to earlier processes of its node.
+    /// Removes the link to `replica` and returns it, ready for use. Drops the links to earlier processes of the same
+    /// node.
     pub fn take(&mut self, replica: &ReplicaId) -> Option<Link> {
         self.0.retain(|(link, _)| link.replica.node != replica.node || link.replica.incarnation >= replica.incarnation);
         let (mut link, unconfirmed) = self.0.remove(self.0.iter().position(|(link, _)| link.replica == *replica)?)?;

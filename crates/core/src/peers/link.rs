@@ -35,9 +35,10 @@ pub struct Link {
     pub(super) channel: Channel,
     pub(super) names: Names,
     pub(super) feed: Feed,
-    /// The version of this node's status that was last queued, with its list and its essentials.
+    /// The version of this node's status that was last queued, with the list and the essentials of that status.
     pub(super) told: (u64, Arc<List>, Essentials),
-    /// What the peer takes for this node's hearing and for the correction of its clock. `None` if that is unknown.
+    /// The unheard members and the clock correction that this node last told the peer. `None` if it is unknown what the
+    /// peer has.
     pub(super) told_hearing: Option<Arc<Hearing>>,
     pub(super) told_correction: Option<i64>,
 }
@@ -69,7 +70,7 @@ impl Link {
         RunId { node: Arc::clone(&self.replica.node), number: self.run }
     }
 
-    /// Whether the peer's run is that one.
+    /// Whether the peer is the run `number` of `node`.
     pub fn is_run(&self, node: &str, number: u64) -> bool {
         self.run == number && *self.replica.node == *node
     }
@@ -139,7 +140,7 @@ impl Link {
         self.names.learn_run(number, run);
     }
 
-    /// Sends a message with the end of the present call, even without items.
+    /// Sends a message when the current call into the node ends, even without items.
     pub const fn flush_soon(&mut self) {
         self.channel.flush_soon();
     }
@@ -177,7 +178,7 @@ impl Link {
         self.told = (membership.version(), Arc::clone(list), membership.essentials());
     }
 
-    /// Queues this node's hearing and the correction of its clock, unless the peer has them.
+    /// Queues this node's unheard members and its clock correction, unless the peer already has them.
     pub(super) fn tell_health(&mut self, hearing: &Arc<Hearing>, correction: i64) {
         if self.told_hearing.as_ref() != Some(hearing) {
             self.told_hearing = Some(Arc::clone(hearing));
@@ -188,7 +189,8 @@ impl Link {
         }
     }
 
-    /// Queues an item about a key with this rule. All items except counts are sent with the end of the present call.
+    /// Queues an item about a key that has `rule`. Any item other than a count is sent when the current call into the
+    /// node ends.
     pub fn queue_for_key(&mut self, key: KeyId, rule: &Arc<Rule>, about: KeyItem) {
         if !matches!(about, KeyItem::Count(_)) {
             self.channel.flush_soon();
@@ -197,7 +199,8 @@ impl Link {
         self.channel.queue(&Item::Key { key: key.to_bytes(), rule, about });
     }
 
-    /// Like [`Self::queue_for_key`], for an item whose slots name their runs as `runs` does.
+    /// Like [`Self::queue_for_key`], for an item with slots. The slots name their runs by indices into `runs`, which
+    /// are replaced by the link's numbers.
     pub fn queue_slots(&mut self, key: KeyId, rule: &Arc<Rule>, mut about: KeyItem, runs: &Runs) {
         let slots = match &mut about {
             KeyItem::Count(count) => std::slice::from_mut(&mut count.slot),

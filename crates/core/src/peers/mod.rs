@@ -44,7 +44,7 @@ const BACKLOGS_MAX: usize = 32 << 20;
 /// Each peer may leave this many bytes unconfirmed, however large the cluster is.
 const BACKLOG_MIN: usize = 2 << 20;
 
-/// The position of a link in [`Peers`]. It is valid until the end of the present call of the node.
+/// The position of a link in [`Peers`]. The index is valid until the current call into the node ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerIndex(usize);
 
@@ -57,10 +57,10 @@ pub struct Peers {
     links: Vec<Link>,
     /// What is left of the links to processes that have vanished.
     gone: GoneLinks,
-    /// What the peers are told of the members that this node does not hear, and when that was last updated.
+    /// The unheard members that this node reports to its peers, and when they were last updated.
     hearing: Arc<Hearing>,
     hearing_updated: Instant,
-    /// How many milliseconds this node adds to its wall clock to get the cluster's time. The peers are told that too.
+    /// How many milliseconds this node adds to its wall clock to get the cluster's time. The peers are told this value.
     correction: i64,
 }
 
@@ -79,7 +79,7 @@ impl IndexMut<PeerIndex> for Peers {
 }
 
 impl Peers {
-    /// The peers of a process that has met no other.
+    /// Creates the state of a process that has not met any other process.
     pub fn new(me: &ReplicaId, pace: Pace) -> Self {
         Self {
             me: Arc::clone(&me.node),
@@ -120,7 +120,7 @@ impl Peers {
         self.links.iter().position(|link| link.is_run(&run.node, run.number)).map(PeerIndex)
     }
 
-    /// The process that a run belongs to. Without a link to the run, that is only a guess.
+    /// The process that a run belongs to. Without a link to the run, the result is only a guess.
     pub fn process_of(&self, run: &RunId) -> ReplicaId {
         let guess = || ReplicaId { node: Arc::clone(&run.node), incarnation: process_of(run.number) };
         self.find_run(run).map_or_else(guess, |peer| self[peer].replica.clone())
@@ -175,7 +175,7 @@ impl Peers {
         self[peer].channel.is_live(now, self.pace.stale_after)
     }
 
-    /// Whether the peer may still respond. A short silence does not rule that out.
+    /// Whether the peer may still respond: it is live, or it is not considered dead and has been silent only briefly.
     pub fn expects(&self, peer: PeerIndex, now: Instant) -> bool {
         let since = self[peer].channel.awaited().unwrap_or(now);
         self.is_live(peer, now) || !self[peer].is_dead && now.since(since) < LEAVING_PATIENCE
@@ -217,12 +217,12 @@ impl Peers {
         (BACKLOGS_MAX / self.membership.members()).max(BACKLOG_MIN)
     }
 
-    /// The one of these peers that follows this node in the order of names, as in a ring.
+    /// The peer in `peers` that follows this node when all names are sorted into a ring.
     pub fn next_of(&self, peers: &[PeerIndex]) -> Option<PeerIndex> {
         peers.iter().copied().min_by_key(|peer| (self[*peer].node() <= self.me(), self[*peer].node()))
     }
 
-    /// Those of the peers whose nodes have one of these names.
+    /// The peers in `peers` whose node ids are in `names`.
     pub fn among(&self, peers: &[PeerIndex], names: &[&str]) -> Vec<PeerIndex> {
         peers.iter().copied().filter(|peer| names.contains(&self[*peer].node())).collect()
     }
@@ -232,7 +232,7 @@ impl Peers {
         peers.filter_map(|peer| self[peer].trip()).max().unwrap_or_default()
     }
 
-    /// Whether only silent members hold up the recount, and all others know of this node.
+    /// Whether only silent members hold up the recount, and all other members have this node's list.
     pub fn is_recount_delayed(&self, now: Instant) -> bool {
         // a new peer may be far away rather than silent
         let is_new =
@@ -260,13 +260,15 @@ impl Peers {
         is_idle.then(|| self.probing().waiting)
     }
 
-    /// How many nodes may have overdrawn their slices: the members, or those of the last division if they were more.
+    /// How many nodes may have overdrawn their slices. This is the number of members now or at the last division,
+    /// whichever is larger.
     pub fn debtors(&self) -> u16 {
         let members = u16::try_from(self.membership.members()).unwrap_or(u16::MAX);
         members.max(self.membership.table().map_or(0, |table| table.members))
     }
 
-    /// The state of the cluster for decisions. Unless the node `is_serving`, it has no share and is no guest.
+    /// What a check needs to know of the cluster. Unless `is_serving` is true, the summary says that this node has no
+    /// share and is no guest.
     pub fn summary(&self, is_serving: bool, now: Instant) -> ClusterSummary {
         let membership = &self.membership;
         let live: Vec<PeerIndex> = self.live_members(now).map(|(peer, _)| peer).collect();
@@ -285,7 +287,8 @@ impl Peers {
         }
     }
 
-    /// The clocks of the other members. A silent member's clock is taken to run on as it did.
+    /// The clocks of the other members, from which the cluster's time is derived. A silent member's clock is assumed to
+    /// run on as before.
     pub fn votes(&self) -> Votes {
         let members = self.links.iter().filter_map(|link| Some((link, link.peer(&self.membership)?)));
         let mut hosts = members.clone().filter(|(_, member)| member.status.table.is_some()).peekable();
@@ -296,7 +299,7 @@ impl Peers {
         Votes::Hosts(hosts.filter_map(|(link, _)| time(link)).map(WallClock).collect())
     }
 
-    /// The peers as this node sees them, without those that have ended. `own` is the wall clock of this machine.
+    /// The peers as this node sees them, without the peers that have ended. `own` is the wall clock of this machine.
     pub fn views(&self, own: Option<WallClock>, now: Instant) -> Vec<PeerView> {
         let list = self.membership.list();
         // the list drops an ended run after a day, but its process may still run

@@ -11,7 +11,7 @@ use crate::wire::{Item, RULES_MAX, RUNS_MAX, SLOTS_MAX};
 /// The numbers in use on a link, in both directions.
 #[derive(Debug, Default)]
 pub struct Names {
-    /// Each rule with its number, by its address.
+    /// The rules that this node has described to the peer, each with its number. The key is the rule's memory address.
     own_rules: BTreeMap<usize, (u16, Arc<Rule>)>,
     own_runs: BTreeMap<RunIndex, RunIndex>,
     their_rules: BTreeMap<u16, Option<Arc<Rule>>>,

@@ -11,18 +11,19 @@ use crate::membership::{Hearing, List};
 use crate::time::{Instant, Nanos};
 use crate::view::BrokenLink;
 
-/// A node updates its list of unheard members at most once in this time for each member. When many nodes start at once,
-/// that list changes all the time, and each change goes to all peers.
+/// A node updates its list of unheard members at most once in this time multiplied by the number of members. When many
+/// nodes start at once, that list changes all the time, and each change goes to all peers.
 const HEARING_PAUSE_PER_MEMBER: Nanos = Nanos::from_millis(20);
 
 impl Peers {
-    /// This process was paused for that time, so the peers are not to blame for their silence.
+    /// Excludes `pause` from the peers' silence. This process was paused for that long, so it could not hear them.
     pub fn excuse_silence(&mut self, pause: Nanos) {
         self.membership.excuse_silence(pause);
         self.links.iter_mut().for_each(|link| link.channel.excuse_silence(pause));
     }
 
-    /// Looks at who is silent. Returns whether [`Self::unheard`] may have changed. Must be called with each tick.
+    /// Updates which members are silent. Returns whether [`Self::unheard`] may have changed. Must be called on each
+    /// tick.
     pub fn watch(&mut self, now: Instant) -> bool {
         if !self.are_watched() {
             // a member that owes this node no response counts as heard
@@ -63,14 +64,15 @@ impl Peers {
         self.membership.list().members().any(|(node, run)| !self.responds(node, run, now) && is_heard(node, run))
     }
 
-    /// The list of members and the hearing of each node that has stepped out and responds.
+    /// For each responding node that has stepped out, its list of members and the members that it does not hear.
     fn outside(&self, now: Instant) -> Vec<(Arc<List>, Arc<Hearing>)> {
         let live = self.all().filter(|peer| self.is_live(*peer, now)).map(|peer| &self[peer]);
         let out = live.filter(|link| link.list.has_ended(link.node(), link.run));
         out.filter_map(|link| Some((Arc::clone(&link.list), Arc::clone(link.hearing.as_ref()?)))).collect()
     }
 
-    /// Takes in whom a peer does not hear, and probes these members. Their links may be at rest.
+    /// Records which members a peer does not hear, and probes those members. Their links may be idle, so this node may
+    /// not have noticed their silence.
     pub fn take_hearing(&mut self, peer: PeerIndex, hearing: Hearing, now: Instant) {
         for link in self.links.iter_mut().filter(|link| hearing.unheard.contains(&link.run_id())) {
             if link.channel.awaited().is_none() {
@@ -121,7 +123,7 @@ impl Peers {
     }
 }
 
-/// Whether one of these nodes hears that member.
+/// Whether one of `nodes` hears the run `run` of `node`.
 fn hears(nodes: &[(Arc<List>, Arc<Hearing>)], node: &str, run: u64) -> bool {
     nodes.iter().any(|(list, hearing)| list.has(node, run) && !hearing.misses(node, run))
 }

@@ -10,8 +10,9 @@ use crate::time::{Instant, Nanos, Now};
 use crate::view::ReplicaId;
 use crate::wire::{Header, Reports};
 
-/// In a larger cluster, a node announces a list once it has stayed the same for this long for each member. When many
-/// nodes start at once, every node would otherwise send every intermediate list to every other.
+/// In a large cluster, a node announces a list once the list has stayed the same for this time multiplied by the number
+/// of members. When many nodes start at once, every node would otherwise send every intermediate list to every other
+/// node.
 const CALM_PER_MEMBER: Nanos = Nanos::from_millis(5);
 
 impl Peers {
@@ -21,14 +22,15 @@ impl Peers {
     }
 
     /// Queues this node's status for the peers that lack it. A silent peer that is not a member may be gone for good,
-    /// so it only receives the last one, when it is heard again.
+    /// so it only gets the latest status when it is heard again.
     pub fn tell(&mut self, now: Instant) {
         let (membership, members) = (&self.membership, self.membership.members());
         let is_calm = |time| members <= WATCHED_MEMBERS_MAX || time >= CALM_PER_MEMBER.times(members as u64);
         let may_wait = !membership.announcing_for(now).is_none_or(is_calm);
         let is_due = |link: &&mut Link| !(link.is_told(membership) || may_wait && link.is_told_essentials(membership));
         for link in self.links.iter_mut().filter(|link| link.channel.is_live(now, self.pace.stale_after)) {
-            // first, because a peer that joins needs the cluster's time before it asks for the table
+            // the clock correction goes first, because a joining peer needs the cluster's time before it asks for the
+            // table
             link.tell_health(&self.hearing, self.correction);
         }
         for link in self.links.iter_mut().filter(is_due) {
@@ -39,8 +41,8 @@ impl Peers {
         }
     }
 
-    /// Passes the queued messages and the probes that are due to `send`. With `only_urgent`, links that have only counts
-    /// wait for the next tick. `now` has the wall clock of this machine.
+    /// Passes the queued messages and the probes that are due to `send`. With `only_urgent`, links that have only
+    /// counts wait for the next tick. `now` has the wall clock of this machine.
     pub fn send(
         &mut self,
         only_urgent: bool,
@@ -60,8 +62,8 @@ impl Peers {
         }
     }
 
-    /// Takes in the header of a message. Returns whether its items are the next ones to be processed. `now` has the wall
-    /// clock of this machine.
+    /// Processes the header of a message. Returns whether the message's items are the next ones to be processed. `now`
+    /// has the wall clock of this machine.
     pub fn begin_message(&mut self, peer: PeerIndex, header: &Header, now: Now) -> bool {
         self[peer].channel.receive(header, now)
     }
@@ -74,8 +76,8 @@ impl Peers {
         header.reports.run == link.run
     }
 
-    /// Takes in a peer's status, and its list of members if that has changed. If the verdict ends this node's run,
-    /// the caller must do so, and pass the status in again.
+    /// Processes a peer's status, and its list of members if the list has changed. If the verdict requires this node's
+    /// run to end, the caller must end the run, and then pass the status in again.
     pub fn take_status(&mut self, peer: PeerIndex, listing: Option<Listing>, status: &Status, now: Instant) -> Verdict {
         let link = &mut self.links[peer.0];
         if std::mem::replace(&mut link.run, status.run) != status.run {
@@ -93,7 +95,8 @@ impl Peers {
         verdict
     }
 
-    /// Begins a new run under `list`, see [`crate::membership::Membership::rejoin`]. The peers have none of its counts.
+    /// Begins a new run under `list`, see [`crate::membership::Membership::rejoin`]. The feeds start over, because the
+    /// peers have no counts of the new run.
     pub fn rejoin(&mut self, list: &List, saved: u64, now: Instant) {
         self.membership.rejoin(list, saved, now);
         self.links.iter_mut().for_each(|link| link.feed = Feed::default());

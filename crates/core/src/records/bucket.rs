@@ -1,4 +1,4 @@
-//! A part of the records, with its digest and its deadlines.
+//! One bucket of the record store: a subset of the records, with their digest and their deadlines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
@@ -13,7 +13,7 @@ pub struct Counts {
     pub settings: usize,
     /// Banned keys.
     pub bans: usize,
-    /// Records of all kinds, also those that only remember a deletion.
+    /// Records of all kinds, including records that only remember a deletion.
     pub records: usize,
 }
 
@@ -25,10 +25,10 @@ pub(super) struct Bucket {
     deadlines: BTreeSet<(u64, Box<[u8]>)>,
     /// The hashes of all records, combined by XOR.
     digest: u64,
-    /// The wall clock at the last call of [`Self::advance`]. The counts are those of this time.
+    /// The wall-clock time of the last call of [`Self::advance`]. `counts` describes the records at this time.
     time: u64,
     counts: Counts,
-    /// The size of the limits that are set.
+    /// The total size in bytes of the records of limits that are set.
     limit_bytes: usize,
     /// The records that have ended, or apply again, since the last call of [`Self::take_changed`].
     changed: Vec<Record>,
@@ -62,7 +62,8 @@ impl Bucket {
         decode(&record.value).ok().map(|value| (record, value))
     }
 
-    /// Takes the record in unless a later one is known. Returns whether the bucket has changed. `value` is the record's.
+    /// Stores the record unless a later one is known. Returns whether the bucket has changed. `value` is the record's
+    /// decoded value.
     pub fn merge(&mut self, record: &Record, value: &Value) -> bool {
         let known = self.record(&record.name);
         if let Some((known, known_value)) = &known {
@@ -71,7 +72,7 @@ impl Bucket {
             }
             self.remove(known, known_value);
         }
-        // a record that is forgotten by now still replaces an older one
+        // a record that is too old to be kept still removes an older record
         if !value.is_kept_at(self.time) {
             return known.is_some();
         }
@@ -139,8 +140,8 @@ fn first_after(millis: u64) -> (u64, Box<[u8]>) {
     (millis + 1, Box::default())
 }
 
-/// Of two records with the same name, the one with the higher rank wins. Two changes of a limit with the same version are
-/// ordered by their members, because nodes of version 0.2.0 order them so.
+/// Of two records with the same name, the one with the higher rank wins. Two changes of a limit with the same version
+/// are ordered by their fields, because nodes of version 0.2.0 use that order.
 fn rank<'r>(record: &'r Record, value: &Value) -> (u64, Option<LimitChange>, &'r [u8]) {
     (value.version, LimitChange::of(record), &record.value)
 }

@@ -1,8 +1,9 @@
 //! Decides when a node sends records to its peers, and from which peers it fetches them.
 //!
-//! A node sends each of its own changes to all peers, once. It finds what it has missed by pulling: it compares its
-//! digest with a peer's, and if they differ, it asks for one part after the other. So a peer sends only the buckets that
-//! differ, and no faster than they are taken in. A node pulls from a peer that comes up, and from all peers in turn.
+//! A node sends each of its own changes to all peers, once. A node finds the records that it has missed by *pulling*:
+//! it compares its digest with a peer's, and if they differ, it asks for one part after the other. So a peer sends only
+//! the buckets that differ, and no faster than the node merges them. A node pulls from each peer that comes up, and
+//! from all peers in turn.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -27,7 +28,8 @@ pub(crate) trait Transmit<P>: FnMut(Option<&P>, Vec<u8>) -> bool {}
 
 impl<P, F: FnMut(Option<&P>, Vec<u8>) -> bool> Transmit<P> for F {}
 
-/// A node's side of the exchange. `P` identifies a peer. No lock of the table or the cluster is taken under its lock.
+/// A node's side of the exchange. `P` identifies a peer. No lock of the table or the cluster is taken while the
+/// exchange's lock is held.
 #[derive(Debug)]
 pub(crate) struct Exchange<P> {
     state: Mutex<State<P>>,
@@ -38,7 +40,7 @@ pub(crate) struct Exchange<P> {
 struct State<P> {
     /// The peers that are up.
     peers: BTreeSet<P>,
-    /// The peer whose turn it was last, and when that was.
+    /// The peer that was last pulled from in the regular rotation, and when that pull began.
     turn: (P, Instant),
     pulls: Vec<Pull<P>>,
     has_met_peer: bool,
@@ -63,21 +65,22 @@ enum Step {
 }
 
 impl<P: Ord + Clone> Exchange<P> {
-    /// The exchange of the node `own`. The turns begin with the peer after it, so that nodes ask different peers.
+    /// Creates the exchange of the node `own`. The rotation begins with the peer after `own`, so that different nodes
+    /// ask different peers.
     pub fn new(own: P) -> Self {
         let (peers, turn) = (BTreeSet::new(), (own, Instant::START));
         let state = State { peers, turn, pulls: Vec::new(), has_met_peer: false, unsent: Vec::new() };
         Self { state: Mutex::new(state), holds_node: AtomicBool::new(false) }
     }
 
-    /// Whether the node is joining, and must grant nothing because it lacks its peers' records. It would refuse keys whose
-    /// plan it doesn't know, and serve banned ones. Takes no lock.
+    /// Whether the node is joining, and must grant nothing because it lacks its peers' records. Without the records,
+    /// the node would refuse keys whose plan it doesn't know, and serve banned keys. This method takes no lock.
     pub fn holds_node(&self) -> bool {
         self.holds_node.load(Relaxed)
     }
 
-    /// Begins to pull from a peer that has come up. If the node `is_joining` when its first peer comes up, it is held until
-    /// no pull is under way.
+    /// Begins to pull from a peer that has come up. If `is_joining` is true when the first peer comes up, the node must
+    /// grant nothing until no pull is under way.
     pub fn peer_up(&self, records: &Records, peer: &P, is_joining: bool, now: Instant, mut send: impl Transmit<P>) {
         let mut state = self.state.lock();
         state.peers.insert(peer.clone());
@@ -121,7 +124,7 @@ impl<P: Ord + Clone> Exchange<P> {
         }
     }
 
-    /// Handles a message. `merge` applies the records in it.
+    /// Handles a message from a peer. `merge` applies the records in the message.
     pub fn receive(
         &self,
         records: &Records,
@@ -149,7 +152,7 @@ impl<P: Ord + Clone> Exchange<P> {
         Merged::default()
     }
 
-    /// Lets a queued pull fetch if no other does. Ends the hold if no pull is left.
+    /// Lets a queued pull fetch if no other pull is fetching. If no pull is left, the node may grant again.
     fn fetch_next(&self, state: &mut State<P>, records: &Records, now: Instant, send: &mut impl Transmit<P>) {
         if state.pulls.is_empty() {
             self.holds_node.store(false, Relaxed);

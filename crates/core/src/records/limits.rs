@@ -10,7 +10,7 @@ pub const LIMITS_MAX: usize = 1000;
 pub const AUTHOR_BYTES_MAX: usize = 255;
 /// A node refuses to set a limit if all limits would then have more bytes than this.
 const SET_BYTES_MAX: usize = 512 << 10;
-/// A node accepts more from peers, because they may have set limits at the same time.
+/// A node accepts limits from peers up to this larger size, because several nodes may have set limits at the same time.
 pub(super) const ACCEPTED_BYTES_MAX: usize = 4 * SET_BYTES_MAX;
 
 /// A limit that was set or deleted. Of two changes to a limit, the greater one wins.
@@ -24,11 +24,12 @@ pub struct LimitChange {
     pub node: String,
     /// The limit as a text, which the core does not read. `None` if the limit was deleted.
     pub limit: Option<String>,
-    /// The time of the change by that node's clock, in milliseconds since the Unix epoch.
+    /// The time of the change by the clock of `node`, in milliseconds since the Unix epoch.
     pub at: u64,
     /// Who made the change, as far as it is known.
     pub by: String,
-    /// Whether the limit's keys are secrets. This is not in the text, because version 0.2.0 would refuse it there.
+    /// Whether the limit's keys are secrets. This flag is not part of the limit's text, because version 0.2.0 would
+    /// refuse such a text.
     pub is_secret: bool,
 }
 
@@ -54,7 +55,7 @@ impl LimitChange {
         (is_short && at <= TIME_MAX && ends == change.ends()).then_some(change)
     }
 
-    /// The record of this change. It is the same at whichever node it is made.
+    /// The record of this change. Every node makes the same record from the same change.
     #[must_use]
     pub fn record(&self) -> Record {
         let Self { version, node, limit, at, by, is_secret, .. } = self;
@@ -76,7 +77,7 @@ impl LimitChange {
 }
 
 impl Records {
-    /// The latest change to each limit, also deletions, in the order of the limits' names.
+    /// The latest change to each limit, including deletions, in the order of the limits' names.
     #[must_use]
     pub fn limit_changes(&self) -> Vec<LimitChange> {
         self.buckets[LIMITS_BUCKET].read().after(&[]).filter_map(|record| LimitChange::of(&record)).collect()

@@ -1,7 +1,8 @@
 //! The messages with which nodes exchange records. They may be lost, repeated or reordered.
 //!
-//! Nodes of version 0.2.0 read the same messages, but have no records of limits and must not get any. They ignore the
-//! bytes after a message, so changed limits follow there. They send no digest for the last bucket, which has the limits.
+//! Nodes of version 0.2.0 read the same messages, but have no records of limits and must not get any. These nodes
+//! ignore the bytes after a message, so changed limits are appended there. They also send no digest for the last
+//! bucket, which has the limits.
 
 use bincode::{Decode, Encode};
 
@@ -12,7 +13,7 @@ use super::record::{BATCH_BYTES, Record, RecordError, decode, decode_first, enco
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Cursor {
     bucket: u32,
-    /// The name of the last record that was sent of that bucket.
+    /// The name of the last record of `bucket` that was sent.
     after: Box<[u8]>,
 }
 
@@ -23,7 +24,7 @@ pub(super) enum Message {
     Changes(Vec<Record>),
     /// The sender's digest of all records. The response is a part without records.
     Compare(u64),
-    /// Asks for a part. Has the digest of each of the sender's buckets.
+    /// A request for the part at the cursor, with the digest of each of the sender's buckets.
     Pull(Cursor, Vec<u64>),
     /// Records of buckets that differ, and where to continue. `None` ends the pull.
     Part(Vec<Record>, Option<Cursor>),

@@ -1,12 +1,12 @@
-//! The replicated store of what callers change while the cluster runs: limits, and the settings and bans of single keys.
-//! Every node has all of it.
+//! The replicated store of what callers change at run time: limits, and the settings and bans of single keys. Every
+//! node has the whole store.
 //!
-//! Each of these is a [`Record`]. Of two records with the same name, the later one wins, in whatever order they arrive.
-//! A removal is a record, too, until it is forgotten. The `exchange` brings records to all nodes, and the node's driver
-//! writes them to disk.
+//! Each limit, setting and ban is a [`Record`]. Of two records with the same name, the later one wins, in whatever
+//! order they arrive. A removal is a record, too, until it is forgotten. `exchange.rs` brings records to all nodes, and
+//! the node's driver writes them to disk.
 //!
-//! The records of keys are spread over buckets with a lock and a digest each, so that no work on them holds up checks.
-//! The limits have one further bucket. No other lock is taken under that of a bucket.
+//! The records of keys are spread over buckets, so that work on the records does not hold up checks. Each bucket has
+//! its own lock and digest. The limits have one further bucket. No other lock is taken while a bucket's lock is held.
 //!
 //! The store knows no rules. [`crate::settings`] and [`crate::bans`] check a change against its limit.
 
@@ -39,7 +39,8 @@ use crate::time::Now;
 pub const SETTINGS_MAX: usize = 2_000_000;
 /// The most keys that can be banned at a time.
 pub const BANS_MAX: usize = 200_000;
-/// The most records, with those that remember deletions and those that peers have accepted at the same time.
+/// The most records that a node stores. This leaves room for records of deletions, and for records that several nodes
+/// have accepted at the same time.
 pub const RECORDS_MAX: usize = 5_000_000;
 const KEY_BUCKETS: usize = 1024;
 /// The index of the bucket that has the limits.
@@ -50,18 +51,18 @@ const EXPIRED_PER_CALL: usize = 16_384;
 /// Where records come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// This node has made them, so it sends them to its peers.
+    /// This node has made the records, so it sends them to its peers.
     Own,
-    /// They are copies from a peer or from the disk.
+    /// The records are copies from a peer or from the disk.
     Copy,
 }
 
 /// The result of merging records.
 #[derive(Debug, Default)]
 pub struct Merged {
-    /// The records that have changed the store. They belong on the disk.
+    /// The records that have changed the store. The caller should write them to disk.
     pub news: Vec<Record>,
-    /// Why the message or its last invalid record was refused. All other records have been merged.
+    /// Why the message, or the last invalid record in it, was refused. All valid records have been merged.
     pub refused: Option<RecordError>,
 }
 
@@ -71,7 +72,7 @@ pub struct Records {
     buckets: Box<[RwLock<Bucket>]>,
     /// The sums of the buckets' [`Counts`].
     counts: [AtomicUsize; 3],
-    /// No bucket has work for [`Self::expire`] from the first of these times until the second.
+    /// A range of wall-clock times, start and end, in which no bucket has work for [`Self::expire`].
     idle: (AtomicU64, AtomicU64),
     /// The bucket at which [`Self::expire`] continues.
     next_expired: AtomicUsize,
@@ -86,7 +87,7 @@ impl Default for Records {
 }
 
 impl Records {
-    /// How many there are.
+    /// The numbers of settings, bans and records.
     #[must_use]
     #[inline]
     pub fn counts(&self) -> Counts {
@@ -122,13 +123,15 @@ impl Records {
         self.bucket(&name).read().value(&name).filter(|value| value.applies_at(now.wall_millis()))
     }
 
-    /// A version that wins over the known record of that name even if the clock is behind, and that record's value.
+    /// Returns a version that wins over the known record called `name`, even if the clock is behind. Also returns the
+    /// known record's value.
     fn next_version(&self, name: &[u8], now: Now) -> (u64, Option<Value>) {
         let known = self.bucket(name).read().value(name);
         (known.as_ref().map_or(0, |known| known.version + 1).max(now.wall_millis()), known)
     }
 
-    /// Makes a record that wins over all that are known for a key. It applies until `ends`, which is 0 for a deletion.
+    /// Makes a record that wins over the known record of `subject`. The record applies until `ends`, which is 0 for a
+    /// deletion.
     #[must_use]
     pub fn make(&self, subject: Subject<'_>, content: Vec<u8>, ends: Option<u64>, now: Now) -> Record {
         let name = subject.name();
@@ -164,8 +167,9 @@ impl Records {
         })
     }
 
-    /// Forgets the records whose time is up. Returns those that have ended since the last call, or that apply again
-    /// because the clock was set back. If these are very many, the next call continues where this one has stopped.
+    /// Forgets the records whose time is up. Returns the records that have ended since the last call, or that apply
+    /// again because the clock was set back. If there are very many, the next call continues where this call has
+    /// stopped.
     pub(crate) fn expire(&self, now: Now) -> Vec<Record> {
         let (mut changed, millis) = (Vec::new(), now.wall_millis());
         if (self.idle.0.load(Relaxed)..self.idle.1.load(Relaxed)).contains(&millis) {

@@ -5,14 +5,15 @@ use std::hash::Hasher as _;
 use bincode::{Decode, Encode};
 use siphasher::sip::SipHasher13;
 
-/// The longest name and the longest value of a record, in bytes. The value of a limit has its text in addition.
+/// The longest name and the longest value of a record, in bytes. The value of a limit may be longer by the limit's
+/// text.
 const PART_BYTES_MAX: usize = 2048;
 /// The longest text of a limit, in bytes.
 pub const LIMIT_BYTES_MAX: usize = 64 << 10;
 /// A batch of records for a message or for the disk is closed when it has this many bytes.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
-/// For how many milliseconds the end of a limit or of a key's settings is remembered: 30 days. A node that comes back
-/// later with its data directory brings them back.
+/// For how many milliseconds the removal of a limit or of a key's settings is remembered: 30 days. A node that returns
+/// with its data directory after a longer time brings the removed records back.
 pub(super) const REMOVAL_REMEMBERED: u64 = 30 * 86_400_000;
 /// The most bytes that one call of [`decode`] may allocate.
 const DECODED_BYTES_MAX: usize = 16 << 20;
@@ -30,7 +31,7 @@ pub fn encode(value: &impl Encode) -> Vec<u8> {
     bincode::encode_to_vec(value, bincode::config::standard()).expect("encoding into memory has no way to fail")
 }
 
-/// Decodes a value. Bytes after it are ignored, so that a later version can add members.
+/// Decodes a value. Bytes after the value are ignored, so that a later version can add fields.
 ///
 /// # Errors
 /// [`RecordError`].
@@ -69,7 +70,7 @@ pub struct Subject<'a> {
 }
 
 impl<'a> Subject<'a> {
-    /// The name of its record. Names are ordered by kind, limit and key, and records by their names.
+    /// The name of the subject's record. Names sort by kind, limit and key, and records sort by their names.
     pub(super) fn name(self) -> Box<[u8]> {
         [&[self.kind as u8], self.limit.as_bytes(), &[0], self.key.as_bytes()].concat().into()
     }
@@ -85,13 +86,13 @@ impl<'a> Subject<'a> {
 /// What a record says. Times are milliseconds since the Unix epoch, and `None` means never.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Value {
-    /// The time of the change, or the version that it replaced plus one if that is more. The higher version wins.
+    /// The time of the change, or the replaced version plus one, whichever is greater. The higher version wins.
     pub(super) version: u64,
-    /// When it ceases to apply. 0 for a deletion.
+    /// When the record ceases to apply. 0 for a deletion.
     pub ends: Option<u64>,
-    /// When nodes forget it. Until then it keeps older versions from coming back.
+    /// When nodes forget the record. Until then, the record keeps older versions from coming back.
     pub(super) kept_until: Option<u64>,
-    /// Depends on the kind.
+    /// The encoded payload, whose format depends on the record's kind.
     pub content: Vec<u8>,
 }
 
@@ -118,19 +119,19 @@ pub struct Record {
 }
 
 impl Record {
-    /// What it belongs to. `None` for an unknown kind.
+    /// What the record belongs to. `None` for an unknown kind.
     #[must_use]
     pub fn subject(&self) -> Option<Subject<'_>> {
         Subject::of(&self.name)
     }
 
-    /// Whether it sets or deletes a limit.
+    /// Whether the record sets or deletes a limit.
     #[must_use]
     pub fn is_limit(&self) -> bool {
         is_limit(&self.name)
     }
 
-    /// Its value.
+    /// Decodes and validates the record's value.
     ///
     /// # Errors
     /// [`RecordError`] if no correct node makes such a record.
@@ -148,7 +149,7 @@ impl Record {
         if is_in_range { Ok(value) } else { Err(RecordError("a time is out of range".to_owned())) }
     }
 
-    /// Its encoded size, about.
+    /// The approximate size of the encoded record, in bytes.
     #[must_use]
     pub const fn size(&self) -> usize {
         self.name.len() + self.value.len() + 2

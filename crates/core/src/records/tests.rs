@@ -36,7 +36,7 @@ fn into(sent: &mut Vec<(Option<u8>, Vec<u8>)>) -> impl FnMut(Option<&u8>, Vec<u8
     }
 }
 
-/// Lets `to` join and pull from `from`, and returns the number of messages and of records that it has got.
+/// Lets `to` join and pull from `from`. Returns how many messages and how many records `to` has received.
 fn pull(to: &Records, from: &Records, now: Now) -> (usize, usize) {
     let (joiner, peer, mut requests, mut got) = (Exchange::new(0), Exchange::new(1), Vec::new(), (0, 0));
     joiner.peer_up(to, &1, true, now.at, into(&mut requests));

@@ -1,4 +1,5 @@
-//! Walks through the table for a peer that lacks counts: it has missed reports, lacks those of an ended run, or joins.
+//! Walks through the table to send a peer the counts that it lacks. The peer may have missed reports, lack the reports
+//! of an ended run, or be joining.
 
 use super::Replication;
 use super::reports::SILENT_BACKLOG_MAX;
@@ -17,13 +18,13 @@ const WALK_KEYS: usize = 512;
 const WALK_KEYS_PER_CALL: usize = 16_384;
 
 impl Replication {
-    /// Whether all counts that a peer lacks have been queued, also those that a recount under way needs.
+    /// Whether all counts that a peer lacks have been queued, including the counts that the current recount needs.
     pub fn has_sent_all(peers: &Peers, peer: PeerIndex) -> bool {
         let (feed, preparation) = (peers[peer].feed(), peers.membership().preparation());
         feed.is_complete() && preparation.is_none_or(|(recount, _)| feed.has_compared(recount))
     }
 
-    /// Queues the counts that a peer lacks, as far as its link takes them.
+    /// Queues the counts that a peer lacks, until the link's backlog or the budget of one call is used up.
     pub fn catch_up(&mut self, peers: &mut Peers, peer: PeerIndex, table: &Table, now: Now) {
         if !Self::has_sent_all(peers, peer) && peers.member(peer).is_some() {
             self.plan_walks(peers, peer);
@@ -76,7 +77,7 @@ impl Replication {
                 continue;
             };
             if matches!(wanted, Wanted::Copy) {
-                // a copied level must include nothing that a later report repeats
+                // report pending counts first, or a later report would repeat grants that the copied level includes
                 self.add_to_report(peers, &mut shard, Urgency::Regular, now);
                 self.end_report(peers);
             }

@@ -1,8 +1,8 @@
 //! How a node gets its table.
 //!
-//! A node that joins sets its previous table aside, which comes from a snapshot or from an earlier run. It gets a copy
-//! from one member, and then adds what the previous table has beyond that. If no member has a table, one of them begins
-//! a cluster with its own.
+//! A joining node sets its previous table aside. That table comes from a snapshot or from an earlier run. The node gets
+//! a copy of the cluster's table from one member, and then adds the counts that only the previous table has. If no
+//! member has a table, one member begins a cluster with its own table.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(super) struct Joining {
     stage: Stage,
     /// The number of the last request for a copy.
     attempt: u32,
-    /// The wall clock at which the previous table was current. 0 if there is none.
+    /// The wall-clock time at which the previous table was current. 0 if there is no previous table.
     saved: u64,
     /// Whether the previous table comes from an earlier run of this process, and not from a snapshot.
     is_rejoining: bool,
@@ -40,11 +40,11 @@ enum Stage {
     /// No member has been asked.
     #[default]
     Looking,
-    /// That member has been asked for a copy.
+    /// The given member has been asked for a copy.
     Asked(RunId),
-    /// That member is sending a copy of that table.
+    /// The given member is sending a copy of the given table.
     Copying(RunId, TableId),
-    /// The node has that table, and adds its previous one.
+    /// The node has the given table, and is adding the counts of its previous table.
     Adding(TableId, Addition),
 }
 
@@ -78,13 +78,15 @@ impl Replication {
         self.unsent.push((saved, part.to_vec()));
     }
 
-    /// Whether the node is adding its previous table. No message drives that, so the node must not rest.
+    /// Whether the node is adding its previous table. No message drives this work, so the node must keep ticking.
     pub fn is_adding(&self) -> bool {
         self.joining.as_ref().is_some_and(|joining| matches!(joining.stage, Stage::Adding(..)))
     }
 
-    /// Takes the next steps toward a table, if the node has none. Returns the table's id once it is complete.
-    /// `has_time` says whether the node goes by the cluster's time. Under another, the table would lose its windows.
+    /// Takes the next steps toward a table, if the node has none. Returns the table's id once the table is complete.
+    ///
+    /// `has_time` says whether the node's clock follows the cluster's time. The node waits for that, because under a
+    /// different time the table would lose the counts of its current windows.
     pub fn join(&mut self, peers: &mut Peers, table: &Table, has_time: bool, now: Now) -> Option<TableId> {
         let mut joining = self.joining.take_if(|_| !peers.membership().has_left())?;
         if !matches!(joining.stage, Stage::Adding(..)) && has_time {
@@ -97,7 +99,8 @@ impl Replication {
         }
         if let Stage::Adding(id, addition) = joining.stage
             && self.add_previous(&mut joining, peers, table, addition, now)
-            // a node that begins a cluster may still meet the one that lacks its unsent counts
+            // a node that begins a cluster keeps its unsent counts, because it may still meet the cluster that lacks
+            // them
             && (id.members == 0 || self.add_unsent(peers, table, now))
         {
             return Some(id);
@@ -112,11 +115,11 @@ impl Replication {
             // an incomplete copy has replaced the node's own table
             self.replace_table(table, previous.hash_key, previous.lineage.clone(), &[], now);
         }
-        // a table with reports comes from an earlier run of this process, whose cluster goes on
+        // a table with reports comes from an earlier run of this process, so it keeps the id of that run's cluster
         let has_reports = joining.previous.as_ref().is_some_and(|previous| !previous.digest.is_empty());
         if !has_reports && self.runs.progress(now.at).next().is_none() {
             let before = std::mem::take(&mut self.lineage);
-            // nodes may begin in the same microsecond
+            // the id includes a hash of the name, because two nodes may begin clusters in the same microsecond
             self.lineage.cluster = (now.wall / 1024 * 1024 + fnv(0, me.bytes()) % 1024).max(1);
             if joining.saved > 0 {
                 self.lineage.include_table(&before, joining.saved);
@@ -125,7 +128,7 @@ impl Replication {
         joining.stage = Stage::Adding(TableId { cluster: self.lineage.cluster, members: 0 }, Addition::Both);
     }
 
-    /// Empties the table for another, and returns what it was.
+    /// Empties the table so that another table can be loaded, and returns the old contents.
     fn replace_table(
         &mut self,
         table: &Table,
@@ -176,11 +179,11 @@ impl Replication {
     pub fn end_copy(&mut self, peers: &Peers, peer: PeerIndex, table: &Table) -> bool {
         let Some(joining) = &mut self.joining else { return false };
         let Some(id) = joining.copied_from(peers, peer) else { return false };
-        // keys that were hashed in another way mean nothing here
+        // a previous table with another hash key is useless, because its key ids don't match the cluster's
         let previous = joining.previous.as_ref().filter(|previous| previous.hash_key == table.hash_key());
         let addition = previous.map(|previous| self.lineage.addition(&previous.lineage, joining.saved));
         joining.stage = Stage::Adding(id, addition.unwrap_or(Addition::Nothing));
-        // the cluster has gone on since a snapshot, and may have forgotten that the snapshot's leases have ended
+        // the cluster has moved on since a snapshot, and may have forgotten that the snapshot's leases have ended
         match addition {
             None => true,
             Some(Addition::Nothing) => !joining.is_rejoining,
@@ -215,8 +218,8 @@ impl Replication {
             self.runs.advance(crdts::Dot::new(run, of.complete));
         }
         if addition == Addition::Both && !previous.digest.is_empty() {
-            // The counts of that table have come as slots, and so must those of its cluster's other nodes. As usage, they
-            // would count twice.
+            // The counts of the previous table were added as slots. The other nodes of its cluster must add theirs as
+            // slots too, because as usage the same grants would count twice.
             self.lineage.include(previous.lineage.ancestors.iter().copied());
         } else if addition != Addition::Slots && joining.saved > 0 {
             self.lineage.include_table(&previous.lineage, joining.saved);
@@ -238,7 +241,8 @@ impl Replication {
         (joining.is_rejoining, self.measured) = (true, None);
     }
 
-    /// Begins the next run after [`Self::end_run`]. It joins the members of `list`, and brings the table's counts along.
+    /// Begins the next run after [`Self::end_run`]. The new run joins the members of `list`, and brings the table's
+    /// counts along.
     pub fn begin_run(&mut self, peers: &mut Peers, list: &List, now: Now) {
         peers.rejoin(list, self.joining.as_ref().map_or(0, |joining| joining.saved), now.at);
         self.own = self.runs.index(&peers.membership().run_id());

@@ -7,8 +7,8 @@
 //! | `joining.rs` | gets this node a table: a copy from a member, or its own if it begins a cluster |
 //! | `unsent.rs` | adds the counts that this node could not send before it joined |
 //!
-//! [`Replication`] owns what these need: the digest of reports, the table's lineage, and the progress of a join. The
-//! counts themselves are in the entries of the table.
+//! [`Replication`] owns the state that these files share: the digest of reports, the table's lineage, and the progress
+//! of a join. The counts themselves are in the entries of the table.
 
 mod catch_up;
 mod joining;
@@ -39,24 +39,26 @@ pub struct Replication {
     lineage: Lineage,
     /// The progress of this node's join. `None` once the node has a table.
     joining: Option<Joining>,
-    /// The parts of the restored snapshot with counts that the cluster may lack, each with its wall clock.
+    /// The parts of the restored snapshot with counts that the cluster may lack, each with the time at which it was
+    /// saved.
     unsent: Vec<(u64, Vec<u8>)>,
     /// When the counts of slow limits were last reported, and when all counts were.
     reported_slow: Instant,
     reported_all: Instant,
-    /// The report whose time of convergence is being measured: when it was sent, and its number.
+    /// The report for which the time until all members confirm it is being measured: when it was sent, and its number.
     measured: Option<(Instant, u64)>,
     /// How long each measured report took until all members had confirmed it.
     converged: Vec<Nanos>,
 }
 
-/// The length of a stage in which a node forgets a reset. Within that time, every member has heard of the stage before.
+/// The length of each stage in which a node forgets a reset, see `table/entry/reset.rs`. A stage is long enough for
+/// every member to hear of the stage before.
 pub const fn reset_stage(peers: &Peers) -> Nanos {
     peers.pace().forget_after.times(2)
 }
 
 impl Replication {
-    /// The state of the run `own`. A node without a cluster has its table from the start.
+    /// Creates the state for the run `own`. A node without a cluster has its table from the start.
     pub fn new(own: &RunId, clustered: bool) -> Self {
         let mut runs = Runs::default();
         Self {
@@ -87,12 +89,13 @@ impl Replication {
         &self.lineage
     }
 
-    /// Whether the node's table is complete. It is not while the node joins.
+    /// Whether the node's table is complete. The table is incomplete while the node joins.
     pub const fn has_table(&self) -> bool {
         self.joining.is_none()
     }
 
-    /// The index of a run that a peer names. It is the index of no run if this node knows too many.
+    /// The index of a run that a peer names. If the run is new and this node already knows too many runs, returns an
+    /// index that belongs to no run.
     pub fn learn_run(&mut self, id: &RunId) -> RunIndex {
         if self.runs.len() < RUNS_MAX { self.runs.index(id) } else { self.runs.find(id).unwrap_or_default() }
     }
@@ -110,11 +113,12 @@ impl Replication {
 
     /// Notes that all members of `list` have all counts of the runs that have ended.
     pub fn settle(&mut self, list: &List, now: Instant) {
-        // a run that was ended for its silence may come back, and needs all slots to tell what is new
+        // a run that was ended for its silence may come back, and then all slots are needed to tell which counts are
+        // new
         self.runs.settle(|run| list.has(&run.node, run.number), !list.has_silent(now), now);
     }
 
-    /// Forgets the runs and the unsent counts whose time has come.
+    /// Forgets the runs and the unsent counts that have expired.
     pub fn expire(&mut self, now: Now) {
         self.runs.expire(now.at);
         self.expire_unsent(now);

@@ -19,11 +19,11 @@ const REPORT_ALL_EVERY: Nanos = Nanos::from_millis(500);
 pub const REPORT_SLOW_WITHIN: Nanos = Nanos::from_millis(50);
 /// A silent peer gets no more reports once it has left this many bytes unconfirmed.
 pub(super) const SILENT_BACKLOG_MAX: usize = 256 << 10;
-/// The most times of convergence that are kept until the caller takes them.
+/// The most measurements of confirmation times that are kept until the caller takes them.
 const CONVERGED_MAX: usize = 1000;
 
 impl Replication {
-    /// Reports the counts that are due with this tick. A node that `is_leaving` reports all.
+    /// Reports the counts that are due on this tick. If `is_leaving` is true, all counts are reported.
     pub fn report_due(&mut self, peers: &mut Peers, table: &Table, is_leaving: bool, now: Now) {
         let urgency = if now.at.since(self.reported_all) >= REPORT_ALL_EVERY || is_leaving {
             (self.reported_all, self.reported_slow) = (now.at, now.at);
@@ -56,7 +56,8 @@ impl Replication {
         }
     }
 
-    /// Reports the counts of a key at once, because the next item to a peer depends on them. `shard` has the key.
+    /// Reports the counts of a key at once, because the next item to a peer depends on them. `shard` is the key's
+    /// shard.
     pub fn report_key(&mut self, peers: &mut Peers, shard: &mut Shard, key: KeyId, now: Now) {
         shard.note_urgent(key);
         self.add_to_report(peers, shard, Urgency::Urgent, now);
@@ -118,7 +119,7 @@ impl Replication {
         }
     }
 
-    /// Returns how long a sample of the reports took until all members had confirmed them, since the last call.
+    /// Returns the measurements since the last call. Each is the time until all members had confirmed a sampled report.
     pub fn take_converged(&mut self) -> Vec<Nanos> {
         std::mem::take(&mut self.converged)
     }
@@ -143,15 +144,17 @@ impl Replication {
         }
     }
 
-    /// Notes that a peer has sent all counts in a range of reports. `gap` names their run by the peer's number.
+    /// Notes that a peer has sent all counts in a range of reports. `gap.run` is the peer's number for the run.
     pub fn take_reported(&mut self, peers: &Peers, peer: PeerIndex, gap: Gap) {
         if let Some(run) = self.reporter(peers, peer, gap.run).filter(|run| self.runs.complete(*run) >= gap.after) {
             self.runs.advance(Dot::new(run, gap.until));
         }
     }
 
-    /// Applies a peer's count to its key, which the peer has under `rule`. `shard` has the key. Unless the count is
-    /// refused or known, passes the key's entry to `visit`, and returns whether its level has risen.
+    /// Applies a peer's count to a key. `rule` is the key's rule at the peer, and `shard` is the key's shard.
+    ///
+    /// Returns `None` if the count is refused or already known. Otherwise passes the key's entry to `visit`, and
+    /// returns whether the key's level has risen.
     pub fn take_count(
         &mut self,
         (peers, peer): (&Peers, PeerIndex),
@@ -182,8 +185,8 @@ impl Replication {
         Some(level > before)
     }
 
-    /// The run that a peer names by `number`, if this node takes that run's counts from the peer. A member may only send
-    /// its own counts, and those of runs that have ended.
+    /// The run that a peer names by `number`, if this node accepts that run's counts from the peer. A member may only
+    /// send its own counts, and the counts of runs that have ended.
     fn reporter(&self, peers: &Peers, peer: PeerIndex, number: RunIndex) -> Option<RunIndex> {
         let run = peers[peer].run_of(number).filter(|_| peers.shares_counts(peer))?;
         let id = self.runs.id(run)?;

@@ -1,8 +1,8 @@
 //! Counts that a node could not send to its cluster, and brings along when it joins.
 //!
-//! They come from the table of an earlier run of the process, see `joining.rs`, or from a snapshot. The levels in a
-//! snapshot don't say what the cluster lacks. So it also has the slots of this node that some other node may lack. A slot
-//! is cumulative, so it does no harm if the cluster has it already.
+//! The counts come from the table of an earlier run of the process (see `joining.rs`), or from a snapshot. The levels
+//! in a snapshot don't say which counts the cluster lacks. So a snapshot also has this node's slots that some other
+//! node may lack. A slot is cumulative, so adding one that the cluster already has does no harm.
 
 use std::sync::Arc;
 
@@ -15,15 +15,15 @@ use crate::table::{Cursor, Entry, LastReset, Table, Timing};
 use crate::time::{Nanos, Now};
 use crate::wire::saved::{KEYS_MAX, Part, PartBuilder, SavedSlots, Unsent, decode_all};
 
-/// What a node that joins knows of a key beyond the cluster's table.
+/// The counts of one key that a joining node brings along, and that the cluster's table may lack.
 struct Brought<'a> {
     key: KeyId,
     rule: &'a Arc<Rule>,
-    /// The last reset that the counts follow.
+    /// The last reset of the key before these counts.
     reset: LastReset,
-    /// Whether this node has made that reset while it had no run to report it in.
+    /// Whether this node made the reset while it had no run in which to report it.
     is_reset_unreported: bool,
-    /// The slots were counted after this time of the wall clock.
+    /// A wall-clock time before which none of the slots were counted.
     began: u64,
     /// See [`Entry::bases`].
     bases: Vec<(u64, u64)>,
@@ -31,7 +31,7 @@ struct Brought<'a> {
 }
 
 impl Replication {
-    /// Adds an entry of the previous table. That table's cluster `began` at about that time of the wall clock.
+    /// Adds an entry of the previous table. `began` is roughly the wall-clock time at which that table's cluster began.
     pub(super) fn add_entry(
         &mut self,
         peers: &Peers,
@@ -57,12 +57,13 @@ impl Replication {
         table.lock(key).entry_for(key, rule, now).take_unreported(&entry, now);
     }
 
-    /// Adds to the cluster's table what a reset has not cancelled. A reset that the cluster lacks cancels its counts.
+    /// Adds the brought counts to the cluster's table, except those that a reset has cancelled. If the node brings a
+    /// reset that the cluster lacks, that reset cancels the cluster's counts.
     fn add_brought(&mut self, peers: &Peers, table: &Table, brought: Brought<'_>, now: Now) {
         let Brought { key, rule, reset, is_reset_unreported, began, bases, counts } = brought;
         let mut shard = table.lock(key);
         let entry = shard.entry_for(key, rule, now);
-        // a missing mark proves nothing, because the entry may have been evicted, or copied from version 0.2.0
+        // a missing reset mark proves nothing, because the entry may have been evicted, or copied from version 0.2.0
         let is_unheard =
             is_reset_unreported || reset.carrier.is_some_and(|(run, report)| report > self.runs.complete(run));
         let is_news = is_unheard && reset.matters(rule, now) || counts.iter().any(|count| count.reset > 0);
@@ -83,7 +84,7 @@ impl Replication {
         shard.note_urgent(key);
     }
 
-    /// Adds one part of the snapshot's unsent counts to the cluster's table. Returns whether none is left.
+    /// Adds one part of the snapshot's unsent counts to the cluster's table. Returns whether all parts have been added.
     pub(super) fn add_unsent(&mut self, peers: &Peers, table: &Table, now: Now) -> bool {
         self.expire_unsent(now);
         let Some((_, bytes)) = self.unsent.pop() else { return true };
@@ -118,14 +119,16 @@ impl Replication {
         self.unsent.retain(|(saved, _)| Nanos(now.wall).since(Nanos(*saved)) < AWAY_MAX);
     }
 
-    /// The runs that a part names. `None` stands for a folded one, whose slots can't be compared any more.
+    /// The indices of the runs that a snapshot part names. `None` stands for a folded run: its slots are no longer kept
+    /// separately, so they can't be compared.
     fn runs_of(&mut self, part: &Part) -> Vec<Option<RunIndex>> {
         let ids = part.replicas.iter().map(|(node, number)| RunId { node: node.as_str().into(), number: *number });
         ids.map(|id| Some(self.runs.index(&id)).filter(|run| !self.runs.is_folded(*run))).collect()
     }
 
-    /// Encodes the unsent counts of some keys behind `cursor`, for a snapshot. `None` at the end of the table. The part is
-    /// empty if these keys have no such counts, unless the cluster may lack leases, which `has_leases` says.
+    /// Encodes the unsent counts of the next keys after `cursor` as a part of a snapshot. Returns `None` at the end of
+    /// the table. `has_leases` says whether the cluster may lack some of this node's leases. The part is empty if
+    /// `has_leases` is false and the keys have no unsent counts.
     pub fn save_unsent(
         &self,
         peers: &Peers,
@@ -135,7 +138,7 @@ impl Replication {
         now: Now,
     ) -> Option<Vec<u8>> {
         let (mut shard, membership) = (table.lock_shard(cursor.shard())?, peers.membership());
-        // a node that is no member may lack any count
+        // a node that is not a member now may lack any count, even one that all members have confirmed
         let may_be_split = membership.members() == 1 || membership.list().has_silent(now.at);
         let is_own =
             |slot: &Slot| !slot.is_restored && self.runs.id(slot.run).is_some_and(|id| *id.node == *peers.me());
@@ -156,7 +159,8 @@ impl Replication {
         Some(unsent.map(|unsent| part.with_unsent(&unsent)).unwrap_or_default())
     }
 
-    /// The part with that number among those that were restored and not added. The next snapshot must keep them.
+    /// The part at index `number` among the restored parts that have not been added yet. The next snapshot must keep
+    /// these parts.
     pub fn restored_unsent(&self, number: usize) -> Option<Vec<u8>> {
         self.unsent.get(number).map(|(_, part)| part.clone())
     }

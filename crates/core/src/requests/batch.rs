@@ -13,12 +13,12 @@ use crate::key::KeyId;
 use crate::table::{Shard, ShardIndex};
 use crate::time::{Nanos, Now};
 
-/// What a check of a batch comes to, if the others let it.
+/// The planned outcome of one check of a batch. A grant only takes effect if the whole batch is granted.
 #[derive(Clone, Copy, Debug)]
 enum Planned {
-    /// The check needs no entry. These are its decision, its tally, and whether its rule is enforced.
+    /// The check needs no entry. The fields are the decision, the limit's tally, and whether the rule is enforced.
     Decided(Decision, u16, bool),
-    /// The check has an entry. `enforced` says whether a refusal counts.
+    /// The check has an entry. `enforced` says whether a refusal of this check refuses the batch.
     Entry { plan: Plan, enforced: bool },
 }
 
@@ -54,7 +54,7 @@ impl Limiter {
                 }
                 _ => Ok(*decision),
             };
-            // the batch stays granted, even if a limit is enforced by now
+            // a batch that was granted as a dry run stays granted, even if a limit is enforced by now
             let decisions = checks.iter().zip(before).enumerate().map(again);
             return decisions.map(|decision| decision.map(|decision| Decision { allowed: true, ..decision })).collect();
         }
@@ -77,7 +77,7 @@ impl Limiter {
     /// Plans all checks before it carries out any, so that nothing has to be undone.
     fn decide_all(&self, requests: &[Request<'_>]) -> Result<Vec<Decision>, (usize, CheckError)> {
         let mut indices: Vec<ShardIndex> = requests.iter().map(|request| self.table.shard_of(request.id)).collect();
-        // always in the same order, so that two batches can't deadlock
+        // lock the shards in ascending order, so that two batches can't deadlock
         indices.sort_unstable();
         indices.dedup();
         let mut shards: Vec<MutexGuard<'_, Shard>> = indices.iter().filter_map(|p| self.table.lock_shard(*p)).collect();
@@ -95,7 +95,7 @@ impl Limiter {
         requests.iter().zip(planned).enumerate().map(finish).collect()
     }
 
-    /// Plans a check. `earlier` has the tokens of its key that the batch takes so far.
+    /// Plans a check. `earlier` is the number of tokens that the batch's earlier checks take from the same key.
     fn plan_one(&self, shard: &mut Shard, request: &Request<'_>, earlier: &mut u64) -> Result<Planned, CheckError> {
         if let Some((decision, tally, enforced)) = self.check_without_entry(shard, request)? {
             return Ok(Planned::Decided(decision, tally, enforced));
@@ -107,7 +107,8 @@ impl Limiter {
         Ok(Planned::Entry { plan, enforced: shard.at_touched(index).rule.spec().enforce })
     }
 
-    /// Carries out a planned check. In a refused batch, a check that is not at fault has no reason and takes nothing.
+    /// Carries out a planned check. In a refused batch, a check that could have been granted takes no tokens, and its
+    /// decision has no reason.
     fn finish_one(
         &self,
         shard: &mut Shard,
@@ -141,7 +142,8 @@ impl Limiter {
         Ok(Decision { allowed: false, ..decision })
     }
 
-    /// Marks checks of a refused batch as `too_large` if the batch needs more tokens of their key than its capacity.
+    /// Marks the checks of a refused batch as `too_large` if the batch needs more tokens of their key than the key's
+    /// capacity.
     pub fn rule_out(&self, checks: &[Check<'_>], decisions: &mut [Decision]) {
         let mut asked = BTreeMap::new();
         for check in checks {

@@ -1,6 +1,7 @@
-//! Checks and charges. They use this node's slice alone. Missing tokens are requested from peers, see `search.rs`.
+//! Decides checks and charges from this node's slice alone. Missing tokens are requested from peers, see `search.rs`.
 //!
-//! The functions that a grant passes through are always inlined. That saves a tenth of its time in `benches/check.rs`.
+//! The functions that a grant passes through are always inlined. That saves a tenth of a grant's time in
+//! `benches/check.rs`.
 
 use std::sync::Arc;
 
@@ -23,8 +24,8 @@ use crate::time::{Nanos, Now};
 pub enum Attempt {
     /// The request is new, and counts as demand.
     First,
-    /// The request is tried again. Its last decision had this reason. The caller has not seen that decision, so it is
-    /// taken out of the tallies.
+    /// The request is tried again, and its last decision had the given reason. The caller has not seen that decision,
+    /// so the decision is taken out of the tallies.
     Again(Option<Reason>),
 }
 
@@ -38,7 +39,7 @@ impl Attempt {
     }
 }
 
-/// A check with its circumstances.
+/// A check, with the key's id, the time and the state of the cluster that are needed to decide it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Request<'a> {
     pub check: &'a Check<'a>,
@@ -84,7 +85,8 @@ impl Limiter {
         Ok(self.carry_out(shard, &request, plan))
     }
 
-    /// See [`Shard::locate`]. A smaller rule may leave a debt here while peers still hold tokens.
+    /// Like [`Shard::locate`]. If a change to a smaller rule leaves this node's slice in debt, asks the peers for
+    /// tokens.
     pub(super) fn locate(
         &self,
         shard: &mut Shard,
@@ -96,9 +98,12 @@ impl Limiter {
         shard.locate_and(id, limit, key, now, |entry| self.cover_debt(entry, now))
     }
 
-    /// Decides requests that need no entry: those of a banned key, those under a blocked or unlimited rule, and for a key
-    /// without an entry those of cost 0 and those that can never be granted. So a flood of mistakes can't evict other
-    /// keys. Also returns the tally, and whether the rule is enforced. `None` for all other requests.
+    /// Decides a request that needs no entry. Returns the decision, the limit's tally, and whether the rule is
+    /// enforced. Returns `None` if the request needs an entry.
+    ///
+    /// A request needs no entry if its key is banned, or if its rule is blocked, unlimited or a concurrency. A key also
+    /// gets no new entry for a request that costs 0 or can never be granted. So a flood of mistaken requests can't
+    /// evict other keys.
     #[inline(never)]
     pub(super) fn check_without_entry(
         &self,
@@ -135,7 +140,7 @@ impl Limiter {
             (levels.own, levels.total) = (levels.own - paid, levels.total - Amount::tokens(cost));
         }
         let entry = shard.at_touched(index);
-        // a cost that can never be granted is no demand, or it would attract the peers' tokens
+        // a cost that can never be granted does not count as demand, or it would attract the peers' tokens
         if attempt == Attempt::First && reason != Some(Reason::TooLarge) {
             entry.slice.demand.add(now.at, cost);
         }
@@ -144,7 +149,7 @@ impl Limiter {
             self.request_search(entry, entry.needed(Amount::tokens(cost + plan.earlier), reserved), now.at);
         } else if reason.is_none() && cost > 0 && summary.members > 1 && entry.rule.is_sliced() {
             let demand = || entry.slice.demand.rate(now.at);
-            // tokens of a small limit that are fetched ahead would be missing at the node of the next request
+            // don't prefetch the tokens of a small limit, because the next request may arrive at another node
             let is_low = policy::is_low(levels.own, entry.capacity(), summary.trip_ms, demand)
                 && !is_small(entry.rule.capacity(), summary.members.into());
             // if requests queue here, tokens from peers shorten the queue
@@ -175,7 +180,8 @@ impl Limiter {
         self.take_in_full(limit, key, cost, None, now)
     }
 
-    /// Takes the cost of a check that was `refused`, as [`Self::charge`] does. Returns the refusal as it stands then.
+    /// Takes the cost of a check that was `refused`, as [`Self::charge`] does. Returns the refusal, updated for the
+    /// tokens that were taken.
     pub(crate) fn count_refused(
         &self,
         check: &Check<'_>,

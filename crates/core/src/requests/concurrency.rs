@@ -10,7 +10,7 @@ use crate::time::{Nanos, Now};
 /// When a refused request should be repeated. Nobody knows when a holder will be done.
 const RETRY_AFTER: Nanos = Nanos::SECOND;
 
-/// The decision on a request, after which `held` tokens are held.
+/// Makes the decision for a request. `held` is the number of tokens that leases hold after the request.
 pub fn decision(rule: &Rule, cost: u64, held: Amount, reason: Option<Reason>) -> Decision {
     let (enforced, remaining) = (rule.spec().enforce, rule.capacity().saturating_sub(held.ceil()));
     Decision {
@@ -34,7 +34,8 @@ pub fn decision(rule: &Rule, cost: u64, held: Amount, reason: Option<Reason>) ->
     }
 }
 
-/// Decides a check under a concurrency limit. Only a peek is valid, because nothing would give other tokens back.
+/// Decides a check under a concurrency limit. Only a check of cost 0 is valid, because without a lease nothing would
+/// give the tokens back.
 pub(super) fn peek(shard: &Shard, id: KeyId, rule: &Rule, cost: u64, now: Now) -> Result<Decision, CheckError> {
     rule.refuse_without_lease(cost)?;
     let held = shard.entry(id.of_slots()).map_or(Amount::ZERO, |entry| entry.rule.whole() - entry.levels(now).total);

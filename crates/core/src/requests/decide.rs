@@ -35,7 +35,8 @@ pub(super) fn decide(
     if !summary.may_grant() || summary.silent > 0 && rule.spec().on_partition == OnPartition::Deny {
         return Err(if summary.silent > 0 { Reason::Partition } else { Reason::Unconfirmed });
     }
-    // the slice only holds back its own part of the reserve, and other priorities may have taken the rest elsewhere
+    // the slice holds back only its own part of the reserve, and other priorities may have taken the rest at other
+    // nodes
     if entry.is_used_up(levels, need) || reserved > 0 && !levels.total.covers(need + Amount::tokens(reserved)) {
         return Err(Reason::OverLimit);
     }
@@ -52,7 +53,7 @@ pub(super) fn decide(
     }
 }
 
-/// Decides a request for `need` tokens, for which the slice would have to hold `amount`.
+/// Decides a request for `need` tokens that the slice can't cover. The slice would have to hold `amount` to cover it.
 #[inline(never)]
 fn decide_beyond_slice(
     entry: &Entry,
@@ -72,7 +73,7 @@ fn decide_beyond_slice(
         return Ok(levels.own.min(need));
     }
     if summary.has_dead && rule.spec().on_partition == OnPartition::Continue && levels.total >= amount {
-        // the rest are tokens that silent peers should hold
+        // the slice pays what it has, and the rest is taken to be at the silent peers
         return Ok(levels.own.clamp(Amount::ZERO, need));
     }
     let is_over = summary.is_closed || search.is_over(now.at) && (summary.is_recounting || !search.is_incomplete());
@@ -96,7 +97,7 @@ fn overdraft(rule: &Rule, levels: Levels, summary: ClusterSummary) -> Amount {
     match (summary.is_closed, is_small) {
         // a recount moves the debts of a small limit to its holders, and the other nodes must not add to them
         (is_closed, true) if is_closed || !levels.total.covers(Amount::ZERO) => Amount::ZERO,
-        // the division adds a part of the peers' debts
+        // the coming division adds a part of the peers' debts to this slice, so it may overdraw less
         (true, _) => policy::overdraft(rule, summary.members).scaled(1, summary.members.max(1).into()),
         (false, _) => policy::overdraft(rule, summary.members),
     }

@@ -14,7 +14,8 @@ use crate::table::{Entry, Shard, Table};
 use crate::time::{Nanos, Now};
 use crate::wire::{KeyItem, Piece};
 
-/// Responds to a peer that asks for tokens of a key under `rule`. `shard` has the key.
+/// Responds to a peer that asks for tokens of a key. `rule` is the key's rule at the peer, and `shard` is the key's
+/// shard.
 pub fn respond(
     (peers, peer): (&mut Peers, PeerIndex),
     replication: &mut Replication,
@@ -32,7 +33,7 @@ pub fn respond(
         replication.report_key(peers, shard, key, now);
     }
     let entry = shard.entry_for(key, rule, now);
-    // a caller may name another limit with each request, and the peer has the latest request
+    // an inline rule may change with each request, and the peer has seen the latest request
     if rule.is_inline_counter() && entry.rule.is_inline_counter() {
         entry.set_rule(Arc::clone(rule), now);
     }
@@ -43,7 +44,7 @@ pub fn respond(
 /// Returns the borrowed shares that this node does not need. The shares of entries that are `in_use` stay.
 pub fn return_shares(peers: &mut Peers, table: &Table, in_use: impl Fn(&Entry) -> bool, now: Now) {
     let partners = peers.partners(now.at);
-    // while a member is silent, its part could not reach it
+    // while a member is silent, borrowed shares could not get back to that member
     let Some(next) = peers.next_of(&partners).filter(|_| partners.len() + 1 == peers.membership().members()) else {
         return;
     };
@@ -56,19 +57,20 @@ pub fn return_shares(peers: &mut Peers, table: &Table, in_use: impl Fn(&Entry) -
     }
 }
 
-/// Gives back what this node has beyond its `usual` share and does not need. The `next` member receives it, and passes
-/// it on until a member has less than its own share. Returns false if this node must try again soon.
+/// Gives back the share that this node has beyond its `usual` share and does not need. The `next` member receives the
+/// piece. Each member passes it on until it reaches a member with less than its usual share. Returns false if this node
+/// must try again soon.
 fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<PeerIndex>, now: Now) -> bool {
     let (rule, share) = (Arc::clone(&entry.rule), entry.slice.share());
     let (level, total) = (entry.slice.level(&rule, now), entry.levels(now).total);
     let used = policy::to_keep(&rule, share, level, &entry.slice.demand, peers.membership().members(), now.at);
     let Some(peer) = next.filter(|_| used < share && entry.search().is_idle()) else {
-        // a sweep is soon enough for a share that is kept for long
+        // if borrowed shares are kept for long anyway, the next sweep of the table retries soon enough
         return policy::return_after(&rule, peers.membership().members()) > Nanos::SECOND;
     };
     let (share, tokens) = if rule.algorithm().windowed() && !level.covers(entry.slice.capacity(&rule)) {
-        // Used tokens of a window stay here until the window ends. This node keeps its own part of what is left and
-        // passes on the rest, which would be out of reach while it is silent.
+        // Used tokens of a window stay here until the window ends. This node keeps its own part of the unused tokens.
+        // It passes on the rest, which peers could not reach if this node fell silent.
         let tokens = level - part_of(total.max(Amount::ZERO), usual).max(part_of(rule.whole(), used));
         if tokens < Amount::TOKEN { (0, Amount::ZERO) } else { (share_for(rule.whole(), tokens), tokens) }
     } else {
@@ -112,7 +114,8 @@ pub fn cut(entry: &mut Entry, share: Share, amount: Amount, now: Now) -> Piece {
     Piece { share, amount, stamp, reset: entry.reset_mark(now), left: None }
 }
 
-/// Adds a piece to this node's slice. Its sender has the rule `of`. `is_current` is false if it precedes a reset.
+/// Adds a piece to this node's slice. `of` is the key's rule at the sender. `is_current` is false if the piece was cut
+/// before the key's last reset.
 pub(super) fn take_piece(entry: &mut Entry, piece: &Piece, of: &Rule, is_current: bool, now: Now) {
     let share = piece.share.min(WHOLE - entry.slice.share());
     // while a limit is being changed, the sender may have another capacity, and used tokens must stay used

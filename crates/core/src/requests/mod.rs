@@ -13,7 +13,7 @@
 //! | `refund.rs` | refunds and resets |
 //! | `small.rs` | which limits have fewer tokens than the cluster has nodes |
 //!
-//! The last four also use the peers, so the node calls them under the cluster's lock.
+//! The last four files also use the peers, so the node calls them under the cluster's lock.
 
 mod batch;
 mod check;
@@ -55,7 +55,7 @@ pub struct Limiter {
     summary: SharedSummary,
     /// The keys for which a search at the peers has to begin.
     wanted: Mutex<Vec<KeyId>>,
-    /// Whether `wanted` has keys. The caller reads this after each check, so it needs no lock.
+    /// Whether `wanted` has keys. The caller reads this flag after each check, so it must be readable without a lock.
     has_wanted: AtomicBool,
     /// Whether the node has peers.
     clustered: bool,
@@ -83,7 +83,7 @@ impl Limiter {
         self.clustered
     }
 
-    /// The most that all nodes may grant beyond a limit, in tokens. It is infinite under `gossip`.
+    /// The most tokens that all nodes together may grant beyond a limit. The bound is infinite under `gossip`.
     #[must_use]
     pub fn bound(&self, rule: &Rule) -> f64 {
         match rule.spec().accuracy {
@@ -108,7 +108,7 @@ impl Limiter {
     /// Requests tokens from peers if this node's slice is in debt.
     pub(crate) fn cover_debt(&self, entry: &mut Entry, now: Now) {
         let is_in_debt = entry.rule.is_sliced() && !entry.slice.level(&entry.rule, now).covers(Amount::ZERO);
-        // the debt of a concurrency limit ends with its leases
+        // a slice of a concurrency limit needs no search, because its debt ends when its leases end
         if is_in_debt && !entry.rule.is_concurrency() && self.clustered && entry.search().may_begin(now.at) {
             self.request_search(entry, Amount::ZERO, now.at);
         }
@@ -120,7 +120,7 @@ impl Limiter {
         if search.is_incomplete() && !self.summary.get().is_recounting {
             search.forget_results();
         }
-        // under a fast limit, a refused request can retry sooner than a second round would end
+        // only a slow limit gets a second round of asking; under a fast limit, a refused request can retry sooner
         if !search.is_over(now) && search.request(need, is_slow) {
             self.wanted.lock().push(key);
             self.has_wanted.store(true, Relaxed);

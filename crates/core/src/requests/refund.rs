@@ -1,7 +1,8 @@
 //! Refunds and resets.
 //!
-//! A node counts a refund at once, as far as it knows that tokens are missing. The tokens go into its slice. What
-//! doesn't fit, and what it could not count, passes from member to member.
+//! A node counts a refund at once, up to the number of tokens that it knows to be used. The counted tokens go into the
+//! node's slice. Tokens that don't fit into the slice, and tokens that the node could not count, are passed from member
+//! to member.
 
 use std::sync::Arc;
 
@@ -16,10 +17,10 @@ use crate::table::{EntryIndex, Shard};
 use crate::time::{Instant, Nanos, Now};
 use crate::wire::{KeyItem, MEMBERS_MAX, Refund};
 
-/// A refund waits this long for all members to divide. Its uncounted part expires then, or it would cancel later
-/// grants.
+/// A refund waits this long for all members to divide. After that, the uncounted part of the refund is dropped, because
+/// it would cancel later grants.
 const PATIENCE: Nanos = Nanos::SECOND;
-/// The most refunds that wait at a node. A recount brings the tokens of further ones back.
+/// The most refunds that wait at a node. Further refunds are dropped, and a recount brings their tokens back.
 const WAITING_MAX: usize = 65_536;
 
 /// The rest of a refund, which has yet to reach the slices.
@@ -38,12 +39,12 @@ impl PendingRefund {
         Self { key, rule: Arc::clone(rule), refund, since: now }
     }
 
-    /// Tokens that this node has counted as refunded, and has no room for.
+    /// A refund of `unplaced` tokens that this node has counted, but has not put into its slice.
     pub fn counted(key: KeyId, rule: &Arc<Rule>, unplaced: Amount, peers: &Peers, now: Instant) -> Self {
         Self::passed_on(key, rule, Refund { unplaced, uncounted: 0, hops: hops(peers) }, now)
     }
 
-    /// Drops the refund although its tokens have found no slice. Under a slow limit, a recount has to bring them back.
+    /// Drops the refund although its tokens are in no slice. Under a slow limit, requests a recount to bring them back.
     pub fn give_up(self, peers: &mut Peers) {
         // a part of a token is left over whenever a bucket has been refilled since the grant
         let ignored = if self.rule.algorithm().windowed() { 0.0 } else { 0.99 };
@@ -53,8 +54,8 @@ impl PendingRefund {
     }
 }
 
-/// How often a refund may be passed on. That is two rounds, because a node may have room only after the tokens have
-/// passed it.
+/// How many times a refund may be passed on. The refund may visit each member twice, because a member may have room
+/// only after the first visit.
 fn hops(peers: &Peers) -> u16 {
     2 * peers.membership().members().min(MEMBERS_MAX) as u16
 }
@@ -113,7 +114,8 @@ impl Refunds {
 }
 
 impl Limiter {
-    /// Returns tokens to a key, at most up to its capacity. A node with `peers` also gets what it has to pass on.
+    /// Returns tokens to a key, at most up to its capacity. If `peers` is given, also returns the rest of the refund,
+    /// which the caller has to pass on.
     pub(crate) fn refund(
         &self,
         (limit, key): (LimitRef<'_>, &str),
@@ -133,7 +135,7 @@ impl Limiter {
             return Ok((refunded, None));
         }
         let mut refund = Refund { unplaced: Amount::ZERO, uncounted: cost, hops: peers.map_or(0, hops) };
-        // a key without an entry gets none, so that a flood of refunds can't evict other keys
+        // no entry is made for an unknown key, so that a flood of refunds can't evict other keys
         if shard.index_of(id).is_some() {
             let index = shard.locate(id, limit, key, now)?;
             refunded.refunded = count(&mut shard, index, &mut refund, cost, now);
@@ -147,7 +149,8 @@ impl Limiter {
         Ok((refunded, peers.map(|_| PendingRefund { key: id, rule, refund, since: now.at })))
     }
 
-    /// Fills a key under a rate to its whole capacity. A node with peers passes the `stage` in which it forgets resets.
+    /// Fills a key under a rate to its whole capacity. `stage` is the length of the stages in which a node forgets a
+    /// reset, or `None` for a node without peers.
     pub(crate) fn reset(
         &self,
         limit: LimitRef<'_>,
@@ -162,7 +165,8 @@ impl Limiter {
         let rule = shard.rule(id, limit, key, now)?.into_owned();
         let capacity = rule.capacity();
         shard.forget_periods(id);
-        // peers may have grants that they have not reported, but a flood of mistakes must not evict other keys
+        // An unknown key gets an entry, because peers may have grants that they have not reported. It gets none without
+        // peers or in a full shard, so that a flood of mistaken resets can't evict other keys.
         if rule.rate().is_fixed() || shard.index_of(id).is_none() && (stage.is_none() || shard.is_full()) {
             return Ok(Refunded { refunded: 0, capacity, remaining: capacity });
         }
@@ -179,7 +183,8 @@ impl Limiter {
     }
 }
 
-/// Counts up to `most` tokens of a refund, and returns how many were missing.
+/// Counts up to `most` uncounted tokens of a refund. Returns how many were counted, which is no more than the key has
+/// used.
 fn count(shard: &mut Shard, index: EntryIndex, refund: &mut Refund, most: u64, now: Now) -> u64 {
     let timing = shard.timing(index);
     let entry = shard.at(index, now);
@@ -193,11 +198,11 @@ fn count(shard: &mut Shard, index: EntryIndex, refund: &mut Refund, most: u64, n
     counted
 }
 
-/// Puts as much of a refund into this node's slice as fits. Returns whether that is anything.
+/// Puts as much of a refund into this node's slice as fits. Returns whether the slice has gained anything.
 fn put_into_slice(shard: &mut Shard, key: KeyId, refund: &mut Refund, now: Now) -> bool {
     let Some(index) = shard.index_of(key) else { return false };
     let entry = shard.at(index, now);
-    // room beyond the counted tokens comes from grants that the nodes before did not know of
+    // room beyond the counted tokens comes from grants that the refund's earlier nodes did not know of
     let room = entry.slice.capacity(&entry.rule) - entry.slice.level(&entry.rule, now);
     count(shard, index, refund, (room - refund.unplaced).ceil(), now);
     let entry = shard.at(index, now);

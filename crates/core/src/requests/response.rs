@@ -12,7 +12,7 @@ use crate::time::{Nanos, Now};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Outcome {
     pub cost: u64,
-    /// The tokens that it must leave.
+    /// The tokens that the request must leave.
     pub reserved: u64,
     pub reason: Option<Reason>,
 }
@@ -109,18 +109,20 @@ impl Limiter {
         }
     }
 
-    /// Shortens the `wait` after a refusal for `partition`: the tokens are back when the silent member is forgotten.
+    /// Shortens the `wait` after a refusal for `partition`, because the tokens come back when the silent member is
+    /// forgotten.
     pub(crate) fn at_most_until_forgotten(&self, wait: Nanos, reason: Option<Reason>, now: Now) -> Nanos {
         match self.summary.heard_all().plus(self.forget_after).since(now.at) {
             _ if reason != Some(Reason::Partition) => wait,
-            // only a link is broken, and nobody knows for how long
+            // the member should have been forgotten by now, so only a link is broken, and nobody knows for how long
             Nanos::ZERO => wait.min(Nanos::SECOND),
             left => wait.min(left),
         }
     }
 
-    /// The time until enough tokens are available: at this node, or at all nodes together once they may be asked again.
-    /// The second takes a round trip longer, because tokens in transit are not refilled.
+    /// The time until enough tokens are available, either in this node's slice or at all nodes together, whichever is
+    /// sooner. Tokens at other nodes count only once the peers may be asked again. They also take a round trip longer,
+    /// because tokens in transit are not refilled.
     #[inline(never)]
     fn wait_for(&self, entry: &Entry, cost: u64, reserved: u64, now: Now, summary: ClusterSummary) -> Nanos {
         let (rule, need, all) = (&entry.rule, Amount::tokens(cost), Amount::tokens(cost + reserved));

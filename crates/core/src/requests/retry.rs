@@ -10,7 +10,7 @@ use crate::outbox::Outbox;
 use crate::time::{Instant, Nanos, Now};
 use crate::waiting::{Request, Waiting, next};
 
-/// The requests that wait for tokens under a rate. Those that wait for a lease are in `leasing`.
+/// The requests that wait for tokens under a rate. The requests that wait for a lease are kept in `leasing`.
 #[derive(Debug, Default)]
 pub struct Retries {
     waiting: Mutex<Waiting>,
@@ -93,7 +93,7 @@ impl Retries {
                 outbox.answer(ticket, request.refused);
                 continue;
             }
-            // if its limit has been removed, the last decision stands
+            // if the request's limit has been removed, the last decision stands
             if let Some(decisions) = limiter.try_once(&request, now) {
                 request.refuse(decisions, now.at);
             }

@@ -16,7 +16,8 @@ use crate::table::{Entry, Levels, Shard};
 use crate::time::{Instant, Nanos, Now};
 use crate::wire::{KeyItem, Piece};
 
-/// How many of the nodes that have last granted under a key of a small limit are asked together with its holders.
+/// A search under a small limit first asks the key's holders, and up to this many nodes that have most recently granted
+/// tokens of the key.
 const LAST_GRANTORS: usize = 5;
 
 /// Carries searches forward. The state of each search is in its key's entry, see [`crate::slice::Search`].
@@ -44,7 +45,8 @@ impl<'a> Searcher<'a> {
         keys
     }
 
-    /// Takes in a piece that a peer has cut under `rule`. `shard` has the key. Returns whether this node has kept it.
+    /// Takes in a piece that a peer has cut under `rule`. `shard` is the key's shard. Returns whether this node has
+    /// kept the piece.
     pub fn take_piece(
         &mut self,
         peer: PeerIndex,
@@ -53,7 +55,7 @@ impl<'a> Searcher<'a> {
         piece: &Piece,
         now: Now,
     ) -> bool {
-        // a piece of another division is dropped, and the counts bring its tokens back
+        // a piece of another division is dropped, and the next recount restores its tokens from the counts
         let is_kept = self.peers.shares_division(peer);
         if is_kept {
             let entry = shard.entry_for(key, rule, now);
@@ -70,7 +72,8 @@ impl<'a> Searcher<'a> {
         is_kept
     }
 
-    /// Takes in the response of a peer that still holds `left`. If tokens are still missing, the search asks more peers.
+    /// Processes the response of a peer that still holds `left` tokens. If tokens are still missing, the search asks
+    /// more peers.
     pub fn take_response(&mut self, entry: &mut Entry, is_useful: bool, left: Amount, now: Now) {
         let level = entry.levels(now).own;
         if !entry.search_mut().take_response(is_useful, left) {
@@ -90,8 +93,9 @@ impl<'a> Searcher<'a> {
         }
     }
 
-    /// Begins the search for a key of a small limit. Its tokens are most likely at its holders, or at the nodes that
-    /// have borrowed them. Returns false if there is no such peer to ask.
+    /// Begins the search for a key of a small limit. The key's tokens are most likely at its holders (the few members
+    /// among which it is divided), or at the nodes that have borrowed them. Returns false if there is no such peer to
+    /// ask.
     fn ask_likely(&mut self, entry: &mut Entry, portion: &Portion, partners: &[PeerIndex], now: Now) -> bool {
         let mut names = portion.holders(entry.key, &entry.rule);
         if names.is_empty() {
@@ -112,7 +116,7 @@ impl<'a> Searcher<'a> {
         let (membership, need) = (self.peers.membership(), entry.search().need());
         // a silent member may hold tokens, and during a recount some tokens are in no slice
         let are_all = partners.len() + 1 == membership.members() && membership.is_settled();
-        // the peers have sent their counts, so tokens that these leave were on their way between other nodes
+        // the peers have sent their counts, so any tokens that are still left were in transit between other nodes
         let has_missed = entry.rule.is_slow() && are_all && need > level.max(Amount::ZERO) && total.covers(need);
         let (search, trip) = (entry.search_mut(), self.peers.longest_trip(partners.iter().copied()));
         search.repeat_if_due(partners.len(), has_missed);
@@ -130,7 +134,8 @@ impl<'a> Searcher<'a> {
         true
     }
 
-    /// Asks these peers for what the entry's search needs. With `are_likely`, all other peers are asked if these fail.
+    /// Asks `peers` for the tokens that the entry's search needs. If `are_likely` is true and these peers can't help,
+    /// the search goes on to all other peers.
     fn ask(&mut self, entry: &mut Entry, peers: &[PeerIndex], are_likely: bool, now: Now) {
         let (share, demand, level) =
             (entry.slice.share(), entry.slice.demand.rate(now.at) as f32, entry.levels(now).own);

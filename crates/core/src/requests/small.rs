@@ -1,8 +1,9 @@
-//! Finds out which limits are small, see [`crate::slice::portion`].
+//! Finds out which limits are small, that is, have fewer tokens than the cluster has members. See
+//! [`crate::slice::portion`].
 //!
-//! Each member announces capacities of limits when it prepares a recount. A limit is small if the largest capacity that
-//! any member has announced for it is. The configuration names some limits. Those that come with requests are noticed
-//! when this node first searches for their tokens, or is asked for a lease.
+//! Each member announces capacities of limits when it prepares a recount. A limit counts as small if even the largest
+//! capacity that any member has announced for it is small. A node knows the configured limits in advance. It notices a
+//! limit that comes with requests when it first searches for that limit's tokens, or is asked for a lease.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::membership::Membership;
 use crate::slice::portion::{Portion, is_small};
 use crate::wire::CAPACITIES_MAX;
 
-/// A node notices no further limits once this many are small, because each costs a recount.
+/// A node stops noticing new small limits once it knows this many, because each one costs a recount.
 const NOTICED_MAX: usize = CAPACITIES_MAX / 4;
 
 /// The capacities of the limits that requests at this node have shown to be small, or to be small no longer.
@@ -21,7 +22,7 @@ pub struct SmallLimits {
 }
 
 impl SmallLimits {
-    /// Asks for a recount if the last division has given the rule's limit too few owners, or too many.
+    /// Asks for a recount if the last division has spread the rule's limit over too few members, or over too many.
     pub fn notice(&mut self, rule: &Rule, portion: &Portion, catalog: &Catalog, membership: &mut Membership) {
         let owners = portion.owners(rule);
         if portion.owners_for(rule.capacity()) == owners || !membership.is_settled() {

@@ -40,15 +40,15 @@ impl Limiter {
         Ok(Some(shard.at(index, now).query(now, reserve, episode, self.summary.heard_all())))
     }
 
-    /// The store may not have received `query`, so its tokens are owed again.
+    /// Undoes a query that the store may not have received. The next query reports its owed tokens again.
     pub fn undo_query(&self, query: &StoreQuery) {
         if let Some(entry) = self.table.lock(query.key).find_untouched(query.key) {
             entry.undo_query(query);
         }
     }
 
-    /// The store has received `query` and has counted a grant of `cost` tokens. Unless this node grants them too, it
-    /// gives them back with the next query.
+    /// Notes that the store has received `query` and has counted a grant of `cost` tokens. Unless this node grants the
+    /// tokens too, it gives them back with the next query.
     pub fn note_counted(&self, query: &StoreQuery, cost: u64) {
         if let Some(entry) = self.table.lock(query.key).find_untouched(query.key) {
             entry.note_counted(query, cost);
@@ -58,8 +58,8 @@ impl Limiter {
     /// Applies a central store's responses to `checks` and returns the decisions. With `all`, the checks are granted
     /// together or not at all.
     ///
-    /// `alone` says that the store is the only source of information about the peers, so that the node adopts its
-    /// usage.
+    /// `alone` says that the store is the only source of information about the peers. The node then adopts the usage
+    /// that the store reports.
     ///
     /// # Errors
     /// The index of the first check whose limit has been removed meanwhile, and the error. The responses before it have

@@ -8,9 +8,10 @@ const SPAN: f64 = (1_u64 << SPAN_BITS) as f64 / 1e9;
 
 /// The unit of [`Demand::last`] is 2^17 ns, about a tenth of a millisecond.
 const MOMENT_BITS: u32 = 17;
-/// A time that lies less than this before the last request, about two seconds, has been overtaken by that request.
+/// A time that precedes the last request by less than this, about two seconds, counts as the time of the last request.
+/// The caller's thread was overtaken by the thread of that request.
 const OVERTAKEN_MAX: u32 = 1 << 14;
-/// A key is quiet after a time without requests in which this many were expected.
+/// A key is quiet once more than this many tokens were expected since its last request.
 const QUIET: f64 = 8.0;
 
 /// Tokens requested in the current span of time and in the one before.
@@ -43,7 +44,7 @@ impl Demand {
         if expected > QUIET { 0.0 } else { rate }
     }
 
-    /// Tokens requested per second. For a key that has just gone quiet, the rate before that.
+    /// Tokens requested per second. For a key that has just gone quiet, this is the rate before it went quiet.
     pub fn recent(&self, now: Instant) -> f64 {
         let passed = (now.since_start().0 & ((1 << SPAN_BITS) - 1)) as f64 / 1e9 / SPAN;
         let (present, before) = match self.spans_until(self.moment(now)) {
@@ -60,7 +61,7 @@ impl Demand {
     }
 
     /// [`Self::last_rate`] if the key has gone quiet within the last second, otherwise 0. On a slow link, a peer's
-    /// request for tokens can take that long.
+    /// request for tokens can take up to a second to arrive.
     pub fn ended(&self, now: Instant) -> f64 {
         if self.rate(now) == 0.0 && self.quiet_for(now) < Nanos::SECOND { self.last_rate() } else { 0.0 }
     }
@@ -70,8 +71,8 @@ impl Demand {
         Nanos(u64::from(self.moment(now).wrapping_sub(self.last)) << MOMENT_BITS)
     }
 
-    /// `now` in the unit of [`Self::last`], and never before it. A caller reads the clock before it locks the key, so
-    /// another thread may have recorded a later request.
+    /// Converts `now` to the unit of [`Self::last`]. The result is never before the last request. A caller reads the
+    /// clock before it locks the key, so another thread may have recorded a later request.
     #[inline]
     const fn moment(&self, now: Instant) -> u32 {
         let now = (now.since_start().0 >> MOMENT_BITS) as u32;

@@ -1,7 +1,7 @@
 //! A node's slice of a key: its permission to grant a part of the limit without asking.
 //!
 //! A recount makes all slices anew from the counts, see `steps.rs`. Between two recounts, nodes move shares and tokens
-//! as pieces. A [`Search`] asks peers for them, and [`policy`] decides how much a peer gives.
+//! as pieces. A [`Search`] asks peers for pieces, and [`policy`] decides how much a peer gives.
 
 mod demand;
 pub mod policy;
@@ -59,7 +59,7 @@ impl Slice {
         self.meter.spend(rule, self.capacity(rule), now, level, amount);
     }
 
-    /// Gives `amount` back, and returns how much of it fits.
+    /// Gives `amount` back, and returns how much of it fits into the slice.
     pub fn give_back(&mut self, rule: &Rule, now: Now, amount: Amount) -> Amount {
         self.meter.give_back(rule, self.capacity(rule), now, amount)
     }
@@ -102,7 +102,8 @@ impl Slice {
         self.share = share;
     }
 
-    /// Keeps only the part `part` of the share and of the tokens. A debt stays as it is.
+    /// Closes the slice for a recount: keeps only the fraction `part` of the share and of the tokens. A debt stays as
+    /// it is.
     pub fn close(&mut self, rule: &Rule, now: Now, part: Share) {
         let level = self.level(rule, now);
         self.meter.scale(rule, self.capacity(rule), now, |amount| part_of(amount, part));
@@ -112,13 +113,13 @@ impl Slice {
         }
     }
 
-    /// Undoes the cut of the share by [`Self::close`], up to `part`. Adds no tokens.
+    /// Gives back the share that [`Self::close`] has cut off, until the share is at most `part`. Adds no tokens.
     pub fn widen(&mut self, rule: &Rule, now: Now, part: Share) {
         let before = u64::from(self.share) * u64::from(WHOLE) / u64::from(part.max(1));
         self.resize(rule, now, before.min(part.into()) as Share, Amount::ZERO);
     }
 
-    /// Becomes the part `share` of `whole`, which is a meter for the whole limit.
+    /// Replaces the slice with the fraction `share` of `whole`, which is a meter for the whole limit.
     pub fn divide(&mut self, rule: &Rule, now: Now, share: Share, mut whole: Meter) {
         whole.scale(rule, rule.whole(), now, |amount| part_of(amount, share));
         (self.meter, self.share) = (whole, share);

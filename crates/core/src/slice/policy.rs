@@ -11,12 +11,14 @@ use crate::key::{KeyId, fnv};
 use crate::limit::{Accuracy, Rule};
 use crate::time::{Instant, Nanos};
 
-/// A node returns what it has borrowed of a key after this long without requests. By then, a node that receives the
-/// requests instead has had the time to ask for it.
+/// A node returns its borrowed share of a key after this long without requests. If the requests have moved to another
+/// node, the other node has had the time to ask for the share by then.
 const RETURN_AFTER: Nanos = Nanos::from_millis(250);
-/// The same for limits with fewer than two tokens for each node, where each move makes a request wait.
+/// Replaces `RETURN_AFTER` for limits with fewer than two tokens for each node, where each move of a share makes a
+/// request wait.
 const RETURN_SMALL_AFTER: Nanos = Nanos::from_secs(60);
-/// A node borrows what its demand needs for about this long. More would be missing while the node is silent.
+/// A node borrows what its demand needs for about this long. It borrows no more, because the other nodes can't use its
+/// share while it is silent.
 const AHEAD: Nanos = Nanos::from_secs(5);
 /// A slice has tokens to spare if it holds more than this fraction of its capacity: one third.
 const PLENTY: u32 = 3;
@@ -25,21 +27,21 @@ const FEW: Amount = Amount::tokens(20);
 /// A slice's next token comes too late for a waiting request if it takes longer than this and longer than eight round
 /// trips.
 pub const FAR_TOKEN: Nanos = Nanos::from_millis(20);
-/// A piece with less than this is not worth another search.
+/// A piece with fewer tokens than this is not worth another search.
 const USEFUL: Amount = Amount::from_millionths(10_000);
-/// A node asks for more tokens before its slice is empty: when it is less than half full, and the tokens last for less than this
-/// many seconds or two round trips, whichever is longer.
+/// A node asks for more tokens before its slice is empty. It asks when the slice is less than half full, and the tokens
+/// last for less than this many seconds or two round trips, whichever is longer.
 const SOON: f64 = 0.05;
 
-/// The longest pause between two searches for a key. If there are fewer than two tokens for each node, it lasts only
-/// until the next token is due, because that may be at any node.
+/// The longest pause between two searches for a key. If a bucket has fewer than two tokens for each node, the pause
+/// lasts only until the next token is due, because that token may appear at any node.
 #[must_use]
 pub fn longest_pause(rule: &Rule, members: usize) -> Nanos {
     let next = rule.rate().time_for(1);
     if is_small(rule, members) && !rule.algorithm().windowed() { next.min(PAUSE_MAX) } else { PAUSE_MAX }
 }
 
-/// Whether there are less than two tokens for each node.
+/// Whether the limit has fewer than two tokens for each node.
 fn is_small(rule: &Rule, members: usize) -> bool {
     rule.capacity() < 2 * members as u64
 }
@@ -52,15 +54,16 @@ pub fn is_low(level: Amount, capacity: Amount, trip_ms: u16, demand: impl FnOnce
     level + level < capacity && level.as_f64() < demand() * soon + 1.0
 }
 
-/// How far a node may go into debt under `bounded` when a peer that may have tokens does not respond: its part of
-/// [`overshoot_max`].
+/// How far a node may go into debt under the accuracy `bounded` when a peer that may have tokens does not respond. Each
+/// member gets an equal part of [`overshoot_max`].
 #[must_use]
 pub fn overdraft(rule: &Rule, members: u16) -> Amount {
     overshoot_max(rule, members).scaled(1, members.max(1).into())
 }
 
 /// The overdrafts of all members together: `max_overshoot` of the capacity, or one token for each member if that is
-/// more. Under a concurrency it is rounded down instead, or a lock could have one holder at each node.
+/// more. Under a concurrency limit, the amount is rounded down instead. Otherwise a lock could have one holder at each
+/// node.
 #[must_use]
 pub fn overshoot_max(rule: &Rule, members: u16) -> Amount {
     let Accuracy::Bounded { max_overshoot } = rule.spec().accuracy else { return Amount::ZERO };
@@ -79,7 +82,8 @@ pub fn to_keep(rule: &Rule, share: Share, level: Amount, demand: &Demand, member
     }
     let rate = demand.rate(now);
     let enough = enough(rule, share, level, rate);
-    // keep all of it if the limit is small, if the demand may only be pausing, or if less than half could be returned
+    // keep the whole share if the limit is small, if the demand may only be pausing, or if less than half could be
+    // returned
     if return_after(rule, members) > RETURN_AFTER || rate == 0.0 || enough > share / 2 { share } else { enough }
 }
 
@@ -89,8 +93,8 @@ pub fn return_after(rule: &Rule, members: usize) -> Nanos {
     if is_small(rule, members) { RETURN_SMALL_AFTER } else { RETURN_AFTER }
 }
 
-/// The share that suffices for twice the `demand` during `AHEAD`. Each part of it counts with its refill and with the
-/// tokens that a slice of `share` and `level` holds.
+/// The share that suffices for twice the `demand` during `AHEAD`. Each unit of share supplies its refill, plus as many
+/// tokens as a unit holds in a slice with the given `share` and `level`.
 #[must_use]
 pub fn enough(rule: &Rule, share: Share, level: Amount, demand: f64) -> Share {
     let refill = if rule.algorithm().windowed() { Amount::ZERO } else { rule.fill().refilled(rule.whole(), AHEAD) };
@@ -98,8 +102,8 @@ pub fn enough(rule: &Rule, share: Share, level: Amount, demand: f64) -> Share {
     (2.0 * demand * AHEAD.as_secs_f64() / each.max(1e-15)).min(f64::from(WHOLE)) as Share
 }
 
-/// Whether a received piece is worth another search soon: it has tokens, or its share refills noticeably until then. An
-/// empty piece of a daily quota is not.
+/// Whether a received piece is worth another search soon. A piece is useful if it has tokens, or if its share refills
+/// noticeably before the next search. An empty piece of a daily quota is not useful.
 #[must_use]
 pub fn is_useful(rule: &Rule, share: Share, amount: Amount) -> bool {
     amount >= USEFUL || soon(rule, share) >= USEFUL
@@ -115,38 +119,39 @@ pub fn soon(rule: &Rule, share: Share) -> Amount {
     }
 }
 
-/// A request for tokens from a peer.
+/// A peer's request for tokens.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Ask {
     /// The demand at the asking node, in tokens per second.
     pub demand: f64,
-    /// Its share.
+    /// The asking node's share.
     pub share: Share,
-    /// What it needs immediately.
+    /// The tokens that the asking node needs immediately.
     pub need: Amount,
 }
 
-/// The state of the node that is asked.
+/// The state of the giver, the node that is asked for tokens.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Giver {
-    /// Its demand, in tokens per second. If it has just gone quiet, the demand before that.
+    /// The giver's demand, in tokens per second. If the key has just gone quiet there, this is the demand before it
+    /// did.
     pub demand: f64,
-    /// Its demand before it went quiet, if that was within the last second. Otherwise 0.
+    /// The giver's demand before the key went quiet, if that was within the last second. Otherwise 0.
     pub ended: f64,
-    /// Its share.
+    /// The giver's share.
     pub share: Share,
-    /// The tokens in its slice.
+    /// The tokens in the giver's slice.
     pub level: Amount,
-    /// The round trip between the two.
+    /// The round trip between the giver and the asking node.
     pub trip: Nanos,
-    /// Whether it lacks tokens itself.
+    /// Whether the giver lacks tokens itself.
     pub is_short: bool,
-    /// Whether it gives its last tokens even if it lacks tokens itself.
+    /// Whether the giver gives its last tokens even if it lacks tokens itself.
     pub gives_last: bool,
 }
 
-/// The priority of a node when several search for the last tokens of a key. The node with the highest rank gets them.
-/// Otherwise each would give its own to the others, and none would have enough.
+/// The priority of a node when several nodes search for the last tokens of a key. The node with the highest rank gets
+/// the tokens. Without ranks, each node would give its tokens to the others, and none would have enough.
 #[must_use]
 pub fn rank(key: KeyId, node: &str) -> u64 {
     fnv(key.0 as u64, node.bytes())
@@ -159,10 +164,10 @@ pub fn rank(key: KeyId, node: &str) -> u64 {
 pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     let (share, theirs, level) = (f64::from(own.share), f64::from(ask.share), own.level.max(Amount::ZERO));
     let demand = ask.demand.max(2.0 * ask.need.as_f64());
-    // demand has moved to the peer if it begins there and has ended here
+    // the demand has moved to the peer if it is beginning at the peer and has ended at this node
     let has_moved = ask.demand < own.ended / 4.0;
     let (demand, own_demand) = if has_moved { (own.ended, 0.0) } else { (demand, own.demand) };
-    // under a slow limit, a token that is kept for an expected request would cost the peer's present one
+    // under a slow limit, keeping a token for an expected request would deny the request that the peer has now
     let expected = if rule.is_slow() { 0.0 } else { own_demand };
     // a small slice keeps its last token if a request is expected here before the next token arrives
     let capacity = part_of(rule.whole(), own.share);
@@ -182,7 +187,7 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     };
     let needed = ask.need.min(spare).max(Amount::ZERO);
     let most = enough(rule, own.share, level, demand);
-    // tokens of a slow limit that go back and forth between nodes that lack them are never enough at any
+    // under a slow limit, tokens that go back and forth between nodes that lack them never suffice at any node
     let may_even = even >= least && !(own.is_short && rule.is_slow());
     let even = if may_even { (even.min(share) as Share).min(most) } else { 0 };
     // the peer needs enough capacity for its request, even if the tokens arrive later

@@ -1,12 +1,12 @@
 //! What a division gives a node of each key.
 //!
-//! Most limits are divided equally. That would leave no node a whole token of a **small** limit, which has fewer tokens
-//! than the cluster has members. So each key of such a limit is divided among three **holders**, which its hash selects.
-//! A limit of one or two tokens has one holder for each token, because a token in thirds is out of reach as soon as any of
-//! three nodes is silent. Other nodes ask the holders first.
+//! Most limits are divided equally. A **small** limit has fewer tokens than the cluster has members, so equal shares
+//! would leave no node a whole token. Each key of a small limit is therefore divided among three **holders**, which the
+//! key's hash selects. A limit of one or two tokens has one holder for each token, because a token in thirds is out of
+//! reach as soon as any of three nodes is silent. Other nodes ask the holders first.
 //!
-//! The members agree on the small limits in each recount. Shares therefore add up to the whole, whichever rule each node
-//! has for a key.
+//! The members agree on the small limits in each recount. Shares therefore add up to the whole, whichever rule each
+//! node has for a key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::limit::{LimitId, Rule};
 /// The most members that share a key of a small limit.
 const HOLDERS_MAX: usize = 3;
 
-/// Whether a limit of that capacity is small in a cluster of that size.
+/// Whether a limit with `capacity` tokens is small in a cluster of `members` nodes.
 pub const fn is_small(capacity: u64, members: usize) -> bool {
     capacity < members as u64
 }
@@ -26,14 +26,14 @@ pub const fn is_small(capacity: u64, members: usize) -> bool {
 /// A node's share of each key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Portion {
-    /// Its share of a limit that is not small.
+    /// The node's share of a limit that is not small.
     equal: Share,
-    /// The members in the order of their names, and the index of this node.
+    /// The members in the order of their names. `own` is the index of this node among them.
     members: Vec<Arc<str>>,
     own: usize,
-    /// The small limits with the numbers of their holders, sorted.
+    /// The small limits, sorted, each with its number of holders.
     small: Vec<(LimitId, usize)>,
-    /// Whether a limit of one or two tokens has only that many holders.
+    /// Whether a limit of one or two tokens has one holder for each token.
     has_whole_tokens: bool,
 }
 
@@ -53,7 +53,7 @@ impl Portion {
         Self { small: holders.filter(|(_, holders)| *holders < portion.members.len()).collect(), ..portion }
     }
 
-    /// Among how many members a limit of that capacity should be divided.
+    /// Among how many members a limit with the given capacity should be divided.
     pub fn owners_for(&self, capacity: u64) -> usize {
         match (is_small(capacity, self.members.len()), self.has_whole_tokens) {
             (false, _) => self.members.len(),
@@ -67,7 +67,7 @@ impl Portion {
         self.holder_count(rule).unwrap_or(self.members.len())
     }
 
-    /// The number of members that have divided. 0 without a recount.
+    /// The number of members that share the limits. 0 for a portion that no recount has made.
     #[inline]
     pub const fn members(&self) -> u16 {
         self.members.len() as u16
@@ -89,22 +89,24 @@ impl Portion {
     #[inline]
     pub fn share(&self, key: KeyId, rule: &Rule) -> Share {
         let Some(holders) = self.holder_count(rule) else { return self.equal };
-        let rank = self.holder_places(key, holders).position(|position| position == self.own);
+        let rank = self.holder_positions(key, holders).position(|position| position == self.own);
         rank.map_or(0, |rank| equal_share(rank, holders))
     }
 
-    /// The names of a key's holders. Empty unless its limit is small.
+    /// The names of a key's holders. Empty unless the key's limit is small.
     pub fn holders(&self, key: KeyId, rule: &Rule) -> Vec<&str> {
-        self.holder_places(key, self.holder_count(rule).unwrap_or(0)).map(|position| &*self.members[position]).collect()
+        self.holder_positions(key, self.holder_count(rule).unwrap_or(0))
+            .map(|position| &*self.members[position])
+            .collect()
     }
 
-    fn holder_places(&self, key: KeyId, holders: usize) -> impl Iterator<Item = usize> {
+    fn holder_positions(&self, key: KeyId, holders: usize) -> impl Iterator<Item = usize> {
         let first = (key.0 >> 32) as u32 as usize;
         (first..first + holders).map(|position| position % self.members.len())
     }
 }
 
-/// One of `n` equal shares. The first also gets the remainder of the division.
+/// One of `n` equal shares. The share with rank 0 also gets the remainder.
 const fn equal_share(rank: usize, n: usize) -> Share {
     let n = n as Share;
     WHOLE / n + if rank == 0 { WHOLE % n } else { 0 }

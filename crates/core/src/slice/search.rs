@@ -3,18 +3,19 @@
 use crate::amount::Amount;
 use crate::time::{Instant, Nanos};
 
-/// The pause after a search that found nothing. It doubles with each such search, up to the maximum.
+/// The pause after a search that found nothing. The pause doubles with each failed search, up to `PAUSE_MAX`.
 const PAUSE_MIN: Nanos = Nanos::from_millis(5);
 pub(super) const PAUSE_MAX: Nanos = Nanos::from_millis(320);
 /// Tokens in transit have usually arrived after this time.
 const UNDER_WAY: Nanos = Nanos::from_millis(40);
-/// For how long after its pause the result of a failed search is compared with that of the next.
+/// The result of a failed search is compared with the next result only if the next search begins within this time after
+/// the pause.
 const SEEN_FOR: Nanos = Nanos::SECOND;
 /// The shortest round trip that is assumed.
 const TRIP_MIN: Nanos = Nanos(100_000);
-/// From this round trip on, a search asks many peers at once.
+/// If the round trip is at least this long, a search asks many peers at once.
 const FAR: Nanos = Nanos::from_millis(4);
-/// The number of peers that such a search asks at once.
+/// The number of peers that a search asks at once if the round trip is at least `FAR`.
 const MANY: usize = 10;
 /// How often a search may ask all peers again.
 const REPEATS_MAX: u8 = 6;
@@ -23,37 +24,39 @@ const REPEATS_MAX: u8 = 6;
 /// peers were asked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Search {
-    /// When it began.
+    /// When the search began.
     began: Instant,
     /// Peers asked so far; 0 if no search is running.
     asked: u16,
     /// Responses that are still missing.
     open: u16,
-    /// How many peers earlier searches have asked. The next search begins with the peer after them.
+    /// How many peers earlier searches have asked. The next search begins with the following peer.
     turn: u16,
     /// Whether a search has been requested and has not begun.
     is_due: bool,
-    /// Whether it has only asked the likely holders of a small limit's tokens so far.
+    /// Whether the search has so far asked only the likely holders of a small limit's tokens.
     is_narrow: bool,
-    /// Whether it has found any tokens.
+    /// Whether the search has found any tokens.
     found: bool,
-    /// The largest request that waits for it.
+    /// The tokens that the largest waiting request needs.
     need: Amount,
-    /// Whether some peers were asked for less than that, so that they have to be asked again.
+    /// Whether `need` has grown since some peers were asked, so that these peers have to be asked again.
     has_grown: bool,
-    /// How often it has asked all peers again, because tokens were in transit.
+    /// How often the search has asked all peers again because tokens were in transit.
     repeats: u8,
-    /// The tokens that the asked peers still hold, by their responses.
+    /// The tokens that the asked peers still hold, according to their responses.
     left: Amount,
-    /// The tokens that all nodes held when the last search failed, without those in transit.
+    /// The tokens that all nodes held when the last search failed. Tokens in transit are not included.
     seen: Option<Amount>,
-    /// The larger result of the last two failed searches: tokens in transit during one have arrived by the next.
+    /// The larger result of the last two failed searches. Tokens that were in transit during one search have arrived by
+    /// the next.
     held: Amount,
     /// The earliest time of the next search.
     next: Instant,
     /// Whether the last search ended during a recount, when some tokens were in no slice.
     is_incomplete: bool,
-    /// Whether the last search was for a request that lacked tokens. Until `next`, such requests are refused at once.
+    /// Whether the last search was for a request that lacked tokens. If so, requests that lack tokens are refused at
+    /// once until `next`.
     lacked: bool,
     pause: Nanos,
 }
@@ -89,15 +92,16 @@ impl Search {
         (self.open > 0).then(|| now.since(self.began))
     }
 
-    /// Adds a request that lacks `need` tokens. Returns whether a new search has to begin. With `may_repeat`, peers that
-    /// were asked for less are asked again.
+    /// Adds a request that lacks `need` tokens. Returns whether a new search has to begin. With `may_repeat`, peers
+    /// that were asked for fewer tokens are asked again.
     pub fn request(&mut self, need: Amount, may_repeat: bool) -> bool {
         self.has_grown |= may_repeat && self.asked > 0 && need > self.need;
         self.need = self.need.max(need);
         self.asked == 0 && !std::mem::replace(&mut self.is_due, true)
     }
 
-    /// Notes that `peers` more peers have been asked. With `is_narrow`, they are only the likely holders of the tokens.
+    /// Notes that `peers` more peers have been asked. `is_narrow` says that only the likely holders of the tokens were
+    /// asked.
     pub fn note_asked(&mut self, peers: usize, is_narrow: bool) {
         let batch = u16::try_from(peers).unwrap_or(u16::MAX);
         (self.asked, self.open, self.is_narrow) = (self.asked.saturating_add(batch), batch, is_narrow && batch > 0);
@@ -123,7 +127,7 @@ impl Search {
         has_succeeded
     }
 
-    /// Lets the search ask all of its `peers` again if it has asked them for too little, or if it `has_missed` tokens that
+    /// Lets the search ask all `peers` again if it has asked them for too few tokens, or if it `has_missed` tokens that
     /// were in transit.
     pub fn repeat_if_due(&mut self, peers: usize, has_missed: bool) {
         if usize::from(self.asked) >= peers && (std::mem::take(&mut self.has_grown) || has_missed && self.repeat()) {
@@ -156,8 +160,8 @@ impl Search {
         self.is_idle() && self.lacked && now < self.next
     }
 
-    /// Corrects `wait`, an estimate of the time until all nodes together hold `need`, by what they held when the last
-    /// search failed. `refill` returns the time in which a number of tokens is refilled.
+    /// Corrects `wait`, an estimate of the time until all nodes together hold `need`, using what the nodes held when
+    /// the last search failed. `refill` returns the time in which a number of tokens is refilled.
     #[must_use]
     pub fn correct(&self, wait: Nanos, need: Amount, now: Instant, refill: impl Fn(Amount) -> Nanos) -> Nanos {
         if !self.is_over(now) {
@@ -170,10 +174,10 @@ impl Search {
         wait.max(lacks(self.held)).max(seen)
     }
 
-    /// Whether this node lacks tokens itself if it holds `level`.
+    /// Whether this node, which holds `level`, lacks tokens itself.
     #[must_use]
     pub fn is_short(&self, level: Amount, now: Instant) -> bool {
-        // after a failed search it does, unless tokens have arrived since
+        // after a failed search the node lacks tokens, unless some have arrived since
         let has_none = self.is_over(now) && self.pause > Nanos::ZERO && level < Amount::TOKEN;
         !self.is_idle() && self.need > level || has_none
     }
@@ -184,9 +188,9 @@ impl Search {
         self.is_idle() && now >= self.next
     }
 
-    /// How many more of `peers` to ask now: at least `least`, because fewer could not hold the missing tokens. With
-    /// long round trips, many at once, because waiting costs more than messages do. But not all peers of a large
-    /// cluster, or most tokens would be in transit.
+    /// How many more of the `peers` to ask now. The search asks at least `least` peers, because fewer could not hold
+    /// the missing tokens. With long round trips it asks many at once, because waiting costs more than messages do. It
+    /// does not ask all peers of a large cluster at once, because most tokens would then be in transit.
     #[must_use]
     pub fn batch(&self, peers: usize, trip: Nanos, least: usize) -> usize {
         let left = peers.saturating_sub(usize::from(self.asked));
@@ -194,7 +198,7 @@ impl Search {
         left.min(least.max(usize::from(self.asked) + more))
     }
 
-    /// Returns whether the search may ask all peers once more, and counts that.
+    /// Counts a repetition, and returns whether the search may ask all peers once more.
     const fn repeat(&mut self) -> bool {
         self.repeats = self.repeats.saturating_add(1);
         self.repeats <= REPEATS_MAX
@@ -223,7 +227,7 @@ impl Search {
             (false, true) => self.pause.times(2).clamp(PAUSE_MIN, longest.max(PAUSE_MIN)),
             (false, false) => self.pause.max(PAUSE_MIN),
         };
-        // always after `now`, or a node without peers to ask would search forever
+        // `next` must lie after `now`, or a node without peers to ask would search forever
         self.next = now.plus(if self.found { trip.max(TRIP_MIN) } else { self.pause });
         self.turn = self.turn.wrapping_add(self.asked);
         (self.asked, self.open, self.need, self.found) = (0, 0, Amount::ZERO, false);

@@ -1,6 +1,6 @@
 //! The steps by which recounts change all slices.
 //!
-//! No step walks the table. An entry remembers how many steps it has taken, and takes the others when it is next
+//! No step walks the table. An entry remembers how many steps it has taken. It takes the missed steps when it is next
 //! touched, before anything else is applied to it.
 
 use std::sync::Arc;
@@ -9,15 +9,15 @@ use super::portion::Portion;
 use super::share::Share;
 use crate::time::Now;
 
-/// What a step does to every slice. `share` is what the step's portion has of the key.
+/// What a step does to every slice. Below, `share` is the share of the key in the step's portion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Keeps only the part `share` of its share and of its tokens. Until the division, a slice then grants no more than
-    /// the division is sure to give it.
+    /// The slice keeps only the fraction `share` of its share and of its tokens. Until the division, the slice then
+    /// grants no more than the division is sure to give it.
     Close,
-    /// Gets its share back, up to `share`, because the recount has stalled.
+    /// The slice gets its share back, up to `share`, because the recount has stalled.
     Widen,
-    /// Becomes the part `share` of what the counts leave.
+    /// The slice becomes the fraction `share` of what the counts leave.
     Divide,
 }
 
@@ -44,7 +44,7 @@ impl Step {
 pub struct Steps {
     division: Step,
     since: Vec<Step>,
-    /// The number of all steps, wrapped around.
+    /// The number of all steps so far, modulo 256.
     taken: u8,
 }
 
@@ -52,7 +52,7 @@ impl Steps {
     /// An entry must not miss more steps than this.
     pub const MISSED_MAX: u8 = 128;
 
-    /// For a node that has `share` of every key.
+    /// Creates the steps of a node that has `share` of every key.
     pub fn new(share: Share) -> Self {
         Self { division: Step::uniform(share, Now::at(crate::time::Nanos::ZERO)), since: Vec::new(), taken: 0 }
     }
@@ -89,7 +89,8 @@ impl Steps {
         &self.since
     }
 
-    /// The steps that an entry has to take if it remembers `taken`. A division makes all earlier steps irrelevant.
+    /// The steps that an entry has missed if it has `taken` steps so far. A division makes all earlier steps
+    /// irrelevant.
     pub fn missed(&self, taken: u8) -> impl Iterator<Item = &Step> {
         let missed = self.taken.wrapping_sub(taken);
         debug_assert!(missed <= Self::MISSED_MAX);

@@ -19,10 +19,10 @@ pub enum StoreUsage {
     Bucket(f64),
     /// For a window.
     Window {
-        /// Its number, counted from the Unix epoch. For a sliding window, the number of its current tenth. For an
-        /// expiring counter, the milliseconds until it ends, or 0 if none is running.
+        /// The window's number, counted from the Unix epoch. For a sliding window, this is the number of the current
+        /// tenth. For an expiring counter, it is the milliseconds until the counter ends, or 0 if none is running.
         number: u64,
-        /// The tokens used in it. For a sliding window, all that still count.
+        /// The tokens used in the window. For a sliding window, these are all tokens that still count.
         current: u64,
     },
 }
@@ -38,8 +38,8 @@ pub struct StoreQuery {
     pub reserved: u64,
     /// The usage that this node knows of, without [`Self::owed`].
     pub known: StoreUsage,
-    /// Whether the store must count at least [`Self::known`] as used even if it has state for the key. True until the
-    /// store's first response, because other nodes may have granted tokens without it until then.
+    /// Whether the store must count at least [`Self::known`] as used even if it has state for the key. This is true
+    /// until the store's first response, because until then nodes may have granted tokens without the store.
     pub first: bool,
     /// Tokens granted here that the store has not counted. Negative if more were refunded.
     pub owed: i64,
@@ -54,7 +54,7 @@ pub struct StoreReply {
     pub granted: bool,
     /// The usage after the decision.
     pub used: StoreUsage,
-    /// The store's wall clock, nanoseconds since the Unix epoch: it numbers the store's windows.
+    /// The store's wall clock, in nanoseconds since the Unix epoch. The store numbers its windows by this clock.
     pub wall: u64,
 }
 
@@ -67,14 +67,15 @@ pub struct Account {
     pub(crate) heard: bool,
     /// This node's grants minus its refunds, as far as the store has counted them.
     pub(crate) counted: i64,
-    /// Reported to the store in queries without a response yet.
+    /// The tokens that were reported to the store in queries that have no response yet.
     pub(crate) under_way: i64,
-    /// Queries without a response. The entry must stay until then, because a response may grant tokens.
+    /// The number of queries without a response. The key's entry must stay until all are answered, because a response
+    /// may grant tokens.
     pub(crate) questions: u32,
 }
 
 impl StoreUsage {
-    /// The usage of a limit that has `level` left. An expiring counter has no running window.
+    /// The usage of a limit that has `level` tokens left. An expiring counter is reported as not running.
     #[must_use]
     pub fn of(rule: &Rule, level: Amount, now: Now) -> Self {
         let missing = (rule.whole() - level).max(Amount::ZERO);
@@ -106,7 +107,7 @@ impl StoreUsage {
 }
 
 impl StoreQuery {
-    /// For a key without an entry, of which nothing is known to be used.
+    /// The query for a key that has no entry at this node, and so no known usage.
     #[must_use]
     pub fn of_none(key: KeyId, rule: Arc<Rule>, reserved: u64, now: Now) -> Self {
         let known = StoreUsage::of(&rule, rule.whole(), now);

@@ -6,10 +6,10 @@ use super::EntryIndex;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShardIndex(pub(super) usize);
 
-/// A position in the table, which may change between two steps.
+/// A position in a walk through the table. The table may change between two steps of the walk.
 ///
-/// The walk through a shard begins at the end. A removed entry is replaced by the last one, so an entry may be visited
-/// twice, but none is missed that was there when the walk began.
+/// The walk through a shard begins at the shard's last entry. A removed entry is replaced by the last one, so an entry
+/// may be visited twice. No entry that existed when the walk began is missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     shard: usize,
@@ -26,7 +26,8 @@ impl Cursor {
         ShardIndex(self.shard)
     }
 
-    /// The indices of up to `most` entries of that shard, which has `len` entries.
+    /// Returns the indices of the next entries of the current shard, at most `most` of them, and moves the cursor past
+    /// them. `len` is the number of entries in the shard.
     pub fn advance(&mut self, len: usize, most: usize) -> impl Iterator<Item = EntryIndex> + use<> {
         let end = self.left.min(len);
         let start = end.saturating_sub(most);

@@ -3,14 +3,16 @@
 use crate::key::KeyId;
 use crate::limit::Rule;
 
-/// How soon counts are reported. Each kind of report includes the kinds before it.
+/// How soon a key's counts are reported. A report of one urgency also includes the more urgent keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// With the next tick: refunds, resets, the first grant of an expiring counter, and grants of more than a twentieth of the capacity.
+    /// Reported with the next tick: refunds, resets, the first grant of an expiring counter, and grants of more than a
+    /// twentieth of the capacity.
     Urgent,
-    /// Grants under slow limits, where a crash would let them be granted again for a long time.
+    /// Grants under slow limits, which take a minute or more to refill. If a crash lost these counts, the tokens could
+    /// be granted again for a long time.
     Soon,
-    /// All others.
+    /// All other counts.
     Regular,
 }
 
@@ -23,7 +25,7 @@ impl DirtyKeys {
         self.0[urgency as usize].push(key);
     }
 
-    /// Notes a grant of `cost` tokens under a key of which `before` were unreported.
+    /// Notes a grant of `cost` tokens under a key. `before` is the number of tokens that were already unreported.
     #[inline(always)]
     pub fn note_grant(&mut self, key: KeyId, rule: &Rule, before: u64, cost: u64) {
         let little = if rule.is_sliced() { (rule.capacity() / 20).min(u64::from(u32::MAX / 2)) } else { 0 };
@@ -38,7 +40,7 @@ impl DirtyKeys {
         self.0.iter().all(Vec::is_empty)
     }
 
-    /// Takes the keys of that urgency and the more urgent ones.
+    /// Removes and returns the keys with the given urgency and the more urgent keys.
     pub fn take(&mut self, urgency: Urgency) -> impl Iterator<Item = KeyId> + use<> {
         let mut kinds = 0..=urgency as usize;
         let taken = self.0.each_mut().map(|keys| kinds.next().map(|_| std::mem::take(keys)));

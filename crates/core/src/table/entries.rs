@@ -11,13 +11,13 @@ use crate::time::{Instant, Nanos};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryIndex(pub(super) usize);
 
-/// Entries by key. They iterate in the same order in every run with the same input.
+/// Entries by key. The same sequence of calls always gives the same order of iteration.
 #[derive(Debug)]
 pub(super) struct Entries {
     index: Index,
     entries: Vec<Entry>,
-    /// For each entry, the second since the start from which it is due. These lie apart from the entries, so that a
-    /// sweep reads only the entries that are due.
+    /// For each entry, when it is due for a sweep, in seconds since the node's start. The times are stored apart from
+    /// the entries, so that a sweep reads only the entries that are due.
     due: Vec<u32>,
     /// No entry is due before this second, apart from those that a sweep under way has yet to look at.
     first_due: u32,
@@ -28,7 +28,7 @@ const fn second(at: Instant) -> u32 {
 }
 
 const fn hash_of(key: KeyId) -> u64 {
-    // the id is a keyed hash itself, and its upper half selects the shard
+    // the id is already a keyed hash; its upper half selects the shard, so the lower half is used here
     key.0 as u64
 }
 
@@ -47,7 +47,7 @@ impl Entries {
         self.index.find(hash_of(key), |position| self.entries[position].key == key).map(EntryIndex)
     }
 
-    /// Adds an entry whose key has none, and returns its index. The entry is due at once.
+    /// Adds an entry for a key that has none, and returns the entry's index. The entry is due at once.
     pub(super) fn insert(&mut self, entry: Entry) -> EntryIndex {
         let position = self.entries.len();
         if position == self.entries.capacity() {
@@ -64,7 +64,7 @@ impl Entries {
         EntryIndex(position)
     }
 
-    /// Removes an entry. The last one takes its index.
+    /// Removes an entry. The last entry moves to the freed index.
     pub(super) fn remove(&mut self, EntryIndex(position): EntryIndex) {
         let entries = &self.entries;
         self.index.remove(hash_of(entries[position].key), position, |position| hash_of(entries[position].key));
@@ -85,7 +85,7 @@ impl Entries {
         self.first_due = 0;
     }
 
-    /// Whether no sweep has visited an entry since it was woken.
+    /// Whether the entry has been made due at once, and no sweep has visited it since.
     pub(super) fn is_awake(&self, EntryIndex(position): EntryIndex) -> bool {
         self.due[position] == 0
     }
@@ -95,7 +95,7 @@ impl Entries {
         self.first_due = self.first_due.min(self.due[position]);
     }
 
-    /// Returns whether an entry may be due. If so, [`Self::last_due`] must follow until it returns `None`.
+    /// Returns whether any entry may be due. If so, the caller must call [`Self::last_due`] until it returns `None`.
     pub(super) const fn begin_sweep(&mut self, now: Instant) -> bool {
         let is_due = self.first_due <= second(now);
         if is_due {
@@ -104,7 +104,8 @@ impl Entries {
         is_due
     }
 
-    /// The last entry below the index `end` that is due. It must be removed or get a new time.
+    /// Finds the last entry below the index `end` that is due. The caller must remove the entry or give it a new due
+    /// time.
     pub(super) fn last_due(&mut self, end: usize, now: Instant) -> Option<EntryIndex> {
         let found = self.due[..end.min(self.due.len())].iter().rposition(|due| {
             if *due > second(now) {

@@ -1,7 +1,7 @@
 //! Chooses the entry that a full shard drops.
 //!
-//! A full key goes first, because a key without an entry counts as full. Otherwise the limit with the most keys loses
-//! one of its fullest. So a flood of keys under one limit costs the other limits nothing.
+//! A key with all its tokens is evicted first, because a key without an entry counts as full. Otherwise the limit with
+//! the most keys loses one of its fullest keys. So a flood of keys under one limit costs the other limits nothing.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::time::Now;
 
 /// How many keys of a limit are compared.
 const CANDIDATES: usize = 8;
-/// How many keys are looked at if no limit has most of the keys.
+/// How many keys are sampled if no limit has more than half of the keys.
 const SAMPLES_MAX: usize = 64;
 
 /// What a shard needs to evict entries.
@@ -22,7 +22,8 @@ pub(super) struct Eviction {
     keys: BTreeMap<LimitId, usize>,
     /// The state of the random number generator.
     dice: u64,
-    /// A bit for the hash of each evicted key whose share had moved. Empty if there is none.
+    /// A bit set, indexed by hash, of the evicted keys that had lent or borrowed a share. Empty if there are no such
+    /// keys.
     moved: Vec<u8>,
 }
 
@@ -39,13 +40,13 @@ impl Eviction {
         }
     }
 
-    /// The index of the entry to drop. `entries` must not be empty. `is_usual` says whether an entry has the share of a
-    /// key without one.
+    /// Returns the index of the entry to drop. `entries` must not be empty. `is_usual` says whether an entry still has
+    /// the share that the last division gave it.
     pub fn choose(&mut self, entries: &[Entry], is_usual: impl Fn(&Entry) -> bool, now: Now) -> usize {
-        // the keys of the entry's limit, whether it has the usual share, and how full it is
+        // an entry's rank is the number of keys of its limit, whether it has the usual share, and how full it is
         let (mut best, mut index, mut compared) = ((0, false, f64::MIN), 0, 0);
         for _ in 0..SAMPLES_MAX {
-            // Knuth's linear congruential generator, its high half
+            // Knuth's linear congruential generator, of which only the high bits are used
             self.dice = self.dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             let at = (self.dice >> 33) as usize % entries.len();
             let entry = &entries[at];
@@ -72,8 +73,8 @@ impl Eviction {
         self.moved[byte] |= bit;
     }
 
-    /// Whether the key may have been evicted with a moved share. It then has no share until the next division, because
-    /// a share that it had lent would exist twice.
+    /// Whether the key may have been evicted after it had lent or borrowed a share. This node then has no share of the
+    /// key until the next division, because a lent share would otherwise exist twice.
     pub fn has_moved(&self, key: KeyId) -> bool {
         !self.moved.is_empty() && {
             let (byte, bit) = self.bit(key);
@@ -81,7 +82,7 @@ impl Eviction {
         }
     }
 
-    /// A division has made all shares anew.
+    /// Forgets the evicted keys, because a division has replaced all shares.
     pub fn forget_moved(&mut self) {
         self.moved = Vec::new();
     }

@@ -10,10 +10,10 @@ use crate::limit::Origin;
 
 /// Most pairs of limit name and key are at most this long, in bytes.
 const SHORT: usize = 128;
-/// The bytes that are hashed ahead of such a pair.
+/// The number of bytes that are hashed before the limit name and the key.
 const HEAD: usize = 3;
 
-/// Hashes keys. Its own key changes only while the node has no table, and so grants nothing.
+/// Hashes keys. The secret key of the hash changes only while the node has no table, and so grants nothing.
 #[derive(Debug, Default)]
 pub(super) struct Hasher([AtomicU64; 2]);
 

@@ -7,8 +7,8 @@
 /// The smallest number of slots.
 const LEAST: usize = 8;
 
-/// Indices by hash. The low bits of a slot are the index, as many as an index needs. The high bits are bits of the
-/// hash. The slot is empty if all bits of the index are ones.
+/// Maps hashes to the positions of entries. Each slot is a `u32`, whose low bits hold a position and whose high bits
+/// hold bits of the hash. A slot is empty if all bits of the position are ones.
 #[derive(Debug)]
 pub(super) struct Index {
     slots: Vec<u32>,
@@ -20,23 +20,23 @@ impl Index {
         Self { slots: vec![u32::MAX; LEAST], len: 0 }
     }
 
-    /// The bits of a slot that are the index.
+    /// The bits of a slot that hold the position.
     const fn mask(&self) -> usize {
         self.slots.len() - 1
     }
 
-    /// The slot for `position` and `hash`. Its high bits come from the hash's upper half, because the lower half says
-    /// where the search begins.
+    /// Builds the slot for `position` and `hash`. The slot's high bits come from the upper half of the hash, because
+    /// the lower half already determines where the search begins.
     const fn slot(&self, hash: u64, position: usize) -> u32 {
         (hash >> 32) as u32 & !(self.mask() as u32) | position as u32
     }
 
-    const fn index_of(&self, slot: u32) -> Option<usize> {
+    const fn position_of(&self, slot: u32) -> Option<usize> {
         let position = slot as usize & self.mask();
         if position == self.mask() { None } else { Some(position) }
     }
 
-    /// The index under `hash` for which `is_it` returns true.
+    /// Finds the position that is stored under `hash` and for which `is_it` returns true.
     #[inline]
     pub(super) fn find(&self, hash: u64, is_it: impl Fn(usize) -> bool) -> Option<usize> {
         self.search(hash, is_it).map(|(_, position)| position)
@@ -46,7 +46,7 @@ impl Index {
     fn search(&self, hash: u64, is_it: impl Fn(usize) -> bool) -> Option<(usize, usize)> {
         let mut at = hash as usize & self.mask();
         loop {
-            let position = self.index_of(self.slots[at])?;
+            let position = self.position_of(self.slots[at])?;
             if self.slots[at] == self.slot(hash, position) && is_it(position) {
                 return Some((at, position));
             }
@@ -54,7 +54,7 @@ impl Index {
         }
     }
 
-    /// Adds `position`, which must not be in the table. `hash_of` returns the hash of any index in it.
+    /// Adds `position`, which must not be in the table. `hash_of` returns the hash for any position in the table.
     pub(super) fn insert(&mut self, hash: u64, position: usize, hash_of: impl Fn(usize) -> u64) {
         // a quarter of the slots stays empty, so that searches stay short
         if (self.len + 1) * 4 > self.slots.len() * 3 {
@@ -66,7 +66,7 @@ impl Index {
 
     fn put(&mut self, hash: u64, position: usize) {
         let mut at = hash as usize & self.mask();
-        while self.index_of(self.slots[at]).is_some() {
+        while self.position_of(self.slots[at]).is_some() {
             at = (at + 1) & self.mask();
         }
         self.slots[at] = self.slot(hash, position);
@@ -76,11 +76,11 @@ impl Index {
     pub(super) fn remove(&mut self, hash: u64, position: usize, hash_of: impl Fn(usize) -> u64) {
         let Some((mut free, _)) = self.search(hash, |p| p == position) else { return };
         self.len -= 1;
-        // later slots that this one has displaced move up, or they would not be found
+        // slots that the removed slot had displaced move into the gap, or a search would not find them
         let mut at = free;
         loop {
             at = (at + 1) & self.mask();
-            let Some(next) = self.index_of(self.slots[at]) else { break };
+            let Some(next) = self.position_of(self.slots[at]) else { break };
             let home = hash_of(next) as usize & self.mask();
             if at.wrapping_sub(home) & self.mask() >= at.wrapping_sub(free) & self.mask() {
                 self.slots[free] = self.slots[at];
@@ -90,7 +90,7 @@ impl Index {
         self.slots[free] = u32::MAX;
     }
 
-    /// Changes the index that is stored under `hash` from `from` to `to`.
+    /// Changes the position that is stored under `hash` from `from` to `to`.
     pub(super) fn moved(&mut self, hash: u64, from: usize, to: usize) {
         if let Some((at, _)) = self.search(hash, |p| p == from) {
             self.slots[at] = self.slot(hash, to);

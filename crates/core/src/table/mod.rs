@@ -1,8 +1,9 @@
 //! The table of keys: one [`Entry`] for each key that is in use, within a memory bound.
 //!
-//! The [`Table`] hashes a key, and keeps its entry in one of many [`Shard`]s. Each shard has a lock of its own, so checks
-//! for different keys rarely wait for each other. A key without an entry has all its tokens. So the sweep drops entries
-//! that are full again, and a full shard evicts those that are nearly full.
+//! The [`Table`] hashes a key, and keeps its entry in one of many [`Shard`]s. Each shard has a lock of its own, so
+//! checks for different keys rarely wait for each other. A key is *full* if it has all its tokens, and a key without an
+//! entry counts as full. So a periodic sweep drops the entries that are full again. A shard without room evicts entries
+//! that are nearly full.
 
 mod cursor;
 mod dirty;
@@ -44,7 +45,7 @@ use crate::time::Now;
 
 /// A part of the table. The fields that every check writes come first, so that they share a cache line with the lock.
 ///
-/// A method that takes the time touches the entry that it returns, see [`Entry::touch`].
+/// A method that takes the time brings the entry that it returns up to date, see [`Entry::touch`].
 #[derive(Debug)]
 #[repr(C)]
 pub struct Shard {
@@ -52,7 +53,7 @@ pub struct Shard {
     tallies: Tallies,
     /// Whether the node has peers.
     clustered: bool,
-    /// Whether a level may have changed since this was last reset.
+    /// Whether a level may have changed since this flag was last cleared.
     has_changed: bool,
     entries: Entries,
     steps: Steps,
@@ -65,13 +66,13 @@ pub struct Shard {
     periods: LeftPeriods,
     /// The value of [`crate::counts::Runs::folds`] at the last sweep.
     folds: u32,
-    /// Whether the sweep under way folds slots.
+    /// Whether the current sweep drops the slots of folded runs.
     must_fold: bool,
-    /// Whether a step has made all entries due.
+    /// Whether a step of a recount has made all entries due for a sweep.
     has_woken_all: bool,
     /// The configured limits. Each shard has its own reference, so that a check takes no second lock.
     catalog: Arc<Catalog>,
-    /// The number of evicted entries that held information.
+    /// The number of entries that were evicted although they were not full.
     evictions: u64,
     /// Whether an eviction has dropped a share, which only a recount brings back.
     needs_recount: bool,
@@ -124,16 +125,16 @@ impl Shard {
         std::mem::take(&mut self.needs_recount)
     }
 
-    /// Takes the keys whose counts are to be reported with that urgency. `None` if there are none.
+    /// Removes and returns the keys to report with the given urgency or a higher one. `None` if there are no such keys.
     pub fn take_dirty(&mut self, urgency: Urgency) -> Option<impl Iterator<Item = KeyId> + use<>> {
         let mut keys = self.dirty.take(urgency).peekable();
         keys.peek()?;
-        // a snapshot keeps the slots that peers lack
+        // a report changes the slots, and a snapshot contains the slots that peers lack
         self.has_changed = true;
         Some(keys)
     }
 
-    /// Whether another key would evict one.
+    /// Whether adding a key would evict another key.
     pub fn is_full(&self) -> bool {
         self.len() >= self.entries_max
     }
@@ -149,7 +150,7 @@ impl Shard {
         self.portion().share(key, rule)
     }
 
-    /// The timing of a count of this node under the entry at `index`.
+    /// The timing of a count that this node makes now for the entry at `index`.
     #[inline]
     pub fn timing(&self, index: EntryIndex) -> Timing {
         Timing::of_own(self.steps.closed(), &self.entries[index])
@@ -161,7 +162,7 @@ impl Shard {
         self.entries.find(key)
     }
 
-    /// The entry at an index.
+    /// Returns the entry at `index`, brought up to date.
     #[inline(always)]
     pub fn at(&mut self, index: EntryIndex, now: Now) -> &mut Entry {
         let entry = &mut self.entries[index];
@@ -169,13 +170,13 @@ impl Shard {
         entry
     }
 
-    /// The entry at an index, which has been touched since the shard was locked.
+    /// Returns the entry at `index`. The caller must have brought the entry up to date since it locked the shard.
     #[inline(always)]
     pub fn at_touched(&mut self, index: EntryIndex) -> &mut Entry {
         &mut self.entries[index]
     }
 
-    /// The key's entry. The next sweep visits it.
+    /// Returns the key's entry, and makes the entry due for the next sweep.
     #[inline]
     pub fn find(&mut self, key: KeyId, now: Now) -> Option<&mut Entry> {
         let index = self.index_of(key)?;
@@ -183,12 +184,13 @@ impl Shard {
         Some(self.at(index, now))
     }
 
-    /// The key's entry as it is, for a level that no recount changes.
+    /// Returns the key's entry without bringing it up to date. Use it only to read what no recount changes.
     pub fn entry(&self, key: KeyId) -> Option<&Entry> {
         self.index_of(key).map(|index| &self.entries[index])
     }
 
-    /// The key's entry, for what depends on neither its counts nor its slice.
+    /// Returns the key's entry without bringing it up to date. Use it only for state that depends on neither the counts
+    /// nor the slice.
     pub fn find_untouched(&mut self, key: KeyId) -> Option<&mut Entry> {
         self.index_of(key).map(|index| &mut self.entries[index])
     }
@@ -202,8 +204,8 @@ impl Shard {
         entry
     }
 
-    /// Whether the entry at `index` is known to have the rule of `limit`. That rule is neither blocked nor unlimited,
-    /// and the key is not banned.
+    /// Whether the entry at `index` is known to have the rule of `limit`. If so, the rule is neither blocked nor
+    /// unlimited, and the key is not banned.
     #[inline(always)]
     pub fn has_rule(&self, index: EntryIndex, limit: LimitRef<'_>) -> bool {
         let entry = &self.entries[index];
@@ -240,8 +242,8 @@ impl Shard {
         self.catalog.limits.find(limit.name())?.find_plan(plan).map(|_| Arc::clone(plan))
     }
 
-    /// Returns the index of the entry for a request at this node, and makes the entry if there is none. It gets the
-    /// rule of the request or of the configuration, which must be neither blocked nor unlimited.
+    /// Returns the index of the entry for a request at this node, and creates the entry if there is none. The entry
+    /// gets the rule from the request or from the configuration. The rule must be neither blocked nor unlimited.
     ///
     /// # Errors
     /// [`CheckError::UnknownLimit`].
@@ -249,7 +251,7 @@ impl Shard {
         self.locate_and(id, limit, key, now, |_| {})
     }
 
-    /// Like [`Self::locate`]. Passes the entry to `visit` if it may have got another rule.
+    /// Like [`Self::locate`], but passes the entry to `visit` if the entry's rule may have changed.
     pub fn locate_and(
         &mut self,
         id: KeyId,
@@ -294,7 +296,8 @@ impl Shard {
         entry
     }
 
-    /// Like [`Self::entry_for`], but the entry gets `rule` in any case. The next request applies this node's rule again.
+    /// Like [`Self::entry_for`], but the entry gets `rule` in any case. The next request applies this node's rule
+    /// again.
     pub fn entry_under(&mut self, key: KeyId, rule: &Arc<Rule>, now: Now) -> &mut Entry {
         if let Some(entry) = self.find(key, now).filter(|entry| *entry.rule != **rule) {
             entry.text = None;
@@ -302,7 +305,7 @@ impl Shard {
         self.entry_for(key, rule, now)
     }
 
-    /// Notes that the level of an entry may change in another way than by a grant.
+    /// Notes that the level of an entry may change for a reason other than a grant.
     fn note_changed(&mut self, index: EntryIndex) {
         self.entries.wake(index);
         self.has_changed = true;
@@ -347,7 +350,7 @@ impl Shard {
         self.has_changed = true;
         let entry = &mut self.entries[index];
         if cost > 0 && entry.begin_window(now) && self.clustered {
-            // the peers should not begin windows of their own
+            // report the new window at once, so that the peers don't begin windows of their own
             self.dirty.add(entry.key, Urgency::Urgent);
         }
         let before = entry.grant(cost, paid, levels, timing, members, now);
@@ -369,7 +372,8 @@ impl Shard {
     /// Applies a step of a recount to all slices.
     pub fn take_step(&mut self, step: Step) {
         if self.steps.taken().is_multiple_of(Steps::MISSED_MAX / 2) {
-            // the sweep touches all entries in time, unless it has fallen behind by this many steps
+            // an entry must not miss too many steps, so update the entries that the sweep has not visited since all
+            // entries were last made due
             for index in self.indices() {
                 if self.has_woken_all && self.entries.is_awake(index) {
                     self.at(index, step.at);

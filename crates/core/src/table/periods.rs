@@ -1,6 +1,6 @@
 //! Keeps the usage of windows that the clock has left by a jump, in case it comes back.
 //!
-//! A period that the clock returns to has its count again, plus what the key has used in between.
+//! When the clock returns to a period, the key gets the period's usage back, plus what the key has used in between.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ struct Period {
 }
 
 impl Period {
-    /// Adds what the key has used since the last call. It has `used` that much now.
+    /// Adds what the key has used since the last call. `used` is the key's present usage.
     fn catch_up(&mut self, used: Amount) {
         let part = self.level.uses().0;
         if let Some(tokens) = self.level.used_in(part) {
@@ -44,7 +44,7 @@ impl Period {
 #[derive(Debug, Default)]
 pub(super) struct LeftPeriods {
     by_key: BTreeMap<KeyId, Vec<Period>>,
-    /// When they were last searched for those that have ended.
+    /// When the ended periods were last dropped.
     expired: Instant,
 }
 
@@ -63,8 +63,8 @@ impl LeftPeriods {
 }
 
 impl Shard {
-    /// Keeps the `level` that a key had at the time `before`, if the time `after` is in another part of its window.
-    /// The key's entry still counts the tokens that `level` has at that time.
+    /// Keeps the `level` that a key had at the time `before`, if the time `after` is in another part of the window. The
+    /// tokens that `level` still counts as used at `after` also remain in the key's entry.
     pub fn keep_period(&mut self, key: KeyId, rule: &Arc<Rule>, level: &Meter, (before, after): (Now, Now)) {
         let (whole, is_left) = (rule.whole(), level.is_current(rule, before) && !level.is_current(rule, after));
         let until = after.at.plus(level.wait_for(rule, whole, before, whole));
@@ -82,7 +82,8 @@ impl Shard {
         self.periods.by_key.remove(&key);
     }
 
-    /// Must be called before any entry is touched with the time `after` a jump.
+    /// Keeps the periods that the clock leaves by a jump. Must be called before any entry is touched with the time
+    /// `after`.
     pub fn leave_periods(&mut self, jump: Jump, before: Now, after: Now) {
         for index in self.indices() {
             let entry = self.at(index, before);
@@ -97,8 +98,8 @@ impl Shard {
         }
     }
 
-    /// Gives the keys their counts back if the clock has returned to their periods. Must be called after a jump, when no
-    /// entry will be touched with the earlier time any more.
+    /// Gives the keys their counts back if the clock has returned to their periods. Must be called after a jump, once
+    /// no entry will be touched with the earlier time any more.
     pub fn return_to_periods(&mut self, jump: Jump, now: Now) {
         self.entries.wake_all();
         self.has_changed = true;

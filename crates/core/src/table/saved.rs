@@ -9,7 +9,8 @@ use crate::limit::Rule;
 use crate::time::{Nanos, Now};
 
 impl Table {
-    /// Passes the usage of up to `most` keys behind `cursor` to `save`. Returns false at the end of the table.
+    /// Passes the usage of the next keys from `cursor` on, at most `most` of them, to `save`. Returns false at the end
+    /// of the table.
     pub(crate) fn save(
         &self,
         cursor: &mut Cursor,

@@ -15,9 +15,10 @@ use crate::view::{TopBy, TopKey};
 /// The least capacity of a shard, in keys. With smaller shards, an uneven distribution would evict keys long before the
 /// table is full.
 const SHARD_KEYS_MIN: usize = 256;
-/// The largest capacity of a shard. Work on all its keys then locks it for a few milliseconds at most.
+/// The largest capacity of a shard, in keys. Work on all keys of a shard then locks the shard for a few milliseconds at
+/// most.
 const SHARD_KEYS_MAX: usize = 16_384;
-/// The most shards that a large `max_keys` causes. Every tick locks each of them.
+/// The most shards that a large `max_keys` can lead to. The number is bounded because every tick locks each shard.
 const SHARDS_MAX: usize = 1024;
 
 /// A shard on cache lines of its own, so that the locks of its neighbours don't slow it down.
@@ -129,13 +130,13 @@ impl Table {
         self.len() == 0
     }
 
-    /// The number of evicted keys that held information.
+    /// The number of keys that were evicted although they were not full.
     #[must_use]
     pub fn evictions(&self) -> u64 {
         self.each_shard().map(|shard| shard.evictions).sum()
     }
 
-    /// The tally of each limit without [`Tally::keys`]. Its cost does not grow with the number of keys.
+    /// The tally of each limit, without [`Tally::keys`]. The cost of this call does not grow with the number of keys.
     #[must_use]
     pub fn counts(&self) -> Vec<(String, Tally)> {
         let mut sums: Vec<_> =
@@ -157,7 +158,8 @@ impl Table {
         sums
     }
 
-    /// The `n` busiest keys at this node. Their demand is that at `now`, or else that at their last requests.
+    /// The `n` busiest keys at this node. A key's demand is measured at `now`, or at the key's last request if `now` is
+    /// `None`.
     #[must_use]
     pub fn top(&self, by: TopBy, n: usize, now: Option<Instant>) -> Vec<TopKey> {
         let mut top = Vec::new();

@@ -1,7 +1,8 @@
-//! Visits the entries whose time has come, and drops those that hold no information.
+//! Visits the entries that are due, and drops the entries that hold no information.
 //!
-//! Each entry has a second at which it is due. A visit sets the next one, usually to when the key will be full. A grant
-//! can only postpone that time, so checks leave it as it is. Whatever else looks a key up makes it due at once.
+//! Each entry has a second at which it is due. A visit sets the next due time, usually to when the key will be full. A
+//! grant can only make the key full later, so checks leave the due time unchanged. Any other change of a key makes its
+//! entry due at once.
 
 use super::{Entry, Shard, ShardIndex, Table};
 use crate::amount::Amount;
@@ -12,13 +13,14 @@ use crate::time::{Instant, Nanos, Now};
 
 /// A node without peers keeps a full key for this long after its last request, so that operators can see it.
 const VISIBLE_FOR: Nanos = Nanos::from_secs(60);
-/// The longest time between two visits. The wall clock may be set forward meanwhile.
+/// The longest time between two visits to an entry. The time is bounded because the wall clock may be set forward.
 const REST_MAX: Nanos = Nanos::from_secs(3600);
 
 /// How often a sweep begins.
 const SWEEP_EVERY: Nanos = Nanos::SECOND;
-/// How many entries a sweep visits in one tick, and while it locks a shard.
+/// How many entries a sweep visits in one tick.
 const SWEPT_PER_TICK: usize = 8192;
+/// How many entries a sweep visits each time it locks a shard.
 const SWEPT_PER_LOCK: usize = 256;
 
 /// What a sweep needs to know of the cluster.
@@ -69,7 +71,7 @@ impl Sweeper {
 }
 
 impl Shard {
-    /// Begins a sweep. Returns the number of entries that it has to look at, which is 0 if none is due.
+    /// Begins a sweep. Returns the number of entries that the sweep has to look at, which is 0 if no entry is due.
     fn begin_sweep(&mut self, sweep: Sweep<'_>) -> usize {
         self.periods.expire(sweep.now.at);
         self.must_fold = std::mem::replace(&mut self.folds, sweep.runs.folds()) != sweep.runs.folds();
@@ -102,14 +104,14 @@ impl Shard {
         }
         let (rest, has_borrowed) = (self.rest(entry, usual, sweep), entry.slice.share() > usual);
         if has_borrowed {
-            // a share that could not be returned earlier may be now
+            // a borrowed share that could not be returned earlier may be returnable now
             self.note_surplus(key, now);
         }
         self.entries.set_due(entry_index, now.at.plus(rest.min(REST_MAX)));
         Some(entry_index.0)
     }
 
-    /// For how long an entry that stays needs no visit.
+    /// How long the sweep can wait before it visits a kept entry again.
     fn rest(&self, entry: &Entry, usual: Share, Sweep { members, now, .. }: Sweep<'_>) -> Nanos {
         let (levels, quiet) = (entry.levels(now), entry.slice.demand.quiet_for(now.at));
         let peers_can_pay = !levels.own.covers(Amount::ZERO) && levels.total - levels.own > Amount::SLACK;
@@ -122,7 +124,8 @@ impl Shard {
         }
         match entry.full_in(now) {
             Nanos::ZERO if !self.clustered => VISIBLE_FOR.since(quiet),
-            // a full key waits for its peers, or for the end of a refund or reset: the longer that lasts, the less often
+            // a full key waits for its peers, or for the end of a refund or reset; the longer it has waited, the less
+            // often it is visited
             Nanos::ZERO => Nanos(entry.counted_ago(now.at).0 / 8).max(entry.window_past_in(now)),
             full_in => full_in,
         }
@@ -138,7 +141,7 @@ mod tests {
     use crate::key::KeyId;
     use crate::limit::{Algorithm, Catalog, Limits, Origin, Rule, RuleSpec};
 
-    /// Sweeps the shard at that second, and returns the number of visits.
+    /// Sweeps the shard at the given second, and returns the number of visits.
     fn visits(shard: &mut Shard, second: u64) -> usize {
         let sweep = Sweep { runs: &Runs::default(), members: 1, now: Now::at(Nanos::from_secs(second)) };
         let first = Some(shard.begin_sweep(sweep));

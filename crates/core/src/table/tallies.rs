@@ -8,7 +8,7 @@ use crate::decision::Reason;
 pub struct Tally {
     /// Requests allowed.
     pub allowed: u64,
-    /// Tokens granted to them.
+    /// Tokens granted to the allowed requests.
     pub granted: u64,
     /// Requests denied, by [`Reason`] in the order of `Reason::ALL`.
     pub denied: [u64; Reason::ALL.len()],
@@ -70,7 +70,7 @@ impl Tallies {
         }
     }
 
-    /// Counts a request that was denied, or would have been if the limit `of` were `enforced`.
+    /// Counts a request that the limit `of` has denied, or would have denied if the limit were `enforced`.
     pub fn deny(&mut self, of: u16, reason: Reason, enforced: bool) {
         self.denied(of, reason, enforced).into_iter().for_each(|denied| *denied += 1);
     }
@@ -88,7 +88,7 @@ impl Tallies {
         Some(if enforced { &mut tally.denied[reason as usize] } else { &mut tally.would_deny })
     }
 
-    /// All of them, in the catalog's order.
+    /// The tallies of all limits, in the catalog's order.
     pub fn all(&mut self) -> &[Tally] {
         self.sum_up();
         &self.all

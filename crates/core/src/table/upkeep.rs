@@ -14,8 +14,8 @@ use crate::time::{Instant, Now};
 use crate::view::{TopBy, TopKey};
 
 impl Shard {
-    /// Passes each entry of which this node has borrowed a share to `give_back`, with the portion that the last division
-    /// has given the node. An entry stays on the list unless `give_back` returns true.
+    /// Passes each entry with a borrowed share to `give_back`, together with the portion that the last division has
+    /// given this node. A key stays on the list of borrowed keys unless `give_back` returns true.
     pub fn return_surplus(&mut self, now: Now, mut give_back: impl FnMut(&mut Entry, &Portion) -> bool) {
         if self.surplus.is_empty() {
             return;
@@ -59,13 +59,13 @@ impl Shard {
         }
     }
 
-    /// Applies the settings and the ban that a key has now to its entry, if it has one. Used tokens stay used.
+    /// Applies a key's current settings and ban to its entry, if the key has an entry. Used tokens stay used.
     pub fn renew_rule(&mut self, id: KeyId, key: &str, now: Now, visit: impl FnMut(&mut Entry)) {
         let Some(index) = self.index_of(id) else { return };
         self.note_changed(index);
         let entry = self.at(index, now);
         if entry.rule.origin() == Origin::Inline {
-            // no request has a rule at this address, so the next one looks for a ban
+            // a new `Arc` matches no request's rule by address, so the next request looks for a ban
             entry.rule = Arc::new(entry.rule.with_ban(None));
         } else {
             self.renew_configured(index, key.into(), now, visit);
@@ -79,7 +79,7 @@ impl Shard {
         let rule = self.catalog.rule(limit.or_plan(plan.as_deref()), &key, now).map(Cow::into_owned);
         let entry = &mut self.entries[index];
         let Ok(rule) = rule else {
-            // a removed limit keeps its rule until its keys are idle, but new requests for it are refused
+            // the entries of a removed limit keep their rule until they are idle, but new requests are refused
             entry.text = None;
             return;
         };
@@ -90,7 +90,7 @@ impl Shard {
         visit(entry);
     }
 
-    /// Adds its busiest keys to `top`.
+    /// Adds the shard's busiest keys to `top`.
     pub fn top(&self, by: TopBy, n: usize, now: Option<Instant>, top: &mut Vec<TopKey>) {
         let demand =
             |entry: &Entry| now.map_or_else(|| entry.slice.demand.last_rate(), |now| entry.slice.demand.rate(now));

@@ -10,8 +10,8 @@ use crate::membership::{Hearing, Listing, Status};
 use crate::slice::share::Share;
 use crate::table::Copied;
 
-/// How many kinds of [`Item`], [`KeyItem`] and [`crate::records::Kind`] this version understands together. A new kind is
-/// added at the end of its enum, and a new field at the end of its item.
+/// The total number of kinds of [`Item`], [`KeyItem`] and [`crate::records::Kind`] that this version understands. A new
+/// kind is added at the end of its enum, and a new field at the end of its item.
 pub const ITEM_KINDS: u32 = 23;
 /// The [`ITEM_KINDS`] of version 0.2.0, which sends no [`Item::Hearing`].
 pub(crate) const KINDS_WITHOUT_HEARING: u32 = 20;
@@ -25,13 +25,13 @@ pub enum Item {
     Rule(u16, WireRule),
     /// Assigns a number to a run.
     Run(RunIndex, RunId),
-    /// The sender's list of members, unless that is the same as before, and its status under that list.
+    /// The sender's list of members, unless the list is unchanged, and the sender's status under the list.
     Status(Option<Listing>, Box<Status>),
-    /// Concerns one key.
+    /// An item about one key.
     Key {
         /// Hash of limit and key.
         key: [u8; 16],
-        /// The number of its rule.
+        /// The number of the key's rule.
         rule: u16,
         /// The content.
         about: KeyItem,
@@ -45,19 +45,21 @@ pub enum Item {
         /// The last report in the range.
         until: u64,
     },
-    /// The sender has no table, and asks for a copy. The number tells its attempts apart.
+    /// The sender has no table, and asks for a copy. The number tells the sender's attempts apart.
     AskCopy(u32),
-    /// Begins a copy.
+    /// Begins a copy of the table.
     BeginCopy(Box<CopyHead>),
     /// Ends the copy.
     EndCopy,
-    /// Whom the sender does not hear. It replaces the last such item. Until the first, the sender hears all members.
+    /// The members that the sender does not hear. The item replaces the previous `Hearing`. Until the first one, the
+    /// sender hears all members.
     Hearing(Hearing),
-    /// How many milliseconds the sender adds to its wall clock to get the cluster's time. Until the first such item, none.
+    /// How many milliseconds the sender adds to its wall clock to get the cluster's time. The correction is 0 until the
+    /// first `ClockCorrection`.
     ClockCorrection(i64),
 }
 
-/// What a copy has beside its keys.
+/// What a copy of the table contains besides its keys.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct CopyHead {
     /// The number in [`Item::AskCopy`].
@@ -77,27 +79,28 @@ pub enum KeyItem {
     Ask {
         /// The demand at the sender, in tokens per second.
         demand: f32,
-        /// Its share.
+        /// The sender's share.
         share: Share,
-        /// What it needs immediately.
+        /// The tokens that the sender needs immediately.
         need: Amount,
     },
     /// Transfers a share with its tokens to the receiver.
     Piece(Piece),
     /// The sender has nothing to give.
     Nothing {
-        /// The tokens that it holds nevertheless. [`Amount::MAX`] if it is in another division.
+        /// The tokens that the sender holds nevertheless. [`Amount::MAX`] if the sender is in another division.
         left: Amount,
     },
     /// A slot of the key's counter.
     Count(Count),
     /// The rest of a refund, on its way from member to member.
     Refund(Refund),
-    /// A part of a copy.
+    /// The key's counts, as a part of a copy of the table.
     Copy(Copied),
-    /// A lease, and for how many more nanoseconds the sender remembers it. That tells when it expires.
+    /// A lease, and for how many more nanoseconds the sender remembers it. The receiver derives the lease's expiry from
+    /// this time.
     Lease(Box<Record>, u64),
-    /// What the sender waits for under a concurrency limit. It replaces the last such item.
+    /// What the sender waits for under a concurrency limit. The item replaces the sender's previous `Want` for the key.
     Want(Want),
 }
 
@@ -106,11 +109,11 @@ pub enum KeyItem {
 pub struct Piece {
     /// The share.
     pub share: Share,
-    /// Its tokens.
+    /// The tokens that move with the share.
     pub amount: Amount,
     /// The part of the window that the tokens belong to.
     pub stamp: u64,
-    /// The key's last reset. 0 if there has been none recently.
+    /// The mark of the key's last reset. 0 if there has been no reset recently.
     pub reset: u64,
     /// The tokens that the sender still holds. `None` if the receiver did not ask for the piece.
     pub left: Option<Amount>,
@@ -119,10 +122,10 @@ pub struct Piece {
 /// What is left of a refund.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Refund {
-    /// Tokens that are counted as refunded, and have fitted no slice yet.
+    /// Tokens that are counted as refunded, but have not fitted into any slice yet.
     pub unplaced: Amount,
-    /// Tokens that no node has found missing yet. Their grants may not be reported.
+    /// Tokens that no node has found missing yet, perhaps because their grants have not been reported.
     pub uncounted: u64,
-    /// How many more nodes may pass it on.
+    /// How many more nodes may pass the refund on.
     pub hops: u16,
 }

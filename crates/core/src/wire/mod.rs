@@ -4,8 +4,8 @@
 //! and processed in order, each once. So an item may depend on earlier ones: a rule or a run is described once and then
 //! named by a number, and all items after a status belong to that status.
 //!
-//! Each item follows its length. A node skips the items and the trailing fields that it doesn't know, so that it can
-//! share limits with nodes of the next version.
+//! Each item is preceded by its length. A node skips the items and the trailing fields that it doesn't know, so that it
+//! can share limits with nodes of the next version.
 
 mod items;
 pub mod saved;
@@ -30,19 +30,21 @@ pub use crate::table::Copied;
 pub const VERSION: u8 = 3;
 /// The longest message accepted, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
-/// A message is closed when it reaches this length, in bytes, because a long one delays those behind it.
+/// No more items are added to a message once it reaches this length, in bytes, because a long message delays the
+/// messages behind it.
 pub const MESSAGE_BYTES: usize = 16 << 10;
-/// Rules that a link can name at a time.
+/// The most rules that a link can name at a time.
 pub const RULES_MAX: usize = 4096;
-/// The most runs that a list may name, ended ones included. A link can name as many at a time.
+/// The most runs that a list of members may name, ended runs included. A link can name as many runs at a time.
 pub const RUNS_MAX: usize = 4096;
-/// The most members among them. Each member receives the whole list.
+/// The most members among the runs of a list. Each member receives the whole list.
 pub const MEMBERS_MAX: usize = 1024;
 /// The most limits whose capacities a status names.
 pub const CAPACITIES_MAX: usize = 1024;
 /// The most slots in one item.
 pub const SLOTS_MAX: usize = 1024;
-/// The largest count, or number of a run, round or report: far above any real one, and far below an overflow.
+/// The upper bound for a count, and for the number of a run, round or report. It is far above any real value, and far
+/// below an overflow.
 const COUNT_MAX: u64 = 1 << 62;
 
 /// The head of a message.
@@ -56,11 +58,11 @@ pub struct Header {
     pub is_probe: bool,
     /// The sender's monotonic clock, microseconds.
     pub at: u64,
-    /// [`Self::at`] of the last message received, and how long ago that arrived, in microseconds.
+    /// [`Self::at`] of the last message received, and how long ago that message arrived, in microseconds.
     pub echo: (u64, u64),
     /// The wall clock of the sender's machine, in microseconds since the epoch.
     pub wall: u64,
-    /// What the two runs have of each other's reports.
+    /// Which reports the sender and the receiver have of each other.
     pub reports: Reports,
 }
 
@@ -69,9 +71,10 @@ pub struct Header {
 pub struct Reports {
     /// The sender's run.
     pub run: u64,
-    /// All members have the reports of that run up to this number.
+    /// All members have the reports of the sender's run up to this number.
     pub stable: u64,
-    /// The receiver's run, and the number up to which the sender has its reports. `None` if the sender takes none.
+    /// The receiver's run, and the number up to which the sender has that run's reports. `None` if the sender accepts
+    /// no reports from the receiver.
     pub confirmed: Option<(u64, u64)>,
 }
 
@@ -107,7 +110,7 @@ pub fn append(value: &impl Encode, out: &mut Vec<u8>) {
         .expect("encoding plain values into memory has no way to fail");
 }
 
-/// Appends an item behind its length.
+/// Appends an item's length, and then the item.
 pub fn append_item(item: &Item, out: &mut Vec<u8>) {
     let start = out.len();
     out.push(0);
@@ -157,7 +160,7 @@ fn read<T: Decode<()>>(bytes: &[u8]) -> Result<(T, usize), DecodeError> {
 pub struct Items<'a>(&'a [u8]);
 
 impl Items<'_> {
-    /// `None` for an unknown item.
+    /// Reads the next item. Returns `None` for an item of an unknown kind.
     fn read_item(&mut self) -> Result<Option<Item>, DecodeError> {
         let (length, used): (usize, usize) = read(self.0)?;
         let (bytes, rest) = self.0[used..].split_at_checked(length).ok_or(DecodeError::Value("an item's length"))?;

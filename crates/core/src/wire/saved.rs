@@ -1,5 +1,5 @@
-//! The binary format of snapshots. A part of a snapshot has some keys with their usage, some leases, or some counts that
-//! were not sent.
+//! The binary format of snapshots. A part of a snapshot holds some keys with their usage, some leases, or some counts
+//! that were not sent.
 
 use std::sync::Arc;
 
@@ -17,18 +17,19 @@ use crate::view::ReplicaId;
 
 /// The longest part accepted, in bytes: enough for [`KEYS_MAX`] keys with the counters of a thousand nodes.
 pub const PART_BYTES_MAX: usize = 16 << 20;
-/// The most keys in a part, so that its shard is locked only for a moment.
+/// The most keys in a part. The number is small, so that a shard is locked only for a moment while a part is written.
 pub const KEYS_MAX: usize = 512;
 
 /// A part of a snapshot.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Part {
-    /// When it was taken, in nanoseconds since the Unix epoch.
+    /// When the part was taken, in nanoseconds since the Unix epoch.
     pub wall: u64,
-    /// The name and incarnation of each process that counters may refer to. The first one wrote the snapshot. Before
-    /// [`Unsent`], the name and number of each run that its slots refer to.
+    /// The name and incarnation of each process that counters may refer to. The first process wrote the snapshot. If
+    /// [`Unsent`] follows the part, the list instead has the name and number of each run that the unsent slots refer
+    /// to.
     pub replicas: Vec<(String, u64)>,
-    /// The rules of its keys.
+    /// The rules of the part's keys.
     pub rules: Vec<WireRule>,
     /// The keys.
     pub keys: Vec<SavedKey>,
@@ -39,9 +40,9 @@ pub struct Part {
 pub struct SavedKey {
     /// Hash of limit and key.
     pub key: [u8; 16],
-    /// The index of its rule in [`Part::rules`].
+    /// The index of the key's rule in [`Part::rules`].
     pub rule: u16,
-    /// Its usage.
+    /// The key's usage.
     pub used: Used,
     /// Counters of other processes: index in [`Part::replicas`], granted, refunded. Not written by this version.
     pub counts: Vec<(u16, u64, u64)>,
@@ -52,20 +53,20 @@ pub struct SavedKey {
 /// One lease of a part. Leases follow the encoded [`Part`], which names their rules.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SavedLease {
-    /// The id of its key's entry.
+    /// The id of the entry of the lease's key.
     pub key: [u8; 16],
-    /// The index of its rule in [`Part::rules`].
+    /// The index of the lease's rule in [`Part::rules`].
     pub rule: u16,
     /// The lease.
     pub record: Record,
-    /// For how many more nanoseconds it was to be remembered.
+    /// For how many more nanoseconds the node would have remembered the lease.
     pub kept: u64,
 }
 
 /// Counts that the cluster may lack. They follow an encoded [`Part`] and an empty list of leases.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Unsent {
-    /// The lineage of the table that they come from.
+    /// The lineage of the table that the counts come from.
     pub lineage: Lineage,
     /// The keys.
     pub keys: Vec<SavedSlots>,
@@ -73,14 +74,14 @@ pub struct Unsent {
     pub has_leases: bool,
 }
 
-/// The unsent counts of one key. Their runs are indices in [`Part::replicas`].
+/// The unsent counts of one key. The runs in the counts are indices into [`Part::replicas`].
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SavedSlots {
     /// Hash of limit and key.
     pub key: [u8; 16],
-    /// The index of its rule in [`Part::rules`].
+    /// The index of the key's rule in [`Part::rules`].
     pub rule: u16,
-    /// The last reset that the counts follow.
+    /// The key's last reset before the counts.
     pub reset: LastReset,
     /// The counts.
     pub counts: Vec<Count>,
@@ -144,7 +145,7 @@ impl PartBuilder {
         self.part.keys.push(SavedKey { key: key.to_bytes(), rule, used, counts: Vec::new(), unheard: 0 });
     }
 
-    /// Encodes the keys as a part of that process's snapshot. `None` if there are none.
+    /// Encodes the keys as a part of the snapshot of the process `of`. `None` if there are no keys.
     pub fn with_keys(mut self, of: &ReplicaId) -> Option<Vec<u8>> {
         self.part.replicas.push((of.node.to_string(), of.incarnation));
         (!self.part.keys.is_empty()).then(|| encode_part(&self.part))
@@ -204,8 +205,11 @@ pub fn decode_all(bytes: &[u8]) -> Result<(Part, Vec<SavedLease>, Option<Unsent>
 }
 
 fn decode_unsent(bytes: &[u8], part: &Part) -> Result<Unsent, DecodeError> {
-    let decoded = bincode::decode_from_slice::<Unsent, _>(bytes, PART).ok().filter(|(_, used)| *used == bytes.len());
-    let (unsent, _) = decoded.ok_or(DecodeError::Trailing(bytes.len() + 1))?;
+    let decoded = bincode::decode_from_slice::<Unsent, _>(bytes, PART);
+    let (unsent, used) = decoded.map_err(|error| DecodeError::Malformed(error.to_string()))?;
+    if used < bytes.len() {
+        return Err(DecodeError::Trailing(bytes.len() - used));
+    }
     at_most("keys", unsent.keys.len(), KEYS_MAX)?;
     at_most("ancestors", unsent.lineage.ancestors.len(), ANCESTORS_MAX)?;
     at_most("runs", part.replicas.len(), super::RUNS_MAX)?;

@@ -17,7 +17,7 @@ pub const PERIOD_MIN: Nanos = Nanos::from_millis(1);
 
 /// The most tokens that may be held at once.
 pub const CONCURRENCY_MAX: u64 = 1_000_000;
-/// The period of a concurrency. No rate has it.
+/// The period that marks a concurrency. It is longer than the period of any real rate.
 const AT_ONCE: Nanos = PERIOD_MAX.times(5);
 
 /// A number of tokens in each period, or at once. `60/m` and `1/s` differ, because a window is one period long.
@@ -67,19 +67,19 @@ impl Rate {
     /// Grants everything.
     pub const UNLIMITED: Self = Self { tokens: u64::MAX, period: Nanos::SECOND, months: 0 };
 
-    /// Whether it grants nothing at all.
+    /// Whether the rate grants nothing at all.
     #[must_use]
     pub const fn is_blocked(self) -> bool {
         self.tokens == 0
     }
 
-    /// Whether it grants everything.
+    /// Whether the rate grants everything.
     #[must_use]
     pub const fn is_unlimited(self) -> bool {
         self.tokens == u64::MAX
     }
 
-    /// Whether it is blocked or unlimited, so that no tokens are counted.
+    /// Whether the rate is blocked or unlimited, so that no tokens are counted.
     #[must_use]
     #[inline]
     pub const fn is_fixed(self) -> bool {
@@ -89,7 +89,7 @@ impl Rate {
     /// `tokens` (1 to [`CAPACITY_MAX`]) every `period` ([`PERIOD_MIN`] to [`PERIOD_MAX`]).
     ///
     /// # Errors
-    /// [`RateError`] when one is out of range.
+    /// [`RateError`] if `tokens` or `period` is out of range.
     pub fn new(tokens: u64, period: Nanos) -> Result<Self, RateError> {
         let text = || format!("{tokens}/{period}");
         if tokens == 0 || tokens > CAPACITY_MAX {
@@ -104,7 +104,7 @@ impl Rate {
     /// `tokens` every `months` calendar months.
     ///
     /// # Errors
-    /// [`RateError`] when one is out of range.
+    /// [`RateError`] if `tokens` or `months` is out of range.
     pub fn monthly(tokens: u64, months: u64) -> Result<Self, RateError> {
         let days = (months / 12).saturating_mul(365).saturating_add(months % 12 * 30);
         Ok(Self { months: months as u16, ..Self::new(tokens, Nanos::from_secs(86_400).times(days))? })
@@ -116,7 +116,7 @@ impl Rate {
         self.months
     }
 
-    /// A concurrency: leases may hold that many tokens at once, and time brings none back.
+    /// A concurrency: leases may hold `tokens` tokens at once, and the tokens are not refilled over time.
     ///
     /// # Errors
     /// [`RateError::Concurrency`].
@@ -128,13 +128,13 @@ impl Rate {
         }
     }
 
-    /// The tokens that may be held at once, if it is a concurrency.
+    /// The tokens that may be held at once, if this rate is a concurrency.
     #[must_use]
     pub const fn concurrency(self) -> Option<u64> {
         if self.period.0 == AT_ONCE.0 { Some(self.tokens) } else { None }
     }
 
-    /// Tokens a period.
+    /// The number of tokens in each period.
     #[must_use]
     pub const fn tokens(self) -> u64 {
         self.tokens
@@ -146,13 +146,13 @@ impl Rate {
         self.period
     }
 
-    /// Tokens a second, for estimates and reports.
+    /// Tokens per second, for estimates and reports.
     #[must_use]
     pub fn per_second(self) -> f64 {
         self.tokens as f64 / self.period.as_secs_f64()
     }
 
-    /// The time in which `tokens` come, rounded up.
+    /// The time in which the rate yields `tokens`, rounded up.
     #[must_use]
     pub fn time_for(self, tokens: u64) -> Nanos {
         let time = (u128::from(tokens) * u128::from(self.period.0)).div_ceil(u128::from(self.tokens.max(1)));
@@ -209,7 +209,7 @@ pub fn parse_tokens(text: &str) -> Option<u64> {
     text::whole_number(text.trim())?.parse().ok()
 }
 
-/// At least one of the numbers must not be zero.
+/// Returns the greatest common divisor. At least one of the numbers must not be zero.
 pub(crate) const fn greatest_common_divisor(mut a: u64, mut b: u64) -> u64 {
     while b != 0 {
         (a, b) = (b, a % b);

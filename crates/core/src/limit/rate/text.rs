@@ -117,7 +117,7 @@ struct Amount {
     digits: String,
     decimals: u32,
     factor: u64,
-    /// Whether its point or comma could either separate thousands or begin a fraction.
+    /// Whether the number's point or comma could either separate thousands or begin a fraction.
     is_ambiguous: bool,
 }
 

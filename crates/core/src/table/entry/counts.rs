@@ -10,7 +10,7 @@ use crate::limit::Rule;
 use crate::slice::policy::overshoot_max;
 use crate::time::{Instant, Nanos, Now};
 
-/// Counts for parts of a window that lie further ahead than this are ignored. The sender's clock is wrong.
+/// A count is ignored if it lies more than this many parts of a window ahead, because the sender's clock is wrong.
 const PARTS_AHEAD_MAX: u64 = 32;
 
 /// What an entry needs to report its counts.
@@ -18,9 +18,9 @@ const PARTS_AHEAD_MAX: u64 = 32;
 pub struct Reporter<'a> {
     /// This node's run.
     pub run: RunIndex,
-    /// The number of the report.
+    /// The number of the report that this node is building.
     pub report: u64,
-    /// The serial number of the last slot.
+    /// The serial number of the last slot that this run has created.
     pub serial: &'a mut u32,
     /// When the member that has been silent the longest sent its last message.
     pub heard: Instant,
@@ -31,7 +31,7 @@ impl Entry {
         self.shared.as_ref().map_or(&[], |shared| shared.counter.slots())
     }
 
-    /// The time since a slot last changed. Zero if there is none.
+    /// The time since a slot last changed. Zero if the key has no slots.
     pub fn counted_ago(&self, now: Instant) -> Nanos {
         now.since(self.slots().iter().map(Slot::changed_at).max().unwrap_or(now))
     }
@@ -48,7 +48,7 @@ impl Entry {
         self.pending().filter(|pending| !pending.is_restored).fold(Counted::default(), |sum, p| sum.plus(p.counted))
     }
 
-    /// Returns the tokens that were unreported before.
+    /// Adds `cost` to the unreported tokens, and returns how many were unreported before.
     #[inline(always)]
     pub(super) fn add_unreported(&mut self, cost: u64) -> u64 {
         let before = u64::from(self.unreported);
@@ -100,7 +100,7 @@ impl Entry {
         }
     }
 
-    /// A slot as it is sent to a peer that may have missed earlier reports.
+    /// Builds the count that carries `slot` to a peer that may have missed earlier reports.
     pub fn count_of(&self, slot: &Slot, now: Now) -> Count {
         let slot = Slot { changed: 0, ..*slot };
         Count { slot, increase: None, missing: self.missing_before_refunds(now), reset: self.reset_mark(now) }
@@ -112,13 +112,13 @@ impl Entry {
         self.missing(now) + refunds.map(Amount::tokens).sum()
     }
 
-    /// What the counts have taken from the whole limit.
+    /// The tokens that are missing from the whole limit, according to the counts.
     pub fn missing(&self, now: Now) -> Amount {
         self.rule.whole() - self.level.level(&self.rule, self.rule.whole(), now)
     }
 
-    /// Takes in a count of another run, which its sender has under the rule `of`. This node has all reports of that run
-    /// up to `complete`.
+    /// Applies a count of another run. `of` is the rule that the sender has for the key. This node has all reports of
+    /// the other run up to the number `complete`.
     pub fn count(&mut self, count: &Count, of: &Rule, complete: u64, timing: Timing, members: u16, now: Now) {
         self.note_carrier(count);
         let Some(part) = self.part_for(count.slot.part, of, count.slot.counted, now) else { return };
@@ -135,13 +135,13 @@ impl Entry {
             (None, _) if slot.is_restored => self.beyond_base(&slot, now),
             (Some(known), _) => slot.counted.since(known).net(),
             (None, Some(increase)) => increase.net(),
-            // the beginning of the slot may have been taken and refilled before this node dropped the key
+            // the slot's earliest grants may have been applied and refilled before this node dropped the key
             (None, None) if is_bucket => slot.counted.net().min(count.missing + error_max(&self.rule)),
             (None, None) => slot.counted.net(),
         };
         let counter = &mut self.shared.get_or_insert_default().counter;
         if is_bucket && known.is_none() {
-            // the run has dropped the key, so its earlier slots won't change
+            // a new slot shows that the run has dropped the key, so the run's earlier slots won't change
             counter.retain(|old| old.run != slot.run || old.report > complete);
         }
         counter.apply(slot);
@@ -155,7 +155,7 @@ impl Entry {
         }
     }
 
-    /// What a bucket takes of a peer's count.
+    /// Computes how a peer's count of `amount` changes a bucket.
     fn bucket_use(&mut self, amount: Amount, count: &Count, of: &Rule, members: u16, now: Now) -> Use {
         let amount = self.after_credit(amount, now);
         if self.rule.is_sliced() {
@@ -165,17 +165,17 @@ impl Entry {
                 floor: Some((of.whole() - count.missing).min(-overshoot_max(&self.rule, members))),
             };
         }
-        // under `gossip` a debt is real, but tokens that were refilled before the report are not owed
+        // under the accuracy `gossip` a debt is real, but tokens that were refilled before the report are not owed
         Use { part: 0, amount: if self.rule.is_slow() { amount } else { amount.min(count.missing) }, floor: None }
     }
 
-    /// By how much a restored slot exceeds the usage that is in no other kind of slot.
+    /// By how much a slot that was restored from a snapshot exceeds the base usage of its part of the window.
     pub(super) fn beyond_base(&mut self, slot: &Slot, now: Now) -> Amount {
         let base = self.base(slot.part, now);
         if slot.counted.granted > base.ceil() { slot.counted.net() - base } else { Amount::ZERO }
     }
 
-    /// The usage in that part that comes from snapshots and from folded slots.
+    /// The base usage of a part of the window: the usage that comes from snapshots and from folded (dropped) slots.
     pub(super) fn base(&mut self, part: u64, now: Now) -> Amount {
         let used = self.level.used_in(part).copied().unwrap_or_else(|| self.missing(now));
         let own = self.pending().filter(|pending| pending.part == part && !pending.is_restored);
@@ -183,16 +183,17 @@ impl Entry {
         (used - counted - own.map(|pending| pending.counted.net()).sum()).max(Amount::ZERO)
     }
 
-    /// Counts a refund of up to `most` tokens, and returns how many were missing. The slice gets nothing.
+    /// Counts a refund of up to `most` tokens, but of no more than are missing. Returns the number of tokens refunded.
+    /// No tokens are added to the slice.
     pub fn count_refund(&mut self, most: u64, timing: Timing, now: Now) -> u64 {
         self.count_refund_up_to(u64::MAX, most, timing, now)
     }
 
-    /// Like [`Self::count_refund`], but a sliding window returns no uses of later parts than `newest`.
+    /// Like [`Self::count_refund`], but a sliding window refunds no tokens that were used after the part `newest`.
     pub fn count_refund_up_to(&mut self, newest: u64, most: u64, timing: Timing, now: Now) -> u64 {
         let missing = self.missing(now).max(self.rule.whole() - self.levels(now).total);
         let (tokens, present) = (most.min(missing.ceil()), self.part());
-        // a window returns its newest uses first
+        // a window refunds the most recently used tokens first
         let uses = self.level.uses().1.iter().zip(0..).map(|(used, ago)| (present.wrapping_sub(ago), used.ceil()));
         let newest = if self.level.uses().1.len() > 1 { newest.min(present) } else { present };
         let later = usize::try_from(present - newest).unwrap_or(usize::MAX);
@@ -229,14 +230,14 @@ impl Entry {
         self.forget_stored();
     }
 
-    /// Drops the slots of folded runs. Their counts stay in the level.
+    /// Drops the slots of the runs that `runs` marks as folded. The counts of these slots stay in the level.
     pub fn fold(&mut self, runs: &Runs) {
         if let Some(shared) = &mut self.shared {
             shared.counter.retain(|slot| !runs.is_folded(slot.run));
         }
     }
 
-    /// Whether no node will need the counts of this key, if it is full.
+    /// Whether the key's counts may be dropped once the key is full, because no node will need them.
     pub fn is_counted(&self, runs: &Runs, now: Now) -> bool {
         // without the slots, a count that repeats a refunded grant could not be told from a new one
         let is_recent = |slot: &Slot| self.rule.is_slow() && now.at.since(slot.changed_at()) < self.rule.window();

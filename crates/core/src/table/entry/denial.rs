@@ -6,8 +6,8 @@ use super::Entry;
 use crate::decision::{Decision, Reason};
 use crate::time::{Instant, Nanos};
 
-/// Why and when a request was denied. The low two bits are the reason. The others are the seconds since the node's
-/// start plus one, which is enough for 34 years.
+/// Why and when a request was denied. The low two bits hold the reason. The other bits hold the seconds since the
+/// node's start plus one, which is enough for 34 years.
 #[derive(Clone, Copy, Debug)]
 pub struct Denial(NonZeroU32);
 
@@ -25,7 +25,8 @@ impl Denial {
 }
 
 impl Entry {
-    /// Counts a decision if it is a denial. `before` is why the request's last attempt was refused; that no longer counts.
+    /// Counts a decision if it is a denial. `before` is the reason why the request's previous attempt was refused. The
+    /// previous refusal is removed from the count.
     #[inline(always)]
     pub fn note_decision(&mut self, decision: &Decision, before: Option<Reason>, now: Instant) {
         if decision.allowed && before.is_none() {

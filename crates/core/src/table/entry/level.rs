@@ -14,18 +14,23 @@ use crate::time::{Nanos, Now};
 const DELAY_MAX: Nanos = Nanos::from_secs(60);
 
 /// Whether a count belongs before or after the recount that is under way.
+///
+/// A node *closes* for a recount when it cuts its slices down and sends its last counts. Once all members have closed,
+/// they divide what the counts leave. See `membership/recount.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timing {
-    /// Its run had not closed. All members divide what is left after it.
+    /// The run that made the count had not closed. The count reduces the level that all members divide.
     Open,
-    /// A peer had closed for the recount with this number. That peer's new slice pays for it.
+    /// A peer made the count after it had closed for the recount with this number. The peer's new slice pays for the
+    /// count.
     PeerClosed(u32),
-    /// This node had closed for the recount with this number, which gives it this share.
+    /// This node made the count after it had closed for the recount with this number. The recount gives this node the
+    /// share in the second field.
     Closed(u32, Share),
 }
 
 impl Timing {
-    /// For a count of this node, whose slices may be `closed`.
+    /// The timing of a count that this node makes. `closed` is the last step of the recount if the slices are closed.
     #[inline]
     pub fn of_own(closed: Option<&Step>, entry: &Entry) -> Self {
         closed.map_or(Self::Open, |step| Self::Closed(step.recount, step.portion.share(entry.key, &entry.rule)))
@@ -35,11 +40,11 @@ impl Timing {
 /// A change of a level.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Use {
-    /// The part of the window that it belongs to.
+    /// The part of the window that the change belongs to.
     pub part: u64,
-    /// Negative for a refund.
+    /// The tokens taken. Negative for a refund.
     pub amount: Amount,
-    /// For a bucket: the level is known not to be below this. `None` if the tokens were not in a slice.
+    /// For a bucket, a known lower bound of the true level. `None` if the tokens did not come from a slice.
     pub floor: Option<Amount>,
 }
 
@@ -49,10 +54,12 @@ pub(super) fn error_max(rule: &Rule) -> Amount {
 }
 
 impl Use {
-    /// A bucket takes a late count late, when it may have been full in between. The refill of that time is lost. The
-    /// floor keeps such errors from turning into a debt. It lies below the debts that overdrafts can cause. It
-    /// forgives those of charges, a little with each count. A slow limit would keep that error for long, so it has no
-    /// floor.
+    /// Applies the change to `meter`.
+    ///
+    /// A bucket applies a peer's count only when the count arrives. If the bucket was full in between, the refill of
+    /// that time is lost. The floor keeps such errors from turning into a debt. The floor lies below the debts that
+    /// overdrafts can cause. A deeper debt, which a charge can cause, is forgiven a little with each count. A slow
+    /// limit would keep the forgiven tokens for a long time, so it has no floor.
     pub fn apply(self, meter: &mut Meter, rule: &Rule, now: Now) {
         if rule.algorithm().windowed() {
             meter.roll(rule, now);
@@ -80,13 +87,13 @@ impl Entry {
         self.level.uses().0
     }
 
-    /// Whether tokens still count that were granted in that part of a window, which was to last until the wall clock
-    /// shows `end`. Always true for a bucket.
+    /// Whether tokens that were granted in the given `part` of a window still count. `end` is the wall time at which
+    /// the window was expected to end. Always true for a bucket.
     pub fn counts_in(&mut self, part: u64, end: u64, now: Now) -> bool {
         match self.level.span() {
             _ if !self.rule.algorithm().windowed() => true,
             _ if now.wall >= end => false,
-            // the window may have moved since, but not as far as the next one
+            // the window's end may have moved since the grant, but not as far as the end of the next window
             Some(span) => {
                 span.is_running() && Nanos::from_millis(span.end()).since(Nanos(end)).times(2) < self.rule.window()
             }
@@ -94,7 +101,8 @@ impl Entry {
         }
     }
 
-    /// Sets the level of a concurrency limit to what the `held` tokens leave, and the slice to what it has not `paid`.
+    /// Sets the level of a concurrency limit to the whole limit minus the `held` tokens. If `paid` is given, also sets
+    /// the slice to its capacity minus `paid`.
     pub fn set_held(&mut self, held: Amount, paid: Option<Amount>, now: Now) {
         let whole = self.rule.whole();
         self.level.set(&self.rule, whole, now, whole - held);
@@ -110,7 +118,7 @@ impl Entry {
         self.note_decision(decision, None, now.at);
         if decision.reason.is_none() {
             self.granted = self.granted.saturating_add(decision.cost);
-            // a closed slice is not made anew from the leases
+            // a closed slice is not recomputed from the leases, so the cost is taken from the slice here
             let own = self.levels(now).own;
             self.slice.spend(&self.rule, now, own, Amount::tokens(decision.cost));
         }
@@ -145,7 +153,8 @@ impl Entry {
         self.add_unreported(cost)
     }
 
-    /// Applies a count of this node. A central store will hear of it, so its level follows too.
+    /// Applies a count of this node. A central store will receive the count too, so this node's copy of the store's
+    /// level changes as well.
     #[inline(never)]
     pub(super) fn take_own(&mut self, used: Use, timing: Timing, now: Now) {
         self.take(used, timing, now);
@@ -160,7 +169,7 @@ impl Entry {
     pub(super) fn take(&mut self, used: Use, timing: Timing, now: Now) {
         let rule = std::sync::Arc::clone(&self.rule);
         match timing {
-            // closed for an earlier list, this node will close again
+            // if this node has only closed for an earlier list of members, it will close again
             Timing::Closed(recount, share) if self.next_recount().is_none_or(|next| next <= recount) => {
                 // a refund reaches the slices after the division
                 let amount = used.amount.max(Amount::ZERO);
@@ -185,7 +194,7 @@ impl Entry {
         self.cold()?.next.as_ref().map(|(recount, _)| *recount)
     }
 
-    /// The level that this recount will divide. Until it is first needed, it is the same as the level.
+    /// The level that the given recount will divide. It is created as a copy of the key's level on first use.
     fn next_for(&mut self, recount: u32) -> &mut Meter {
         self.has_more_meters = true;
         let next = &mut self.shared.get_or_insert_default().cold.get_or_insert_default().next;
@@ -193,8 +202,11 @@ impl Entry {
         &mut next.get_or_insert_with(|| (recount, self.level.clone())).1
     }
 
-    /// Keeps the part of a peer's refund that doesn't fit a bucket, for the grant that it must have overtaken. Returns
-    /// what is left of a peer's count after such credit. In a window, a part can be negative instead.
+    /// Applies a bucket's credit to a peer's count of `amount`, and returns what remains of the count.
+    ///
+    /// A refund that doesn't fit into the bucket must have overtaken its grant. The excess is kept as credit, which
+    /// pays for the grant when the grant arrives. A window needs no credit, because the usage of a part can be
+    /// negative.
     pub(super) fn after_credit(&mut self, amount: Amount, now: Now) -> Amount {
         if amount >= Amount::ZERO {
             let used = self.credit(now).min(amount);
@@ -212,7 +224,8 @@ impl Entry {
         amount
     }
 
-    /// Lets that credit pay for up to `amount`, which this node has just charged. Its peers do the same.
+    /// Pays up to `amount`, which this node has just charged, from the credit of refunds that arrived before their
+    /// grants. The peers do the same when they receive the count.
     pub fn pay_from_credit(&mut self, amount: Amount, timing: Timing, now: Now) {
         let paid = amount - self.after_credit(amount, now);
         if paid > Amount::ZERO {

@@ -37,7 +37,8 @@ pub struct Entry {
     pub rule: Arc<Rule>,
     /// The key's text. `None` until a request at this node names the key.
     pub text: Option<ArcStr>,
-    /// What this node may grant without asking. Under `gossip`, it grants from the level instead.
+    /// What this node may grant without asking peers. Under the accuracy `gossip`, the node grants from the level
+    /// instead.
     pub slice: Slice,
     /// What is left of the whole limit after all counts that this node knows.
     level: Meter,
@@ -45,15 +46,16 @@ pub struct Entry {
     pub granted: u64,
     /// Requests denied here.
     pub denied: u32,
-    /// Why and when the last of them was denied.
+    /// Why and when this node last denied a request.
     pub last_denial: Option<Denial>,
     /// Tokens granted since the last report, in the level's current part.
     unreported: u32,
-    /// The tally that counts its requests.
+    /// The tally that counts the key's requests.
     pub tally: TallyId,
     /// See [`Steps::taken`].
     steps_taken: u8,
-    /// Whether [`ColdState::next`] or [`ColdState::stored`] may exist. A grant reads nothing outside the entry otherwise.
+    /// Whether [`ColdState::next`] or [`ColdState::stored`] may exist. If not, a grant reads no memory outside the
+    /// entry.
     has_more_meters: bool,
     shared: Option<Box<Shared>>,
 }
@@ -66,9 +68,9 @@ struct Shared {
     counter: Counter,
     /// Granted tokens in reports that some peer may not have received.
     unheard: u32,
-    /// When the last of these reports was sent.
+    /// When this node last reported counts of the key.
     reported: Instant,
-    /// Whether the shard's list of borrowed keys contains it.
+    /// Whether the key is on the shard's list of keys with a borrowed share.
     has_surplus: bool,
     search: Option<Box<Search>>,
     cold: Option<Box<ColdState>>,
@@ -82,13 +84,15 @@ struct ColdState {
     /// Tokens refunded here since the entry was made.
     refunded: u64,
     reset: Option<Reset>,
-    /// The number of a recount, and the level that this node will take its part of. Unlike [`Entry::level`], it leaves
-    /// out what peers have granted since they closed. What this node has granted since it closed counts once for each
-    /// member, so that its part pays for all of it.
+    /// The number of a recount, and the level from which the recount will make this node's slice. Unlike
+    /// [`Entry::level`], this level leaves out what peers have granted since they closed their slices. What this node
+    /// has granted since it closed is scaled up by the inverse of its share, so that its new slice pays for all of
+    /// these grants.
     next: Option<(u32, Meter)>,
-    /// The number of a recount that gives this node no share, and what the node has granted since it closed for it.
+    /// The number of a recount that gives this node no share, and what the node has granted since it closed its slices
+    /// for that recount.
     owed: (u32, Amount),
-    /// For a bucket, refunds that have arrived before their grants, and when.
+    /// For a bucket, the refunded tokens that have arrived before their grants, and when the last ones arrived.
     credit: (Amount, Instant),
     /// What a central store has counted.
     account: Option<Account>,
@@ -121,7 +125,8 @@ impl Levels {
 }
 
 impl Entry {
-    /// The state of a key without an entry: it is full. `share` is what the last division has left this node of it.
+    /// Creates the state of a key that has had no entry, and so has all its tokens. `share` is the share of the key
+    /// that this node has from the last division.
     pub fn new(key: KeyId, rule: Arc<Rule>, share: Share, steps: &Steps, now: Now) -> Self {
         let begun = if steps.closed().is_some() { steps.division().at } else { now };
         let mut entry = Self {
@@ -143,7 +148,7 @@ impl Entry {
         entry
     }
 
-    /// Makes room for the state that a node with peers needs.
+    /// Allocates the state that a node with peers needs.
     pub fn make_shared(&mut self) {
         self.shared.get_or_insert_default();
     }
@@ -166,7 +171,7 @@ impl Entry {
         self.shared.get_or_insert_default().search.get_or_insert_default()
     }
 
-    /// Sets whether the shard's list of borrowed keys contains the key, and returns whether it did.
+    /// Records whether the key is on the shard's list of keys with a borrowed share, and returns the previous value.
     pub fn set_has_surplus(&mut self, has_surplus: bool) -> bool {
         std::mem::replace(&mut self.shared.get_or_insert_default().has_surplus, has_surplus)
     }
@@ -191,19 +196,20 @@ impl Entry {
         }
     }
 
-    /// The meter of the counts.
+    /// The meter for the whole limit, according to the counts that this node knows.
     pub const fn level(&self) -> &Meter {
         &self.level
     }
 
-    /// The meter that best describes the whole limit.
+    /// The meter that best describes the whole limit: the central store's if there is one, or else the meter of the
+    /// counts.
     #[inline]
     pub fn known(&self) -> &Meter {
         if self.has_more_meters { self.stored().unwrap_or(&self.level) } else { &self.level }
     }
 
-    /// The tokens that this node must hold to grant `need`: it must leave its part of the reserve, and the queue of a
-    /// leaky bucket must stay within `max_delay`.
+    /// The tokens that this node must hold to grant `need`. The node must leave its part of the `reserved` tokens, and
+    /// the queue of a leaky bucket must stay within `max_delay`.
     #[inline]
     pub fn needed(&self, need: Amount, reserved: u64) -> Amount {
         let held = match Amount::tokens(reserved) {
@@ -215,8 +221,8 @@ impl Entry {
         (need + held).max(capacity - self.rule.fill().refilled(capacity, most.min(self.rule.window())))
     }
 
-    /// Whether the entry can have that rule. Entries are never used under a blocked or unlimited rule, and a key has
-    /// another entry under a concurrency than under a rate.
+    /// Whether the entry can switch to `rule`. Blocked and unlimited rules use no entries. A key also has separate
+    /// entries for a concurrency limit and for a rate limit.
     pub fn takes_rule(&self, rule: &Rule) -> bool {
         !rule.rate().is_fixed() && rule.is_concurrency() == self.rule.is_concurrency()
     }

@@ -10,7 +10,8 @@ use crate::slice::{Change, Step, Steps};
 use crate::time::Now;
 
 impl Entry {
-    /// Must be called before the entry is read or changed.
+    /// Applies the recount steps that the entry has missed, and moves its window to the present. Must be called before
+    /// the entry is read or changed.
     #[inline(always)]
     pub fn touch(&mut self, steps: &Steps, now: Now) {
         if self.steps_taken != steps.taken() || !self.level.is_current(&self.rule, now) {
@@ -49,7 +50,7 @@ impl Entry {
         }
     }
 
-    /// Moves a window back to the part that the wall clock is in. Its tokens stay used, and its slots are folded.
+    /// Moves a window back to the part that the wall clock is in. Used tokens stay used, but the slots are dropped.
     pub fn move_back(&mut self, now: Now) {
         let before = self.part();
         self.level.move_back(&self.rule, now);
@@ -66,7 +67,8 @@ impl Entry {
         }
     }
 
-    /// Takes up a `level` under the rule `of`, whose period the clock has returned to, if it has more usage.
+    /// Restores the `level` of a period that the clock has returned to, unless the entry has more usage now. `of` is
+    /// the rule that `level` was counted under.
     pub fn return_to(&mut self, of: &Rule, mut level: Meter, now: Now) {
         level.roll(of, now);
         if self.rule.has_same_parts(of) && level.level(of, of.whole(), now) <= of.whole() - self.missing(now) {
@@ -93,14 +95,14 @@ impl Entry {
             return;
         }
         self.set_unreported_aside(before);
-        // the slots of peers whose clocks are ahead have waited for their part
+        // peers whose clocks are ahead have sent slots for future parts; these slots apply once their part begins
         let has_begun = |part: u64| before < part && part <= present;
         let due: Vec<_> = self.slots().iter().filter(|slot| has_begun(slot.part)).copied().collect();
         for slot in due {
             let amount = if slot.is_restored { self.beyond_base(&slot, now) } else { slot.counted.net() };
             self.take(Use { part: slot.part, amount, floor: None }, super::Timing::Open, now);
         }
-        // after the clock was set back, the level keeps what the slots say
+        // if the clock was set back, all slots are dropped, and their counts stay in the level
         let counts = |part: u64| present > before && part.saturating_add(parts) > present;
         if let Some(shared) = &mut self.shared {
             shared.counter.retain(|slot| counts(slot.part));

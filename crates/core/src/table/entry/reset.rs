@@ -1,13 +1,15 @@
 //! Resets of a key.
 //!
-//! Each reset has a mark that is greater than those before. Counts and pieces carry the sender's last mark. So a node
-//! can tell whether they come from before or after a reset, by whichever path the reset reaches it.
+//! Each reset has a *mark*, a number that is greater than the marks of earlier resets. Counts and pieces carry the
+//! sender's last mark. So a node can tell whether a count or a piece was made before or after a reset, by whichever
+//! path the reset reaches the node.
 //!
-//! A node forgets a mark in stages, each long enough for all members to hear of the one before. First it accepts counts
-//! without the mark again. Then it stops sending the mark.
+//! A node forgets a mark in stages. Each stage is long enough for all members to hear of the previous stage. First the
+//! node accepts counts without the mark again. Then it stops sending the mark.
 //!
-//! Only a node that joins can bring counts from before the reset after that: it was cut off, or it has a snapshot. So the
-//! entry stays with its mark for as long as such counts matter, and the node compares the marks when it joins.
+//! After the last stage, only a joining node can bring counts from before the reset, because it was cut off or has a
+//! snapshot. So the entry and its mark are kept for as long as these old counts matter, and the joining node compares
+//! the marks.
 
 use bincode::{Decode, Encode};
 
@@ -21,9 +23,11 @@ use crate::time::{Instant, Nanos, Now};
 /// The last reset of a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct LastReset {
-    /// About the cluster's time at the reset, in milliseconds since the Unix epoch. 0 if there has been none.
+    /// The reset's mark: about the cluster's time at the reset, in milliseconds since the Unix epoch. 0 if the key has
+    /// not been reset.
     pub mark: u64,
-    /// The run and the number of the first report that had the mark here. A node with that report has heard of the reset.
+    /// The run and the number of the first report in which this node saw the mark. Any node that has this report has
+    /// heard of the reset.
     pub carrier: Option<(RunIndex, u64)>,
 }
 
@@ -38,7 +42,8 @@ pub(super) struct Reset {
 }
 
 impl LastReset {
-    /// Whether tokens from before the reset would still count under the rule, and a node could still bring them.
+    /// Whether tokens that were used before the reset would still count under the rule, and a joining node could still
+    /// bring their counts.
     pub fn matters(self, rule: &Rule, now: Now) -> bool {
         if self.mark == 0 {
             return false;
@@ -55,7 +60,7 @@ impl LastReset {
 }
 
 impl Entry {
-    /// The last reset, unless that many stages of forgetting it have passed.
+    /// The last reset, unless more than `stages` whole stages of forgetting it have passed.
     fn reset_within(&self, stages: u64, now: Now) -> Option<Reset> {
         self.cold()?.reset.filter(|reset| now.at.plus(reset.stage.times(3 - stages)) < reset.ends)
     }
@@ -65,8 +70,8 @@ impl Entry {
         self.cold().and_then(|cold| cold.reset).map(|reset| reset.last).unwrap_or_default()
     }
 
-    /// Whether the entry must stay for its last reset. Peers would ignore counts without the mark, or a node that joins
-    /// could bring counts from before it.
+    /// Whether the entry must be kept because of its last reset. Without the entry, peers would ignore this node's
+    /// counts for lack of the mark, or a joining node could bring counts from before the reset.
     pub fn was_reset(&self, now: Now) -> bool {
         self.reset_within(3, now).is_some() || self.last_reset().matters(&self.rule, now)
     }
@@ -84,7 +89,7 @@ impl Entry {
         self.reset_within(1, now).map_or(0, |reset| reset.last.mark)
     }
 
-    /// Resets the key at a node with peers. They hear of it with the next report.
+    /// Resets the key at a node with peers. The peers hear of the reset with the next report.
     pub fn announce_reset(&mut self, stage: Nanos, now: Now) {
         self.repeat_reset(self.last_reset().mark.saturating_add(1).max(now.wall_millis()), stage, now);
     }
@@ -95,7 +100,8 @@ impl Entry {
         self.add_pending(self.part(), Counted::default(), false);
     }
 
-    /// Resets the key if `mark` is new. Returns false if a count or a piece with that mark precedes the last reset.
+    /// Resets the key if `mark` is newer than the last reset. Returns false if a count or a piece that carries `mark`
+    /// was made before the last reset.
     pub fn follow_reset(&mut self, mark: u64, stage: Nanos, now: Now) -> bool {
         if mark > self.last_reset().mark {
             self.fill(now);

@@ -9,9 +9,9 @@ use crate::store::{Account, StoreQuery, StoreUsage};
 use crate::time::{Instant, Now};
 
 impl Entry {
-    /// The query that a central store needs to decide on this key. Its `owed` tokens count as reported from now on.
-    /// `episode` changes each time the store begins to decide. `heard` is when the peer that has been silent the
-    /// longest sent its last message.
+    /// Builds the query that a central store needs to decide on this key. The query's `owed` tokens count as reported
+    /// to the store from now on. `episode` changes each time the store begins to decide. `heard` is when the peer that
+    /// has been silent the longest sent its last message.
     pub fn query(&mut self, now: Now, reserved: u64, episode: u32, heard: Instant) -> StoreQuery {
         let Levels { own, total } = self.levels(now);
         let net = self.granted.wrapping_sub(self.cold_mut().refunded).cast_signed();
@@ -21,10 +21,10 @@ impl Entry {
         let unheard = self.shared.as_ref().filter(|shared| shared.reported >= heard).map(|shared| shared.unheard);
         let unheard = self.unreported().granted.saturating_add(unheard.unwrap_or(0).into());
         let last = self.cold_mut().account;
-        // nor are tokens that the store counted when it last decided
+        // tokens that the store counted when it last decided are not owed either
         let newer = last.map_or(i64::MAX, |account| net.wrapping_sub(account.counted).max(0));
         let unreported = i64::try_from(unheard).unwrap_or(i64::MAX).min(missing).min(newer);
-        // grants that the peers know of are in every node's `known`, so only the others are owed
+        // grants that the peers know of are in every node's `known`, so only unreported grants are owed
         let new = Account { episode, heard: false, counted: net.wrapping_sub(unreported), under_way: 0, questions: 0 };
         let mut account = last.filter(|account| account.episode == episode).unwrap_or(new);
         let uncounted = net.wrapping_sub(account.counted);
@@ -48,7 +48,7 @@ impl Entry {
         self.account().filter(|account| account.episode == query.episode)
     }
 
-    /// The store may not have received `query`, so its tokens are owed again.
+    /// Makes the tokens of `query` owed again, because the store may not have received the query.
     pub fn undo_query(&mut self, query: &StoreQuery) {
         if let Some(account) = self.account_of(query) {
             account.under_way = account.under_way.wrapping_sub(query.owed);
@@ -56,8 +56,8 @@ impl Entry {
         }
     }
 
-    /// The store has received `query` and has counted a grant of `cost` tokens, whether or not this node grants them
-    /// too.
+    /// Records that the store has received `query` and has counted a grant of `cost` tokens, whether or not this node
+    /// grants the tokens too.
     pub fn note_counted(&mut self, query: &StoreQuery, cost: u64) {
         if let Some(account) = self.account_of(query) {
             account.under_way = account.under_way.wrapping_sub(query.owed);
@@ -67,14 +67,14 @@ impl Entry {
         }
     }
 
-    /// A reset has returned that many tokens. The store learns of it as a refund.
+    /// Records that a reset has returned `tokens`. The store learns of the reset as a refund.
     pub fn note_reset(&mut self, tokens: u64) {
         if let Some(account) = self.account() {
             account.counted = account.counted.wrapping_add_unsigned(tokens);
         }
     }
 
-    /// Lets an expiring counter end when the store's does.
+    /// Makes the window of an expiring counter end when the store's window ends.
     pub fn follow_store(&mut self, now: Now, used: StoreUsage) {
         if let StoreUsage::Window { number, .. } = used {
             self.adopt_window(number, now);
@@ -105,7 +105,7 @@ impl Entry {
         self.cold().filter(|_| self.has_more_meters)?.stored.as_ref()
     }
 
-    /// Lets the counts decide again.
+    /// Drops the store's level, so that decisions rest on the counts again.
     pub(super) fn forget_stored(&mut self) {
         if self.has_more_meters {
             self.cold_mut().stored = None;

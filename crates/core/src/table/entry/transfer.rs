@@ -1,5 +1,5 @@
-//! Moves a key's counts from one table to another: in the copy for a node that joins, from the table that such a node
-//! had before, and from a snapshot.
+//! Moves a key's counts from one table to another. The counts come from the copy that a joining node receives, from the
+//! table that the joining node had before, or from a snapshot.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub struct Copied {
 }
 
 impl Entry {
-    /// The key's counts. This node's own must all be reported.
+    /// Copies the key's counts for a joining node. This node's own counts must all have been reported.
     pub fn copy(&self, now: Now) -> Copied {
         debug_assert!(self.pending().next().is_none());
         let reset = self.cold().and_then(|cold| cold.reset).filter(|_| self.was_reset(now));
@@ -39,7 +39,8 @@ impl Entry {
         }
     }
 
-    /// Takes over the counts of a member, which has the same rule. What this node has counted meanwhile is added.
+    /// Installs the counts that were copied from a member. The entry must have the member's rule. What this node has
+    /// counted meanwhile is added.
     pub fn install(&mut self, copied: &Copied, stage: Nanos, now: Now) {
         let own: Vec<_> = self.pending().collect();
         self.unreported = 0;
@@ -57,13 +58,14 @@ impl Entry {
         own.into_iter().for_each(|own| self.count_again(own, &rule, now));
     }
 
-    /// Sets the level to that of a snapshot. The slice gets its part.
+    /// Sets the level to the level from a snapshot. The slice gets its share of the restored level.
     pub fn restore(&mut self, level: Meter, now: Now) {
         self.slice.divide(&self.rule, now, self.slice.share(), level.clone());
         self.level = level;
     }
 
-    /// The slots for which `is_new` returns true, as counts. Those of a bucket together claim no more than is missing.
+    /// Returns the slots for which `is_new` returns true, as counts. Together, the counts of a bucket claim no more
+    /// tokens than the bucket is missing.
     pub fn counts(&self, is_new: impl Fn(&Slot) -> bool, now: Now) -> Vec<Count> {
         let mut missing = self.missing_before_refunds(now);
         let mut slots: Vec<&Slot> = self.slots().iter().filter(|slot| is_new(slot)).collect();
@@ -90,7 +92,8 @@ impl Entry {
         parts.map(|part| (part, self.base(part, now).ceil())).filter(|(_, tokens)| *tokens > 0).collect()
     }
 
-    /// Raises the usage that is in no slot to `tokens` in that part of the rule `of`, for all members.
+    /// Raises the usage that is in no slot to `tokens`, and queues a count so that all members do the same. `part` is a
+    /// part of the window under the rule `of`.
     pub fn raise_base(&mut self, of: &Rule, part: u64, tokens: u64, now: Now) {
         let Some(part) = self.part_for(part, of, Counted::grant(tokens), now) else { return };
         let part = part.min(self.part());

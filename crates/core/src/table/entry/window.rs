@@ -1,4 +1,4 @@
-//! The window of an expiring counter. All meters and counts of an entry belong to the same one.
+//! The window of an expiring counter. All meters and counts of an entry belong to the same window.
 
 use std::sync::Arc;
 
@@ -74,7 +74,8 @@ impl Entry {
         }
     }
 
-    /// Merges the window with that of a peer. Returns whether the peer's is the one that is running now.
+    /// Merges this entry's window with a peer's window. Returns whether the peer's window is the one that is running
+    /// now.
     pub fn merge_window(&mut self, theirs: Span, now: Now) -> bool {
         self.roll(now);
         let Some(mut own) = self.level.span().filter(|_| !theirs.is_too_far(&self.rule, now)) else { return false };
@@ -97,13 +98,14 @@ impl Entry {
         theirs.is_running()
     }
 
-    /// Whether [`Self::merge_window`] has left an empty count to report.
+    /// Whether the entry has a pending count of zero tokens. Such a count tells the peers of a window's later end
+    /// ([`Self::merge_window`]) or of a reset ([`Self::repeat_reset`]).
     pub fn has_announcement(&self) -> bool {
         self.cold().is_some_and(|cold| cold.pending.iter().any(|pending| pending.counted == Counted::default()))
     }
 
-    /// The part of this entry's window for tokens that were `counted` in that part of the rule `of`. `None` if an
-    /// expiring counter has no running window for them.
+    /// Finds the part of this entry's window for tokens that were `counted` in `part` under the rule `of`. Returns
+    /// `None` if an expiring counter has no running window for the tokens.
     pub(super) fn part_for(&mut self, part: u64, of: &Rule, counted: Counted, now: Now) -> Option<u64> {
         let is_same = self.rule.has_same_parts(of) && of.algorithm().windowed();
         if self.level.span().is_none() {
@@ -113,7 +115,7 @@ impl Entry {
         if is_same && !(theirs.is_running() && theirs.is_too_far(&self.rule, now)) {
             return (theirs.is_running() && self.merge_window(theirs, now)).then(|| self.part());
         }
-        // their window means nothing here, so the tokens count as taken now
+        // the sender's window doesn't apply to this entry, so the tokens count as taken now
         self.roll(now);
         if counted.granted > counted.refunded {
             self.begin_window(now);
@@ -121,7 +123,7 @@ impl Entry {
         Some(self.part()).filter(|part| Span(*part).is_running())
     }
 
-    /// Adopts the window of a central store, which ends in that many milliseconds.
+    /// Adopts the window of a central store, which ends in `left` milliseconds.
     pub(super) fn adopt_window(&mut self, left: u64, now: Now) {
         let Some(own) = self.level.span().filter(|_| left > 0) else { return };
         // the store's response is late by a varying time, so the same window never has exactly the same end
