@@ -366,8 +366,10 @@ impl Control for DaemonControl {
                 ..member(&p.replica, address(&p.replica), p.state)
             })
             .collect();
-        // known to membership, but not connected yet
-        for known in members.into_iter().filter(|m| m.state == MemberState::Connecting) {
+        // these nodes run, but are not connected yet, or stay out because of a broken link
+        let broken = self.driver.node().broken_links(self.driver.now().at);
+        let stays_out = |node: &str| broken.iter().any(|link| link.is_out && *link.node == *node);
+        for known in members.into_iter().filter(|m| m.state == MemberState::Connecting || stays_out(&m.replica.node)) {
             if !views.iter().any(|v| *v.node == *known.replica.node) {
                 views.push(member(&known.replica, Some(known.address), PeerState::Joining));
             }

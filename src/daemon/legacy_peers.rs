@@ -47,8 +47,16 @@ impl LegacyPeers {
         self.note(peer);
         let mut result = Ok(());
         let records = message.changes.into_iter().map(LegacyChange::into_record);
-        let records = records.filter_map(|record| record.map_err(|error| result = Err(error)).ok()).collect();
-        let merged = driver.merge(records, Source::Copy).map_err(|error| error.to_string());
+        let records = records.filter_map(|record| record.map_err(|error| result = Err(error)).ok());
+        // such a peer doesn't know the flag, so its change to a secret limit must not clear it
+        let secret = driver.node().records().set_limits().into_iter().filter(|known| known.is_secret);
+        let secret: BTreeSet<String> = secret.map(|known| known.name).collect();
+        let keep_flag =
+            |record| match LimitChange::of(&record).filter(|new| new.limit.is_some() && secret.contains(&new.name)) {
+                Some(change) => LimitChange { is_secret: true, ..change }.record(),
+                None => record,
+            };
+        let merged = driver.merge(records.map(keep_flag).collect(), Source::Copy).map_err(|error| error.to_string());
         let all = driver.node().records().limit_changes();
         if let Some(own) = message.digest.and_then(|theirs| Some(digest_of(&all)).filter(|own| *own != theirs)) {
             all.chunks(LIMITS_MAX).for_each(|some| self.send(peer, some, None));

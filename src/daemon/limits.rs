@@ -1,6 +1,6 @@
 //! Keeps the limits in force: those that callers have set at any node, and otherwise those of the configuration.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
@@ -23,8 +23,7 @@ pub(super) struct LiveLimits {
 
 struct State {
     configured: Limits,
-    /// The latest change to each limit, with the limit that it sets. There is none if the change is a deletion, or if this
-    /// node can't read it.
+    /// The latest change to each limit that is set, with the limit. There is no limit if this node can't read it.
     changes: BTreeMap<String, (LimitChange, Option<Limit>)>,
 }
 
@@ -69,7 +68,7 @@ impl LiveLimits {
         limit_of_change(&change)?;
         // under the lock, so that concurrent changes get different versions
         let mut state = self.state.lock();
-        if change.limit.is_none() && state.changes.get(name).is_none_or(|(known, _)| known.limit.is_none()) {
+        if change.limit.is_none() && !state.changes.contains_key(name) {
             return Ok(None);
         }
         let change = node.records().prepare_limit(change, self.driver.now()).map_err(|full| full.to_string())?;
@@ -80,6 +79,19 @@ impl LiveLimits {
         Ok(Some(change))
     }
 
+    /// Notes in the records of these limits that their keys are secrets, if callers have set them. Such a limit may outlive
+    /// the part of the configuration that marks its keys.
+    pub(super) fn mark_secret(&self, names: &BTreeSet<String>) {
+        let mut state = self.state.lock();
+        let unmarked = names.iter().filter_map(|name| state.changes.get(name)).filter(|(change, _)| !change.is_secret);
+        // of two changes that differ only in this flag, the secret one wins
+        let marked = unmarked.map(|(change, _)| LimitChange { is_secret: true, ..change.clone() }.record());
+        if let Err(error) = self.driver.merge(marked.collect(), Source::Own) {
+            tracing::error!(%error, "a limit that a caller has set can't be marked as secret");
+        }
+        self.follow(&mut state);
+    }
+
     /// Puts the limits of the node's records in force. Returns the names of those that have changed.
     pub(super) fn follow_records(&self) -> Vec<String> {
         self.follow(&mut self.state.lock())
@@ -87,7 +99,7 @@ impl LiveLimits {
 
     fn follow(&self, state: &mut State) -> Vec<String> {
         let (mut before, mut changed) = (std::mem::take(&mut state.changes), Vec::new());
-        for change in self.driver.node().records().limit_changes() {
+        for change in self.driver.node().records().set_limits() {
             let known = before.remove(&change.name).filter(|(known, _)| *known == change);
             let limit = known.map(|(_, limit)| limit).unwrap_or_else(|| {
                 changed.push(change.name.clone());

@@ -84,6 +84,7 @@ impl LiveConfig {
             running.limits = new.limits;
         }
         if running.gateways != new.gateways {
+            self.limits.mark_secret(&(&running.gateways.secret_limits | &new.gateways.secret_limits));
             *self.gateways.write() = Arc::new(new.gateways.clone());
             running.gateways = new.gateways;
         }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -37,6 +38,8 @@ pub(super) struct LiveRecords {
     pub(super) limits: Arc<LiveLimits>,
     driver: Driver,
     legacy_peers: Option<LegacyPeers>,
+    /// Whether the last write has failed. Its repetitions are not logged.
+    is_failing: AtomicBool,
     log: Option<Mutex<RecordLog>>,
     traffic: Arc<Traffic>,
 }
@@ -48,6 +51,7 @@ impl LiveRecords {
         let open = |directory: &Path| Mutex::new(RecordLog::open(directory, name, driver.node(), driver.now()));
         let log = config.node.data_dir.as_deref().map(open);
         let limits = Arc::new(LiveLimits::new(driver.clone(), cluster.clone(), config.limits.clone()));
+        limits.mark_secret(&config.gateways.secret_limits);
         let set: Vec<String> = limits.changes().into_keys().collect();
         if !set.is_empty() {
             tracing::info!(
@@ -55,7 +59,14 @@ impl LiveRecords {
                 "callers have set these limits, which replace those of the configuration"
             );
         }
-        let records = Self { limits, driver, legacy_peers: cluster.map(LegacyPeers::new), log, traffic };
+        let records = Self {
+            limits,
+            driver,
+            legacy_peers: cluster.map(LegacyPeers::new),
+            log,
+            traffic,
+            is_failing: AtomicBool::new(false),
+        };
         records.save();
         records
     }
@@ -80,7 +91,10 @@ impl LiveRecords {
         let changes = self.driver.take_unsaved();
         let Some(mut log) = log else { return false };
         let written = log.append(&changes, self.driver.node().records());
-        if let (Err(error), false) = (&written, changes.is_empty()) {
+        let was_failing = self.is_failing.swap(written.is_err(), Relaxed);
+        if let Err(error) = &written
+            && (!was_failing || !changes.is_empty())
+        {
             tracing::error!(%error, "limits, settings or bans can't be written to data_dir; they apply all the same");
         }
         written.is_ok()

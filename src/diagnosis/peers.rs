@@ -60,10 +60,8 @@ fn reach(facts: &Facts, health: &Health) -> Check {
         let reason = peer.unreached.as_ref().map(|why| format!(" ({})", one_line(why))).unwrap_or_default();
         let port = address.rsplit_once(':').map_or("-", |(_, port)| port);
         let is_cut_off = |link: &LinkHealth| link.node == facts.cluster.node && link.peer == peer.node;
-        if health.broken_links.iter().any(is_cut_off) {
-            return None;
-        }
-        if peer.is(PeerState::Silent) && peer.news_age_ms > Some(SILENT_MS) {
+        let is_long_silent = peer.is(PeerState::Silent) && peer.news_age_ms > Some(SILENT_MS);
+        if is_long_silent && !health.broken_links.iter().any(is_cut_off) {
             let cause = format!("{node} at {address} has been silent for {}{reason}", format_millis(peer.news_age_ms));
             let remedy = format!(
                 "Start it, or let UDP port {port} through between the nodes. Its share of every limit is unused until it is \

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use spillgate_core::records::Record;
 
-use super::check_owner;
+use super::{check_owner, path_aside};
 use crate::config::LegacyChange;
 
 /// The file's name in the data directory.
@@ -28,37 +28,39 @@ pub struct LegacyFile {
 
 impl LegacyFile {
     /// Passes each change in the file to `take`, if `directory` has one. Logs an error if a part of it can't be used.
+    /// A file that can't be opened, or is of another cluster, stays as it is for a later start.
     pub fn read(
         directory: &Path,
         cluster: Option<&str>,
         mut take: impl FnMut(Record) -> Result<(), String>,
     ) -> Option<Self> {
         let path = directory.join(NAME);
+        let leave =
+            |why: String| tracing::error!(why, path = %path.display(), "the limits set by callers are not read");
         let bytes = match fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return None,
-            bytes => bytes.map_err(|error| error.to_string()),
+            bytes => bytes.map_err(|error| leave(error.to_string())).ok()?,
         };
-        let taken = bytes.and_then(|bytes| {
-            let content: Content = serde_json::from_slice(&bytes).map_err(|error| error.to_string())?;
-            check_owner(content.cluster.as_deref(), cluster)?;
-            // takes the valid changes even if others are invalid
+        let content = serde_json::from_slice::<Content>(&bytes).map_err(|error| error.to_string());
+        if let Ok(content) = &content {
+            check_owner(content.cluster.as_deref(), cluster).map_err(leave).ok()?;
+        }
+        // takes the valid changes even if others are invalid
+        let taken = content.and_then(|content| {
             content.changes.into_iter().map(|change| take(change.into_record()?)).fold(Ok(()), Result::and)
         });
         let file = Self { path, is_usable: taken.is_ok() };
         if let Err(why) = taken {
-            let (path, kept_as) = (file.path.display(), file.aside().display().to_string());
+            let (path, kept_as) = (file.path.display(), path_aside(&file.path).display().to_string());
             tracing::error!(why, %path, kept_as, "the limits set by callers can't be used");
         }
         Some(file)
     }
 
-    fn aside(&self) -> PathBuf {
-        self.path.with_extension("limits.unusable")
-    }
-
     /// Removes the file. If a part of it could not be used, it is kept under another name.
     pub fn retire(self) {
-        let retired = if self.is_usable { fs::remove_file(&self.path) } else { fs::rename(&self.path, self.aside()) };
+        let retired =
+            if self.is_usable { fs::remove_file(&self.path) } else { fs::rename(&self.path, path_aside(&self.path)) };
         if let Err(error) = retired {
             tracing::warn!(%error, path = %self.path.display(), "this file is no longer needed, but can't be removed");
         }

@@ -13,9 +13,9 @@ use spillgate_core::node::Node;
 use spillgate_core::records::{Record, Records, Source, batches, decode, encode};
 use spillgate_core::time::Now;
 
-use super::check_owner;
 use super::legacy_limits::LegacyFile;
 use super::snapshot::replace_file;
+use super::{check_owner, path_aside};
 
 /// The file's name in the data directory.
 const NAME: &str = "spillgate.keys";
@@ -35,14 +35,21 @@ pub struct RecordLog {
     written: Option<usize>,
     /// The file of an earlier version, while its limits are not yet in this one.
     legacy: Option<LegacyFile>,
+    /// Whether the file could be neither read nor copied. It is then the only place of its records, and is never replaced.
+    is_unread: bool,
 }
 
 impl RecordLog {
     /// Opens the file in `directory` for a node of `cluster`, and gives `node` the records of earlier runs.
     #[must_use]
     pub fn open(directory: &Path, cluster: Option<&str>, node: &Node, now: Now) -> Self {
-        let mut log =
-            Self { directory: directory.to_owned(), cluster: cluster.map(str::to_owned), written: None, legacy: None };
+        let mut log = Self {
+            directory: directory.to_owned(),
+            cluster: cluster.map(str::to_owned),
+            written: None,
+            legacy: None,
+            is_unread: false,
+        };
         let merge =
             |records| node.merge(records, Source::Copy, now).refused.map_or(Ok(()), |error| Err(error.to_string()));
         log.read(|records| {
@@ -62,8 +69,10 @@ impl RecordLog {
             Ok(records) => self.written = Some(records),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
-                let aside = self.directory.join(format!("{NAME}.unusable"));
-                let kept_as = fs::copy(&path, &aside).map_or_else(|e| e.to_string(), |_| aside.display().to_string());
+                let aside = path_aside(&path);
+                let copied = fs::copy(&path, &aside);
+                self.is_unread = copied.is_err();
+                let kept_as = copied.map_or_else(|e| e.to_string(), |_| aside.display().to_string());
                 tracing::error!(%error, path = %path.display(), kept_as, "some limits, settings or bans can't be read");
             }
         }
@@ -98,6 +107,9 @@ impl RecordLog {
     pub fn append(&mut self, changes: &[Vec<Record>], all: &Records) -> io::Result<()> {
         if changes.is_empty() && self.legacy.is_none() && (self.written.is_some() || all.counts().records == 0) {
             return Ok(());
+        }
+        if self.is_unread {
+            return Err(io::Error::other(format!("{NAME} could not be read at the start; repair that, and restart")));
         }
         let written = self.written.take().filter(|_| self.legacy.is_none());
         let written = written.map(|written| written + changes.iter().map(Vec::len).sum::<usize>());
@@ -198,6 +210,10 @@ mod tests {
         (node, log)
     }
 
+    fn has_file(directory: &Path, content: &[u8]) -> bool {
+        fs::read_dir(directory).unwrap().any(|file| fs::read(file.unwrap().path()).unwrap() == content)
+    }
+
     #[test]
     fn the_limits_of_an_earlier_version_move_into_the_file() {
         let directory = tempfile::tempdir().unwrap();
@@ -220,15 +236,44 @@ mod tests {
         assert_eq!((node.records().counts().bans, names(node)), (1, vec!["deleted".into(), "set".into()]));
         for (text, limits) in [
             ("{".to_owned(), 2),
-            (json!({"cluster": "other", "changes": [change("foreign", None)]}).to_string(), 2),
             (json!({"cluster": "c", "changes": [change("wrong", Some("{}")), change("right", None)]}).to_string(), 3),
         ] {
             fs::write(&old, &text).unwrap();
             let (node, mut log) = restarted(directory.path(), "c");
             log.append(&[], node.records()).unwrap();
-            assert_eq!(fs::read_to_string(old.with_extension("limits.unusable")).unwrap(), text);
+            assert!(has_file(directory.path(), text.as_bytes()));
             assert_eq!((old.exists(), names(restarted(directory.path(), "c").0).len()), (false, limits));
         }
+    }
+
+    #[test]
+    fn a_start_under_a_wrong_name_or_with_an_unreadable_file_loses_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, (node, mut log)) = (directory.path().join(NAME), restarted(directory.path(), "c"));
+        ban(&node, &mut log, "k");
+        let limit =
+            json!({"name": "set", "version": 9, "node": "a", "at": 8, "by": "ann", "limit": r#"{"rate":"5/s"}"#});
+        let limits = json!({"cluster": "c", "changes": [limit]}).to_string();
+        fs::write(directory.path().join("spillgate.limits"), limits).unwrap();
+        let (node, mut log) = restarted(directory.path(), "other");
+        log.append(&[], node.records()).unwrap();
+
+        // a link to itself can't be opened, not even by root
+        let moved = directory.path().join("moved");
+        fs::rename(&path, &moved).unwrap();
+        std::os::unix::fs::symlink(&path, &path).unwrap();
+        let (node, mut log) = restarted(directory.path(), "c");
+        assert!(log.append(&[], node.records()).is_err() && path.is_symlink());
+        fs::rename(moved, &path).unwrap();
+
+        let (node, mut log) = restarted(directory.path(), "c");
+        assert_eq!((node.records().counts().bans, node.records().set_limits().len()), (1, 1));
+        log.append(&[], node.records()).unwrap();
+        let whole = fs::read(&path).unwrap();
+        let (node, mut log) = restarted(directory.path(), "other");
+        ban(&node, &mut log, "foreign");
+        restarted(directory.path(), "c");
+        assert!(has_file(directory.path(), &whole));
     }
 
     #[test]
@@ -249,8 +294,8 @@ mod tests {
         damaged[ends[1] - 1] ^= 1;
         fs::write(&path, &damaged).unwrap();
         let (node, mut log) = restarted(directory.path(), "c");
-        assert_eq!(fs::read(path.with_extension("keys.unusable")).unwrap(), damaged);
         ban(&node, &mut log, "d");
+        assert!(has_file(directory.path(), &damaged));
         assert_eq!(restarted(directory.path(), "c").0.records().counts().bans, 3);
         assert_eq!(restarted(directory.path(), "other").0.records().counts().bans, 0);
     }

@@ -117,7 +117,7 @@ fn parts_of_snapshots() {
 #[test]
 fn changes_of_limits() {
     let seen = run("change", ROUNDS_TEXT);
-    assert!(seen.contains("5 limits") && seen.contains("6 limits") && seen.len() > 10, "{seen:?}");
+    assert!(seen.contains("0 limits") && seen.contains("1 limits") && seen.len() > 10, "{seen:?}");
 }
 
 #[test]

@@ -14,6 +14,8 @@ use crate::responses::Problem;
 
 /// The responses that leave out members without a value. All other responses always have all their members.
 const SPARSE: [&str; 5] = ["DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey"];
+/// The members that are left out of such other responses all the same, each with its response.
+const OPTIONAL: [(&str, &str); 2] = [("Limit", "secret"), ("Ban", "persistent")];
 
 /// The parts of the document that the router doesn't know.
 #[derive(OpenApi)]
@@ -38,6 +40,9 @@ pub fn document(routes: utoipa::openapi::OpenApi) -> Value {
         if schema["additionalProperties"] != false {
             remove_defaults(schema, !SPARSE.contains(&name.as_str()));
         }
+    }
+    for (name, optional) in OPTIONAL {
+        schemas[name]["required"].as_array_mut().into_iter().for_each(|all| all.retain(|member| member != optional));
     }
     schemas["ConfiguredLimit"] = limit_body(schemas);
     document

@@ -2,11 +2,9 @@
 //! that were granted before, and a node that can't take part says why.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::time::sleep;
 
 use crate::harness::daemon::{Daemon, Setup, meet, start_cluster, until};
 use crate::harness::nodes::{all_see, at_rest, exhaust, member, spend};
@@ -103,7 +101,7 @@ async fn a_clock_that_jumps_a_day_either_way_gives_no_token_of_a_bucket_and_stop
 /// A node whose clock is a day ahead has its own window, and its peers don't follow it. When the clock is right again,
 /// the node has forgotten its own grants in the present window, but no others.
 #[tokio::test]
-async fn a_node_that_is_a_day_ahead_renews_nobody_elses_window() {
+async fn a_node_that_is_a_day_ahead_stays_in_the_window_of_the_cluster() {
     let world = World::new();
     let mut daemons = start_cluster(2, DAILY).await;
     let directory = daemons[0].directory.clone();
@@ -115,16 +113,13 @@ async fn a_node_that_is_a_day_ahead_renews_nobody_elses_window() {
     }
     all_see(&daemons, "k", 55.0).await;
     world.set_clock(DAY);
-    until("it is in the next window", async || daemons[2].level("k").await.round() > 55.0).await;
-    daemons[2].check("k", 5).await;
-    sleep(Duration::from_millis(300)).await;
-    for daemon in &daemons[..2] {
-        assert!(daemon.level("k").await <= 55.0, "its peers stay in their window");
-    }
+    offset(&daemons[0], "c", DAY).await;
+    spend(&daemons[2], "k", 5).await;
+    all_see(&daemons, "k", 50.0).await;
     world.set_clock(0);
     offset(&daemons[0], "c", 0).await;
     let rest = exhaust(&daemons, "k").await;
-    assert!((40..=55 + 15).contains(&rest), "{rest}");
+    assert!((50 - LEFT_OVER..=50 + OVER).contains(&rest), "{rest}");
 }
 
 #[tokio::test]

@@ -113,10 +113,15 @@ async fn secret_keys_stay_hidden_when_their_limits_are_renamed() {
         let token = format!("Bearer {token}");
         daemon.connect().await.ask(method, path, &[("authorization", &token)], body.as_bytes()).await
     };
-    let mut changes = vec![("PUT", "/v1/limits/live".to_owned(), r#"{"rate":"6/h"}"#.to_owned())];
-    for (limit, route, settings) in
-        [("api", "check", "burst"), ("live", "check", "burst"), ("jobs", "leases", "concurrency")]
-    {
+    // the configuration marks `late` only after a caller has set it
+    let set = |name| ("PUT", format!("/v1/limits/{name}"), r#"{"rate":"6/h"}"#.to_owned());
+    let mut changes = vec![set("live"), set("late")];
+    for (limit, route, settings) in [
+        ("api", "check", "burst"),
+        ("live", "check", "burst"),
+        ("late", "check", "burst"),
+        ("jobs", "leases", "concurrency"),
+    ] {
         changes.push(("POST", format!("/v1/{route}"), json!({"limit": limit, "key": KEY}).to_string()));
         changes.push(("PUT", format!("/v1/limits/{limit}/keys/{KEY}"), json!({settings: 9}).to_string()));
         changes.push(("PUT", format!("/v1/bans/{limit}/{KEY}"), r#"{"for":"1h"}"#.to_owned()));
@@ -126,14 +131,15 @@ async fn secret_keys_stay_hidden_when_their_limits_are_renamed() {
         assert!(answer.status < 300, "{path}: {}", answer.text());
     }
     for end in ["", "2"] {
-        let renamed = Setup { limits: limits(end), ..daemon.setup.clone() };
+        let late = format!("[[limit]]\nname = 'late{end}'\nrate = '5/h'\nsecret = true\n");
+        let renamed = Setup { limits: limits(end) + &late, ..daemon.setup.clone() };
         fs::write(directory.path().join("a.toml"), renamed.config()).unwrap();
         assert_eq!(send("admin", "POST", "/v1/reload", "").await.status, 200);
         for path in ["/v1/bans", "/v1/leases", "/v1/top"] {
             let shown = send("read", "GET", path, "").await.text().to_string();
             assert!(shown.contains("…cdef") && !shown.contains(KEY), "{path}: {shown}");
         }
-        for path in ["api", "live", "jobs"].map(|limit| format!("/v1/limits/{limit}/keys")) {
+        for path in ["api", "live", "late", "jobs"].map(|limit| format!("/v1/limits/{limit}/keys")) {
             assert_eq!(send("read", "GET", &path, "").await.status, 403, "{path}");
             assert!(send("admin", "GET", &path, "").await.text().contains(KEY), "{path}");
         }

@@ -30,6 +30,8 @@ pub(super) struct Bucket {
     counts: Counts,
     /// The total size in bytes of the records of limits that are set.
     limit_bytes: usize,
+    /// The names of these records. Deletions may be many more, and are left out.
+    set_limits: BTreeSet<Box<[u8]>>,
     /// The records that have ended, or apply again, since the last call of [`Self::take_changed`].
     changed: Vec<Record>,
 }
@@ -45,6 +47,13 @@ impl Bucket {
 
     pub const fn limit_bytes(&self) -> usize {
         self.limit_bytes
+    }
+
+    /// The records of the limits that are set, in order.
+    pub fn set_limits(&self) -> impl Iterator<Item = Record> {
+        self.set_limits
+            .iter()
+            .filter_map(|name| Some(Record { name: name.clone(), value: self.records.get(name)?.clone() }))
     }
 
     pub fn value(&self, name: &[u8]) -> Option<Value> {
@@ -101,7 +110,14 @@ impl Bucket {
         let (count, change) = match record.subject() {
             Some(Subject { kind: Kind::Settings, .. }) => (&mut self.counts.settings, change),
             Some(Subject { kind: Kind::Ban | Kind::InlineBan, .. }) => (&mut self.counts.bans, change),
-            Some(Subject { kind: Kind::Limit, .. }) => (&mut self.limit_bytes, change * record.size().cast_signed()),
+            Some(Subject { kind: Kind::Limit, .. }) => {
+                if change > 0 {
+                    self.set_limits.insert(record.name.clone());
+                } else {
+                    self.set_limits.remove(&record.name);
+                }
+                (&mut self.limit_bytes, change * record.size().cast_signed())
+            }
             None => return,
         };
         *count = count.wrapping_add_signed(change);

@@ -83,14 +83,19 @@ impl Records {
         self.buckets[LIMITS_BUCKET].read().after(&[]).filter_map(|record| LimitChange::of(&record)).collect()
     }
 
+    /// Like [`Self::limit_changes`], without the deletions. The time that this takes does not grow with their number.
+    #[must_use]
+    pub fn set_limits(&self) -> Vec<LimitChange> {
+        self.buckets[LIMITS_BUCKET].read().set_limits().filter_map(|record| LimitChange::of(&record)).collect()
+    }
+
     /// Gives `change` its time, and a version that wins over all known changes to the limit. Changes no record.
     ///
     /// # Errors
     /// [`LimitsFull`]. A deletion never fails.
     pub fn prepare_limit(&self, mut change: LimitChange, now: Now) -> Result<LimitChange, LimitsFull> {
         (change.version, change.at) = (self.next_version(&change.subject().name(), now).0, now.wall_millis());
-        let others =
-            self.limit_changes().into_iter().filter(|other| other.limit.is_some() && other.name != change.name);
+        let others = self.set_limits().into_iter().filter(|other| other.name != change.name);
         let (count, bytes) = others.fold((0, 0), |(count, bytes), other| (count + 1, bytes + other.record().size()));
         let fits = count < LIMITS_MAX && bytes + change.record().size() <= SET_BYTES_MAX;
         if fits || change.limit.is_none() { Ok(change) } else { Err(LimitsFull { count, bytes }) }
