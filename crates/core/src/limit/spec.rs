@@ -159,7 +159,7 @@ pub struct Ban {
     pub time: Nanos,
 }
 
-/// The settings of a rule, which [`Rule::new`] validates.
+/// The settings of a rule, which [`super::Rule::new`] validates.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RuleSpec {
     /// How tokens are counted.

@@ -8,7 +8,7 @@ use crate::amount::Amount;
 use crate::counts::{Counted, RunId, Slot};
 use crate::decision::{CheckError, LimitRef};
 use crate::key::KeyId;
-use crate::membership::List;
+use crate::membership::{List, process_of};
 use crate::slice::share::Share;
 use crate::time::Now;
 
@@ -108,7 +108,11 @@ impl Audit<'_> {
 
     /// How much this node has of another node's slot.
     fn known(&self, key: KeyId, run: &RunId, slot: &Slot) -> Counted {
-        let cluster = self.0.lock();
+        let (cluster, me) = (self.0.lock(), &self.0.replica);
+        // a node that joins again brings the counts of its earlier runs along
+        if !cluster.replication.has_table() && run.node == me.node && process_of(run.number) == me.incarnation {
+            return slot.counted;
+        }
         let Some(run) = cluster.replication.runs().find(run).filter(|_| cluster.replication.has_table()) else {
             return Counted::default();
         };

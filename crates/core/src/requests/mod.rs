@@ -116,12 +116,14 @@ impl Limiter {
 
     /// Requests a search for `need` tokens at the peers. [`Searcher::begin_all`] begins it.
     fn request_search(&self, entry: &mut Entry, need: Amount, now: Instant) {
-        let (key, is_slow, search) = (entry.key, entry.rule.is_slow(), entry.search_mut());
+        // A request may join a search that has asked for fewer tokens. A second round asks for the rest, unless a bucket
+        // refills so fast that the refused request can retry sooner.
+        let may_repeat = entry.rule.is_slow() || entry.rule.algorithm().windowed();
+        let (key, search) = (entry.key, entry.search_mut());
         if search.is_incomplete() && !self.summary.get().is_recounting {
             search.forget_results();
         }
-        // only a slow limit gets a second round of asking; under a fast limit, a refused request can retry sooner
-        if !search.is_over(now) && search.request(need, is_slow) {
+        if !search.is_over(now) && search.request(need, may_repeat) {
             self.wanted.lock().push(key);
             self.has_wanted.store(true, Relaxed);
         }

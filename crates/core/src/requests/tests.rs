@@ -45,6 +45,20 @@ fn a_request_that_lacks_tokens_asks_for_one_search() {
 }
 
 #[test]
+fn a_request_in_a_window_that_joins_a_prefetch_gets_a_second_round() {
+    for (algorithm, peers_left) in [(Algorithm::FixedWindow, 1), (Algorithm::TokenBucket, 0)] {
+        let limit = Limit::new("api", RuleSpec::new(algorithm, "10/5s".parse().unwrap()), &[]).unwrap();
+        let (limiter, rule) = (limiter("1/s", true), limit.rule());
+        let mut shard = limiter.table.lock(KeyId(1));
+        let entry = shard.entry_for(KeyId(1), rule, at(0));
+        entry.search_mut().note_asked(1, false);
+        limiter.request_search(entry, Amount::TOKEN, at(0).at);
+        entry.search_mut().repeat_if_due(1, false);
+        assert_eq!(entry.search().batch(1, Nanos::ZERO, 0), peers_left, "{algorithm:?}");
+    }
+}
+
+#[test]
 fn a_waiting_request_is_granted_when_its_token_is_due_unless_it_was_cancelled() {
     let (limiter, retries, mut responses) = (limiter("10/s", false), Retries::default(), Responses::default());
     limiter.check(&check(10), at(0), Attempt::First).unwrap();

@@ -168,7 +168,9 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     let has_moved = ask.demand < own.ended / 4.0;
     let (demand, own_demand) = if has_moved { (own.ended, 0.0) } else { (demand, own.demand) };
     // under a slow limit, keeping a token for an expected request would deny the request that the peer has now
-    let expected = if rule.is_slow() { 0.0 } else { own_demand };
+    // in a window, a fraction of a token never grows, so it is of no use to this node
+    let is_fraction = rule.algorithm().windowed() && !level.covers(Amount::TOKEN);
+    let expected = if rule.is_slow() || is_fraction { 0.0 } else { own_demand };
     // a small slice keeps its last token if a request is expected here before the next token arrives
     let capacity = part_of(rule.whole(), own.share);
     let next = rule.fill().time_for(capacity, Amount::TOKEN).min(own.trip.times(8));
@@ -251,6 +253,14 @@ mod tests {
             to_give(&rule, &own, &ask).1 >= Amount::TOKEN
         };
         assert_eq!([given(3.0, 1), given(3.0, 2), given(1.0, 1)], [false, true, true]);
+    }
+
+    #[test]
+    fn a_busy_node_gives_away_a_fraction_of_a_token_in_a_window() {
+        let (level, need) = (Amount::from_millionths(714_285), Amount::from_millionths(714_285));
+        let own = Giver { level, is_short: false, ..giver(5000.0, WHOLE / 20, 0) };
+        let ask = Ask { demand: 5000.0, share: WHOLE / 20, need };
+        assert_eq!(to_give(&rule(Algorithm::FixedWindow), &own, &ask).1, need);
     }
 
     #[test]
