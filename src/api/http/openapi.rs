@@ -12,9 +12,9 @@ use crate::api::server::rights::{Need, need};
 use crate::config::json_schema;
 use crate::responses::Problem;
 
-/// The responses that leave out members without a value. All other responses always have all their members.
+/// The responses that leave out all members without a value.
 const SPARSE: [&str; 5] = ["DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey"];
-/// The members that are left out of such other responses all the same, each with its response.
+/// The only members that any other response may leave out, each with the name of its response.
 const OPTIONAL: [(&str, &str); 2] = [("Limit", "secret"), ("Ban", "persistent")];
 
 /// The parts of the document that the router doesn't know.
