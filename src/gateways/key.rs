@@ -75,15 +75,22 @@ pub struct Key(pub Vec<Vec<Part>>);
 
 impl Key {
     /// The keys of the client's request, each of 1 to [`KEY_BYTES_MAX`] bytes. There is one, unless a part has several
-    /// values (see [`Forwarded`]).
+    /// values (see [`Forwarded`]). `among_joined` says whether the same limit also counts keys that join several values.
     #[must_use]
-    pub fn of(&self, client: &Forwarded<'_>) -> Vec<String> {
+    pub fn of(&self, client: &Forwarded<'_>, among_joined: bool) -> Vec<String> {
+        let join = |values| join(values, among_joined);
         let found = self.0.iter().map(|parts| combinations(parts, client)).find(|all| !all.is_empty());
         let by_address = || vec![client.address().map_or_else(|| UNKNOWN_ADDRESS.to_owned(), address::key)];
         let mut keys = found.map_or_else(by_address, |all| all.into_iter().map(join).collect());
         keys.sort_unstable();
         keys.dedup();
         keys
+    }
+
+    /// Whether any of the ways joins several values.
+    #[must_use]
+    pub fn joins(&self) -> bool {
+        self.0.iter().any(|parts| parts.len() > 1)
     }
 }
 
@@ -122,19 +129,20 @@ fn texts<'a>(part: &'a Part, client: &'a Forwarded<'_>) -> Vec<Cow<'a, str>> {
 #[must_use]
 pub fn key_of<T: AsRef<str>>(values: impl IntoIterator<Item = T>) -> String {
     let values: Vec<T> = values.into_iter().collect();
-    join(values.iter().map(|text| Value { text: text.as_ref().into(), is_address: true }).collect())
+    join(values.iter().map(|text| Value { text: text.as_ref().into(), is_address: true }).collect(), true)
 }
 
 /// Joins the values with `|`. A value that could be mistaken for several values, or for an address, is quoted: clients
-/// choose some of the values and must not be able to imitate another key.
-fn join(values: Vec<Value<'_>>) -> String {
+/// choose some of the values and must not be able to imitate another key. A value with a `|` can only be mistaken
+/// `among_joined` keys.
+fn join(values: Vec<Value<'_>>, among_joined: bool) -> String {
     let mut key = String::new();
     for (i, Value { text, is_address }) in values.into_iter().enumerate() {
         if i > 0 {
             key.push('|');
         }
         let looks_like_address = !is_address && text.trim_end_matches("/64").parse::<IpAddr>().is_ok();
-        if text.is_empty() || text.contains(['"', '|']) || looks_like_address {
+        if text.is_empty() || text.contains('"') || among_joined && text.contains('|') || looks_like_address {
             key.push('"');
             key.push_str(&text.replace('\\', "\\\\").replace('"', "\\\""));
             key.push('"');
@@ -171,7 +179,7 @@ mod tests {
             .iter()
             .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_bytes(value.as_bytes()).unwrap()))
             .collect();
-        key.of(&Forwarded::new(&Method::HEAD, &headers, None, b"/Files/a/", 1)).join(" ")
+        key.of(&Forwarded::new(&Method::HEAD, &headers, None, b"/Files/a/", 1), key.joins()).join(" ")
     }
 
     #[test]
@@ -204,7 +212,7 @@ mod tests {
     proptest! {
         #[test]
         fn keys_are_the_same_only_where_all_values_are(a in vec(r#"[a1.|"\\]{0,3}"#, 1..4), b in vec(r#"[a1.|"\\]{0,3}"#, 1..4)) {
-            let key = |values: &[String]| join(values.iter().map(|v| Value { text: v.into(), is_address: false }).collect());
+            let key = |values: &[String]| join(values.iter().map(|v| Value { text: v.into(), is_address: false }).collect(), true);
             prop_assert_eq!(key(&a) == key(&b), a == b, "{} {}", key(&a), key(&b));
         }
     }

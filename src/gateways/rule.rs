@@ -31,6 +31,13 @@ impl GatewayRule {
         let by_address = if self.addresses.is_empty() { None } else { self.addresses.find(client.address()) };
         by_address.or_else(|| (self.allows_preflights && client.is_preflight()).then_some(Listed::Exempt))
     }
+
+    /// The keys under which `counted`, one of the rule's limits, counts a request.
+    #[must_use]
+    pub fn keys(&self, counted: &RuleLimit, client: &Forwarded<'_>) -> Vec<String> {
+        let among_joined = self.limits.iter().any(|other| other.key.joins() && other.limit == counted.limit);
+        counted.key.of(client, among_joined)
+    }
 }
 
 /// The response to a gateway if no decision is possible.

@@ -79,7 +79,7 @@ pub async fn answer(
 /// The checks that `rule` makes of a client's request.
 fn checks_of<'r>(api: &Api, rule: &'r GatewayRule, client: &Forwarded<'_>) -> Vec<CheckRequest<'r>> {
     let counted = rule.limits.iter().filter(|counted| counted.applies(client));
-    let keys = counted.flat_map(|counted| counted.key.of(client).into_iter().map(move |key| (counted, key)));
+    let keys = counted.flat_map(|counted| rule.keys(counted, client).into_iter().map(move |key| (counted, key)));
     let wanted = keys.map(|(counted, key)| CheckRequest {
         limit: limit_of(api, counted, client),
         key: Cow::Owned(key),

@@ -34,6 +34,14 @@ deny_status = 403
 limits = [{ limit = "api" }]
 
 [[rule]]
+name = "joined"
+limits = [{ limit = "api", key = ["header:x-user"] }, { limit = "api", key = [["header:x-team", "method"]] }]
+
+[[rule]]
+name = "beside"
+limits = [{ limit = "api", key = ["header:x-user"] }, { limit = "uploads", key = [["header:x-user", "method"]] }]
+
+[[rule]]
 name = "typo"
 limits = [{ limit = "apii" }]
 
@@ -140,7 +148,11 @@ async fn the_rule_says_what_is_answered_without_a_decision() {
     assert_eq!((daemon.allowed("typo", &[]).await, daemon.allowed("careful", &[]).await), (200, 429));
     assert_eq!(daemon.logged("there is no such limit"), 2, "{}", daemon.log());
     let answer = daemon.get_raw("/v1/allow/wep").await;
-    answer.assert_problem(404, "unknown-rule", &["unknown rule \"wep\"; known are careful, nginx, typo, web"]);
+    answer.assert_problem(
+        404,
+        "unknown-rule",
+        &["unknown rule \"wep\"; known are beside, careful, joined, nginx, typo, web"],
+    );
     for _ in 0..3 {
         assert_eq!(daemon.allowed("nginx", &[]).await, 200);
     }
@@ -266,4 +278,14 @@ async fn a_node_starts_with_a_pattern_that_cannot_match_and_warns() {
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), setup).await;
     assert_eq!(daemon.logged("matches no request: there are no placeholders"), 1, "{}", daemon.log());
     assert_eq!(daemon.allowed("web", &[]).await, 200);
+}
+
+#[tokio::test]
+async fn a_bar_in_a_header_is_quoted_only_where_the_rule_joins_keys_of_that_limit() {
+    let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(CONFIG)).await;
+    daemon.allowed("web", &[("x-api-key", "idp|42")]).await;
+    daemon.allowed("beside", &[("x-user", "idp|42")]).await;
+    assert_eq!(daemon.left("api", "idp%7C42").await, 1.0);
+    daemon.allowed("joined", &[("x-user", "team|GET")]).await;
+    assert_eq!([daemon.left("api", "team%7CGET").await, daemon.left("api", "%22team%7CGET%22").await], [3.0, 2.0]);
 }
