@@ -27,7 +27,7 @@ static COMMANDS: [Described; 19] = [
     described("cl.throttle", -5, 1, "Checks a key under the rule in the arguments, as redis-cell does"),
     described("throttle", -5, 1, "Checks a key under the rule in the arguments, as throttlecrab does"),
     described("spillgate.check", -3, 2, "Checks a key under a configured limit"),
-    described("spillgate.charge", 4, 2, "Charges a cost that is known only afterwards, in full"),
+    described("spillgate.charge", -4, 2, "Charges a cost that is known only afterwards, in full"),
     described("increx", -2, 1, "Increments a counter that expires, up to a bound"),
     described("multi", 1, 0, "Queues the commands that follow"),
     described("exec", 1, 0, "Runs the queued commands one after another"),

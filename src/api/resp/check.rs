@@ -24,7 +24,7 @@ use crate::api::request::{CheckRequest, Limit, WAIT_MS_MAX};
 const RULES_MAX: usize = 1024;
 
 /// How to use the command that charges a cost known only afterwards.
-const CHARGE: &str = "SPILLGATE.CHARGE limit key cost";
+const CHARGE: &str = "SPILLGATE.CHARGE limit key cost [PLAN name]";
 
 /// A command that checks a key. The order is that of [`super::counts::COMMANDS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -259,12 +259,19 @@ pub fn answer(form: Form, wanted: &CheckRequest<'_>, decided: &Result<Decision, 
     }
 }
 
-/// Runs `SPILLGATE.CHARGE` with its limit, key and cost.
-pub fn charge(api: &Api, [limit, key, cost]: [&[u8]; 3], reply: &mut Reply<'_>) {
+/// Runs `SPILLGATE.CHARGE` with its limit, key and cost, and the `options` after them.
+pub fn charge(api: &Api, [limit, key, cost]: [&[u8]; 3], options: &[&[u8]], reply: &mut Reply<'_>) {
     let charged = || {
         let (limit, key) = (text(limit, "limit", CHARGE)?, text(key, "key", CHARGE)?);
         let cost = whole(cost, "cost", COST_MAX, CHARGE)?;
-        let charged = api.driver.charge(LimitRef::Named(limit), key, cost).map_err(|e| api.problem(&e))?;
+        let named = match options {
+            [] => LimitRef::Named(limit),
+            [option, plan] if option.eq_ignore_ascii_case(b"plan") => {
+                LimitRef::Plan(limit, text(plan, "PLAN", CHARGE)?)
+            }
+            [option, ..] => return Err(malformed(format!("{} has no meaning there", shown(option)), CHARGE)),
+        };
+        let charged = api.driver.charge(named, key, cost).map_err(|e| api.problem(&e))?;
         Ok((limit, key, charged))
     };
     match charged() {

@@ -194,7 +194,9 @@ impl Session {
             _ if !self.rights.allow(Need::Application) && !HARMLESS.contains(&name) => {
                 reply.error("NOPERM", "the read token may not run this command; send AUTH with a token of token_file")
             }
-            (b"SPILLGATE.CHARGE", [limit, key, cost]) => check::charge(&self.resp.api, [limit, key, cost], &mut reply),
+            (b"SPILLGATE.CHARGE", [limit, key, cost, options @ ..]) if options.len() % 2 == 0 => {
+                check::charge(&self.resp.api, [limit, key, cost], options, &mut reply);
+            }
             (b"PING", []) => reply.simple("PONG"),
             (b"PING" | b"ECHO", [message]) => reply.bulk(message),
             (b"SELECT", [b"0"]) => reply.simple("OK"),

@@ -79,6 +79,11 @@ async fn a_request_chooses_its_plan_and_an_upgrade_keeps_what_was_used() {
     let reply: Vec<redis::Value> =
         redis::cmd("SPILLGATE.CHECK").arg(&["api", "k", "PLAN", "gold"]).query(&mut redis).unwrap();
     assert_eq!(reply[11], redis::Value::Int(88));
+    let mut charge =
+        |option| redis::cmd("SPILLGATE.CHARGE").arg(&["api", "new", "30", option, "gold"]).query(&mut redis);
+    let reply: Vec<redis::Value> = charge("plan").unwrap();
+    assert_eq!(reply[11], redis::Value::Int(70));
+    assert!(charge("WAIT").unwrap_err().to_string().contains("\"WAIT\" has no meaning there"));
     assert_eq!(daemon.check("k", 1).await["reason"], "over_limit");
 }
 
