@@ -1,6 +1,7 @@
 //! The spillgate daemon and its commands. This crate does all I/O, and `spillgate-core` makes the decisions.
 
 pub mod api;
+mod capital_m;
 pub mod cli;
 pub mod cluster;
 pub mod config;

@@ -10,8 +10,9 @@ use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use spillgate_client::{NoResponse, Tls};
+use spillgate_toml::{shorten, suggestion};
 
-use crate::responses::Problem;
+use crate::responses::{Limit, Limits, Problem};
 
 /// The daemon's default address.
 pub const ADDRESS_DEFAULT: &str = "http://127.0.0.1:8470";
@@ -193,7 +194,15 @@ impl Client {
 
     /// Like [`Client::get`], but reads the response as a `T`.
     pub(super) async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        parse(&self.get(path).await?)
+        self.ask(Method::GET, path, Vec::new(), Duration::ZERO).await
+    }
+
+    /// Returns the limit called `name`.
+    pub(super) async fn limit(&self, name: &str) -> anyhow::Result<Limit> {
+        let limits: Limits = self.read("/v1/limits").await?;
+        let names = || limits.limits.iter().map(|limit| limit.name.as_str());
+        let unknown = || anyhow::anyhow!("unknown limit {:?}{}", shorten(name), suggestion(name, names()));
+        limits.find(name).cloned().ok_or_else(unknown)
     }
 
     /// Like [`Client::read`], but returns `None` if the daemon refuses the request, for example because it knows no
@@ -237,7 +246,7 @@ impl Client {
     /// Words an error of [`Client::inner`] for the user.
     pub(super) fn explain(&self, error: spillgate_client::Error) -> anyhow::Error {
         if let spillgate_client::Error::Refused { status, detail } = &error
-            && let Err(refusal) = self.interpret(*status, detail.as_bytes())
+            && let Err(refusal) = self.interpret::<Value>(*status, detail.as_bytes())
         {
             return refusal.into();
         }
@@ -245,13 +254,13 @@ impl Client {
     }
 
     /// Sends a request with a body of JSON, which may be empty.
-    pub(super) async fn ask(
+    pub(super) async fn ask<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
         body: Vec<u8>,
         wait: Duration,
-    ) -> Result<Value, ClientError> {
+    ) -> Result<T, ClientError> {
         let response = self.inner.request(method, path, body, wait).await.map_err(|error| {
             let address = self.address.clone();
             match error {
@@ -264,13 +273,15 @@ impl Client {
     }
 
     /// The JSON of a successful response, or the error that the response describes.
-    fn interpret(&self, status: StatusCode, body: &[u8]) -> Result<Value, ClientError> {
+    fn interpret<T: DeserializeOwned>(&self, status: StatusCode, body: &[u8]) -> Result<T, ClientError> {
         if status == StatusCode::NO_CONTENT {
-            return Ok(Value::Null);
+            return parse(&Value::Null);
         }
         let foreign = |reason| ClientError::Exchange { address: self.address.clone(), reason };
         if status.is_success() {
-            return serde_json::from_slice(body).map_err(|error| foreign(error.to_string()));
+            return serde_json::from_slice(body).map_err(|error| {
+                if error.is_data() { ClientError::Unreadable(error) } else { foreign(error.to_string()) }
+            });
         }
         let problem = serde_json::from_slice::<Problem>(body).ok().filter(|problem| !problem.detail.is_empty());
         let Problem { r#type: kind, mut detail, index, .. } =

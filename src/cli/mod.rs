@@ -16,6 +16,7 @@ mod paging;
 mod run;
 mod secret;
 mod serve;
+mod sheet;
 mod simulate;
 mod status;
 mod terminal_text;
@@ -28,7 +29,7 @@ use spillgate_core::rate::{RateError, parse_duration};
 use spillgate_core::time::Nanos;
 
 pub use ban::{BanArgs, BanCommand};
-pub use check::args::{CheckArgs, ClientArgs, PeekArgs, RefundArgs, ResetArgs};
+pub use check::args::{ChargeArgs, CheckArgs, ClientArgs, PeekArgs, RefundArgs, ResetArgs};
 pub use completions::CompletionsArgs;
 pub use config::{ConfigArgs, ConfigCommand};
 pub use credentials::CredentialArgs;
@@ -77,6 +78,9 @@ pub enum Command {
     Check(CheckArgs),
     /// Ask a running node how many tokens a key has, without taking any.
     Peek(PeekArgs),
+    /// Take tokens for work that is done, even if the key has fewer left.
+    #[command(after_help = check::args::CHARGE_EXAMPLES)]
+    Charge(ChargeArgs),
     /// Give tokens back to a key.
     Refund(RefundArgs),
     /// Give a key its whole capacity back, cluster-wide.
@@ -116,6 +120,7 @@ pub fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Demo(args) => demo::args::run(&args),
         Command::Check(args) => check::args::check(&args),
         Command::Peek(args) => check::args::peek(&args),
+        Command::Charge(args) => check::args::charge(&args),
         Command::Refund(args) => check::args::refund(&args),
         Command::Reset(args) => check::args::reset(&args),
         Command::Limit(args) => limit::args::run(&args),

@@ -6,6 +6,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::client::{ClientError, parse};
+use super::terminal_text::escaped;
+use crate::responses::Warning;
 
 /// Where a command prints, and how.
 pub struct Output<'a> {
@@ -30,5 +32,23 @@ impl Output<'_> {
         let text = if self.json { &json.to_string() } else { text };
         writeln!(self.to, "{text}")?;
         Ok(self.to.flush()?)
+    }
+}
+
+/// Prints a warning or a note on standard error.
+pub(super) fn note(text: &str) {
+    // a command goes on if nobody reads its notes
+    let _ = writeln!(std::io::stderr(), "spillgate: {}", escaped(text));
+}
+
+/// Prints the warnings of a response.
+pub(super) fn warn(warnings: &[Warning]) {
+    warnings.iter().for_each(|warning| note(&warning.detail));
+}
+
+/// Warns if the response to a change says that the node has not saved it.
+pub(super) fn warn_if_in_memory(persistent: Option<bool>) {
+    if persistent == Some(false) {
+        note("this is kept in memory only: set data_dir to have it survive a restart of all nodes");
     }
 }

@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{Args, FromArgMatches as _};
-use spillgate_core::limit::Limit;
 use spillgate_core::rate::parse_duration;
 use spillgate_core::time::Nanos;
 
 use super::Exit;
-use crate::config::{Config, ConfigError, Overrides, parse_limits};
+use crate::config::{Config, ConfigError, LimitFlag, Overrides, parse_limits};
 use crate::daemon::CouldNotStart;
 use crate::daemon::Daemon;
 use crate::private_file::warn_if_public;
@@ -82,7 +81,7 @@ pub struct ServeArgs {
         env = "SPILLGATE_LIMIT",
         value_parser = parse_limits
     )]
-    pub limit: Vec<Vec<Limit>>,
+    pub limit: Vec<LimitFlag>,
     /// After SIGTERM, go on deciding for this long, while /readyz returns 503 and HTTP clients are asked to connect
     /// again. For nodes behind a load balancer [default: 0s].
     #[arg(long, value_name = "DURATION", env = "SPILLGATE_STOP_DELAY", value_parser = delay)]
@@ -114,7 +113,8 @@ impl ServeArgs {
             advertise: self.advertise,
             seeds: self.seed.clone(),
             secret_file: self.secret_file.clone(),
-            limits: self.limit.concat(),
+            limits: self.limit.iter().flat_map(|flag| flag.limits.clone()).collect(),
+            limit_warnings: self.limit.iter().flat_map(|flag| flag.warnings.clone()).collect(),
         }
     }
 
@@ -145,7 +145,7 @@ fn load_and_warn(args: &ServeArgs) -> Result<Config, ConfigError> {
     for (rule, limit) in config.gateways.missing_limits(&config.limits) {
         tracing::warn!(rule, limit, "there is no such limit: the rule's `unavailable` says what gateways are answered");
     }
-    for warning in config.gateways.dead_patterns.iter().chain(&config.gateways.warnings) {
+    for warning in config.warnings() {
         tracing::warn!("{warning}");
     }
     Ok(config)

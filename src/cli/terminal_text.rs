@@ -2,6 +2,11 @@
 
 pub(crate) use crate::text::{escaped, format_millis, printable, printable_or_dash};
 
+/// A number with a noun, like `1 key` or `2 keys`.
+pub(crate) fn counted(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
 /// Formats a table. Each column is as wide as its widest cell, with two spaces between columns.
 pub(crate) fn table(header: &[&str], rows: Vec<Vec<String>>) -> String {
     let width = |i: usize| {

@@ -5,10 +5,21 @@ use spillgate_core::rate::{Rate, RateError, parse_tokens};
 
 use spillgate_toml::{shorten, suggestion};
 
+use crate::capital_m::CapitalM;
+
 /// The options that may follow the rate and burst of a limit.
 const OPTIONS: [&str; 2] = ["algorithm", "accuracy"];
 const ACCURACIES: [Accuracy; 3] =
     [Accuracy::Strict, Accuracy::Bounded { max_overshoot: MAX_OVERSHOOT_DEFAULT }, Accuracy::Gossip];
+
+/// The value of `--limit`.
+#[derive(Clone, Debug, Default)]
+pub struct LimitFlag {
+    /// The limits.
+    pub limits: Vec<Limit>,
+    /// What may be a mistake in them.
+    pub warnings: Vec<String>,
+}
 
 /// Why the value of `--limit` was refused.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -45,12 +56,12 @@ pub enum LimitFlagError {
 ///
 /// # Errors
 /// [`LimitFlagError`], which says what is allowed.
-pub fn parse_limits(text: &str) -> Result<Vec<Limit>, LimitFlagError> {
-    let mut limits = Vec::new();
+pub fn parse_limits(text: &str) -> Result<LimitFlag, LimitFlagError> {
+    let mut flag = LimitFlag::default();
     let mut pairs = pairs(text).ok_or_else(|| LimitFlagError::Form(shorten(text)))?.into_iter().peekable();
     while let Some((name, value)) = pairs.next() {
-        let (rate, burst) = value.split_once(':').map_or((value, None), |(rate, burst)| (rate, Some(burst)));
-        let rate = rate.parse::<Rate>()?;
+        let (rate_text, burst) = value.split_once(':').map_or((value, None), |(rate, burst)| (rate, Some(burst)));
+        let rate = rate_text.parse::<Rate>()?;
         let mut spec = RuleSpec::new(Algorithm::default_for(rate), rate);
         spec.burst = burst.map(|b| parse_tokens(b).ok_or_else(|| LimitFlagError::Burst(shorten(b)))).transpose()?;
         while let Some((option, value)) = pairs.next_if(|(name, value)| is_option(name, value)) {
@@ -61,9 +72,13 @@ pub fn parse_limits(text: &str) -> Result<Vec<Limit>, LimitFlagError> {
                 _ => return Err(unknown("option", option, &OPTIONS)),
             }
         }
-        limits.push(Limit::new(name, spec, &[])?);
+        if let Some(read) = CapitalM::read(rate_text, spec.algorithm == Algorithm::CalendarWindow) {
+            spec.rate = read.rate;
+            flag.warnings.push(read.warning);
+        }
+        flag.limits.push(Limit::new(name, spec, &[])?);
     }
-    Ok(limits)
+    Ok(flag)
 }
 
 /// Splits the text into names and values. A comma starts a new pair if a name and `=` follow. Other commas separate
@@ -107,7 +122,7 @@ mod tests {
     use super::*;
 
     fn one(text: &str) -> Limit {
-        let [limit] = <[Limit; 1]>::try_from(parse_limits(text).unwrap()).unwrap();
+        let [limit] = <[Limit; 1]>::try_from(parse_limits(text).unwrap().limits).unwrap();
         limit
     }
 
@@ -142,7 +157,7 @@ mod tests {
     #[test]
     fn commas_part_limits_options_and_thousands() {
         let text = "api=10,000/s:20,000,accuracy=strict,2fa=5 per 15 minutes, accuracy=7/s,daily=1,000/d,algorithm=fixed-window";
-        let limits = parse_limits(text).unwrap();
+        let limits = parse_limits(text).unwrap().limits;
         let read: Vec<_> =
             limits.iter().map(|l| (l.rule().limit(), l.rule().rate().to_string(), l.rule().capacity())).collect();
         let rate = |text: &str| text.to_owned();

@@ -35,7 +35,7 @@ pub fn limit_of_json(name: &str, members: &Map<String, Value>) -> Result<Limit, 
     let limits = [Spanned::new(0..0, DeValue::Table(limit.collect()))].into_iter().collect();
     let root = DeTable::from_iter([(Spanned::new(0..0, "limit".into()), Spanned::new(0..0, DeValue::Array(limits)))]);
     let document = Document::new(&text);
-    let limits = read_limits(&Section::root(&document, &root, Path::new("")), &Overrides::default());
+    let limits = read_limits(&Section::root(&document, &root, Path::new("")), &Overrides::default(), &mut Vec::new());
     let problems = Problems::new(None, document.into_problems());
     let mistakes: Vec<_> = problems.all().iter().take(MISTAKES_MAX).map(|problem| problem.text()).collect();
     if !mistakes.is_empty() {

@@ -14,16 +14,19 @@ use super::kinds::Kind;
 use super::overrides::{LIMIT_FLAG, Overrides};
 use super::placed::Placed;
 use super::section::Section;
-use spillgate_toml::Place;
+use crate::capital_m::CapitalM;
+use spillgate_toml::{Place, Problem};
 
-/// Reads all limits. Limits from flags replace those of the same name in the file.
-pub(super) fn read_limits(root: &Section<'_>, overrides: &Overrides) -> Limits {
+/// Reads all limits. Limits from flags replace those of the same name in the file. What may be a mistake, but has
+/// a meaning, is added to `warnings`.
+pub(super) fn read_limits(root: &Section<'_>, overrides: &Overrides, warnings: &mut Vec<Problem>) -> Limits {
+    warnings.extend(overrides.limit_warnings.iter().map(|text| Problem::new(Place::Flag(LIMIT_FLAG), text.clone())));
     let mut limits = BTreeMap::new();
     let sections = root.tables("limit", "name");
     let names: Vec<_> = sections.iter().map(|s| s.text("name")).collect();
     report_repeated(&sections, &names, "name");
     for (section, name) in sections.iter().zip(&names) {
-        if let Some(limit) = read_limit(section, name.as_ref()) {
+        if let Some(limit) = read_limit(section, name.as_ref(), warnings) {
             limits.insert(limit.rule().limit().to_owned(), limit);
         }
     }
@@ -61,14 +64,17 @@ pub(super) fn report_repeated(sections: &[Section<'_>], values: &[Option<Placed<
 }
 
 /// Reads a limit completely before it returns, so that all mistakes are reported at once.
-fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>) -> Option<Limit> {
-    let spec = read_rule(section);
+fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>, warnings: &mut Vec<Problem>) -> Option<Limit> {
+    let spec = read_rule(section, warnings);
+    let algorithm = spec.as_ref().map(|spec| spec.algorithm);
+    let mut rate_of = |section: &Section<'_>| read_rate(section, algorithm, warnings);
     let sections = section.tables("override", "key");
     let keys: Vec<_> = sections.iter().map(|s| s.text("key")).collect();
     report_repeated(&sections, &keys, "key");
-    let overrides: Vec<_> = sections.iter().zip(&keys).map(|(s, key)| read_override(s, key.as_ref())).collect();
+    let overrides: Vec<_> =
+        sections.iter().zip(&keys).map(|(s, key)| read_override(s, key.as_ref(), rate_of(s))).collect();
     let plan_sections = section.tables("plan", "name");
-    let plans: Vec<_> = plan_sections.iter().map(read_plan).collect();
+    let plans: Vec<_> = plan_sections.iter().map(|s| read_plan(s, rate_of(s))).collect();
     let has_secret_keys = section.flag("secret").is_some_and(|flag| flag.value);
     let (name, spec) = (name?.value, spec?);
     // checks the limit without its overrides first, so that later errors belong to the overrides
@@ -94,9 +100,9 @@ fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>) -> Option<Limi
     Some(limit)
 }
 
-fn read_rule(section: &Section<'_>) -> Option<RuleSpec> {
+fn read_rule(section: &Section<'_>, warnings: &mut Vec<Problem>) -> Option<RuleSpec> {
     let algorithm = word(section, "algorithm", Algorithm::ALL, Algorithm::as_str);
-    let rate = read_rate(section);
+    let rate = read_rate(section, algorithm, warnings);
     if !section.has("rate") && !section.has("concurrency") {
         let text = format!("rate is missing; it must be {}, or else give a concurrency", Kind::Rate.expected());
         section.report(section.place(known!("rate")), &text);
@@ -127,13 +133,19 @@ fn read_rule(section: &Section<'_>) -> Option<RuleSpec> {
 }
 
 /// Reads `rate` or `concurrency`.
-fn read_rate(section: &Section<'_>) -> Option<Rate> {
+fn read_rate(section: &Section<'_>, algorithm: Option<Algorithm>, warnings: &mut Vec<Problem>) -> Option<Rate> {
     let (rate, concurrency) = (section.rate("rate"), section.count("concurrency"));
     if section.has("rate") && section.has("concurrency") {
         let text = "concurrency and rate exclude each other: make two limits if you need both";
         section.report(section.place(known!("concurrency")), text);
     }
-    rate.map(|rate| rate.value).or_else(|| Rate::at_once(concurrency?.value).ok())
+    let Some(rate) = rate else { return Rate::at_once(concurrency?.value).ok() };
+    let is_calendar = algorithm == Some(Algorithm::CalendarWindow);
+    let Some(read) = section.text("rate").and_then(|text| CapitalM::read(text.value, is_calendar)) else {
+        return Some(rate.value);
+    };
+    warnings.push(Problem::new(rate.place, read.warning));
+    Some(read.rate)
 }
 
 fn read_anchor(section: &Section<'_>, algorithm: Option<Algorithm>) -> Anchor {
@@ -198,8 +210,8 @@ fn read_reserve(section: &Section<'_>) -> Vec<Reserve> {
     reserve
 }
 
-fn read_override(section: &Section<'_>, key: Option<&Placed<&str>>) -> Option<OverrideSpec> {
-    let (rate, burst) = (read_rate(section), section.count("burst"));
+fn read_override(section: &Section<'_>, key: Option<&Placed<&str>>, rate: Option<Rate>) -> Option<OverrideSpec> {
+    let burst = section.count("burst");
     if !["rate", "burst", "concurrency"].into_iter().any(|key| section.has(key)) {
         section.report(
             section.place(known!("key")),
@@ -211,8 +223,8 @@ fn read_override(section: &Section<'_>, key: Option<&Placed<&str>>) -> Option<Ov
 }
 
 /// A plan without a rate is a name for the limit's own.
-fn read_plan(section: &Section<'_>) -> Option<PlanSpec> {
-    let (name, rate, burst) = (section.text("name"), read_rate(section), section.count("burst"));
+fn read_plan(section: &Section<'_>, rate: Option<Rate>) -> Option<PlanSpec> {
+    let (name, burst) = (section.text("name"), section.count("burst"));
     Some(PlanSpec { name: name?.value.to_owned(), rate, burst: burst.map(|b| b.value) })
 }
 

@@ -40,7 +40,7 @@ pub use cluster::{
 pub use envoy::read_ratelimit_file;
 pub use error::ConfigError;
 pub use limit_change::{LegacyChange, limit_of_change};
-pub use limit_flag::{LimitFlagError, parse_limits};
+pub use limit_flag::{LimitFlag, LimitFlagError, parse_limits};
 pub use limit_json::limit_of_json;
 pub use limits::NEEDS_CLUSTER;
 pub use node::{HTTP_LISTEN_DEFAULT, RESP_LISTEN_DEFAULT};
@@ -75,6 +75,8 @@ pub struct Config {
     pub limits: Limits,
     /// The rules for gateways.
     pub gateways: Gateways,
+    /// What may be a mistake in the limits, each with its file and line. It doesn't stop a node.
+    pub limit_warnings: Vec<String>,
 }
 
 /// The settings of this node.
@@ -159,6 +161,11 @@ impl Config {
         Self::read(path, overrides, NamedFile::probe)
     }
 
+    /// All that may be a mistake, but doesn't stop a node.
+    pub fn warnings(&self) -> impl Iterator<Item = &String> {
+        self.limit_warnings.iter().chain(&self.gateways.dead_patterns).chain(&self.gateways.warnings)
+    }
+
     fn read(
         path: Option<&Path>,
         overrides: &Overrides,
@@ -189,7 +196,9 @@ impl Config {
         let resp = node::read_resp(&root.table("resp"), overrides, is_guarded);
         let cluster = cluster::read_cluster(&root.table("cluster"), overrides, &mut files);
         let redis = redis::read_redis(&root.table("redis"), &mut files);
-        let limits = limits::read_limits(&root, overrides);
+        let lines = |problems| Problems::new(path, problems).to_string().lines().map(str::to_owned).collect();
+        let mut warnings = Vec::new();
+        let limits = limits::read_limits(&root, overrides, &mut warnings);
         if redis.is_some() && cluster.is_none() {
             limits::report_unshared(&root, &limits);
         }
@@ -201,7 +210,7 @@ impl Config {
         gateways.secret_limits = counted.filter(|one| one.is_secret).map(|one| one.limit.clone()).collect();
         let secret = limits.iter().filter(|(_, limit)| limit.has_secret_keys());
         gateways.secret_limits.extend(secret.map(|(name, _)| name.to_owned()));
-        gateways.dead_patterns = Problems::new(path, dead_patterns).to_string().lines().map(str::to_owned).collect();
+        gateways.dead_patterns = lines(dead_patterns);
         for file in &files {
             if let Err(error) = probe(file) {
                 let hint = if file.key.ends_with("secret_file") { "; `spillgate secret` makes one" } else { "" };
@@ -211,7 +220,7 @@ impl Config {
         }
         let problems = document.into_problems();
         if problems.is_empty() {
-            Ok(Self { node, http, resp, cluster, redis, limits, gateways })
+            Ok(Self { node, http, resp, cluster, redis, limits, gateways, limit_warnings: lines(warnings) })
         } else {
             Err(Problems::new(path, problems).into())
         }

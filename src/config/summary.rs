@@ -41,7 +41,7 @@ impl fmt::Display for Config {
         if self.gateways.shadow_mode {
             writeln!(f, "envoy    shadow mode: all requests are allowed")?;
         }
-        for warning in &self.gateways.warnings {
+        for warning in self.warnings() {
             writeln!(f, "warning  {warning}")?;
         }
         for (name, rule) in &self.gateways.rules {

@@ -88,6 +88,9 @@ impl LiveConfig {
             *self.gateways.write() = Arc::new(new.gateways.clone());
             running.gateways = new.gateways;
         }
+        // also those of an earlier reload: the watcher may have read the file just before a caller asks for it
+        report.extend(self.limits.log_orphans().iter().map(|orphans| format!("; {orphans}")));
+        report.extend(new.limit_warnings.iter().map(|warning| format!("; {warning}")));
         Ok(report)
     }
 }

@@ -130,6 +130,7 @@ impl Daemon {
             snapshots.restore();
             driver.node().records().chunks().for_each(|some| driver.node().renew_rules(&some, driver.now()));
         }
+        records.limits.log_orphans();
         let parts = Parts {
             driver: driver.clone(),
             metrics: metrics.clone(),

@@ -115,6 +115,7 @@ impl LiveRecords {
         let changed = if has_limits { self.limits.follow_records() } else { Vec::new() };
         if !changed.is_empty() {
             tracing::info!(%peer, limits = changed.join(", "), "took over limits that callers have changed");
+            self.limits.log_orphans();
         }
     }
 

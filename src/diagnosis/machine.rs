@@ -1,7 +1,7 @@
 //! Checks of the node itself and of its machine.
 
 use super::{Check, Facts, Finding, one_line};
-use crate::responses::{CertificateHealth, Cluster, Health, Redis};
+use crate::responses::{CertificateHealth, Cluster, Health, Orphans, Redis};
 use crate::text::{format_millis, printable};
 
 /// The size of the receive buffer that the node requests from the system, in bytes.
@@ -19,6 +19,7 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
     if let Some(health) = &cluster.health {
         checks.extend([configuration(health), open_files(health), memory(health), tokens(), snapshots(health)]);
         checks.extend(health.rules_without_address.as_deref().map(client_addresses));
+        checks.extend(health.orphans.as_deref().map(customers));
         checks.extend(certificate("certificate", health.certificate, "[cluster.tls]", "peers"));
         checks.extend(certificate("API certificate", health.api_certificate, "[http.tls]", "clients"));
         checks.extend(health.packets_dropped.map(|dropped| packets(dropped, health)));
@@ -82,6 +83,23 @@ fn client_addresses(rules: &[String]) -> Check {
         )
     };
     Check::new("gateways", "no request lacked a client's address", rules.iter().map(finding))
+}
+
+fn customers(orphans: &[Orphans]) -> Check {
+    let finding = |orphans: &Orphans| {
+        let limit = printable(&orphans.limit);
+        let remedy = match orphans.plan {
+            Some(_) => {
+                format!("Add the plan again, or give these keys another one. `spillgate key list {limit}` shows them.")
+            }
+            None => format!(
+                "Add the limit again under this name, and its keys have all of that back. If it is gone for good, remove \
+                 the settings that `spillgate key list {limit}` shows, with `spillgate key delete`."
+            ),
+        };
+        Finding::new(orphans.to_string(), remedy)
+    };
+    Check::new("plans", "the limits and plans of all keys exist", orphans.iter().map(finding))
 }
 
 /// The check of the certificate in `section`, which `users` verify; `None` if there is none.

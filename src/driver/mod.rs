@@ -4,6 +4,7 @@
 mod clock;
 mod durations;
 mod leases;
+mod orphans;
 mod records;
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use spillgate_core::view::BrokenLink;
 use utoipa::ToSchema;
 
+use super::warnings::Orphans;
 use crate::schemas;
 
 /// What the node has found. `null` means that the value is unknown or doesn't apply.
@@ -46,6 +47,10 @@ pub struct Health {
     // `None` if the node is too old to report them
     #[schema(nullable = false)]
     pub rules_without_address: Option<Vec<String>>,
+    /// Limits and plans that keys have, but that don't exist.
+    // `None` if the node is too old to report them
+    #[schema(nullable = false)]
+    pub orphans: Option<Vec<Orphans>>,
 }
 
 /// A configured address through which the node joins the cluster.

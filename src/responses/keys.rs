@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::warnings::Warning;
 use crate::schemas;
 
 /// The state of a key on this node. `null` means unknown, or unbounded.
@@ -94,6 +95,9 @@ pub struct KeySettings {
     /// After a change, whether it is saved on this node's disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub persistent: Option<bool>,
+    /// What the change has done that may not be meant. It is absent if there is nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
 }
 
 /// A page of the keys that have settings.
@@ -116,6 +120,12 @@ pub struct KeysSet {
     /// Whether the settings are saved on this node's disk. It is absent after a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub persistent: Option<bool>,
+    /// With `remove_empty`: how many keys lose their settings, because their items have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub removed: Option<usize>,
+    /// What the change has done that may not be meant. It is absent if there is nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
 }
 
 /// A key that all nodes refuse.

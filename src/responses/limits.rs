@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::warnings::Warning;
 use crate::schemas;
 
 /// The limits in force.
@@ -101,6 +102,9 @@ pub struct SetLimit {
     pub limit: Option<Limit>,
     /// Whether the limit is saved on this node's disk.
     pub persistent: bool,
+    /// What the change has done that may not be meant. It is absent if there is nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
 }
 
 /// A limit that has just been deleted.
@@ -109,6 +113,16 @@ pub struct DeletedLimit {
     pub deleted: String,
     /// The limit of the configuration file, which is in force again.
     pub limit: Option<Limit>,
+    /// What the change has done that may not be meant. It is absent if there is nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
+}
+
+impl Limit {
+    /// Returns the plan of that name, whatever its case.
+    pub fn plan(&self, name: &str) -> Option<&Plan> {
+        self.plans.iter().find(|plan| plan.name.eq_ignore_ascii_case(name))
+    }
 }
 
 impl Limits {

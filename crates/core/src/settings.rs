@@ -18,6 +18,12 @@ pub struct KeyChange {
     pub expires_at: Option<u64>,
 }
 
+impl KeyChange {
+    fn is_empty(&self) -> bool {
+        self.settings == KeySettings::default() && self.expires_at.is_none()
+    }
+}
+
 /// Why no key of a list has got its settings. A number is the index in that list.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum KeysError {
@@ -48,10 +54,12 @@ pub enum KeysError {
 /// Changes that have been checked. Merging their records applies them.
 #[derive(Clone, Debug)]
 pub struct Prepared {
-    /// A record for each change.
+    /// A record for each change that changes something.
     pub records: Vec<Record>,
     /// How many of the keys have no settings yet.
     pub new: usize,
+    /// How many of the records remove the settings of a key.
+    pub removed: usize,
     /// How many more keys can have settings, before these changes.
     pub room: usize,
 }
@@ -67,22 +75,45 @@ pub fn prepare(
     changes: &[KeyChange],
     now: Now,
 ) -> Result<Prepared, KeysError> {
+    let prepared = prepare_or_remove(limits, all, limit, changes, now)?;
+    let empty = changes.iter().position(KeyChange::is_empty);
+    empty.map_or(Ok(prepared), |index| Err(KeysError::Settings(index, SettingsError::Empty)))
+}
+
+/// Like [`prepare`], but a change that sets nothing removes the settings of its key, if the key has any.
+///
+/// # Errors
+/// [`KeysError`], for the first mistake.
+pub fn prepare_or_remove(
+    limits: &Limits,
+    all: &Records,
+    limit: &str,
+    changes: &[KeyChange],
+    now: Now,
+) -> Result<Prepared, KeysError> {
     let known = limits.find(limit).ok_or_else(|| KeysError::Limit(CheckError::unknown_limit(limit)))?;
-    let (mut keys, mut records, mut new) = (BTreeSet::new(), Vec::with_capacity(changes.len()), 0);
-    for (index, KeyChange { key, settings, expires_at }) in changes.iter().enumerate() {
+    let (mut keys, mut records, mut new, mut removed) = (BTreeSet::new(), Vec::with_capacity(changes.len()), 0, 0);
+    for (index, change @ KeyChange { key, settings, expires_at }) in changes.iter().enumerate() {
         validate(key, 0).map_err(|error| KeysError::Key(index, error))?;
-        let settings = settings.checked(known).map_err(|error| KeysError::Settings(index, error))?;
+        let settings = (!change.is_empty()).then(|| settings.checked(known)).transpose();
+        let settings = settings.map_err(|error| KeysError::Settings(index, error))?;
         if !keys.insert(key) {
             return Err(KeysError::Repeated(index));
         }
         let subject = Subject { kind: Kind::Settings, limit, key };
-        new += usize::from(all.get(subject, now).is_none());
-        records.push(all.make(subject, settings.encode(), *expires_at, now));
+        let has_settings = all.get(subject, now).is_some();
+        if let Some(settings) = settings {
+            new += usize::from(!has_settings);
+            records.push(all.make(subject, settings.encode(), *expires_at, now));
+        } else if has_settings {
+            removed += 1;
+            records.push(removal(all, limit, key, now));
+        }
     }
     let counts = all.counts();
     // half of what is left is for deletions, bans and the changes of peers
     let room = SETTINGS_MAX.saturating_sub(counts.settings).min(RECORDS_MAX.saturating_sub(counts.records) / 2);
-    if new > room { Err(KeysError::Full { new, room }) } else { Ok(Prepared { records, new, room }) }
+    if new > room { Err(KeysError::Full { new, room }) } else { Ok(Prepared { records, new, removed, room }) }
 }
 
 /// The record that removes the settings of a key.

@@ -5,7 +5,9 @@ use axum::extract::{Extension, State};
 use axum::http::{Request, Response, StatusCode, Uri};
 use axum::response::IntoResponse as _;
 use serde::Deserialize;
-use spillgate_core::limit::{CAPACITY_MAX, CONCURRENCY_MAX, KeySettings, Origin, format_instant, parse_instant};
+use spillgate_core::limit::{
+    Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, KeySettings, Origin, format_instant, parse_instant,
+};
 use spillgate_core::rate::Rate;
 use spillgate_core::records::{self, Kind as RecordKind, Record, Source, Subject};
 use spillgate_core::settings::{self, KeyChange, KeysError, Prepared};
@@ -19,7 +21,8 @@ use crate::api::request::{self, Number, Object, invalid, shorten};
 use crate::api::server::body;
 use crate::api::server::rights::{Need, Rights};
 use crate::api::{Api, answer};
-use crate::responses::{self, KeysPage, KeysSet};
+use crate::capital_m::CapitalM;
+use crate::responses::{self, KeysPage, KeysSet, Warning};
 use crate::schemas;
 
 /// The settings of a key in a request.
@@ -70,6 +73,8 @@ struct ManyBody {
     keys: Vec<Object<SettingsBody>>,
     /// If this is true, the settings are only checked.
     dry_run: Option<bool>,
+    /// If this is true, an item that has only a key removes that key's settings. Otherwise it is a mistake.
+    remove_empty: Option<bool>,
 }
 
 fn many_keys() -> ArrayBuilder {
@@ -85,7 +90,7 @@ impl responses::KeySettings {
         let expires_at = value.ends.map(format_instant);
         let concurrency = rate.as_deref().and_then(|rate| rate.parse::<Rate>().ok()?.concurrency());
         let rate = rate.filter(|_| concurrency.is_none());
-        Self { key: key.to_owned(), plan, rate, burst, concurrency, timezone, starts, expires_at, persistent: None }
+        Self { key: key.to_owned(), plan, rate, burst, concurrency, timezone, starts, expires_at, ..Self::default() }
     }
 
     fn of(record: &Record) -> Option<Self> {
@@ -104,12 +109,15 @@ pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request
     if let Some(other) = settings.key.replace(key.clone()).filter(|given| *given != key) {
         return Err(invalid(format!("key {:?} must be {:?}, as in the path", shorten(&other), shorten(&key))));
     }
-    let change = settings.change()?;
+    let mut changes = [settings.change()?];
     run_blocking(move || {
-        let records = prepare(&api, &limit, &[change]).map_err(|(problem, _)| problem)?.records;
+        let mut warnings = review(&api, &limit, &mut changes);
+        warnings.iter_mut().for_each(|warning| (warning.index, warning.items) = (None, None));
+        let records = prepare(&api, &limit, &changes, false).map_err(|(problem, _)| problem)?.records;
         let shown = records.first().and_then(responses::KeySettings::of);
         let persistent = Some(apply(&api, records)?);
-        Ok(answer::json(&shown.map(|shown| responses::KeySettings { persistent, ..shown })))
+        log(&limit, &warnings);
+        Ok(answer::json(&shown.map(|shown| responses::KeySettings { persistent, warnings, ..shown })))
     })
     .await?
 }
@@ -124,26 +132,62 @@ pub async fn set_many(State(api): Shared, limit: PathResult<String>, request: Re
 }
 
 fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {
-    let ManyBody { keys, dry_run } = request::read(body, r#"{"keys":[{"key":"acme","plan":"gold"}]}"#)?;
+    let ManyBody { keys, dry_run, remove_empty } = request::read(body, r#"{"keys":[{"key":"acme","plan":"gold"}]}"#)?;
     if keys.len() > KEYS_MAX {
         return Err(invalid(format!("there are {} keys, one request may have {KEYS_MAX}", keys.len())));
     }
     let changes = keys.into_iter().enumerate().map(|(i, item)| item.0.change().map_err(|p| p.of_item("keys", i)));
-    let prepared = prepare(api, limit, &changes.collect::<Result<Vec<_>, _>>()?);
-    let Prepared { records, new, room } = prepared.map_err(|(problem, index)| match index {
+    let mut changes = changes.collect::<Result<Vec<_>, _>>()?;
+    let warnings = review(api, limit, &mut changes);
+    let prepared = prepare(api, limit, &changes, remove_empty == Some(true));
+    let Prepared { records, new, removed, room } = prepared.map_err(|(problem, index)| match index {
         Some(index) => problem.of_item("keys", index),
         None => problem,
     })?;
-    Ok(match dry_run {
-        Some(true) => KeysSet { set: 0, new, room, persistent: None },
-        _ => KeysSet { set: records.len(), new, room: room - new, persistent: Some(apply(api, records)?) },
-    })
+    let checked = KeysSet { set: 0, new, room, persistent: None, removed: remove_empty.map(|_| removed), warnings };
+    if dry_run == Some(true) {
+        return Ok(checked);
+    }
+    let (set, persistent) = (records.len() - removed, Some(apply(api, records)?));
+    log(limit, &checked.warnings);
+    Ok(KeysSet { set, room: room - new, persistent, ..checked })
+}
+
+/// Spells out the unit of rates like `50000/M`. Returns warnings of such rates, and of settings that have expired.
+fn review(api: &Api, limit: &str, changes: &mut [KeyChange]) -> Vec<Warning> {
+    let algorithm = api.driver.limits().find(limit).map(|limit| limit.rule().algorithm());
+    let (is_calendar, now) = (algorithm == Some(Algorithm::CalendarWindow), api.driver.now().wall_millis());
+    let mut warnings = Vec::new();
+    for (index, KeyChange { settings, expires_at, .. }) in changes.iter_mut().enumerate() {
+        let mut warn = |warning| Warning { index: Some(index), items: Some(1), ..warning }.add_to(&mut warnings);
+        if let Some(read) = settings.rate.as_deref().and_then(|rate| CapitalM::read(rate, is_calendar)) {
+            settings.rate = Some(read.spelled);
+            warn(Warning::ambiguous_rate(read.warning));
+        }
+        if let Some(ended) = expires_at.filter(|at| *at <= now) {
+            warn(Warning::expired(&format_instant(ended)));
+        }
+    }
+    warnings
+}
+
+/// Logs warnings without their keys, which may be secrets.
+fn log(limit: &str, warnings: &[Warning]) {
+    for Warning { detail, items, .. } in warnings {
+        tracing::warn!(limit, keys = items.unwrap_or(1), "in new settings: {detail}");
+    }
 }
 
 /// Checks changes. An error has the index of the change that caused it.
-fn prepare(api: &Api, limit: &str, changes: &[KeyChange]) -> Result<Prepared, (Problem, Option<usize>)> {
+fn prepare(
+    api: &Api,
+    limit: &str,
+    changes: &[KeyChange],
+    remove_empty: bool,
+) -> Result<Prepared, (Problem, Option<usize>)> {
     let node = api.driver.node();
-    settings::prepare(&node.limits(), node.records(), limit, changes, api.driver.now()).map_err(|error| match error {
+    let prepare = if remove_empty { settings::prepare_or_remove } else { settings::prepare };
+    prepare(&node.limits(), node.records(), limit, changes, api.driver.now()).map_err(|error| match error {
         KeysError::Limit(error) => (api.problem(&error), None),
         KeysError::Full { .. } => (invalid(error.to_string()), None),
         KeysError::Key(index, _) | KeysError::Settings(index, _) | KeysError::Repeated(index) => {
@@ -175,7 +219,11 @@ pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> Answ
         return Ok(answer::json(&responses::KeySettings::new(&key, &value)));
     }
     api.refuse_unknown(&limit)?;
-    Err(Problem::new(Kind::NoSettings, format!("key {:?} has no settings under limit {limit:?}", shorten(&key))))
+    let subject = Subject { kind: RecordKind::Settings, limit: &limit, key: &key };
+    let expired = api.driver.node().records().expired_at(subject, api.driver.now());
+    let expired = expired.map(|at| format!(": they expired at {}", format_instant(at))).unwrap_or_default();
+    let detail = format!("key {:?} has no settings under limit {limit:?}{expired}", shorten(&key));
+    Err(Problem::new(Kind::NoSettings, detail))
 }
 
 /// Removes the settings of a key on all nodes.

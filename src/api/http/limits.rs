@@ -8,6 +8,7 @@ use axum::http::{Request, Response, Uri};
 use serde::Deserialize;
 use serde::de::{self, Deserializer, MapAccess, Visitor};
 use serde_json::{Map, Value};
+use spillgate_core::limit::Algorithm;
 
 use super::parameters::{self, ByQuery, PathResult};
 use super::{Answered, Shared, run_blocking, view};
@@ -16,7 +17,8 @@ use crate::api::answer;
 use crate::api::problem::{Kind, Problem};
 use crate::api::server::body;
 use crate::api::server::rights::{Need, Rights};
-use crate::responses::{self, DeletedLimit, SetLimit};
+use crate::capital_m::CapitalM;
+use crate::responses::{self, DeletedLimit, SetLimit, Warning};
 
 /// Members that `GET /v1/limits` returns but that don't define a limit. `PUT` ignores them, so that a client can send
 /// back what it got.
@@ -66,10 +68,35 @@ fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<Response<
     {
         limit.insert("secret".to_owned(), true.into());
     }
+    let mut warnings = spell_out_rates(&mut limit);
     let persistent = api.control.set_limit(name, &limit, by).map_err(|e| Problem::new(Kind::InvalidValue, e))?;
     let (limits, changes) = (api.driver.limits(), api.control.changes());
     let limit = limits.find(name).map(|limit| view::limit(name, limit, changes.get(name)));
-    Ok(answer::json(&SetLimit { limit, persistent }))
+    warnings.extend(orphans_of(api, name));
+    Ok(answer::json(&SetLimit { limit, persistent, warnings }))
+}
+
+/// Spells out the unit of rates like `50000/M`, so that nodes of all versions read the same. Returns a warning for each.
+fn spell_out_rates(limit: &mut Map<String, Value>) -> Vec<Warning> {
+    let text = |member: &str| limit.get(member).and_then(Value::as_str);
+    let implied = text("rate").and_then(|rate| rate.parse().ok()).map(|rate| Algorithm::default_for(rate).as_str());
+    let is_calendar = text("algorithm").or(implied) == Some(Algorithm::CalendarWindow.as_str());
+    let rates = limit.iter_mut().flat_map(|(member, value)| match (member.as_str(), value) {
+        ("rate", rate) => vec![rate],
+        ("override" | "plan", Value::Array(all)) => all.iter_mut().filter_map(|one| one.get_mut("rate")).collect(),
+        _ => Vec::new(),
+    });
+    let spell_out = |rate: &mut Value| {
+        let read = CapitalM::read(rate.as_str()?, is_calendar)?;
+        *rate = read.spelled.into();
+        Some(Warning::ambiguous_rate(read.warning))
+    };
+    rates.filter_map(spell_out).collect()
+}
+
+/// Warns of the keys that have lost the limit `name`, or one of its plans.
+fn orphans_of(api: &Api, name: &str) -> Vec<Warning> {
+    api.driver.orphans().into_iter().filter(|orphans| orphans.limit == name).map(Warning::from).collect()
 }
 
 /// Deletes a limit that was set through the API, on all nodes.
@@ -82,7 +109,9 @@ fn delete(api: &Api, name: &str, by: Option<&str>) -> Result<Response<Body>, Pro
     let limits = api.driver.limits();
     let limit = limits.find(name).map(|limit| view::limit(name, limit, None));
     match limit {
-        limit if deleted => Ok(answer::json(&DeletedLimit { deleted: name.to_owned(), limit })),
+        limit if deleted => {
+            Ok(answer::json(&DeletedLimit { deleted: name.to_owned(), limit, warnings: orphans_of(api, name) }))
+        }
         Some(_) => {
             let detail = format!("limit {name:?} was not set over the API: delete it from the configuration file");
             Err(Problem::new(Kind::UnknownLimit, detail))

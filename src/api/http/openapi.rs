@@ -13,9 +13,10 @@ use crate::config::json_schema;
 use crate::responses::Problem;
 
 /// The responses that leave out all members without a value.
-const SPARSE: [&str; 5] = ["DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey"];
+const SPARSE: [&str; 6] = ["DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only members that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 2] = [("Limit", "secret"), ("Ban", "persistent")];
+const OPTIONAL: [(&str, &str); 4] =
+    [("Limit", "secret"), ("Ban", "persistent"), ("SetLimit", "warnings"), ("DeletedLimit", "warnings")];
 
 /// The parts of the document that the router doesn't know.
 #[derive(OpenApi)]
@@ -42,7 +43,7 @@ pub fn document(routes: utoipa::openapi::OpenApi) -> Value {
         }
     }
     for (name, optional) in OPTIONAL {
-        schemas[name]["required"].as_array_mut().into_iter().for_each(|all| all.retain(|member| member != optional));
+        make_optional(&mut schemas[name], optional);
     }
     schemas["ConfiguredLimit"] = limit_body(schemas);
     document
@@ -130,6 +131,13 @@ fn remove_defaults(schema: &mut Value, has_all: bool) {
     if has_all {
         schema["required"] = members(properties).map(|(name, _)| name.as_str()).collect();
     }
+}
+
+fn make_optional(schema: &mut Value, optional: &str) {
+    let parts = schema.get_mut("allOf").and_then(Value::as_array_mut);
+    parts.into_iter().flatten().for_each(|part| make_optional(part, optional));
+    let required = schema.get_mut("required").and_then(Value::as_array_mut);
+    required.into_iter().for_each(|all| all.retain(|member| member != optional));
 }
 
 /// Returns the body of `PUT /v1/limits/{name}`: the keys of a `[[limit]]`, and the members of a limit in a response.

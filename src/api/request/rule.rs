@@ -1,6 +1,7 @@
 //! The rules that requests define.
 
 use std::str::FromStr;
+use std::sync::Once;
 
 use spillgate_core::limit::{
     Accuracy, Algorithm, Anchor, Ban, CAPACITY_MAX, COST_MAX, Origin, Rule, RuleSpec, SettingsError, TimeError,
@@ -10,6 +11,7 @@ use utoipa::ToSchema;
 
 use super::{Number, Object, ban_time, invalid, shorten};
 use crate::api::problem::Problem;
+use crate::capital_m::CapitalM;
 use crate::schemas;
 
 /// A rule that a request defines.
@@ -51,6 +53,14 @@ impl RuleBody {
         let rate: Rate = self.rate.parse().map_err(|e| invalid(format!("{e}")))?;
         let mut spec =
             RuleSpec::new(self.algorithm.as_deref().map_or(Ok(Algorithm::default_for(rate)), algorithm)?, rate);
+        if let Some(CapitalM { rate, warning, .. }) =
+            CapitalM::read(&self.rate, spec.algorithm == Algorithm::CalendarWindow)
+        {
+            // a program sends its rule with every request
+            static WARNED: Once = Once::new();
+            WARNED.call_once(|| tracing::warn!(limit = shorten(&self.name), "in a request: {warning}"));
+            spec.rate = rate;
+        }
         spec.burst = self.burst.map(|n| n.whole("burst", CAPACITY_MAX)).transpose()?;
         spec.accuracy = accuracy(self.accuracy.as_deref(), self.max_overshoot)?;
         if spec.algorithm != Algorithm::CalendarWindow && (self.timezone.is_some() || self.starts.is_some()) {

@@ -1,4 +1,4 @@
-//! The arguments of `spillgate check`, `peek`, `refund` and `reset`, and of the connection to a node.
+//! The arguments of `spillgate check`, `peek`, `charge`, `refund` and `reset`, and of the connection to a node.
 
 use clap::Args;
 use spillgate_core::limit::COST_MAX;
@@ -20,6 +20,9 @@ Examples:
 Exits with 0 if allowed, 1 if denied, and 2 if the node can't be reached, refuses the request,
 or can never grant so many tokens.";
 const PEEK_EXAMPLES: &str = "Example:\n  spillgate peek api user:42";
+pub(in crate::cli) const CHARGE_EXAMPLES: &str = "\
+Example:
+  spillgate charge tokens acme --cost 1200    the work is done, so this is never denied";
 const REFUND_EXAMPLES: &str = "Example:\n  spillgate refund api user:42 --cost 10    the request was never made";
 const RESET_EXAMPLES: &str = "Example:\n  spillgate reset api user:42    as if nothing had ever been taken";
 
@@ -91,6 +94,17 @@ pub struct PeekArgs {
     pub client: ClientArgs,
 }
 
+/// Arguments of `spillgate charge`.
+#[derive(Args, Clone, Debug)]
+pub struct ChargeArgs {
+    /// Tokens to take. All of them are taken, even if the key has fewer left.
+    #[arg(long, value_name = "TOKENS", default_value_t = 1, value_parser = cost(0))]
+    pub cost: u64,
+    /// Whose tokens these are.
+    #[command(flatten)]
+    pub whose: PeekArgs,
+}
+
 /// Arguments of `spillgate refund`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = REFUND_EXAMPLES)]
@@ -131,6 +145,11 @@ pub(in crate::cli) fn check(args: &CheckArgs) -> anyhow::Result<Exit> {
 pub(in crate::cli) fn peek(args: &PeekArgs) -> anyhow::Result<Exit> {
     let whose = Whose { limit: &args.limit, key: &args.key, plan: args.plan.as_deref() };
     args.client.ask(async |client, output| super::peek(client, whose, output).await)
+}
+
+pub(in crate::cli) fn charge(ChargeArgs { cost, whose: args }: &ChargeArgs) -> anyhow::Result<Exit> {
+    let whose = Whose { limit: &args.limit, key: &args.key, plan: args.plan.as_deref() };
+    args.client.ask(async |client, output| super::charge(client, whose, *cost, output).await)
 }
 
 pub(in crate::cli) fn refund(args: &RefundArgs) -> anyhow::Result<Exit> {

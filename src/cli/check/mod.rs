@@ -1,5 +1,5 @@
-//! The commands `check`, `peek`, `refund` and `reset`: their requests to the daemon, and how they print the
-//! responses.
+//! The commands `check`, `peek`, `charge`, `refund` and `reset`: their requests to the daemon, and how they print
+//! the responses.
 //!
 //! Every error leads to exit code 2. A denied check is no error and leads to exit code 1.
 
@@ -66,6 +66,21 @@ pub async fn check(
 pub async fn peek(client: &Client, whose: Whose<'_>, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let answer = client.post("/v1/check", &whose.check(0), Duration::ZERO).await?;
     output.print(&answer, left_text)?;
+    Ok(Exit::Ok)
+}
+
+/// Takes `cost` tokens, even if the key has fewer left. Exits with 0.
+///
+/// # Errors
+/// [`ClientError`], with exit code 2.
+pub async fn charge(
+    client: &Client,
+    whose: Whose<'_>,
+    cost: u64,
+    output: &mut Output<'_>,
+) -> Result<Exit, ClientError> {
+    let answer = client.post("/v1/charge", &whose.check(cost), Duration::ZERO).await?;
+    output.print(&answer, |decision: &Decision| format!("charged {}: {}", decision.cost, left_text(decision)))?;
     Ok(Exit::Ok)
 }
 

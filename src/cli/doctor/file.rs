@@ -46,8 +46,7 @@ fn rules(path: &Path, config: &Config) -> Check {
             "Correct the name, or add the limit.",
         )
     };
-    let idle = config.gateways.dead_patterns.iter().chain(&config.gateways.warnings);
-    let idle = idle.map(|text| Finding::new(text, "Correct or remove it."));
+    let idle = config.warnings().map(|text| Finding::new(text, "Correct or remove it."));
     let findings = config.gateways.missing_limits(&config.limits).map(finding).chain(idle);
     Check::new("file", format!("{} has no mistake", path.display()), findings)
 }

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{ArgGroup, Args, Subcommand};
-use encoding_rs::Encoding;
 use spillgate_core::rate::parse_tokens;
 
-use super::cells::SETTINGS;
+use super::settings::SETTINGS;
 use crate::cli::ClientArgs;
 use crate::cli::paging::PageArgs;
+use crate::cli::sheet::SheetArgs;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -17,6 +17,7 @@ Examples:
   spillgate key set api acme --rate 500/s --expires-at 2030-01-31T00:00:00Z
   spillgate key get api acme                   exits with 1 if the key has no settings
   spillgate key import api customers.csv       a header like key,plan and a row for each key
+  spillgate key import api billing.csv --key-column 'Customer ID' --only-known-columns
   spillgate key export api customers.csv";
 
 /// Arguments of `spillgate key`.
@@ -111,17 +112,9 @@ pub struct ListArgs {
 pub struct ImportArgs {
     /// The limit's name.
     pub limit: String,
-    /// The CSV file, or - for standard input.
-    pub file: PathBuf,
-    /// Check the file, and change nothing.
-    #[arg(long)]
-    pub dry_run: bool,
-    /// A column that is no setting, such as the customer's name. May be repeated.
-    #[arg(long, value_name = "NAME")]
-    pub skip_column: Vec<String>,
-    /// The file's encoding, like windows-1251 or shift_jis [default: UTF-8, UTF-16 or windows-1252].
-    #[arg(long, value_name = "NAME", value_parser = encoding)]
-    pub encoding: Option<&'static Encoding>,
+    /// The file, and how to read it.
+    #[command(flatten)]
+    pub sheet: SheetArgs,
     /// How to reach the node.
     #[command(flatten)]
     pub client: ClientArgs,
@@ -140,11 +133,6 @@ pub struct ExportArgs {
     pub client: ClientArgs,
 }
 
-fn tokens(text: &str) -> Result<u64, &'static str> {
+pub(in crate::cli) fn tokens(text: &str) -> Result<u64, &'static str> {
     parse_tokens(text).ok_or("it must be a whole number like 200")
-}
-
-fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {
-    Encoding::for_label_no_replacement(name.as_bytes())
-        .ok_or("it must be like utf-8, windows-1250, windows-1251, macintosh, shift_jis or gbk")
 }

@@ -1,13 +1,12 @@
 //! `spillgate key export`: writes the settings of all keys as CSV.
 
-use anyhow::Context as _;
-
 use super::args::ExportArgs;
-use super::cells::{self, SETTINGS};
+use super::settings::{SETTINGS, values};
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::cli::paging::{PAGE_MAX, PageArgs, escape};
+use crate::cli::sheet::{self, write_cell};
 use crate::responses::{KeySettings, KeysPage};
 
 /// Writes nothing until it has all keys, so that an error leaves no part of a file that looks whole.
@@ -21,24 +20,17 @@ pub(super) async fn run(client: &Client, args: &ExportArgs, output: &mut Output<
         let Some(next) = page.next else { break };
         wanted.after = Some(next);
     }
-    // Excel takes UTF-8 for a local encoding unless it has a byte order mark
-    if !csv.is_ascii() {
-        csv.insert(0, '\u{feff}');
-    }
-    match args.file.as_deref().filter(|file| *file != "-") {
-        Some(file) => std::fs::write(file, csv).with_context(|| format!("cannot write {}", file.display()))?,
-        None => output.to.write_all(csv.as_bytes()).and_then(|()| output.to.flush())?,
-    }
+    sheet::write(csv, args.file.as_deref(), output)?;
     Ok(Exit::Ok)
 }
 
 fn write_row(key: &KeySettings, csv: &mut String) {
     let cell = |text: &str| {
         let mut cell = String::new();
-        cells::write(text, &mut cell);
+        write_cell(text, &mut cell);
         cell
     };
-    cells::write(&key.key, csv);
-    cells::values(key, cell).iter().for_each(|cell| csv.extend([",", cell.as_deref().unwrap_or_default()]));
+    write_cell(&key.key, csv);
+    values(key, cell).iter().for_each(|cell| csv.extend([",", cell.as_deref().unwrap_or_default()]));
     csv.push('\n');
 }

@@ -1,21 +1,18 @@
 //! The subcommands of `key`: their requests to the daemon, and how they print the responses.
 
 pub(super) mod args;
-mod cells;
-mod decode;
 mod export;
 mod import;
-mod progress;
-mod sheet;
+mod settings;
 
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use self::args::{KeyArgs, KeyCommand, ListArgs, OneKey, SetArgs};
-use self::cells::SETTINGS;
+use self::settings::SETTINGS;
 use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, note, warn, warn_if_in_memory};
 use crate::cli::paging::{escape, more};
 use crate::cli::terminal_text::{printable, table};
 use crate::responses::{KeySettings, KeysPage};
@@ -35,26 +32,33 @@ fn path(which: &OneKey) -> String {
     format!("/v1/limits/{}/keys/{}", escape(&which.limit), escape(&which.key))
 }
 
-/// The settings of a key, if it has any.
-async fn find(client: &Client, which: &OneKey) -> Result<Option<Value>, ClientError> {
+/// The settings of a key, or else the daemon's explanation why it has none.
+async fn find(client: &Client, which: &OneKey) -> Result<Result<Value, String>, ClientError> {
     match client.get(&path(which)).await {
-        Err(ClientError::Refused { status: StatusCode::NOT_FOUND, kind, .. })
+        Err(ClientError::Refused { status: StatusCode::NOT_FOUND, kind, detail, .. })
             if kind == "urn:spillgate:problem:no-settings" =>
         {
-            Ok(None)
+            Ok(Err(detail))
         }
-        found => found.map(Some),
+        found => found.map(Ok),
     }
 }
 
 async fn set(client: &Client, args: &SetArgs, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let settings = changed(find(client, &args.which).await?.as_ref().map(parse).transpose()?.unwrap_or_default(), args);
+    let known = find(client, &args.which).await?.ok();
+    let settings = changed(known.as_ref().map(parse).transpose()?.unwrap_or_default(), args);
     if settings == KeySettings::default() {
         return delete(client, &args.which, output).await;
     }
     let answer = client.put(&path(&args.which), &json!(settings)).await?;
     output.print(&answer, settings_text)?;
-    import::warn_if_in_memory(parse::<KeySettings>(&answer)?.persistent);
+    let is_new_grant = args.plan.is_some() || args.rate.is_some() || args.concurrency.is_some();
+    if let Some(end) = settings.expires_at.filter(|_| is_new_grant && args.expires_at.is_none()) {
+        note(&format!("the key keeps its expires_at, so this ends at {end}; to make it last, add --unset expires_at"));
+    }
+    let KeySettings { warnings, persistent, .. } = parse(&answer)?;
+    warn(&warnings);
+    warn_if_in_memory(persistent);
     Ok(Exit::Ok)
 }
 
@@ -76,12 +80,15 @@ fn changed(known: KeySettings, args: &SetArgs) -> KeySettings {
 }
 
 async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let Some(settings) = find(client, which).await? else {
-        output.print_text(&Value::Null, &format!("{} has no settings", printable(&which.key)))?;
-        return Ok(Exit::Negative);
-    };
-    output.print(&settings, settings_text)?;
-    Ok(Exit::Ok)
+    match find(client, which).await? {
+        Ok(settings) => output.print(&settings, settings_text).map(|()| Exit::Ok),
+        Err(detail) => {
+            // what follows the name of the limit says when the settings expired
+            let why = detail.rsplit_once('"').map_or("", |(_, why)| why);
+            output.print_text(&Value::Null, &format!("{} has no settings{}", printable(&which.key), printable(why)))?;
+            Ok(Exit::Negative)
+        }
+    }
 }
 
 async fn delete(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
@@ -97,14 +104,14 @@ async fn list(client: &Client, args: &ListArgs, output: &mut Output<'_>) -> Resu
 }
 
 fn settings_text(settings: &KeySettings) -> String {
-    let all = SETTINGS.into_iter().zip(cells::values(settings, printable));
+    let all = SETTINGS.into_iter().zip(settings::values(settings, printable));
     let set: Vec<_> = all.filter_map(|(name, value)| Some(format!("{name} {}", value?))).collect();
     format!("{}: {}", printable(&settings.key), set.join(", "))
 }
 
 /// A table with a column for each setting that any of the keys has.
 fn keys_text(keys: &[KeySettings]) -> String {
-    let values: Vec<_> = keys.iter().map(|key| cells::values(key, printable)).collect();
+    let values: Vec<_> = keys.iter().map(|key| settings::values(key, printable)).collect();
     let columns: Vec<usize> = (0..SETTINGS.len()).filter(|i| values.iter().any(|key| key[*i].is_some())).collect();
     let names: Vec<String> = columns.iter().map(|i| SETTINGS[*i].to_uppercase()).collect();
     let header: Vec<&str> = ["KEY"].into_iter().chain(names.iter().map(String::as_str)).collect();

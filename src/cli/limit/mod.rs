@@ -8,7 +8,7 @@ use spillgate_core::rate::Rate;
 
 use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, warn};
 use crate::cli::paging::escape;
 use crate::cli::terminal_text::{printable, table};
 use crate::responses::{DeletedLimit, Limit, Limits, SetLimit};
@@ -43,6 +43,7 @@ pub async fn set_limit(
     let limit = changed(known.map(|index| limits["limits"][index].take()), change);
     let answer = client.put(&path(change.name, by), &limit).await?;
     output.print(&answer, |answer| set_text(answer, known.is_none()))?;
+    warn(&parse::<SetLimit>(&answer)?.warnings);
     Ok(Exit::Ok)
 }
 
@@ -58,6 +59,7 @@ pub async fn delete_limit(
 ) -> Result<Exit, ClientError> {
     let answer = client.delete(&path(name, by)).await?;
     output.print(&answer, deleted_text)?;
+    warn(&parse::<DeletedLimit>(&answer)?.warnings);
     Ok(Exit::Ok)
 }
 

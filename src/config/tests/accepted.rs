@@ -190,7 +190,8 @@ fn flags_win_over_the_file() {
         advertise: Some("127.0.0.1:13".parse().unwrap()),
         seeds: vec!["flag:14".to_owned()],
         secret_file: Some("secret".into()),
-        limits: parse_limits("api=100/s:200,new=5/m").unwrap(),
+        limits: parse_limits("api=100/s:200,new=5/m").unwrap().limits,
+        limit_warnings: Vec::new(),
     };
     let config = read_with(text, &overrides).unwrap();
     let cluster = config.cluster.unwrap();
@@ -231,7 +232,7 @@ fn wrong_values_of_flags_are_reported_by_flag() {
         advertise: Some("0.0.0.0:1".parse().unwrap()),
         seeds: vec!["here".to_owned()],
         secret_file: Some("s".into()),
-        limits: parse_limits("api=1/s,api=1/s").unwrap(),
+        limits: parse_limits("api=1/s,api=1/s").unwrap().limits,
         ..Overrides::default()
     };
     let problems = problems_with("", &overrides);

@@ -121,7 +121,7 @@ proptest! {
     #[test]
     fn any_limit_flag_gets_an_answer(text in ".{0,40}", name in "[a-z=:,]{0,5}", rate in "[0-9kM/smhd:,.]{0,12}") {
         let _ = parse_limits(&text);
-        if let Ok(limits) = parse_limits(&format!("{name}={rate}")) {
+        if let Ok(limits) = parse_limits(&format!("{name}={rate}")).map(|flag| flag.limits) {
             prop_assert!(!limits.is_empty() && limits.iter().all(|limit| limit.rule().capacity() > 0));
         }
     }

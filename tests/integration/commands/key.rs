@@ -16,7 +16,12 @@ pub struct Subject(pub Daemon);
 
 impl Subject {
     pub async fn start() -> Self {
-        let setup = Setup { node: "data_dir = 'data'".to_owned(), ..Setup::single(LIMITS) };
+        Self::with(LIMITS).await
+    }
+
+    /// Starts the daemon with other limits.
+    pub async fn with(limits: &str) -> Self {
+        let setup = Setup { node: "data_dir = 'data'".to_owned(), ..Setup::single(limits) };
         Self(Daemon::start(&Arc::new(TempDir::new().unwrap()), setup).await)
     }
 
@@ -29,7 +34,7 @@ impl Subject {
         self.run(&line.split(' ').collect::<Vec<_>>()).await
     }
 
-    async fn json(&self, line: &str) -> Value {
+    pub async fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.line(&format!("{line} --json")).await.good()).unwrap()
     }
 }

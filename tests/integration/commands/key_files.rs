@@ -8,12 +8,12 @@ use crate::commands::key::Subject;
 use crate::harness::command::{Outcome, command, finish};
 
 impl Subject {
-    async fn import(&self, limit: &str, file: impl AsRef<[u8]>, flags: &[&str]) -> Outcome {
+    pub async fn import(&self, limit: &str, file: impl AsRef<[u8]>, flags: &[&str]) -> Outcome {
         std::fs::write(self.0.directory.path().join("k.csv"), file).unwrap();
         self.run(&[&["key", "import", limit, "k.csv"], flags].concat()).await
     }
 
-    async fn keys(&self, limit: &str) -> Value {
+    pub async fn keys(&self, limit: &str) -> Value {
         self.0.get(&format!("/v1/limits/{limit}/keys")).await["keys"].take()
     }
 }

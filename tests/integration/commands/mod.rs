@@ -1,6 +1,7 @@
 //! The commands of the program.
 
 mod basics;
+mod billing_files;
 mod demo;
 mod doctor;
 mod findings;
@@ -11,3 +12,4 @@ mod run;
 mod start;
 mod top;
 mod unstartable;
+mod warnings;

@@ -49,6 +49,19 @@ impl Zone {
     pub(super) fn second_of(&self, time: DateTime) -> Option<i64> {
         self.0.to_ambiguous_timestamp(time).compatible().ok().map(Timestamp::as_second)
     }
+
+    /// The milliseconds since the Unix epoch at which the zone's clocks show `time`. `None` before the epoch.
+    #[must_use]
+    pub fn instant_of(&self, time: LocalTime) -> Option<u64> {
+        Some(u64::try_from(self.second_of(time.0)?).ok()? * 1000)
+    }
+
+    /// What the zone's clocks show at `millis` since the Unix epoch, rounded down to the second.
+    #[must_use]
+    pub fn local_time_at(&self, millis: u64) -> Option<LocalTime> {
+        let time = Timestamp::from_second(i64::try_from(millis / 1000).ok()?).ok()?;
+        Some(LocalTime(self.0.to_datetime(time)))
+    }
 }
 
 impl FromStr for Zone {

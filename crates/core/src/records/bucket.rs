@@ -17,6 +17,9 @@ pub struct Counts {
     pub records: usize,
 }
 
+/// The number of keys with settings, by the name of the limit and the plan that the settings name.
+pub type KeysByPlan = BTreeMap<(String, Option<String>), usize>;
+
 #[derive(Debug, Default)]
 pub(super) struct Bucket {
     /// Encoded values by name.
@@ -28,6 +31,7 @@ pub(super) struct Bucket {
     /// The wall-clock time of the last call of [`Self::advance`]. `counts` describes the records at this time.
     time: u64,
     counts: Counts,
+    keys_by_plan: KeysByPlan,
     /// The total size in bytes of the records of limits that are set.
     limit_bytes: usize,
     /// The names of these records. Deletions may be many more, and are left out.
@@ -43,6 +47,10 @@ impl Bucket {
 
     pub const fn counts(&self) -> Counts {
         self.counts
+    }
+
+    pub const fn keys_by_plan(&self) -> &KeysByPlan {
+        &self.keys_by_plan
     }
 
     pub const fn limit_bytes(&self) -> usize {
@@ -102,13 +110,19 @@ impl Bucket {
         self.digest ^= hash(&record.name, &record.value);
         self.counts.records = self.counts.records.wrapping_add_signed(change);
         if value.applies_at(self.time) {
-            self.count(record, change);
+            self.count(record, value, change);
         }
     }
 
-    fn count(&mut self, record: &Record, change: isize) {
+    fn count(&mut self, record: &Record, value: &Value, change: isize) {
         let (count, change) = match record.subject() {
-            Some(Subject { kind: Kind::Settings, .. }) => (&mut self.counts.settings, change),
+            Some(Subject { kind: Kind::Settings, limit, .. }) => {
+                // the plan is the first field of a key's settings
+                let name = (limit.to_owned(), decode(&value.content).unwrap_or_default());
+                let keys = self.keys_by_plan.remove(&name).unwrap_or(0).wrapping_add_signed(change);
+                self.keys_by_plan.extend((keys > 0).then_some((name, keys)));
+                (&mut self.counts.settings, change)
+            }
             Some(Subject { kind: Kind::Ban | Kind::InlineBan, .. }) => (&mut self.counts.bans, change),
             Some(Subject { kind: Kind::Limit, .. }) => {
                 if change > 0 {
@@ -130,7 +144,7 @@ impl Bucket {
         for (time, name) in passed.cloned().collect::<Vec<_>>() {
             let Some((record, value)) = self.record(&name) else { continue };
             if value.ends == Some(time) {
-                self.count(&record, if millis > before { -1 } else { 1 });
+                self.count(&record, &value, if millis > before { -1 } else { 1 });
                 self.changed.push(record.clone());
             }
             if value.kept_until == Some(time) {

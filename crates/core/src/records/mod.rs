@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use parking_lot::RwLock;
 
 use self::bucket::Bucket;
-pub use self::bucket::Counts;
+pub use self::bucket::{Counts, KeysByPlan};
 pub(crate) use self::exchange::Exchange;
 pub use self::exchange::{COMPARE_EVERY, PULL_TIMEOUT};
 use self::limits::ACCEPTED_BYTES_MAX;
@@ -95,6 +95,21 @@ impl Records {
         Counts { settings, bans, records }
     }
 
+    /// How many keys have settings, for each limit and plan. The time that this takes does not grow with the keys.
+    #[must_use]
+    pub fn keys_by_plan(&self) -> KeysByPlan {
+        let mut all = KeysByPlan::new();
+        for bucket in &self.buckets {
+            for (name, keys) in bucket.read().keys_by_plan() {
+                match all.get_mut(name) {
+                    Some(sum) => *sum += keys,
+                    None => _ = all.insert(name.clone(), *keys),
+                }
+            }
+        }
+        all
+    }
+
     fn bucket(&self, name: &[u8]) -> &RwLock<Bucket> {
         &self.buckets
             [if record::is_limit(name) { LIMITS_BUCKET } else { record::hash(name, &[]) as usize % KEY_BUCKETS }]
@@ -121,6 +136,13 @@ impl Records {
     pub fn get(&self, subject: Subject<'_>, now: Now) -> Option<Value> {
         let name = subject.name();
         self.bucket(&name).read().value(&name).filter(|value| value.applies_at(now.wall_millis()))
+    }
+
+    /// When the record of `subject` ended, if it has expired and is still remembered. A deletion has no end.
+    #[must_use]
+    pub fn expired_at(&self, subject: Subject<'_>, now: Now) -> Option<u64> {
+        let name = subject.name();
+        self.bucket(&name).read().value(&name)?.ends.filter(|ends| (1..=now.wall_millis()).contains(ends))
     }
 
     /// Returns a version that wins over the known record called `name`, even if the clock is behind. Also returns the

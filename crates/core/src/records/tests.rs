@@ -260,3 +260,26 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn keys_are_counted_by_plan_while_their_settings_apply() {
+    let records = Records::default();
+    let set = |key, plan: Option<&str>, ends| {
+        let settings = crate::limit::KeySettings { plan: plan.map(Into::into), burst: Some(1), ..Default::default() };
+        records.merge(vec![records.make(of(Kind::Settings, key), settings.encode(), ends, at(DAY))], at(DAY));
+    };
+    let counted = |all: &[(Option<&str>, usize)]| {
+        all.iter().map(|(plan, keys)| (("api".to_owned(), plan.map(Into::into)), *keys)).collect::<KeysByPlan>()
+    };
+    set("stays", Some("gold"), None);
+    set("trial", Some("gold"), Some(2 * DAY));
+    for (key, ends) in [("changed", None), ("deleted", Some(0))] {
+        set(key, Some("silver"), None);
+        set(key, None, ends);
+    }
+    assert_eq!(records.keys_by_plan(), counted(&[(None, 1), (Some("gold"), 2)]));
+    records.expire(at(2 * DAY));
+    assert_eq!(records.keys_by_plan(), counted(&[(None, 1), (Some("gold"), 1)]));
+    let expired = |key| records.expired_at(of(Kind::Settings, key), at(2 * DAY));
+    assert_eq!(["stays", "trial", "deleted"].map(expired), [None, Some(2 * DAY), None]);
+}

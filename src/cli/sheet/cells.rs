@@ -1,26 +1,12 @@
 //! How values are written in the cells of a CSV file, so that a spreadsheet neither runs nor changes them.
 
-use std::borrow::Cow;
 use std::net::Ipv4Addr;
-
-use crate::responses::KeySettings;
-
-/// The names of a key's settings: in JSON, as columns, and in the order of the export.
-pub(super) const SETTINGS: [&str; 7] = ["plan", "rate", "burst", "concurrency", "timezone", "starts", "expires_at"];
-
-/// Returns the values of a key's settings in the order of [`SETTINGS`]. `format` is applied to those that are text.
-pub(super) fn values(settings: &KeySettings, format: impl Fn(&str) -> String) -> [Option<String>; 7] {
-    let KeySettings { plan, rate, burst, concurrency, timezone, starts, expires_at, .. } = settings;
-    let text = |text: &Option<String>| text.as_deref().map(&format);
-    let number = |number: &Option<u64>| number.map(|number| number.to_string());
-    [text(plan), text(rate), number(burst), number(concurrency), text(timezone), text(starts), text(expires_at)]
-}
 
 /// The most digits that a spreadsheet shows and saves as they are.
 const DIGITS_MAX: usize = 11;
 
 /// Writes text as a cell. An apostrophe before it keeps a spreadsheet from taking it for a formula or a number.
-pub(super) fn write(text: &str, csv: &mut String) {
+pub(in crate::cli) fn write(text: &str, csv: &mut String) {
     // spreadsheets split at any of these, depending on the user's language
     let quote = if text.contains(['"', ',', ';', '|', '\t', ' ', '\r', '\n']) { "\"" } else { "" };
     let mark = if needs_mark(text) { "'" } else { "" };
@@ -66,6 +52,11 @@ pub(super) fn is_rounded(cell: &str) -> bool {
     cell.trim().split_once("E+").is_some_and(|(number, exponent)| digits(number) && digits(exponent))
 }
 
+/// Whether a cell is how a database writes a missing value.
+pub(super) fn is_null(text: &str) -> bool {
+    text.eq_ignore_ascii_case("null") || text == "\\N"
+}
+
 /// Whether a cell is the usual label of a row of sums.
 pub(super) fn is_total(cell: &str) -> bool {
     let label = cell.trim().trim_end_matches(':');
@@ -79,39 +70,4 @@ pub(super) fn count(text: &str, decimal_mark: char) -> Option<u64> {
     let groups: Vec<&str> = whole.split(|c: char| c.is_whitespace() || ".,'’_".contains(c)).collect();
     let is_whole = fraction.len() != 3 && fraction.bytes().all(|byte| byte == b'0');
     (is_whole && groups[1..].iter().all(|group| group.len() == 3)).then(|| groups.concat().parse().ok())?
-}
-
-/// Rewrites a date with an optional time in the form of ISO 8601. Text of an unknown form stays as it is.
-///
-/// # Errors
-/// Advice, if the order of day and month or the century is unknown.
-pub(super) fn time(text: &str) -> Result<Cow<'_, str>, &'static str> {
-    let (date, clock) = text.split_once([' ', 'T']).unwrap_or((text, ""));
-    let parts: Vec<&str> = date.split(['-', '/', '.']).collect();
-    let numbers: Option<Vec<u16>> = parts.iter().map(|part| part.parse().ok()).collect();
-    let Some(&[a, b, c]) = numbers.as_deref() else { return Ok(text.into()) };
-    let (year, month, day) = match (parts[0].len(), parts[2].len()) {
-        (4, _) => (a, b, c),
-        (_, 4) if b > 12 => (c, a, b),
-        (_, 4) if a > 12 || a == b || date.contains('.') => (c, b, a),
-        (_, 4) => return Err("can be read with the day or with the month first: write it like 2026-01-31"),
-        _ => return Err("has no year of four digits: write it like 2026-01-31"),
-    };
-    let clock = clock.trim();
-    let clock = if clock.is_empty() { String::new() } else { format!("T{}", of_24_hours(clock)) };
-    Ok(format!("{year:04}-{month:02}-{day:02}{clock}").into())
-}
-
-/// Rewrites times like `9:30` and `9:30:00 PM`.
-fn of_24_hours(clock: &str) -> String {
-    let clock = clock.to_ascii_uppercase();
-    let Some((Ok(hour), rest)) = clock.split_once(':').map(|(hour, rest)| (hour.parse::<u8>(), rest)) else {
-        return clock;
-    };
-    let (hour, rest) = match (rest.strip_suffix("AM"), rest.strip_suffix("PM")) {
-        (Some(rest), _) if hour <= 12 => (hour % 12, rest),
-        (_, Some(rest)) if hour <= 12 => (hour % 12 + 12, rest),
-        _ => (hour, rest),
-    };
-    format!("{hour:02}:{}", rest.replace("UTC", "Z").replace(char::is_whitespace, ""))
 }

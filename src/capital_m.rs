@@ -1,0 +1,55 @@
+//! Rates like `50000/M`, whose unit people write for minutes and for months.
+
+use spillgate_core::rate::Rate;
+use spillgate_toml::shorten;
+
+/// How a rate that ends in `M` is read.
+pub(crate) struct CapitalM {
+    /// The rate with its unit spelled out.
+    pub spelled: String,
+    pub rate: Rate,
+    /// Says how the rate was read, and what to write instead.
+    pub warning: String,
+}
+
+impl CapitalM {
+    /// Reads `M` as months under a calendar window, and else as minutes. Returns `None` for any other rate.
+    pub fn read(text: &str, is_calendar: bool) -> Option<Self> {
+        let before = text.trim().strip_suffix('M').filter(|before| !before.ends_with(char::is_alphabetic))?;
+        let reading = |unit: &str| {
+            let spelled = format!("{before}{unit}");
+            Some((spelled.parse::<Rate>().ok()?, spelled))
+        };
+        let (minutes, months) = (reading("min")?, reading("month")?);
+        let ((rate, spelled), (_, other)) = if is_calendar { (months, minutes) } else { (minutes, months) };
+        let [given, read, other] = [text, &spelled, &other].map(shorten);
+        let warning = format!("rate {given:?} is read as {read:?}, not as {other:?}: write the one that you mean");
+        Some(Self { spelled, rate, warning })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_algorithm_decides_between_minutes_and_months() {
+        for (text, minutes, months) in [
+            ("50000/M", "50000/m", "50000/month"),
+            (" 5M / M ", "5000000/m", "5000000/month"),
+            ("9 per M", "9/m", "9/month"),
+            ("9/3M", "9/3m", "9/quarter"),
+            ("9/2 M", "9/2m", "9/2months"),
+        ] {
+            let read = |is_calendar| CapitalM::read(text, is_calendar).unwrap().rate.to_string();
+            assert_eq!([read(false), read(true)], [minutes, months]);
+        }
+    }
+
+    #[test]
+    fn other_rates_are_left_alone() {
+        for text in ["5/m", "5M/d", "5/MIN", "5/Month", "5 RPM", "5/1h 30M", "5M", "many/M", ""] {
+            assert!(CapitalM::read(text, true).is_none(), "{text}");
+        }
+    }
+}

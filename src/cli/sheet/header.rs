@@ -1,0 +1,111 @@
+//! Finds the separator and the header of a CSV file, and what each column holds.
+
+use spillgate_toml::{nearest, suggestion};
+
+use super::args::SheetArgs;
+use super::decode::Mistake;
+use super::rows::Rows;
+use crate::cli::output::note;
+use crate::cli::terminal_text::printable;
+
+const SEPARATORS: [u8; 4] = *b",;\t|";
+/// The header is sought in so many rows.
+const ROWS_BEFORE_HEADER_MAX: usize = 100;
+/// The most columns that a message names.
+const NAMED_MAX: usize = 100;
+
+/// The columns that an import reads beside the key.
+pub(in crate::cli) struct Layout {
+    /// All of them. The first is the example in messages.
+    pub columns: &'static [&'static str],
+    /// Those with dates.
+    pub dates: &'static [&'static str],
+    /// The one that a file must have.
+    pub required: Option<&'static str>,
+}
+
+/// What a column holds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Column {
+    Key,
+    Known(&'static str),
+    Skipped,
+    Unnamed,
+}
+
+/// Returns the separator, and the rows at the header.
+pub(super) fn find<'t>(text: &'t str, layout: &Layout, args: &SheetArgs) -> Result<(u8, Rows<'t>), Mistake> {
+    let key = plain(&args.key_column);
+    let at_header = |separator| {
+        let mut rows = Rows::new(text, separator);
+        let is_header = |rows: &Rows<'_>| {
+            let names = || rows.cells.iter().filter(|name| !name.trim().is_empty());
+            names().count() > 1 && names().any(|name| plain(name) == key)
+        };
+        let last = (0..ROWS_BEFORE_HEADER_MAX).map_while(|_| rows.advance().then(|| is_header(&rows))).any(|is| is);
+        last.then_some((separator, rows))
+    };
+    SEPARATORS.into_iter().filter_map(at_header).min_by_key(|(_, rows)| rows.line).ok_or_else(|| {
+        let (key, example, known) = (printable(&args.key_column), layout.columns[0], layout.columns.join(", "));
+        let text = format!(
+            "there is no header with the column {key:?}: add a row like \"{key},{example}\", with any of {known}\n\
+             if the column of the keys has another name, give it with --key-column"
+        );
+        Mistake { line: 1, text }
+    })
+}
+
+/// What the columns of a header hold.
+pub(super) fn columns(header: &Rows<'_>, layout: &Layout, args: &SheetArgs) -> Result<Vec<Column>, Mistake> {
+    let (mut columns, mut unknown) = (Vec::new(), Vec::new());
+    let skipped: Vec<String> = args.skip_column.iter().map(|name| plain(name)).collect();
+    for name in header.cells.iter().map(str::trim) {
+        let plain_name = plain(name);
+        let column = match layout.columns.iter().find(|known| plain(known) == plain_name) {
+            _ if name.is_empty() && !args.only_known_columns && !skipped.contains(&plain_name) => Column::Unnamed,
+            _ if name.is_empty() => Column::Skipped,
+            _ if plain_name == plain(&args.key_column) => Column::Key,
+            _ if skipped.contains(&plain_name) => Column::Skipped,
+            Some(known) => Column::Known(known),
+            None => {
+                unknown.push(name);
+                Column::Skipped
+            }
+        };
+        if matches!(column, Column::Key | Column::Known(_)) && columns.contains(&column) {
+            return Err(header.mistake(format!("the column {:?} is there twice", printable(name))));
+        }
+        columns.push(column);
+    }
+    let absent = || layout.columns.iter().copied().filter(|known| !columns.contains(&Column::Known(known)));
+    if !args.only_known_columns && !unknown.is_empty() {
+        return Err(header.mistake(unknown_columns(&unknown, layout)));
+    }
+    for name in unknown.iter().take(NAMED_MAX).filter(|name| nearest(name, absent()).is_some()) {
+        note(&format!("the column {:?} is left out{}", printable(name), suggestion(name, absent())));
+    }
+    let needed = layout.required.as_ref().map_or(layout.columns, std::slice::from_ref);
+    if needed.iter().all(|needed| !columns.contains(&Column::Known(needed))) {
+        return Err(header.mistake(format!("the header needs a column named {}: rename one", needed.join(" or "))));
+    }
+    Ok(columns)
+}
+
+/// A name without its case and spacing.
+fn plain(name: &str) -> String {
+    let letters: String = name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect();
+    if letters.is_empty() { name.trim().to_owned() } else { letters }
+}
+
+fn unknown_columns(names: &[&str], layout: &Layout) -> String {
+    let named = names.iter().take(NAMED_MAX);
+    let list = named.clone().map(|name| format!("{:?}", printable(name))).collect::<Vec<_>>().join(", ");
+    let more = if names.len() > NAMED_MAX { format!(" and {} more", names.len() - NAMED_MAX) } else { String::new() };
+    let subject = if names.len() == 1 { format!("column {list} is") } else { format!("columns {list}{more} are") };
+    let near: String = named.map(|name| suggestion(name, layout.columns.iter().copied())).collect();
+    format!(
+        "the {subject} none of key, {}{near}\n\
+         to leave a column out, name it with --skip-column; --only-known-columns leaves out all of these",
+        layout.columns.join(", ")
+    )
+}

@@ -1,0 +1,110 @@
+//! CSV files: what the imports and exports of `spillgate key` and `spillgate usage` share.
+
+mod args;
+mod batches;
+mod cells;
+mod dates;
+mod decode;
+mod header;
+mod progress;
+mod rows;
+mod table;
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow};
+use spillgate_core::limit::Zone;
+
+pub use self::args::SheetArgs;
+pub(super) use self::batches::{Batch, Batches};
+pub(super) use self::cells::write as write_cell;
+pub(super) use self::dates::Time;
+use self::decode::{Mistake, decode};
+pub(super) use self::header::Layout;
+pub(super) use self::progress::Progress;
+pub(super) use self::table::Row;
+use crate::cli::client::ClientError;
+use crate::cli::output::{Output, note};
+use crate::cli::terminal_text::{escaped, printable};
+use crate::responses::Limit;
+
+/// The largest file. It is enough for all keys that a node can hold.
+const FILE_BYTES_MAX: u64 = 1 << 30;
+pub(super) const UNCHANGED: &str = "nothing was changed";
+
+impl SheetArgs {
+    /// Reads the whole file, and calls `each` for every row that has a key.
+    ///
+    /// # Errors
+    /// The first mistake, of the file or from `each`, with its line.
+    pub(super) fn read(&self, layout: &Layout, each: impl FnMut(&Row<'_>) -> Result<(), String>) -> anyhow::Result<()> {
+        let explain = |Mistake { line, text }| anyhow!("{}: {text}\n{UNCHANGED}", self.place(line));
+        let bytes = bytes_of(&self.file).with_context(|| format!("cannot read {}", self.name()))?;
+        let decoded = decode(&bytes, self.encoding).map_err(explain)?;
+        if let Some((line, sample)) = &decoded.guessed {
+            let (place, sample) = (self.place(*line), printable(sample));
+            note(&format!("{place}: not UTF-8, read as windows-1252: {sample}; if that is wrong, use --encoding"));
+        }
+        table::read(&decoded.text, layout, self, each).map_err(explain)
+    }
+
+    fn name(&self) -> String {
+        if self.file == Path::new("-") { "standard input".to_owned() } else { self.file.display().to_string() }
+    }
+
+    /// The file's name with a line, for messages.
+    pub(super) fn place(&self, line: usize) -> String {
+        format!("{}:{line}", self.name())
+    }
+
+    /// The text of an error. If the daemon has refused one row of `batch`, it names that row's line.
+    pub(super) fn refusal(&self, error: &ClientError, batch: &Batch<'_>) -> String {
+        if let ClientError::Refused { index: Some(index), detail, .. } = error
+            && let Some(line) = batch.line(*index)
+        {
+            let text = detail.split_once(&format!("[{index}]: ")).map_or(detail.as_str(), |(_, text)| text);
+            return format!("{}: {}", self.place(line), escaped(text));
+        }
+        error.to_string()
+    }
+}
+
+fn bytes_of(file: &Path) -> io::Result<Vec<u8>> {
+    let too_large = || io::Error::other(format!("it has more than {} MiB", FILE_BYTES_MAX >> 20));
+    let source: Box<dyn Read> = if file == "-" {
+        Box::new(io::stdin())
+    } else if file.metadata()?.len() > FILE_BYTES_MAX {
+        return Err(too_large());
+    } else {
+        Box::new(File::open(file)?)
+    };
+    let mut bytes = Vec::new();
+    if source.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
+        return Err(too_large());
+    }
+    Ok(bytes)
+}
+
+/// The plan in a row. `NULL` is none, unless `limit` has a plan of that name.
+pub(super) fn plan_in<'r>(row: &Row<'r>, limit: &Limit) -> Option<&'r str> {
+    row.text("plan").or_else(|| row.literal("plan").filter(|name| limit.plan(name).is_some()))
+}
+
+/// The time zone in which times without an offset are meant: `own`, or else that of the limit, or else UTC.
+pub(super) fn zone_of(own: Option<&str>, limit: &Limit) -> Result<Zone, String> {
+    own.or(limit.timezone.as_deref()).map_or_else(|| Ok(Zone::default()), str::parse).map_err(|error| error.to_string())
+}
+
+/// Writes a whole export to `file`, or else to the output.
+pub(super) fn write(mut csv: String, file: Option<&Path>, output: &mut Output<'_>) -> anyhow::Result<()> {
+    // Excel takes UTF-8 for a local encoding unless it has a byte order mark
+    if !csv.is_ascii() {
+        csv.insert(0, '\u{feff}');
+    }
+    match file.filter(|file| *file != "-") {
+        Some(file) => std::fs::write(file, csv).with_context(|| format!("cannot write {}", file.display())),
+        None => Ok(output.to.write_all(csv.as_bytes()).and_then(|()| output.to.flush())?),
+    }
+}

@@ -1,0 +1,82 @@
+//! What a change has done that its author may not have meant.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::text::printable;
+
+/// A warning in the response to a change. The change has been made all the same.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Warning {
+    /// `ambiguous-rate`, `expired` or `orphaned-keys`. A later version may have more.
+    pub r#type: String,
+    pub detail: String,
+    /// If the request has a list: the index of the first item that causes this type of warning.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub index: Option<usize>,
+    /// If the request has a list: how many items cause it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub items: Option<usize>,
+}
+
+impl Warning {
+    fn new(kind: &str, detail: String) -> Self {
+        Self { r#type: kind.to_owned(), detail, ..Self::default() }
+    }
+
+    /// A rate can be read in two ways.
+    pub fn ambiguous_rate(detail: String) -> Self {
+        Self::new("ambiguous-rate", detail)
+    }
+
+    /// New settings of a key have ended already.
+    pub fn expired(at: &str) -> Self {
+        Self::new("expired", format!("expires_at {at} has passed, so the key has no settings now"))
+    }
+
+    /// Adds this warning to `all`, which keeps the first of each type, and counts the items.
+    pub fn add_to(self, all: &mut Vec<Self>) {
+        match all.iter_mut().find(|known| known.r#type == self.r#type) {
+            Some(known) => known.items = Some(known.items.unwrap_or(1) + self.items.unwrap_or(1)),
+            None => all.push(self),
+        }
+    }
+}
+
+/// Keys whose limit or plan does not exist.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Orphans {
+    pub limit: String,
+    /// The plan that the limit lacks. `null` if the limit itself is missing.
+    pub plan: Option<String>,
+    /// How many keys have settings under that limit, or with that plan.
+    pub with_settings: usize,
+    /// How many keys have metered usage under the missing limit.
+    pub with_usage: usize,
+}
+
+impl fmt::Display for Orphans {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let have = |keys: usize| if keys == 1 { "1 key has".to_owned() } else { format!("{keys} keys have") };
+        let limit = printable(&self.limit);
+        if let Some(plan) = self.plan.as_deref().map(printable) {
+            let have = have(self.with_settings);
+            return write!(
+                f,
+                "the limit {limit} has no plan {plan}, but {have} it: the limit's own rate applies instead"
+            );
+        }
+        let counts = [(self.with_settings, "settings"), (self.with_usage, "metered usage")];
+        let counts = counts.iter().filter(|(keys, _)| *keys > 0).map(|(keys, what)| format!("{} {what}", have(*keys)));
+        write!(f, "the limit {limit} does not exist, but {} under it", counts.collect::<Vec<_>>().join(" and "))
+    }
+}
+
+impl From<Orphans> for Warning {
+    fn from(orphans: Orphans) -> Self {
+        Self::new("orphaned-keys", orphans.to_string())
+    }
+}
