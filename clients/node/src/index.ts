@@ -2,7 +2,8 @@ import { SpillgateError } from './errors.js';
 import { take, type Lease } from './lease.js';
 import { body, keyText, Transport } from './transport.js';
 import type {
-  Ban, Check, ClientOptions, Counted, Decision, Key, KeySettings, KeysSet, LeaseOptions, Limit, Options, Refund, Settings, Usage,
+  Ban, Check, ClientOptions, Counted, Decision, Key, KeySettings, KeysSet, LeaseOptions, Limit, NewUsage, Options, Refund, Settings,
+  Usage, UsageQuery, UsageRaised, UsageRow, Warning,
 } from './types.js';
 
 export { LeaseLost, Refused, SpillgateError } from './errors.js';
@@ -11,6 +12,16 @@ export type * from './types.js';
 
 /** How much longer than a check the management of keys and bans may take, in milliseconds. It can wait for a disk. */
 const MANAGEMENT_WAIT = 10_000;
+
+/** The most rows that the daemon puts on a page. */
+const USAGE_PAGE = 10_000;
+
+interface UsagePage {
+  usage: UsageRow[];
+  next: string | null;
+  unnamed_keys: number;
+  forgotten_tokens: number;
+}
 
 type Work<T> = (lease: Lease) => T | Promise<T>;
 
@@ -83,8 +94,47 @@ export class Client {
     return this.#manage('GET', `/v1/keys/${encodeURIComponent(limit)}/${segment(key)}`);
   }
 
+  /** The usage of all keys under a metered limit. Emits a warning if the node knows of usage that it can't list. */
+  async *listUsage(limit: string, query: UsageQuery = {}): AsyncGenerator<UsageRow> {
+    const parameters = new URLSearchParams({ n: String(USAGE_PAGE) });
+    for (const [name, value] of Object.entries(query) as [string, UsageQuery[keyof UsageQuery]][]) {
+      if (value !== undefined) parameters.set(name, value instanceof Date ? value.toISOString() : String(value));
+    }
+    for (let hasWarned = false; ;) {
+      const page = await this.#manage<UsagePage>('GET', `${usageOf(limit)}?${String(parameters)}`);
+      if (!hasWarned && page.unnamed_keys + page.forgotten_tokens > 0) {
+        hasWarned = true;
+        const gaps = `${String(page.unnamed_keys)} or more keys without text, and ${String(page.forgotten_tokens)} forgotten tokens`;
+        process.emitWarning(`The usage of ${limit} lacks ${gaps}`, 'SpillgateWarning');
+      }
+      yield* page.usage;
+      if (page.next === null) return;
+      parameters.set('after', page.next);
+    }
+  }
+
+  /** The periods of one key under a metered limit, the newest first. */
+  async usagePeriods(limit: string, key: Key): Promise<UsageRow[]> {
+    return (await this.#manage<UsagePage>('GET', `${usageOf(limit)}/${segment(key)}`)).usage;
+  }
+
+  /** Raises the usage of a key's running period to at least `used`. This is safe to repeat. */
+  async raiseUsage(limit: string, key: Key, used: number, { plan }: Pick<Options, 'plan'> = {}): Promise<UsageRow> {
+    return this.#manage('PUT', `${usageOf(limit)}/${segment(key)}`, { used, plan });
+  }
+
+  /** Does the same for up to 10,000 keys. The rows of `listUsage` fit, if they are of the running period. */
+  async raiseUsages(limit: string, usage: NewUsage[]): Promise<UsageRaised> {
+    return this.#manage('POST', usageOf(limit), { usage: usage.map(({ key, used, plan }) => ({ key: keyText(key), used, plan })) });
+  }
+
+  /** Gives a key more tokens until its running period ends, in place of an earlier top-up. */
+  async setExtra(limit: string, key: Key, tokens: number, { plan }: Pick<Options, 'plan'> = {}): Promise<UsageRow> {
+    return this.#manage('PUT', `${usageOf(limit)}/${segment(key)}/extra`, { tokens, plan });
+  }
+
   /** Replaces the settings of a key on all nodes. */
-  async setKey(limit: string, key: Key, settings: Settings): Promise<KeySettings & { persistent: boolean }> {
+  async setKey(limit: string, key: Key, settings: Settings): Promise<KeySettings & { persistent: boolean; warnings?: Warning[] }> {
     return this.#manage('PUT', `${keysOf(limit)}/${segment(key)}`, settings);
   }
 
@@ -159,6 +209,10 @@ export class Client {
 
 function keysOf(limit: string): string {
   return `/v1/limits/${encodeURIComponent(limit)}/keys`;
+}
+
+function usageOf(limit: string): string {
+  return `/v1/usage/${encodeURIComponent(limit)}`;
 }
 
 /** A key as a part of a path. */

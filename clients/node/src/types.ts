@@ -81,6 +81,56 @@ export interface Usage {
   banned_until: string | null;
 }
 
+/** What a key has used in one period of a metered limit, as docs/usage.md describes it. */
+export interface UsageRow {
+  key: string;
+  plan: string | null;
+  starts_at: string;
+  ends_at: string;
+  used: number;
+  /** Without `extra`; null if the key is unlimited. */
+  capacity: number | null;
+  extra: number;
+  /** Whether the period has ended, and `used` can't change any more. */
+  final: boolean;
+}
+
+/** Which rows `listUsage` returns. */
+export interface UsageQuery {
+  /** `current` by default. `previous` is each key's last ended period. */
+  period?: 'current' | 'previous' | 'all';
+  /** Only keys that have used at least this much of their capacity, like 80. */
+  min_percent?: number;
+  ended_after?: string | Date;
+  ended_before?: string | Date;
+  /** The largest numbers come first. The node reads all keys for each sorted page, so leave this out to get all rows. */
+  sort?: 'key' | 'used' | 'percent';
+}
+
+/** The least that a key has used in its running period. */
+export interface NewUsage {
+  key: Key;
+  used: number;
+  /** For a key whose requests name their plan. */
+  plan?: string | null;
+}
+
+/** The answer to `raiseUsages`. */
+export interface UsageRaised {
+  raised: number;
+  /** How many of the keys had used as much already. */
+  unchanged: number;
+}
+
+/** What a change has done that may not be meant. */
+export interface Warning {
+  type: string;
+  detail: string;
+  /** In a list: the first item that causes it, and how many do. */
+  index?: number;
+  items?: number;
+}
+
 /** The settings of one key, as docs/plans.md describes them. */
 export interface Settings {
   plan?: string;
@@ -105,6 +155,7 @@ export interface KeysSet {
   room: number;
   /** Whether the change is on the node's disk. Absent in a dry run. */
   persistent?: boolean;
+  warnings?: Warning[];
 }
 
 export interface Ban {

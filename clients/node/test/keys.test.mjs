@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from 'spillgate';
-import { daemonWith } from './daemon.mjs';
+import { daemonWith, warnings } from './daemon.mjs';
 
 const PLANS = '[[limit]]\nname = "api"\nrate = "100/month"\nplan = [{ name = "gold", rate = "900/month" }]';
 const start = async (t) => new Client({ url: (await daemonWith(t, PLANS)).url, timeout: 20_000, unavailable: 'error' });
@@ -41,6 +41,37 @@ test('sets and lists many keys', async (t) => {
   assert.equal((await client.setKeys('api', keys, { dry_run: true })).set, 0);
   assert.equal((await client.setKeys('api', keys)).set, 1001);
   assert.deepEqual(await all(client.listKeys('api')), keys);
+});
+
+test('raises, tops up and reads the usage of any key', async (t) => {
+  const client = await start(t);
+  for (const key of ['a/b?c#d&e=%41+', 'a/extra', 42, 'x'.repeat(1025)]) {
+    assert.equal((await client.raiseUsage('api', key, 100)).used, 100);
+    assert.equal((await client.setExtra('api', key, 50)).extra, 50);
+    assert.equal((await client.check('api', key, { cost: 20 })).allowed, true);
+    const rows = (await client.usagePeriods('api', key)).map((row) => [row.used, row.capacity, row.extra, row.final]);
+    assert.deepEqual(rows, [[120, 100, 50, false]]);
+  }
+  assert.equal((await client.raiseUsage('api', 'named', 5, { plan: 'gold' })).capacity, 900);
+});
+
+test('raises and lists the usage of many keys', async (t) => {
+  const client = await start(t);
+  const usage = Array.from({ length: 10_000 }, (_, key) => ({ key, used: 1 }));
+  assert.deepEqual(await client.raiseUsages('api', usage), { raised: 10_000, unchanged: 0 });
+  await client.raiseUsages('api', [{ key: 'a', used: 85 }, { key: 'b', used: 800, plan: 'gold' }]);
+  const keys = async (query) => (await all(client.listUsage('api', query))).map(({ key }) => key);
+  assert.equal(new Set(await keys()).size, 10_002);
+  assert.deepEqual(await keys({ min_percent: 80, sort: 'used', period: undefined }), ['b', 'a']);
+  assert.deepEqual(await keys({ period: 'previous', ended_before: new Date() }), []);
+  assert.deepEqual(await client.raiseUsages('api', await client.usagePeriods('api', 'a')), { raised: 0, unchanged: 1 });
+});
+
+test('warns of usage that a full table has forgotten', async (t) => {
+  const [client, warned] = [new Client({ url: (await daemonWith(t, `node.max_keys = 1000\n${PLANS}`)).url, timeout: 20_000 }), warnings(t)];
+  for (let i = 0; i < 3; i++) await client.checks(Array.from({ length: 1000 }, (_, n) => ({ limit: 'api', key: `${i} ${n}` })));
+  await all(client.listUsage('api'));
+  assert.match(warned.join(), /lacks 0 or more keys without text, and [1-9]\d* forgotten tokens/);
 });
 
 test('bans', async (t) => {

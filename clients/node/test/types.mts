@@ -23,6 +23,7 @@ export const result: string = await client.withLease('jobs', 'acme', { wait_ms: 
 export const isBanned: boolean = (await client.check('api', 'ann', { plan: 'gold' })).reason === 'banned';
 export const byNumber: Decision = await client.check('api', 42);
 export const missed: number = client.unavailableCount + spillgateStore({ onUnavailable: (error) => error.message }).unavailableCount;
+for await (const row of client.listUsage('monthly', { ended_after: new Date() })) await client.raiseUsages('copy', [row]);
 await using lease = await client.lease('tokens', 'acme', { cost: 4000 });
 await lease.settle(1200);
 createApp().use(holdLease(client, (request: Request) => ({ limit: 'streams', key: request.get('x-customer') ?? '' })));

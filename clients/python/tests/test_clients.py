@@ -189,6 +189,36 @@ def test_sets_and_lists_many_keys(configured, client):
     assert list(asker.list_keys("api")) == keys
 
 
+def test_raises_tops_up_and_reads_the_usage_of_any_key(configured, client):
+    asker = client(configured(PLANS).url, timeout=20, unavailable="error")
+    for key in ["a/b?c#d&e=%41+", "a/extra", 42, "x" * 1025]:
+        assert asker.raise_usage("api", key, 100)["used"] == 100
+        assert asker.set_extra("api", key, 50)["extra"] == 50
+        assert asker.check("api", key, cost=20)["allowed"]
+        rows = [(row["used"], row["capacity"], row["extra"], row["final"]) for row in asker.usage_periods("api", key)]
+        assert rows == [(120, 100, 50, False)]
+    assert asker.raise_usage("api", "named", 5, plan="gold")["capacity"] == 900
+
+
+def test_raises_and_lists_the_usage_of_many_keys(configured, client):
+    asker = client(configured(PLANS).url, timeout=20, unavailable="error")
+    usage = ({"key": key, "used": 1} for key in range(10_000))
+    assert asker.raise_usages("api", usage) == {"raised": 10_000, "unchanged": 0}
+    asker.raise_usages("api", [{"key": "a", "used": 85}, {"key": "b", "used": 800, "plan": "gold"}])
+    assert len({row["key"] for row in asker.list_usage("api")}) == 10_002
+    assert [row["key"] for row in asker.list_usage("api", min_percent=80, sort="used")] == ["b", "a"]
+    assert list(asker.list_usage("api", period="previous", ended_before=datetime.now(UTC))) == []
+    assert asker.raise_usages("api", asker.usage_periods("api", "a")) == {"raised": 0, "unchanged": 1}
+
+
+def test_warns_of_usage_that_a_full_table_has_forgotten(configured, client, caplog):
+    asker = client(configured(f"node.max_keys = 1000\n{PLANS}").url, timeout=20, unavailable="error")
+    for part in range(3):
+        asker.checks([{"limit": "api", "key": f"{part} {n}"} for n in range(1000)])
+    assert list(asker.list_usage("api"))
+    assert caplog.text.count("forgotten tokens") == 1
+
+
 def test_bans(configured, client):
     asker = client(configured(PLANS).url, timeout=20, unavailable="error")
     own = {"name": "own", "rate": "1/year", "timezone": "Asia/Tokyo", "starts": "2026-01-31T00:00"}

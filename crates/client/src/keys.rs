@@ -130,7 +130,12 @@ impl Client {
         self.manage(Method::GET, &path, None).await
     }
 
-    async fn manage<T: DeserializeOwned>(&self, method: Method, path: &str, body: Option<Value>) -> Result<T, Error> {
+    pub(crate) async fn manage<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+    ) -> Result<T, Error> {
         Ok(self.send(method, path, body.as_ref(), self.patient(Lane::Alone, PATIENCE)).await?.0)
     }
 }
@@ -144,7 +149,7 @@ pub(crate) fn escape(text: &str) -> PercentEncode<'_> {
     utf8_percent_encode(text, NON_ALPHANUMERIC)
 }
 
-fn parameter(name: &str, value: Option<&str>) -> String {
+pub(crate) fn parameter(name: &str, value: Option<&str>) -> String {
     value.map(|value| format!("&{name}={}", escape(value))).unwrap_or_default()
 }
 

@@ -20,6 +20,7 @@ mod outage;
 #[cfg(feature = "tls")]
 mod tls;
 mod transport;
+mod usage;
 
 pub use client::{Client, Unavailable};
 pub use error::{Error, NoResponse};
@@ -29,3 +30,4 @@ pub use lease::{HoldLease, HoldingLease, Lease, LeaseRequest, Leased, LeasedBody
 pub use message::{Check, Counted, Decision, Decisions, Limit, Mode, Refund, Rule};
 #[cfg(feature = "tls")]
 pub use tls::{Tls, TlsError};
+pub use usage::{NewUsage, Periods, UsagePage, UsageQuery, UsageRaised, UsageRow, UsageSort};

@@ -7,6 +7,7 @@ from .lease import Lease
 from .types import (
     Ban,
     BanRule,
+    ChangeWarning,
     Check,
     Counted,
     Decision,
@@ -18,6 +19,7 @@ from .types import (
     LeaseOptions,
     LeaseRequest,
     NewKeySettings,
+    NewUsage,
     Reason,
     Refund,
     Refused,
@@ -25,6 +27,9 @@ from .types import (
     Settings,
     SpillgateError,
     Usage,
+    UsageQuery,
+    UsageRaised,
+    UsageRow,
 )
 
 __all__ = [
@@ -32,6 +37,7 @@ __all__ = [
     "AsyncLease",
     "Ban",
     "BanRule",
+    "ChangeWarning",
     "Check",
     "Client",
     "Counted",
@@ -45,6 +51,7 @@ __all__ = [
     "LeaseOptions",
     "LeaseRequest",
     "NewKeySettings",
+    "NewUsage",
     "Reason",
     "Refund",
     "Refused",
@@ -52,4 +59,7 @@ __all__ = [
     "Settings",
     "SpillgateError",
     "Usage",
+    "UsageQuery",
+    "UsageRaised",
+    "UsageRow",
 ]

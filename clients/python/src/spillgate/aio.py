@@ -25,11 +25,15 @@ from .types import (
     KeysSet,
     LeaseOptions,
     NewKeySettings,
+    NewUsage,
     Refund,
     Rule,
     Settings,
     SpillgateError,
     Usage,
+    UsageQuery,
+    UsageRaised,
+    UsageRow,
 )
 
 
@@ -102,6 +106,30 @@ class AsyncClient(Base):
         usage: Usage = await self._content(calls.usage(limit, key))
         return usage
 
+    def list_usage(self, limit: str, **query: Unpack[UsageQuery]) -> AsyncIterator[UsageRow]:
+        """Iterate over the usage of all keys under a metered limit. Log a warning if some can't be listed."""
+        return self._list("usage", partial(calls.list_usage, limit, query))
+
+    async def usage_periods(self, limit: str, key: Key) -> list[UsageRow]:
+        """Return the periods of one key under a metered limit, the newest first."""
+        periods: dict[str, list[UsageRow]] = await self._content(calls.usage_periods(limit, key))
+        return periods["usage"]
+
+    async def raise_usage(self, limit: str, key: Key, used: int, *, plan: str | None = None) -> UsageRow:
+        """Raise the usage of a key's running period to at least `used`. This is safe to repeat."""
+        row: UsageRow = await self._content(calls.raise_usage(limit, key, used, plan))
+        return row
+
+    async def raise_usages(self, limit: str, usage: Iterable[NewUsage | UsageRow]) -> UsageRaised:
+        """Raise the usage of the running period for up to 10,000 keys."""
+        result: UsageRaised = await self._content(calls.raise_usages(limit, usage))
+        return result
+
+    async def set_extra(self, limit: str, key: Key, tokens: int, *, plan: str | None = None) -> UsageRow:
+        """Give a key more tokens until its running period ends, in place of an earlier top-up."""
+        row: UsageRow = await self._content(calls.set_extra(limit, key, tokens, plan))
+        return row
+
     async def set_key(self, limit: str, key: Key, **settings: Unpack[Settings]) -> KeySet:
         """Replace the settings of a key on all nodes."""
         result: KeySet = await self._content(calls.settings("PUT", limit, key, settings))
@@ -164,9 +192,10 @@ class AsyncClient(Base):
                 pool.idle.close()
 
     async def _list(self, member: str, page_after: Callable[[str], Call]) -> AsyncIterator[Any]:
-        after = ""
+        after, has_warned = "", False
         while after is not None:
             page = await self._content(page_after(after))
+            has_warned = has_warned or calls.warn_of_gaps(page)
             for item in page[member]:
                 yield item
             after = page["next"]

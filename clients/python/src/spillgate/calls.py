@@ -5,13 +5,15 @@ import math
 from collections.abc import Iterable, Mapping
 from numbers import Number
 from typing import Any, NamedTuple
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
+from .outage import log
 from .sharing import Lane, Late
 from .times import with_times
-from .types import Key, KeySettings, NewKeySettings, Rule, Settings
+from .types import Key, KeySettings, NewKeySettings, NewUsage, Rule, Settings, UsageQuery, UsageRow
 
 LONGEST_KEY = 1024
+USAGE_PAGE = 10_000
 MANAGEMENT_WAIT = 10
 """How much longer than a check the management of keys and bans may take, in seconds. It can wait for a disk."""
 
@@ -57,6 +59,36 @@ def body(check: Mapping[str, Any]) -> dict[str, Any]:
 
 def usage(limit: str, key: Key) -> Call:
     return Call("GET", f"/v1/keys/{_name(limit)}/{_key(key)}", None, MANAGEMENT_WAIT)
+
+
+def list_usage(limit: str, query: UsageQuery, after: str) -> Call:
+    given = {name: value for name, value in {**with_times(query), "after": after or None}.items() if value is not None}
+    return Call("GET", f"/v1/usage/{_name(limit)}?{urlencode({'n': USAGE_PAGE, **given})}", None, MANAGEMENT_WAIT)
+
+
+def warn_of_gaps(page: Mapping[str, Any]) -> bool:
+    """Log a warning if a page tells of usage that it can't list. Return whether it does."""
+    keys, tokens = page.get("unnamed_keys", 0), page.get("forgotten_tokens", 0)
+    if keys or tokens:
+        log.warning("the list of usage lacks %d or more keys without text, and %d forgotten tokens", keys, tokens)
+    return bool(keys or tokens)
+
+
+def usage_periods(limit: str, key: Key) -> Call:
+    return Call("GET", f"/v1/usage/{_name(limit)}/{_key(key)}", None, MANAGEMENT_WAIT)
+
+
+def raise_usage(limit: str, key: Key, used: int, plan: str | None) -> Call:
+    return Call("PUT", f"/v1/usage/{_name(limit)}/{_key(key)}", {"used": used, "plan": plan}, MANAGEMENT_WAIT)
+
+
+def raise_usages(limit: str, usage: Iterable[NewUsage | UsageRow]) -> Call:
+    rows = [body({"key": row["key"], "used": row["used"], "plan": row.get("plan")}) for row in usage]
+    return Call("POST", f"/v1/usage/{_name(limit)}", {"usage": rows}, MANAGEMENT_WAIT)
+
+
+def set_extra(limit: str, key: Key, tokens: int, plan: str | None) -> Call:
+    return Call("PUT", f"/v1/usage/{_name(limit)}/{_key(key)}/extra", {"tokens": tokens, "plan": plan}, MANAGEMENT_WAIT)
 
 
 def settings(method: str, limit: str, key: Key, content: Settings | None = None) -> Call:

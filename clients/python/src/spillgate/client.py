@@ -24,11 +24,15 @@ from .types import (
     KeysSet,
     LeaseOptions,
     NewKeySettings,
+    NewUsage,
     Refund,
     Rule,
     Settings,
     SpillgateError,
     Usage,
+    UsageQuery,
+    UsageRaised,
+    UsageRow,
 )
 
 
@@ -98,6 +102,30 @@ class Client(Base):
         usage: Usage = self._content(calls.usage(limit, key))
         return usage
 
+    def list_usage(self, limit: str, **query: Unpack[UsageQuery]) -> Iterator[UsageRow]:
+        """Iterate over the usage of all keys under a metered limit. Log a warning if some can't be listed."""
+        return self._list("usage", partial(calls.list_usage, limit, query))
+
+    def usage_periods(self, limit: str, key: Key) -> list[UsageRow]:
+        """Return the periods of one key under a metered limit, the newest first."""
+        periods: dict[str, list[UsageRow]] = self._content(calls.usage_periods(limit, key))
+        return periods["usage"]
+
+    def raise_usage(self, limit: str, key: Key, used: int, *, plan: str | None = None) -> UsageRow:
+        """Raise the usage of a key's running period to at least `used`. This is safe to repeat."""
+        row: UsageRow = self._content(calls.raise_usage(limit, key, used, plan))
+        return row
+
+    def raise_usages(self, limit: str, usage: Iterable[NewUsage | UsageRow]) -> UsageRaised:
+        """Raise the usage of the running period for up to 10,000 keys."""
+        result: UsageRaised = self._content(calls.raise_usages(limit, usage))
+        return result
+
+    def set_extra(self, limit: str, key: Key, tokens: int, *, plan: str | None = None) -> UsageRow:
+        """Give a key more tokens until its running period ends, in place of an earlier top-up."""
+        row: UsageRow = self._content(calls.set_extra(limit, key, tokens, plan))
+        return row
+
     def set_key(self, limit: str, key: Key, **settings: Unpack[Settings]) -> KeySet:
         """Replace the settings of a key on all nodes."""
         result: KeySet = self._content(calls.settings("PUT", limit, key, settings))
@@ -157,9 +185,10 @@ class Client(Base):
             self._pool.idle.close()
 
     def _list(self, member: str, page_after: Callable[[str], Call]) -> Iterator[Any]:
-        after = ""
+        after, has_warned = "", False
         while after is not None:
             page = self._content(page_after(after))
+            has_warned = has_warned or calls.warn_of_gaps(page)
             yield from page[member]
             after = page["next"]
 

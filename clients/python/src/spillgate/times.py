@@ -7,17 +7,18 @@ from zoneinfo import ZoneInfo
 
 
 def with_times(content: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return a rule or settings with `starts` and `expires_at` as text."""
+    """Return a rule, settings or a query with its times as text."""
     if isinstance(starts := content.get("starts"), date):
         content = {**content, "starts": _local(starts, content.get("timezone"))}
-    if isinstance(expires_at := content.get("expires_at"), date):
-        content = {**content, "expires_at": _instant(expires_at)}
+    for name in ("expires_at", "ended_after", "ended_before"):
+        if isinstance(time := content.get(name), date):
+            content = {**content, name: _instant(name, time)}
     return content
 
 
-def _instant(time: date) -> str:
+def _instant(name: str, time: date) -> str:
     if not isinstance(time, datetime) or time.utcoffset() is None:
-        raise ValueError(f"expires_at is {time}, it must be a datetime with a time zone, like datetime.now(UTC)")
+        raise ValueError(f"{name} is {time}, it must be a datetime with a time zone, like datetime.now(UTC)")
     return time.astimezone(UTC).isoformat()
 
 

@@ -92,6 +92,51 @@ class Usage(TypedDict):
     banned_until: str | None
 
 
+class UsageRow(TypedDict):
+    """What a key has used in one period of a metered limit; docs/usage.md explains the members."""
+
+    key: str
+    plan: str | None
+    starts_at: str
+    ends_at: str
+    used: int
+    capacity: int | None
+    extra: int
+    final: bool
+
+
+class UsageQuery(TypedDict, total=False):
+    """Which rows `list_usage` returns. The node reads all keys for each page that has a `sort`."""
+
+    period: Literal["current", "previous", "all"]
+    min_percent: float
+    ended_after: str | datetime
+    ended_before: str | datetime
+    sort: Literal["key", "used", "percent"]
+
+
+class NewUsage(TypedDict):
+    """The least that a key has used in its running period."""
+
+    key: Key
+    used: int
+    plan: NotRequired[str | None]
+
+
+class UsageRaised(TypedDict):
+    raised: int
+    unchanged: int
+
+
+class ChangeWarning(TypedDict):
+    """What a change has done that may not be meant."""
+
+    type: str
+    detail: str
+    index: NotRequired[int]
+    items: NotRequired[int]
+
+
 class _Terms(TypedDict, total=False):
     plan: str
     rate: str
@@ -123,6 +168,7 @@ class KeySettings(_Terms):
 
 class KeySet(KeySettings):
     persistent: bool
+    warnings: NotRequired[list[ChangeWarning]]
 
 
 class KeysSet(TypedDict):
@@ -130,6 +176,7 @@ class KeysSet(TypedDict):
     new: int
     room: int
     persistent: NotRequired[bool]
+    warnings: NotRequired[list[ChangeWarning]]
 
 
 class Ban(TypedDict):

@@ -1,0 +1,44 @@
+//! Tests the usage under a metered limit.
+
+use spillgate_client::{Check, Error, NewUsage, Periods, UsageQuery, UsageRaised, UsageSort};
+use spillgate_client_tests::Daemon;
+
+#[tokio::test]
+async fn the_usage_of_any_key_is_raised_topped_up_and_read() {
+    let daemon = Daemon::with_limits();
+    let client = daemon.client();
+    for key in ["a/b?c#d %41+ü", "a/extra", &"x".repeat(2000)] {
+        assert_eq!(client.raise_usage("quota", &NewUsage::new(key, 100)).await.unwrap().used, 100);
+        assert_eq!(client.set_extra("quota", key, 50, None).await.unwrap().extra, 50);
+        assert!(client.check(&Check::new("quota", key).cost(20)).await.unwrap().allowed);
+        let rows = client.usage_periods("quota", key).await.unwrap();
+        let rows: Vec<_> = rows.iter().map(|row| (row.used, row.capacity, row.extra, row.is_final)).collect();
+        assert_eq!(rows, [(120, Some(100), 50, false)]);
+    }
+    assert!(matches!(client.usage_periods("tokens", "k").await, Err(Error::Refused { .. })));
+}
+
+#[tokio::test]
+async fn many_keys_are_raised_and_listed() {
+    let daemon = Daemon::with_limits();
+    let client = daemon.client();
+    let all = [
+        NewUsage::new("a", 85),
+        NewUsage::new("b", 10),
+        NewUsage { plan: Some("gold".into()), ..NewUsage::new("c", 90) },
+    ];
+    assert_eq!(client.raise_usages("quota", &all).await.unwrap(), UsageRaised { raised: 3, unchanged: 0 });
+    let keys = async |query: UsageQuery| {
+        let (mut keys, mut after) = (String::new(), None);
+        loop {
+            let page = client.list_usage("quota", &query, after.as_deref(), 2).await.unwrap();
+            keys.extend(page.usage.into_iter().map(|row| row.key));
+            let Some(next) = page.next else { return keys };
+            after = Some(next);
+        }
+    };
+    assert_eq!(keys(UsageQuery { sort: Some(UsageSort::Used), ..UsageQuery::default() }).await, "cab");
+    assert_eq!(keys(UsageQuery { min_percent: Some(80.0), ..UsageQuery::default() }).await, "a");
+    let ended_after = Some("2020-01-01T00:00:00+01:00".to_owned());
+    assert_eq!(keys(UsageQuery { period: Some(Periods::Previous), ended_after, ..UsageQuery::default() }).await, "");
+}
