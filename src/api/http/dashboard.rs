@@ -19,7 +19,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// The name, type and content of each file.
-const FILES: [(&str, &str, &str); 12] = [
+const FILES: [(&str, &str, &str); 13] = [
     ("api.js", SCRIPT, include_str!("dashboard/api.js")),
     ("chart.js", SCRIPT, include_str!("dashboard/chart.js")),
     ("format.js", SCRIPT, include_str!("dashboard/format.js")),
@@ -31,6 +31,7 @@ const FILES: [(&str, &str, &str); 12] = [
     ("nodes.js", SCRIPT, include_str!("dashboard/nodes.js")),
     ("page.js", SCRIPT, include_str!("dashboard/page.js")),
     ("style.css", CSS, include_str!("dashboard/style.css")),
+    ("usage.js", SCRIPT, include_str!("dashboard/usage.js")),
     ("verdict.js", SCRIPT, include_str!("dashboard/verdict.js")),
 ];
 

@@ -101,6 +101,45 @@ async fn a_browser_shows_a_cluster_under_load_in_which_a_node_dies() {
     browser.close().await;
 }
 
+#[tokio::test]
+async fn usage_is_listed_exactly_and_sorted_and_a_key_has_its_earlier_periods() {
+    let limits = "[[limit]]\nname = 'api'\nrate = '100/100 years'\nplan = [{ name = 'gold', rate = '90M/100 years' }]\n\
+        [[limit]]\nname = 'brief'\nrate = '9/s'\nalgorithm = 'calendar-window'\nhistory = 36\n[[limit]]\nname = 'bucket'\nrate = '1/s'\n";
+    let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(limits)).await;
+    let usage = json!([{"key": "b", "used": 12_345_678, "plan": "gold"}, {"key": "c", "used": 99}, {"key": HOSTILE, "used": 5}]);
+    daemon.post("/v1/usage/api", json!({ "usage": usage })).await.unwrap();
+    daemon.client().put("/v1/usage/api/c/extra", &json!({"tokens": 10})).await.unwrap();
+    let mut browser = Browser::start().await;
+    browser.visit(&format!("http://{}/", daemon.http)).await;
+    let keys_are = |keys: &str| {
+        format!("[...document.querySelectorAll('#usage-list a')].map((a) => a.text[0]).join('') === '{keys}'")
+    };
+    wait(&mut browser, &keys_are("bc<")).await;
+    assert_eq!(text(&mut browser, "#usage-limit").await, "api\nbrief");
+    assert!(text(&mut browser, "#usage-list tr").await.starts_with("b\tgold\t12,345,678\t90,000,000\t13 %\t"));
+    browser.evaluate("document.querySelector('#usage [value=percent]').focus()").await;
+    browser.press("Enter", 13).await;
+    wait(&mut browser, &keys_are("cb<")).await;
+    assert!(text(&mut browser, "#usage-list tr").await.starts_with("c\t–\t99\t100 + 10\t90 %\t"));
+    browser.evaluate("document.querySelector('#usage [value=key]').click()").await;
+    wait(&mut browser, &keys_are("<bc")).await;
+    assert_eq!(text(&mut browser, "#usage-list a").await, HOSTILE);
+    for width in WIDTHS {
+        browser.resize(width, width == WIDTHS[1]).await;
+        assert_eq!(browser.evaluate(FAULTS).await, json!([]), "{width}");
+    }
+
+    daemon.post("/v1/charge", json!({"limit": "brief", "key": "k", "cost": 1234})).await.unwrap();
+    let choose = "document.querySelector('#usage-limit').value = 'brief'; const period = document.querySelector('#usage-period'); \
+        period.value = 'previous'; period.dispatchEvent(new Event('change', { bubbles: true }))";
+    browser.evaluate(choose).await;
+    wait(&mut browser, &keys_are("k")).await;
+    browser.evaluate("document.querySelector('#usage-list a').click()").await;
+    wait(&mut browser, "/\\t1,234\\t9\\t.*, final/.test(document.querySelector('#key-periods').innerText)").await;
+    assert!(browser.console().is_empty(), "{:?}", browser.console());
+    browser.close().await;
+}
+
 /// Finds what can't be read in the page as it is laid out: content wider than the window, or text with too little
 /// contrast (WCAG 2, 1.4.3).
 const FAULTS: &str = include_str!("dashboard.js");

@@ -23,7 +23,7 @@
  */
 /**
  * @typedef {{ name: string, algorithm: string, rate: string, capacity: number, window_ms: number, accuracy: string, enforce: boolean,
- *   changed_at: string | null, changed_by: string | null }} Limit
+ *   history?: number, changed_at: string | null, changed_by: string | null }} Limit
  */
 /**
  * @typedef {{ lease: string, limit: string, key: string, cost: number, holder: string | null, node: string, age_ms: number,
@@ -37,6 +37,11 @@
  *   last_denied_age_ms?: number | null, replicas: Replica[],
  *   plan: string | null, used: number, resets_at: string | null, banned_until: string | null }} Key
  */
+/**
+ * @typedef {{ key: string, plan: string | null, starts_at: string, ends_at: string, used: number, capacity: number | null,
+ *   extra: number, final: boolean }} UsageRow
+ */
+/** @typedef {{ usage: UsageRow[], next: string | null, unnamed_keys: number, forgotten_tokens: number }} UsagePage */
 
 const TOKEN = 'spillgate-token';
 

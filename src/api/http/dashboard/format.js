@@ -12,6 +12,25 @@ export function number(value) {
 }
 
 /**
+ * With all its digits.
+ * @param {number} value
+ */
+export const exact = (value) => value.toLocaleString('en');
+
+/**
+ * The part of the page's address that names a key, so that it can be passed on.
+ * @param {string} limit
+ * @param {string} key
+ */
+export const fragment = (limit, key) => `#${encodeURIComponent(limit)}/${encodeURIComponent(key)}`;
+
+/**
+ * A time of RFC 3339 in the reader's time zone.
+ * @param {string} time
+ */
+export const moment = (time) => new Date(time).toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'long' });
+
+/**
  * Milliseconds in a fitting unit.
  * @param {number | null} ms
  */

@@ -1,10 +1,11 @@
 /** The busiest and the most denied keys, and all that the node knows of one. */
 
-/** @import { Key, Limit, Replica, TopKey } from './api.js' */
+/** @import { Key, Limit, Replica, TopKey, UsageRow } from './api.js' */
 
 import { get } from './api.js';
-import { REASONS, age, number, visible } from './format.js';
+import { REASONS, age, exact, fragment, moment, number, visible } from './format.js';
 import { find, list, make, more, row, say } from './page.js';
+import { isMetered, showPeriods } from './usage.js';
 
 const FEW = 10;
 const MANY = 100;
@@ -12,19 +13,6 @@ const EVERY_MS = 2000;
 /** Looks at the busiest keys whose mean is shown, and the rate below which a key is left out. */
 const LOOKS = 10;
 const FORGOTTEN = 0.05;
-
-/**
- * The part of the page's address that names a key, so that it can be passed on.
- * @param {string} limit
- * @param {string} key
- */
-const fragment = (limit, key) => `#${encodeURIComponent(limit)}/${encodeURIComponent(key)}`;
-
-/**
- * A time of RFC 3339 in the reader's time zone.
- * @param {string} time
- */
-const moment = (time) => new Date(time).toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'long' });
 
 /** The section of the page. */
 export class Keys {
@@ -116,6 +104,8 @@ export class KeyWindow {
    */
   runs = new Map();
   timer = 0;
+  /** @type {Limit[]} */
+  limits = [];
 
   constructor() {
     addEventListener('hashchange', () => this.follow());
@@ -152,11 +142,17 @@ export class KeyWindow {
     const asked = location.hash;
     /** @type {Key | string} */
     let answer;
+    /** @type {UsageRow[]} */
+    let periods = [];
+    const path = `${encodeURIComponent(limit)}/${encodeURIComponent(key)}`;
     try {
       // browsers take these for steps in the path, however they are written
       answer = /^\.\.?$/.test(key)
         ? 'A browser can\'t ask for this key. Use curl --path-as-is.'
-        : await get(`v1/keys/${encodeURIComponent(limit)}/${encodeURIComponent(key)}`);
+        : await get(`v1/keys/${path}`);
+      if (typeof answer !== 'string' && this.limits.some((known) => known.name === limit && isMetered(known))) {
+        periods = (await get(`v1/usage/${path}`)).usage;
+      }
     } catch (error) {
       answer = error instanceof Error ? error.message : String(error);
     }
@@ -168,6 +164,7 @@ export class KeyWindow {
       say(find('key-denial', HTMLElement), answer);
     } else {
       this.show(answer);
+      showPeriods(periods);
     }
     this.timer = setTimeout(() => void this.watch(limit, key), EVERY_MS);
   }
@@ -181,10 +178,10 @@ export class KeyWindow {
     say(find('key-denial', HTMLElement), ban ?? last ?? 'This node has denied no request lately.');
     // several nodes can grant the last token at the same moment, and costs can be charged afterwards
     const left = level > -1
-      ? `${number(Math.floor(Math.max(level, 0)))} of ${number(capacity)} tokens left`
-      : `Overdrawn by ${number(Math.floor(-level))} tokens`;
+      ? `${exact(Math.floor(Math.max(level, 0)))} of ${exact(capacity)} tokens left`
+      : `Overdrawn by ${exact(Math.floor(-level))} tokens`;
     say(find('key-level', HTMLElement), `${left}, on all nodes together`);
-    say(find('key-usage', HTMLElement), `${number(key.used)} used.${key.resets_at ? ` Next reset: ${moment(key.resets_at)}.` : ''}`);
+    say(find('key-usage', HTMLElement), `${exact(key.used)} used.${key.resets_at ? ` Next reset: ${moment(key.resets_at)}.` : ''}`);
     const meter = find('key-meter', HTMLMeterElement);
     [meter.max, meter.value] = [capacity, Math.max(level, 0)];
     const share = `This node holds ${number((weight ?? 0) * 100)} % of the limit, room for ${number(allowance ?? 0)} tokens.`;

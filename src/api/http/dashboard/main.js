@@ -7,6 +7,7 @@ import { Limits } from './limits.js';
 import { Nodes, problems } from './nodes.js';
 import { visible } from './format.js';
 import { find, list, make, say } from './page.js';
+import { Usage } from './usage.js';
 import { verdict } from './verdict.js';
 
 const EVERY_MS = 2000;
@@ -15,7 +16,7 @@ const SELDOM = 2;
 const KEYS = 100;
 
 const [limits, nodes, keys, keyWindow] = [new Limits(), new Nodes(), new Keys(), new KeyWindow()];
-const holders = new Holders();
+const [holders, usage] = [new Holders(), new Usage()];
 const [signIn, content] = [find('sign-in', HTMLFormElement), find('content', HTMLElement)];
 let round = 0;
 let answered = new Date();
@@ -24,7 +25,8 @@ async function look() {
   if (round % SELDOM === 0) {
     const paths = ['v1/limits', `v1/top?by=demand&n=${KEYS}`, `v1/top?by=denied&n=${KEYS}`];
     const [configured, busy, denied] = await Promise.all(paths.map(get));
-    limits.limits = configured.limits;
+    limits.limits = keyWindow.limits = configured.limits;
+    usage.choose(configured.limits);
     keys.choose(configured.limits);
     keys.add(busy.keys, denied.keys);
   }

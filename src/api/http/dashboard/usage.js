@@ -1,0 +1,125 @@
+/** What keys have used under metered limits, in the whole cluster. */
+
+/** @import { Limit, UsagePage, UsageRow } from './api.js' */
+
+import { TokenError, get } from './api.js';
+import { exact, fragment, visible } from './format.js';
+import { find, list, make, more, row, say } from './page.js';
+
+const FEW = 10;
+const MANY = 100;
+/** The node reads all keys for a sorted list. So the next one is asked for after this many times as long as the last one took. */
+const PAUSES = 30;
+/** From this part of the capacity on, a key is marked. */
+const NEAR_PERCENT = 80;
+
+/** @param {Limit} limit */
+export const isMetered = (limit) => (limit.history ?? 0) > 0;
+
+/**
+ * A time in the reader's time zone.
+ * @param {string} time
+ */
+const brief = (time) => new Date(time).toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'short' });
+
+/**
+ * Fills the cells that both tables have, from the second one on.
+ * @param {HTMLElement} element
+ * @param {UsageRow} usage
+ */
+function fill(element, { plan, used, capacity, extra, ends_at: end, final }) {
+  const percent = capacity === null || capacity + extra === 0 ? null : Math.floor((used * 100) / (capacity + extra));
+  const allowed = capacity === null ? 'unlimited' : exact(capacity) + (extra > 0 ? ` + ${exact(extra)}` : '');
+  const state = final ? ', final' : Date.parse(end) <= Date.now() ? ', not final' : '';
+  [plan ?? '–', exact(used), allowed, percent === null ? '–' : `${exact(percent)} %`, brief(end) + state].forEach((text, i) => {
+    say(element.children[i + 1] ?? null, text);
+    element.children[i + 1]?.classList.toggle('number', i >= 1 && i <= 3);
+  });
+  element.children[4]?.classList.toggle('near', (percent ?? 0) >= NEAR_PERCENT);
+}
+
+/**
+ * Shows the periods of the key that is open.
+ * @param {UsageRow[]} periods
+ */
+export function showPeriods(periods) {
+  find('key-periods', HTMLElement).hidden = periods.length === 0;
+  list(find('key-period-list', HTMLElement), periods, (one) => `${one.starts_at} ${one.ends_at}`, () => row(6), (element, one) => {
+    say(element.children[0] ?? null, brief(one.starts_at));
+    fill(element, one);
+  });
+}
+
+/** The section of the page. It is hidden unless a limit is metered. */
+export class Usage {
+  limit = find('usage-limit', HTMLSelectElement);
+  period = find('usage-period', HTMLSelectElement);
+  sort = 'used';
+  /** The rows, and the limit that they are of. @type {{ limit: string, usage: UsageRow[] }} */
+  shown = { limit: '', usage: [] };
+  /** Counts the requests, so that a late response to an earlier choice is dropped. */
+  asked = 0;
+  /** When the list may be asked for again. */
+  due = 0;
+
+  constructor() {
+    this.more = more('usage-more', FEW, () => this.show());
+    const section = find('usage', HTMLElement);
+    section.addEventListener('change', () => void this.load());
+    const buttons = [...section.querySelectorAll('th button')];
+    buttons.forEach((button) => button.addEventListener('click', () => {
+      this.sort = button.getAttribute('value') ?? this.sort;
+      buttons.forEach((other) => other.parentElement?.removeAttribute('aria-sort'));
+      button.parentElement?.setAttribute('aria-sort', this.sort === 'key' ? 'ascending' : 'descending');
+      void this.load();
+    }));
+  }
+
+  /**
+   * Offers the metered limits, and renews the list if that is due.
+   * @param {Limit[]} limits
+   */
+  choose(limits) {
+    const metered = limits.filter(isMetered);
+    find('usage', HTMLElement).hidden = metered.length === 0;
+    list(this.limit, metered, ({ name }) => name, () => make('option'), (element, { name }) => say(element, name));
+    if (metered.length > 0 && performance.now() >= this.due) {
+      void this.load();
+    }
+  }
+
+  async load() {
+    const [asked, began, limit] = [++this.asked, performance.now(), this.limit.value];
+    this.due = Infinity;
+    /** @type {UsagePage} */
+    let page = { usage: [], next: null, unnamed_keys: 0, forgotten_tokens: 0 };
+    let problem = '';
+    try {
+      page = await get(`v1/usage/${encodeURIComponent(limit)}?period=${this.period.value}&sort=${this.sort}&n=${MANY}`);
+    } catch (error) {
+      const reason = error instanceof Error ? visible(error.message) : '';
+      problem = error instanceof TokenError ? 'Only the administrator\'s token may list secret keys.' : `There is no list (${reason}).`;
+    }
+    if (asked !== this.asked) {
+      return;
+    }
+    this.due = performance.now() + PAUSES * (performance.now() - began);
+    const unnamed = page.unnamed_keys > 0 && `Keys that are missing because the node lacks their text: ${exact(page.unnamed_keys)}.`;
+    const forgotten = page.forgotten_tokens > 0 && `Tokens that a full table has forgotten: ${exact(page.forgotten_tokens)}.`;
+    say(find('usage-problem', HTMLElement), [problem, unnamed, forgotten].filter(Boolean).join(' '));
+    find('usage-rest', HTMLElement).hidden = page.next === null;
+    this.shown = { limit, usage: page.usage };
+    this.show();
+  }
+
+  show() {
+    const { limit, usage } = this.shown;
+    const create = (/** @type {UsageRow} */ { key }) => {
+      const made = row(6);
+      made.children[0]?.append(make('a', { href: fragment(limit, key) }, visible(key)));
+      return made;
+    };
+    const name = (/** @type {UsageRow} */ one) => `${fragment(limit, one.key)} ${one.starts_at} ${one.ends_at}`;
+    list(find('usage-list', HTMLElement), this.more.cut(usage, 'keys'), name, create, fill);
+  }
+}
