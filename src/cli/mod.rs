@@ -21,6 +21,7 @@ mod simulate;
 mod status;
 mod terminal_text;
 mod top;
+mod usage;
 
 use std::io;
 
@@ -42,6 +43,7 @@ pub use serve::ServeArgs;
 pub use simulate::SimulateArgs;
 pub use status::args::StatusArgs;
 pub use top::args::TopArgs;
+pub use usage::args::{UsageArgs, UsageCommand};
 
 pub use exit::Exit;
 
@@ -91,6 +93,8 @@ pub enum Command {
     Limit(LimitArgs),
     /// Give single keys a plan, a rate or a calendar of their own, also from a CSV file.
     Key(KeyArgs),
+    /// List, export or import what keys have used under a metered limit, or give a key a top-up.
+    Usage(UsageArgs),
     /// Ban a key on all nodes, lift a ban, or list the bans.
     Ban(BanArgs),
     /// Show the nodes, limits and busiest keys that a running node knows.
@@ -126,6 +130,7 @@ pub fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Limit(args) => limit::args::run(&args),
         Command::Run(args) => run::run(&args),
         Command::Key(args) => key::run(&args),
+        Command::Usage(args) => usage::run(&args),
         Command::Ban(args) => ban::run(&args),
         Command::Status(args) => status::args::run(&args),
         Command::Top(args) => top::args::run(&args),

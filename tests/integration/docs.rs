@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::harness::command::run_in;
 use crate::harness::daemon::{DEADLINE, program};
+use crate::harness::redis_server::Redis;
 
 /// The ports on the pages. Free ports replace them. The HTTP ports of the nodes come first.
 const PORTS: [&str; 8] = ["8470", "8480", "8490", "8471", "8481", "8491", "8472", "6379"];
@@ -96,9 +97,10 @@ fn script(commands: &[(String, String)]) -> String {
     for (i, (command, _)) in commands.iter().enumerate() {
         if serves(command) {
             let command = command.strip_suffix(" &").expect("a server runs in the background");
-            let address = if command.contains("--config") { "" } else { "--http 127.0.0.1:8470" };
+            let named = PORTS.into_iter().find(|port| command.contains(&format!("--http 127.0.0.1:{port}")));
+            let address = if command.contains("--config") || named.is_some() { "" } else { "--http 127.0.0.1:8470" };
             writeln!(text, "{command} {address} 2>>serve.log &").unwrap();
-            awaited.push(PORTS[served]);
+            awaited.push(named.unwrap_or_else(|| PORTS[served]));
             served += 1;
             continue;
         }
@@ -123,7 +125,10 @@ async fn the_commands_that_the_pages_show_work() {
         if commands.is_empty() {
             continue;
         }
-        let ports = PORTS.map(|_| free_port());
+        let needs_redis = commands.iter().any(|(command, _)| command.starts_with("redis-cli -p 6379"));
+        let redis = if needs_redis { Some(Redis::start().await) } else { None };
+        let ports =
+            PORTS.map(|port| redis.as_ref().filter(|_| port == "6379").map_or_else(free_port, |r| r.port.to_string()));
         let directory = directory(&ports);
         let mut bash = Command::new("bash");
         bash.args(["-c", &with_ports(&script(&commands), &ports)]).current_dir(directory.path());

@@ -107,7 +107,7 @@ pub struct ListArgs {
     pub client: ClientArgs,
 }
 
-/// Arguments of `spillgate key import`.
+/// Arguments of `spillgate key import` and `spillgate usage import`.
 #[derive(Args, Clone, Debug)]
 pub struct ImportArgs {
     /// The limit's name.

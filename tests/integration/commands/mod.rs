@@ -12,4 +12,5 @@ mod run;
 mod start;
 mod top;
 mod unstartable;
+mod usage;
 mod warnings;

@@ -1,0 +1,156 @@
+//! `spillgate usage import`: reads and checks a whole file, and only then raises the usage of the running period.
+
+use anyhow::anyhow;
+use futures_util::StreamExt as _;
+use serde::Serialize;
+use serde_json::json;
+use spillgate_core::limit::CAPACITY_MAX;
+
+use super::export::now_millis;
+use super::query::{key_path, path};
+use crate::cli::client::Client;
+use crate::cli::exit::Exit;
+use crate::cli::key::args::ImportArgs;
+use crate::cli::output::{Output, note};
+use crate::cli::sheet::{Batches, Layout, Progress, Row, plan_in, zone_of};
+use crate::cli::terminal_text::{counted, printable};
+use crate::responses::{Limit, Plan, UsageRaised};
+
+/// All columns of an export. The values of `starts_at`, `capacity` and `final` follow from the limit, and are not read.
+const LAYOUT: Layout = Layout {
+    columns: &["used", "plan", "ends_at", "extra", "starts_at", "capacity", "final"],
+    dates: &["ends_at"],
+    required: Some("used"),
+};
+/// How many top-ups are on their way at a time. Each is a request of its own.
+const TOP_UPS_AT_ONCE: usize = 32;
+
+/// An item of `POST /v1/usage/{limit}`.
+#[derive(Serialize)]
+struct Item<'r> {
+    key: &'r str,
+    used: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    plan: Option<&'r str>,
+}
+
+/// What a file says.
+#[derive(Default)]
+struct Contents<'l> {
+    /// The usage of running periods, by the key and the plan that has a count of its own.
+    batches: Batches<(Box<str>, Option<&'l str>)>,
+    /// Key, plan and tokens.
+    top_ups: Vec<(String, Option<&'l str>, u64)>,
+    /// The line of the first row of an ended period, and the number of such rows.
+    ended: Option<(usize, usize)>,
+}
+
+pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {
+    let (path, sheet) = (path(&args.limit), &args.sheet);
+    // a limit that is not metered is reported before a large file is read
+    client.get(&key_path(&args.limit, "-")).await?;
+    let limit = client.limit(&args.limit).await?;
+    let Contents { batches, top_ups, ended } = read(args, &limit)?;
+    let (total, ended_rows) = (batches.len(), ended.map_or(0, |(_, rows)| rows));
+    if let Some((line, rows)) = ended {
+        let (place, rows) = (sheet.place(line), counted(rows, "row"));
+        note(&format!(
+            "{place}: left out {rows} whose ends_at has passed, the first here: only the running period is imported"
+        ));
+    }
+    let top_ups_text =
+        if top_ups.is_empty() { String::new() } else { format!(", and set {}", counted(top_ups.len(), "top-up")) };
+    if sheet.dry_run {
+        let result = json!({ "rows": total, "top_ups": top_ups.len(), "ended": ended_rows, "dry_run": true });
+        output.print_text(&result, &format!("would import the usage of {}{top_ups_text}", counted(total, "key")))?;
+        return Ok(Exit::Ok);
+    }
+
+    let (mut progress, mut raised, mut unchanged) = (Progress::new("rows imported", Some(total)), 0, 0);
+    for batch in batches.each() {
+        let result: UsageRaised = batch.post(client, &path, r#""usage":"#).await.map_err(|error| {
+            let (cause, done) = (sheet.refusal(&error, &batch), progress.done());
+            anyhow!("{cause}\nat least {done} of {total} rows were imported: it is safe to run the import again")
+        })?;
+        (raised, unchanged) = (raised + result.raised, unchanged + result.unchanged);
+        progress.add(batch.len());
+    }
+    drop(progress);
+    set_top_ups(client, &args.limit, &top_ups).await?;
+
+    let result = json!({ "raised": raised, "unchanged": unchanged, "top_ups": top_ups.len(), "ended": ended_rows, "dry_run": false });
+    let text =
+        format!("raised the usage of {}{top_ups_text}; {unchanged} had used as much already", counted(raised, "key"));
+    output.print_text(&result, &text)?;
+    Ok(Exit::Ok)
+}
+
+async fn set_top_ups(client: &Client, limit: &str, top_ups: &[(String, Option<&str>, u64)]) -> anyhow::Result<()> {
+    let set = async |(key, plan, tokens): &(String, Option<&str>, u64)| {
+        client.put(&(key_path(limit, key) + "/extra"), &json!({ "tokens": tokens, "plan": plan })).await
+    };
+    let mut progress = Progress::new("top-ups set", Some(top_ups.len()).filter(|total| *total > 1000));
+    let mut results = futures_util::stream::iter(top_ups).map(set).buffer_unordered(TOP_UPS_AT_ONCE);
+    while let Some(result) = results.next().await {
+        result.map_err(|error| {
+            anyhow!("{error}\nall usage was imported, but not all top-ups: it is safe to run the import again")
+        })?;
+        progress.add(1);
+    }
+    Ok(())
+}
+
+fn read<'l>(args: &ImportArgs, limit: &'l Limit) -> anyhow::Result<Contents<'l>> {
+    let (zone, now) = (zone_of(None, limit).map_err(anyhow::Error::msg)?, now_millis());
+    let mut all = Contents::default();
+    args.sheet.read(&LAYOUT, |row| {
+        if row.time("ends_at")?.is_some_and(|end| end.instant(&zone) <= now) {
+            all.ended.get_or_insert((row.line, 0)).1 += 1;
+            return Ok(());
+        }
+        row.refuse_sums()?;
+        let plan = plan_in(row, limit).map(|name| known_plan(limit, name)).transpose()?;
+        let name = plan.map(|plan| plan.name.as_str());
+        let has_own_count = plan.is_some_and(|plan| period(&plan.rate.rate) != period(&limit.rate));
+        let (item, before) = (Item { key: row.key, used: used_in(row)?, plan: name }, all.batches.len());
+        all.batches.push(row.line, (row.key.into(), name.filter(|_| has_own_count)), &item).map_err(|first| {
+            format!("the key {:?} has other usage on line {first}: add its rows up to one", printable(row.key))
+        })?;
+        if let Some(extra) = tokens_in(row, "extra")?.filter(|extra| *extra > 0 && all.batches.len() > before) {
+            all.top_ups.push((row.key.to_owned(), name, extra));
+        }
+        Ok(())
+    })?;
+    Ok(all)
+}
+
+/// The period of a rate in the daemon's spelling, like `month`.
+fn period(rate: &str) -> Option<&str> {
+    Some(rate.split_once('/')?.1)
+}
+
+/// The usage in a row. An empty cell or `NULL` is none, but a row that ends before the cell was cut off.
+fn used_in(row: &Row<'_>) -> Result<u64, String> {
+    if !row.reaches("used") {
+        return Err(format!("the key {:?} has no usage: add it, or remove the row", printable(row.key)));
+    }
+    Ok(tokens_in(row, "used")?.unwrap_or(0))
+}
+
+fn tokens_in(row: &Row<'_>, column: &str) -> Result<Option<u64>, String> {
+    match row.count(column)? {
+        Some(tokens) if tokens > CAPACITY_MAX => Err(format!("{column} {tokens} must be at most {CAPACITY_MAX}")),
+        tokens => Ok(tokens),
+    }
+}
+
+fn known_plan<'l>(limit: &'l Limit, name: &str) -> Result<&'l Plan, String> {
+    limit.plan(name).ok_or_else(|| {
+        let known: Vec<&str> = limit.plans.iter().map(|plan| plan.name.as_str()).take(10).collect();
+        let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+        format!(
+            "the limit has no plan {:?}; it has {known}; --skip-column plan imports the usage alone",
+            printable(name)
+        )
+    })
+}

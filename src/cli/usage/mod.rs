@@ -1,0 +1,77 @@
+//! The subcommands of `usage`: their requests to the daemon, and how they print the responses.
+
+pub(super) mod args;
+mod export;
+mod import;
+mod query;
+
+use serde_json::json;
+
+use self::args::{ExtraArgs, ListArgs, UsageArgs, UsageCommand};
+use crate::cli::client::{Client, ClientError, parse};
+use crate::cli::exit::Exit;
+use crate::cli::key::args::OneKey;
+use crate::cli::output::Output;
+use crate::cli::paging::more;
+use crate::cli::terminal_text::{printable, printable_or_dash, table};
+use crate::responses::{UsagePage, UsagePeriods, UsageRow};
+
+pub(super) fn run(args: &UsageArgs) -> anyhow::Result<Exit> {
+    match &args.command {
+        UsageCommand::List(args) => args.client.ask(async |client, output| list(client, args, output).await),
+        UsageCommand::Get(which) => which.client.ask(async |client, output| get(client, which, output).await),
+        UsageCommand::Export(args) => args.client.ask(async |client, output| export::run(client, args, output).await),
+        UsageCommand::Import(args) => args.client.ask(async |client, output| import::run(client, args, output).await),
+        UsageCommand::Extra(args) => args.which.client.ask(async |client, output| extra(client, args, output).await),
+    }
+}
+
+async fn list(client: &Client, args: &ListArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {
+    let (path, sort) = (args.selection.path(client).await?, args.sort.to_lowercase());
+    let answer = client.get(&format!("{path}&sort={sort}&{}", args.page.query())).await?;
+    let page: UsagePage = parse(&answer)?;
+    output.print_text(&answer, &(rows_text(&page.usage) + &more(page.next.as_deref())))?;
+    query::warn_of_gaps(page.unnamed_keys, page.forgotten_tokens);
+    Ok(Exit::Ok)
+}
+
+async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    let answer = client.get(&query::key_path(&which.limit, &which.key)).await?;
+    output.print(&answer, |periods: &UsagePeriods| rows_text(&periods.usage))?;
+    Ok(Exit::Ok)
+}
+
+async fn extra(client: &Client, args: &ExtraArgs, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    let path = query::key_path(&args.which.limit, &args.which.key) + "/extra";
+    let answer = client.put(&path, &json!({ "tokens": args.tokens, "plan": args.plan })).await?;
+    output.print(&answer, |row: &UsageRow| {
+        let (key, until) = (printable(&row.key), printable(&row.ends_at));
+        format!("{key} has {} extra tokens until {until}, and has used {} of {}", row.extra, row.used, capacity(row))
+    })?;
+    Ok(Exit::Ok)
+}
+
+/// The capacity together with the top-up.
+fn capacity(row: &UsageRow) -> String {
+    row.capacity.map_or_else(|| "unlimited".to_owned(), |capacity| capacity.saturating_add(row.extra).to_string())
+}
+
+fn rows_text(rows: &[UsageRow]) -> String {
+    let header = ["KEY", "PLAN", "USED", "CAPACITY", "EXTRA", "PERCENT", "STARTS", "ENDS", "FINAL"];
+    let cells = |row: &UsageRow| {
+        let allowed = row.capacity.map(|capacity| u128::from(capacity) + u128::from(row.extra));
+        let percent = allowed.and_then(|allowed| (u128::from(row.used) * 100).checked_div(allowed));
+        vec![
+            printable(&row.key),
+            printable_or_dash(row.plan.as_deref()),
+            row.used.to_string(),
+            row.capacity.map_or_else(|| "unlimited".to_owned(), |capacity| capacity.to_string()),
+            row.extra.to_string(),
+            percent.map_or_else(|| "-".to_owned(), |percent| percent.to_string()),
+            printable(&row.starts_at),
+            printable(&row.ends_at),
+            if row.r#final { "yes" } else { "no" }.to_owned(),
+        ]
+    };
+    table(&header, rows.iter().map(cells).collect())
+}

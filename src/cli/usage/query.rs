@@ -1,0 +1,57 @@
+//! Asks for rows of usage, and says what a list of them lacks.
+
+use std::fmt::Write as _;
+
+use spillgate_core::limit::format_instant;
+
+use super::args::Selection;
+use crate::cli::client::Client;
+use crate::cli::output::note;
+use crate::cli::paging::escape;
+use crate::cli::sheet::zone_of;
+
+/// The path of the usage under a limit.
+pub(super) fn path(limit: &str) -> String {
+    format!("/v1/usage/{}", escape(limit))
+}
+
+/// The path of a key's usage.
+pub(super) fn key_path(limit: &str, key: &str) -> String {
+    format!("{}/{}", path(limit), escape(key))
+}
+
+impl Selection {
+    /// The path of the list, with a query that is not empty.
+    pub(super) async fn path(&self, client: &Client) -> anyhow::Result<String> {
+        let by_end = self.ended_after.or(self.ended_before).is_some();
+        let period = self.period.as_deref().unwrap_or(if by_end { "all" } else { "current" });
+        let mut path = format!("{}?period={}", path(&self.limit), period.to_lowercase());
+        if let Some(percent) = self.min_percent {
+            write!(path, "&min_percent={percent}")?;
+        }
+        if by_end {
+            let zone = zone_of(None, &client.limit(&self.limit).await?).map_err(anyhow::Error::msg)?;
+            for (name, time) in [("ended_after", self.ended_after), ("ended_before", self.ended_before)] {
+                if let Some(time) = time {
+                    write!(path, "&{name}={}", escape(&format_instant(time.instant(&zone))))?;
+                }
+            }
+        }
+        Ok(path)
+    }
+}
+
+/// Warns of usage that a list can't show.
+pub(super) fn warn_of_gaps(unnamed_keys: u64, forgotten_tokens: u64) {
+    if unnamed_keys > 0 {
+        note(&format!(
+            "keys that are missing here because the node lacks their text: {unnamed_keys}; they were counted by an older \
+             version, and each appears with its next request or setting"
+        ));
+    }
+    if forgotten_tokens > 0 {
+        note(&format!(
+            "tokens that are missing here because a full table has forgotten them: {forgotten_tokens}; raise max_keys in [node]"
+        ));
+    }
+}
