@@ -33,6 +33,8 @@ pub enum Kind {
     UnknownRule,
     /// The key has no settings.
     NoSettings,
+    /// The limit keeps no usage.
+    NotMetered,
     /// The route doesn't support the method.
     MethodNotAllowed,
     /// The body did not arrive in time.
@@ -71,6 +73,7 @@ impl Kind {
             Self::UnknownLimit => ("urn:spillgate:problem:unknown-limit", "Unknown limit", StatusCode::NOT_FOUND),
             Self::UnknownRule => ("urn:spillgate:problem:unknown-rule", "Unknown rule", StatusCode::NOT_FOUND),
             Self::NoSettings => ("urn:spillgate:problem:no-settings", "No settings", StatusCode::NOT_FOUND),
+            Self::NotMetered => ("urn:spillgate:problem:not-metered", "Not metered", StatusCode::CONFLICT),
             Self::MethodNotAllowed => {
                 ("urn:spillgate:problem:method-not-allowed", "Method not allowed", StatusCode::METHOD_NOT_ALLOWED)
             }

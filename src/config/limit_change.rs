@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use spillgate_core::limit::Limit;
 use spillgate_core::records::{LIMIT_BYTES_MAX, LimitChange, Record};
+use spillgate_core::time::Nanos;
 
 use super::limit_json::limit_of_json;
 
@@ -12,13 +13,13 @@ use super::limit_json::limit_of_json;
 /// # Errors
 /// All mistakes in the limit.
 pub fn limit_of_change(change: &LimitChange) -> Result<Option<Limit>, String> {
-    let LimitChange { name, limit: Some(text), is_secret, .. } = change else { return Ok(None) };
+    let LimitChange { name, limit: Some(text), is_secret, at, .. } = change else { return Ok(None) };
     if text.len() > LIMIT_BYTES_MAX {
         let bytes = text.len();
         return Err(format!("limit {name:?} takes {bytes} bytes as JSON, at most {LIMIT_BYTES_MAX} are allowed here"));
     }
     let members: Map<String, Value> = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    Ok(Some(limit_of_json(name, &members)?.with_secret_keys(*is_secret)))
+    Ok(Some(limit_of_json(name, &members)?.with_secret_keys(*is_secret).with_changed_at(Nanos::from_millis(*at).0)))
 }
 
 /// A [`LimitChange`] as versions up to 0.2.0 have it.

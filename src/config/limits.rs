@@ -106,7 +106,7 @@ fn read_rule(section: &Section<'_>) -> Option<RuleSpec> {
     let lease_ttl = section.duration("lease_ttl");
     let algorithm = algorithm.or(rate.map(Algorithm::default_for));
     let (anchor, ban) = (read_anchor(section, algorithm), read_ban(&section.table("ban")));
-    let burst = section.count("burst");
+    let (burst, history) = (section.count("burst"), section.count("history"));
     let accuracy = read_accuracy(section);
     let confirm_wait = section.duration("confirm_wait");
     let on_partition = word(section, "on_partition", ON_PARTITIONS, OnPartition::as_str);
@@ -116,6 +116,7 @@ fn read_rule(section: &Section<'_>) -> Option<RuleSpec> {
     let mut spec = RuleSpec { anchor, ban, ..RuleSpec::new(algorithm?, rate?) };
     spec.lease_ttl = lease_ttl.map_or(spec.lease_ttl, |t| t.value);
     spec.burst = burst.map(|b| b.value);
+    spec.history = history.and_then(|periods| u8::try_from(periods.value).ok());
     spec.accuracy = accuracy;
     spec.confirm_wait = confirm_wait.map_or(spec.confirm_wait, |t| t.value);
     spec.on_partition = on_partition.unwrap_or(spec.on_partition);
@@ -222,6 +223,7 @@ const fn key_at_fault(error: &LimitError) -> &'static str {
         LimitError::Name(_) | LimitError::Duplicate(_) | LimitError::PlanName(_) => known!("name"),
         LimitError::MonthsOfOther(..) => known!("rate"),
         LimitError::Ban => known!("ban"),
+        LimitError::History(_) | LimitError::HistoryOfOther(_) => known!("history"),
         LimitError::Burst(_) | LimitError::BurstOfWindow(..) | LimitError::BurstOfFixed(..) => known!("burst"),
         LimitError::DelayOfOther(_) => known!("max_delay"),
         LimitError::MaxOvershoot(_) => known!("max_overshoot"),

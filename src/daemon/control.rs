@@ -26,6 +26,7 @@ use crate::driver::Driver;
 use crate::gateways::{Gateways, UnknownAddresses};
 use crate::redis::{Central, Mode};
 use crate::responses;
+use crate::storage::files_set_aside;
 use crate::storage::snapshot::SnapshotFile;
 use crate::telemetry::history::History;
 use crate::telemetry::metrics::{Metrics, Sample};
@@ -85,6 +86,14 @@ pub(super) struct Parts {
 }
 
 impl DaemonControl {
+    fn forgotten_tokens(&self) -> BTreeMap<String, u64> {
+        self.driver.node().table().forgotten(self.driver.now()).into_iter().map(|of| (of.limit, of.tokens)).collect()
+    }
+
+    fn files_set_aside(&self) -> Vec<String> {
+        self.snapshots.as_ref().map(|file| files_set_aside(file.directory())).unwrap_or_default()
+    }
+
     pub(super) fn new(parts: Parts, config: &Config, file: Option<PathBuf>, load: LoadConfig) -> Self {
         let Parts { driver, metrics, cluster, central, snapshots, records, traffic, access } = parts;
         let certificate_files = match config.cluster.as_ref().map(|c| &c.credentials) {
@@ -240,6 +249,8 @@ impl Control for DaemonControl {
             leases: self.driver.node().lease_tallies(self.driver.now()),
             peers: self.driver.peers(),
             evictions: self.driver.node().table().evictions(),
+            forgotten: self.forgotten_tokens(),
+            files_set_aside: self.files_set_aside().len(),
             records: self.driver.node().records().counts(),
             bytes: (self.traffic.sent.load(Relaxed), self.traffic.received.load(Relaxed)),
             frames_refused: self.traffic.refused.load(Relaxed),
@@ -306,6 +317,8 @@ impl Control for DaemonControl {
             broken_links: self.driver.node().broken_links(self.driver.now().at).into_iter().map(Into::into).collect(),
             members_changed_ms: changed_at.map(|at| millis(at.elapsed())),
             keys_evicted: self.driver.node().table().evictions(),
+            forgotten_tokens: self.forgotten_tokens(),
+            files_set_aside: self.files_set_aside(),
             snapshots_fail: self.snapshots.as_ref().is_some_and(|file| file.is_failing()),
             configuration_error: error.or_else(|| self.access_error.lock().clone()),
             restart_needed,

@@ -19,6 +19,7 @@ use spillgate_core::view::ReplicaId;
 use super::CouldNotStart;
 use super::runtime_thread::RuntimeThread;
 use super::snapshots::Snapshots;
+use super::usage::UsageWriter;
 use crate::api::{Access, AccessError, AccessSettings, TlsFiles};
 use crate::cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials};
 use crate::config::{
@@ -28,6 +29,7 @@ use crate::config::{
 use crate::driver::Driver;
 use crate::redis::{self, Central, When};
 use crate::storage::snapshot::{self, Identity, Keyring, SnapshotFile};
+use crate::storage::usage::{self, UsageLog};
 
 /// The number of shards of the table for each core, and the most in all. With this many, two threads seldom need the
 /// same shard, and what a check reads of a shard stays in the core's cache. 256 shards on two cores made a check about
@@ -77,10 +79,15 @@ pub(super) fn incarnation() -> u64 {
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// The head of the last snapshot, see [`snapshot::peek`].
+/// The head of the log of usage or of the last snapshot, see [`snapshot::peek`]. The two have different keys of the hash
+/// only after a crash during a join. The usage is then worth more.
 pub(super) fn last_run(config: &Config) -> Option<Identity> {
     let directory = config.node.data_dir.as_deref()?;
-    snapshot::peek(directory, &config.node.id, config.cluster.as_ref().map(|c| c.name.as_str()))
+    let cluster = config.cluster.as_ref().map(|c| c.name.as_str());
+    let of_snapshot = snapshot::peek(directory, cluster);
+    let Some(mut head) = usage::peek(directory, cluster) else { return of_snapshot };
+    head.incarnation = head.incarnation.max(of_snapshot.map_or(0, |head| head.incarnation));
+    Some(head)
 }
 
 pub(super) fn open_snapshots(
@@ -96,6 +103,7 @@ pub(super) fn open_snapshots(
     let directory = config.node.data_dir.as_deref().unwrap_or(Path::new("."));
     Snapshots {
         file: Arc::new(SnapshotFile::new(directory, identity, config.node.max_keys + LEASES_MAX + ENDED_MAX)),
+        usage: parking_lot::Mutex::new(UsageWriter::new(UsageLog::new(directory))),
         driver: driver.clone(),
         keyring,
         every: config.node.snapshot_interval.into(),

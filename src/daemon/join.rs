@@ -38,6 +38,11 @@ impl Join {
     pub(super) async fn run(self) {
         self.control.began_alone.store(self.join().await, Relaxed);
         self.control.become_ready();
+        // a table from version 0.2.0 has no texts of keys, but the settings have
+        let driver = self.driver.clone();
+        let name_keys =
+            move || driver.node().records().chunks().for_each(|some| driver.node().renew_rules(&some, driver.now()));
+        drop(tokio::task::spawn_blocking(name_keys));
         let (mut refused, mut hash_key, mut is_out) = (false, self.restored_key, false);
         loop {
             self.log_staying_out(&mut is_out);
@@ -72,13 +77,13 @@ impl Join {
         }
     }
 
-    /// Warns if the node has taken over a table with another key of the hash. Its own counts mean nothing under that key.
+    /// Warns if the node has taken over a table with another key of the hash. Only its metered keys are added to that table.
     fn follow_hash_key(&self, own: &mut Option<[u8; 16]>) {
         let Some(origin) = self.driver.node().origin() else { return };
         if own.replace(origin.hash_key).is_some_and(|own| own != origin.hash_key) {
             tracing::warn!(
-                "this node's snapshot or earlier counts are not used, because the cluster hashes keys with another key: \
-                it was begun under another secret or `ca` file, by a node without a snapshot of that time"
+                "this node's snapshot or earlier counts are not used, except for metered usage, because the cluster hashes keys \
+                with another key: this was a single node, or the cluster was begun under another secret or `ca` file"
             );
         }
     }

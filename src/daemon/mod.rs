@@ -22,6 +22,7 @@ mod sampling;
 mod snapshots;
 mod systemd;
 mod traffic;
+mod usage;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -195,6 +196,7 @@ impl Daemon {
         tasks.spawn(sampling::run(self.driver.clone(), self.cluster.clone(), history, stopped.clone()));
         if let Some(snapshots) = &self.snapshots {
             tasks.spawn(snapshots.clone().run(stopped.clone()));
+            tasks.spawn(snapshots.clone().run_usage(stopped.clone()));
         }
         self.start_gossip(&mut tasks, &stopped);
         if let Some(central) = self.central.take() {

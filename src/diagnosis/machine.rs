@@ -148,7 +148,13 @@ fn memory(health: &Health) -> Check {
             "Raise `max_keys` in [node] if there is memory. `spillgate status` shows whether one client invents new keys.",
         )
     });
-    Check::new("keys", "none in use was forgotten", finding)
+    let forgotten = health.forgotten_tokens.iter().map(|(limit, tokens)| {
+        Finding::new(
+            format!("{tokens} tokens are missing from the usage of limit {}, because the table was full", printable(limit)),
+            "Raise `max_keys` in [node]. `spillgate usage import` restores the usage from an export or from another node.",
+        )
+    });
+    Check::new("keys", "none in use was forgotten", finding.into_iter().chain(forgotten))
 }
 
 /// Always passes, because slices are made anew from the counts after a crash. Scripts may rely on the check's name.
@@ -163,5 +169,12 @@ fn snapshots(health: &Health) -> Check {
             "The node's log says why. Usually the disk is full, or `data_dir` belongs to another user.",
         )
     });
-    Check::new("snapshots", "none failed", finding)
+    let set_aside = health.files_set_aside.iter().map(|file| {
+        Finding::new(
+            format!("the node could not use the data in {}, and runs without it", printable(file)),
+            "The log of that start says why. To use the data, stop the node, correct the cause, and give the file its \
+             earlier name. Otherwise remove the file from `data_dir`.",
+        )
+    });
+    Check::new("snapshots", "none failed", finding.into_iter().chain(set_aside))
 }

@@ -22,8 +22,13 @@ impl Driver {
     /// The last record that was refused. All others have been applied.
     pub fn merge(&self, records: Vec<Record>, source: Source) -> Result<(), RecordError> {
         let merged = self.keep(self.0.node.merge(records, source, self.now()));
-        self.0.node.flush(self.now(), &mut &*self.0);
+        self.send_changes();
         merged
+    }
+
+    /// Sends changed records and urgent counts to the peers at once.
+    pub fn send_changes(&self) {
+        self.0.node.flush(self.now(), &mut &*self.0);
     }
 
     /// Handles a peer's message about records. Returns whether a limit has changed, and why something was refused.
@@ -41,7 +46,7 @@ impl Driver {
     pub fn lift_ban(&self, limit: LimitRef<'_>, key: &str) {
         if let Some(record) = self.0.node.lift_ban(limit, key, self.now()) {
             self.keep_ban(record);
-            self.0.node.flush(self.now(), &mut &*self.0);
+            self.send_changes();
         }
     }
 

@@ -1,5 +1,7 @@
 //! What may need an operator's attention: `health` in the response to `GET /v1/cluster`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use spillgate_core::view::BrokenLink;
 use utoipa::ToSchema;
@@ -34,6 +36,10 @@ pub struct Health {
     pub open_files_max: Option<u64>,
     /// Keys that were removed because the table was full, although some of their tokens were used.
     pub keys_evicted: u64,
+    /// For each limit, the metered tokens that are missing from its usage because the table was full.
+    pub forgotten_tokens: BTreeMap<String, u64>,
+    /// The files in `data_dir` whose data the node could not use. They are listed until somebody removes them.
+    pub files_set_aside: Vec<String>,
     /// Always empty, because a crash costs no tokens. Clients may rely on the member.
     pub depleted_limits: Vec<String>,
     /// Whether the last snapshot could not be written.

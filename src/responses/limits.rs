@@ -43,6 +43,10 @@ pub struct Limit {
     /// `null` unless the limit is a calendar window.
     pub timezone: Option<String>,
     pub starts: Option<String>,
+    /// How many ended periods of each key are kept. Only present if the limit itself says so. The default is 1 for a
+    /// calendar window, and else 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<u8>,
     pub ban: Option<BanRule>,
     pub overrides: Vec<Override>,
     pub plans: Vec<Plan>,

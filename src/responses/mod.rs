@@ -10,6 +10,7 @@ mod health;
 mod history;
 mod keys;
 mod limits;
+mod usage;
 
 use spillgate_core::time::Nanos;
 
@@ -19,6 +20,7 @@ pub use health::{CertificateHealth, Health, LinkHealth, SeedHealth};
 pub use history::{History, LimitHistory, NodeRates, Rates};
 pub use keys::{Ban, BansPage, Key, KeySettings, KeysPage, KeysSet, Replica, Top, TopKey};
 pub use limits::{BanRule, DeletedLimit, Limit, Limits, Override, Plan, Rate, SetLimit};
+pub use usage::{UsagePage, UsagePeriods, UsageRaised, UsageRow};
 
 /// Milliseconds with three decimals, since times between nodes are often shorter than one millisecond.
 pub fn millis(time: Nanos) -> f64 {

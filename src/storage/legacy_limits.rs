@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use spillgate_core::records::Record;
 
-use super::{check_owner, path_aside};
+use super::{UNUSABLE, check_owner, path_aside};
 use crate::config::LegacyChange;
 
 /// The file's name in the data directory.
@@ -51,7 +51,7 @@ impl LegacyFile {
         });
         let file = Self { path, is_usable: taken.is_ok() };
         if let Err(why) = taken {
-            let (path, kept_as) = (file.path.display(), path_aside(&file.path).display().to_string());
+            let (path, kept_as) = (file.path.display(), path_aside(&file.path, UNUSABLE).display().to_string());
             tracing::error!(why, %path, kept_as, "the limits set by callers can't be used");
         }
         Some(file)
@@ -59,8 +59,11 @@ impl LegacyFile {
 
     /// Removes the file. If a part of it could not be used, it is kept under another name.
     pub fn retire(self) {
-        let retired =
-            if self.is_usable { fs::remove_file(&self.path) } else { fs::rename(&self.path, path_aside(&self.path)) };
+        let retired = if self.is_usable {
+            fs::remove_file(&self.path)
+        } else {
+            fs::rename(&self.path, path_aside(&self.path, UNUSABLE))
+        };
         if let Err(error) = retired {
             tracing::warn!(%error, path = %self.path.display(), "this file is no longer needed, but can't be removed");
         }

@@ -1,6 +1,6 @@
 //! Keeps the records of limits, settings and bans on disk, so that they survive a restart of the whole cluster.
 //!
-//! The file is a log. After its first line come frames: a length of 4 bytes, a checksum of 8, and the content. The first
+//! The file is a log. After its first line come [frames](super::frames). The first
 //! frame has the cluster's name, and each further one a list of records. A change appends one frame, so it is kept
 //! completely or not at all. The file is written anew when most of its records are outdated.
 
@@ -8,20 +8,18 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
-use ring::digest::{SHA256, digest};
 use spillgate_core::node::Node;
 use spillgate_core::records::{Record, Records, Source, batches, decode, encode};
 use spillgate_core::time::Now;
 
+use super::frames::{read_frame, read_up_to, write_frame};
 use super::legacy_limits::LegacyFile;
 use super::snapshot::replace_file;
-use super::{check_owner, path_aside};
+use super::{UNUSABLE, check_owner, path_aside};
 
 /// The file's name in the data directory.
 const NAME: &str = "spillgate.keys";
 const FIRST_LINE: &[u8] = b"spillgate keys 1\n";
-/// The longest frame, in bytes. A request or a message of a peer is shorter.
-const FRAME_BYTES_MAX: usize = 16 << 20;
 /// How many outdated records a file may have in any case.
 const OUTDATED_MAX: usize = 1000;
 
@@ -66,10 +64,10 @@ impl RecordLog {
     fn read(&mut self, take: impl FnMut(Vec<Record>)) {
         let path = self.directory.join(NAME);
         match File::open(&path).and_then(|file| self.read_frames(BufReader::new(file), take)) {
-            Ok(records) => self.written = Some(records),
+            Ok(records) => self.written = records,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
-                let aside = path_aside(&path);
+                let aside = path_aside(&path, UNUSABLE);
                 let copied = fs::copy(&path, &aside);
                 self.is_unread = copied.is_err();
                 let kept_as = copied.map_or_else(|e| e.to_string(), |_| aside.display().to_string());
@@ -78,8 +76,9 @@ impl RecordLog {
         }
     }
 
-    /// Returns the number of records. Goes on after a damaged frame, and returns the error at the end.
-    fn read_frames(&self, mut file: impl Read, mut take: impl FnMut(Vec<Record>)) -> io::Result<usize> {
+    /// Returns the number of records, or `None` if the file must be written anew because it is a single node's. Goes on
+    /// after a damaged frame, and returns the error at the end.
+    fn read_frames(&self, mut file: impl Read, mut take: impl FnMut(Vec<Record>)) -> io::Result<Option<usize>> {
         if read_up_to(&mut file, FIRST_LINE.len())? != FIRST_LINE {
             return Err(io::Error::other("the file has an unknown format"));
         }
@@ -88,7 +87,7 @@ impl RecordLog {
         let mut result = Ok(0);
         loop {
             match read_frame(&mut file) {
-                Ok(None) => return result,
+                Ok(None) => return result.map(|count| Some(count).filter(|_| cluster == self.cluster)),
                 Ok(Some(content)) => {
                     let records: Vec<Record> = decode(&content).map_err(io::Error::other)?;
                     result = result.map(|count| count + records.len());
@@ -137,38 +136,6 @@ impl RecordLog {
         }
         file.flush()?;
         Ok(written)
-    }
-}
-
-fn checksum(content: &[u8]) -> Vec<u8> {
-    digest(&SHA256, content).as_ref()[..8].to_vec()
-}
-
-fn write_frame(file: &mut impl Write, content: &[u8]) -> io::Result<()> {
-    let length = u32::try_from(content.len()).map_err(io::Error::other)?;
-    file.write_all(&[&length.to_le_bytes()[..], &checksum(content), content].concat())
-}
-
-fn read_up_to(file: &mut impl Read, most: usize) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    file.take(most as u64).read_to_end(&mut bytes)?;
-    Ok(bytes)
-}
-
-/// The content of the next frame, or `None` at the end of the file.
-fn read_frame(file: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
-    let cut = || io::Error::other("the file ends within a change, as after a crash while it was written");
-    let head = read_up_to(file, 12)?;
-    if head.is_empty() {
-        return Ok(None);
-    }
-    let (length, sum) = head.split_first_chunk().ok_or_else(cut)?;
-    let length = u32::from_le_bytes(*length) as usize;
-    let content = read_up_to(file, length.min(FRAME_BYTES_MAX))?;
-    match content.len() == length {
-        true if checksum(&content) == sum => Ok(Some(content)),
-        true => Err(io::Error::new(io::ErrorKind::InvalidData, "a change has a wrong checksum")),
-        false => Err(cut()),
     }
 }
 

@@ -4,6 +4,7 @@
 //! Everything else is read from the node for each scrape and rendered by a new recorder, so that removed limits and
 //! peers disappear from the output.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -41,6 +42,10 @@ pub struct Sample<'a> {
     pub peers: Vec<PeerView>,
     /// Keys evicted although some of their tokens were used.
     pub evictions: u64,
+    /// For each limit, the metered tokens that a full table has dropped.
+    pub forgotten: BTreeMap<String, u64>,
+    /// How many files in `data_dir` were set aside because their data can't be used.
+    pub files_set_aside: usize,
     /// The keys that have settings or are banned.
     pub records: Counts,
     /// Bytes of frames sent and received.
@@ -182,6 +187,10 @@ fn limits(sample: &Sample<'_>) {
         gauge!("spillgate_keys", labels()).set(tally.keys as f64);
     }
     counter!("spillgate_evictions_total").absolute(sample.evictions);
+    describe_gauge!("spillgate_usage_forgotten_tokens", "Metered tokens that are missing because the table was full");
+    for (limit, tokens) in &sample.forgotten {
+        gauge!("spillgate_usage_forgotten_tokens", "limit" => limit.clone()).set(*tokens as f64);
+    }
     describe_gauge!("spillgate_key_settings", "Keys that have settings of their own");
     gauge!("spillgate_key_settings").set(sample.records.settings as f64);
     describe_gauge!("spillgate_bans", "Keys that are banned");
@@ -277,6 +286,8 @@ fn snapshots(sample: &Sample<'_>) {
         counter!("spillgate_snapshots_total", "outcome" => outcome).absolute(n);
     }
     gauge!("spillgate_snapshot_bytes").set(bytes as f64);
+    describe_gauge!("spillgate_files_set_aside", "Files in data_dir whose data the node could not use");
+    gauge!("spillgate_files_set_aside").set(sample.files_set_aside as f64);
 }
 
 fn resp(sample: &Sample<'_>) {

@@ -59,6 +59,8 @@ fn abouts(algorithm: u8) -> Vec<KeyItem> {
         KeyItem::Count(Count { reset: 1_700_000_000_500, ..count }),
         KeyItem::Refund(Refund { unplaced: tokens(4), uncounted: 2, hops: 3 }),
         KeyItem::Copy(Copied { level, reset: Some((1_700_000_000_500, 900)), slots: vec![slot] }),
+        KeyItem::Name(Box::new(wire::Name { text: "k".into(), named_at: 1, moves: Vec::new() })),
+        KeyItem::Ended(wire::CopiedPeriod { part: MINUTE - 1, used: tokens(30), slots: vec![slot] }),
     ]
 }
 

@@ -139,6 +139,25 @@ tests:
           - exp_labels: { severity: warning, job: spillgate, instance: a, outcome: failed }
             exp_annotations: { summary: a cannot write its snapshots }
 
+  - name: a file is set aside until somebody removes it, and usage is forgotten
+    interval: 1m
+    input_series:
+      - { series: 'spillgate_files_set_aside{job="spillgate", instance="a"}', values: 1x5 0x5 }
+      - { series: 'spillgate_usage_forgotten_tokens{job="spillgate", instance="b", limit="monthly"}', values: _x3 70x5 }
+    alert_rule_test:
+      - alertname: SpillgateDataSetAside
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: spillgate, instance: a }
+            exp_annotations: { summary: "a could not use some of its data, and runs without it" }
+      - { alertname: SpillgateDataSetAside, eval_time: 8m }
+      - { alertname: SpillgateUsageForgotten, eval_time: 2m }
+      - alertname: SpillgateUsageForgotten
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: spillgate, instance: b, limit: monthly }
+            exp_annotations: { summary: b has forgotten usage of monthly }
+
   - name: keys are forgotten all the time
     interval: 1m
     input_series:

@@ -114,6 +114,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write its snapshots"
 
+      - alert: SpillgateDataSetAside
+        expr: spillgate_files_set_aside > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} could not use some of its data, and runs without it"
+
+      - alert: SpillgateUsageForgotten
+        expr: spillgate_usage_forgotten_tokens > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has forgotten usage of {{ $labels.limit }}"
+
       - alert: SpillgateTableFull
         expr: rate(spillgate_evictions_total[5m]) > 0
         for: 10m

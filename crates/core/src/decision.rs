@@ -63,7 +63,7 @@ impl Catalog {
         let find = |name| self.limits.find(name).ok_or_else(|| CheckError::unknown_limit(name));
         match limit {
             LimitRef::Named(name) => find(name).map(|limit| (limit.rule_for(key), Some(limit))),
-            LimitRef::Plan(name, plan) => find(name).and_then(|limit| Ok((limit.plan(plan)?, Some(limit)))),
+            LimitRef::Plan(name, plan) => find(name).and_then(|limit| Ok((limit.plan_for(plan, key)?, Some(limit)))),
             LimitRef::Inline(rule) => Ok((rule, None)),
         }
     }
@@ -83,6 +83,19 @@ impl Catalog {
             Some(ban) => Cow::Owned(Arc::new(rule.with_ban(Some(ban.ends.unwrap_or(u64::MAX))))),
             None => rule,
         })
+    }
+
+    /// This node's rule for a key that has, or had, the configured rule `of`. The plan that was named stays, if the limit
+    /// still has it. `None` if this node can't tell. The key then keeps `of`.
+    pub(crate) fn renewed(&self, of: &Rule, key: Option<&str>, now: Now) -> Option<Arc<Rule>> {
+        let limit = self.limits.find(of.limit())?;
+        let plan = of.asked_plan().filter(|plan| limit.find_plan(plan).is_some());
+        // the count of a plan that this node lacks must not end up in another period
+        if plan.is_none() && of.count_tag() != 0 {
+            return None;
+        }
+        let Some(key) = key else { return self.rule_like(of) };
+        self.rule(LimitRef::Named(of.limit()).or_plan(plan.map(|plan| &**plan)), key, now).ok().map(Cow::into_owned)
     }
 }
 

@@ -11,6 +11,12 @@ impl KeyId {
         Self(self.0 ^ u64::MAX as u128)
     }
 
+    /// The id of the key's count with that [tag](crate::limit::Rule::count_tag). It is in the same shard. Applied to
+    /// the id of that count, this returns the key's id.
+    pub(crate) const fn of_count(self, tag: u64) -> Self {
+        Self(self.0 ^ tag as u128)
+    }
+
     /// The bytes that peers receive.
     pub const fn to_bytes(self) -> [u8; 16] {
         self.0.to_le_bytes()

@@ -16,6 +16,8 @@
 //!
 //! **The [`records`] are what callers change while the cluster runs**: limits, and the [`settings`] and [`bans`] of keys.
 //!
+//! **A metered limit keeps what a company bills by**: each key's text and its ended periods, see [`metering`].
+//!
 //! Each kind of state has one owner, and only [`node`] knows them all. That module also states the order of all locks.
 #![forbid(unsafe_code)]
 
@@ -31,6 +33,7 @@ pub mod lease;
 mod leasing;
 pub mod limit;
 pub mod membership;
+pub mod metering;
 pub mod node;
 mod outbox;
 mod peers;

@@ -153,7 +153,7 @@ fn prepare(api: &Api, limit: &str, changes: &[KeyChange]) -> Result<Prepared, (P
 }
 
 /// Applies records at all nodes. Returns whether they are saved on this node's disk.
-fn apply(api: &Api, records: Vec<Record>) -> Result<bool, Problem> {
+pub(super) fn apply(api: &Api, records: Vec<Record>) -> Result<bool, Problem> {
     api.refuse_if_draining()?;
     let merged = api.driver.merge(records, Source::Own);
     let is_persistent = api.control.save_records();

@@ -17,7 +17,7 @@ pub async fn get_key(State(api): Shared, path: PathResult<(String, String)>) -> 
     let usage =
         api.driver.node().usage(LimitRef::Named(&limit), &key, api.driver.now()).map_err(|e| api.problem(&e))?;
     let state = match &explanation {
-        Some(explanation) if !usage.rule.rate().is_fixed() => view::key(&limit, &key, explanation),
+        Some(explanation) if usage.rule.has_counts() => view::key(&limit, &key, explanation),
         _ => view::unknown_key(&limit, &key, &usage.rule),
     };
     Ok(answer::json(&view::with_usage(state, &usage)))

@@ -17,6 +17,8 @@ mod parameters;
 mod ratelimit;
 mod router;
 mod status;
+mod usage;
+mod usage_list;
 mod view;
 
 use std::sync::Arc;

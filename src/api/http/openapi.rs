@@ -7,7 +7,7 @@ use axum::http::{Method, StatusCode};
 use serde_json::{Map, Value, json};
 use utoipa::OpenApi;
 
-use super::allow;
+use super::{allow, usage};
 use crate::api::server::rights::{Need, need};
 use crate::config::json_schema;
 use crate::responses::Problem;
@@ -15,7 +15,7 @@ use crate::responses::Problem;
 /// The responses that leave out all members without a value.
 const SPARSE: [&str; 5] = ["DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey"];
 /// The only members that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 2] = [("Limit", "secret"), ("Ban", "persistent")];
+const OPTIONAL: [(&str, &str); 3] = [("Limit", "secret"), ("Limit", "history"), ("Ban", "persistent")];
 
 /// The parts of the document that the router doesn't know.
 #[derive(OpenApi)]
@@ -24,7 +24,7 @@ struct Unrouted;
 
 /// Returns the description of the API, given the one that is derived from the router's routes.
 pub fn document(routes: utoipa::openapi::OpenApi) -> Value {
-    let mut document = json!(Unrouted::openapi().merge_from(routes));
+    let mut document = json!(Unrouted::openapi().merge_from(usage::Unrouted::openapi()).merge_from(routes));
     document["security"] = json!([{}, { "token": [] }]);
     document["components"]["securitySchemes"] = json!({ "token": { "type": "http", "scheme": "bearer" } });
     let paths = members(&mut document["paths"]).map(|(path, item)| {

@@ -13,7 +13,9 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::guard::guard;
-use super::{bans, checks, dashboard, key_settings, keys, leases, limits, openapi, ratelimit, status};
+use super::{
+    bans, checks, dashboard, key_settings, keys, leases, limits, openapi, ratelimit, status, usage, usage_list,
+};
 use crate::api::problem::{Kind, Problem};
 use crate::api::server::body;
 use crate::api::{Api, answer};
@@ -37,6 +39,8 @@ fn all_routes() -> OpenApiRouter<Arc<Api>> {
         .routes(routes!(leases::list))
         .routes(routes!(key_settings::list))
         .routes(routes!(key_settings::get))
+        .routes(routes!(usage_list::list))
+        .routes(routes!(usage::get))
         .routes(routes!(bans::list))
         .routes(routes!(status::cluster))
         .routes(routes!(status::history))
@@ -67,6 +71,8 @@ fn changing_routes() -> OpenApiRouter<Arc<Api>> {
         .routes(routes!(limits::set_limit, limits::delete_limit))
         .routes(routes!(key_settings::set_many))
         .routes(routes!(key_settings::set, key_settings::delete))
+        .routes(routes!(usage::raise_many))
+        .routes(routes!(usage::raise))
         .routes(routes!(bans::set_inline))
         .routes(routes!(bans::set, bans::delete))
         .routes(routes!(ratelimit::should_rate_limit))

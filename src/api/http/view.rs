@@ -71,6 +71,7 @@ pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>) -> response
         reserve: spec.reserve.iter().map(|r| (r.priority.clone(), r.fraction)).collect(),
         timezone: rule.anchor().map(|anchor| anchor.zone.name().to_owned()),
         starts: rule.anchor().map(|anchor| anchor.starts.to_string()),
+        history: spec.history,
         ban: spec.ban.map(|ban| responses::BanRule { after: ban.after, r#for: ban.time.to_string() }),
         overrides: overrides.collect(),
         plans: limit.plans().map(|(name, rule)| responses::Plan { name: name.to_owned(), rate: rate(rule) }).collect(),

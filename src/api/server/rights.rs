@@ -34,6 +34,8 @@ pub fn need(method: &Method, path: &str) -> Need {
         }
         _ if is_below("/v1/allow") => Need::Application,
         _ if reads && (is_below("/v1/keys") || is_below("/v1/leases")) => Need::ApplicationOrRead,
+        // the usage of one key
+        _ if reads && path.strip_prefix("/v1/usage/").is_some_and(|rest| rest.contains('/')) => Need::ApplicationOrRead,
         _ if is_below("/v1/leases") => Need::Application,
         _ if !reads => Need::Admin,
         "/" | "/healthz" | "/readyz" | "/healthcheck" | "/openapi.json" => Need::Nothing,

@@ -1,6 +1,8 @@
 //! The keys of `[[limit]]`, and of the tables in it.
 
-use spillgate_core::limit::{Accuracy, Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, COST_MAX, LEASE_TTL_MAX, OnPartition};
+use spillgate_core::limit::{
+    Accuracy, Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, COST_MAX, HISTORY_MAX, LEASE_TTL_MAX, OnPartition,
+};
 use spillgate_core::rate::{PERIOD_MAX, PERIOD_MIN};
 use spillgate_core::time::Nanos;
 
@@ -112,6 +114,12 @@ pub(super) static LIMIT: &[Key] = &[
         Kind::Text,
         "calendar-window: the local time at which any one period starts, like \"2026-01-31T00:00\". Default: midnight on \
          January 1, the 1st of a month, or a Monday.",
+    ),
+    key(
+        "history",
+        Kind::Count { least: 0, most: HISTORY_MAX as u64 },
+        "calendar-window and fixed-window: how many ended periods of each key are kept for billing. With 1 or more, the \
+         limit is metered, and its usage can be listed. Default: 1 for calendar-window, else 0.",
     ),
     key("ban", Kind::Table(BAN), "Bans a key that is refused again and again. Default: never."),
     key(

@@ -129,6 +129,7 @@ pub fn window(rate: Rate, multiplier: u32, calendar: Option<&Zone>) -> RuleSpec 
     match monthly.zip(calendar) {
         Some((rate, zone)) => RuleSpec {
             anchor: Anchor { zone: zone.clone(), ..Anchor::default() },
+            history: Some(0),
             ..RuleSpec::new(Algorithm::CalendarWindow, rate)
         },
         None => RuleSpec::new(Algorithm::FixedWindow, rate),

@@ -123,13 +123,7 @@ pub(super) fn open(path: &Path, own: &Identity, bytes_max: u64) -> Result<Found,
     if reader.read(&mut [0])? > 0 {
         return Err(Unusable::Torn("it continues after its end".to_owned()));
     }
-    if !identity.is_of(&own.node, own.cluster.as_deref()) {
-        let cluster = identity.cluster.map_or("no cluster".to_owned(), |c| format!("cluster {c:?}"));
-        return Err(Unusable::Foreign(format!("node {:?} of {cluster}", identity.node)));
-    }
-    if identity.key != own.key {
-        return Err(Unusable::Foreign("a time when the cluster had another secret or `ca` file".to_owned()));
-    }
+    identity.check_usable_by(own).map_err(Unusable::Foreign)?;
     Ok(Found { reader: begin(path)?.0, identity })
 }
 
@@ -150,8 +144,8 @@ impl Found {
 
 /// See [`super::peek`]. The rest of the file may be damaged. This does no harm: the new incarnation only has to be
 /// larger than the one in the file, and a wrong key has not hashed anything.
-pub(super) fn peek(path: &Path, node: &str, cluster: Option<&str>) -> Option<Identity> {
-    begin(path).ok().map(|(_, identity)| identity).filter(|identity| identity.is_of(node, cluster))
+pub(super) fn peek(path: &Path, cluster: Option<&str>) -> Option<Identity> {
+    begin(path).ok().map(|(_, identity)| identity).filter(|identity| identity.is_for(cluster))
 }
 
 /// Reads the first two lines.

@@ -5,6 +5,7 @@ use spillgate_core::counts::Lineage;
 use spillgate_core::node::Origin;
 
 use super::key::{KeptKey, Keyring, fingerprint, parse_key};
+use crate::storage::check_owner;
 use crate::text::hex;
 
 /// Identifies the node that wrote a snapshot, and the table in it.
@@ -18,7 +19,7 @@ pub struct Identity {
     pub incarnation: u64,
     /// Shows whether this node still hashes keys in the same way. In a cluster, it is a fingerprint, because the key of
     /// the hash is secret. For a single node, it is the key itself, which is random and used nowhere else.
-    pub(super) key: String,
+    key: String,
     /// A cluster's key of the hash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     hash_key: Option<KeptKey>,
@@ -53,7 +54,11 @@ impl Identity {
     /// The table's lineage and the time when it was saved, if the snapshot has them.
     #[must_use]
     pub fn lineage(&self) -> Option<(Lineage, u64)> {
-        let (cluster, ancestors) = self.lineage.clone()?;
+        let (mut cluster, ancestors) = self.lineage.clone()?;
+        if self.cluster.is_none() {
+            // a cluster must tell the tables of single nodes apart, and takes them to be older than itself
+            cluster = u64::from_str_radix(self.fingerprint().get(..8)?, 16).ok()?;
+        }
         Some((Lineage { cluster, ancestors }, self.saved?))
     }
 
@@ -66,7 +71,25 @@ impl Identity {
         }
     }
 
-    pub(super) fn is_of(&self, node: &str, cluster: Option<&str>) -> bool {
-        self.node == node && self.cluster.as_deref() == cluster
+    fn fingerprint(&self) -> String {
+        parse_key(&self.key)
+            .filter(|_| self.cluster.is_none())
+            .map_or_else(|| self.key.clone(), |key| fingerprint(&key))
+    }
+
+    /// Whether a node of `cluster` may use the data. The node's id does not matter.
+    pub(in crate::storage) fn is_for(&self, cluster: Option<&str>) -> bool {
+        check_owner(self.cluster.as_deref(), cluster).is_ok()
+    }
+
+    /// Checks that the node `own` can use the data. The error says whose data it is otherwise.
+    pub(in crate::storage) fn check_usable_by(&self, own: &Self) -> Result<(), String> {
+        match &self.cluster {
+            Some(cluster) if !self.is_for(own.cluster.as_deref()) => {
+                Err(format!("node {:?} of cluster {cluster:?}", self.node))
+            }
+            _ if self.fingerprint() == own.fingerprint() => Ok(()),
+            _ => Err("a time when the cluster had another secret or `ca` file".to_owned()),
+        }
     }
 }

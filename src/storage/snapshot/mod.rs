@@ -21,7 +21,7 @@ pub use file::VERSION;
 pub use head::Identity;
 pub use key::Keyring;
 pub use lock::{InUse, lock_directory};
-pub use replace::replace_file;
+pub use replace::{Replacement, replace_file};
 
 use file::Unusable;
 
@@ -41,6 +41,7 @@ pub struct SnapshotFile {
     bytes_max: u64,
     counts: Counts,
     failing: AtomicBool,
+    is_usage_failing: AtomicBool,
 }
 
 /// Counts the snapshots written by this process.
@@ -68,7 +69,7 @@ impl SnapshotFile {
     pub fn new(directory: &Path, identity: Identity, max_keys: usize) -> Self {
         let bytes_max = BYTES_MIN + KEY_BYTES_MAX * max_keys as u64;
         let (counts, failing) = (Counts::default(), AtomicBool::new(false));
-        Self { directory: directory.to_owned(), identity, bytes_max, counts, failing }
+        Self { directory: directory.to_owned(), identity, bytes_max, counts, failing, is_usage_failing: false.into() }
     }
 
     /// Passes each slice of the last snapshot to `take`, which returns how many keys it accepted and how many it
@@ -95,6 +96,12 @@ impl SnapshotFile {
         &self.identity
     }
 
+    /// The data directory.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
     /// Whether there is a snapshot on disk.
     #[must_use]
     pub fn exists(&self) -> bool {
@@ -103,7 +110,7 @@ impl SnapshotFile {
 
     fn set_aside(&self, name: &str, why: &str) {
         let from = self.directory.join(FILE);
-        let to = self.directory.join(format!("{FILE}.{name}"));
+        let to = super::path_aside(&from, name);
         match fs::rename(&from, &to) {
             Ok(()) => tracing::warn!(why, kept_as = %to.display(), "the snapshot can't be used and was set aside"),
             Err(error) => {
@@ -158,10 +165,17 @@ impl SnapshotFile {
         tracing::error!(%directory, %error, "no snapshot could be written; the node goes on, and tries again");
     }
 
-    /// Returns whether the last snapshot could not be written.
+    /// Notes whether metered usage could be written. A failure counts like that of a snapshot. Returns whether the last
+    /// write had failed.
+    pub fn note_usage_written(&self, is_written: bool) -> bool {
+        self.counts.failed.fetch_add((!is_written).into(), Relaxed);
+        self.is_usage_failing.swap(!is_written, Relaxed)
+    }
+
+    /// Returns whether the last snapshot or the last metered usage could not be written.
     #[must_use]
     pub fn is_failing(&self) -> bool {
-        self.failing.load(Relaxed)
+        self.failing.load(Relaxed) || self.is_usage_failing.load(Relaxed)
     }
 
     /// Returns statistics of the snapshots written so far.
@@ -173,8 +187,8 @@ impl SnapshotFile {
 }
 
 /// Returns the head of the last snapshot, which the node needs before it starts: for its incarnation, and for the key of
-/// the hash. Returns `None` if there is no snapshot of this node.
+/// the hash. Returns `None` if there is no snapshot that a node of `cluster` may use.
 #[must_use]
-pub fn peek(directory: &Path, node: &str, cluster: Option<&str>) -> Option<Identity> {
-    file::peek(&directory.join(FILE), node, cluster)
+pub fn peek(directory: &Path, cluster: Option<&str>) -> Option<Identity> {
+    file::peek(&directory.join(FILE), cluster)
 }

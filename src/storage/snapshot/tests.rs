@@ -81,23 +81,25 @@ fn a_torn_snapshot_is_set_aside_and_no_slice_of_it_is_taken() {
 }
 
 #[test]
-fn a_snapshot_of_another_node_cluster_secret_or_version_is_set_aside_with_its_reason() {
+fn a_snapshot_of_another_cluster_secret_or_version_is_set_aside_with_its_reason() {
     let directory = tempfile::tempdir().unwrap();
-    let cases = [
-        (Identity::new("b", Some("prod"), 5, &[1; 16]), "foreign"),
-        (Identity::new("a", Some("test"), 5, &[1; 16]), "foreign"),
-        (Identity::new("a", None, 5, &[1; 16]), "foreign"),
-        (Identity::new("a", Some("prod"), 5, &[2; 16]), "foreign"),
-    ];
-    for (identity, name) in cases {
+    for identity in [Identity::new("a", Some("test"), 5, &[1; 16]), Identity::new("a", Some("prod"), 5, &[2; 16])] {
         write(&SnapshotFile::new(directory.path(), identity, 1000), slices().into_iter());
         assert!(found(&snapshots(directory.path())).is_empty());
-        assert_eq!(names(directory.path()), [format!("{FILE}.{name}")]);
     }
     let path = directory.path().join(FILE);
     fs::write(&path, "spillgate snapshot 2\nwhatever that may mean").unwrap();
     assert!(found(&snapshots(directory.path())).is_empty());
-    assert_eq!(names(directory.path()), [format!("{FILE}.foreign"), format!("{FILE}.newer")]);
+    assert_eq!(names(directory.path()), ["foreign", "foreign.2", "newer"].map(|reason| format!("{FILE}.{reason}")));
+}
+
+#[test]
+fn a_snapshot_of_another_node_or_of_a_single_node_is_used() {
+    let directory = tempfile::tempdir().unwrap();
+    for identity in [Identity::new("b", Some("prod"), 5, &[1; 16]), Identity::new("b", None, 5, &[1; 16])] {
+        write(&SnapshotFile::new(directory.path(), identity, 1000), slices().into_iter());
+        assert_eq!(found(&snapshots(directory.path())), slices());
+    }
 }
 
 #[test]
@@ -127,7 +129,7 @@ fn what_is_no_file_is_set_aside_and_not_waited_for() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join(FILE);
     assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
-    assert_eq!(peek(directory.path(), "a", Some("prod")), None);
+    assert_eq!(peek(directory.path(), Some("prod")), None);
     assert!(found(&snapshots(directory.path())).is_empty());
     assert_eq!(names(directory.path()), [format!("{FILE}.unreadable")]);
 }
@@ -165,11 +167,11 @@ fn a_snapshot_grows_no_larger_than_its_bound() {
 #[test]
 fn the_last_run_is_told_of_before_the_node_is_made() {
     let directory = tempfile::tempdir().unwrap();
-    assert_eq!(peek(directory.path(), "a", None), None);
+    assert_eq!(peek(directory.path(), None), None);
     write(&SnapshotFile::new(directory.path(), Identity::new("a", None, 7, &[0x0f; 16]), 1000), std::iter::empty());
-    let told = |cluster| peek(directory.path(), "a", cluster).map(|h| (h.incarnation, h.hash_key(&Keyring::default())));
+    let told = |cluster| peek(directory.path(), cluster).map(|h| (h.incarnation, h.hash_key(&Keyring::default())));
     assert_eq!(told(None), Some((7, Some([0x0f; 16]))));
-    assert_eq!(peek(directory.path(), "b", None), None);
+    assert_eq!(told(Some("prod")), told(None));
     // the key of a cluster stays secret
     write(&snapshots(directory.path()), std::iter::empty());
     assert_eq!(told(Some("prod")), Some((5, None)));
@@ -185,7 +187,7 @@ fn the_longest_origin_comes_back() {
     let node = |key| SnapshotFile::new(directory.path(), Identity::new(&name, Some(&name), u64::MAX, key), 1000);
     let first = node(&[1; 16]);
     first.write(&first.identity().with_origin(&origin, u64::MAX, &keyring), slices().into_iter(), || true);
-    assert_eq!(peek(directory.path(), &name, Some(&name)).unwrap().hash_key(&keyring), Some([2; 16]));
+    assert_eq!(peek(directory.path(), Some(&name)).unwrap().hash_key(&keyring), Some([2; 16]));
     assert_eq!(node(&[2; 16]).restore(|_| Ok((1, 0))).unwrap().lineage(), Some((lineage, u64::MAX)));
 }
 

@@ -161,7 +161,7 @@ impl Meter {
     #[must_use]
     pub fn window(&self, rule: &Rule, now: Now) -> Option<u64> {
         let windowed = matches!(self, Self::Fixed(_) | Self::Sliding(_)) && !rule.is_concurrency();
-        windowed.then(|| self.stamp(rule, now).saturating_mul(rule.part()) / rule.rate().period().0)
+        windowed.then(|| self.stamp(rule, now).saturating_mul(rule.part()) / rule.window().0)
     }
 
     /// The number of the window's current part; 0 for a bucket. A piece carries this number, so that a receiver whose

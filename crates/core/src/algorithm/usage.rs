@@ -55,7 +55,7 @@ pub enum Used {
 #[must_use]
 pub fn used(meter: &Meter, rule: &Rule, now: Now, level: Amount) -> Used {
     let missing = (rule.whole() - level).max(Amount::ZERO);
-    let period = rule.rate().period().0;
+    let period = rule.window().0;
     let number = now.wall / period;
     match meter {
         Meter::Bucket(_) => Used::Bucket(rule.fill().time_for(rule.whole(), missing).0),

@@ -162,9 +162,8 @@ impl<U: AsRef<[Amount]> + AsMut<[Amount]>> Window<U> {
     /// Restores the tokens `used` in the window `number` and the tokens used in the `previous` window. The tokens count
     /// as used at the end of their window, or now if that is earlier.
     pub(super) fn restore(&mut self, rule: &Rule, number: u64, used: u64, previous: u64) {
-        let end = |number: u64| {
-            number.saturating_add(1).saturating_mul(rule.rate().period().0).saturating_sub(1) / rule.part()
-        };
+        let end =
+            |number: u64| number.saturating_add(1).saturating_mul(rule.window().0).saturating_sub(1) / rule.part();
         for (number, tokens) in [(Some(number), used), (number.checked_sub(1), previous)] {
             let Some(number) = number else { continue };
             let ago = usize::try_from(self.number.saturating_sub(end(number))).unwrap_or(usize::MAX);

@@ -31,12 +31,17 @@ impl Leases {
         }
         self.registry.log(id);
         self.outcomes.booked.push((before.key, Arc::clone(&before.rule), Arc::clone(&before.record.key)));
-        let mut shard = cx.table().lock(before.key);
-        let record = &before.record;
+        let (record, main) = (&before.record, before.key.of_count(before.rule.count_tag()));
+        let (key, of) = cx.table().localize(main, Arc::clone(&before.rule), now);
+        let mut shard = cx.table().lock(key);
         // the key may have got another plan since the lease was granted
-        let rule = Arc::clone(shard.entry(before.key).map_or(&before.rule, |entry| &entry.rule));
-        let is_in_window = shard.entry_for(before.key, &rule, now).counts_in(record.part, record.window_end, now);
-        let Some(index) = shard.index_of(before.key) else { return };
+        let rule = shard.entry(key).map_or_else(|| Arc::clone(&of), |entry| Arc::clone(&entry.rule));
+        let index = shard.index_for(key, &rule, now);
+        let entry = shard.at(index, now);
+        let is_cancelled = record.granted < entry.cancelled_until(&of, record.part);
+        let ended = entry.ended_for(&of, record.part, now);
+        let is_in_window =
+            !is_cancelled && ended.is_none() && entry.counts_in(&of, record.part, record.window_end, now);
         if unbooked.granted > 0 {
             // an earlier refund did not go to the current window, so this window pays only what exceeds the estimate
             let beyond = before.due_cost(now.at).saturating_sub(record.cost);
@@ -49,10 +54,12 @@ impl Leases {
             cx.limiter.cover_debt(shard.at(index, now), now);
         } else if is_in_window {
             refund_lease(cx, &mut shard, index, &before, unbooked, now);
+        } else if let Some((rule, part)) = ended.filter(|_| !is_cancelled) {
+            entry.refund_ended((&rule, part), unbooked.refunded);
         }
         if cx.limiter.is_clustered() {
             // send the counts together with the record that shows them as booked
-            cx.replication.report_key(cx.peers, &mut shard, before.key, now);
+            cx.replication.report_key(cx.peers, &mut shard, key, now);
         }
     }
 }
@@ -76,7 +83,8 @@ fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) ->
 fn refund_lease(cx: &mut Context<'_>, shard: &mut Shard, index: EntryIndex, of: &Lease, unbooked: Counted, now: Now) {
     let timing = shard.timing(index);
     let entry = shard.at(index, now);
-    let mut unplaced = Amount::tokens(entry.count_refund_up_to(of.record.part, unbooked.refunded, timing, now));
+    let newest = if entry.rule.has_same_parts(&of.rule) { of.record.part } else { u64::MAX };
+    let mut unplaced = Amount::tokens(entry.count_refund_up_to(newest, unbooked.refunded, timing, now));
     if !cx.limiter.is_clustered() {
         entry.slice.give_back(&entry.rule, now, unplaced);
         return;
@@ -88,7 +96,7 @@ fn refund_lease(cx: &mut Context<'_>, shard: &mut Shard, index: EntryIndex, of: 
     if is_only_keeper && cx.peers.membership().division().is_some() {
         unplaced -= entry.slice.give_back(&entry.rule, now, unplaced);
     }
-    let pending = PendingRefund::counted(of.key, &entry.rule, unplaced, cx.peers, now.at);
+    let pending = PendingRefund::counted(entry.key, &entry.rule, unplaced, cx.peers, now.at);
     if !is_only_keeper {
         pending.give_up(cx.peers);
     } else if unplaced > Amount::SLACK {

@@ -19,7 +19,7 @@ mod slots;
 mod tests;
 mod upkeep;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use self::context::Context;
@@ -58,6 +58,10 @@ pub struct Leases {
     behind_until: Instant,
     /// For each limit, how many leases have expired while this node was their keeper.
     expired: BTreeMap<TallyId, u64>,
+    /// The leases under metered limits that may have changed since they were last saved. `None` if none are saved.
+    unsaved: Option<BTreeSet<LeaseId>>,
+    /// Whether leases have been restored since the last tick. Later states of them may follow, so nothing is booked yet.
+    is_restoring: bool,
 }
 
 impl Leases {
@@ -98,7 +102,11 @@ impl Leases {
             lease.record.window_end = now.wall.saturating_add(decision.reset_after.0);
         }
         let mut shard = cx.table().lock(key);
-        lease.record.part = shard.find(key, now).map_or(0, |entry| entry.part());
+        if let Some(entry) = shard.find(key, now) {
+            // a lease that is older than the key's last reset is not refunded
+            let reset = Nanos::from_millis(entry.last_reset().mark).0;
+            (lease.record.part, lease.record.granted) = (entry.part(), now.wall.max(reset));
+        }
         // a peer must get the grant's counts before the lease, or it could refund tokens that it has never counted
         if cx.peers.membership().table().is_some() {
             cx.replication.report_key(cx.peers, &mut shard, key, now);
@@ -173,6 +181,11 @@ impl Leases {
         self.registry.take_changed()
     }
 
+    /// Returns the leases under metered limits that may have changed since the last call. The first call returns none.
+    pub fn take_unsaved(&mut self) -> BTreeSet<LeaseId> {
+        self.unsaved.replace(BTreeSet::new()).unwrap_or_default()
+    }
+
     pub fn take_outcomes(&mut self) -> Outcomes {
         std::mem::take(&mut self.outcomes)
     }
@@ -227,7 +240,7 @@ fn new_lease(
         run: cx.peers.membership().run_id(),
         division: cx.peers.membership().paying_division().unwrap_or(0),
         cost: check.cost,
-        is_counted: decision.reason.is_none() && !rule.rate().is_fixed(),
+        is_counted: decision.reason.is_none() && rule.has_counts() || rule.counts_all(),
         refunds_on_expiry: terms.refunds_on_expiry,
         ttl: ttl.0,
         granted: now.wall,
@@ -240,10 +253,10 @@ fn new_lease(
     Lease::new(record, key, describable(rule), now.at.plus(ttl).plus(REMEMBERED), true)
 }
 
-/// Returns a rule of the same limit that can be described to peers. Blocked and unlimited rules have no description, so
+/// Returns a rule of the same limit that can be described to peers. Rules without counts have no description, so
 /// they get a placeholder. That is safe, because their leases count no tokens.
 fn describable(rule: &Arc<Rule>) -> Arc<Rule> {
-    if !rule.rate().is_fixed() {
+    if rule.has_counts() {
         return Arc::clone(rule);
     }
     let rate = if rule.is_concurrency() { Rate::at_once(1) } else { Rate::new(1, Nanos::SECOND) };

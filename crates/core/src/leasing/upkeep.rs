@@ -11,7 +11,7 @@ use crate::amount::Amount;
 use crate::counts::{Counted, RunId};
 use crate::decision::Decision;
 use crate::key::KeyId;
-use crate::lease::{LeaseId, REMEMBERED, Record, State, Want};
+use crate::lease::{LEASES_MAX, LeaseId, REMEMBERED, Record, State, Want};
 use crate::limit::Rule;
 use crate::peers::{PeerIndex, Peers};
 use crate::slice::share::WHOLE;
@@ -34,10 +34,14 @@ impl Leases {
     pub(super) fn review(&mut self, cx: &mut Context<'_>, id: LeaseId, now: Now) {
         let is_unbooked = |lease: &&Lease| lease.unbooked(now.at) != Counted::default();
         let unbooked = self.registry.get(id).filter(is_unbooked);
-        if unbooked.is_some_and(|lease| cx.is_keeper(&lease.record.run, now.at)) {
+        if unbooked.is_some_and(|lease| !self.is_restoring && cx.is_keeper(&lease.record.run, now.at)) {
             self.book(cx, id, now);
         }
         let Some(lease) = self.registry.get(id) else { return };
+        if let Some(unsaved) = self.unsaved.as_mut().filter(|all| lease.rule.is_metered() && all.len() < 4 * LEASES_MAX)
+        {
+            unsaved.insert(id);
+        }
         let state = lease.state(now.at);
         let (is_held, is_expired) = (state == State::Held, state == State::Expired);
         let is_paid = is_held || is_expired && lease.is_paid() && self.may_be_renewed(cx, lease, now.at);
@@ -82,6 +86,7 @@ impl Leases {
 
     /// Ends the leases that have expired, and the requests whose time is up.
     pub fn tick(&mut self, cx: &mut Context<'_>, now: Now) {
+        self.is_restoring = false;
         for _ in 0..REVIEWED_PER_TICK {
             let Some(id) = self.registry.next_due(now.at) else { break };
             self.review(cx, id, now);
@@ -109,6 +114,7 @@ impl Leases {
         now: Now,
     ) {
         let id = record.id;
+        self.is_restoring |= from.is_none();
         let mut lease = Lease::new(record, key, Arc::clone(rule), now.at.plus(kept), false);
         lease.source = from.map(|peer| cx.peers[peer].run_id());
         if self.registry.merge(lease) {

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::describe::WireRule;
+use super::describe::{WireRule, WireSource, describe, describe_source};
 use super::limits::{Limit, Limits};
-use super::rule::{Origin, Rule};
+use super::rule::{Origin, Rule, Source};
 use super::settings::KeySettings;
+use super::spec::RuleSpec;
 use crate::key::fnv;
 use crate::records::{Kind, Records, Subject};
 use crate::time::Now;
@@ -49,22 +50,25 @@ pub struct Catalog {
     tallies: BTreeMap<String, TallyId>,
     names: Vec<String>,
     shared: Mutex<SharedRules>,
+    has_own_counts: bool,
 }
 
 impl Catalog {
     /// A catalog of these limits.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
-        let (tallies, names) = (BTreeMap::new(), vec![TALLY_OTHER_NAME.to_owned()]);
-        Self { limits: Arc::default(), records: Arc::default(), tallies, names, shared: Mutex::default() }
-            .replaced(limits)
+        Self::empty(Arc::default(), BTreeMap::new(), vec![TALLY_OTHER_NAME.to_owned()]).replaced(limits)
+    }
+
+    fn empty(records: Arc<Records>, tallies: BTreeMap<String, TallyId>, names: Vec<String>) -> Self {
+        Self { limits: Arc::default(), records, tallies, names, shared: Mutex::default(), has_own_counts: false }
     }
 
     /// Replaces the limits. Limits that stay keep their tallies, and no tally is reused.
     #[must_use]
     pub fn replaced(&self, limits: Limits) -> Self {
-        let (records, tallies, names) = (Arc::clone(&self.records), self.tallies.clone(), self.names.clone());
-        let mut next = Self { limits: Arc::default(), records, tallies, names, shared: Mutex::default() };
+        let mut next = Self::empty(Arc::clone(&self.records), self.tallies.clone(), self.names.clone());
+        next.has_own_counts = limits.iter().any(|(_, limit)| !limit.count_tags().is_empty());
         for (name, _) in limits.iter() {
             // after this many names in one process, further limits share a tally
             let Ok(id) = TallyId::try_from(next.names.len()) else { break };
@@ -98,14 +102,14 @@ impl Catalog {
         Some(self.records.get(subject?, now)?.content)
     }
 
-    fn settings(&self, rule: &Rule, key: &str, now: Now) -> Option<KeySettings> {
-        KeySettings::decode(&self.content(rule.limit(), key, now).filter(|_| rule.origin() == Origin::Configured)?)
-    }
-
     /// Applies the settings of `key` to `asked`, which is one of the rules of `limit`. Returns `None` if the key has no
     /// valid settings.
     pub(crate) fn rule_by_settings(&self, limit: &Limit, asked: &Arc<Rule>, key: &str, now: Now) -> Option<Arc<Rule>> {
-        let id = (Arc::as_ptr(asked).addr(), self.content(asked.limit(), key, now)?);
+        self.with_settings(limit, asked, self.content(asked.limit(), key, now)?)
+    }
+
+    fn with_settings(&self, limit: &Limit, asked: &Arc<Rule>, content: Vec<u8>) -> Option<Arc<Rule>> {
+        let id = (Arc::as_ptr(asked).addr(), content);
         if let Some(rule) = self.shared.lock().get(&id) {
             return Some(Arc::clone(rule));
         }
@@ -117,44 +121,62 @@ impl Catalog {
         Some(Arc::clone(shared.entry(id).or_insert(rule)))
     }
 
-    /// The plan that applies to `key`, whose rule is `rule`.
-    #[must_use]
-    pub fn plan_of(&self, rule: &Rule, key: &str, now: Now) -> Option<String> {
-        let is_known =
-            |plan: &String| self.limits.find(rule.limit()).is_some_and(|limit| limit.find_plan(plan).is_some());
-        match self.settings(rule, key, now).unwrap_or_default() {
-            KeySettings { rate: Some(_), .. } => None,
-            KeySettings { plan, .. } => {
-                plan.filter(is_known).or_else(|| rule.asked_plan().map(|plan| plan.to_string()))
-            }
+    /// Whether any key can have several counts, see [`Rule::count_tag`].
+    #[inline]
+    pub(crate) const fn has_own_counts(&self) -> bool {
+        self.has_own_counts
+    }
+
+    /// The [`Rule::count_tag`] of a request for `key` that names `plan`.
+    pub(crate) fn count_tag(&self, limit: &str, plan: &str, key: &str) -> u64 {
+        let Some(configured) = self.limits.find(limit) else { return 0 };
+        let Some(asked) = configured.plan_for(plan, key).ok().filter(|asked| asked.count_tag() != 0) else { return 0 };
+        let subject = Some(Subject { kind: Kind::Settings, limit, key }).filter(|_| self.records.counts().settings > 0);
+        let content = subject.and_then(|subject| self.records.current(subject)).map(|value| value.content);
+        content.and_then(|content| self.with_settings(configured, asked, content)).as_ref().unwrap_or(asked).count_tag()
+    }
+
+    /// This node's rule for a key whose text it lacks, and which has the rule `of` at a peer or in a snapshot. `None` if
+    /// this node can't tell.
+    pub(crate) fn rule_like(&self, of: &Rule) -> Option<Arc<Rule>> {
+        let (limit, source) = (self.limits.find(of.limit())?, of.source());
+        if source.is_unknown && (limit.rules().nth(1).is_some() || self.records.counts().settings > 0) {
+            return None;
         }
+        let asked = limit.rule_like(of);
+        let own = source.settings.as_ref().and_then(|content| self.with_settings(limit, asked, content.to_vec()));
+        Some(own.unwrap_or_else(|| Arc::clone(asked)))
     }
 
-    /// Whether requests for `key`, whose rule is `rule`, can choose among plans.
-    pub(crate) fn has_choice(&self, rule: &Rule, key: &str, now: Now) -> bool {
-        let limit = self.limits.find(rule.limit()).filter(|_| rule.origin() == Origin::Configured);
-        limit.is_some_and(|limit| limit.plans().next().is_some())
-            && !self.settings(rule, key, now).is_some_and(|settings| settings.has_rate())
-    }
-
-    /// The rule that a peer describes. If this node has configured the limit too, the local settings fill in what the
-    /// description lacks. Returns `None` if the description is invalid.
+    /// The rule that a peer or a snapshot describes, with the rate and the periods that it has there. If this node has
+    /// configured the limit too, the local settings fill in what the description lacks. Returns `None` if the
+    /// description is invalid.
     #[must_use]
-    pub fn described(&self, describe: &WireRule) -> Option<Arc<Rule>> {
-        let origin = if describe.inline { Origin::Inline } else { Origin::Configured };
-        let limit = self.limits.find(&describe.limit).filter(|_| !describe.inline);
+    pub fn described(&self, wire: &WireRule, source: Option<&WireSource>) -> Option<Arc<Rule>> {
+        let limit = self.limits.find(&wire.limit).filter(|_| !wire.inline);
         // while a limit changes between a rate and a concurrency, the local settings don't fit the peer's rule
-        let limit = limit.filter(|limit| limit.rule().is_concurrency() == describe.is_concurrency());
-        let spec = describe.spec(limit.map(|limit| limit.rule().spec()))?;
-        let mut own = limit.into_iter().flat_map(|limit| [limit.rule()].into_iter().chain(limit.plans().map(|p| p.1)));
-        let same = own.find(|own| {
-            (own.algorithm(), own.rate(), own.capacity()) == (spec.algorithm, spec.rate, describe.capacity)
-        });
-        if let Some(own) = same.filter(|own| own.anchor().is_none_or(|anchor| *anchor == spec.anchor)) {
-            return Some(Arc::clone(own));
-        }
-        let rule = Rule::new(&describe.limit, origin, spec).ok()?;
-        let rule = rule.asked_for(same.and_then(|own| own.asked_plan().cloned()));
-        (rule.capacity() == describe.capacity).then(|| Arc::new(rule))
+        let limit = limit.filter(|limit| limit.rule().is_concurrency() == wire.is_concurrency());
+        let spec = wire.spec(limit.map(|limit| limit.rule().spec()))?;
+        let rule = match source.filter(|_| !wire.inline) {
+            Some(source) => source.rule(wire, spec)?,
+            None => return without_source(limit, wire, spec),
+        };
+        // keys share the local rule if it is the same
+        let is_same = |own: &Arc<Rule>| describe(own) == *wire && describe_source(own).as_ref() == source;
+        Some(self.rule_like(&rule).filter(is_same).unwrap_or(rule))
     }
+}
+
+/// The rule of a description that names no source. A rule of `limit` with the same rate is taken to be the source.
+fn without_source(limit: Option<&Limit>, wire: &WireRule, spec: RuleSpec) -> Option<Arc<Rule>> {
+    let mut own = limit.into_iter().flat_map(Limit::rules);
+    let same =
+        own.find(|own| (own.algorithm(), own.rate(), own.capacity()) == (spec.algorithm, spec.rate, wire.capacity));
+    if let Some(own) = same.filter(|own| own.anchor().is_none_or(|anchor| *anchor == spec.anchor)) {
+        return Some(Arc::clone(own));
+    }
+    let rule = Rule::new(&wire.limit, if wire.inline { Origin::Inline } else { Origin::Configured }, spec).ok()?;
+    let (plan, tag) = same.map_or((None, 0), |own| (own.plan().cloned(), own.count_tag()));
+    let source = Source { asked_plan: plan.clone(), is_unknown: !wire.inline, ..Source::default() };
+    (rule.capacity() == wire.capacity).then(|| Arc::new(rule.with_count_tag(tag).chosen_by(source, plan)))
 }

@@ -1,5 +1,7 @@
 //! The description of a rule for peers and snapshots.
 
+use std::sync::Arc;
+
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
@@ -7,7 +9,7 @@ use bincode::{Decode, Encode};
 
 use super::anchor::Anchor;
 use super::rate::Rate;
-use super::rule::{Origin, Rule};
+use super::rule::{Origin, Rule, Source};
 use super::spec::{Accuracy, Algorithm, RuleSpec};
 use crate::time::Nanos;
 
@@ -67,6 +69,65 @@ impl<Context> Decode<Context> for WireRule {
 
 bincode::impl_borrow_decode!(WireRule);
 
+/// What a [`WireRule`] has no room for. Version 0.2.0 neither sends nor saves it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct WireSource {
+    /// The plan that the request has named.
+    pub asked_plan: Option<Arc<str>>,
+    /// A hash of the pattern of the override that applies.
+    pub pattern: Option<u64>,
+    /// The key's encoded settings.
+    pub settings: Option<Arc<[u8]>>,
+    /// The plan whose rate the rule has.
+    pub plan: Option<Arc<str>>,
+    /// Whether the rule has a count of its own beside the key's main count.
+    pub has_own_count: bool,
+    /// The tokens of a top-up that the described capacity includes.
+    pub extra: u64,
+    /// How many ended periods are kept.
+    pub history: u8,
+    /// For a blocked or unlimited rule, whether it is unlimited. The [`WireRule`] then only describes the periods.
+    pub is_unlimited: Option<bool>,
+}
+
+impl WireSource {
+    /// The rule that `wire` and this source describe. `spec` is the result of [`WireRule::spec`].
+    pub(super) fn rule(&self, wire: &WireRule, mut spec: RuleSpec) -> Option<Arc<Rule>> {
+        let periods = spec.rate;
+        spec.rate = match self.is_unlimited {
+            Some(true) => Rate::UNLIMITED,
+            Some(false) => periods.with_tokens(0),
+            None => periods.with_tokens(periods.tokens().checked_sub(self.extra).filter(|tokens| *tokens > 0)?),
+        };
+        // only a dry run counts under a blocked rule
+        spec.enforce &= !spec.rate.is_blocked();
+        (spec.history, spec.replaced_rate) = (Some(self.history), spec.rate.is_fixed().then_some(periods));
+        let rule = Rule::new(&wire.limit, Origin::Configured, spec).ok().filter(Rule::has_counts)?;
+        let Self { asked_plan, pattern, settings, plan, .. } = self.clone();
+        let rule = rule.with_count_tag(if self.has_own_count { rule.period_tag() } else { 0 });
+        Some(
+            Arc::new(rule.chosen_by(Source { asked_plan, pattern, settings, is_unknown: false }, plan))
+                .with_extra(self.extra),
+        )
+    }
+}
+
+/// The rest of the description of a configured rule. `None` if the rule is inline, or if its source is unknown.
+#[must_use]
+pub fn describe_source(rule: &Rule) -> Option<WireSource> {
+    let Source { asked_plan, pattern, settings, is_unknown } = rule.source().clone();
+    (rule.origin() == Origin::Configured && !is_unknown).then(|| WireSource {
+        asked_plan,
+        pattern,
+        settings,
+        plan: rule.plan().cloned(),
+        has_own_count: rule.count_tag() != 0,
+        extra: rule.extra(),
+        history: rule.history(),
+        is_unlimited: rule.rate().is_fixed().then(|| rule.rate().is_unlimited()),
+    })
+}
+
 impl WireRule {
     pub(super) fn is_concurrency(&self) -> bool {
         ALGORITHMS.get(usize::from(self.algorithm)) == Some(&Algorithm::Concurrency)
@@ -92,6 +153,7 @@ impl WireRule {
             2 => Accuracy::Gossip,
             _ => return None,
         };
+        spec.history = spec.history.filter(|_| own.is_some_and(|own| own.algorithm == algorithm));
         if let Some((_, zone, starts)) = &self.calendar {
             spec.anchor = Anchor { zone: zone.parse().ok()?, starts: starts.parse().ok()? };
         }
@@ -107,14 +169,16 @@ pub fn describe(rule: &Rule) -> WireRule {
         Accuracy::Bounded { max_overshoot } => (1, max_overshoot),
         Accuracy::Gossip => (2, 0.0),
     };
-    let calendar = |anchor: &Anchor| (rule.rate().months(), anchor.zone.name().to_owned(), anchor.starts.to_string());
+    let capacity = rule.capacity().max(rule.counts_all().into());
+    let rate = if rule.counts_all() { rule.spec().periods().with_tokens(capacity) } else { rule.rate() };
+    let calendar = |anchor: &Anchor| (rate.months(), anchor.zone.name().to_owned(), anchor.starts.to_string());
     WireRule {
         limit: rule.limit().to_owned(),
         inline: rule.origin() == Origin::Inline,
         algorithm: ALGORITHMS.iter().position(|algorithm| *algorithm == rule.algorithm()).unwrap_or(0) as u8,
-        tokens: rule.rate().tokens(),
-        period: rule.rate().period().0,
-        capacity: rule.capacity(),
+        tokens: rate.tokens(),
+        period: rate.period().0,
+        capacity,
         accuracy,
         overshoot_ppm: (overshoot * 1e6) as u32,
         calendar: rule.anchor().map(calendar),

@@ -1,7 +1,7 @@
 //! Why a limit is invalid.
 
 use super::rate::{CAPACITY_MAX, PERIOD_MAX, Rate};
-use super::spec::{COST_MAX, KEY_BYTES_MAX, LEASE_TTL_MAX, NAME_BYTES_MAX};
+use super::spec::{COST_MAX, HISTORY_MAX, KEY_BYTES_MAX, LEASE_TTL_MAX, NAME_BYTES_MAX};
 use crate::time::Nanos;
 
 /// Why a limit is invalid.
@@ -55,4 +55,10 @@ pub enum LimitError {
     /// The number of refusals or the time of a ban is out of range.
     #[error("a ban must come after 1 to {COST_MAX} refusals, and last from 1ms to {PERIOD_MAX}")]
     Ban,
+    /// Too many ended periods are to be kept.
+    #[error("history {0} must be from 0 to {HISTORY_MAX}")]
+    History(u64),
+    /// Only fixed and calendar windows have periods that can be kept.
+    #[error("history has no meaning for {0}: only calendar-window and fixed-window have periods to keep")]
+    HistoryOfOther(&'static str),
 }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use super::error::LimitError;
 use super::rate::Rate;
-use super::rule::{Origin, Rule, is_name};
+use super::rule::{Origin, Rule, Source, is_name};
 use super::spec::{KEY_BYTES_MAX, NAME_BYTES_MAX, RuleSpec};
+use crate::key::fnv;
 
 /// An override for some keys, not yet validated.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,9 +47,17 @@ pub struct Limit {
     exact: BTreeMap<String, Arc<Rule>>,
     /// The overrides for prefixes, the longest first, so that the first match wins.
     prefixes: Vec<(String, Arc<Rule>)>,
-    /// The rules of the plans, by the plans' names in lower case.
-    plans: BTreeMap<String, Arc<Rule>>,
+    /// The rules of all overrides, by [`Source::pattern`].
+    patterns: BTreeMap<u64, Arc<Rule>>,
+    /// The rules of the plans, by the plans' names in lower case. Each plan has a rule for the key's main count, and a
+    /// rule for a count of its own.
+    plans: BTreeMap<String, [Arc<Rule>; 2]>,
+    /// Whether an override has another period than the limit.
+    has_other_periods: bool,
+    /// See [`Self::count_tags`].
+    count_tags: Vec<u64>,
     has_secret_keys: bool,
+    changed_at: Option<u64>,
 }
 
 impl Limit {
@@ -57,7 +66,7 @@ impl Limit {
     /// # Errors
     /// [`LimitError`], of the rule or of an override.
     pub fn new(name: &str, spec: RuleSpec, overrides: &[OverrideSpec]) -> Result<Self, LimitError> {
-        let mut exact = BTreeMap::new();
+        let (mut exact, mut patterns) = (BTreeMap::new(), BTreeMap::new());
         let mut prefixes: Vec<(String, Arc<Rule>)> = Vec::new();
         for o in overrides {
             let (text, is_prefix) = match o.key.strip_suffix('*') {
@@ -68,12 +77,15 @@ impl Limit {
                 return Err(LimitError::Pattern(o.key.chars().take(KEY_BYTES_MAX).collect()));
             }
             let rule = Rule::new(name, Origin::Configured, spec.with_rate(o.rate, o.burst))?;
+            let pattern = fnv(0, o.key.bytes());
+            let rule = Arc::new(rule.chosen_by(Source { pattern: Some(pattern), ..Source::default() }, None));
+            patterns.insert(pattern, Arc::clone(&rule));
             let taken = if is_prefix {
                 let taken = prefixes.iter().any(|(p, _)| p == text);
-                prefixes.push((text.to_owned(), Arc::new(rule)));
+                prefixes.push((text.to_owned(), rule));
                 taken
             } else {
-                exact.insert(text.to_owned(), Arc::new(rule)).is_some()
+                exact.insert(text.to_owned(), rule).is_some()
             };
             if taken {
                 return Err(LimitError::DuplicatePattern(o.key.clone()));
@@ -81,7 +93,28 @@ impl Limit {
         }
         prefixes.sort_by_key(|(p, _)| std::cmp::Reverse(p.len()));
         let rule = Arc::new(Rule::new(name, Origin::Configured, spec)?);
-        Ok(Self { rule, exact, prefixes, plans: BTreeMap::new(), has_secret_keys: false })
+        Ok(Self {
+            has_other_periods: patterns.values().any(|own| has_other_period(own, &rule)),
+            rule,
+            exact,
+            prefixes,
+            patterns,
+            plans: BTreeMap::new(),
+            count_tags: Vec::new(),
+            has_secret_keys: false,
+            changed_at: None,
+        })
+    }
+
+    /// Sets when a caller has set the limit, in nanoseconds since the Unix epoch. A node that hears of the limit late
+    /// then moves the running periods as the other nodes did.
+    #[must_use]
+    pub fn with_changed_at(self, wall: u64) -> Self {
+        Self { changed_at: Some(wall), ..self }
+    }
+
+    pub(crate) const fn changed_at(&self) -> Option<u64> {
+        self.changed_at
     }
 
     /// Sets whether the limit's keys are secrets.
@@ -106,14 +139,55 @@ impl Limit {
             return Err(LimitError::PlanName(plan.name.chars().take(NAME_BYTES_MAX).collect()));
         }
         let rule = Rule::new(self.rule.limit(), Origin::Configured, self.rule.spec().with_rate(plan.rate, plan.burst))?;
-        self.plans.insert(name, Arc::new(rule.asked_for(Some(plan.name.as_str().into()))));
+        let asked_plan: Option<Arc<str>> = Some(plan.name.as_str().into());
+        let rule = rule.chosen_by(Source { asked_plan: asked_plan.clone(), ..Source::default() }, asked_plan);
+        let tag = rule.period_tag();
+        if (self.has_other_periods || has_other_period(&rule, &self.rule)) && !self.count_tags.contains(&tag) {
+            self.count_tags.push(tag);
+        }
+        self.plans.insert(name, [rule.with_count_tag(0), rule.with_count_tag(tag)].map(Arc::new));
         Ok(())
+    }
+
+    /// The [tags](Rule::count_tag) of the counts that a key can have beside its main count.
+    pub(crate) fn count_tags(&self) -> &[u64] {
+        &self.count_tags
+    }
+
+    fn plan_rules(&self, name: &str) -> Option<&[Arc<Rule>; 2]> {
+        self.plans.get(name).or_else(|| self.plans.get(&name.to_ascii_lowercase()))
+    }
+
+    /// Of a plan's two `rules`, the one for a key whose main count has the rule `main`.
+    fn beside<'a>(rules: &'a [Arc<Rule>; 2], main: &Rule) -> &'a Arc<Rule> {
+        &rules[usize::from(has_other_period(&rules[0], main))]
+    }
+
+    /// The rule of `key` for a request that names the plan.
+    pub(crate) fn plan_for(&self, name: &str, key: &str) -> Result<&Arc<Rule>, UnknownPlan> {
+        let rules = self.has_other_periods.then(|| self.plan_rules(name)).flatten();
+        rules.map_or_else(|| self.plan(name), |rules| Ok(Self::beside(rules, self.rule_for(key))))
+    }
+
+    /// This limit's rule for the plan or the override that has chosen `of`, a rule of a key whose text is unknown.
+    pub(super) fn rule_like(&self, of: &Rule) -> &Arc<Rule> {
+        let Source { asked_plan, pattern, .. } = of.source();
+        match asked_plan.as_deref().and_then(|plan| self.plan_rules(plan)) {
+            Some(rules) if self.has_other_periods => &rules[usize::from(of.count_tag() != 0)],
+            Some(rules) => Self::beside(rules, &self.rule),
+            None => pattern.and_then(|pattern| self.patterns.get(&pattern)).unwrap_or(&self.rule),
+        }
+    }
+
+    /// The limit's own rule, then those of its plans, then those of its overrides.
+    pub(super) fn rules(&self) -> impl Iterator<Item = &Arc<Rule>> {
+        [&self.rule].into_iter().chain(self.plans().map(|(_, rule)| rule)).chain(self.patterns.values())
     }
 
     /// The rule of the plan with that name, whatever its case.
     #[must_use]
     pub fn find_plan(&self, name: &str) -> Option<&Arc<Rule>> {
-        self.plans.get(name).or_else(|| self.plans.get(&name.to_ascii_lowercase()))
+        self.plan_rules(name).map(|rules| Self::beside(rules, &self.rule))
     }
 
     /// Like [`Self::find_plan`], but an unknown name is an error.
@@ -134,7 +208,8 @@ impl Limit {
 
     /// Every plan with its rule, by name.
     pub fn plans(&self) -> impl Iterator<Item = (&str, &Arc<Rule>)> {
-        self.plans.values().filter_map(|rule| Some((&**rule.asked_plan()?, rule)))
+        let rules = self.plans.values().map(|rules| Self::beside(rules, &self.rule));
+        rules.filter_map(|rule| Some((&**rule.asked_plan()?, rule)))
     }
 
     /// The rule of keys that no override matches.
@@ -161,6 +236,11 @@ impl Limit {
         all.extend(self.prefixes.iter().map(|(p, r)| (format!("{p}*"), r)));
         all
     }
+}
+
+/// Whether two rules of one limit count in windows of different lengths.
+fn has_other_period(one: &Rule, other: &Rule) -> bool {
+    one.algorithm().windowed() && !one.is_concurrency() && one.period_tag() != other.period_tag()
 }
 
 /// All configured limits by name.

@@ -7,6 +7,7 @@ mod describe;
 mod error;
 mod fill;
 mod limits;
+mod period;
 pub mod rate;
 mod rule;
 mod settings;
@@ -16,14 +17,15 @@ mod tests;
 
 pub use self::anchor::{Anchor, LocalTime, TimeError, Zone, format_instant, parse_instant};
 pub use self::catalog::{Catalog, LimitId, TALLY_OTHER, TALLY_OTHER_NAME, TallyId};
-pub use self::describe::{WireRule, describe};
+pub use self::describe::{WireRule, WireSource, describe, describe_source};
 pub use self::error::LimitError;
 pub use self::fill::Fill;
 pub use self::limits::{Limit, Limits, OverrideSpec, PlanSpec, UnknownPlan};
+pub use self::period::Period;
 pub use self::rate::{CAPACITY_MAX, CONCURRENCY_MAX};
 pub use self::rule::{Origin, Rule};
 pub use self::settings::{KeySettings, SettingsError};
 pub use self::spec::{
-    Accuracy, Algorithm, Ban, CONFIRM_WAIT_DEFAULT, COST_MAX, KEY_BYTES_MAX, LEASE_TTL_DEFAULT, LEASE_TTL_MAX,
-    MAX_OVERSHOOT_DEFAULT, NAME_BYTES_MAX, OnPartition, Reserve, RuleSpec,
+    Accuracy, Algorithm, Ban, CONFIRM_WAIT_DEFAULT, COST_MAX, HISTORY_MAX, KEY_BYTES_MAX, LEASE_TTL_DEFAULT,
+    LEASE_TTL_MAX, MAX_OVERSHOOT_DEFAULT, NAME_BYTES_MAX, OnPartition, Reserve, RuleSpec,
 };

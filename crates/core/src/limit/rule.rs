@@ -7,8 +7,9 @@ use super::calendar::Calendar;
 use super::error::LimitError;
 use super::fill::Fill;
 use super::rate::{CAPACITY_MAX, Rate};
-use super::spec::{Accuracy, Algorithm, COST_MAX, LEASE_TTL_MAX, NAME_BYTES_MAX, RuleSpec};
+use super::spec::{Accuracy, Algorithm, COST_MAX, HISTORY_MAX, LEASE_TTL_MAX, NAME_BYTES_MAX, RuleSpec};
 use crate::amount::Amount;
+use crate::key::fnv;
 use crate::time::Nanos;
 
 /// Where a rule comes from. Rules of different origin never share a key's state, even under the same name.
@@ -20,7 +21,31 @@ pub enum Origin {
     Inline,
 }
 
+/// What has chosen a configured rule among the rules of its limit. With this, a node that lacks a key's text can find
+/// the key's rule in its own limits.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Source {
+    /// The plan that the request has named.
+    pub(crate) asked_plan: Option<Arc<str>>,
+    /// A hash of the pattern of the override that applies.
+    pub(crate) pattern: Option<u64>,
+    /// The key's encoded settings.
+    pub(crate) settings: Option<Arc<[u8]>>,
+    /// Whether the rule comes from version 0.2.0, which names no source, and is none of the limit's rules.
+    pub(crate) is_unknown: bool,
+}
+
 impl RuleSpec {
+    /// The number of ended periods that a rule of this origin keeps.
+    fn valid_history(&self, origin: Origin) -> Result<u8, LimitError> {
+        let has_periods = matches!(self.algorithm, Algorithm::FixedWindow | Algorithm::CalendarWindow);
+        match self.history.unwrap_or_else(|| (self.algorithm == Algorithm::CalendarWindow).into()) {
+            history if history > HISTORY_MAX => Err(LimitError::History(history.into())),
+            1.. if !has_periods => Err(LimitError::HistoryOfOther(self.algorithm.as_str())),
+            history => Ok(if origin == Origin::Configured { history } else { 0 }),
+        }
+    }
+
     fn validate_leases(&self) -> Result<(), LimitError> {
         let is_concurrency = self.algorithm == Algorithm::Concurrency;
         let refuse = |setting, why| Err(LimitError::NotForConcurrency(setting, why));
@@ -59,8 +84,16 @@ pub struct Rule {
     window: Nanos,
     part: u64,
     calendar: Option<Arc<Calendar>>,
-    /// The plan that a request must name to get this rule.
-    asked_plan: Option<Arc<str>>,
+    history: u8,
+    /// See [`Self::counts_all`].
+    counts_all: bool,
+    source: Source,
+    /// The plan whose rate this is, whether a request or the key's settings have named it.
+    plan: Option<Arc<str>>,
+    /// See [`Self::count_tag`].
+    count_tag: u64,
+    /// For the rule of a key with a top-up, the rule without it.
+    without_extra: Option<Arc<Self>>,
     /// For the rule of a banned key, the end of the ban in milliseconds since the Unix epoch.
     banned_until: Option<u64>,
 }
@@ -105,25 +138,134 @@ impl Rule {
                 return Err(LimitError::Reserve(r.priority.clone(), r.fraction));
             }
         }
-        let fill = Fill::new(capacity.max(1), spec.rate);
-        let window = if spec.algorithm.windowed() { spec.rate.period() } else { fill.time() };
-        // a tenth is rounded up, so that ten of them are never shorter than the window
-        let part = if spec.algorithm == Algorithm::SlidingWindow { window.0.div_ceil(10) } else { window.0 };
-        let calendar = is_calendar.then(|| Arc::new(Calendar::new(spec.rate, &spec.anchor)));
-        let limit = limit.into();
-        Ok(Self { limit, origin, capacity, fill, window, part, spec, calendar, asked_plan: None, banned_until: None })
+        Ok(Self::of_valid(limit, origin, spec.valid_history(origin)?, capacity, spec))
     }
 
-    /// Returns this rule, marked as the rule for requests that name `plan`.
-    pub(super) fn asked_for(self, plan: Option<Arc<str>>) -> Self {
-        Self { asked_plan: plan, ..self }
+    fn of_valid(limit: &str, origin: Origin, history: u8, capacity: u64, spec: RuleSpec) -> Self {
+        let counts_all = history > 0 && (!spec.enforce || spec.rate.is_unlimited());
+        let (fill, periods) =
+            (Fill::new(capacity.max(1), spec.rate), if counts_all { spec.periods() } else { spec.rate });
+        let window = if spec.algorithm.windowed() { periods.period() } else { fill.time() };
+        // a tenth is rounded up, so that ten of them are never shorter than the window
+        let part = if spec.algorithm == Algorithm::SlidingWindow { window.0.div_ceil(10) } else { window.0 };
+        let is_calendar = spec.algorithm == Algorithm::CalendarWindow;
+        Self {
+            limit: limit.into(),
+            origin,
+            calendar: is_calendar.then(|| Arc::new(Calendar::new(periods, &spec.anchor))),
+            spec,
+            capacity,
+            fill,
+            window,
+            part,
+            history,
+            counts_all,
+            source: Source::default(),
+            plan: None,
+            count_tag: 0,
+            without_extra: None,
+            banned_until: None,
+        }
+    }
+
+    /// Returns this rule with its source, and with the plan whose rate it has.
+    pub(super) fn chosen_by(self, source: Source, plan: Option<Arc<str>>) -> Self {
+        Self { source, plan, ..self }
+    }
+
+    /// What has chosen this rule.
+    #[inline]
+    pub(crate) const fn source(&self) -> &Source {
+        &self.source
+    }
+
+    /// The plan whose rate this is, whether a request or the key's settings have named it.
+    #[must_use]
+    pub const fn plan(&self) -> Option<&Arc<str>> {
+        self.plan.as_ref()
+    }
+
+    /// Tells the counts of one key apart, see [`crate::key::KeyId::of_count`]. It is 0 for the key's main count. A plan
+    /// that a request names has a count of its own if its windows have another period than the key's main count.
+    #[inline]
+    pub(crate) const fn count_tag(&self) -> u64 {
+        self.count_tag
+    }
+
+    /// The [`Self::count_tag`] that the rule has if it has a count of its own. Plans with equal periods share a count.
+    pub(crate) fn period_tag(&self) -> u64 {
+        let periods = self.spec.periods();
+        fnv(periods.months().into(), periods.period().0.to_le_bytes()) | 1
+    }
+
+    pub(crate) fn with_count_tag(&self, count_tag: u64) -> Self {
+        let without_extra = self.without_extra.as_ref().map(|rule| Arc::new(rule.with_count_tag(count_tag)));
+        Self { count_tag, without_extra, ..self.clone() }
+    }
+
+    /// How many ended periods of each key are kept.
+    #[must_use]
+    pub const fn history(&self) -> u8 {
+        self.history
+    }
+
+    /// Whether usage under this rule is listed and kept for billing.
+    #[must_use]
+    #[inline]
+    pub const fn is_metered(&self) -> bool {
+        self.history > 0
+    }
+
+    /// Whether the rule allows every request, and counts it. A metered rule does so if it is unlimited or a dry run.
+    #[must_use]
+    #[inline]
+    pub const fn counts_all(&self) -> bool {
+        self.counts_all
+    }
+
+    /// Whether requests under this rule are counted. Most blocked and unlimited rules count nothing.
+    #[must_use]
+    #[inline]
+    pub const fn has_counts(&self) -> bool {
+        self.counts_all || !self.spec.rate.is_fixed()
+    }
+
+    /// Whether the rule is configured, and counts in periods that begin and end at times which all nodes can compute.
+    pub(crate) const fn has_periods(&self) -> bool {
+        matches!(self.origin, Origin::Configured)
+            && matches!(self.spec.algorithm, Algorithm::FixedWindow | Algorithm::CalendarWindow)
+    }
+
+    /// The tokens of a top-up that the capacity includes.
+    #[must_use]
+    pub fn extra(&self) -> u64 {
+        self.without_extra.as_ref().map_or(0, |rule| self.capacity - rule.capacity)
+    }
+
+    /// This rule without its top-up.
+    #[must_use]
+    #[inline]
+    pub fn without_extra(self: &Arc<Self>) -> &Arc<Self> {
+        self.without_extra.as_ref().unwrap_or(self)
+    }
+
+    /// This rule with a top-up of `extra` tokens, in place of any other. Only a metered rate can have a top-up.
+    pub(crate) fn with_extra(self: &Arc<Self>, extra: u64) -> Arc<Self> {
+        let rule = Arc::clone(self.without_extra());
+        if extra == 0 || !rule.is_metered() || rule.rate().is_fixed() {
+            return rule;
+        }
+        let capacity = rule.capacity.saturating_add(extra).min(CAPACITY_MAX);
+        let spec = RuleSpec { rate: rule.rate().with_tokens(capacity), ..rule.spec.clone() };
+        let (fill, without_extra) = (Fill::new(capacity, spec.rate), Some(Arc::clone(&rule)));
+        Arc::new(Self { capacity, spec, fill, without_extra, ..Self::clone(&rule) })
     }
 
     /// The plan that a request must name to get this rule.
     #[must_use]
     #[inline]
     pub const fn asked_plan(&self) -> Option<&Arc<str>> {
-        self.asked_plan.as_ref()
+        self.source.asked_plan.as_ref()
     }
 
     /// Returns a copy of this rule for a key that is banned until `until`. `None` means that the key is not banned.
@@ -174,12 +316,12 @@ impl Rule {
         matches!(self.spec.algorithm, Algorithm::Concurrency)
     }
 
-    /// Whether the limit is divided into a slice for each node. Under `gossip` it is not, and every node counts the
-    /// whole limit.
+    /// Whether the limit is divided into a slice for each node. It is not under `gossip`, or if the rule
+    /// [counts all](Self::counts_all). Every node then counts the whole limit.
     #[must_use]
     #[inline]
     pub const fn is_sliced(&self) -> bool {
-        !matches!(self.spec.accuracy, Accuracy::Gossip)
+        !matches!(self.spec.accuracy, Accuracy::Gossip) && !self.counts_all
     }
 
     /// The rule's rate or concurrency.

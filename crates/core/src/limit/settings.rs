@@ -8,7 +8,7 @@ use super::anchor::{LocalTime, TimeError, Zone};
 use super::error::LimitError;
 use super::limits::{Limit, UnknownPlan};
 use super::rate::{Rate, RateError};
-use super::rule::{Origin, Rule};
+use super::rule::{Origin, Rule, Source};
 use super::spec::Algorithm;
 
 /// The settings that one key has in place of its limit's settings. New fields must be added at the end, because this
@@ -80,17 +80,19 @@ impl KeySettings {
         })
     }
 
-    /// Whether the settings fix the key's rate, whatever plan a request names.
-    pub(super) const fn has_rate(&self) -> bool {
-        self.plan.is_some() || self.rate.is_some()
-    }
-
     /// The rule of a key that would otherwise have `asked`. Settings that no longer fit the limit are ignored.
     pub(super) fn rule(&self, limit: &Limit, asked: &Arc<Rule>) -> Rule {
-        let base = self.plan.as_deref().and_then(|plan| limit.plan(plan).ok()).unwrap_or(asked);
+        let plan = self.plan.as_deref().and_then(|plan| limit.find_plan(plan));
+        let base = plan.or(self.rate.as_ref().map(|_| limit.rule())).unwrap_or(asked);
         let without_burst = || Self { burst: None, ..self.clone() }.applied_to(base);
-        let rule = self.applied_to(base).or_else(|_| without_burst()).unwrap_or_else(|_| Rule::clone(base));
-        rule.asked_for(asked.asked_plan().cloned())
+        let (rule, has_rate) = match self.applied_to(base).or_else(|_| without_burst()) {
+            Ok(rule) => (rule, plan.is_some() || self.rate.is_some()),
+            Err(_) => (Rule::clone(plan.unwrap_or(asked)), plan.is_some()),
+        };
+        // if the settings fix the rate, all requests share the key's main count, whatever plan they name
+        let (chosen, tag) = if has_rate { (base, 0) } else { (asked, asked.count_tag()) };
+        let source = Source { settings: Some(self.encode().into()), ..asked.source().clone() };
+        rule.with_count_tag(tag).chosen_by(source, chosen.plan().cloned())
     }
 
     fn applied_to(&self, base: &Rule) -> Result<Rule, SettingsError> {

@@ -19,6 +19,8 @@ const CONFIRM_SLOT_DEFAULT: Nanos = Nanos::from_millis(500);
 pub const LEASE_TTL_DEFAULT: Nanos = Nanos::from_secs(60);
 /// The largest [`RuleSpec::lease_ttl`].
 pub const LEASE_TTL_MAX: Nanos = Nanos::from_secs(7 * 86_400);
+/// The largest [`RuleSpec::history`].
+pub const HISTORY_MAX: u8 = 36;
 /// The default of `max_overshoot`, as a fraction of the capacity.
 pub const MAX_OVERSHOOT_DEFAULT: f64 = 0.05;
 
@@ -186,6 +188,11 @@ pub struct RuleSpec {
     pub anchor: Anchor,
     /// When a key is banned for its refusals. `None` means never.
     pub ban: Option<Ban>,
+    /// How many ended periods of each key are kept. A configured limit that keeps any is *metered*. `None` means 1 for
+    /// a calendar window, and else 0.
+    pub history: Option<u8>,
+    /// If `rate` is blocked or unlimited, the rate that it has replaced. A metered limit counts in that rate's periods.
+    pub replaced_rate: Option<Rate>,
 }
 
 impl RuleSpec {
@@ -205,6 +212,8 @@ impl RuleSpec {
             reserve: Vec::new(),
             anchor: Anchor::default(),
             ban: None,
+            history: None,
+            replaced_rate: None,
             lease_ttl: LEASE_TTL_DEFAULT,
         }
     }
@@ -213,6 +222,17 @@ impl RuleSpec {
     /// burst is the number of tokens in that rate.
     #[must_use]
     pub fn with_rate(&self, rate: Option<Rate>, burst: Option<u64>) -> Self {
-        Self { rate: rate.unwrap_or(self.rate), burst: burst.or(self.burst.filter(|_| rate.is_none())), ..self.clone() }
+        let (burst, rate) = (burst.or(self.burst.filter(|_| rate.is_none())), rate.unwrap_or(self.rate));
+        Self { rate, burst, replaced_rate: rate.is_fixed().then(|| self.periods()), ..self.clone() }
+    }
+
+    /// A rate whose periods are those in which usage is counted. An unlimited rate has no period of its own.
+    pub(super) fn periods(&self) -> Rate {
+        let usual = || match self.algorithm {
+            Algorithm::CalendarWindow => Rate::monthly(1, 1).ok(),
+            _ => Rate::new(1, Nanos::from_secs(86_400)).ok(),
+        };
+        let replaced = self.replaced_rate.filter(|_| self.rate.is_fixed());
+        replaced.or_else(|| usual().filter(|_| self.rate.is_unlimited())).unwrap_or(self.rate)
     }
 }

@@ -1,14 +1,13 @@
 //! What a node reports about itself: its keys, tallies and peers.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::cluster::Cluster;
 use super::{Node, Tally};
 use crate::counts::Counted;
 use crate::decision::validate;
 use crate::decision::{CheckError, LimitRef};
-use crate::slice::share::{WHOLE, part_of};
+use crate::slice::share::{Share, WHOLE, part_of};
 use crate::table::{Denial, Entry};
 use crate::time::{Instant, Nanos, Now, WallClock};
 use crate::view::{BrokenLink, Explanation, PeerView, ReplicaCount, ReplicaId, TopBy, TopKey};
@@ -20,23 +19,24 @@ impl Node {
     /// [`CheckError`].
     pub fn explain(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Result<Option<Explanation>, CheckError> {
         validate(key, 0)?;
+        let last_plan = self.table().last_plan(limit, key, false, now);
+        let limit = limit.or_plan(last_plan.as_deref());
         let id = self.key_id(limit, key);
         let cluster = self.lock();
         let mut shard = self.table().lock(id);
-        let last_plan = shard.last_plan(id, limit);
-        let limit = limit.or_plan(last_plan.as_deref());
         let rule = shard.rule(id, limit, key, now)?.into_owned();
-        let (is_fixed, id) = (rule.rate().is_fixed(), if rule.is_concurrency() { id.of_slots() } else { id });
-        let Some(known) = shard.index_of(id) else { return Ok(None) };
-        let index = if is_fixed { known } else { shard.locate(id, limit, key, now)? };
-        let portion = Arc::clone(shard.portion());
-        let entry = shard.at(index, now);
-        let usual = portion.share(id, &entry.rule);
+        let id = if rule.is_concurrency() { id.of_slots() } else { id };
+        let usual = shard.usual_share(id, &rule);
+        Ok(shard.read(id, &rule, key, now, |entry| self.explanation(&cluster, entry, usual, now)))
+    }
+
+    /// The state of an entry, of whose key the last division has given this node the `usual` share.
+    fn explanation(&self, cluster: &Cluster, entry: &Entry, usual: Share, now: Now) -> Explanation {
         let (rule, share) = (&entry.rule, if entry.rule.is_sliced() { entry.slice.share() } else { WHOLE });
-        Ok(Some(Explanation {
+        Explanation {
             algorithm: rule.algorithm().as_str(),
             accuracy: rule.spec().accuracy.as_str(),
-            rate: rule.rate(),
+            rate: rule.without_extra().rate(),
             capacity: rule.capacity(),
             level: entry.levels(now).total.as_f64(),
             unacked: part_of(rule.whole(), usual.saturating_sub(share)).as_f64(),
@@ -47,8 +47,8 @@ impl Node {
             window: entry.known().window(rule, now),
             denied: entry.last_denial.map(Denial::reason),
             denied_age: now.at.since(entry.last_denial.map_or(Instant::START, Denial::at)),
-            replicas: self.replica_counts(&cluster, entry, now),
-        }))
+            replicas: self.replica_counts(cluster, entry, now),
+        }
     }
 
     /// The counts of each process, this one's first.

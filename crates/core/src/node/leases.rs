@@ -93,12 +93,17 @@ impl Node {
     }
 
     fn visit_held(&self, now: Now, mut visit: impl FnMut(&Lease)) {
+        self.visit_leases(|lease| (lease.state(now.at) == State::Held).then(|| visit(lease)).unwrap_or_default());
+    }
+
+    /// Passes all leases to `visit`, held or ended.
+    pub(super) fn visit_leases(&self, mut visit: impl FnMut(&Lease)) {
         let mut last = None;
         loop {
             let cluster = self.lock();
             let some = cluster.leases.after(last.take()).take(LISTED_PER_LOCK);
             let some = some.inspect(|lease| last = Some(lease.record.id));
-            some.filter(|lease| lease.state(now.at) == State::Held).for_each(&mut visit);
+            some.for_each(&mut visit);
             if last.is_none() {
                 return;
             }

@@ -19,6 +19,7 @@ mod cluster;
 mod inspect;
 mod leases;
 mod members;
+mod metering;
 mod receive;
 mod records;
 mod recount;
@@ -34,6 +35,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 pub use self::audit::{Audit, Slice};
 use self::cluster::Cluster;
+pub use self::metering::{Metering, UsageCursor};
 pub use self::snapshots::{Origin, Restored, SavedParts};
 pub use self::suspension::Suspension;
 use crate::decision::LimitRef;
@@ -45,7 +47,7 @@ use crate::records::{Exchange, Records};
 use crate::requests::Retries;
 pub use crate::requests::{Attempt, Limiter};
 pub use crate::summary::ClusterSummary;
-pub use crate::table::{Table, Tally};
+pub use crate::table::{Forgotten, Table, Tally};
 use crate::time::{Instant, Now, WallClock};
 use crate::view::ReplicaId;
 

@@ -38,7 +38,7 @@ impl Node {
         if cluster.peers.begin_message(peer, &header, cluster.clock.machine_time(now)) {
             result = items.try_for_each(|item| {
                 let item = item?;
-                may_change_members |= !matches!(item, Item::Key { .. } | Item::Reported { .. });
+                may_change_members |= !matches!(item, Item::Key { .. } | Item::Reported { .. } | Item::CountedUntil(_));
                 gained.extend(cluster.take_item(limiter, peer, item, now));
                 Ok(())
             });
@@ -68,13 +68,25 @@ impl Cluster {
             Item::Hello(kinds) => peers[peer].take_hello(kinds),
             Item::Hearing(hearing) => peers.take_hearing(peer, hearing, now.at),
             Item::ClockCorrection(millis) => peers[peer].take_correction(millis),
-            Item::Rule(number, rule) => peers[peer].learn_rule(number, table.catalog().described(&rule)),
+            Item::Source(source) => peers[peer].learn_source(source),
+            Item::Rule(number, rule) => peers[peer].learn_rule(number, &rule, &table.catalog()),
             Item::Run(number, id) => peers[peer].learn_run(number, replication.learn_run(&id)),
             Item::Status(listing, status) => self.take_status(limiter, peer, listing, &status, now),
             Item::Key { key, rule, about } => {
                 let (key, rule) = (KeyId::from_bytes(key), peers[peer].rule(rule)?);
+                let is_copied = matches!(about, KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Name(_));
+                if is_copied && replication.is_copying_from(peers, peer) {
+                    replication.copy_key((peers, peer), table, (key.of_count(rule.count_tag()), &rule), about, now);
+                    return None;
+                }
+                let (key, rule) = table.localize(key, rule, now);
                 return self.take_key_item(limiter, peer, (key, &rule), about, now).then_some(key);
             }
+            Item::CountedUntil(until) => replication.take_counted_until(peers, peer, until),
+            Item::Forgotten(forgotten) if replication.is_copying_from(peers, peer) => {
+                table.restore_forgotten(&forgotten, now)
+            }
+            Item::Forgotten(_) => {}
             Item::Reported { run, after, until } => replication.take_reported(peers, peer, Gap { run, after, until }),
             Item::AskCopy(attempt) => replication.send_copy(peers, peer, table, attempt, now),
             Item::BeginCopy(head) => replication.begin_copy(peers, peer, table, *head, now),
@@ -142,8 +154,10 @@ impl Cluster {
                 let shard = &mut table.lock(key);
                 return replication.take_count((peers, peer), shard, (key, rule), count, now, cover_debt) == Some(true);
             }
-            KeyItem::Copy(copied) => replication.copy_key((peers, peer), table, (key, rule), copied, now),
-            KeyItem::Refund(_) | KeyItem::Lease(..) | KeyItem::Want(_) if !peers.shares_counts(peer) => {}
+            KeyItem::Copy(_) | KeyItem::Ended(_) => {}
+            KeyItem::Refund(_) | KeyItem::Lease(..) | KeyItem::Want(_) | KeyItem::Name(_)
+                if !peers.shares_counts(peer) => {}
+            KeyItem::Name(name) => table.lock(key).take_name(key, rule, &name, now),
             KeyItem::Refund(mut refund) => {
                 if !peers.shares_division(peer) {
                     // the recount between the two divisions has given out these tokens, because they are counted

@@ -4,8 +4,9 @@ use super::{Node, Outbox};
 use crate::bans::{self, RefusalCounter, refusals_of};
 use crate::decision::{Check, CheckError, Decision, LimitRef, validate};
 use crate::limit::Origin;
+use crate::metering::TopUp;
 use crate::records::{Kind, Merged, Record, Records, Source, Subject};
-use crate::time::Now;
+use crate::time::{Nanos, Now};
 use crate::view::{KeyUsage, ReplicaId};
 
 impl Node {
@@ -19,7 +20,7 @@ impl Node {
     /// [`tick`](Self::tick) or [`flush`](Self::flush). The caller reads changed limits, and [sets](Self::set_limits) them.
     pub fn merge(&self, records: Vec<Record>, source: Source, now: Now) -> Merged {
         let merged = self.records.merge(records, now);
-        self.renew_rules(&merged.news, now);
+        self.renew_keys(&merged.news, true, now);
         if source == Source::Own && self.limiter.is_clustered() {
             self.exchange.queue(&merged.news);
         }
@@ -35,23 +36,37 @@ impl Node {
 
     /// Ends the settings and bans whose time is up, and continues the exchange.
     pub(super) fn tick_records(&self, now: Now, outbox: &mut impl Outbox) {
-        self.renew_rules(&self.records.expire(now), now);
+        self.renew_keys(&self.records.expire(now), true, now);
         self.exchange.tick(&self.records, now.at, |to: Option<&_>, bytes| outbox.send_records(to, bytes));
     }
 
     /// Gives the entries of these records' keys the rules that apply now. A caller needs this only for records that it has
-    /// merged before a [`restore`](Self::restore).
+    /// merged before a [`restore`](Self::restore) or a join.
     pub fn renew_rules(&self, records: &[Record], now: Now) {
-        for Subject { kind, limit, key } in records.iter().filter_map(Record::subject) {
+        self.renew_keys(records, false, now);
+    }
+
+    /// Like [`Self::renew_rules`]. If the records `are_news`, each takes effect as of the time of its change.
+    fn renew_keys(&self, records: &[Record], are_news: bool, now: Now) {
+        for record in records {
+            let Some((Subject { kind, limit, key }, value)) = record.subject().zip(record.value().ok()) else {
+                continue;
+            };
             let origin = if kind == Kind::InlineBan { Origin::Inline } else { Origin::Configured };
+            let changed_at = (are_news && kind == Kind::Settings).then(|| value.changed_at(now.wall_millis()));
+            let since = changed_at.map_or(now.wall, |millis| Nanos::from_millis(millis).0);
             let id = self.table().hash(limit, origin, key);
-            self.table().lock(id).renew_rule(id, key, now, |entry| self.limiter.cover_debt(entry, now));
+            let mut shard = self.table().lock(id);
+            if let Some(top_up) = (are_news && kind == Kind::TopUp).then(|| TopUp::decode(&value.content)).flatten() {
+                shard.add_for_top_up(id, (limit, key), &top_up, now);
+            }
+            shard.renew_key(id, (limit, key), since, now, |entry| self.limiter.cover_debt(entry, now));
         }
     }
 
     /// Lifts the ban of a key, and forgets its refusals. Returns the record for the disk if the key was banned.
     pub fn lift_ban(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Option<Record> {
-        let id = refusals_of(self.key_id(limit, key));
+        let id = refusals_of(self.table().hash(limit.name(), limit.origin(), key));
         let stage = self.reset_stage();
         bans::forget_refusals(&mut self.table().lock(id), id, stage, now);
         self.merge(vec![bans::lifting(&self.records, limit, key, now)?], Source::Own, now).news.pop()
@@ -60,9 +75,10 @@ impl Node {
     /// Counts the final decision on a check toward a ban, if it is a refusal for `over_limit`. If that bans the key,
     /// extends the decision's `retry_after`, and returns the record for the disk.
     pub fn note_refusal(&self, check: &Check<'_>, decision: &mut Decision, now: Now) -> Option<Record> {
-        let id = bans::is_refusal(decision).then(|| self.key_id(check.limit, check.key))?;
-        let counter =
-            RefusalCounter::new(id, self.table().lock(id).rule(id, check.limit, check.key, now).ok()?.as_ref())?;
+        let count = bans::is_refusal(decision).then(|| self.key_id(check.limit, check.key))?;
+        let rule = self.table().lock(count).rule(count, check.limit, check.key, now).ok()?.into_owned();
+        let id = count.of_count(rule.count_tag());
+        let counter = RefusalCounter::new(id, &rule)?;
         counter.count(&mut self.table().lock(refusals_of(id)), now).then_some(())?;
         let ban = counter.ban(&self.records, check, decision, now)?;
         let (id, stage) = (refusals_of(id), self.reset_stage());
@@ -76,7 +92,6 @@ impl Node {
     /// [`CheckError`].
     pub fn usage(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Result<KeyUsage, CheckError> {
         validate(key, 0)?;
-        let id = self.key_id(limit, key);
-        self.table().lock(id).usage(id, limit, key, now)
+        self.table().usage(limit, key, now)
     }
 }

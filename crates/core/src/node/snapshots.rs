@@ -6,9 +6,12 @@
 use std::sync::Arc;
 
 use super::Node;
+use super::cluster::Cluster;
 use crate::counts::Lineage;
 use crate::key::KeyId;
 use crate::lease::LeaseId;
+use crate::leasing::Lease;
+use crate::limit::Rule;
 use crate::table::Cursor;
 use crate::time::{Nanos, Now};
 use crate::wire::DecodeError;
@@ -40,6 +43,8 @@ pub struct Origin {
 pub struct SavedParts<'a> {
     node: &'a Node,
     cursor: Cursor,
+    /// Whether the parts include the running periods of metered keys.
+    with_metered: bool,
     /// The last lease that was saved.
     lease: Option<LeaseId>,
     /// How far the table has been searched for unsent counts, and how many restored parts with such counts were saved.
@@ -47,12 +52,19 @@ pub struct SavedParts<'a> {
 }
 
 impl SavedParts<'_> {
+    /// Leaves out the metered keys, for a caller that [saves them apart](super::Metering::take_changes).
+    #[must_use]
+    pub const fn without_metered(self) -> Self {
+        Self { with_metered: false, ..self }
+    }
+
     /// The next part, encoded. `None` at the end of the table. Locks one shard for at most [`KEYS_MAX`] keys.
     pub fn next(&mut self, now: Now) -> Option<Vec<u8>> {
         loop {
             let mut part = PartBuilder::new(now.wall);
-            if !self.node.table().save(&mut self.cursor, KEYS_MAX, now, |key, rule, used| part.add_key(key, rule, used))
-            {
+            if !self.node.table().save(&mut self.cursor, (KEYS_MAX, self.with_metered), now, |key, rule, used| {
+                part.add_key(key, rule, used)
+            }) {
                 return self.next_leases(now).or_else(|| self.next_unsent(now));
             }
             if let Some(bytes) = part.with_keys(&self.node.replica) {
@@ -65,8 +77,7 @@ impl SavedParts<'_> {
     fn next_leases(&mut self, now: Now) -> Option<Vec<u8>> {
         let (mut part, mut leases) = (PartBuilder::new(now.wall), Vec::new());
         for lease in self.node.lock().leases.after(self.lease).take(KEYS_MAX) {
-            let (rule, kept) = (part.number_rule(&lease.rule), lease.until.since(now.at).0);
-            leases.push(SavedLease { key: lease.key.to_bytes(), rule, record: lease.record.clone(), kept });
+            leases.push(saved_lease(lease, part.number_rule(&lease.rule), now));
         }
         self.lease = Some(leases.last()?.record.id);
         Some(part.with_leases(&leases))
@@ -103,17 +114,20 @@ impl Node {
         })
     }
 
-    /// Returns whether a level or a lease may have changed since the last call, other than by the passing of time.
+    /// Returns whether a snapshot [without metered keys](SavedParts::without_metered) may have changed since the last
+    /// call, other than by the passing of time.
     #[must_use]
-    pub fn take_changed(&self) -> bool {
-        let has_leased = self.lock().leases.take_changed();
-        self.table().take_changed() || has_leased
+    pub fn take_changed(&self, now: Now) -> bool {
+        let mut cluster = self.lock();
+        // a snapshot contains the slots that peers lack
+        let may_be_unheard = self.summary().silent > 0 || cluster.peers.membership().list().has_silent(now.at);
+        cluster.leases.take_changed() | self.table().take_changed(may_be_unheard)
     }
 
     /// Encodes the table for a snapshot.
     #[must_use]
     pub const fn saved_parts(&self) -> SavedParts<'_> {
-        SavedParts { node: self, cursor: Cursor::START, lease: None, unsent: (Cursor::START, 0) }
+        SavedParts { node: self, cursor: Cursor::START, with_metered: true, lease: None, unsent: (Cursor::START, 0) }
     }
 
     /// Restores the lineage of a snapshot that was begun when the wall clock showed `saved`. Must be called before the
@@ -138,24 +152,47 @@ impl Node {
         }
         cluster.replication.note_saved(&mut cluster.peers, part.wall);
         let catalog = Arc::clone(&self.table().catalog());
-        let rules: Vec<_> = part.rules.iter().take(KEYS_MAX).map(|rule| catalog.described(rule)).collect();
+        let rules: Vec<_> =
+            (0..part.rules.len().min(KEYS_MAX) as u16).map(|index| part.rule(index, &catalog)).collect();
         let rule_at = |number: u16| rules.get(usize::from(number)).and_then(Option::as_ref);
         for saved in &part.keys {
-            let restore = |rule| self.table().restore(KeyId::from_bytes(saved.key), rule, saved.used, part.wall, now);
+            let key = |rule: &Rule| KeyId::from_bytes(saved.key).of_count(rule.count_tag());
+            let restore = |rule: &Arc<Rule>| self.table().restore(key(rule), rule, saved.used, part.wall, now);
             if rule_at(saved.rule).is_some_and(restore) {
                 restored.keys += 1;
             } else {
                 restored.dropped += 1;
             }
         }
-        for SavedLease { key, rule, record, kept } in leases {
-            let (key, kept) = (KeyId::from_bytes(key), Nanos(kept).since(Nanos(now.wall).since(Nanos(part.wall))));
-            if let Some(rule) = rule_at(rule).filter(|_| kept > Nanos::ZERO) {
-                cluster
-                    .with_leases(&self.limiter, |leases, cx| leases.merge(cx, None, (key, rule), (record, kept), now));
-                restored.keys += 1;
-            }
-        }
+        restored.keys += self.restore_leases(cluster, (leases, &rules), part.wall, now);
         Ok(restored)
     }
+
+    /// Restores leases that name `rules` by their indices, and were saved when the wall clock showed `saved`. Returns how
+    /// many are restored.
+    pub(super) fn restore_leases(
+        &self,
+        cluster: &mut Cluster,
+        (leases, rules): (Vec<SavedLease>, &[Option<Arc<Rule>>]),
+        saved: u64,
+        now: Now,
+    ) -> usize {
+        let mut restored = 0;
+        for SavedLease { key, rule, record, kept } in leases {
+            let kept = Nanos(kept).since(Nanos(now.wall).since(Nanos(saved)));
+            if let Some(rule) = rules.get(usize::from(rule)).and_then(Option::as_ref).filter(|_| kept > Nanos::ZERO) {
+                let key = KeyId::from_bytes(key).of_count(rule.count_tag());
+                cluster
+                    .with_leases(&self.limiter, |leases, cx| leases.merge(cx, None, (key, rule), (record, kept), now));
+                restored += 1;
+            }
+        }
+        restored
+    }
+}
+
+/// A lease for a part in which its rule has the index `rule`.
+pub(super) fn saved_lease(lease: &Lease, rule: u16, now: Now) -> SavedLease {
+    let key = lease.key.of_count(lease.rule.count_tag()).to_bytes();
+    SavedLease { key, rule, record: lease.record.clone(), kept: lease.until.since(now.at).0 }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::cluster::Cluster;
 use super::{Node, Outbox};
-use crate::replication::REPORT_SLOW_WITHIN;
+use crate::replication::{REPORT_SLOW_WITHIN, Replication};
 use crate::requests::{Limiter, Searcher, lend};
 use crate::table::{Entry, Sweep, Urgency};
 use crate::time::{Nanos, Now};
@@ -114,12 +114,18 @@ impl Cluster {
         if self.sweeper.begin(now.at) {
             self.replication.expire(now);
         }
-        let sweep = Sweep { runs: self.replication.runs(), members: self.peers.membership().members(), now };
+        // a member that was ended for its silence may come back with further counts
+        let may_close = !self.peers.membership().list().has_silent(now.at);
+        let closed_until = if may_close { self.replication.complete_until() } else { 0 };
+        let (members, mut last_end) = (self.peers.membership().members(), 0);
+        let sweep = Sweep { runs: self.replication.runs(), members, closed_until, now };
         let searcher = Searcher::new(&mut self.peers, &self.replication);
         self.sweeper.advance(limiter.table(), sweep, |entry| {
             searcher.time_out(entry, now.at);
             // a central store or an overdraft may have left a debt
             limiter.cover_debt(entry, now);
+            last_end = last_end.max(Replication::last_end(entry, now));
         });
+        self.replication.note_period_end(last_end);
     }
 }

@@ -48,6 +48,9 @@ pub struct Feed {
     compared: u32,
     /// The number of the last entry in the log of leases that has been queued for the peer.
     leases: u64,
+    /// The times in the last [`crate::wire::Item::CountedUntil`] to the peer, and in the last one from the peer.
+    pub told_until: u64,
+    pub counted_until: u64,
     /// The pending walks through the table. The first walk is under way.
     walks: VecDeque<(Wanted, Cursor)>,
 }

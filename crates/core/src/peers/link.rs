@@ -7,7 +7,7 @@ use super::feed::{Feed, Gap};
 use super::names::Names;
 use crate::counts::{RunId, RunIndex, Runs};
 use crate::key::KeyId;
-use crate::limit::Rule;
+use crate::limit::{Catalog, Rule, WireRule, WireSource};
 use crate::membership::{Essentials, Hearing, List, Membership, Peer, first_run};
 use crate::time::{Instant, Nanos};
 use crate::view::ReplicaId;
@@ -130,9 +130,14 @@ impl Link {
         self.correction = millis;
     }
 
-    /// Records a rule that the peer describes. `None` stands for an invalid one.
-    pub fn learn_rule(&mut self, number: u16, rule: Option<Arc<Rule>>) {
-        self.names.learn_rule(number, rule);
+    /// Records the source of the next rule that the peer describes.
+    pub fn learn_source(&mut self, source: WireSource) {
+        self.names.learn_source(source);
+    }
+
+    /// Records a rule that the peer describes.
+    pub fn learn_rule(&mut self, number: u16, rule: &WireRule, catalog: &Catalog) {
+        self.names.learn_rule(number, rule, catalog);
     }
 
     /// Records a run that the peer describes.
@@ -189,13 +194,13 @@ impl Link {
         }
     }
 
-    /// Queues an item about a key that has `rule`. Any item other than a count is sent when the current call into the
-    /// node ends.
+    /// Queues an item about a key that has `rule`. Any item other than a count or a name is sent when the current
+    /// call into the node ends.
     pub fn queue_for_key(&mut self, key: KeyId, rule: &Arc<Rule>, about: KeyItem) {
-        if !matches!(about, KeyItem::Count(_)) {
+        if !matches!(about, KeyItem::Count(_) | KeyItem::Name(_)) {
             self.channel.flush_soon();
         }
-        let rule = self.names.name_rule(rule, &mut self.channel);
+        let (key, rule) = (key.of_count(rule.count_tag()), self.names.name_rule(rule, &mut self.channel));
         self.channel.queue(&Item::Key { key: key.to_bytes(), rule, about });
     }
 
@@ -205,6 +210,7 @@ impl Link {
         let slots = match &mut about {
             KeyItem::Count(count) => std::slice::from_mut(&mut count.slot),
             KeyItem::Copy(copied) => &mut copied.slots,
+            KeyItem::Ended(period) => &mut period.slots,
             _ => &mut [],
         };
         self.names.name_runs(slots.iter_mut().map(|slot| &mut slot.run), runs, &mut self.channel);

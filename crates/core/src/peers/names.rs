@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::channel::Channel;
 use crate::counts::{RunIndex, Runs};
-use crate::limit::{Rule, describe};
+use crate::limit::{Catalog, Rule, WireRule, WireSource, describe, describe_source};
 use crate::wire::{Item, RULES_MAX, RUNS_MAX, SLOTS_MAX};
 
 /// The numbers in use on a link, in both directions.
@@ -16,6 +16,8 @@ pub struct Names {
     own_runs: BTreeMap<RunIndex, RunIndex>,
     their_rules: BTreeMap<u16, Option<Arc<Rule>>>,
     their_runs: BTreeMap<RunIndex, RunIndex>,
+    /// The source of the next rule that the peer describes.
+    their_source: Option<WireSource>,
 }
 
 impl Names {
@@ -30,6 +32,7 @@ impl Names {
         }
         let number = self.own_rules.len() as u16;
         self.own_rules.insert(address, (number, Arc::clone(rule)));
+        describe_source(rule).into_iter().for_each(|source| channel.queue(&Item::Source(source)));
         channel.queue(&Item::Rule(number, describe(rule)));
         number
     }
@@ -54,9 +57,14 @@ impl Names {
         (self.own_rules, self.own_runs) = Default::default();
     }
 
-    /// Records a rule that the peer describes. `None` stands for an invalid one.
-    pub fn learn_rule(&mut self, number: u16, rule: Option<Arc<Rule>>) {
-        self.their_rules.insert(number, rule);
+    /// Records the source of the next rule that the peer describes.
+    pub fn learn_source(&mut self, source: WireSource) {
+        self.their_source = Some(source);
+    }
+
+    /// Records a rule that the peer describes.
+    pub fn learn_rule(&mut self, number: u16, rule: &WireRule, catalog: &Catalog) {
+        self.their_rules.insert(number, catalog.described(rule, self.their_source.take().as_ref()));
     }
 
     /// Records a run that the peer describes.

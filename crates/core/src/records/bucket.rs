@@ -60,6 +60,11 @@ impl Bucket {
         decode(self.records.get(name)?).ok()
     }
 
+    /// The value of the record if it applies at the bucket's time.
+    pub fn current(&self, name: &[u8]) -> Option<Value> {
+        self.value(name).filter(|value| value.applies_at(self.time))
+    }
+
     /// The records whose names come after `name`, in order.
     pub fn after(&self, name: &[u8]) -> impl Iterator<Item = Record> {
         let later = self.records.range::<[u8], _>((Bound::Excluded(name), Bound::Unbounded));
@@ -118,7 +123,7 @@ impl Bucket {
                 }
                 (&mut self.limit_bytes, change * record.size().cast_signed())
             }
-            None => return,
+            Some(Subject { kind: Kind::TopUp, .. }) | None => return,
         };
         *count = count.wrapping_add_signed(change);
     }

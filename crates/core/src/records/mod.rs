@@ -1,4 +1,4 @@
-//! The replicated store of what callers change at run time: limits, and the settings and bans of single keys. Every
+//! The replicated store of what callers change at run time: limits, and the settings, bans and top-ups of keys. Every
 //! node has the whole store.
 //!
 //! Each limit, setting and ban is a [`Record`]. Of two records with the same name, the later one wins, in whatever
@@ -123,6 +123,12 @@ impl Records {
         self.bucket(&name).read().value(&name).filter(|value| value.applies_at(now.wall_millis()))
     }
 
+    /// Like [`Self::get`], for a caller that has no time. A record may seem to apply until the tick after its end.
+    pub(crate) fn current(&self, subject: Subject<'_>) -> Option<Value> {
+        let name = subject.name();
+        self.bucket(&name).read().current(&name)
+    }
+
     /// Returns a version that wins over the known record called `name`, even if the clock is behind. Also returns the
     /// known record's value.
     fn next_version(&self, name: &[u8], now: Now) -> (u64, Option<Value>) {
@@ -138,7 +144,9 @@ impl Records {
         let (version, known) = self.next_version(&name, now);
         let kept_until = ends.map(|ends| match subject.kind {
             Kind::Settings | Kind::Limit => ends.max(now.wall_millis()) + REMOVAL_REMEMBERED,
-            Kind::Ban | Kind::InlineBan => ends.max(known.and_then(|known| known.kept_until).unwrap_or(0)),
+            Kind::Ban | Kind::InlineBan | Kind::TopUp => {
+                ends.max(known.and_then(|known| known.kept_until).unwrap_or(0))
+            }
         });
         Record { name, value: encode(&Value { version, ends, kept_until, content }).into() }
     }

@@ -56,6 +56,8 @@ pub enum Kind {
     InlineBan,
     /// A limit that a caller has set. Its key is empty.
     Limit,
+    /// The top-up of a key under a metered limit.
+    TopUp,
 }
 
 /// What a record belongs to.
@@ -77,7 +79,7 @@ impl<'a> Subject<'a> {
 
     pub(super) fn of(name: &'a [u8]) -> Option<Self> {
         let (kind, rest) = name.split_first()?;
-        let kind = *[Kind::Settings, Kind::Ban, Kind::InlineBan, Kind::Limit].get(usize::from(*kind))?;
+        let kind = *[Kind::Settings, Kind::Ban, Kind::InlineBan, Kind::Limit, Kind::TopUp].get(usize::from(*kind))?;
         let (limit, key) = std::str::from_utf8(rest).ok()?.split_once('\0')?;
         Some(Self { kind, limit, key })
     }
@@ -99,6 +101,11 @@ pub struct Value {
 impl Value {
     pub(super) fn applies_at(&self, millis: u64) -> bool {
         self.ends.is_none_or(|ends| ends > millis)
+    }
+
+    /// When the record was made, or when it ended if that is later and has passed at `millis`.
+    pub(crate) fn changed_at(&self, millis: u64) -> u64 {
+        self.version.max(self.ends.filter(|ends| *ends <= millis).unwrap_or(0))
     }
 
     pub(super) fn is_kept_at(&self, millis: u64) -> bool {

@@ -1,12 +1,14 @@
 //! Walks through the table to send a peer the counts that it lacks. The peer may have missed reports, lack the reports
 //! of an ended run, or be joining.
 
+use std::sync::Arc;
+
 use super::Replication;
 use super::reports::SILENT_BACKLOG_MAX;
 use crate::counts::{Progress, Slot};
 use crate::membership::Stage;
 use crate::peers::{Gap, Link, PeerIndex, Peers, Wanted};
-use crate::table::{Copied, Entry, Table, Urgency};
+use crate::table::{Copied, CopiedPeriod, Entry, Table, Urgency};
 use crate::time::Now;
 use crate::wire::{CopyHead, Item, KeyItem, SLOTS_MAX};
 
@@ -40,6 +42,7 @@ impl Replication {
         let (hash_key, lineage) = (table.hash_key(), self.lineage.clone());
         let head = CopyHead { attempt, hash_key, lineage, digest: self.runs.progress(now.at).collect() };
         peers[peer].queue(&Item::BeginCopy(Box::new(head)));
+        table.forgotten(now).into_iter().for_each(|forgotten| peers[peer].queue(&Item::Forgotten(forgotten)));
         peers[peer].feed_mut().begin_copy();
     }
 
@@ -90,26 +93,46 @@ impl Replication {
     }
 
     fn send_wanted(&self, link: &mut Link, wanted: &Wanted, entry: &mut Entry, now: Now) {
-        let is_wanted = |slot: &&Slot| match wanted {
+        let is_wanted = |slot: &Slot| match wanted {
             Wanted::Copy => false,
             Wanted::Own(after) => slot.run == self.own && slot.report > *after,
             Wanted::Ended(gaps) => gaps.iter().any(|gap| slot.run == gap.run && slot.report > gap.after),
         };
-        for slot in entry.slots().iter().filter(is_wanted) {
-            link.queue_slots(entry.key, &entry.rule, KeyItem::Count(entry.count_of(slot, now)), &self.runs);
+        let mut counts = if link.is_of_older_version() { Vec::new() } else { entry.ended_counts(is_wanted, now) };
+        let running = entry.slots().iter().filter(|slot| is_wanted(slot));
+        counts.extend(running.map(|slot| (Arc::clone(&entry.rule), entry.count_of(slot, now))));
+        if !counts.is_empty() {
+            send_name(link, entry);
+        }
+        for (rule, count) in counts {
+            link.queue_slots(entry.key, &rule, KeyItem::Count(count), &self.runs);
         }
         // the level of a concurrency limit follows from its leases
         if matches!(wanted, Wanted::Copy) && !entry.rule.is_concurrency() {
             entry.fold(&self.runs);
-            let mut copied = entry.copy(now);
-            // a node of version 0.2.0 would send the mark of an old reset again
-            copied.reset.take_if(|(_, left)| *left == 0 && link.is_of_older_version());
-            while copied.slots.len() > SLOTS_MAX {
-                let slots = copied.slots.split_off(copied.slots.len() - SLOTS_MAX);
-                let part = Copied { slots, level: copied.level.clone(), ..copied };
-                link.queue_slots(entry.key, &entry.rule, KeyItem::Copy(part), &self.runs);
+            self.send_entry(link, entry, now);
+        }
+    }
+
+    /// Queues an entry as a part of a copy of the table.
+    fn send_entry(&self, link: &mut Link, entry: &Entry, now: Now) {
+        let mut copied = entry.copy(now);
+        // a node of version 0.2.0 would send the mark of an old reset again
+        copied.reset.take_if(|(_, left)| *left == 0 && link.is_of_older_version());
+        for slots in in_items(std::mem::take(&mut copied.slots)) {
+            link.queue_slots(entry.key, &entry.rule, KeyItem::Copy(Copied { slots, ..copied.clone() }), &self.runs);
+        }
+        send_name(link, entry);
+        for ended in entry.ended() {
+            let CopiedPeriod { part, used, slots } = ended.copy();
+            for slots in in_items(slots) {
+                link.queue_slots(
+                    entry.key,
+                    &ended.rule,
+                    KeyItem::Ended(CopiedPeriod { part, used, slots }),
+                    &self.runs,
+                );
             }
-            link.queue_slots(entry.key, &entry.rule, KeyItem::Copy(copied), &self.runs);
         }
     }
 
@@ -123,4 +146,15 @@ impl Replication {
             Wanted::Ended(gaps) => gaps.into_iter().for_each(|gap| link.queue_reported(gap, &self.runs)),
         }
     }
+}
+
+fn send_name(link: &mut Link, entry: &Entry) {
+    if let Some(name) = entry.name().filter(|_| !link.is_of_older_version()) {
+        link.queue_for_key(entry.key, &entry.rule, KeyItem::Name(Box::new(name)));
+    }
+}
+
+/// Splits slots into lists that fit into an item. There is always at least one list.
+fn in_items(mut slots: Vec<Slot>) -> impl Iterator<Item = Vec<Slot>> {
+    (0..slots.len().div_ceil(SLOTS_MAX).max(1)).map(move |_| slots.split_off(slots.len().saturating_sub(SLOTS_MAX)))
 }

@@ -7,14 +7,14 @@
 use std::sync::Arc;
 
 use super::Replication;
-use crate::counts::{Addition, Lineage, Progress, RunId};
+use crate::counts::{Addition, Lineage, Progress, RunId, Slot};
 use crate::key::{KeyId, fnv};
 use crate::limit::Rule;
 use crate::membership::{List, TableId};
 use crate::peers::{PeerIndex, Peers};
-use crate::table::{Copied, Entry, Table};
+use crate::table::{Entry, Table};
 use crate::time::Now;
-use crate::wire::{CopyHead, Item};
+use crate::wire::{CopyHead, Item, KeyItem};
 
 /// How many entries of the previous table are added in one call.
 const ADDED_PER_CALL: usize = 8192;
@@ -160,18 +160,33 @@ impl Replication {
         self.joining = Some(joining);
     }
 
-    /// Takes in one key of the copy that a peer is sending.
+    /// Whether this peer is sending this node a copy of its table.
+    pub fn is_copying_from(&self, peers: &Peers, peer: PeerIndex) -> bool {
+        self.joining.as_ref().and_then(|joining| joining.copied_from(peers, peer)).is_some()
+    }
+
+    /// Takes in an item of the copy that a peer is sending. `key` is the id that the count has at the peer.
     pub fn copy_key(
         &self,
         (peers, peer): (&Peers, PeerIndex),
         table: &Table,
         (key, rule): (KeyId, &Arc<Rule>),
-        mut copied: Copied,
+        item: KeyItem,
         now: Now,
     ) {
-        if self.joining.as_ref().and_then(|joining| joining.copied_from(peers, peer)).is_some() {
-            copied.slots.retain_mut(|slot| peers[peer].run_of(slot.run).map(|run| slot.run = run).is_some());
-            table.lock(key).entry_under(key, rule, now).install(&copied, super::reset_stage(peers), now);
+        let is_known = |slot: &mut Slot| peers[peer].run_of(slot.run).map(|run| slot.run = run).is_some();
+        let mut shard = table.lock(key);
+        match item {
+            KeyItem::Copy(mut copied) => {
+                copied.slots.retain_mut(is_known);
+                shard.entry_under(key, rule, now).install(&copied, super::reset_stage(peers), now);
+            }
+            KeyItem::Ended(mut period) => {
+                period.slots.retain_mut(is_known);
+                shard.entry_for(key, rule, now).install_ended(rule, &period);
+            }
+            KeyItem::Name(name) => shard.install_name(key, rule, &name),
+            _ => {}
         }
     }
 
@@ -179,12 +194,11 @@ impl Replication {
     pub fn end_copy(&mut self, peers: &Peers, peer: PeerIndex, table: &Table) -> bool {
         let Some(joining) = &mut self.joining else { return false };
         let Some(id) = joining.copied_from(peers, peer) else { return false };
-        // a previous table with another hash key is useless, because its key ids don't match the cluster's
-        let previous = joining.previous.as_ref().filter(|previous| previous.hash_key == table.hash_key());
+        let previous = joining.previous.as_ref();
         let addition = previous.map(|previous| self.lineage.addition(&previous.lineage, joining.saved));
         joining.stage = Stage::Adding(id, addition.unwrap_or(Addition::Nothing));
         // the cluster has moved on since a snapshot, and may have forgotten that the snapshot's leases have ended
-        match addition {
+        match addition.filter(|_| previous.is_some_and(|previous| previous.hash_key == table.hash_key())) {
             None => true,
             Some(Addition::Nothing) => !joining.is_rejoining,
             Some(Addition::Slots) => !joining.is_rejoining && !joining.has_unsent_leases,
@@ -204,10 +218,17 @@ impl Replication {
         let Some(previous) = joining.previous.as_mut().filter(|_| addition != Addition::Nothing) else { return true };
         for _ in 0..ADDED_PER_CALL {
             let Some(shard) = previous.shards.last_mut() else { break };
-            match shard.pop() {
-                Some(entry) if entry.rule.is_concurrency() => {}
-                Some(entry) => self.add_entry(peers, table, entry, (addition, previous.lineage.cluster), now),
-                None => drop(previous.shards.pop()),
+            let Some(mut entry) = shard.pop() else {
+                previous.shards.pop();
+                continue;
+            };
+            if previous.hash_key != table.hash_key() {
+                // only a metered key is sure to have the text from which its id in this table follows
+                let Some(text) = entry.text.as_deref().filter(|_| entry.is_billed()) else { continue };
+                entry.key = table.hash(entry.rule.limit(), entry.rule.origin(), text).of_count(entry.rule.count_tag());
+            }
+            if !entry.rule.is_concurrency() {
+                self.add_entry(peers, table, entry, (addition, previous.lineage.cluster), now);
             }
         }
         if !previous.shards.is_empty() {
@@ -265,7 +286,10 @@ impl Joining {
         {
             return;
         }
-        let ranked = peers.live_members(now.at).filter_map(|(peer, member)| Some((member.status.table?.rank(), peer)));
+        // a node of version 0.2.0 has neither the texts of keys nor their ended periods
+        let rank = |peer, table: TableId| (table.rank(), !peers[peer].is_of_older_version());
+        let ranked =
+            peers.live_members(now.at).filter_map(|(peer, member)| Some((rank(peer, member.status.table?), peer)));
         let ranked: Vec<_> = ranked.collect();
         let best = ranked.iter().map(|(rank, _)| *rank).max();
         let donors: Vec<_> = ranked.into_iter().filter(|(rank, _)| Some(*rank) == best).map(|(_, peer)| peer).collect();

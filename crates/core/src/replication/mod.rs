@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `reports.rs` | sends this run's new counts to all peers, and takes in those of other runs |
 //! | `catch_up.rs` | walks through the table for a peer that has missed reports, or needs a copy |
+//! | `finality.rs` | finds out which ended periods have all their counts |
 //! | `joining.rs` | gets this node a table: a copy from a member, or its own if it begins a cluster |
 //! | `unsent.rs` | adds the counts that this node could not send before it joined |
 //!
@@ -11,12 +12,14 @@
 //! of a join. The counts themselves are in the entries of the table.
 
 mod catch_up;
+mod finality;
 mod joining;
 mod reports;
 #[cfg(test)]
 mod tests;
 mod unsent;
 
+use self::finality::Finality;
 use self::joining::Joining;
 pub use self::reports::REPORT_SLOW_WITHIN;
 use crate::counts::{Lineage, Progress, RUNS_KEPT, RunId, RunIndex, Runs};
@@ -49,6 +52,7 @@ pub struct Replication {
     measured: Option<(Instant, u64)>,
     /// How long each measured report took until all members had confirmed it.
     converged: Vec<Nanos>,
+    finality: Finality,
 }
 
 /// The length of each stage in which a node forgets a reset, see `table/entry/reset.rs`. A stage is long enough for
@@ -72,6 +76,7 @@ impl Replication {
             reported_all: Instant::START,
             measured: None,
             converged: Vec::new(),
+            finality: Finality::default(),
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crdts::Dot;
 
 use super::{Replication, reset_stage};
-use crate::counts::{Count, RunIndex};
+use crate::counts::{Count, RunIndex, Runs};
 use crate::key::KeyId;
 use crate::limit::Rule;
 use crate::peers::{Flow, Gap, PeerIndex, Peers};
@@ -35,6 +35,9 @@ impl Replication {
             Urgency::Urgent
         };
         self.report(peers, table, urgency, now);
+        if urgency == Urgency::Regular && peers.membership().table().is_some() {
+            self.tell_counted_until(peers, now);
+        }
         self.note_confirmed(peers, now.at);
     }
 
@@ -78,15 +81,15 @@ impl Replication {
         let mut reporter = Reporter { run: self.own, report, serial: &mut self.serial, heard };
         for key in keys {
             let Some(entry) = shard.find(key, now) else { continue };
+            if let Some(name) = entry.name_to_report(self.own) {
+                send(peers, &self.runs, (key, &entry.rule), &KeyItem::Name(Box::new(name)), true);
+            }
+            let runs = &self.runs;
+            entry.report_ended(&mut reporter, now, |rule, count| {
+                send(peers, runs, (key, rule), &KeyItem::Count(count), true)
+            });
             entry.report(&mut reporter, now, |entry, count| {
-                for peer in peers.all() {
-                    let increase = match peers[peer].feed().flow() {
-                        Flow::Stopped => continue,
-                        Flow::CatchingUp => None,
-                        Flow::Complete => count.increase,
-                    };
-                    peers[peer].queue_slots(key, &entry.rule, KeyItem::Count(Count { increase, ..count }), &self.runs);
-                }
+                send(peers, runs, (key, &entry.rule), &KeyItem::Count(count), false)
             });
         }
     }
@@ -169,9 +172,14 @@ impl Replication {
         count.slot.run = run;
         self.runs.note(run, count.slot.report);
         let closed = peers.member(peer).and_then(|member| peers.membership().closed_for(member));
-        let entry = shard.entry_for(key, rule, now);
+        let index = shard.index_for(key, rule, now);
+        if count.slot.counted.granted > 0 && count.slot.part >= shard.at_touched(index).part() {
+            shard.note_latest(index);
+        }
+        let entry = shard.at_touched(index);
         let before = entry.levels(now).total;
-        if entry.follow_reset(count.reset, reset_stage(peers), now) {
+        if entry.follow_reset(count.reset, reset_stage(peers), now) || entry.cancelled_until(rule, count.slot.part) == 0
+        {
             entry.count(&count, rule, complete, closed.map_or(Timing::Open, Timing::PeerClosed), peers.debtors(), now);
         }
         visit(entry);
@@ -191,5 +199,18 @@ impl Replication {
         let run = peers[peer].run_of(number).filter(|_| peers.shares_counts(peer))?;
         let id = self.runs.id(run)?;
         (peers[peer].is_run(&id.node, id.number) || !peers.membership().list().has(&id.node, id.number)).then_some(run)
+    }
+}
+
+/// Queues an item of a report for all peers that get reports. If the item `is_metering`, nodes of version 0.2.0 get none.
+fn send(peers: &mut Peers, runs: &Runs, (key, rule): (KeyId, &Arc<Rule>), item: &KeyItem, is_metering: bool) {
+    for peer in peers.all() {
+        let item = match (peers[peer].feed().flow(), item) {
+            (Flow::Stopped, _) => continue,
+            _ if is_metering && peers[peer].is_of_older_version() => continue,
+            (Flow::CatchingUp, KeyItem::Count(count)) => KeyItem::Count(Count { increase: None, ..*count }),
+            _ => item.clone(),
+        };
+        peers[peer].queue_slots(key, rule, item, runs);
     }
 }

@@ -27,7 +27,8 @@ struct Brought<'a> {
     began: u64,
     /// See [`Entry::bases`].
     bases: Vec<(u64, u64)>,
-    counts: Vec<Count>,
+    /// The counts, each with the rule under which it was made.
+    counts: Vec<(Arc<Rule>, Count)>,
 }
 
 impl Replication {
@@ -43,18 +44,28 @@ impl Replication {
         entry.roll(now);
         if addition == Addition::Usage {
             entry.fold_all();
+            entry.fold_ended();
         }
         let is_new = |slot: &Slot| self.runs.id(slot.run).is_some() && slot.report > self.runs.complete(slot.run);
-        let counts = entry.counts(is_new, now);
+        let counts = all_counts(&entry, is_new, now);
         let bases = if addition == Addition::Slots { Vec::new() } else { entry.bases(now) };
         let has_unreported = entry.has_announcement() || entry.unreported() != Default::default();
-        if counts.is_empty() && bases.is_empty() && !has_unreported {
+        let has_periods = entry.ended().iter().any(|ended| addition != Addition::Slots || ended.has_unreported());
+        let (key, rule) = &table.localize(entry.key.of_count(entry.rule.count_tag()), Arc::clone(&entry.rule), now);
+        let has_news = !counts.is_empty() || !bases.is_empty() || has_unreported || has_periods;
+        if let Some(name) = entry.name() {
+            table.lock(*key).bring_name(*key, rule, &name, has_news, now);
+        }
+        if !has_news {
             return;
         }
-        let (key, rule, reset) = (entry.key, &entry.rule, entry.last_reset());
+        let (key, reset) = (*key, entry.last_reset());
         let is_reset_unreported = has_unreported && reset.carrier.is_none();
         self.add_brought(peers, table, Brought { key, rule, reset, is_reset_unreported, began, bases, counts }, now);
-        table.lock(key).entry_for(key, rule, now).take_unreported(&entry, now);
+        let mut shard = table.lock(key);
+        let own = shard.entry_for(key, rule, now);
+        own.take_unreported(&entry, now);
+        entry.ended().iter().for_each(|ended| own.take_own_ended(ended, addition != Addition::Slots));
     }
 
     /// Adds the brought counts to the cluster's table, except those that a reset has cancelled. If the node brings a
@@ -66,19 +77,21 @@ impl Replication {
         // a missing reset mark proves nothing, because the entry may have been evicted, or copied from version 0.2.0
         let is_unheard =
             is_reset_unreported || reset.carrier.is_some_and(|(run, report)| report > self.runs.complete(run));
-        let is_news = is_unheard && reset.matters(rule, now) || counts.iter().any(|count| count.reset > 0);
+        let is_news = is_unheard && reset.matters(rule, now) || counts.iter().any(|(_, count)| count.reset > 0);
         if is_news && reset.mark > entry.last_reset().mark {
             entry.repeat_reset(reset.mark, reset_stage(peers), now);
         }
         let missed = Some(entry.last_reset().mark).filter(|mark| *mark > reset.mark && entry.was_reset(now));
-        for (part, tokens) in bases.into_iter().filter(|_| missed.is_none()) {
-            entry.raise_base(rule, part, tokens, now);
+        for (part, tokens) in bases {
+            if missed.is_none() || entry.cancelled_until(rule, part) == 0 {
+                entry.raise_base(rule, part, tokens, now);
+            }
         }
-        for count in counts {
+        for (rule, count) in counts {
             self.runs.note(count.slot.run, count.slot.report);
-            if missed.is_none_or(|mark| Nanos::from_millis(mark) < Nanos(began)) {
+            if missed.is_none() || entry.cancelled_until(&rule, count.slot.part) <= began {
                 let complete = self.runs.complete(count.slot.run);
-                entry.count(&count, rule, complete, Timing::Open, peers.debtors(), now);
+                entry.count(&count, &rule, complete, Timing::Open, peers.debtors(), now);
             }
         }
         shard.note_urgent(key);
@@ -96,8 +109,8 @@ impl Replication {
         let runs = self.runs_of(&part);
         let run = |saved: RunIndex| runs.get(saved.0 as usize).copied().flatten();
         for SavedSlots { key, rule, reset, mut counts } in keys {
-            let rule = part.rules.get(usize::from(rule)).and_then(|rule| table.catalog().described(rule));
-            let Some(rule) = rule else { continue };
+            let Some(rule) = part.rule(rule, &table.catalog()) else { continue };
+            let (key, rule) = table.localize(KeyId::from_bytes(key), rule, now);
             let is_refilled = !rule.algorithm().windowed() && Nanos(now.wall).since(Nanos(part.wall)) >= rule.window();
             counts.retain_mut(|Count { slot, reset, .. }| {
                 *reset = 0;
@@ -105,8 +118,8 @@ impl Replication {
             });
             if !counts.is_empty() && !is_refilled {
                 let carrier = reset.carrier.and_then(|(saved, report)| Some((run(saved)?, report)));
-                let (key, reset) = (KeyId::from_bytes(key), LastReset { carrier, ..reset });
-                let (began, bases) = (lineage.cluster, Vec::new());
+                let (reset, began, bases) = (LastReset { carrier, ..reset }, lineage.cluster, Vec::new());
+                let counts = counts.into_iter().map(|count| (Arc::clone(&rule), count)).collect();
                 let brought = Brought { key, rule: &rule, reset, is_reset_unreported: false, began, bases, counts };
                 self.add_brought(peers, table, brought, now);
             }
@@ -122,7 +135,7 @@ impl Replication {
     /// The indices of the runs that a snapshot part names. `None` stands for a folded run: its slots are no longer kept
     /// separately, so they can't be compared.
     fn runs_of(&mut self, part: &Part) -> Vec<Option<RunIndex>> {
-        let ids = part.replicas.iter().map(|(node, number)| RunId { node: node.as_str().into(), number: *number });
+        let ids = part.runs().iter().map(|(node, number)| RunId { node: node.as_str().into(), number: *number });
         ids.map(|id| Some(self.runs.index(&id)).filter(|run| !self.runs.is_folded(*run))).collect()
     }
 
@@ -139,19 +152,25 @@ impl Replication {
     ) -> Option<Vec<u8>> {
         let (mut shard, membership) = (table.lock_shard(cursor.shard())?, peers.membership());
         // a node that is not a member now may lack any count, even one that all members have confirmed
-        let may_be_split = membership.members() == 1 || membership.list().has_silent(now.at);
+        let has_silent = membership.list().has_silent(now.at);
         let is_own =
             |slot: &Slot| !slot.is_restored && self.runs.id(slot.run).is_some_and(|id| *id.node == *peers.me());
         let (mut part, mut keys) = (PartBuilder::new(now.wall), Vec::new());
         for index in cursor.advance(shard.len(), KEYS_MAX) {
             let entry = shard.at(index, now);
-            let mut counts = entry.counts(|slot| (may_be_split || !self.runs.is_stable(slot)) && is_own(slot), now);
-            let mut number = |run: RunIndex| self.runs.id(run).map(|id| part.number_run(id));
-            counts.retain_mut(|count| number(count.slot.run).map(|run| count.slot.run = run).is_some());
-            if !counts.is_empty() {
+            // a lone member's metered usage is in its levels, and its slots would make each snapshot as large as the table
+            let is_unsure = if entry.rule.is_metered() { has_silent } else { has_silent || membership.members() == 1 };
+            let all = all_counts(entry, |slot| (is_unsure || !self.runs.is_stable(slot)) && is_own(slot), now);
+            for some in all.chunk_by(|(a, _), (b, _)| Arc::ptr_eq(a, b)) {
+                let mut number = |run: RunIndex| self.runs.id(run).map(|id| part.number_run(id));
+                let numbered = |(_, count): &(_, Count)| {
+                    Some(Count { slot: Slot { run: number(count.slot.run)?, ..count.slot }, ..*count })
+                };
+                let counts = some.iter().filter_map(numbered).collect();
                 let LastReset { mark, carrier } = entry.last_reset();
                 let reset = LastReset { mark, carrier: carrier.and_then(|(run, report)| Some((number(run)?, report))) };
-                keys.push(SavedSlots { key: entry.key.to_bytes(), rule: part.number_rule(&entry.rule), reset, counts });
+                let key = entry.key.of_count(entry.rule.count_tag()).to_bytes();
+                keys.push(SavedSlots { key, rule: part.number_rule(&some[0].0), reset, counts });
             }
         }
         let is_needed = has_leases || !keys.is_empty();
@@ -164,4 +183,11 @@ impl Replication {
     pub fn restored_unsent(&self, number: usize) -> Option<Vec<u8>> {
         self.unsent.get(number).map(|(_, part)| part.clone())
     }
+}
+
+/// The slots of all periods for which `is_wanted` returns true, as counts, each with the rule under which it was made.
+fn all_counts(entry: &Entry, is_wanted: impl Fn(&Slot) -> bool, now: Now) -> Vec<(Arc<Rule>, Count)> {
+    let mut counts = entry.ended_counts(&is_wanted, now);
+    counts.extend(entry.counts(is_wanted, now).into_iter().map(|count| (Arc::clone(&entry.rule), count)));
+    counts
 }

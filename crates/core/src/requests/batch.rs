@@ -10,7 +10,8 @@ use super::response::Outcome;
 use crate::amount::Amount;
 use crate::decision::{Check, CheckError, Decision, Reason, validate};
 use crate::key::KeyId;
-use crate::table::{Shard, ShardIndex};
+use crate::limit::Origin;
+use crate::table::{Entry, EntryIndex, Shard, ShardIndex};
 use crate::time::{Nanos, Now};
 
 /// The planned outcome of one check of a batch. A grant only takes effect if the whole batch is granted.
@@ -97,14 +98,34 @@ impl Limiter {
 
     /// Plans a check. `earlier` is the number of tokens that the batch's earlier checks take from the same key.
     fn plan_one(&self, shard: &mut Shard, request: &Request<'_>, earlier: &mut u64) -> Result<Planned, CheckError> {
-        if let Some((decision, tally, enforced)) = self.check_without_entry(shard, request)? {
+        let Request { check, id, now, .. } = *request;
+        let has_rule = shard.index_of(id).is_some_and(|index| shard.has_rule(index, check.limit));
+        if !has_rule && let Some((decision, tally, enforced)) = self.check_without_entry(shard, request)? {
             return Ok(Planned::Decided(decision, tally, enforced));
         }
-        let Request { check, id, now, .. } = *request;
-        let index = self.locate(shard, id, check.limit, check.key, now)?;
-        let plan = plan(shard, index, request, if check.cost > 0 { *earlier } else { 0 })?;
-        *earlier += if plan.result.is_ok() { check.cost } else { 0 };
-        Ok(Planned::Entry { plan, enforced: shard.at_touched(index).rule.spec().enforce })
+        let (index, copy) = self.locate_or_copy(shard, request)?;
+        let entry = copy.as_ref().unwrap_or_else(|| shard.at(index, now));
+        let plan = plan(entry, index, request, if check.cost > 0 { *earlier } else { 0 })?;
+        *earlier += if plan.result.is_ok() || plan.counts_refusal { check.cost } else { 0 };
+        Ok(Planned::Entry { plan, enforced: entry.rule.spec().enforce })
+    }
+
+    /// Finds the entry of a check whose batch may be refused. If the check names another plan than the entry has, the
+    /// entry stays as it is, and a copy under the check's rule is returned too.
+    fn locate_or_copy(
+        &self,
+        shard: &mut Shard,
+        request: &Request<'_>,
+    ) -> Result<(EntryIndex, Option<Entry>), CheckError> {
+        let Request { check: &Check { limit, key, .. }, id, now, .. } = *request;
+        if limit.origin() == Origin::Configured && shard.index_of(id).is_some_and(|index| !shard.has_rule(index, limit))
+        {
+            let rule = shard.rule(id, limit, key, now)?.into_owned();
+            if let Some((copy, index)) = shard.preview(id, &rule, key, now).zip(shard.index_of(id)) {
+                return Ok((index, Some(copy)));
+            }
+        }
+        Ok((self.locate(shard, id, limit, key, now)?, None))
     }
 
     /// Carries out a planned check. In a refused batch, a check that could have been granted takes no tokens, and its
@@ -119,17 +140,19 @@ impl Limiter {
         let Request { check, id, now, attempt, summary } = *request;
         let (decision, tally, enforced) = match planned {
             Planned::Decided(decision, tally, enforced) => (decision, tally, enforced),
-            Planned::Entry { plan, enforced } => {
+            Planned::Entry { plan, .. } if is_granted || plan.result.is_err() && !plan.counts_refusal => {
                 // later checks may have moved the entry, or changed its rule
                 let index = self.locate(shard, id, check.limit, check.key, now)?;
+                let levels = shard.at(index, now).levels(now);
+                let result = plan.result.map(|paid| (paid - Amount::tokens(plan.earlier)).max(Amount::ZERO));
+                return Ok(self.carry_out(shard, request, Plan { index, levels, result, ..plan }));
+            }
+            Planned::Entry { plan, enforced } => {
+                let (index, copy) = self.locate_or_copy(shard, request)?;
                 let entry = shard.at(index, now);
-                let levels = entry.levels(now);
-                if is_granted || plan.result.is_err() {
-                    let result = plan.result.map(|paid| (paid - Amount::tokens(plan.earlier)).max(Amount::ZERO));
-                    return Ok(self.carry_out(shard, request, Plan { index, levels, result, ..plan }));
-                }
-                let outcome = Outcome { cost: check.cost, reserved: plan.reserved, reason: None };
-                let decision = self.decided(entry, levels, outcome, now, summary);
+                let outcome = Outcome { cost: check.cost, reserved: plan.reserved, reason: plan.result.err() };
+                let shown = copy.as_ref().unwrap_or(entry);
+                let decision = self.decided(shown, shown.levels(now), outcome, now, summary);
                 entry.note_decision(&decision, attempt.reason(), now.at);
                 (decision, entry.tally, enforced)
             }

@@ -12,11 +12,11 @@ use super::response::{Outcome, banned, fixed};
 use crate::amount::Amount;
 use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
 use crate::key::KeyId;
-use crate::limit::Rule;
+use crate::limit::{Origin, Rule};
 use crate::slice::policy;
 use crate::slice::portion::is_small;
 use crate::summary::ClusterSummary;
-use crate::table::{EntryIndex, Levels, Shard};
+use crate::table::{Entry, EntryIndex, Levels, Shard};
 use crate::time::{Nanos, Now};
 
 /// Whether a request is new or a retry of one that waited.
@@ -61,6 +61,8 @@ pub(super) struct Plan {
     pub earlier: u64,
     /// What the slice pays, or why the request is refused.
     pub result: Result<Amount, Reason>,
+    /// Whether the tokens are taken even after a refusal, because a metered dry run allows the request.
+    pub counts_refusal: bool,
 }
 
 impl Limiter {
@@ -81,7 +83,7 @@ impl Limiter {
                 None => self.locate(shard, id, check.limit, check.key, now)?,
             },
         };
-        let plan = plan(shard, index, &request, 0)?;
+        let plan = plan(shard.at(index, now), index, &request, 0)?;
         Ok(self.carry_out(shard, &request, plan))
     }
 
@@ -101,33 +103,65 @@ impl Limiter {
     /// Decides a request that needs no entry. Returns the decision, the limit's tally, and whether the rule is
     /// enforced. Returns `None` if the request needs an entry.
     ///
-    /// A request needs no entry if its key is banned, or if its rule is blocked, unlimited or a concurrency. A key also
-    /// gets no new entry for a request that costs 0 or can never be granted. So a flood of mistaken requests can't
-    /// evict other keys.
+    /// A request needs no entry if its key is banned, if its rule has no counts or is a concurrency, or if it
+    /// [changes nothing](Self::decide_unchanged).
     #[inline(never)]
     pub(super) fn check_without_entry(
         &self,
-        shard: &Shard,
-        &Request { check, id, now, summary, .. }: &Request<'_>,
+        shard: &mut Shard,
+        request @ &Request { check, id, now, .. }: &Request<'_>,
     ) -> Result<Option<(Decision, u16, bool)>, CheckError> {
-        let rule = &*shard.rule(id, check.limit, check.key, now)?;
+        let rule = &shard.rule(id, check.limit, check.key, now)?.into_owned();
         let (cost, reserved) = (check.cost, reserved(rule, check.priority)?);
-        let decision = if let Some(until) = rule.banned_until() {
+        let decision = if cost > 0 && rule.counts_all() && !(rule.spec().enforce && rule.banned_until().is_some()) {
+            return Ok(None);
+        } else if let Some(until) = rule.banned_until() {
             rule.refuse_without_lease(cost)?;
             banned(rule, cost, until, now)
         } else if rule.is_concurrency() {
             peek(shard, id, rule, cost, now)?
         } else if rule.rate().is_fixed() {
             fixed(rule, cost)
-        } else if shard.index_of(id).is_none() && (cost == 0 || rule.can_never_grant(cost, reserved)) {
-            let entry = shard.absent(id, Arc::clone(rule), now);
-            let levels = entry.levels(now);
-            let reason = decide(&entry, levels, cost, reserved, now, summary).err();
-            self.decided(&entry, levels, Outcome { cost, reserved, reason }, now, summary)
         } else {
-            return Ok(None);
+            let Some(decision) = self.decide_unchanged(shard, request, rule, reserved) else { return Ok(None) };
+            decision
         };
+        if cost == 0 {
+            shard.note_peek(id, rule, now);
+        }
         Ok(Some((decision, shard.catalog().tally(rule), rule.spec().enforce)))
+    }
+
+    /// Decides a peek or a refused request whose `rule` is not that of the key's entry, and leaves the entry as it is.
+    /// Returns `None` for any other request.
+    ///
+    /// A key gets no new entry for a request that costs 0 or can never be granted. So a flood of mistaken requests can't
+    /// evict other keys.
+    fn decide_unchanged(
+        &self,
+        shard: &mut Shard,
+        request: &Request<'_>,
+        rule: &Arc<Rule>,
+        reserved: u64,
+    ) -> Option<Decision> {
+        let (Request { check, id, now, attempt, summary }, cost) = (*request, request.check.cost);
+        let takes_nothing = cost == 0 || rule.can_never_grant(cost, reserved);
+        // the rule of an inline limit is its caller's configuration, so it applies even if the request is refused
+        if rule.origin() == Origin::Inline && !takes_nothing {
+            return None;
+        }
+        let absent = |shard: &Shard| {
+            (takes_nothing && shard.index_of(id).is_none()).then(|| shard.absent(id, Arc::clone(rule), now))
+        };
+        let entry = shard.preview(id, rule, check.key, now).or_else(|| absent(shard))?;
+        let levels = entry.levels(now);
+        let reason = decide(&entry, levels, cost, reserved, now, summary).err();
+        if cost > 0 && matches!(reason, None | Some(Reason::Unconfirmed)) {
+            return None;
+        }
+        let decision = self.decided(&entry, levels, Outcome { cost, reserved, reason }, now, summary);
+        shard.find_untouched(id).into_iter().for_each(|entry| entry.note_decision(&decision, attempt.reason(), now.at));
+        Some(decision)
     }
 
     /// Takes the tokens of a granted request or asks peers for those of a refused one, and counts the request.
@@ -135,13 +169,15 @@ impl Limiter {
     pub(super) fn carry_out(&self, shard: &mut Shard, request: &Request<'_>, plan: Plan) -> Decision {
         let (Request { check, now, attempt, summary, .. }, Plan { index, mut levels, reserved, .. }) = (*request, plan);
         let (cost, reason, before) = (check.cost, plan.result.err(), levels.own);
-        if let (Ok(paid), true) = (plan.result, cost > 0) {
+        let paid = plan.result.ok().or(plan.counts_refusal.then_some(Amount::tokens(cost)));
+        if let Some(paid) = paid.filter(|_| cost > 0) {
             shard.grant(index, cost, paid, levels, now);
             (levels.own, levels.total) = (levels.own - paid, levels.total - Amount::tokens(cost));
         }
         let entry = shard.at_touched(index);
         // a cost that can never be granted does not count as demand, or it would attract the peers' tokens
-        if attempt == Attempt::First && reason != Some(Reason::TooLarge) {
+        let is_demand = reason != Some(Reason::TooLarge) && (cost > 0 || entry.rule.asked_plan().is_some());
+        if attempt == Attempt::First && is_demand {
             entry.slice.demand.add(now.at, cost);
         }
         let delay = if reason.is_none() && cost > 0 { delay(entry, before) } else { Nanos::ZERO };
@@ -212,13 +248,13 @@ impl Limiter {
         now: Now,
     ) -> Result<(Decision, i64), CheckError> {
         validate(key, cost)?;
+        let last_plan = self.table.last_plan(limit, key, true, now);
+        let limit = limit.or_plan(last_plan.as_deref());
         let id = self.table.key_id(limit, key);
         let mut shard = self.table.lock(id);
-        let last_plan = shard.last_plan(id, limit);
-        let limit = limit.or_plan(last_plan.as_deref());
         let rule = &*shard.rule(id, limit, key, now)?;
         rule.refuse_without_lease(1)?;
-        if rule.rate().is_fixed() {
+        if !rule.has_counts() || refused.is_some_and(|refused| refused.allowed && rule.counts_all()) {
             let decision = refused.copied().unwrap_or(Decision { allowed: true, reason: None, ..fixed(rule, cost) });
             return Ok((decision, decision.remaining.cast_signed()));
         }
@@ -241,19 +277,14 @@ impl Limiter {
     }
 }
 
-/// Decides a request for the entry at `index`, and takes nothing. Earlier checks of its batch want `earlier` tokens.
+/// Decides a request for `entry`, which is at `index`, and takes nothing. Earlier checks of its batch want `earlier` tokens.
 #[inline(always)]
-pub(super) fn plan(
-    shard: &mut Shard,
-    index: EntryIndex,
-    request: &Request<'_>,
-    earlier: u64,
-) -> Result<Plan, CheckError> {
+pub(super) fn plan(entry: &Entry, index: EntryIndex, request: &Request<'_>, earlier: u64) -> Result<Plan, CheckError> {
     let Request { check, now, summary, .. } = *request;
-    let entry = shard.at(index, now);
     let (reserved, levels) = (reserved(&entry.rule, check.priority)?, entry.levels(now));
     let result = decide(entry, levels, check.cost + earlier, reserved, now, summary);
-    Ok(Plan { index, levels, reserved, earlier, result })
+    let counts_refusal = result.is_err() && entry.rule.counts_all();
+    Ok(Plan { index, levels, reserved, earlier, result, counts_refusal })
 }
 
 #[inline]

@@ -27,7 +27,14 @@ pub(super) fn decide(
     let (rule, need) = (&entry.rule, Amount::tokens(cost));
     if cost == 0 {
         // reports of other nodes' grants arrive late, so a debt of less than a token is ignored
-        return if levels.total > -Amount::TOKEN { Ok(need) } else { Err(Reason::OverLimit) };
+        return if levels.total > -Amount::TOKEN || rule.rate().is_unlimited() {
+            Ok(need)
+        } else {
+            Err(Reason::OverLimit)
+        };
+    }
+    if rule.counts_all() {
+        return decide_unenforced(rule, levels, cost, reserved);
     }
     if rule.can_never_grant(cost, reserved) {
         return Err(Reason::TooLarge);
@@ -50,6 +57,19 @@ pub(super) fn decide(
         Ok(need)
     } else {
         decide_beyond_slice(entry, Levels { own, ..levels }, need, amount, now, summary)
+    }
+}
+
+/// Decides a request under a rule that allows and counts all requests. Such a request waits for no peer. The error says why
+/// the request would have been refused.
+#[inline(never)]
+fn decide_unenforced(rule: &Rule, levels: Levels, cost: u64, reserved: u64) -> Result<Amount, Reason> {
+    let has_room = levels.total.covers(Amount::tokens(cost) + Amount::tokens(reserved));
+    match rule.banned_until() {
+        Some(_) => Err(Reason::Banned),
+        None if has_room || rule.rate().is_unlimited() => Ok(Amount::tokens(cost)),
+        None if rule.can_never_grant(cost, reserved) && !rule.rate().is_blocked() => Err(Reason::TooLarge),
+        None => Err(Reason::OverLimit),
     }
 }
 

@@ -124,14 +124,14 @@ impl Limiter {
         now: Now,
     ) -> Result<(Refunded, Option<PendingRefund>), CheckError> {
         validate(key, cost)?;
+        let last_plan = self.table.last_plan(limit, key, true, now);
+        let limit = limit.or_plan(last_plan.as_deref());
         let id = self.table.key_id(limit, key);
         let mut shard = self.table.lock(id);
-        let last_plan = shard.last_plan(id, limit);
-        let limit = limit.or_plan(last_plan.as_deref());
         let rule = shard.rule(id, limit, key, now)?.into_owned();
         rule.refuse_without_lease(1)?;
         let mut refunded = Refunded { refunded: 0, capacity: rule.capacity(), remaining: rule.capacity() };
-        if rule.rate().is_fixed() {
+        if !rule.has_counts() {
             return Ok((refunded, None));
         }
         let mut refund = Refund { unplaced: Amount::ZERO, uncounted: cost, hops: peers.map_or(0, hops) };
@@ -142,7 +142,7 @@ impl Limiter {
             let is_open = peers.is_none_or(|peers| peers.membership().division().is_some());
             let entry = shard.at(index, now);
             if is_open {
-                refund.unplaced -= entry.slice.give_back(&rule, now, refund.unplaced);
+                refund.unplaced -= entry.slice.give_back(&entry.rule, now, refund.unplaced);
             }
             refunded.remaining = entry.levels(now).remaining();
         }
@@ -158,16 +158,16 @@ impl Limiter {
         stage: Option<Nanos>,
         now: Now,
     ) -> Result<Refunded, CheckError> {
+        let last_plan = self.table.last_plan(limit, key, true, now);
+        let limit = limit.or_plan(last_plan.as_deref());
         let id = self.table.key_id(limit, key);
         let mut shard = self.table.lock(id);
-        let last_plan = shard.last_plan(id, limit);
-        let limit = limit.or_plan(last_plan.as_deref());
         let rule = shard.rule(id, limit, key, now)?.into_owned();
         let capacity = rule.capacity();
         shard.forget_periods(id);
         // An unknown key gets an entry, because peers may have grants that they have not reported. It gets none without
         // peers or in a full shard, so that a flood of mistaken resets can't evict other keys.
-        if rule.rate().is_fixed() || shard.index_of(id).is_none() && (stage.is_none() || shard.is_full()) {
+        if !rule.has_counts() || shard.index_of(id).is_none() && (stage.is_none() || shard.is_full()) {
             return Ok(Refunded { refunded: 0, capacity, remaining: capacity });
         }
         let index = shard.locate(id, limit, key, now)?;
@@ -175,7 +175,7 @@ impl Limiter {
         let refunded = (entry.rule.whole() - entry.levels(now).total).ceil();
         match stage {
             Some(stage) => entry.announce_reset(stage, now),
-            None => entry.fill(now),
+            None => entry.reset_alone(now),
         }
         entry.note_reset(refunded);
         shard.note_urgent(id);

@@ -61,6 +61,9 @@ impl Limiter {
         summary: ClusterSummary,
     ) -> Decision {
         let (rule, Outcome { cost, reason, .. }) = (&entry.rule, outcome);
+        if rule.rate().is_fixed() {
+            return fixed(rule, cost);
+        }
         let enforced = rule.spec().enforce;
         // a refused request must not report tokens that a search has not found
         let search = reason.map(|_| entry.search()).filter(|search| search.is_over(now.at));

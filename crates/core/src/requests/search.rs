@@ -12,7 +12,7 @@ use crate::peers::{PeerIndex, Peers};
 use crate::replication::{Replication, reset_stage};
 use crate::slice::policy;
 use crate::slice::portion::Portion;
-use crate::table::{Entry, Levels, Shard};
+use crate::table::{Entry, Flag, Levels, Shard};
 use crate::time::{Instant, Nanos, Now};
 use crate::wire::{KeyItem, Piece};
 
@@ -144,6 +144,10 @@ impl<'a> Searcher<'a> {
             if level < Amount::ZERO { (level + policy::soon(&entry.rule, share)).min(Amount::ZERO) } else { level };
         let need = (entry.search().need() - held).max(Amount::ZERO);
         for peer in peers {
+            // the peer must give under the plan that a request has just named
+            if let Some(name) = entry.has(Flag::Renamed).then(|| entry.name()).flatten() {
+                self.peers[*peer].queue_for_key(entry.key, &entry.rule, KeyItem::Name(Box::new(name)));
+            }
             self.peers[*peer].queue_for_key(entry.key, &entry.rule, KeyItem::Ask { demand, share, need });
         }
         entry.search_mut().note_asked(peers.len(), are_likely);

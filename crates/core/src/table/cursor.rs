@@ -21,6 +21,11 @@ impl Cursor {
     /// The beginning of the table.
     pub const START: Self = Self { shard: 0, left: usize::MAX };
 
+    /// The beginning of a shard.
+    pub const fn at(shard: ShardIndex) -> Self {
+        Self { shard: shard.0, ..Self::START }
+    }
+
     /// The index of the shard to walk next.
     pub const fn shard(self) -> ShardIndex {
         ShardIndex(self.shard)

@@ -2,6 +2,9 @@
 //!
 //! A key with all its tokens is evicted first, because a key without an entry counts as full. Otherwise the limit with
 //! the most keys loses one of its fullest keys. So a flood of keys under one limit costs the other limits nothing.
+//!
+//! Metered keys are only evicted when the other keys are down to a tenth of the shard. Then the key with the least usage
+//! goes, and keys with settings go last.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +17,16 @@ use crate::time::Now;
 const CANDIDATES: usize = 8;
 /// How many keys are sampled if no limit has more than half of the keys.
 const SAMPLES_MAX: usize = 64;
+/// How many keys are drawn to find one of the wanted kind. At least a tenth of the keys are of that kind.
+const DRAWS_MAX: usize = 512;
 
 /// What a shard needs to evict entries.
 #[derive(Debug, Default)]
 pub(super) struct Eviction {
     /// The number of keys of each limit.
     keys: BTreeMap<LimitId, usize>,
+    /// The number of metered keys.
+    metered: usize,
     /// The state of the random number generator.
     dice: u64,
     /// A bit set, indexed by hash, of the evicted keys that had lent or borrowed a share. Empty if there are no such
@@ -30,10 +37,17 @@ pub(super) struct Eviction {
 impl Eviction {
     pub fn note_added(&mut self, rule: &Rule) {
         *self.keys.entry(rule.limit_id()).or_default() += 1;
+        self.metered += usize::from(rule.is_metered());
+    }
+
+    /// Notes that a key gets another rule of its limit.
+    pub fn note_changed(&mut self, before: &Rule, rule: &Rule) {
+        self.metered = (self.metered + usize::from(rule.is_metered())).saturating_sub(before.is_metered().into());
     }
 
     pub fn note_removed(&mut self, rule: &Rule) {
         let limit = rule.limit_id();
+        self.metered = self.metered.saturating_sub(rule.is_metered().into());
         match self.keys.get_mut(&limit) {
             Some(keys) if *keys > 1 => *keys -= 1,
             _ => _ = self.keys.remove(&limit),
@@ -43,27 +57,55 @@ impl Eviction {
     /// Returns the index of the entry to drop. `entries` must not be empty. `is_usual` says whether an entry still has
     /// the share that the last division gave it.
     pub fn choose(&mut self, entries: &[Entry], is_usual: impl Fn(&Entry) -> bool, now: Now) -> usize {
+        let others = entries.len().saturating_sub(self.metered);
+        if others * 10 <= entries.len() {
+            return self.choose_metered(entries);
+        }
         // an entry's rank is the number of keys of its limit, whether it has the usual share, and how full it is
         let (mut best, mut index, mut compared) = ((0, false, f64::MIN), 0, 0);
         for _ in 0..SAMPLES_MAX {
-            // Knuth's linear congruential generator, of which only the high bits are used
-            self.dice = self.dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            let at = (self.dice >> 33) as usize % entries.len();
+            let Some(at) = self.draw(entries, false) else { break };
             let entry = &entries[at];
-            if is_usual(entry) && entry.is_full(now) && entry.is_answered() && !entry.was_reset(now) {
+            if is_usual(entry)
+                && entry.is_full(now)
+                && entry.is_answered()
+                && !entry.was_reset(now)
+                && !entry.is_billed()
+            {
                 return at;
             }
             let keys = self.keys.get(&entry.rule.limit_id()).copied().unwrap_or(0);
+            let keys = if entry.is_billed() { 0 } else { keys };
             let rank = (keys, is_usual(entry), entry.levels(now).total.as_f64() / entry.rule.whole().as_f64());
             if rank > best {
                 (best, index) = (rank, at);
             }
-            compared += usize::from(2 * keys > entries.len());
+            compared += usize::from(2 * keys > others);
             if compared == CANDIDATES {
                 break;
             }
         }
         index
+    }
+
+    /// Returns the index of the metered entry to drop. The newest entry is always compared, so that a flood of new keys
+    /// evicts its own.
+    fn choose_metered(&mut self, entries: &[Entry]) -> usize {
+        let newest = Some(entries.len() - 1).filter(|at| entries[*at].rule.is_metered());
+        let drawn = (0..SAMPLES_MAX).filter_map(|_| self.draw(entries, true)).chain(newest);
+        let rank =
+            |entry: &Entry| (entry.rule.source().settings.is_some() || entry.rule.extra() > 0, entry.billed_tokens());
+        drawn.min_by_key(|at| rank(&entries[*at])).unwrap_or(0)
+    }
+
+    /// The index of a random entry that is metered, or that is not.
+    fn draw(&mut self, entries: &[Entry], is_metered: bool) -> Option<usize> {
+        let mut any = || {
+            // Knuth's linear congruential generator, of which only the high bits are used
+            self.dice = self.dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (self.dice >> 33) as usize % entries.len()
+        };
+        (0..DRAWS_MAX).map(|_| any()).find(|at| entries[*at].rule.is_metered() == is_metered)
     }
 
     /// Records that an evicted key had lent or borrowed a share. The shard holds at most `keys_max` keys.

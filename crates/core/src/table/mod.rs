@@ -12,15 +12,18 @@ mod entry;
 mod eviction;
 mod hasher;
 mod index;
+mod metering;
 mod periods;
+mod plans;
+mod rules;
 mod saved;
 mod shards;
 mod sweep;
 mod tallies;
+mod unsaved;
 mod upkeep;
 mod usage;
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 pub use self::cursor::{Cursor, ShardIndex};
@@ -28,14 +31,19 @@ use self::dirty::DirtyKeys;
 pub use self::dirty::Urgency;
 use self::entries::Entries;
 pub use self::entries::EntryIndex;
-pub use self::entry::{Copied, Denial, Entry, LastReset, Levels, Reporter, Timing};
+pub use self::entry::{
+    Copied, CopiedPeriod, Denial, Ended, Entry, Flag, LastReset, Levels, MOVES_MAX, Move, Name, Reporter, Timing,
+};
 use self::eviction::Eviction;
+use self::hasher::Hasher;
+pub use self::metering::Forgotten;
 use self::periods::LeftPeriods;
+use self::plans::Peeks;
 pub use self::shards::Table;
 pub use self::sweep::{Sweep, Sweeper};
 pub use self::tallies::{Tallies, Tally};
+use self::unsaved::Unsaved;
 use crate::amount::Amount;
-use crate::decision::{CheckError, LimitRef};
 use crate::key::KeyId;
 use crate::limit::{Catalog, Rule};
 use crate::slice::portion::Portion;
@@ -53,8 +61,10 @@ pub struct Shard {
     tallies: Tallies,
     /// Whether the node has peers.
     clustered: bool,
-    /// Whether a level may have changed since this flag was last cleared.
+    /// Whether the level of a key that is not metered may have changed since this flag was last cleared.
     has_changed: bool,
+    /// Whether the slots of any key may have changed since this flag was last cleared.
+    has_new_slots: bool,
     entries: Entries,
     steps: Steps,
     /// The keys whose counts have yet to be reported to peers.
@@ -64,6 +74,13 @@ pub struct Shard {
     surplus: Vec<KeyId>,
     eviction: Eviction,
     periods: LeftPeriods,
+    peeks: Peeks,
+    unsaved: Unsaved,
+    /// The metered usage that evictions have dropped, by limit.
+    forgotten: Vec<Forgotten>,
+    /// The wall-clock time at which the entries last came from a snapshot or from a peer's copy.
+    filled_at: u64,
+    hasher: Arc<Hasher>,
     /// The value of [`crate::counts::Runs::folds`] at the last sweep.
     folds: u32,
     /// Whether the current sweep drops the slots of folded runs.
@@ -80,11 +97,12 @@ pub struct Shard {
 
 impl Shard {
     /// An empty shard for at most `entries_max` keys.
-    pub fn new(catalog: Arc<Catalog>, entries_max: usize, clustered: bool) -> Self {
+    fn new(catalog: Arc<Catalog>, hasher: Arc<Hasher>, entries_max: usize, clustered: bool) -> Self {
         Self {
             tallies: Tallies::new(catalog.tally_names().len()),
             clustered,
             has_changed: false,
+            has_new_slots: false,
             entries: Entries::new(),
             steps: Steps::new(if clustered { 0 } else { WHOLE }),
             dirty: DirtyKeys::default(),
@@ -92,6 +110,11 @@ impl Shard {
             surplus: Vec::new(),
             eviction: Eviction::default(),
             periods: LeftPeriods::default(),
+            peeks: Peeks::default(),
+            unsaved: Unsaved::default(),
+            forgotten: Vec::new(),
+            filled_at: 0,
+            hasher,
             folds: 0,
             must_fold: false,
             has_woken_all: false,
@@ -107,7 +130,7 @@ impl Shard {
     }
 
     /// The indices of all entries.
-    pub fn indices(&self) -> impl Iterator<Item = EntryIndex> + use<> {
+    pub fn indices(&self) -> impl DoubleEndedIterator<Item = EntryIndex> + use<> {
         (0..self.len()).map(EntryIndex)
     }
 
@@ -129,8 +152,7 @@ impl Shard {
     pub fn take_dirty(&mut self, urgency: Urgency) -> Option<impl Iterator<Item = KeyId> + use<>> {
         let mut keys = self.dirty.take(urgency).peekable();
         keys.peek()?;
-        // a report changes the slots, and a snapshot contains the slots that peers lack
-        self.has_changed = true;
+        self.has_new_slots = true;
         Some(keys)
     }
 
@@ -204,111 +226,10 @@ impl Shard {
         entry
     }
 
-    /// Whether the entry at `index` is known to have the rule of `limit`. If so, the rule is neither blocked nor
-    /// unlimited, and the key is not banned.
-    #[inline(always)]
-    pub fn has_rule(&self, index: EntryIndex, limit: LimitRef<'_>) -> bool {
-        let entry = &self.entries[index];
-        entry.text.is_some()
-            && entry.rule.banned_until().is_none()
-            && match limit {
-                // a rule that many requests bring is recognized by its address
-                LimitRef::Inline(rule) => Arc::ptr_eq(&entry.rule, rule),
-                LimitRef::Named(_) => entry.rule.asked_plan().is_none(),
-                LimitRef::Plan(_, plan) => entry.rule.asked_plan().is_some_and(|own| own.eq_ignore_ascii_case(plan)),
-            }
-    }
-
-    /// The rule of a key now.
-    ///
-    /// # Errors
-    /// The limit or the plan is unknown.
-    pub fn rule<'a>(
-        &'a self,
-        id: KeyId,
-        limit: LimitRef<'a>,
-        key: &str,
-        now: Now,
-    ) -> Result<Cow<'a, Arc<Rule>>, CheckError> {
-        match self.index_of(id).filter(|index| self.has_rule(*index, limit)) {
-            Some(index) => Ok(Cow::Borrowed(&self.entries[index].rule)),
-            None => self.catalog.rule(limit, key, now),
-        }
-    }
-
-    /// The plan that the last check of a key has named, if the limit still has it.
-    pub fn last_plan(&self, id: KeyId, limit: LimitRef<'_>) -> Option<Arc<str>> {
-        let plan = self.entry(id).or_else(|| self.entry(id.of_slots()))?.rule.asked_plan()?;
-        self.catalog.limits.find(limit.name())?.find_plan(plan).map(|_| Arc::clone(plan))
-    }
-
-    /// Returns the index of the entry for a request at this node, and creates the entry if there is none. The entry
-    /// gets the rule from the request or from the configuration. The rule must be neither blocked nor unlimited.
-    ///
-    /// # Errors
-    /// [`CheckError::UnknownLimit`].
-    pub fn locate(&mut self, id: KeyId, limit: LimitRef<'_>, key: &str, now: Now) -> Result<EntryIndex, CheckError> {
-        self.locate_and(id, limit, key, now, |_| {})
-    }
-
-    /// Like [`Self::locate`], but passes the entry to `visit` if the entry's rule may have changed.
-    pub fn locate_and(
-        &mut self,
-        id: KeyId,
-        limit: LimitRef<'_>,
-        key: &str,
-        now: Now,
-        visit: impl FnOnce(&mut Entry),
-    ) -> Result<EntryIndex, CheckError> {
-        let known = self.index_of(id);
-        if let Some(index) = known.filter(|index| self.has_rule(*index, limit)) {
-            return Ok(index);
-        }
-        let rule = self.catalog.rule(limit, key, now)?.into_owned();
-        debug_assert!(!rule.rate().is_fixed());
-        let tally = self.catalog.tally(&rule);
-        let index = known.unwrap_or_else(|| self.insert(id, Arc::clone(&rule), now));
-        self.note_changed(index);
-        let entry = self.at(index, now);
-        entry.set_rule(rule, now);
-        entry.tally = tally;
-        entry.text.get_or_insert_with(|| key.into());
-        visit(entry);
-        Ok(index)
-    }
-
-    /// Returns the entry for a message of a peer or for a snapshot, and makes it if there is none.
-    pub fn entry_for(&mut self, key: KeyId, rule: &Arc<Rule>, now: Now) -> &mut Entry {
-        let index = self.index_of(key).unwrap_or_else(|| self.insert(key, Arc::clone(rule), now));
-        self.note_changed(index);
-        let Entry { rule: own, text, .. } = &self.entries[index];
-        let is_other = (own.rate(), own.capacity()) != (rule.rate(), rule.capacity());
-        let has_new_plan = is_other && text.as_ref().is_some_and(|key| self.catalog.has_choice(own, key, now));
-        let entry = self.at(index, now);
-        // the peer has had a request with another plan. The next request at this node chooses again
-        entry.text.take_if(|_| has_new_plan);
-        // if no request at this node has used the key, the peer's rule is the newer one
-        if entry.text.is_none() && !Arc::ptr_eq(&entry.rule, rule) {
-            entry.set_rule(Arc::clone(rule), now);
-        } else {
-            entry.follow_period(rule, now);
-        }
-        entry
-    }
-
-    /// Like [`Self::entry_for`], but the entry gets `rule` in any case. The next request applies this node's rule
-    /// again.
-    pub fn entry_under(&mut self, key: KeyId, rule: &Arc<Rule>, now: Now) -> &mut Entry {
-        if let Some(entry) = self.find(key, now).filter(|entry| *entry.rule != **rule) {
-            entry.text = None;
-        }
-        self.entry_for(key, rule, now)
-    }
-
     /// Notes that the level of an entry may change for a reason other than a grant.
     fn note_changed(&mut self, index: EntryIndex) {
         self.entries.wake(index);
-        self.has_changed = true;
+        self.note_unsaved(index);
     }
 
     fn insert(&mut self, key: KeyId, rule: Arc<Rule>, now: Now) -> EntryIndex {
@@ -334,7 +255,8 @@ impl Shard {
         let index = EntryIndex(self.eviction.choose(self.entries.all(), is_usual, now));
         let entry = self.at(index, now);
         let (key, has_moved, is_full) = (entry.key, !is_usual(entry), entry.is_full(now));
-        self.evictions += u64::from(!is_full);
+        self.evictions += u64::from(!is_full || self.entries[index].is_billed() && self.entries[index].has_history());
+        self.note_forgotten(index, now);
         if has_moved {
             self.eviction.note_moved(key, self.entries_max);
             self.needs_recount = true;
@@ -347,7 +269,7 @@ impl Shard {
     #[inline(always)]
     pub fn grant(&mut self, index: EntryIndex, cost: u64, paid: Amount, levels: Levels, now: Now) {
         let (timing, members) = (self.timing(index), self.portion().members());
-        self.has_changed = true;
+        self.note_unsaved(index);
         let entry = &mut self.entries[index];
         if cost > 0 && entry.begin_window(now) && self.clustered {
             // report the new window at once, so that the peers don't begin windows of their own
@@ -392,7 +314,8 @@ impl Shard {
 
     /// Removes all entries.
     pub fn take_entries(&mut self) -> Vec<Entry> {
-        (self.dirty, self.surplus, self.eviction) = Default::default();
+        (self.dirty, self.surplus, self.eviction, self.peeks, self.forgotten) = Default::default();
+        self.unsaved.clear();
         self.entries.take()
     }
 }

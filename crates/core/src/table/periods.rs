@@ -17,6 +17,8 @@ use crate::time::{Instant, Nanos, Now};
 const PERIODS_MAX: usize = 4;
 /// How often the periods that have ended are dropped.
 const EXPIRE_EVERY: Nanos = Nanos::from_secs(60);
+/// For how long after a jump of the clock no ended period of a metered key is dropped for its age.
+const DISTRUSTED_FOR: Nanos = Nanos::from_secs(86_400);
 
 /// The level that a key had when the clock left its period.
 #[derive(Debug)]
@@ -46,9 +48,21 @@ pub(super) struct LeftPeriods {
     by_key: BTreeMap<KeyId, Vec<Period>>,
     /// When the ended periods were last dropped.
     expired: Instant,
+    /// Until when the clock may be wrong.
+    distrusted_until: Instant,
 }
 
 impl LeftPeriods {
+    /// Notes that the clock has jumped, or may have since the table was saved.
+    pub const fn distrust(&mut self, now: Instant) {
+        self.distrusted_until = now.plus(DISTRUSTED_FOR);
+    }
+
+    /// Whether the clock is trusted enough to drop old periods.
+    pub fn is_trusted(&self, now: Instant) -> bool {
+        now >= self.distrusted_until
+    }
+
     /// Drops the periods that would have ended by now, unless that was done recently.
     pub fn expire(&mut self, now: Instant) {
         if now.since(self.expired) < EXPIRE_EVERY {
@@ -85,6 +99,8 @@ impl Shard {
     /// Keeps the periods that the clock leaves by a jump. Must be called before any entry is touched with the time
     /// `after`.
     pub fn leave_periods(&mut self, jump: Jump, before: Now, after: Now) {
+        self.periods.distrust(after.at);
+        self.filled_at = self.filled_at.min(after.wall);
         for index in self.indices() {
             let entry = self.at(index, before);
             let (key, rule, level) = (entry.key, Arc::clone(&entry.rule), entry.level().clone());
@@ -117,6 +133,7 @@ impl Shard {
             let entry = self.at(index, now);
             period.catch_up(entry.missing(now));
             entry.return_to(&period.rule, period.level, now);
+            self.note_unsaved(index);
         }
     }
 }

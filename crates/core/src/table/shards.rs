@@ -1,6 +1,7 @@
 //! All shards of the table, the hash function that selects one, and the limits that they share.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
@@ -8,7 +9,7 @@ use super::hasher::Hasher;
 use super::{Entry, Shard, ShardIndex, Tally};
 use crate::decision::LimitRef;
 use crate::key::KeyId;
-use crate::limit::{Catalog, Limits, Origin};
+use crate::limit::{Catalog, Limits, Origin, Rule};
 use crate::time::{Instant, Now};
 use crate::view::{TopBy, TopKey};
 
@@ -29,9 +30,13 @@ struct Padded(Mutex<Shard>);
 /// The keys that a node knows.
 #[derive(Debug)]
 pub struct Table {
-    hasher: Hasher,
+    hasher: Arc<Hasher>,
+    /// [`Catalog::has_own_counts`], which a check reads without a lock.
+    has_own_counts: AtomicBool,
     shards: Box<[Padded]>,
     catalog: RwLock<Arc<Catalog>>,
+    /// The wall-clock time of the last part of metered usage that was restored. An older snapshot adds nothing to it.
+    pub(super) usage_saved: AtomicU64,
 }
 
 impl Table {
@@ -41,18 +46,34 @@ impl Table {
         let shards = (max_keys / SHARD_KEYS_MIN).clamp(1, shards_max.max(1));
         let shards = shards.max((max_keys / SHARD_KEYS_MAX).min(SHARDS_MAX));
         // the division rounds down, so that the sum stays within `max_keys`
-        let shard = |_| Padded(Mutex::new(Shard::new(Arc::clone(&catalog), max_keys / shards, clustered)));
-        Self { hasher: Hasher::new(hash_key), shards: (0..shards).map(shard).collect(), catalog: RwLock::new(catalog) }
+        let (hasher, entries_max) = (Arc::new(Hasher::new(hash_key)), max_keys / shards);
+        let shard =
+            |_| Padded(Mutex::new(Shard::new(Arc::clone(&catalog), Arc::clone(&hasher), entries_max, clustered)));
+        let (shards, has_own_counts) = ((0..shards).map(shard).collect(), catalog.has_own_counts().into());
+        Self { hasher, has_own_counts, shards, catalog: RwLock::new(catalog), usage_saved: AtomicU64::new(0) }
     }
 
-    /// The hash under which a key's state is kept.
+    /// The id under which a key's state is kept. A plan with another period than its limit has an id of its own.
     #[must_use]
     #[inline(always)]
     pub fn key_id(&self, limit: LimitRef<'_>, key: &str) -> KeyId {
-        self.hash(limit.name(), limit.origin(), key)
+        let id = self.hash(limit.name(), limit.origin(), key);
+        match limit {
+            LimitRef::Plan(name, plan) if self.has_own_counts.load(Relaxed) => {
+                id.of_count(self.catalog().count_tag(name, plan, key))
+            }
+            _ => id,
+        }
     }
 
-    /// Like [`Self::key_id`], for a limit of which only the name and the origin are known.
+    /// See [`Shard::localize`].
+    pub(crate) fn localize(&self, main: KeyId, of: Arc<Rule>, now: Now) -> (KeyId, Arc<Rule>) {
+        let may_differ =
+            of.origin() == Origin::Configured && (self.has_own_counts.load(Relaxed) || of.count_tag() != 0);
+        if may_differ { self.lock(main).localize(main, of, now) } else { (main, of) }
+    }
+
+    /// The id of a key's main count, whatever plan a request names.
     #[inline(always)]
     pub(crate) fn hash(&self, limit: &str, origin: Origin, key: &str) -> KeyId {
         self.hasher.hash(limit, origin, key)
@@ -103,14 +124,19 @@ impl Table {
         let mut catalog = self.catalog.write();
         let new = Arc::new(catalog.replaced(limits));
         let before = std::mem::replace(&mut *catalog, Arc::clone(&new));
+        self.has_own_counts.store(new.has_own_counts(), Relaxed);
         drop(catalog);
         self.each_shard().for_each(|mut shard| shard.set_catalog(Arc::clone(&new), now, &visit));
         [before, new]
     }
 
-    /// Returns whether a level may have changed since the last call, other than by the passing of time.
-    pub(crate) fn take_changed(&self) -> bool {
-        self.each_shard().fold(false, |any, mut shard| std::mem::take(&mut shard.has_changed) | any)
+    /// Returns whether a level that is not metered may have changed since the last call, other than by the passing of
+    /// time. With `with_slots`, a change of any key's slots counts too.
+    pub(crate) fn take_changed(&self, with_slots: bool) -> bool {
+        let take = |mut shard: MutexGuard<'_, Shard>| {
+            std::mem::take(&mut shard.has_changed) | (with_slots && std::mem::take(&mut shard.has_new_slots))
+        };
+        self.each_shard().map(take).fold(false, |any, has_changed| any | has_changed)
     }
 
     /// Whether no count waits to be reported, and no share to be returned.

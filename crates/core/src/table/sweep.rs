@@ -28,6 +28,8 @@ const SWEPT_PER_LOCK: usize = 256;
 pub struct Sweep<'a> {
     pub runs: &'a Runs,
     pub members: usize,
+    /// No more counts can arrive for a period that has ended by this wall-clock time.
+    pub closed_until: u64,
     pub now: Now,
 }
 
@@ -74,6 +76,7 @@ impl Shard {
     /// Begins a sweep. Returns the number of entries that the sweep has to look at, which is 0 if no entry is due.
     fn begin_sweep(&mut self, sweep: Sweep<'_>) -> usize {
         self.periods.expire(sweep.now.at);
+        self.peeks.expire(sweep.now.at);
         self.must_fold = std::mem::replace(&mut self.folds, sweep.runs.folds()) != sweep.runs.folds();
         if self.must_fold {
             self.entries.wake_all();
@@ -88,21 +91,32 @@ impl Shard {
             self.entries.shrink();
             return None;
         };
-        visit(self.at(entry_index, sweep.now));
-        if self.must_fold {
-            self.entries[entry_index].fold(sweep.runs);
+        let key = self.entries[entry_index].key;
+        let renewed = self.renew_if_stale(entry_index, sweep.now);
+        let entry = &mut self.entries[renewed];
+        if entry.key != key {
+            // the entry has been merged into another, which is due at once
+            return Some(entry_index.0);
         }
+        visit(entry);
+        if self.must_fold {
+            entry.fold(sweep.runs);
+        }
+        entry.prune(sweep.runs, sweep.closed_until, self.periods.is_trusted(sweep.now.at), sweep.now);
+        entry.shrink();
         let (entry, now) = (&self.entries[entry_index], sweep.now);
-        let (key, usual) = (entry.key, self.usual_share(entry.key, &entry.rule));
+        let usual = self.usual_share(key, &entry.rule);
         let is_needed = || match self.clustered {
+            _ if entry.has_history() => true,
             true => !entry.is_counted(sweep.runs, now) || self.steps.closed().is_some(),
-            false => entry.granted > 0 && entry.slice.demand.quiet_for(now.at) < VISIBLE_FOR,
+            false => entry.was_reset(now) || entry.granted > 0 && entry.slice.demand.quiet_for(now.at) < VISIBLE_FOR,
         };
         if entry.slice.share() == usual && entry.is_full(now) && entry.is_answered() && !is_needed() {
             self.remove(entry_index);
             return Some(entry_index.0);
         }
-        let (rest, has_borrowed) = (self.rest(entry, usual, sweep), entry.slice.share() > usual);
+        let rest = self.rest(entry, usual, sweep).min(rest_of_open_periods(entry, now));
+        let has_borrowed = entry.slice.share() > usual;
         if has_borrowed {
             // a borrowed share that could not be returned earlier may be returnable now
             self.note_surplus(key, now);
@@ -123,6 +137,11 @@ impl Shard {
             return returned_after.since(quiet);
         }
         match entry.full_in(now) {
+            Nanos::ZERO if entry.has_history() && entry.rule.has_periods() => {
+                Nanos(entry.running_period().ends).since(Nanos(now.wall))
+            }
+            Nanos::ZERO if entry.has_history() => REST_MAX,
+            Nanos::ZERO if !self.clustered && entry.was_reset(now) => VISIBLE_FOR,
             Nanos::ZERO if !self.clustered => VISIBLE_FOR.since(quiet),
             // a full key waits for its peers, or for the end of a refund or reset; the longer it has waited, the less
             // often it is visited
@@ -130,6 +149,13 @@ impl Shard {
             full_in => full_in,
         }
     }
+}
+
+/// How long the sweep can wait before it tries again to drop the slots of ended periods. The longer a period has been
+/// over, the less often it is tried.
+fn rest_of_open_periods(entry: &Entry, now: Now) -> Nanos {
+    let open = entry.ended().iter().rfind(|ended| ended.is_open());
+    open.map_or(Nanos::MAX, |ended| Nanos(now.wall.saturating_sub(ended.period().ends)))
 }
 
 #[cfg(test)]
@@ -143,7 +169,8 @@ mod tests {
 
     /// Sweeps the shard at the given second, and returns the number of visits.
     fn visits(shard: &mut Shard, second: u64) -> usize {
-        let sweep = Sweep { runs: &Runs::default(), members: 1, now: Now::at(Nanos::from_secs(second)) };
+        let sweep =
+            Sweep { runs: &Runs::default(), members: 1, closed_until: 0, now: Now::at(Nanos::from_secs(second)) };
         let first = Some(shard.begin_sweep(sweep));
         std::iter::successors(first, |end| shard.sweep_next(*end, sweep, |_| {})).count() - 1
     }
@@ -152,7 +179,8 @@ mod tests {
     fn a_key_is_visited_when_it_is_new_or_looked_up_and_when_it_is_full_again() {
         let spec = RuleSpec::new(Algorithm::TokenBucket, "10/1000s".parse().expect("a rate"));
         let rule = Arc::new(Rule::new("api", Origin::Inline, spec).expect("a rule"));
-        let (mut shard, now) = (Shard::new(Arc::new(Catalog::new(Limits::default())), 99, false), Now::at(Nanos::ZERO));
+        let (mut shard, now) =
+            (Shard::new(Arc::new(Catalog::new(Limits::default())), Arc::default(), 99, false), Now::at(Nanos::ZERO));
         // each token takes 100 s to come back
         for cost in 1..=5 {
             let entry_index = shard.locate(KeyId(cost.into()), LimitRef::Inline(&rule), "k", now).expect("an entry");

@@ -1,14 +1,9 @@
 //! Work on all entries of a shard.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
-use arcstr::ArcStr;
-
-use super::{Entry, EntryIndex, Shard};
-use crate::decision::LimitRef;
+use super::{Entry, Shard};
 use crate::key::KeyId;
-use crate::limit::{Catalog, Origin};
 use crate::slice::portion::Portion;
 use crate::time::{Instant, Now};
 use crate::view::{TopBy, TopKey};
@@ -43,51 +38,6 @@ impl Shard {
         if entry.slice.share() > usual && !entry.set_has_surplus(true) {
             self.surplus.push(key);
         }
-    }
-
-    /// Replaces the limits, and passes each entry of a configured limit to `visit`. Used tokens stay used.
-    pub fn set_catalog(&mut self, catalog: Arc<Catalog>, now: Now, mut visit: impl FnMut(&mut Entry)) {
-        self.tallies.resize(catalog.tally_names().len());
-        self.entries.wake_all();
-        self.has_changed = true;
-        self.catalog = catalog;
-        for index in self.indices() {
-            let entry = self.at(index, now);
-            if let Some(key) = entry.text.clone().filter(|_| entry.rule.origin() == Origin::Configured) {
-                self.renew_configured(index, key, now, &mut visit);
-            }
-        }
-    }
-
-    /// Applies a key's current settings and ban to its entry, if the key has an entry. Used tokens stay used.
-    pub fn renew_rule(&mut self, id: KeyId, key: &str, now: Now, visit: impl FnMut(&mut Entry)) {
-        let Some(index) = self.index_of(id) else { return };
-        self.note_changed(index);
-        let entry = self.at(index, now);
-        if entry.rule.origin() == Origin::Inline {
-            // a new `Arc` matches no request's rule by address, so the next request looks for a ban
-            entry.rule = Arc::new(entry.rule.with_ban(None));
-        } else {
-            self.renew_configured(index, key.into(), now, visit);
-        }
-    }
-
-    fn renew_configured(&mut self, index: EntryIndex, key: ArcStr, now: Now, mut visit: impl FnMut(&mut Entry)) {
-        let (id, before) = (self.entries[index].key, Arc::clone(&self.entries[index].rule));
-        let limit = LimitRef::Named(before.limit());
-        let plan = self.last_plan(id, limit);
-        let rule = self.catalog.rule(limit.or_plan(plan.as_deref()), &key, now).map(Cow::into_owned);
-        let entry = &mut self.entries[index];
-        let Ok(rule) = rule else {
-            // the entries of a removed limit keep their rule until they are idle, but new requests are refused
-            entry.text = None;
-            return;
-        };
-        entry.tally = self.catalog.tally(&rule);
-        // blocked and unlimited rules count nothing
-        entry.text = entry.takes_rule(&rule).then_some(key);
-        entry.set_rule(rule, now);
-        visit(entry);
     }
 
     /// Adds the shard's busiest keys to `top`.

@@ -1,36 +1,31 @@
 //! Reads what a key has used.
 
-use std::sync::Arc;
-
-use super::Shard;
+use super::{Entry, Table};
 use crate::decision::{CheckError, LimitRef};
-use crate::key::KeyId;
 use crate::limit::Algorithm;
 use crate::time::{Nanos, Now};
 use crate::view::KeyUsage;
 
-impl Shard {
-    /// What a key has used, and under which rule. `id` is the key's hash.
-    pub fn usage(&mut self, id: KeyId, limit: LimitRef<'_>, key: &str, now: Now) -> Result<KeyUsage, CheckError> {
-        let last_plan = self.last_plan(id, limit);
+impl Table {
+    /// What a key has used, and under which rule. Without a plan in `limit`, that of the key's last check applies.
+    pub(crate) fn usage(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Result<KeyUsage, CheckError> {
+        let last_plan = self.last_plan(limit, key, false, now);
         let limit = limit.or_plan(last_plan.as_deref());
-        let rule = self.catalog.rule(limit, key, now)?.into_owned();
-        let plan = self.catalog.plan_of(&rule, key, now);
-        let mut usage = KeyUsage { rule: Arc::clone(&rule), plan, used: 0, resets_at: None };
-        let mut reset_after = Nanos::ZERO;
-        let id = if rule.is_concurrency() { id.of_slots() } else { id };
-        if let Some(known) = self.index_of(id) {
-            let index = if rule.rate().is_fixed() { known } else { self.locate(id, limit, key, now)? };
-            let entry = self.at(index, now);
-            usage.used = entry.rule.capacity().saturating_sub_signed(entry.levels(now).total.floor());
+        let id = self.key_id(limit, key);
+        let mut shard = self.lock(id);
+        let rule = shard.rule(id, limit, key, now)?.into_owned();
+        let read = |entry: &Entry| {
             let whole = entry.rule.whole();
-            reset_after = entry.known().wait_for(&entry.rule, whole, now, whole).max(entry.window_left(now));
-        }
-        usage.resets_at = match rule.algorithm() {
-            _ if rule.rate().is_fixed() || rule.is_concurrency() || !rule.algorithm().windowed() => None,
+            let used = entry.rule.capacity().saturating_sub_signed(entry.levels(now).total.floor());
+            (used, entry.known().wait_for(&entry.rule, whole, now, whole).max(entry.window_left(now)))
+        };
+        let id = if rule.is_concurrency() { id.of_slots() } else { id };
+        let (used, reset_after) = shard.read(id, &rule, key, now, read).unwrap_or_default();
+        let resets_at = match rule.algorithm() {
+            _ if !rule.has_counts() || rule.is_concurrency() || !rule.algorithm().windowed() => None,
             Algorithm::FixedWindow | Algorithm::CalendarWindow => Some(rule.part_start(rule.part_at(now.wall) + 1)),
             _ => (reset_after > Nanos::ZERO).then(|| now.wall.saturating_add(reset_after.0)),
         };
-        Ok(usage)
+        Ok(KeyUsage { plan: rule.plan().map(|plan| plan.to_string()), rule, used, resets_at })
     }
 }

@@ -5,14 +5,14 @@ use bincode::{Decode, Encode};
 use crate::amount::Amount;
 use crate::counts::{Count, Lineage, Progress, RunId, RunIndex};
 use crate::lease::{Record, Want};
-use crate::limit::WireRule;
+use crate::limit::{WireRule, WireSource};
 use crate::membership::{Hearing, Listing, Status};
 use crate::slice::share::Share;
-use crate::table::Copied;
+use crate::table::{Copied, CopiedPeriod, Forgotten, Name};
 
 /// The total number of kinds of [`Item`], [`KeyItem`] and [`crate::records::Kind`] that this version understands. A new
 /// kind is added at the end of its enum, and a new field at the end of its item.
-pub const ITEM_KINDS: u32 = 23;
+pub const ITEM_KINDS: u32 = 29;
 /// The [`ITEM_KINDS`] of version 0.2.0, which sends no [`Item::Hearing`].
 pub(crate) const KINDS_WITHOUT_HEARING: u32 = 20;
 
@@ -29,7 +29,7 @@ pub enum Item {
     Status(Option<Listing>, Box<Status>),
     /// An item about one key.
     Key {
-        /// Hash of limit and key.
+        /// Hash of limit and key. If the key has several counts, the rule tells which one is meant.
         key: [u8; 16],
         /// The number of the key's rule.
         rule: u16,
@@ -57,6 +57,12 @@ pub enum Item {
     /// How many milliseconds the sender adds to its wall clock to get the cluster's time. The correction is 0 until the
     /// first `ClockCorrection`.
     ClockCorrection(i64),
+    /// The rest of the description in the next [`Item::Rule`].
+    Source(WireSource),
+    /// The sender has sent all its counts of the periods that have ended by this wall-clock time.
+    CountedUntil(u64),
+    /// Metered usage that the sender's table has dropped, as a part of a copy of the table.
+    Forgotten(Forgotten),
 }
 
 /// What a copy of the table contains besides its keys.
@@ -102,6 +108,10 @@ pub enum KeyItem {
     Lease(Box<Record>, u64),
     /// What the sender waits for under a concurrency limit. The item replaces the sender's previous `Want` for the key.
     Want(Want),
+    /// The text of a metered key. The plan that was last named is that of the item's rule.
+    Name(Box<Name>),
+    /// An ended period of a metered key, as a part of a copy of the table. The item's rule is the period's.
+    Ended(CopiedPeriod),
 }
 
 /// A share with its tokens.

@@ -9,6 +9,7 @@
 
 mod items;
 pub mod saved;
+pub mod usage;
 
 use bincode::config::{Configuration, Limit};
 use bincode::error::DecodeError as Bincode;
@@ -20,11 +21,12 @@ pub use crate::algorithm::usage::{Reading, Used};
 use crate::amount::Amount;
 use crate::counts::{ANCESTORS_MAX, Counted, Progress, RunIndex, Slot};
 use crate::lease::{BOOKINGS_MAX, HOLDER_BYTES_MAX, KEPT_MAX, Record};
-pub use crate::limit::WireRule;
-use crate::limit::{CAPACITY_MAX, COST_MAX, KEY_BYTES_MAX, LEASE_TTL_MAX};
+use crate::limit::{CAPACITY_MAX, COST_MAX, KEY_BYTES_MAX, LEASE_TTL_MAX, NAME_BYTES_MAX};
+pub use crate::limit::{WireRule, WireSource};
 use crate::membership::{Listing, Status};
 use crate::slice::share::WHOLE;
-pub use crate::table::Copied;
+use crate::table::MOVES_MAX;
+pub use crate::table::{Copied, CopiedPeriod, Forgotten, Move, Name};
 
 /// The version that this node speaks.
 pub const VERSION: u8 = 3;
@@ -43,6 +45,8 @@ pub const MEMBERS_MAX: usize = 1024;
 pub const CAPACITIES_MAX: usize = 1024;
 /// The most slots in one item.
 pub const SLOTS_MAX: usize = 1024;
+/// The most bytes of a key's encoded settings.
+const SETTINGS_BYTES_MAX: usize = 2048;
 /// The upper bound for a count, and for the number of a run, round or report. It is far above any real value, and far
 /// below an overflow.
 const COUNT_MAX: u64 = 1 << 62;
@@ -208,8 +212,21 @@ fn validate(item: &Item) -> Result<(), DecodeError> {
             validate_digest(&head.digest)
         }
         Item::Hearing(hearing) => at_most("members", hearing.unheard.len(), MEMBERS_MAX),
-        Item::Hello(_) | Item::AskCopy(_) | Item::EndCopy | Item::ClockCorrection(_) => Ok(()),
+        Item::Source(source) => validate_source(source),
+        Item::Forgotten(forgotten) => within("a limit's name", forgotten.limit.len() <= NAME_BYTES_MAX),
+        Item::Hello(_) | Item::AskCopy(_) | Item::EndCopy | Item::ClockCorrection(_) | Item::CountedUntil(_) => Ok(()),
     }
+}
+
+fn validate_source(source: &WireSource) -> Result<(), DecodeError> {
+    let mut plans = source.asked_plan.iter().chain(&source.plan);
+    within("a plan's name", plans.all(|plan| plan.len() <= NAME_BYTES_MAX))?;
+    at_most("bytes of settings", source.settings.as_ref().map_or(0, |settings| settings.len()), SETTINGS_BYTES_MAX)
+}
+
+fn validate_name(name: &Name) -> Result<(), DecodeError> {
+    at_most("moved periods", name.moves.len(), MOVES_MAX)?;
+    within("a key's text", (1..=KEY_BYTES_MAX).contains(&name.text.len()))
 }
 
 fn validate_status(listing: Option<&Listing>, status: &Status) -> Result<(), DecodeError> {
@@ -244,6 +261,11 @@ fn validate_for_key(about: &KeyItem) -> Result<(), DecodeError> {
         KeyItem::Copy(copied) => {
             at_most("slots", copied.slots.len(), SLOTS_MAX)?;
             within("a count", copied.level.part <= COUNT_MAX && copied.slots.iter().all(is_slot))
+        }
+        KeyItem::Name(name) => validate_name(name),
+        KeyItem::Ended(period) => {
+            at_most("slots", period.slots.len(), SLOTS_MAX)?;
+            within("a count", period.part <= COUNT_MAX && period.slots.iter().all(is_slot))
         }
         KeyItem::Lease(record, kept) => validate_lease(record, *kept),
         KeyItem::Want(want) => within("a request for tokens", want.cost <= COST_MAX && want.need >= Amount::ZERO),

@@ -11,7 +11,7 @@ use crate::algorithm::usage::Used;
 use crate::counts::{ANCESTORS_MAX, Count, Lineage, RunId, RunIndex};
 use crate::key::KeyId;
 use crate::lease::Record;
-use crate::limit::{Rule, WireRule, describe};
+use crate::limit::{Catalog, Rule, WireRule, describe, describe_source};
 pub use crate::table::LastReset;
 use crate::view::ReplicaId;
 
@@ -19,6 +19,9 @@ use crate::view::ReplicaId;
 pub const PART_BYTES_MAX: usize = 16 << 20;
 /// The most keys in a part. The number is small, so that a shard is locked only for a moment while a part is written.
 pub const KEYS_MAX: usize = 512;
+
+/// The most periods that a key has in a part: the running one, the ended ones, and one that may be too old.
+pub(crate) const PERIODS_MAX: usize = 2 * crate::limit::HISTORY_MAX as usize;
 
 /// A part of a snapshot.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -28,11 +31,32 @@ pub struct Part {
     /// The name and incarnation of each process that counters may refer to. The first process wrote the snapshot. If
     /// [`Unsent`] follows the part, the list instead has the name and number of each run that the unsent slots refer
     /// to.
+    ///
+    /// The [sources](super::WireSource) of the rules come last, because version 0.2.0 reads no further fields. Each is
+    /// encoded as text, and has its rule's index in place of an incarnation.
     pub replicas: Vec<(String, u64)>,
     /// The rules of the part's keys.
     pub rules: Vec<WireRule>,
     /// The keys.
     pub keys: Vec<SavedKey>,
+}
+
+/// The text of a rule's source begins with this character, which no node's name has. Each further character is one byte.
+const SOURCE_MARK: char = '\0';
+
+impl Part {
+    /// The names and numbers in [`Self::replicas`], without the sources of rules.
+    pub(crate) fn runs(&self) -> &[(String, u64)] {
+        &self.replicas[..self.replicas.iter().take_while(|(text, _)| !text.starts_with(SOURCE_MARK)).count()]
+    }
+
+    /// The rule with that index. `None` if there is none, or if it is invalid.
+    pub(crate) fn rule(&self, index: u16, catalog: &Catalog) -> Option<Arc<Rule>> {
+        let source = self.replicas[self.runs().len()..].iter().find(|(_, of)| *of == u64::from(index));
+        let bytes = source.map(|(text, _)| text.chars().skip(1).map(|byte| byte as u8).collect::<Vec<u8>>());
+        let source = bytes.and_then(|bytes| crate::records::decode(&bytes).ok());
+        catalog.described(self.rules.get(usize::from(index))?, source.as_ref())
+    }
 }
 
 /// One key of a part.
@@ -53,7 +77,7 @@ pub struct SavedKey {
 /// One lease of a part. Leases follow the encoded [`Part`], which names their rules.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SavedLease {
-    /// The id of the entry of the lease's key.
+    /// Hash of limit and key, or for a concurrency limit [`KeyId::of_slots`] of that.
     pub key: [u8; 16],
     /// The index of the lease's rule in [`Part::rules`].
     pub rule: u16,
@@ -119,7 +143,7 @@ impl PartBuilder {
         Self { part: Part { wall, replicas: Vec::new(), rules: Vec::new(), keys: Vec::new() }, rules: Vec::new() }
     }
 
-    /// The index of a rule in the part. There are at most [`KEYS_MAX`] rules.
+    /// The index of a rule in the part.
     pub fn number_rule(&mut self, rule: &Arc<Rule>) -> u16 {
         let number = self.rules.iter().rposition(|known| Arc::ptr_eq(known, rule)).unwrap_or_else(|| {
             self.rules.push(Arc::clone(rule));
@@ -141,18 +165,28 @@ impl PartBuilder {
     }
 
     pub fn add_key(&mut self, key: KeyId, rule: &Arc<Rule>, used: Used) {
-        let rule = self.number_rule(rule);
+        let (key, rule) = (key.of_count(rule.count_tag()), self.number_rule(rule));
         self.part.keys.push(SavedKey { key: key.to_bytes(), rule, used, counts: Vec::new(), unheard: 0 });
     }
 
     /// Encodes the keys as a part of the snapshot of the process `of`. `None` if there are no keys.
     pub fn with_keys(mut self, of: &ReplicaId) -> Option<Vec<u8>> {
         self.part.replicas.push((of.node.to_string(), of.incarnation));
-        (!self.part.keys.is_empty()).then(|| encode_part(&self.part))
+        (!self.part.keys.is_empty()).then(|| encode_part(&self.finish()))
+    }
+
+    fn finish(mut self) -> Part {
+        for (source, index) in
+            self.rules.iter().zip(0..).filter_map(|(rule, index)| Some((describe_source(rule)?, index)))
+        {
+            let bytes = crate::records::encode(&source).into_iter().map(char::from);
+            self.part.replicas.push((std::iter::once(SOURCE_MARK).chain(bytes).collect(), index));
+        }
+        self.part
     }
 
     pub fn with_leases(self, leases: &[SavedLease]) -> Vec<u8> {
-        encode_leases(&self.part, leases)
+        encode_leases(&self.finish(), leases)
     }
 
     pub fn with_unsent(self, unsent: &Unsent) -> Vec<u8> {
@@ -204,15 +238,17 @@ pub fn decode_all(bytes: &[u8]) -> Result<(Part, Vec<SavedLease>, Option<Unsent>
     Ok((part, leases, unsent))
 }
 
+/// Decodes a value that takes up all of `bytes`.
+pub(super) fn decode_exactly<T: Decode<()>>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let (value, used) = bincode::decode_from_slice(bytes, PART).map_err(|e| DecodeError::Malformed(e.to_string()))?;
+    if used < bytes.len() { Err(DecodeError::Trailing(bytes.len() - used)) } else { Ok(value) }
+}
+
 fn decode_unsent(bytes: &[u8], part: &Part) -> Result<Unsent, DecodeError> {
-    let decoded = bincode::decode_from_slice::<Unsent, _>(bytes, PART);
-    let (unsent, used) = decoded.map_err(|error| DecodeError::Malformed(error.to_string()))?;
-    if used < bytes.len() {
-        return Err(DecodeError::Trailing(bytes.len() - used));
-    }
-    at_most("keys", unsent.keys.len(), KEYS_MAX)?;
+    let unsent: Unsent = decode_exactly(bytes)?;
+    at_most("keys", unsent.keys.len(), KEYS_MAX * PERIODS_MAX)?;
     at_most("ancestors", unsent.lineage.ancestors.len(), ANCESTORS_MAX)?;
-    at_most("runs", part.replicas.len(), super::RUNS_MAX)?;
+    at_most("runs", part.runs().len(), super::RUNS_MAX)?;
     within("a run", part.replicas.iter().all(|(_, number)| *number <= COUNT_MAX))?;
     let is_valid = |count: &Count| is_slot(&count.slot) && count.increase.is_none();
     within("counts", unsent.keys.iter().flat_map(|key| &key.counts).all(is_valid))?;

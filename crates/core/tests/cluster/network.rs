@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
-use spillgate_core::node::{Attempt, Node, NodeConfig, Origin, Outbox};
+use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
 use spillgate_core::records::{Record, Source};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::{Explanation, ReplicaId};
+
+pub use crate::disk::Snapshot;
 
 pub const MS: u64 = 1_000_000;
 pub const SECOND: u64 = 1000 * MS;
@@ -63,13 +65,6 @@ impl Outbox for Output {
     fn answer(&mut self, ticket: u64, decisions: Vec<Decision>) {
         self.answers.push((ticket, decisions));
     }
-}
-
-/// A node's table with its origin, and the wall clock at which it was saved.
-#[derive(Clone, Debug, Default)]
-pub struct Snapshot {
-    pub origin: Option<(Origin, u64)>,
-    pub parts: Vec<Vec<u8>>,
 }
 
 /// A machine and its process.
@@ -187,12 +182,7 @@ impl Cluster {
         };
         let node = Node::new(config, self.limits.clone());
         node.set_clock(self.clock(i));
-        if let Some((origin, at)) = &saved.origin {
-            node.restore_origin(origin.lineage.clone(), *at);
-        }
-        for part in &saved.parts {
-            node.restore(part, self.clock(i)).expect("a part");
-        }
+        saved.restore(&node, self.clock(i));
         let ticks = self.now + self.random.below(TICK);
         let ahead = self.machines[i].ahead;
         self.machines[i] = Machine { node: Some(node), ahead, ticks, ..Machine::default() };
@@ -469,12 +459,5 @@ impl Cluster {
     /// The sum of all nodes' shares. 1 is the whole limit.
     pub fn shares(&self, key: &str) -> f64 {
         self.up().into_iter().filter_map(|i| self.explain(i, key)).map(|explained| explained.weight).sum()
-    }
-
-    /// A snapshot of the node's table.
-    pub fn saved(&self, i: usize) -> Snapshot {
-        let (mut parts, now) = (self.node(i).saved_parts(), self.present(i));
-        let origin = self.node(i).origin().map(|origin| (origin, now.wall));
-        Snapshot { origin, parts: std::iter::from_fn(|| parts.next(now)).collect() }
     }
 }

@@ -163,7 +163,11 @@ const fn key_at_fault(error: &LimitError) -> &'static str {
         LimitError::Name(_) | LimitError::Duplicate(_) => "name",
         LimitError::Burst(_) | LimitError::BurstOfWindow(..) | LimitError::BurstOfFixed(..) => "burst",
         LimitError::DelayOfOther(_) => "max_delay",
-        LimitError::MonthsOfOther(..) | LimitError::PlanName(_) | LimitError::Ban => "rate",
+        LimitError::MonthsOfOther(..)
+        | LimitError::PlanName(_)
+        | LimitError::History(_)
+        | LimitError::HistoryOfOther(_)
+        | LimitError::Ban => "rate",
         LimitError::MaxOvershoot(_) => "max_overshoot",
         LimitError::Kind(_) => "rate",
         LimitError::NotForConcurrency(setting, _) => setting,

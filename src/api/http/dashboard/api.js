@@ -13,7 +13,8 @@
  */
 /** @typedef {{ address: string, state: string, mode: string, last_error: string | null }} Store */
 /**
- * @typedef {{ configuration_error: string | null, restart_needed: boolean, snapshots_fail: boolean, members_away: string[],
+ * @typedef {{ configuration_error: string | null, restart_needed: boolean, snapshots_fail: boolean, files_set_aside: string[],
+ *   forgotten_tokens: Record<string, number>, members_away: string[],
  *   seeds_refusing: string[] }} Health
  */
 /** @typedef {{ findings: { check: string, cause: string, remedy: string }[], fine: string[] }} Findings */

@@ -56,6 +56,12 @@ export function problems({ state, members, redis, health, began_alone: beganAlon
   if (health.restart_needed) {
     texts.push('The configuration has changes that take a restart of this node.');
   }
+  for (const file of health.files_set_aside) {
+    texts.push(`This node could not use the data in ${file}, and runs without it.`);
+  }
+  for (const [limit, tokens] of Object.entries(health.forgotten_tokens)) {
+    texts.push(`${tokens} tokens are missing from the usage of ${limit}, because the table was full.`);
+  }
   if (health.snapshots_fail) {
     texts.push('This node can\'t write its snapshots.');
   }

@@ -116,6 +116,11 @@ impl Rate {
         self.months
     }
 
+    /// The same period with another number of tokens.
+    pub(crate) const fn with_tokens(self, tokens: u64) -> Self {
+        Self { tokens, ..self }
+    }
+
     /// A concurrency: leases may hold `tokens` tokens at once, and the tokens are not refilled over time.
     ///
     /// # Errors

@@ -1,5 +1,7 @@
 //! A key's counter: reports this node's counts, and takes in those of other runs.
 
+use std::sync::Arc;
+
 use crdts::CmRDT as _;
 
 use super::level::{Use, error_max};
@@ -24,6 +26,14 @@ pub struct Reporter<'a> {
     pub serial: &'a mut u32,
     /// When the member that has been silent the longest sent its last message.
     pub heard: Instant,
+}
+
+impl Reporter<'_> {
+    /// Begins a slot of this node's run.
+    pub(super) fn new_slot(&mut self, part: u64, is_restored: bool) -> Slot {
+        *self.serial = self.serial.wrapping_add(1);
+        Slot { run: self.run, serial: *self.serial, part, is_restored, ..Slot::default() }
+    }
 }
 
 impl Entry {
@@ -85,10 +95,7 @@ impl Entry {
             let shared = self.shared.get_or_insert_default();
             let is_own = |slot: &&Slot| slot.run == reporter.run && slot.part == part && !slot.is_restored;
             let known = shared.counter.slots().iter().rfind(is_own).filter(|_| !is_restored).copied();
-            let slot = known.unwrap_or_else(|| {
-                *reporter.serial = reporter.serial.wrapping_add(1);
-                Slot { run: reporter.run, serial: *reporter.serial, part, is_restored, ..Slot::default() }
-            });
+            let slot = known.unwrap_or_else(|| reporter.new_slot(part, is_restored));
             let slot = Slot { counted: slot.counted.plus(counted), report: reporter.report, ..slot }.changed(now.at);
             shared.counter.apply(slot);
             let unheard = if shared.reported >= reporter.heard { shared.unheard } else { 0 };
@@ -119,8 +126,12 @@ impl Entry {
 
     /// Applies a count of another run. `of` is the rule that the sender has for the key. This node has all reports of
     /// the other run up to the number `complete`.
-    pub fn count(&mut self, count: &Count, of: &Rule, complete: u64, timing: Timing, members: u16, now: Now) {
+    pub fn count(&mut self, count: &Count, of: &Arc<Rule>, complete: u64, timing: Timing, members: u16, now: Now) {
         self.note_carrier(count);
+        let increase = count.increase.filter(|_| count.slot.report == complete + 1);
+        if let Some((rule, part)) = self.ended_for_slot(of, &count.slot, now) {
+            return self.count_ended((&rule, part), count.slot, increase);
+        }
         let Some(part) = self.part_for(count.slot.part, of, count.slot.counted, now) else { return };
         let (present, is_bucket) = (self.part(), !self.rule.algorithm().windowed());
         let has_expired = part <= present && !is_bucket && self.level.used_in(part).is_none();
@@ -130,7 +141,7 @@ impl Entry {
         self.forget_stored();
         let slot = Slot { part, ..count.slot }.changed(now.at);
         let known = self.shared.as_ref().and_then(|shared| shared.counter.find(&slot)).map(|known| known.counted);
-        let amount = match (known, count.increase.filter(|_| slot.report == complete + 1)) {
+        let amount = match (known, increase) {
             (Some(_), _) if slot.is_restored => Amount::ZERO,
             (None, _) if slot.is_restored => self.beyond_base(&slot, now),
             (Some(known), _) => slot.counted.since(known).net(),
@@ -152,6 +163,16 @@ impl Entry {
                 Use { part, amount, floor: None }
             };
             self.take(used, timing, now);
+            if slot.is_restored {
+                self.pay_for_base(amount, now);
+            }
+        }
+    }
+
+    /// Takes this node's part of imported usage from its slice. No slice has paid for that usage.
+    pub(super) fn pay_for_base(&mut self, amount: Amount, now: Now) {
+        if self.rule.is_metered() {
+            self.pay(self.slice_part(amount), now);
         }
     }
 
@@ -224,16 +245,24 @@ impl Entry {
             next.convert(rules, wholes, now);
         }
         if !before.has_same_parts(&self.rule) {
+            self.convert_parts(part);
+        }
+        self.forget_stored();
+    }
+
+    /// Assigns all slots and unreported counts to that part of the window.
+    pub(super) fn convert_parts(&mut self, part: u64) {
+        if let Some(shared) = &mut self.shared {
             shared.counter.move_to(part);
             shared.cold.iter_mut().flat_map(|cold| &mut cold.pending).for_each(|pending| pending.part = part);
         }
-        self.forget_stored();
     }
 
     /// Drops the slots of the runs that `runs` marks as folded. The counts of these slots stay in the level.
     pub fn fold(&mut self, runs: &Runs) {
         if let Some(shared) = &mut self.shared {
             shared.counter.retain(|slot| !runs.is_folded(slot.run));
+            self.retain_ended_slots(|_, slot| !runs.is_folded(slot.run));
         }
     }
 

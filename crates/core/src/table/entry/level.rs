@@ -1,6 +1,8 @@
 //! Applies counts to a key's level.
 
-use super::{Entry, Levels};
+use std::sync::Arc;
+
+use super::{Entry, Flag, Levels};
 use crate::algorithm::Meter;
 use crate::amount::Amount;
 use crate::decision::Decision;
@@ -87,12 +89,15 @@ impl Entry {
         self.level.uses().0
     }
 
-    /// Whether tokens that were granted in the given `part` of a window still count. `end` is the wall time at which
-    /// the window was expected to end. Always true for a bucket.
-    pub fn counts_in(&mut self, part: u64, end: u64, now: Now) -> bool {
+    /// Whether tokens that were granted in the given `part` of a window under the rule `of` still count. `end` is the
+    /// wall time at which the window was expected to end. Always true for a bucket.
+    pub fn counts_in(&mut self, of: &Arc<Rule>, part: u64, end: u64, now: Now) -> bool {
         match self.level.span() {
+            _ if self.rule.has_periods() && of.has_periods() => self.ended_for(of, part, now).is_none(),
             _ if !self.rule.algorithm().windowed() => true,
             _ if now.wall >= end => false,
+            // a change of the rule has moved the tokens into the new rule's window
+            _ if !self.rule.has_same_parts(of) => true,
             // the window's end may have moved since the grant, but not as far as the end of the next window
             Some(span) => {
                 span.is_running() && Nanos::from_millis(span.end()).since(Nanos(end)).times(2) < self.rule.window()
@@ -143,7 +148,7 @@ impl Entry {
         if is_sliced {
             self.slice.spend(&self.rule, now, levels.own, paid);
         }
-        if timing == Timing::Open && !self.has_more_meters && levels.total >= amount {
+        if timing == Timing::Open && !self.has(Flag::MoreMeters) && levels.total >= amount {
             self.level.spend(&self.rule, self.rule.whole(), now, levels.total, amount);
         } else {
             let floor = (is_sliced && levels.own.covers(amount)).then(|| -overshoot_max(&self.rule, members));
@@ -167,7 +172,7 @@ impl Entry {
 
     /// Applies a count to the level, and to the level that a recount will divide.
     pub(super) fn take(&mut self, used: Use, timing: Timing, now: Now) {
-        let rule = std::sync::Arc::clone(&self.rule);
+        let rule = Arc::clone(&self.rule);
         match timing {
             // if this node has only closed for an earlier list of members, it will close again
             Timing::Closed(recount, share) if self.next_recount().is_none_or(|next| next <= recount) => {
@@ -196,7 +201,7 @@ impl Entry {
 
     /// The level that the given recount will divide. It is created as a copy of the key's level on first use.
     fn next_for(&mut self, recount: u32) -> &mut Meter {
-        self.has_more_meters = true;
+        self.set(Flag::MoreMeters, true);
         let next = &mut self.shared.get_or_insert_default().cold.get_or_insert_default().next;
         next.take_if(|(of, _)| *of != recount);
         &mut next.get_or_insert_with(|| (recount, self.level.clone())).1

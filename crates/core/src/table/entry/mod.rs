@@ -2,7 +2,11 @@
 
 mod counts;
 mod denial;
+mod ended;
+mod flags;
 mod level;
+mod metering;
+mod moves;
 mod recount;
 mod reset;
 mod store;
@@ -15,13 +19,18 @@ use arcstr::ArcStr;
 
 pub use self::counts::Reporter;
 pub use self::denial::Denial;
+pub use self::ended::{CopiedPeriod, Ended};
+pub use self::flags::Flag;
 pub use self::level::Timing;
+pub use self::metering::Name;
+use self::moves::History;
+pub use self::moves::{MOVES_MAX, Move};
 pub use self::reset::LastReset;
 use self::reset::Reset;
 pub use self::transfer::Copied;
 use crate::algorithm::Meter;
 use crate::amount::Amount;
-use crate::counts::{Counted, Counter};
+use crate::counts::{Counted, Counter, Slot};
 use crate::key::KeyId;
 use crate::limit::{Rule, TallyId};
 use crate::slice::share::{Share, part_of};
@@ -35,7 +44,7 @@ use crate::time::{Instant, Nanos, Now};
 pub struct Entry {
     pub key: KeyId,
     pub rule: Arc<Rule>,
-    /// The key's text. `None` until a request at this node names the key.
+    /// The key's text. `None` until a request, the key's settings or, for a metered key, a peer names the key.
     pub text: Option<ArcStr>,
     /// What this node may grant without asking peers. Under the accuracy `gossip`, the node grants from the level
     /// instead.
@@ -54,15 +63,14 @@ pub struct Entry {
     pub tally: TallyId,
     /// See [`Steps::taken`].
     steps_taken: u8,
-    /// Whether [`ColdState::next`] or [`ColdState::stored`] may exist. If not, a grant reads no memory outside the
-    /// entry.
-    has_more_meters: bool,
+    /// A bit for each [`Flag`].
+    flags: u8,
     shared: Option<Box<Shared>>,
 }
 
 const _: () = assert!(size_of::<Entry>() <= 128);
 
-/// State of a key that only nodes with peers or with a central store need.
+/// State of a key that only nodes with peers or with a central store need, and the key's earlier periods.
 #[derive(Clone, Debug, Default)]
 struct Shared {
     counter: Counter,
@@ -74,6 +82,7 @@ struct Shared {
     has_surplus: bool,
     search: Option<Box<Search>>,
     cold: Option<Box<ColdState>>,
+    history: Option<Box<History>>,
 }
 
 /// State that few keys need.
@@ -84,6 +93,10 @@ struct ColdState {
     /// Tokens refunded here since the entry was made.
     refunded: u64,
     reset: Option<Reset>,
+    /// See [`Name::named_at`].
+    named_at: u64,
+    /// The slots that peers have counted under another calendar, each with the start of its period there.
+    foreign: Vec<(Slot, u64)>,
     /// The number of a recount, and the level from which the recount will make this node's slice. Unlike
     /// [`Entry::level`], this level leaves out what peers have granted since they closed their slices. What this node
     /// has granted since it closed is scaled up by the inverse of its share, so that its new slice pays for all of
@@ -141,7 +154,7 @@ impl Entry {
             unreported: 0,
             tally: 0,
             steps_taken: steps.taken(),
-            has_more_meters: false,
+            flags: 0,
             shared: None,
         };
         steps.since_division().iter().for_each(|step| entry.take_step(step));
@@ -151,6 +164,23 @@ impl Entry {
     /// Allocates the state that a node with peers needs.
     pub fn make_shared(&mut self) {
         self.shared.get_or_insert_default();
+        self.set(Flag::Clustered, true);
+    }
+
+    /// Frees the state that few keys need, if it holds nothing.
+    pub fn shrink(&mut self) {
+        let is_empty = |cold: &mut Box<ColdState>| {
+            let ColdState { pending, refunded, reset, named_at, foreign, next, owed, credit, account, stored } =
+                &**cold;
+            let has_meters = next.is_some() || stored.is_some() || account.is_some();
+            let has_counts = !pending.is_empty() || !foreign.is_empty() || (owed.1, credit.0) != Default::default();
+            !has_meters && !has_counts && reset.is_none() && (*refunded, *named_at) == (0, 0)
+        };
+        self.shared.iter_mut().for_each(|shared| drop(shared.cold.take_if(is_empty)));
+    }
+
+    fn cold_if_any(&mut self) -> Option<&mut ColdState> {
+        self.shared.as_mut()?.cold.as_deref_mut()
     }
 
     fn cold(&self) -> Option<&ColdState> {
@@ -205,7 +235,7 @@ impl Entry {
     /// counts.
     #[inline]
     pub fn known(&self) -> &Meter {
-        if self.has_more_meters { self.stored().unwrap_or(&self.level) } else { &self.level }
+        if self.has(Flag::MoreMeters) { self.stored().unwrap_or(&self.level) } else { &self.level }
     }
 
     /// The tokens that this node must hold to grant `need`. The node must leave its part of the `reserved` tokens, and
@@ -221,18 +251,28 @@ impl Entry {
         (need + held).max(capacity - self.rule.fill().refilled(capacity, most.min(self.rule.window())))
     }
 
-    /// Whether the entry can switch to `rule`. Blocked and unlimited rules use no entries. A key also has separate
+    /// Whether the entry can switch to `rule`. A rule without counts uses no entries. A key also has separate
     /// entries for a concurrency limit and for a rate limit.
     pub fn takes_rule(&self, rule: &Rule) -> bool {
-        !rule.rate().is_fixed() && rule.is_concurrency() == self.rule.is_concurrency()
+        rule.has_counts() && rule.is_concurrency() == self.rule.is_concurrency()
     }
 
     /// Applies another rule. The number of used tokens and the share stay the same.
     pub fn set_rule(&mut self, rule: Arc<Rule>, now: Now) {
-        if !self.takes_rule(&rule) {
-            return;
+        self.set_rule_since(rule, now.wall, now);
+    }
+
+    /// Like [`Self::set_rule`], for a rule that has been the key's since the wall-clock time `since`.
+    pub fn set_rule_since(&mut self, rule: Arc<Rule>, since: u64, now: Now) {
+        match self.takes_rule(&rule) {
+            true if rule.has_periods() && self.rule.has_periods() => self.change_periods(&rule, since, now),
+            true => self.convert(self.with_running_period(rule, now), now),
+            false => {}
         }
-        let rule = self.with_running_period(rule, now);
+    }
+
+    /// Replaces the rule, with its top-up. The usage so far counts in the window that is current under the new rule.
+    pub fn convert(&mut self, rule: Arc<Rule>, now: Now) {
         let before = std::mem::replace(&mut self.rule, rule);
         if *before == *self.rule {
             return;
@@ -256,7 +296,7 @@ impl Entry {
         levels.own.covers(self.capacity())
             && levels.total.covers(whole)
             && self.window_left(now) == Nanos::ZERO
-            && (!self.has_more_meters || self.level.level(&self.rule, whole, now).covers(whole))
+            && (!self.has(Flag::MoreMeters) || self.level.level(&self.rule, whole, now).covers(whole))
     }
 
     /// The time until [`Self::is_full`], if nothing is taken.

@@ -1,7 +1,9 @@
 //! Brings an entry up to date when it is touched: with the steps of recounts, and with the wall clock.
 
-use super::Entry;
+use std::sync::Arc;
+
 use super::level::Use;
+use super::{Entry, Flag};
 use crate::algorithm::Meter;
 use crate::amount::Amount;
 use crate::limit::Rule;
@@ -41,7 +43,7 @@ impl Entry {
         let next = self.shared.as_mut().and_then(|shared| shared.cold.as_mut()?.next.take());
         let whole = next.filter(|(of, _)| *of == recount).map_or_else(|| self.level.clone(), |(_, meter)| meter);
         self.slice.divide(&self.rule, at, share, whole);
-        self.has_more_meters = self.stored().is_some();
+        self.set(Flag::MoreMeters, self.stored().is_some());
         if let Some((_, owed)) = self.cold().map(|cold| cold.owed).filter(|(of, _)| *of == recount && share == 0) {
             self.slice.spend(&self.rule, at, Amount::ZERO, owed.min(debt));
         }
@@ -60,6 +62,7 @@ impl Entry {
             return;
         }
         self.fold_all();
+        self.set(Flag::MovedBack, true);
         self.forget_stored();
         if let Some(cold) = self.shared.as_mut().and_then(|shared| shared.cold.as_mut()) {
             cold.pending.iter_mut().for_each(|pending| pending.part = part);
@@ -74,6 +77,10 @@ impl Entry {
         if self.rule.has_same_parts(of) && level.level(of, of.whole(), now) <= of.whole() - self.missing(now) {
             self.move_back(now);
             self.restore(level, now);
+            // the wrong clock has ended this period
+            let running = self.running_period();
+            self.edit_ended(|all| all.retain(|ended| ended.period() != running));
+            self.set(Flag::MovedBack, false);
             self.forget_stored();
             self.share_window();
         }
@@ -88,9 +95,15 @@ impl Entry {
             return self.set_window(span.at(&self.rule, now));
         }
         let before = self.part();
+        if self.rule.is_metered() && self.rule.part_at(now.wall) > before {
+            self.end_period(now);
+        }
         self.level.roll(&self.rule, now);
         self.slice.roll(&self.rule, now);
         let (present, parts) = (self.part(), self.level.uses().1.len() as u64);
+        if present < before {
+            self.set(Flag::MovedBack, true);
+        }
         if present == before || self.shared.is_none() {
             return;
         }
@@ -99,6 +112,9 @@ impl Entry {
         let has_begun = |part: u64| before < part && part <= present;
         let due: Vec<_> = self.slots().iter().filter(|slot| has_begun(slot.part)).copied().collect();
         for slot in due {
+            if slot.part < present {
+                self.count_ended((&Arc::clone(&self.rule), slot.part), slot, None);
+            }
             let amount = if slot.is_restored { self.beyond_base(&slot, now) } else { slot.counted.net() };
             self.take(Use { part: slot.part, amount, floor: None }, super::Timing::Open, now);
         }
@@ -106,7 +122,10 @@ impl Entry {
         let counts = |part: u64| present > before && part.saturating_add(parts) > present;
         if let Some(shared) = &mut self.shared {
             shared.counter.retain(|slot| counts(slot.part));
-            shared.cold.iter_mut().for_each(|cold| cold.pending.retain(|pending| counts(pending.part)));
+            if let Some(cold) = &mut shared.cold {
+                cold.pending.retain(|pending| counts(pending.part));
+                cold.foreign.clear();
+            }
         }
     }
 }

@@ -11,10 +11,12 @@
 //! snapshot. So the entry and its mark are kept for as long as these old counts matter, and the joining node compares
 //! the marks.
 
+use std::sync::Arc;
+
 use bincode::{Decode, Encode};
 
-use super::Entry;
-use crate::algorithm::Meter;
+use super::{Entry, Flag};
+use crate::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::amount::Amount;
 use crate::counts::{AWAY_MAX, Count, Counted, Counter, RunIndex};
 use crate::limit::{Algorithm, Rule};
@@ -23,7 +25,7 @@ use crate::time::{Instant, Nanos, Now};
 /// The last reset of a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct LastReset {
-    /// The reset's mark: about the cluster's time at the reset, in milliseconds since the Unix epoch. 0 if the key has
+    /// The reset's mark: the first millisecond after the reset in the cluster's time, since the Unix epoch. 0 if the key has
     /// not been reset.
     pub mark: u64,
     /// The run and the number of the first report in which this node saw the mark. Any node that has this report has
@@ -42,13 +44,18 @@ pub(super) struct Reset {
 }
 
 impl LastReset {
+    /// The wall-clock time of the reset.
+    const fn made(self) -> u64 {
+        Nanos::from_millis(self.mark.saturating_sub(1)).0
+    }
+
     /// Whether tokens that were used before the reset would still count under the rule, and a joining node could still
     /// bring their counts.
     pub fn matters(self, rule: &Rule, now: Now) -> bool {
         if self.mark == 0 {
             return false;
         }
-        let made = Nanos::from_millis(self.mark);
+        let made = Nanos(self.made());
         let counted_until = match rule.algorithm() {
             Algorithm::FixedWindow | Algorithm::CalendarWindow => {
                 Nanos(rule.part_start(rule.part_at(made.0).saturating_add(1)))
@@ -91,7 +98,33 @@ impl Entry {
 
     /// Resets the key at a node with peers. The peers hear of the reset with the next report.
     pub fn announce_reset(&mut self, stage: Nanos, now: Now) {
-        self.repeat_reset(self.last_reset().mark.saturating_add(1).max(now.wall_millis()), stage, now);
+        self.repeat_reset(self.next_mark(now), stage, now);
+    }
+
+    /// Resets the key at a node without peers. The mark keeps earlier leases from being refunded.
+    pub fn reset_alone(&mut self, now: Now) {
+        self.follow_reset(self.next_mark(now), Nanos::ZERO, now);
+    }
+
+    fn next_mark(&self, now: Now) -> u64 {
+        self.last_reset().mark.max(now.wall_millis()).saturating_add(1)
+    }
+
+    /// Restores the mark of the last reset from a node's disk.
+    pub fn restore_reset(&mut self, mark: u64, now: Now) {
+        if mark > self.last_reset().mark {
+            let last = LastReset { mark, carrier: None };
+            self.cold_mut().reset = Some(Reset { last, ends: now.at, stage: Nanos::ZERO });
+        }
+    }
+
+    /// The wall-clock time before which the last reset has cancelled tokens that were counted in `part` under the rule
+    /// `of`. 0 if it has cancelled none. A reset of a metered key only concerns the period in which it was made.
+    pub fn cancelled_until(&self, of: &Arc<Rule>, part: u64) -> u64 {
+        let last = self.last_reset();
+        let period = (self.rule.is_metered() && of.has_periods()).then(|| self.moved(of.period(part)));
+        let is_spared = period.is_some_and(|period| !(self.began(period)..period.ends).contains(&last.made()));
+        if is_spared { 0 } else { Nanos::from_millis(last.mark).0 }
     }
 
     /// Like [`Self::announce_reset`], for a reset that was made where the peers could not hear of it.
@@ -104,11 +137,29 @@ impl Entry {
     /// was made before the last reset.
     pub fn follow_reset(&mut self, mark: u64, stage: Nanos, now: Now) -> bool {
         if mark > self.last_reset().mark {
-            self.fill(now);
             let (last, ends) = (LastReset { mark, carrier: None }, now.at.plus(stage.times(4)));
+            self.fill_period_at(last.made(), now);
             self.cold_mut().reset = Some(Reset { last, ends, stage });
         }
         self.reset_within(0, now).is_none_or(|reset| mark >= reset.last.mark)
+    }
+
+    /// Fills the key as of the wall-clock time `made`. A metered key loses only the usage of the period at that time.
+    fn fill_period_at(&mut self, made: u64, now: Now) {
+        let running = self.running_period();
+        if !self.rule.is_metered() {
+            self.fill(now);
+        } else if (running.ends..running.ends.saturating_add(CLOCK_TOLERANCE.0)).contains(&made) {
+            // this node's clock is behind, and the period of the reset has yet to begin
+            let part = self.part();
+            self.shared.iter_mut().for_each(|shared| shared.counter.retain(|slot| slot.part <= part));
+        } else if made >= self.began(running).min(now.wall) {
+            self.fill(now);
+        } else if let Some(position) =
+            self.ended().iter().position(|ended| (self.began(ended.period())..ended.period().ends).contains(&made))
+        {
+            self.ended_mut()[position].clear();
+        }
     }
 
     /// Fills the key, and drops its counts.
@@ -116,7 +167,8 @@ impl Entry {
         self.level = Meter::full(&self.rule, self.rule.whole(), now);
         self.slice.set_level(&self.rule, now, Amount::MAX);
         self.share_window();
-        (self.unreported, self.has_more_meters) = (0, false);
+        self.unreported = 0;
+        self.set(Flag::MoreMeters, false);
         let Some(shared) = &mut self.shared else { return };
         shared.counter = Counter::default();
         shared.search.iter_mut().for_each(|search| search.forget_results());

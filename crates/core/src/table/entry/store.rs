@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Entry, Levels};
+use super::{Entry, Flag, Levels};
 use crate::algorithm::Meter;
 use crate::amount::Amount;
 use crate::store::{Account, StoreQuery, StoreUsage};
@@ -96,20 +96,20 @@ impl Entry {
         let stored = stored.get_or_insert_with(|| Meter::full(&self.rule, whole, now));
         stored.set_span(self.level.span().unwrap_or_default());
         stored.set(&self.rule, whole, now, level);
-        self.has_more_meters = true;
+        self.set(Flag::MoreMeters, true);
     }
 
     /// What is left of the whole limit according to a central store. Other nodes may then have spent tokens that this
     /// node's slice still holds.
     pub fn stored(&self) -> Option<&Meter> {
-        self.cold().filter(|_| self.has_more_meters)?.stored.as_ref()
+        self.cold().filter(|_| self.has(Flag::MoreMeters))?.stored.as_ref()
     }
 
     /// Drops the store's level, so that decisions rest on the counts again.
     pub(super) fn forget_stored(&mut self) {
-        if self.has_more_meters {
+        if self.has(Flag::MoreMeters) {
             self.cold_mut().stored = None;
-            self.has_more_meters = self.cold_mut().next.is_some();
+            self.set(Flag::MoreMeters, self.cold().is_some_and(|cold| cold.next.is_some()));
         }
     }
 }

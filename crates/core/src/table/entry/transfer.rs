@@ -8,7 +8,7 @@ use crdts::CvRDT as _;
 
 use super::level::Use;
 use super::reset::{LastReset, Reset};
-use super::{Entry, Pending, Timing};
+use super::{Entry, Flag, Pending, Timing};
 use crate::algorithm::Meter;
 use crate::algorithm::usage::Reading;
 use crate::amount::Amount;
@@ -85,6 +85,11 @@ impl Entry {
         }
     }
 
+    /// Like [`Self::fold_all`], for the ended periods.
+    pub fn fold_ended(&mut self) {
+        self.retain_ended_slots(|_, _| false);
+    }
+
     /// The usage that is in no slot: the number of each part with such usage, and its tokens.
     pub fn bases(&mut self, now: Now) -> Vec<(u64, u64)> {
         let (present, parts) = (self.part(), self.level.uses().1.len().max(1) as u64);
@@ -101,7 +106,10 @@ impl Entry {
         let amount = self.beyond_base(&slot, now);
         if amount > Amount::ZERO {
             self.take(Use { part, amount, floor: None }, Timing::Open, now);
-            self.add_pending(part, slot.counted, true);
+            self.pay_for_base(amount, now);
+            if self.has(Flag::Clustered) {
+                self.add_pending(part, slot.counted, true);
+            }
         }
     }
 

@@ -1,0 +1,272 @@
+//! The calls that list, change and save metered usage. See [`crate::metering`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::Node;
+use super::snapshots::saved_lease;
+use crate::decision::{LimitRef, validate};
+use crate::key::KeyId;
+use crate::lease::{LeaseId, State};
+use crate::limit::{CAPACITY_MAX, Rule};
+use crate::metering::{Age, Import, Row, TopUp, UsageError};
+use crate::records::{Kind, Record, Subject, encode};
+use crate::table::{Cursor, Entry};
+use crate::time::{Nanos, Now};
+use crate::wire::DecodeError;
+use crate::wire::saved::KEYS_MAX;
+use crate::wire::usage::{UsageBuilder, decode_usage};
+
+/// The cluster is locked for this many imported keys at a time.
+const IMPORTED_PER_LOCK: usize = 128;
+/// For how long after the end of its period the record of a top-up is kept, for nodes that have missed it.
+const TOP_UP_KEPT: Nanos = Nanos::from_secs(2 * 86_400);
+
+/// The metered usage at a node.
+#[derive(Clone, Copy, Debug)]
+pub struct Metering<'a>(&'a Node);
+
+/// How far [`Metering::save`] has come.
+#[derive(Clone, Copy, Debug)]
+pub struct UsageCursor {
+    keys: Cursor,
+    /// The last lease that was looked at. `None` when there are no more.
+    leases: Option<Option<LeaseId>>,
+}
+
+impl Default for UsageCursor {
+    fn default() -> Self {
+        Self { keys: Cursor::START, leases: Some(None) }
+    }
+}
+
+/// What makes a row final.
+struct Finality {
+    /// All members have reported their counts up to this wall-clock time.
+    complete_until: u64,
+    /// For each key, when the oldest of its leases was granted that may still be refunded.
+    open_since: BTreeMap<Arc<str>, u64>,
+}
+
+impl Finality {
+    fn mark(&self, key: &str, row: &mut Row) {
+        let is_settled = self.open_since.get(key).is_none_or(|granted| *granted >= row.period.ends);
+        row.is_final = row.age != Age::Current && row.period.ends <= self.complete_until && is_settled;
+    }
+}
+
+impl Node {
+    /// Gives access to the metered usage.
+    #[must_use]
+    pub const fn metering(&self) -> Metering<'_> {
+        Metering(self)
+    }
+}
+
+impl Metering<'_> {
+    /// Passes each metered count of `limit` to `visit`, until that returns false: its id, the key's text if it is known,
+    /// and its rows, the newest first. The counts come in the order of their ids, which is the same at all nodes, and begin
+    /// after the id `after`. A shard of the table is locked while `visit` runs.
+    pub fn list(
+        &self,
+        limit: &str,
+        after: Option<KeyId>,
+        now: Now,
+        mut visit: impl FnMut(KeyId, Option<&str>, Vec<Row>) -> bool,
+    ) {
+        let finality = self.finality(limit, now);
+        self.0.table().visit_metered(limit, after, now, |entry| {
+            let mut rows = entry.rows(now);
+            entry.text.iter().for_each(|key| rows.iter_mut().for_each(|row| finality.mark(key, row)));
+            rows.is_empty() || visit(entry.key, entry.text.as_deref(), rows)
+        });
+    }
+
+    /// The rows of one key, the newest first.
+    #[must_use]
+    pub fn rows(&self, limit: &str, key: &str, now: Now) -> Vec<Row> {
+        // before the rows are read, or a count that arrives in between could be missing from a final row
+        let finality = self.finality(limit, now);
+        let mut rows = self.0.table().rows_of(limit, key, now);
+        rows.iter_mut().for_each(|row| finality.mark(key, row));
+        rows.sort_by_key(|row| std::cmp::Reverse((row.age == Age::Current, row.period.ends)));
+        rows
+    }
+
+    fn finality(&self, limit: &str, now: Now) -> Finality {
+        let complete_until =
+            if self.0.limiter.is_clustered() { self.0.lock().replication.complete_until() } else { now.wall };
+        let mut open_since = BTreeMap::<Arc<str>, u64>::new();
+        self.0.visit_leases(|lease| {
+            let is_open = lease.state(now.at) == State::Held || lease.unbooked(now.at) != Default::default();
+            if lease.record.granted < complete_until
+                && is_open
+                && lease.rule.has_periods()
+                && lease.rule.limit() == limit
+            {
+                let since = open_since.entry(Arc::clone(&lease.record.key)).or_insert(u64::MAX);
+                *since = lease.record.granted.min(*since);
+            }
+        });
+        Finality { complete_until, open_since }
+    }
+
+    /// The rule of the count that an administrator's request is about.
+    fn rule(&self, limit: &str, key: &str, plan: Option<&str>, now: Now) -> Result<Arc<Rule>, UsageError> {
+        validate(key, 0)?;
+        let (table, named) = (self.0.table(), LimitRef::Named(limit).or_plan(plan));
+        let last_plan = table.last_plan(named, key, false, now);
+        let rule = table.catalog().rule(named.or_plan(last_plan.as_deref()), key, now)?.into_owned();
+        match rule.is_metered() {
+            true if rule.has_counts() => Ok(rule),
+            true => Err(UsageError::Blocked),
+            false => Err(UsageError::NotMetered(limit.to_owned())),
+        }
+    }
+
+    /// The row of a key's running period, even if the key has used nothing. Without `plan`, that of the key's last check
+    /// applies.
+    ///
+    /// # Errors
+    /// [`UsageError`].
+    pub fn running(&self, limit: &str, key: &str, plan: Option<&str>, now: Now) -> Result<Row, UsageError> {
+        let rule = self.rule(limit, key, plan, now)?;
+        let id = self.0.key_id(limit_of(&rule), key);
+        let read =
+            |entry: &Entry| Row::new(&entry.rule, entry.running_period(), entry.missing(now).ceil(), Age::Current);
+        let row = self.0.table().lock(id).read(id, &rule, key, now, read);
+        Ok(row.unwrap_or_else(|| Row::new(&rule, rule.period(rule.part_at(now.wall)), 0, Age::Current)))
+    }
+
+    /// Raises the usage of the keys' running periods to at least the given numbers. It is safe to repeat this call, at
+    /// any node. Adds the number of keys that had less to `raised`. [`Node::flush`] should follow.
+    ///
+    /// # Errors
+    /// The index of the first key that was not imported, and why. No key has changed, unless the error is
+    /// [`UsageError::Unavailable`] or the limits have just changed.
+    pub fn import(
+        &self,
+        limit: &str,
+        keys: &[Import<'_>],
+        now: Now,
+        raised: &mut usize,
+    ) -> Result<(), (usize, UsageError)> {
+        let rule_of = |import: &Import<'_>| match self.rule(limit, import.key, import.plan, now) {
+            _ if import.used > CAPACITY_MAX => Err(UsageError::TooMany(import.used)),
+            Err(UsageError::Blocked) if import.used == 0 => Ok(None),
+            rule => rule.map(Some),
+        };
+        let rules = keys.iter().enumerate().map(|(i, import)| rule_of(import).map_err(|error| (i, error)));
+        let valid: Vec<_> = keys.iter().zip(rules.collect::<Result<Vec<_>, _>>()?).enumerate().collect();
+        for some in valid.chunks(IMPORTED_PER_LOCK) {
+            let cluster = self.0.lock();
+            // the members must agree on which usage is in slots, and on which counts a recount divides
+            if self.0.limiter.is_clustered() && cluster.peers.membership().division().is_none() {
+                return Err((some[0].0, UsageError::Unavailable));
+            }
+            for (i, (import, rule)) in some {
+                let Some(limit) = rule.as_deref().filter(|_| import.used > 0).map(limit_of) else { continue };
+                let id = self.0.key_id(limit, import.key);
+                let mut shard = self.0.table().lock(id);
+                let index = shard.locate(id, limit, import.key, now).map_err(|error| (*i, error.into()))?;
+                let entry = shard.at(index, now);
+                entry.fold(cluster.replication.runs());
+                if entry.raise(import.used, now) {
+                    *raised += 1;
+                    shard.note_urgent(id);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the record that gives a key's running period a top-up of `tokens`, in place of an earlier one. Merging the
+    /// record applies it.
+    ///
+    /// # Errors
+    /// [`UsageError`].
+    pub fn prepare_top_up(
+        &self,
+        limit: &str,
+        key: &str,
+        plan: Option<&str>,
+        tokens: u64,
+        now: Now,
+    ) -> Result<Record, UsageError> {
+        let rule = self.rule(limit, key, plan, now)?;
+        match rule.rate() {
+            rate if rate.is_unlimited() && tokens > 0 => return Err(UsageError::Unlimited),
+            rate if rate.is_blocked() && tokens > 0 => return Err(UsageError::Blocked),
+            _ if tokens > CAPACITY_MAX - rule.capacity() => return Err(UsageError::TooMany(tokens)),
+            _ => {}
+        }
+        let (plan, count_tag) = (rule.asked_plan().map(|plan| plan.to_string()), rule.count_tag());
+        let content = encode(&TopUp { tokens, set_at: now.wall, plan, count_tag });
+        let ends = Nanos(rule.period(rule.part_at(now.wall)).ends).plus(TOP_UP_KEPT).as_millis_ceil();
+        Ok(self.0.records.make(Subject { kind: Kind::TopUp, limit, key }, content, Some(ends), now))
+    }
+
+    /// Begins to track changes for [`Self::take_changes`]. Must be called before anything is restored.
+    pub fn track_changes(&self) {
+        self.0.table().track_usage();
+        self.0.lock().leases.take_unsaved();
+    }
+
+    /// Passes the metered keys and leases that have changed since the last call to `save`, as parts for
+    /// [`Self::restore`]. Their size follows the changes, not the size of the table.
+    pub fn take_changes(&self, now: Now, mut save: impl FnMut(Vec<u8>)) {
+        // Leases follow the keys. A refund in between is then missing after a crash, and is never made twice.
+        self.0.table().take_unsaved(now, &mut save);
+        let changed: Vec<LeaseId> = self.0.lock().leases.take_unsaved().into_iter().collect();
+        for some in changed.chunks(KEYS_MAX) {
+            let (mut builder, cluster) = (UsageBuilder::new(now.wall), self.0.lock());
+            for lease in some.iter().filter_map(|id| cluster.leases.get(*id)) {
+                let saved = saved_lease(lease, builder.number_rule(&lease.rule), now);
+                builder.part.leases.push(saved);
+            }
+            drop(cluster);
+            builder.finish().into_iter().for_each(&mut save);
+        }
+    }
+
+    /// The next part of all metered keys and leases, for [`Self::restore`]. `None` at the end.
+    #[must_use]
+    pub fn save(&self, cursor: &mut UsageCursor, now: Now) -> Option<Vec<u8>> {
+        loop {
+            let mut builder = UsageBuilder::new(now.wall);
+            if !self.0.table().save_usage(&mut cursor.keys, &mut builder, now) {
+                let (after, cluster) = (cursor.leases.take()?, self.0.lock());
+                for lease in cluster.leases.after(after).take(KEYS_MAX) {
+                    cursor.leases = Some(Some(lease.record.id));
+                    if lease.rule.is_metered() {
+                        let saved = saved_lease(lease, builder.number_rule(&lease.rule), now);
+                        builder.part.leases.push(saved);
+                    }
+                }
+                builder.part.forgotten = if after.is_none() { self.0.table().forgotten(now) } else { Vec::new() };
+            }
+            if let Some(bytes) = builder.finish() {
+                return Some(bytes);
+            }
+        }
+    }
+
+    /// Restores a saved part, and returns the number of its keys. Parts must come in the order in which they were made,
+    /// and before those of a [snapshot](Node::restore).
+    ///
+    /// # Errors
+    /// [`DecodeError`]; nothing was changed then.
+    pub fn restore(&self, bytes: &[u8], now: Now) -> Result<usize, DecodeError> {
+        let mut part = decode_usage(bytes)?;
+        let (cluster, catalog) = (&mut *self.0.lock(), Arc::clone(&self.0.table().catalog()));
+        let rules: Vec<_> = part.rules.iter().map(|(rule, source)| catalog.described(rule, source.as_ref())).collect();
+        cluster.replication.note_saved(&mut cluster.peers, part.wall);
+        self.0.restore_leases(cluster, (std::mem::take(&mut part.leases), &rules), part.wall, now);
+        Ok(self.0.table().restore_usage(&part, &rules, now))
+    }
+}
+
+/// The limit of the requests that get `rule`.
+fn limit_of(rule: &Rule) -> LimitRef<'_> {
+    LimitRef::Named(rule.limit()).or_plan(rule.asked_plan().map(|plan| &**plan))
+}

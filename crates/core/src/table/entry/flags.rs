@@ -1,0 +1,37 @@
+//! The flags of an entry. They share one byte, because an entry has no room for more.
+
+use super::Entry;
+
+/// A flag of an [`Entry`].
+#[derive(Clone, Copy, Debug)]
+pub enum Flag {
+    /// The entry may have meters beside its level. If not, a grant reads no memory outside the entry.
+    MoreMeters = 1,
+    /// The entry's rule may not be the one that this node's limits and settings give the key.
+    Stale = 2,
+    /// The key's last check may have gone to another of its counts.
+    Superseded = 4,
+    /// The entry is on the shard's list of usage to save.
+    Unsaved = 8,
+    /// The peers need the key's text and plan with the next report.
+    Renamed = 16,
+    /// The node has peers.
+    Clustered = 32,
+    /// A clock that was set back has taken the running count into an earlier period.
+    MovedBack = 64,
+}
+
+impl Entry {
+    #[inline(always)]
+    pub const fn has(&self, flag: Flag) -> bool {
+        self.flags & flag as u8 != 0
+    }
+
+    /// Sets or clears a flag, and returns whether it was set before.
+    #[inline(always)]
+    pub const fn set(&mut self, flag: Flag, is_set: bool) -> bool {
+        let was_set = self.has(flag);
+        self.flags = if is_set { self.flags | flag as u8 } else { self.flags & !(flag as u8) };
+        was_set
+    }
+}

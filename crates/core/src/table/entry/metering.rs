@@ -1,0 +1,109 @@
+//! What only the entry of a metered key does: it tells peers its text and plan, and takes top-ups and imported usage.
+
+use bincode::{Decode, Encode};
+
+use super::{Entry, Flag, Move};
+use crate::amount::Amount;
+use crate::counts::{Counted, RunIndex};
+use crate::slice::share::part_of;
+use crate::time::Now;
+
+/// What a peer needs beside the counts to list a metered key.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Name {
+    /// The key's text.
+    pub text: String,
+    /// The wall-clock time at which a request last named another plan. 0 if none has. The later plan wins.
+    pub named_at: u64,
+    /// The key's moved periods. Only a node that joins takes them over.
+    pub moves: Vec<Move>,
+}
+
+impl Entry {
+    /// Whether the entry has usage that is kept for billing.
+    pub fn is_billed(&self) -> bool {
+        self.rule.is_metered() || !self.ended().is_empty()
+    }
+
+    /// The tokens of the running period and of all ended ones, if the entry [is billed](Self::is_billed).
+    pub fn billed_tokens(&self) -> Amount {
+        let running = self.level.uses().1.iter().filter(|_| self.rule.is_metered());
+        running.chain(self.ended().iter().map(|ended| &ended.used)).copied().sum()
+    }
+
+    /// The name of a metered key. `None` for any other key, or if the text is unknown.
+    pub fn name(&self) -> Option<Name> {
+        let text = self.text.as_ref().filter(|_| self.is_billed())?.to_string();
+        Some(Name { text, named_at: self.named_at(), moves: self.moves().to_vec() })
+    }
+
+    /// The name if the peers may lack it. `own` is this node's run. A key's text goes with each run's first count of a
+    /// period.
+    pub fn name_to_report(&mut self, own: RunIndex) -> Option<Name> {
+        let is_first = self.rule.is_metered() && !self.slots().iter().any(|slot| slot.run == own);
+        (self.set(Flag::Renamed, false) || is_first).then(|| self.name()).flatten()
+    }
+
+    /// Makes the next report tell the peers the key's name. The caller must list the key for a report.
+    pub fn rename(&mut self) {
+        self.set(Flag::Renamed, true);
+        // only a count reaches a peer that has missed the report
+        self.add_pending(self.part(), Counted::default(), false);
+    }
+
+    /// See [`Name::named_at`].
+    pub fn named_at(&self) -> u64 {
+        self.cold().map_or(0, |cold| cold.named_at)
+    }
+
+    pub fn set_named_at(&mut self, wall: u64) {
+        if wall != self.named_at() {
+            self.cold_mut().named_at = wall;
+        }
+    }
+
+    /// Gives a top-up of `tokens` to the period that was running at the wall-clock time `set_at`. Returns whether that
+    /// changes anything.
+    pub fn top_up(&mut self, tokens: u64, set_at: u64, now: Now) -> bool {
+        let is_in = |period| (self.began(period)..period.ends).contains(&set_at);
+        let ended = self.ended().iter().position(|ended| is_in(ended.period()));
+        let rule = match ended {
+            Some(position) => &self.ended()[position].rule,
+            None if self.rule.is_metered() && is_in(self.running_period()) => &self.rule,
+            None => return false,
+        };
+        let Some(rule) = Some(rule.with_extra(tokens)).filter(|new| new.extra() != rule.extra()) else { return false };
+        match ended {
+            Some(position) => self.ended_mut()[position].rule = rule,
+            None => self.convert(rule, now),
+        }
+        // peers that had nothing to give have more tokens now
+        self.shared.iter_mut().flat_map(|shared| &mut shared.search).for_each(|search| search.forget_results());
+        true
+    }
+
+    /// Raises the running period's usage to `used`. Returns false if it is that high already.
+    ///
+    /// The difference is counted like usage from a snapshot. So if two nodes raise the usage at the same time, only the
+    /// higher result counts.
+    pub fn raise(&mut self, used: u64, now: Now) -> bool {
+        let (lacking, part) = (Amount::tokens(used) - self.missing(now), self.part());
+        if lacking <= Amount::ZERO {
+            return false;
+        }
+        let (base, rule) = (self.base(part, now) + lacking, std::sync::Arc::clone(&self.rule));
+        self.raise_base(&rule, part, base.ceil(), now);
+        true
+    }
+
+    /// This node's part of `amount`, by its share of the key.
+    pub(super) fn slice_part(&self, amount: Amount) -> Amount {
+        part_of(amount, self.slice.share())
+    }
+
+    /// Takes `amount` from this node's slice, even if the slice holds less.
+    pub(super) fn pay(&mut self, amount: Amount, now: Now) {
+        let level = self.slice.level(&self.rule, now);
+        self.slice.spend(&self.rule, now, level, amount);
+    }
+}

@@ -1,0 +1,223 @@
+//! The metered keys of a shard: their names, top-ups and rows, and the usage that evictions have forgotten.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+
+use super::{Cursor, Entry, EntryIndex, Flag, Name, Shard, Table};
+use crate::decision::LimitRef;
+use crate::key::KeyId;
+use crate::limit::{Origin, Rule};
+use crate::metering::{Age, Row, TopUp};
+use crate::records::{Kind, Subject};
+use crate::time::Now;
+
+/// A walk through the table locks a shard for this many entries at a time.
+const WALKED_PER_LOCK: usize = 2048;
+
+/// The metered usage that a full table has dropped under one limit.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Forgotten {
+    /// The limit's name.
+    pub limit: String,
+    /// The dropped tokens.
+    pub tokens: u64,
+    /// The wall-clock time until which the last of these tokens would have been kept.
+    pub until: u64,
+}
+
+impl Entry {
+    /// The rows of a metered key, the newest first. None of them is marked as final.
+    pub fn rows(&self, now: Now) -> Vec<Row> {
+        let used = self.missing(now).ceil();
+        let is_running = self.rule.is_metered() && (used > 0 || self.rule.extra() > 0);
+        let running = is_running.then(|| Row::new(&self.rule, self.running_period(), used, Age::Current));
+        let ended = self.kept_periods(now).map(|ended| {
+            Row::new(
+                &ended.rule,
+                ended.period(),
+                ended.used.ceil(),
+                if self.is_previous(ended) { Age::Previous } else { Age::Earlier },
+            )
+        });
+        running.into_iter().chain(ended).collect()
+    }
+}
+
+impl Shard {
+    /// Takes in the name of a metered key from a peer, which has the key under the rule `of`.
+    pub fn take_name(&mut self, key: KeyId, of: &Arc<Rule>, name: &Name, now: Now) {
+        if !self.is_named(key, of, name) {
+            return;
+        }
+        let mut index = self.index_for(key, of, now);
+        let entry = &mut self.entries[index];
+        let is_later = (name.named_at, of.asked_plan()) > (entry.named_at(), entry.rule.asked_plan());
+        if entry.text.is_none() {
+            entry.text = Some(name.text.as_str().into());
+            entry.set(Flag::Stale, true);
+        }
+        if let Some(rule) = is_later.then(|| self.rule_for_peer(of, Some(&name.text), now)).flatten() {
+            self.entries[index].set_named_at(name.named_at);
+            index = self.apply(index, rule, name.named_at, now);
+        }
+        self.renew_if_stale(index, now);
+    }
+
+    /// Takes in the name that a key had in this node's previous table, and tells the peers if they lack it. A key without
+    /// an entry gets one only if it `has_counts` to add.
+    pub fn bring_name(&mut self, key: KeyId, of: &Arc<Rule>, name: &Name, has_counts: bool, now: Now) {
+        if self.entry(key).map_or(has_counts, |entry| entry.text.is_none()) {
+            self.take_name(key, of, name, now);
+            self.index_of(key).into_iter().for_each(|index| self.rename(index));
+        }
+    }
+
+    /// Takes in the name of a key from the copy of a table, or from this node's disk. The key's entry must exist.
+    pub fn install_name(&mut self, key: KeyId, of: &Rule, name: &Name) {
+        let is_named = self.is_named(key, of, name);
+        if let Some(entry) = self.find_untouched(key).filter(|_| is_named) {
+            entry.text = Some(name.text.as_str().into());
+            entry.set_named_at(name.named_at);
+            entry.set_moves(&name.moves);
+        }
+    }
+
+    /// Whether `name` is that of the count `key`, which has the rule `of`.
+    fn is_named(&self, key: KeyId, of: &Rule, name: &Name) -> bool {
+        let main = self.hasher.hash(of.limit(), Origin::Configured, &name.text);
+        of.origin() == Origin::Configured && main.of_count(of.count_tag()) == key
+    }
+
+    /// Gives the entry at `index` the top-up that its key has, if there is one.
+    pub(super) fn apply_top_up(&mut self, index: EntryIndex, now: Now) {
+        let entry = &mut self.entries[index];
+        let Some(key) = entry.text.as_deref().filter(|_| entry.is_billed()) else { return };
+        let record = self.catalog.records.get(Subject { kind: Kind::TopUp, limit: entry.rule.limit(), key }, now);
+        let top_up = record.and_then(|value| TopUp::decode(&value.content));
+        let Some(top_up) = top_up.filter(|top_up| top_up.count_tag == entry.rule.count_tag()) else { return };
+        if entry.top_up(top_up.tokens, top_up.set_at, now) {
+            self.note_changed(index);
+        }
+    }
+
+    /// Makes an entry for a key that has got a top-up, so that the top-up is listed even if the key uses nothing.
+    pub fn add_for_top_up(&mut self, main: KeyId, (limit, key): (&str, &str), top_up: &TopUp, now: Now) {
+        let limit = LimitRef::Named(limit).or_plan(top_up.plan.as_deref());
+        let Ok(rule) = self.catalog.rule(limit, key, now).map(Cow::into_owned) else { return };
+        let id = main.of_count(rule.count_tag());
+        if rule.is_metered() && rule.has_counts() && top_up.tokens > 0 && self.index_of(id).is_none() {
+            self.insert(id, rule, now);
+        }
+    }
+
+    /// The entry of a count, with this node's rule. `None` if there is none, or if it belongs to another count now.
+    fn current(&mut self, id: KeyId, now: Now) -> Option<&Entry> {
+        let index = self.renew_if_stale(self.index_of(id)?, now);
+        Some(&self.entries[index]).filter(|entry| entry.key == id)
+    }
+
+    /// Notes that the entry at `index` is about to be evicted.
+    pub(super) fn note_forgotten(&mut self, index: EntryIndex, now: Now) {
+        let entry = &self.entries[index];
+        let tokens = entry.rows(now).iter().fold(0, |sum: u64, row| sum.saturating_add(row.used));
+        let running = entry.rule.part_start(entry.part().saturating_add(1 + u64::from(entry.rule.history())));
+        let until = entry.ended().iter().map(|ended| entry.kept_until(ended)).fold(running, u64::max);
+        if tokens > 0 {
+            let limit = entry.rule.limit().to_owned();
+            add(&mut self.forgotten, &Forgotten { limit, tokens, until });
+        }
+    }
+}
+
+fn add(all: &mut Vec<Forgotten>, more: &Forgotten) {
+    match all.iter_mut().find(|known| known.limit == more.limit) {
+        Some(known) => {
+            (known.tokens, known.until) = (known.tokens.saturating_add(more.tokens), known.until.max(more.until))
+        }
+        None => all.push(more.clone()),
+    }
+}
+
+impl Table {
+    /// The metered usage that this table has dropped for lack of room, and that would still be kept otherwise.
+    #[must_use]
+    pub fn forgotten(&self, now: Now) -> Vec<Forgotten> {
+        let mut all = Vec::new();
+        for mut shard in self.each_shard() {
+            shard.forgotten.retain(|of| of.until > now.wall);
+            shard.forgotten.iter().for_each(|of| add(&mut all, of));
+        }
+        all.sort_by(|a, b| a.limit.cmp(&b.limit));
+        all
+    }
+
+    /// Notes that the table which this one comes from had dropped that usage.
+    pub(crate) fn restore_forgotten(&self, earlier: &Forgotten, now: Now) {
+        let known = self.forgotten(now).into_iter().find(|known| known.limit == earlier.limit);
+        let tokens = earlier.tokens.saturating_sub(known.map_or(0, |known| known.tokens));
+        if let Some(mut shard) = self.each_shard().next().filter(|_| tokens > 0) {
+            add(&mut shard.forgotten, &Forgotten { tokens, ..earlier.clone() });
+        }
+    }
+
+    /// For each limit's name, the number of keys with metered usage. A limit that has been removed is included for as
+    /// long as its usage is kept. This call reads the whole table.
+    #[must_use]
+    pub fn metered_keys(&self) -> BTreeMap<String, usize> {
+        let (mut all, mut cursor) = (BTreeMap::<String, usize>::new(), Cursor::START);
+        while let Some(shard) = self.lock_shard(cursor.shard()) {
+            for entry in cursor.advance(shard.len(), WALKED_PER_LOCK).map(|index| &shard.entries[index]) {
+                match all.get_mut(entry.rule.limit()) {
+                    _ if entry.billed_tokens().ceil() == 0 => {}
+                    Some(keys) => *keys += 1,
+                    None => _ = all.insert(entry.rule.limit().to_owned(), 1),
+                }
+            }
+        }
+        all
+    }
+
+    /// Passes the metered counts of `limit` to `visit` in the order of their ids, beginning after the id `after`, until
+    /// `visit` returns false. That order is the same at all nodes.
+    pub(crate) fn visit_metered(
+        &self,
+        limit: &str,
+        after: Option<KeyId>,
+        now: Now,
+        mut visit: impl FnMut(&Entry) -> bool,
+    ) {
+        let mut cursor = Cursor::at(self.shard_of(after.unwrap_or(KeyId(0))));
+        while self.lock_shard(cursor.shard()).is_some() {
+            let (shard, mut ids) = (cursor.shard(), Vec::new());
+            while let Some(locked) = (cursor.shard() == shard).then(|| self.lock_shard(shard)).flatten() {
+                let entries = cursor.advance(locked.len(), WALKED_PER_LOCK).map(|index| &locked.entries[index]);
+                let wanted =
+                    entries.filter(|entry| Some(entry.key) > after && entry.is_billed() && entry.rule.limit() == limit);
+                ids.extend(wanted.map(|entry| entry.key));
+            }
+            ids.sort_unstable();
+            ids.dedup();
+            for some in ids.chunks(WALKED_PER_LOCK / 8) {
+                let mut locked = self.lock(some[0]);
+                if !some.iter().all(|id| locked.current(*id, now).is_none_or(&mut visit)) {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// The rows of all counts of a key.
+    pub(crate) fn rows_of(&self, limit: &str, key: &str, now: Now) -> Vec<Row> {
+        let main = self.hash(limit, Origin::Configured, key);
+        let mut shard = self.lock(main);
+        shard.renew_key(main, (limit, key), now.wall, now, |_| {});
+        let mut rows = Vec::new();
+        for count in shard.counts_of(main, limit) {
+            rows.extend(shard.current(count, now).into_iter().flat_map(|entry| entry.rows(now)));
+        }
+        rows
+    }
+}

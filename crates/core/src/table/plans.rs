@@ -1,0 +1,77 @@
+//! Remembers the plan of a key's last check, for a charge, a refund or a reset that names none.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{EntryIndex, Flag, Shard, Table};
+use crate::amount::Amount;
+use crate::decision::LimitRef;
+use crate::key::KeyId;
+use crate::limit::{Origin, Rule};
+use crate::time::{Instant, Nanos, Now};
+
+/// For how long the plan of a peek is remembered.
+const PEEK_REMEMBERED: Nanos = Nanos::from_secs(3600);
+/// How often the plans of old peeks are dropped.
+const EXPIRE_EVERY: Nanos = Nanos::from_secs(60);
+
+/// The plans that peeks have named, by the key's id. A peek changes no entry, so its plan is kept here.
+#[derive(Debug, Default)]
+pub(super) struct Peeks {
+    plans: BTreeMap<KeyId, (Arc<str>, Instant)>,
+    expired: Instant,
+}
+
+impl Peeks {
+    pub fn expire(&mut self, now: Instant) {
+        if now.since(self.expired) >= EXPIRE_EVERY {
+            self.expired = now;
+            self.plans.retain(|_, (_, at)| now.since(*at) < PEEK_REMEMBERED);
+        }
+    }
+}
+
+impl Shard {
+    /// Notes a peek at the count `id` under `rule`, which is not the rule of the count's entry.
+    pub fn note_peek(&mut self, id: KeyId, rule: &Rule, now: Now) {
+        let Some(plan) = rule.asked_plan() else { return };
+        if self.peeks.plans.len() >= self.entries_max {
+            self.peeks.plans.pop_first();
+        }
+        self.peeks.plans.insert(id.of_count(rule.count_tag()), (Arc::clone(plan), now.at));
+    }
+
+    /// Notes that the entry at `index` is the one of its key's counts that has had the last check.
+    pub fn note_latest(&mut self, index: EntryIndex) {
+        let entry = &mut self.entries[index];
+        entry.set(Flag::Superseded, false);
+        if entry.rule.origin() == Origin::Inline || !self.catalog.has_own_counts() {
+            return;
+        }
+        let (id, rule) = (entry.key, Arc::clone(&entry.rule));
+        for other in self.counts_of(id.of_count(rule.count_tag()), rule.limit()).filter(|count| *count != id) {
+            self.find_untouched(other).into_iter().for_each(|other| _ = other.set(Flag::Superseded, true));
+        }
+    }
+}
+
+impl Table {
+    /// The plan that the last check of a key has named, if `limit` names none and the limit still has that plan. With
+    /// `counts_peeks`, the last check may be a peek at this node.
+    pub(crate) fn last_plan(&self, limit: LimitRef<'_>, key: &str, counts_peeks: bool, now: Now) -> Option<Arc<str>> {
+        let LimitRef::Named(name) = limit else { return None };
+        let main = self.key_id(limit, key);
+        let shard = self.lock(main);
+        let configured = shard.catalog.limits.find(name).filter(|limit| limit.plans().next().is_some())?;
+        let entries = shard.counts_of(main, name).chain([main.of_slots()]).filter_map(|count| shard.entry(count));
+        let latest = entries.max_by_key(|entry| {
+            let is_rate = !entry.rule.is_concurrency();
+            (is_rate, !entry.has(Flag::Superseded), entry.missing(now) > Amount::ZERO, entry.rule.count_tag())
+        });
+        let is_later =
+            |at: Instant| latest.is_none_or(|entry| entry.slice.demand.quiet_for(now.at) >= now.at.since(at));
+        let peeked = shard.peeks.plans.get(&main).filter(|(_, at)| counts_peeks && is_later(*at));
+        let plan = peeked.map(|(plan, _)| plan).or_else(|| latest?.rule.asked_plan())?;
+        configured.find_plan(plan).map(|_| Arc::clone(plan))
+    }
+}

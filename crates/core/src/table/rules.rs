@@ -1,0 +1,356 @@
+//! Finds the entry for a request or for a peer's message, and gives the entry its rule.
+//!
+//! The rule of a configured key follows from this node's limits, the key's settings, its text and the plan that was
+//! named. A peer's rule only tells which plan was named, and stands in for a text that this node lacks.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use super::{Entry, EntryIndex, Flag, Shard, Urgency};
+use crate::decision::{CheckError, LimitRef};
+use crate::key::KeyId;
+use crate::limit::{Catalog, Limit, Origin, Rule};
+use crate::time::{Nanos, Now};
+
+/// A change that a node hears of later than this takes effect when it arrives. Such a change comes from another cluster,
+/// whose periods were not these.
+const LATE_MAX: Nanos = Nanos::from_secs(600);
+
+impl Shard {
+    /// Whether the entry at `index` is known to have the rule of `limit`. If so, the rule has counts, and the key is not
+    /// banned.
+    #[inline(always)]
+    pub fn has_rule(&self, index: EntryIndex, limit: LimitRef<'_>) -> bool {
+        let entry = &self.entries[index];
+        entry.text.is_some()
+            && !entry.has(Flag::Stale)
+            && !entry.has(Flag::Superseded)
+            && entry.rule.banned_until().is_none()
+            && match limit {
+                // a rule that many requests bring is recognized by its address
+                LimitRef::Inline(rule) => Arc::ptr_eq(&entry.rule, rule),
+                LimitRef::Named(_) => entry.rule.asked_plan().is_none(),
+                LimitRef::Plan(_, plan) => entry.rule.asked_plan().is_some_and(|own| own.eq_ignore_ascii_case(plan)),
+            }
+    }
+
+    /// The rule of a key now, with the top-up of its entry.
+    ///
+    /// # Errors
+    /// The limit or the plan is unknown.
+    pub fn rule<'a>(
+        &'a self,
+        id: KeyId,
+        limit: LimitRef<'a>,
+        key: &str,
+        now: Now,
+    ) -> Result<Cow<'a, Arc<Rule>>, CheckError> {
+        match self.index_of(id).map(|index| (&self.entries[index], self.has_rule(index, limit))) {
+            Some((entry, true)) => Ok(Cow::Borrowed(&entry.rule)),
+            Some((entry, false)) if entry.rule.extra() > 0 && entry.running_period().includes(now.wall) => {
+                Ok(Cow::Owned(self.catalog.rule(limit, key, now)?.with_extra(entry.rule.extra())))
+            }
+            _ => self.catalog.rule(limit, key, now),
+        }
+    }
+
+    /// A copy of a key's entry under `rule`, for a request that may change nothing. `None` if the key has no entry, or
+    /// if its entry has that rule.
+    pub fn preview(&mut self, id: KeyId, rule: &Arc<Rule>, key: &str, now: Now) -> Option<Entry> {
+        let id = self.name_counts(id, rule, key, now);
+        let entry = self.at(self.index_of(id)?, now);
+        if entry.rule.without_extra() == rule.without_extra() && !entry.has(Flag::Superseded) {
+            return None;
+        }
+        let mut copy = entry.clone();
+        copy.set_rule(Arc::clone(rule), now);
+        Some(copy)
+    }
+
+    /// Passes a key's entry under `rule` to `read`, and changes no count. `None` if the key has no entry.
+    pub fn read<T>(
+        &mut self,
+        id: KeyId,
+        rule: &Arc<Rule>,
+        key: &str,
+        now: Now,
+        read: impl FnOnce(&Entry) -> T,
+    ) -> Option<T> {
+        match self.preview(id, rule, key, now) {
+            Some(copy) => Some(read(&copy)),
+            None => self.index_of(id).map(|index| read(self.at(index, now))),
+        }
+    }
+
+    /// Returns the index of the entry for a request at this node that may change its count, and creates the entry if
+    /// there is none. The entry gets the rule from the request or from the configuration. The rule must have counts.
+    ///
+    /// # Errors
+    /// [`CheckError::UnknownLimit`].
+    pub fn locate(&mut self, id: KeyId, limit: LimitRef<'_>, key: &str, now: Now) -> Result<EntryIndex, CheckError> {
+        self.locate_and(id, limit, key, now, |_| {})
+    }
+
+    /// Like [`Self::locate`], but passes the entry to `visit` if the entry's rule may have changed.
+    pub fn locate_and(
+        &mut self,
+        id: KeyId,
+        limit: LimitRef<'_>,
+        key: &str,
+        now: Now,
+        visit: impl FnOnce(&mut Entry),
+    ) -> Result<EntryIndex, CheckError> {
+        if let Some(index) = self.index_of(id).filter(|index| self.has_rule(*index, limit)) {
+            return Ok(index);
+        }
+        let rule = self.catalog.rule(limit, key, now)?.into_owned();
+        debug_assert!(rule.has_counts());
+        let id = self.name_counts(id, &rule, key, now);
+        let index = self.index_of(id).unwrap_or_else(|| self.insert(id, Arc::clone(&rule), now));
+        let entry = self.at(index, now);
+        entry.text.get_or_insert_with(|| key.into());
+        let is_new_plan = entry.rule.asked_plan() != rule.asked_plan();
+        let index = self.apply(index, rule, now.wall, now);
+        if is_new_plan && self.entries[index].rule.is_metered() && self.clustered {
+            let entry = &mut self.entries[index];
+            entry.set_named_at(now.wall.max(entry.named_at().saturating_add(1)));
+            self.rename(index);
+        }
+        self.note_changed(index);
+        self.note_latest(index);
+        visit(&mut self.entries[index]);
+        Ok(index)
+    }
+
+    /// Lists a metered key, so that the next report tells the peers its name.
+    pub(super) fn rename(&mut self, index: EntryIndex) {
+        self.entries[index].rename();
+        self.dirty.add(self.entries[index].key, Urgency::Urgent);
+    }
+
+    /// Gives the key's text to all its counts, and brings their rules up to date. Returns the id of the count for
+    /// `rule`. That is `id`, unless the limits or the settings have changed since the caller computed it.
+    fn name_counts(&mut self, id: KeyId, rule: &Rule, key: &str, now: Now) -> KeyId {
+        if rule.origin() == Origin::Inline || rule.is_concurrency() {
+            return id;
+        }
+        let main =
+            if self.catalog.has_own_counts() { self.hasher.hash(rule.limit(), Origin::Configured, key) } else { id };
+        for count in self.counts_of(main, rule.limit()) {
+            let Some(index) = self.index_of(count) else { continue };
+            let entry = self.at(index, now);
+            if entry.text.is_none() {
+                entry.text = Some(key.into());
+                entry.set(Flag::Stale, true);
+                if entry.is_billed() && self.clustered {
+                    self.rename(index);
+                }
+                self.note_changed(index);
+            }
+            self.renew_if_stale(index, now);
+        }
+        main.of_count(rule.count_tag())
+    }
+
+    /// The ids of all counts that the key with the id `main` can have under `limit`.
+    pub(super) fn counts_of(&self, main: KeyId, limit: &str) -> impl Iterator<Item = KeyId> + use<> {
+        let limit = self.catalog.has_own_counts().then(|| self.catalog.limits.find(limit)).flatten();
+        let tags = limit.map(Limit::count_tags).unwrap_or_default().to_vec();
+        std::iter::once(0).chain(tags).map(move |tag| main.of_count(tag))
+    }
+
+    /// This node's id for the count that a peer has under the rule `of`, and `of` with that count's tag. `main` is the
+    /// key's id.
+    pub fn localize(&self, main: KeyId, of: Arc<Rule>, now: Now) -> (KeyId, Arc<Rule>) {
+        let mut counts = self.counts_of(main, of.limit()).chain([main.of_count(of.count_tag())]);
+        let text = counts.find_map(|count| self.entry(count)?.text.as_deref());
+        let own = self.catalog.renewed(&of, text, now).filter(|own| own.has_counts());
+        let tag = own.map_or(of.count_tag(), |own| own.count_tag());
+        (main.of_count(tag), if tag == of.count_tag() { of } else { Arc::new(of.with_count_tag(tag)) })
+    }
+
+    /// Returns the entry for a message of a peer, and makes it if there is none. `of` is the key's rule at the peer.
+    pub fn entry_for(&mut self, key: KeyId, of: &Arc<Rule>, now: Now) -> &mut Entry {
+        let index = self.index_for(key, of, now);
+        &mut self.entries[index]
+    }
+
+    /// Like [`Self::entry_for`], but returns the entry's index.
+    pub fn index_for(&mut self, key: KeyId, of: &Arc<Rule>, now: Now) -> EntryIndex {
+        let index = self.index_of(key).unwrap_or_else(|| {
+            let own = self.rule_for_peer(of, None, now);
+            let index = self.insert(key, Arc::clone(own.as_ref().unwrap_or(of.without_extra())), now);
+            self.entries[index].set(Flag::Stale, own.is_none() && of.origin() == Origin::Configured);
+            index
+        });
+        self.note_changed(index);
+        let entry = self.at(index, now);
+        if of.origin() == Origin::Inline {
+            // if no request at this node has used the key, the peer's rule is the newer one
+            if entry.text.is_none() && !Arc::ptr_eq(&entry.rule, of) {
+                entry.set_rule(Arc::clone(of), now);
+            } else {
+                entry.follow_period(of, now);
+            }
+        } else if !entry.rule.is_metered() {
+            // the plan of a metered key comes with its name, so that all nodes agree on it
+            self.follow_peer(index, of, now);
+        }
+        index
+    }
+
+    /// This node's rule for a key that has the rule `of` at a peer, if it belongs to the same count.
+    pub(super) fn rule_for_peer(&self, of: &Rule, text: Option<&str>, now: Now) -> Option<Arc<Rule>> {
+        let own = (of.origin() == Origin::Configured).then(|| self.catalog.renewed(of, text, now)).flatten();
+        own.filter(|own| {
+            own.has_counts() && (own.count_tag(), own.is_concurrency()) == (of.count_tag(), of.is_concurrency())
+        })
+    }
+
+    /// Gives an entry the plan that a request at a peer has named. `of` is the key's rule at the peer.
+    fn follow_peer(&mut self, index: EntryIndex, of: &Arc<Rule>, now: Now) {
+        let entry = &self.entries[index];
+        let is_news = match entry.text {
+            Some(_) => entry.rule.asked_plan() != of.asked_plan(),
+            None => entry.rule.source() != of.source() || entry.has(Flag::Stale) && !Arc::ptr_eq(&entry.rule, of),
+        };
+        match is_news.then(|| self.rule_for_peer(of, entry.text.as_deref(), now)) {
+            Some(Some(own)) if own.count_tag() == entry.rule.count_tag() => _ = self.apply(index, own, now.wall, now),
+            Some(None) if entry.text.is_none() => self.force_rule(index, of, now),
+            _ => {}
+        }
+    }
+
+    /// Returns the entry for the copy of a table or for a snapshot, and makes it if there is none. The entry gets `rule`
+    /// until the next request or sweep applies this node's rule.
+    pub fn entry_under(&mut self, key: KeyId, rule: &Arc<Rule>, now: Now) -> &mut Entry {
+        let index = self.index_of(key).unwrap_or_else(|| self.insert(key, Arc::clone(rule), now));
+        self.filled_at = self.filled_at.max(now.wall);
+        self.at(index, now);
+        self.force_rule(index, rule, now);
+        self.note_changed(index);
+        // nothing tells which of the key's counts has had the last check
+        let has_other_counts =
+            rule.origin() == Origin::Configured && self.counts_of(key, rule.limit()).nth(1).is_some();
+        let entry = &mut self.entries[index];
+        entry.set(Flag::Superseded, has_other_counts);
+        entry
+    }
+
+    fn force_rule(&mut self, index: EntryIndex, rule: &Arc<Rule>, now: Now) {
+        let entry = &mut self.entries[index];
+        if entry.takes_rule(rule) && entry.rule.count_tag() == rule.count_tag() {
+            self.eviction.note_changed(&entry.rule, rule);
+            entry.convert(Arc::clone(rule), now);
+        }
+        entry.set(Flag::Stale, rule.origin() == Origin::Configured);
+    }
+
+    /// Replaces the limits, and passes each entry of a configured limit to `visit`. Used tokens stay used.
+    pub fn set_catalog(&mut self, catalog: Arc<Catalog>, now: Now, mut visit: impl FnMut(&mut Entry)) {
+        self.tallies.resize(catalog.tally_names().len());
+        self.entries.wake_all();
+        self.has_changed = true;
+        let before = std::mem::replace(&mut self.catalog, Arc::clone(&catalog));
+        // from the end, because an entry that is merged into another is replaced by the last one
+        for index in self.indices().rev() {
+            let rule = &self.entries[index].rule;
+            if rule.origin() == Origin::Configured {
+                let changed_at = |catalog: &Catalog| catalog.limits.find(rule.limit()).and_then(Limit::changed_at);
+                let since = changed_at(&catalog).filter(|since| Some(*since) != changed_at(&before));
+                let index = self.renew(index, since.unwrap_or(now.wall), now);
+                visit(&mut self.entries[index]);
+            }
+        }
+    }
+
+    /// Applies a key's current settings, ban and top-up to its entries. They have changed at the wall-clock time `since`.
+    /// Used tokens stay used.
+    pub fn renew_key(
+        &mut self,
+        main: KeyId,
+        (limit, key): (&str, &str),
+        since: u64,
+        now: Now,
+        mut visit: impl FnMut(&mut Entry),
+    ) {
+        for count in self.counts_of(main, limit) {
+            let Some(mut index) = self.index_of(count) else { continue };
+            let entry = self.at(index, now);
+            if entry.rule.origin() == Origin::Inline {
+                // a new `Arc` matches no request's rule by address, so the next request looks for a ban
+                entry.rule = Arc::new(entry.rule.with_ban(None));
+                continue;
+            }
+            if entry.text.replace(key.into()).is_none() {
+                self.note_changed(index);
+            }
+            index = self.renew(index, since, now);
+            visit(&mut self.entries[index]);
+        }
+    }
+
+    /// Like [`Self::renew`], if the entry's rule may be out of date.
+    pub(super) fn renew_if_stale(&mut self, index: EntryIndex, now: Now) -> EntryIndex {
+        if self.at(index, now).has(Flag::Stale) { self.renew(index, now.wall, now) } else { index }
+    }
+
+    /// Gives a configured entry the rule that this node's limits and settings say, as [`Self::apply`] does. The entries
+    /// of a removed limit keep their rule, but new requests are refused.
+    pub(super) fn renew(&mut self, index: EntryIndex, since: u64, now: Now) -> EntryIndex {
+        self.at(index, now).set(Flag::Stale, true);
+        let entry = &self.entries[index];
+        match self.catalog.renewed(&entry.rule, entry.text.as_deref(), now) {
+            Some(rule) => self.apply(index, rule, since, now),
+            None => index,
+        }
+    }
+
+    /// Gives an entry this node's `rule`, which has been the key's since the wall-clock time `since`. If the rule belongs
+    /// to another count of the key, the entry is merged into that count. Returns the index of the entry that has the usage.
+    pub(super) fn apply(&mut self, mut index: EntryIndex, rule: Arc<Rule>, since: u64, now: Now) -> EntryIndex {
+        // what happened before this node got its table is in that table
+        let is_known = (self.filled_at.max(now.wall.saturating_sub(LATE_MAX.0))..now.wall).contains(&since);
+        let (since, tally) = (if is_known { since } else { now.wall }, self.catalog.tally(&rule));
+        let entry = &mut self.entries[index];
+        entry.tally = tally;
+        if !entry.takes_rule(&rule) {
+            return index;
+        }
+        entry.set(Flag::Stale, false);
+        let (before, has_changed) = (Arc::clone(&entry.rule), entry.rule.without_extra() != &rule);
+        if !Arc::ptr_eq(before.without_extra(), &rule) {
+            self.eviction.note_changed(&before, &rule);
+            entry.set_rule_since(rule, since, now);
+        }
+        if has_changed {
+            self.note_changed(index);
+            self.has_changed |= !before.is_metered();
+        }
+        if before.count_tag() != self.entries[index].rule.count_tag() {
+            index = self.merge_into_count(index, before.count_tag(), since, now);
+        }
+        self.apply_top_up(index, now);
+        index
+    }
+
+    /// Merges the entry at `index`, which had the count tag `before`, into the count of its new rule.
+    fn merge_into_count(&mut self, index: EntryIndex, before: u64, since: u64, now: Now) -> EntryIndex {
+        let other = self.entries[index].clone();
+        let (id, rule) = (other.key.of_count(before ^ other.rule.count_tag()), other.rule.without_extra());
+        // the shares that have moved under the old id are gone
+        self.needs_recount |= other.slice.share() != self.usual_share(other.key, rule);
+        self.remove(index);
+        self.unsaved.note_gone(other.key);
+        let index = self.index_of(id).unwrap_or_else(|| self.insert(id, Arc::clone(rule), now));
+        self.at(index, now);
+        let entry = &mut self.entries[index];
+        self.eviction.note_changed(&entry.rule, rule);
+        if !entry.rule.has_same_parts(rule) {
+            entry.set_rule_since(Arc::clone(rule), since, now);
+        }
+        entry.merge_count(other, now);
+        self.note_urgent(id);
+        index
+    }
+}

@@ -1,0 +1,48 @@
+//! Tracks which metered keys have changed, so that a node can save these alone.
+
+use super::{EntryIndex, Flag, Shard};
+use crate::key::KeyId;
+
+/// The metered keys of a shard that have changed since they were last saved.
+#[derive(Debug, Default)]
+pub(super) struct Unsaved {
+    /// Whether the node saves its usage. If not, nothing is tracked.
+    pub is_tracked: bool,
+    /// The keys with [`Flag::Unsaved`], and some that have been removed since.
+    pub keys: Vec<KeyId>,
+    /// The counts that have been merged into others.
+    pub gone: Vec<KeyId>,
+}
+
+impl Unsaved {
+    pub fn note_gone(&mut self, key: KeyId) {
+        self.gone.extend(self.is_tracked.then_some(key));
+    }
+
+    pub fn clear(&mut self) {
+        (self.keys, self.gone) = Default::default();
+    }
+}
+
+impl Shard {
+    /// Notes that the entry at `index` may have changed.
+    #[inline(always)]
+    pub(super) fn note_unsaved(&mut self, index: EntryIndex) {
+        let entry = &mut self.entries[index];
+        if !entry.rule.is_metered() {
+            self.has_changed = true;
+        } else if self.unsaved.is_tracked && !entry.set(Flag::Unsaved, true) {
+            self.list_unsaved(index);
+        }
+    }
+
+    #[inline(never)]
+    fn list_unsaved(&mut self, index: EntryIndex) {
+        // nothing takes the list while the disk fails, and a flood of keys must not make it grow without bound
+        if self.unsaved.keys.len() >= 2 * self.entries_max {
+            self.unsaved.keys = self.entries.all().iter().filter(|e| e.has(Flag::Unsaved)).map(|e| e.key).collect();
+        } else {
+            self.unsaved.keys.push(self.entries[index].key);
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! `/v1/usage/{limit}/{key}`: the periods of one key, imported usage, and top-ups.
+
+use std::time::{Duration, Instant};
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::Request;
+use serde::Deserialize;
+use spillgate_core::limit::{CAPACITY_MAX, format_instant};
+use spillgate_core::metering::{Import, Row, UsageError};
+use spillgate_core::time::Nanos;
+use utoipa::ToSchema;
+use utoipa::openapi::{ArrayBuilder, Ref};
+
+use super::key_settings::apply;
+use super::parameters::{self, KEYS_MAX, PathResult};
+use super::{Answered, Shared, run_blocking};
+use crate::api::problem::{Kind, Problem};
+use crate::api::request::{self, Number, Object, checked_key, invalid};
+use crate::api::server::body;
+use crate::api::{Api, answer};
+use crate::responses::{UsagePeriods, UsageRaised, UsageRow};
+use crate::schemas;
+
+/// The end of the path of a top-up.
+const EXTRA: &str = "/extra";
+/// How long an import waits for a recount to end, and how often it looks.
+const PATIENCE: Duration = Duration::from_secs(2);
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+schemas::members! {
+    tokens = schemas::number(0, CAPACITY_MAX);
+}
+
+/// The least usage that a key's running period is to have.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = NewUsage)]
+struct UsedBody {
+    #[schema(schema_with = tokens)]
+    used: Number,
+    /// The plan that the key's requests name. By default, that of its last check.
+    plan: Option<String>,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = NewKeyUsage)]
+struct KeyUsedBody {
+    #[schema(schema_with = schemas::key)]
+    key: String,
+    #[schema(schema_with = tokens)]
+    used: Number,
+    /// The plan that the key's requests name. By default, that of its last check.
+    plan: Option<String>,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = ManyUsages)]
+struct ManyBody {
+    #[schema(schema_with = many_keys)]
+    usage: Vec<Object<KeyUsedBody>>,
+}
+
+fn many_keys() -> ArrayBuilder {
+    ArrayBuilder::new().items(Ref::from_schema_name(KeyUsedBody::name())).max_items(Some(KEYS_MAX))
+}
+
+/// A top-up.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = TopUp)]
+struct ExtraBody {
+    /// The tokens that the key gets beyond its rate. 0 removes the top-up.
+    #[schema(schema_with = tokens)]
+    tokens: Number,
+    /// The plan that the key's requests name. By default, that of its last check.
+    plan: Option<String>,
+}
+
+/// The schemas that the router doesn't find by itself.
+#[derive(utoipa::OpenApi)]
+#[openapi(paths(set_extra), components(schemas(ExtraBody, KeyUsedBody)))]
+pub(super) struct Unrouted;
+
+impl UsageRow {
+    pub(super) fn new(key: String, row: &Row) -> Self {
+        let Row { used, capacity, extra, is_final, period, .. } = *row;
+        let [starts_at, ends_at] =
+            [period.starts, period.ends].map(|wall| format_instant(Nanos(wall).as_millis_ceil()));
+        Self {
+            key,
+            plan: row.plan.as_deref().map(str::to_owned),
+            starts_at,
+            ends_at,
+            used,
+            capacity,
+            extra,
+            r#final: is_final,
+        }
+    }
+}
+
+impl Api {
+    fn usage_problem(&self, error: &UsageError) -> Problem {
+        match error {
+            UsageError::Check(error) => self.problem(error),
+            UsageError::NotMetered(_) => Problem::new(Kind::NotMetered, error.to_string()),
+            UsageError::Unavailable => Problem::new(Kind::Unavailable, error.to_string()),
+            UsageError::Blocked | UsageError::Unlimited | UsageError::TooMany(_) => invalid(error.to_string()),
+        }
+    }
+
+    /// Refuses to read usage while the node's table is incomplete, because rows would be missing.
+    pub(super) fn refuse_without_table(&self) -> Result<u64, Problem> {
+        let detail = "the node is joining its cluster, and does not have all usage yet; try again, or ask another node";
+        self.driver.node().origin().map(|origin| origin.run).ok_or_else(|| Problem::new(Kind::Joining, detail))
+    }
+
+    /// Refuses a limit that is unknown or not metered. Usage outlives its limit, so call this only if there is none.
+    pub(super) fn refuse_unmetered(&self, limit: &str) -> Result<(), Problem> {
+        self.refuse_unknown(limit)?;
+        let is_metered = self.driver.limits().find(limit).is_some_and(|limit| limit.rule().is_metered());
+        if is_metered { Ok(()) } else { Err(self.usage_problem(&UsageError::NotMetered(limit.to_owned()))) }
+    }
+
+    /// Raises the usage of keys, and waits for a recount to end if there is one. An error has the index of its key.
+    fn import(&self, limit: &str, keys: &[Import<'_>]) -> Result<usize, (usize, UsageError)> {
+        let (node, begun, mut raised) = (self.driver.node(), Instant::now(), 0);
+        let result = loop {
+            match node.metering().import(limit, keys, self.driver.now(), &mut raised) {
+                Err((_, UsageError::Unavailable)) if begun.elapsed() < PATIENCE => std::thread::sleep(LOOK_EVERY),
+                result => break result,
+            }
+        };
+        self.driver.send_changes();
+        result.map(|()| raised)
+    }
+
+    fn running_row(&self, limit: &str, key: String, plan: Option<&str>) -> Answered {
+        let row = self.driver.node().metering().running(limit, &key, plan, self.driver.now());
+        Ok(answer::json(&UsageRow::new(key, &row.map_err(|error| self.usage_problem(&error))?)))
+    }
+}
+
+/// Returns the usage of a key in its running and its ended periods.
+#[utoipa::path(get, path = "/v1/usage/{name}/{*key}", operation_id = "get_usage",
+    responses((status = 200, body = UsagePeriods), (status = 404), (status = 409), (status = 503)))]
+pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
+    let (limit, key) = parameters::limit_and_key(path)?;
+    run_blocking(move || {
+        api.refuse_without_table()?;
+        let rows = api.driver.node().metering().rows(&limit, &key, api.driver.now());
+        if rows.is_empty() {
+            api.refuse_unmetered(&limit)?;
+        }
+        Ok(answer::json(&UsagePeriods { usage: rows.iter().map(|row| UsageRow::new(key.clone(), row)).collect() }))
+    })
+    .await?
+}
+
+/// Raises the usage of a key's running period to at least a number.
+///
+/// It is safe to repeat this request, at any node.
+#[utoipa::path(put, path = "/v1/usage/{name}/{*key}", operation_id = "raise_usage", request_body = UsedBody,
+    responses((status = 200, body = UsageRow), (status = 404), (status = 409), (status = 503)))]
+pub async fn raise(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> Answered {
+    // a key may contain slashes, so the router can't tell the two routes apart. `%2Fextra` is a part of the key
+    let is_extra = request.uri().path().ends_with(EXTRA);
+    let body = body::read(request).await?;
+    let (limit, key) = match path {
+        Ok(mut path) if is_extra && path.1.ends_with(EXTRA) => {
+            let length = path.1.len() - EXTRA.len();
+            path.1.truncate(length);
+            let (limit, key) = parameters::limit_and_key(Ok(path))?;
+            return run_blocking(move || set_extra(&api, &limit, key, &body)).await?;
+        }
+        path => parameters::limit_and_key(path)?,
+    };
+    let UsedBody { used, plan } = request::read(&body, r#"{"used":420}"#)?;
+    let used = used.whole("used", CAPACITY_MAX)?;
+    api.refuse_if_draining()?;
+    run_blocking(move || {
+        let import = Import { key: &key, plan: plan.as_deref(), used };
+        api.import(&limit, &[import]).map_err(|(_, error)| api.usage_problem(&error))?;
+        api.running_row(&limit, key, plan.as_deref())
+    })
+    .await?
+}
+
+/// Raises the usage of many keys' running periods.
+///
+/// If one key is invalid, none is changed. It is safe to repeat this request, at any node.
+#[utoipa::path(post, path = "/v1/usage/{name}", operation_id = "raise_many_usages", request_body = ManyBody,
+    responses((status = 200, body = UsageRaised), (status = 404), (status = 409), (status = 503)))]
+pub async fn raise_many(State(api): Shared, limit: PathResult<String>, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    let limit = parameters::limit(limit)?;
+    run_blocking(move || Ok(answer::json(&raise_all(&api, &limit, &body)?))).await?
+}
+
+fn raise_all(api: &Api, limit: &str, body: &[u8]) -> Result<UsageRaised, Problem> {
+    let ManyBody { usage } = request::read(body, r#"{"usage":[{"key":"acme","used":420}]}"#)?;
+    if usage.len() > KEYS_MAX {
+        return Err(invalid(format!("there are {} keys, one request may have {KEYS_MAX}", usage.len())));
+    }
+    api.refuse_unmetered(limit)?;
+    api.refuse_if_draining()?;
+    let checked = |Object(KeyUsedBody { key, used, plan })| -> Result<_, Problem> {
+        Ok((checked_key(key.into())?, used.whole("used", CAPACITY_MAX)?, plan))
+    };
+    let items = usage.into_iter().enumerate().map(|(i, item)| checked(item).map_err(|p| p.of_item("usage", i)));
+    let items = items.collect::<Result<Vec<_>, _>>()?;
+    let keys: Vec<_> =
+        items.iter().map(|(key, used, plan)| Import { key, plan: plan.as_deref(), used: *used }).collect();
+    let raised = api.import(limit, &keys).map_err(|(index, error)| match error {
+        UsageError::Unavailable => api.usage_problem(&error),
+        _ => api.usage_problem(&error).of_item("usage", index),
+    })?;
+    Ok(UsageRaised { raised, unchanged: keys.len().saturating_sub(raised) })
+}
+
+/// Gives a key a top-up for its running period, in place of an earlier one.
+///
+/// The top-up ends with the period, and leaves the key's settings alone.
+#[utoipa::path(put, path = "/v1/usage/{name}/{key}/extra", operation_id = "set_extra", request_body = ExtraBody,
+    responses((status = 200, body = UsageRow), (status = 404), (status = 409), (status = 503)))]
+fn set_extra(api: &Api, limit: &str, key: String, body: &[u8]) -> Answered {
+    let ExtraBody { tokens, plan } = request::read(body, r#"{"tokens":10000}"#)?;
+    let tokens = tokens.whole("tokens", CAPACITY_MAX)?;
+    api.refuse_without_table()?;
+    let record = api.driver.node().metering().prepare_top_up(limit, &key, plan.as_deref(), tokens, api.driver.now());
+    apply(api, vec![record.map_err(|error| api.usage_problem(&error))?])?;
+    api.running_row(limit, key, plan.as_deref())
+}

@@ -1,0 +1,219 @@
+//! `GET /v1/usage/{limit}`: lists the usage of all keys, in pages.
+
+use std::collections::BTreeMap;
+
+use axum::extract::{Extension, Query, State};
+use axum::http::Uri;
+use serde::Deserialize;
+use spillgate_core::key::KeyId;
+use spillgate_core::limit::{Origin, parse_instant};
+use spillgate_core::metering::{Age, Row};
+use spillgate_core::records::{decode, encode};
+use spillgate_core::time::Nanos;
+use utoipa::IntoParams;
+
+use super::parameters::{self, KEYS_MAX, PathResult, page_items};
+use super::{Answered, Shared, run_blocking};
+use crate::api::problem::{Kind, Problem};
+use crate::api::request::{invalid, shorten};
+use crate::api::server::rights::{Need, Rights};
+use crate::api::{Api, answer};
+use crate::responses::{UsagePage, UsageRow};
+use crate::schemas;
+
+const PAGE_DEFAULT: usize = 1000;
+const PERIODS: [&str; 3] = ["current", "previous", "all"];
+const ORDERS: [&str; 3] = ["key", "used", "percent"];
+
+schemas::members! {
+    period = schemas::word(&PERIODS);
+    order = schemas::word(&ORDERS);
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct UsageQuery {
+    /// `current` by default, or `all` with `ended_after` or `ended_before`. `previous` is each key's last ended period.
+    #[param(schema_with = period)]
+    period: Option<String>,
+    /// Selects rows that have used at least this percentage of `capacity` and `extra`.
+    #[param(value_type = Option<f64>, minimum = 0)]
+    min_percent: Option<String>,
+    /// Selects ended periods whose end is later than this time.
+    #[param(example = "2027-01-01T00:00:00Z")]
+    ended_after: Option<String>,
+    /// Selects ended periods whose end is this time or earlier.
+    #[param(example = "2027-02-01T00:00:00Z")]
+    ended_before: Option<String>,
+    /// `used` and `percent` begin with the highest. Each sorted page reads all keys.
+    #[param(schema_with = order)]
+    sort: Option<String>,
+    /// The `next` of the page before.
+    after: Option<String>,
+    #[param(schema_with = page_items)]
+    n: Option<String>,
+}
+
+/// The place of a row in a list: the sorted number, the sorted text, the id of the count, and the age of the period.
+type Position = (u64, String, u128, u64);
+
+/// Which rows a request wants, and in which order.
+struct Selection {
+    period: &'static str,
+    min_percent: Option<f64>,
+    /// The ends of the periods, in nanoseconds since the Unix epoch. The first is excluded.
+    ended: Option<(u64, u64)>,
+    sort: Option<&'static str>,
+    after: Option<Position>,
+    n: usize,
+}
+
+fn word(name: &str, given: Option<&str>, words: [&'static str; 3]) -> Result<Option<&'static str>, Problem> {
+    let find = |given: &str| {
+        let known = words.into_iter().find(|word| word.eq_ignore_ascii_case(given));
+        known.ok_or_else(|| invalid(format!("{name}={:?} must be one of {}", shorten(given), words.join(", "))))
+    };
+    given.map(find).transpose()
+}
+
+/// Reads a time, or a date as its start in UTC. A `+` in a query arrives as a space.
+fn time(name: &str, given: Option<&str>) -> Result<Option<u64>, Problem> {
+    let parse = |text: &str| {
+        let other_forms =
+            || parse_instant(&text.replace(' ', "+")).or_else(|_| parse_instant(&format!("{text}T00:00:00Z")));
+        let millis =
+            parse_instant(text).or_else(|error| other_forms().map_err(|_| invalid(format!("{name} {error}"))))?;
+        Ok(Nanos::from_millis(millis).0)
+    };
+    given.map(parse).transpose()
+}
+
+fn percent(text: &str) -> Result<f64, Problem> {
+    let number = text.trim().trim_end_matches('%').parse().ok().filter(|n: &f64| n.is_finite() && *n >= 0.0);
+    number.ok_or_else(|| invalid(format!("min_percent={:?} must be a number of 0 or more, like 80", shorten(text))))
+}
+
+impl Selection {
+    fn read(api: &Api, uri: &Uri) -> Result<Self, Problem> {
+        let Query(query) = Query::<UsageQuery>::try_from_uri(uri).map_err(|error| {
+            Problem::new(Kind::Malformed, format!("{}; send for example ?period=previous&n=1000", error.body_text()))
+        })?;
+        let ends =
+            (time("ended_after", query.ended_after.as_deref())?, time("ended_before", query.ended_before.as_deref())?);
+        let ended = (ends != (None, None)).then(|| (ends.0.unwrap_or(0), ends.1.unwrap_or(u64::MAX)));
+        let period = word("period", query.period.as_deref(), PERIODS)?.unwrap_or(if ended.is_some() {
+            "all"
+        } else {
+            "current"
+        });
+        if period == "current" && ended.is_some() {
+            return Err(invalid("ended_after and ended_before select ended periods, so period can't be current"));
+        }
+        let sort = word("sort", query.sort.as_deref(), ORDERS)?;
+        let position = |text: &str| {
+            let sealed = api.unseal(text).and_then(|bytes| decode::<(Option<String>, Position)>(&bytes).ok());
+            let position = sealed.filter(|(order, _)| order.as_deref() == sort).map(|(_, position)| position);
+            position.ok_or_else(|| invalid("after must be the `next` of the page before, with the same sort"))
+        };
+        Ok(Self {
+            period,
+            min_percent: query.min_percent.as_deref().map(percent).transpose()?,
+            ended,
+            sort,
+            after: query.after.as_deref().filter(|text| !text.is_empty()).map(position).transpose()?,
+            n: query.n.as_deref().map_or(Ok(PAGE_DEFAULT), |n| parameters::number(n, KEYS_MAX))?,
+        })
+    }
+
+    fn includes(&self, row: &Row) -> bool {
+        let is_period =
+            matches!((self.period, row.age), ("all", _) | ("current", Age::Current) | ("previous", Age::Previous));
+        let is_ended =
+            |(after, before)| row.age != Age::Current && after < row.period.ends && row.period.ends <= before;
+        // no division, so that exactly 80 % is not rounded down
+        let is_high = |least: f64| row.used as f64 * 100.0 >= least * tokens_of(row);
+        is_period
+            && self.ended.is_none_or(is_ended)
+            && self.min_percent.is_none_or(|least| least == 0.0 || is_high(least))
+    }
+
+    fn position(&self, id: KeyId, key: &str, row: &Row) -> Position {
+        let (number, text) = match self.sort {
+            Some("used") => (!row.used, key),
+            // the bits of a positive number are in the order of the numbers
+            Some("percent") => (!(row.used as f64 / tokens_of(row).max(f64::MIN_POSITIVE)).to_bits(), key),
+            Some(_) => (0, key),
+            None => (0, ""),
+        };
+        (number, text.to_owned(), id.0, !row.period.ends)
+    }
+}
+
+/// The tokens that a key may use in the row's period.
+fn tokens_of(row: &Row) -> f64 {
+    row.capacity.map_or(f64::INFINITY, |capacity| (capacity + row.extra) as f64)
+}
+
+/// Lists the usage of a limit's keys in the whole cluster.
+///
+/// An invoice needs whole keys, so only an administrator may list secret ones.
+#[utoipa::path(get, path = "/v1/usage/{name}", operation_id = "list_usage", params(UsageQuery),
+    responses((status = 200, body = UsagePage), (status = 404), (status = 409), (status = 503)))]
+pub async fn list(
+    State(api): Shared,
+    Extension(rights): Extension<Rights>,
+    limit: PathResult<String>,
+    uri: Uri,
+) -> Answered {
+    let (limit, selection) = (parameters::limit(limit)?, Selection::read(&api, &uri)?);
+    run_blocking(move || {
+        let run = api.refuse_without_table()?;
+        let (page, has_keys) = page(&api, &limit, &selection);
+        if api.refuse_without_table()? != run {
+            return Err(Problem::new(Kind::Joining, "the node has joined its cluster again meanwhile; try again"));
+        }
+        if !has_keys && selection.after.is_none() {
+            api.refuse_unmetered(&limit)?;
+        }
+        rights.require(if api.has_secret_keys(&limit, Origin::Configured) { Need::Admin } else { Need::Read }, true)?;
+        Ok(answer::json(&page))
+    })
+    .await?
+}
+
+/// The selected page, and whether the limit has any metered key.
+fn page(api: &Api, limit: &str, selection: &Selection) -> (UsagePage, bool) {
+    let (node, now, Selection { after, sort, n, .. }) = (api.driver.node(), api.driver.now(), selection);
+    // one row more than the page tells whether there is a next page
+    let (mut rows, mut unnamed, mut has_keys) = (BTreeMap::new(), Vec::new(), false);
+    let start = after.as_ref().filter(|_| sort.is_none()).and_then(|(_, _, id, _)| id.checked_sub(1)).map(KeyId);
+    node.metering().list(limit, start, now, |id, key, all| {
+        has_keys = true;
+        for row in all.into_iter().filter(|row| selection.includes(row)) {
+            let Some(key) = key else {
+                unnamed.push(id.0);
+                break;
+            };
+            let position = selection.position(id, key, &row);
+            let is_among_first = rows.len() <= *n || rows.last_key_value().is_some_and(|(last, _)| position < *last);
+            if is_among_first && after.as_ref().is_none_or(|after| position > *after) {
+                rows.insert(position, (key.to_owned(), row));
+            }
+            if rows.len() > n + 1 {
+                rows.pop_last();
+            }
+        }
+        sort.is_some() || rows.len() <= *n
+    });
+    let last = rows.keys().nth(n - 1).filter(|_| rows.len() > *n);
+    let is_in_page = |id: &&u128| sort.is_some() || last.is_none_or(|(_, _, last, _)| *id < last);
+    let forgotten = node.table().forgotten(now).into_iter().find(|forgotten| forgotten.limit == limit);
+    let page = UsagePage {
+        next: last.map(|position| api.seal(encode(&(sort, position)))),
+        unnamed_keys: unnamed.iter().filter(is_in_page).count() as u64,
+        forgotten_tokens: forgotten.map_or(0, |forgotten| forgotten.tokens),
+        usage: rows.into_values().take(*n).map(|(key, row)| UsageRow::new(key, &row)).collect(),
+    };
+    (page, has_keys)
+}

@@ -1,0 +1,111 @@
+//! Writes the changes of metered usage to disk, several times a second.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use spillgate_core::node::{Origin, UsageCursor};
+
+use crate::driver::Driver;
+use crate::storage::snapshot::{Identity, Keyring};
+use crate::storage::usage::UsageLog;
+
+/// How often changes are written. A crash forgets this time, and the time that a write takes.
+pub(super) const SAVE_EVERY: Duration = Duration::from_millis(250);
+/// How long to wait after a write has failed.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+
+/// Keeps the log of usage up to date with the node's table.
+pub(super) struct UsageWriter {
+    log: UsageLog,
+    /// The table that the log belongs to, and the names of its metered limits.
+    table: Option<(Origin, Vec<String>)>,
+    /// How far the new file has come, while the log is written anew.
+    cursor: UsageCursor,
+    failed_at: Option<Instant>,
+    /// The number of writes that had changes.
+    pub(super) version: u64,
+}
+
+fn table_of(driver: &Driver) -> Option<(Origin, Vec<String>)> {
+    let limits = driver.limits();
+    let metered = limits.iter().filter(|(_, limit)| limit.rule().is_metered()).map(|(name, _)| name.to_owned());
+    Some((driver.node().origin()?, metered.collect()))
+}
+
+impl UsageWriter {
+    pub(super) fn new(log: UsageLog) -> Self {
+        Self { log, table: None, cursor: UsageCursor::default(), failed_at: None, version: 0 }
+    }
+
+    /// Restores the usage that the node `own` can use, and returns the head of its file.
+    pub(super) fn restore(&mut self, driver: &Driver, own: &Identity) -> Option<Identity> {
+        let metering = driver.node().metering();
+        metering.track_changes();
+        self.log.restore(own, |part| metering.restore(part, driver.now()).map_err(|error| error.to_string()))
+    }
+
+    /// Notes that everything has been restored. A single node goes on with its log. A node that joins writes a new one.
+    pub(super) fn note_restored(&mut self, driver: &Driver) {
+        self.log.note_keys(driver.node().table().len());
+        self.table = table_of(driver);
+    }
+
+    /// Whether the log has all metered usage up to the last write.
+    pub(super) const fn is_complete(&self) -> bool {
+        self.log.is_complete()
+    }
+
+    /// Whether the log is being written anew. [`Self::write`] should then be called again at once.
+    pub(super) const fn is_rewriting(&self) -> bool {
+        self.log.is_rewriting()
+    }
+
+    /// Writes the changes since the last call, and continues to write the log anew if that is due. `None` if there is
+    /// nothing to write, or if it is too early to try again. A joining node's table is incomplete, so its log stays as it is.
+    pub(super) fn write(
+        &mut self,
+        driver: &Driver,
+        own: &Identity,
+        keyring: &Keyring,
+        is_last: bool,
+    ) -> Option<io::Result<()>> {
+        let table = table_of(driver);
+        if self.table != table {
+            self.log.abandon();
+            self.table = table;
+        }
+        let (origin, _) = self.table.clone().filter(|(_, metered)| !metered.is_empty() || self.log.exists())?;
+        if !is_last && self.failed_at.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
+            return None;
+        }
+        let head = || own.with_origin(&origin, driver.now().wall, keyring);
+        let result = self.write_table(driver, origin.run, head).inspect_err(|_| self.log.abandon());
+        self.failed_at = result.is_err().then(Instant::now);
+        Some(result)
+    }
+
+    fn write_table(&mut self, driver: &Driver, run: u64, head: impl Fn() -> Identity) -> io::Result<()> {
+        let (metering, mut parts) = (driver.node().metering(), Vec::new());
+        let is_same_table = || driver.node().origin().is_some_and(|origin| origin.run == run);
+        let is_wanted = self.log.is_complete() || self.log.is_rewriting();
+        metering.take_changes(driver.now(), |part| parts.extend(is_wanted.then_some(part)));
+        self.version += u64::from(!parts.is_empty() || !is_wanted);
+        if !is_same_table() {
+            return Ok(());
+        }
+        self.log.append(&parts)?;
+        if self.log.needs_rewrite() {
+            self.log.begin_rewrite(&head())?;
+            self.cursor = UsageCursor::default();
+        }
+        let ends = Instant::now() + SAVE_EVERY;
+        while self.log.is_rewriting() && Instant::now() < ends {
+            match metering.save(&mut self.cursor, driver.now()) {
+                Some(part) => self.log.add_to_rewrite(&part)?,
+                None if is_same_table() => self.log.finish_rewrite()?,
+                None => self.log.abandon(),
+            }
+        }
+        Ok(())
+    }
+}

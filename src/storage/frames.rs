@@ -1,0 +1,43 @@
+//! The frames of a log file. A frame has a length of 4 bytes, a checksum of 8, and the content.
+
+use std::io::{self, Read, Write};
+
+use ring::digest::{SHA256, digest};
+
+/// The longest frame, in bytes.
+const FRAME_BYTES_MAX: usize = 16 << 20;
+/// The bytes of a frame before its content.
+pub(super) const HEAD_BYTES: usize = 12;
+
+fn checksum(content: &[u8]) -> Vec<u8> {
+    digest(&SHA256, content).as_ref()[..8].to_vec()
+}
+
+pub(super) fn write_frame(file: &mut impl Write, content: &[u8]) -> io::Result<()> {
+    let length = u32::try_from(content.len()).map_err(io::Error::other)?;
+    file.write_all(&[&length.to_le_bytes()[..], &checksum(content), content].concat())
+}
+
+pub(super) fn read_up_to(file: &mut impl Read, most: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    file.take(most as u64).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// The content of the next frame, or `None` at the end of the file. After an error of the kind `InvalidData`, the next
+/// frame can be read.
+pub(super) fn read_frame(file: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
+    let cut = || io::Error::other("the file ends within a change, as after a crash while it was written");
+    let head = read_up_to(file, HEAD_BYTES)?;
+    if head.is_empty() {
+        return Ok(None);
+    }
+    let (length, sum) = head.split_first_chunk().ok_or_else(cut)?;
+    let length = u32::from_le_bytes(*length) as usize;
+    let content = read_up_to(file, length.min(FRAME_BYTES_MAX))?;
+    match content.len() == length {
+        true if checksum(&content) == sum => Ok(Some(content)),
+        true => Err(io::Error::new(io::ErrorKind::InvalidData, "a change has a wrong checksum")),
+        false => Err(cut()),
+    }
+}
