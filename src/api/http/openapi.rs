@@ -7,7 +7,7 @@ use axum::http::{Method, StatusCode};
 use serde_json::{Map, Value, json};
 use utoipa::OpenApi;
 
-use super::allow;
+use super::{allow, usage};
 use crate::api::server::rights::{Need, need};
 use crate::config::json_schema;
 use crate::responses::Problem;
@@ -15,8 +15,8 @@ use crate::responses::Problem;
 /// The responses that leave out all members without a value.
 const SPARSE: [&str; 6] = ["DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only members that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 4] =
-    [("Limit", "secret"), ("Ban", "persistent"), ("SetLimit", "warnings"), ("DeletedLimit", "warnings")];
+const OPTIONAL: [(&str, &str); 5] =
+    [("Limit", "secret"), ("Limit", "history"), ("Ban", "persistent"), ("SetLimit", "warnings"), ("DeletedLimit", "warnings")];
 
 /// The parts of the document that the router doesn't know.
 #[derive(OpenApi)]
@@ -25,7 +25,7 @@ struct Unrouted;
 
 /// Returns the description of the API, given the one that is derived from the router's routes.
 pub fn document(routes: utoipa::openapi::OpenApi) -> Value {
-    let mut document = json!(Unrouted::openapi().merge_from(routes));
+    let mut document = json!(Unrouted::openapi().merge_from(usage::Unrouted::openapi()).merge_from(routes));
     document["security"] = json!([{}, { "token": [] }]);
     document["components"]["securitySchemes"] = json!({ "token": { "type": "http", "scheme": "bearer" } });
     let paths = members(&mut document["paths"]).map(|(path, item)| {
