@@ -323,7 +323,7 @@ impl Control for DaemonControl {
             configuration_error: error.or_else(|| self.access_error.lock().clone()),
             restart_needed,
             rules_without_address: Some(self.unknown_addresses.rules(Instant::now())),
-            orphans: Some(self.driver.orphans()),
+            orphans: Some(self.records.limits.orphans.all()),
             ..health::of(self.cluster.as_ref())
         }
     }

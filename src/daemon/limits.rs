@@ -9,19 +9,18 @@ use spillgate_core::limit::{Limit, Limits};
 use spillgate_core::records::{LimitChange, Source};
 
 use super::definitions::definitions;
+use super::orphans::OrphanWatch;
 use crate::api::ChangeView;
 use crate::cluster::Cluster;
 use crate::config::limit_of_change;
 use crate::driver::Driver;
-use crate::responses::Orphans;
 
 /// The limits in force.
 pub(super) struct LiveLimits {
     driver: Driver,
     cluster: Option<Cluster>,
     state: Mutex<State>,
-    /// What [`Self::log_orphans`] has found last.
-    orphans: Mutex<Vec<Orphans>>,
+    pub(super) orphans: OrphanWatch,
 }
 
 struct State {
@@ -40,7 +39,7 @@ impl LiveLimits {
     /// Adds the limits in the records of `driver` to its limits, which must be those of `configured`.
     pub(super) fn new(driver: Driver, cluster: Option<Cluster>, configured: Limits) -> Self {
         let state = Mutex::new(State { configured, changes: BTreeMap::new() });
-        let limits = Self { driver, cluster, state, orphans: Mutex::default() };
+        let limits = Self { orphans: OrphanWatch::new(driver.clone()), driver, cluster, state };
         limits.follow_records();
         limits.enforce(&limits.state.lock());
         limits
@@ -80,18 +79,9 @@ impl LiveLimits {
         self.follow(&mut state);
         let set = change.limit.as_deref().map_or_else(|| "deleted".to_owned(), for_the_log);
         tracing::info!(limit = change.name, set, by = change.by, "a caller has changed a limit");
-        self.log_orphans();
+        drop(state);
+        self.orphans.look();
         Ok(Some(change))
-    }
-
-    /// Logs the limits and plans that keys have lost since the last call. Returns all that are missing.
-    pub(super) fn log_orphans(&self) -> Vec<Orphans> {
-        let mut known = self.orphans.lock();
-        let found = self.driver.orphans();
-        let is_new = |one: &&Orphans| !known.iter().any(|known| (&known.limit, &known.plan) == (&one.limit, &one.plan));
-        found.iter().filter(is_new).for_each(|orphans| tracing::warn!("{orphans}"));
-        known.clone_from(&found);
-        found
     }
 
     /// Notes in the records of these limits that their keys are secrets, if callers have set them. Such a limit may outlive

@@ -82,6 +82,7 @@ impl LiveConfig {
                 report += &format!("; the API's limits stay in force for {}", kept.join(", "));
             }
             running.limits = new.limits;
+            self.limits.orphans.look();
         }
         if running.gateways != new.gateways {
             self.limits.mark_secret(&(&running.gateways.secret_limits | &new.gateways.secret_limits));
@@ -89,7 +90,7 @@ impl LiveConfig {
             running.gateways = new.gateways;
         }
         // also those of an earlier reload: the watcher may have read the file just before a caller asks for it
-        report.extend(self.limits.log_orphans().iter().map(|orphans| format!("; {orphans}")));
+        report.extend(self.limits.orphans.all().iter().map(|orphans| format!("; {orphans}")));
         report.extend(new.limit_warnings.iter().map(|warning| format!("; {warning}")));
         Ok(report)
     }

@@ -15,6 +15,7 @@ mod join;
 mod legacy_peers;
 mod limits;
 mod live_config;
+mod orphans;
 mod records;
 mod reload;
 mod runtime_thread;
@@ -131,7 +132,7 @@ impl Daemon {
             snapshots.restore();
             driver.node().records().chunks().for_each(|some| driver.node().renew_rules(&some, driver.now()));
         }
-        records.limits.log_orphans();
+        records.limits.orphans.look();
         let parts = Parts {
             driver: driver.clone(),
             metrics: metrics.clone(),

@@ -115,7 +115,7 @@ impl LiveRecords {
         let changed = if has_limits { self.limits.follow_records() } else { Vec::new() };
         if !changed.is_empty() {
             tracing::info!(%peer, limits = changed.join(", "), "took over limits that callers have changed");
-            self.limits.log_orphans();
+            self.limits.orphans.look();
         }
     }
 
@@ -138,6 +138,7 @@ impl LiveRecords {
             let work = move || {
                 message.into_iter().for_each(|(peer, message)| records.receive(&peer, message));
                 records.save();
+                records.limits.orphans.look_if_due();
             };
             if let Err(error) = tokio::task::spawn_blocking(work).await {
                 tracing::error!(%error, "work on limits, settings or bans failed");

@@ -4,7 +4,6 @@
 mod clock;
 mod durations;
 mod leases;
-mod orphans;
 mod records;
 #[cfg(test)]
 mod tests;

@@ -15,8 +15,13 @@ use crate::responses::Problem;
 /// The responses that leave out all members without a value.
 const SPARSE: [&str; 6] = ["DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only members that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 5] =
-    [("Limit", "secret"), ("Limit", "history"), ("Ban", "persistent"), ("SetLimit", "warnings"), ("DeletedLimit", "warnings")];
+const OPTIONAL: [(&str, &str); 5] = [
+    ("Limit", "secret"),
+    ("Limit", "history"),
+    ("Ban", "persistent"),
+    ("SetLimit", "warnings"),
+    ("DeletedLimit", "warnings"),
+];
 
 /// The parts of the document that the router doesn't know.
 #[derive(OpenApi)]

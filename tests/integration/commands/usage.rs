@@ -73,9 +73,9 @@ async fn usage_is_charged_listed_and_topped_up() {
 async fn ended_periods_are_exported_and_left_out_of_an_import() {
     let subject = Subject::with(LIMITS).await;
     subject.line("charge brief a --cost 7").await.good();
-    let is_final = async || subject.json("usage list brief --period previous").await["usage"][0]["final"] == true;
+    let is_final = async || subject.json("usage list brief --period all").await["usage"][0]["final"] == true;
     until("the period is final", is_final).await;
-    let ended = subject.exported("brief --period previous").await;
+    let ended = subject.exported("brief --period all").await;
     assert!(ended.len() == 1 && ended[0].ends_with("Z,7,100,0,true"), "{ended:?}");
     assert_eq!(subject.exported("brief --ended-after 2020-01-01 --ended-before 2100-01-01T00:00:00Z").await, ended);
     assert!(subject.exported("brief --ended-before 2020-01-01").await.is_empty());
