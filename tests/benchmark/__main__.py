@@ -22,9 +22,10 @@ import leases
 import nodes
 import page
 import settings
+import usage
 from host import Setup, machine, run
 
-MODULES = (checks, clients, core, gateways, gossip, leases, customers, settings, nodes)
+MODULES = (checks, clients, core, gateways, gossip, leases, customers, settings, usage, nodes)
 PARTS = {part.__name__: part.measure for part in MODULES}
 PAGE = page.ROOT / "docs/benchmarks.md"
 PROFILE = os.environ.get("SPILLGATE_BENCH_PROFILE", "dist")
@@ -39,10 +40,10 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "--nodes", type=int, action="append", metavar="N", help="a cluster size for `nodes`; repeatable"
     )
-    parser.add_argument("--spillgate", type=Path, metavar="PATH", help="for `clients`: this daemon, and no build")
+    parser.add_argument("--spillgate", type=Path, metavar="PATH", help="for `clients`, `usage`: this daemon, no build")
     args = parser.parse_args()
-    if args.spillgate and args.parts != ["clients"]:
-        parser.error("--spillgate is only for the part `clients`")
+    if args.spillgate and not (args.parts and set(args.parts) <= {"clients", "usage"}):
+        parser.error("--spillgate is only for the parts `clients` and `usage`")
     if unknown := set(args.parts) - set(PARTS):
         parser.error(f"no part is called {', '.join(sorted(unknown))}")
     return args

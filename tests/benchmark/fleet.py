@@ -45,9 +45,9 @@ class Daemon(Server):
         self.start()
         self.wait_until(self.is_ready)
 
-    def request(self, path: str, body: object = None) -> str:
-        """The body of the response to a GET, or to a POST of `body`."""
-        method, content = ("GET", None) if body is None else ("POST", json.dumps(body))
+    def request(self, path: str, body: object = None, method: str = "POST") -> str:
+        """The body of the response to a GET, or to a request with `body`."""
+        method, content = ("GET", None) if body is None else (method, json.dumps(body))
         try:
             self.connection.request(method, path, content, {"content-type": "application/json"})
             response = self.connection.getresponse()

@@ -7,3 +7,4 @@ mod plans;
 mod quotas;
 mod records;
 mod reload;
+mod usage;

@@ -80,7 +80,7 @@ impl Route {
             ("POST", "/v1/check" | "/v1/checks" | "/v1/count" | "/v1/charge" | "/v1/refund" | "/v1/reset")
             | ("POST", "/v1/ban" | "/json")
             | (_, "/v1/allow/{rule}") => &["app"],
-            ("GET", "/v1/keys/{limit}/{key}" | "/v1/leases") => &["app", "read"],
+            ("GET", "/v1/keys/{limit}/{key}" | "/v1/usage/{name}/{key}" | "/v1/leases") => &["app", "read"],
             (_, pattern) if pattern.starts_with("/v1/leases") => &["app"],
             ("GET", _) => &["read"],
             _ => &[],

@@ -177,7 +177,13 @@ impl List {
     /// Whether the list remembers a run that was ended for its silence.
     #[must_use]
     pub fn has_silent(&self, now: Instant) -> bool {
-        self.runs.values().any(|(run, expiry)| run.state == RunState::Silent && *expiry > now)
+        self.silent(now) > 0
+    }
+
+    /// The number of runs that were ended for their silence, and may come back.
+    #[must_use]
+    pub fn silent(&self, now: Instant) -> usize {
+        self.runs.values().filter(|(run, expiry)| run.state == RunState::Silent && *expiry > now).count()
     }
 
     /// Returns whether the side with the list `other` has to join the side with this list. After a long partition, both

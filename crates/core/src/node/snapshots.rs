@@ -12,6 +12,7 @@ use crate::key::KeyId;
 use crate::lease::LeaseId;
 use crate::leasing::Lease;
 use crate::limit::Rule;
+use crate::replication::Replication;
 use crate::table::Cursor;
 use crate::time::{Nanos, Now};
 use crate::wire::DecodeError;
@@ -120,7 +121,7 @@ impl Node {
     pub fn take_changed(&self, now: Now) -> bool {
         let mut cluster = self.lock();
         // a snapshot contains the slots that peers lack
-        let may_be_unheard = self.summary().silent > 0 || cluster.peers.membership().list().has_silent(now.at);
+        let may_be_unheard = self.summary().silent > 0 || Replication::may_be_outnumbered(&cluster.peers, now);
         cluster.leases.take_changed() | self.table().take_changed(may_be_unheard)
     }
 

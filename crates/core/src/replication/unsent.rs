@@ -54,7 +54,7 @@ impl Replication {
         let (key, rule) = &table.localize(entry.key.of_count(entry.rule.count_tag()), Arc::clone(&entry.rule), now);
         let has_news = !counts.is_empty() || !bases.is_empty() || has_unreported || has_periods;
         if let Some(name) = entry.name() {
-            table.lock(*key).bring_name(*key, rule, &name, has_news, now);
+            table.lock(*key).bring_name(*key, rule, &name, has_news || !self.unsent.is_empty(), now);
         }
         if !has_news {
             return;
@@ -139,6 +139,11 @@ impl Replication {
         ids.map(|id| Some(self.runs.index(&id)).filter(|run| !self.runs.is_folded(*run))).collect()
     }
 
+    /// Whether this node may be on the smaller side of a split. That side has to join the other, and bring its counts.
+    pub fn may_be_outnumbered(peers: &Peers, now: Now) -> bool {
+        peers.membership().members() <= peers.membership().list().silent(now.at).max(1)
+    }
+
     /// Encodes the unsent counts of the next keys after `cursor` as a part of a snapshot. Returns `None` at the end of
     /// the table. `has_leases` says whether the cluster may lack some of this node's leases. The part is empty if
     /// `has_leases` is false and the keys have no unsent counts.
@@ -152,14 +157,15 @@ impl Replication {
     ) -> Option<Vec<u8>> {
         let (mut shard, membership) = (table.lock_shard(cursor.shard())?, peers.membership());
         // a node that is not a member now may lack any count, even one that all members have confirmed
-        let has_silent = membership.list().has_silent(now.at);
+        let may_be_split = membership.members() == 1 || membership.list().has_silent(now.at);
+        let may_be_outnumbered = Self::may_be_outnumbered(peers, now);
         let is_own =
             |slot: &Slot| !slot.is_restored && self.runs.id(slot.run).is_some_and(|id| *id.node == *peers.me());
         let (mut part, mut keys) = (PartBuilder::new(now.wall), Vec::new());
         for index in cursor.advance(shard.len(), KEYS_MAX) {
             let entry = shard.at(index, now);
-            // a lone member's metered usage is in its levels, and its slots would make each snapshot as large as the table
-            let is_unsure = if entry.rule.is_metered() { has_silent } else { has_silent || membership.members() == 1 };
+            // stable slots make a snapshot as large as the table, which metered usage must not do without need
+            let is_unsure = if entry.rule.is_metered() { may_be_outnumbered } else { may_be_split };
             let all = all_counts(entry, |slot| (is_unsure || !self.runs.is_stable(slot)) && is_own(slot), now);
             for some in all.chunk_by(|(a, _), (b, _)| Arc::ptr_eq(a, b)) {
                 let mut number = |run: RunIndex| self.runs.id(run).map(|id| part.number_run(id));

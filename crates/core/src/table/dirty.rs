@@ -9,8 +9,8 @@ pub enum Urgency {
     /// Reported with the next tick: refunds, resets, the first grant of an expiring counter, and grants of more than a
     /// twentieth of the capacity.
     Urgent,
-    /// Grants under slow limits, which take a minute or more to refill. If a crash lost these counts, the tokens could
-    /// be granted again for a long time.
+    /// Grants under metered limits, and under slow limits, which take a minute or more to refill. If a crash lost these
+    /// counts, they would be missing for a long time.
     Soon,
     /// All other counts.
     Regular,
@@ -32,7 +32,7 @@ impl DirtyKeys {
         if before <= little && before + cost > little {
             self.add(key, Urgency::Urgent);
         } else if before == 0 {
-            self.add(key, if rule.is_slow() { Urgency::Soon } else { Urgency::Regular });
+            self.add(key, if rule.is_slow() || rule.is_metered() { Urgency::Soon } else { Urgency::Regular });
         }
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use super::{Cursor, Entry, EntryIndex, Flag, Name, Shard, Table};
+use crate::amount::Amount;
 use crate::decision::LimitRef;
 use crate::key::KeyId;
 use crate::limit::{Origin, Rule};
@@ -54,7 +55,10 @@ impl Shard {
         }
         let mut index = self.index_for(key, of, now);
         let entry = &mut self.entries[index];
-        let is_later = (name.named_at, of.asked_plan()) > (entry.named_at(), entry.rule.asked_plan());
+        // of two first plans the greater name wins, unless nothing has been granted under this node's
+        let own_plan = entry.rule.asked_plan().filter(|_| entry.missing(now) > Amount::ZERO);
+        let is_later = (name.named_at, of.asked_plan()) >= (entry.named_at(), own_plan)
+            && (name.named_at, of.asked_plan()) != (entry.named_at(), entry.rule.asked_plan());
         if entry.text.is_none() {
             entry.text = Some(name.text.as_str().into());
             entry.set(Flag::Stale, true);
@@ -67,9 +71,9 @@ impl Shard {
     }
 
     /// Takes in the name that a key had in this node's previous table, and tells the peers if they lack it. A key without
-    /// an entry gets one only if it `has_counts` to add.
-    pub fn bring_name(&mut self, key: KeyId, of: &Arc<Rule>, name: &Name, has_counts: bool, now: Now) {
-        if self.entry(key).map_or(has_counts, |entry| entry.text.is_none()) {
+    /// an entry gets one only if the node `may_add` counts.
+    pub fn bring_name(&mut self, key: KeyId, of: &Arc<Rule>, name: &Name, may_add: bool, now: Now) {
+        if self.entry(key).map_or(may_add, |entry| entry.text.is_none()) {
             self.take_name(key, of, name, now);
             self.index_of(key).into_iter().for_each(|index| self.rename(index));
         }

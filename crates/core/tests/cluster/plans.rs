@@ -65,10 +65,10 @@ fn own_settings_win_over_the_plan_of_the_request_and_that_over_an_override() {
 }
 
 #[test]
-fn an_upgrade_at_one_node_keeps_the_usage_at_all_nodes_beyond_the_old_period() {
+fn a_named_plan_with_another_period_has_a_count_of_its_own_at_all_nodes() {
     let cluster = &mut cluster();
     (0..3).for_each(|i| assert!(request(cluster, i, "k", None, 3).allowed));
-    assert!(request(cluster, 0, "k", Some("GOLD"), 1).allowed);
+    assert!(request(cluster, 0, "k", Some("GOLD"), 10).allowed);
     set_clocks(cluster, 24 * HOUR);
     assert_eq!(usage(cluster, "k"), (Some("Gold".into()), 100, 10));
     // a refund names no plan, and changes none
