@@ -56,7 +56,7 @@ pub struct Selection {
     /// Only periods that ended after this time, like 2026-03-01 in the limit's time zone or 2026-03-01T00:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = Time::read)]
     pub(super) ended_after: Option<Time>,
-    /// Only periods that ended before this time.
+    /// Only periods that ended at this time or before.
     #[arg(long, value_name = "TIME", value_parser = Time::read)]
     pub(super) ended_before: Option<Time>,
 }

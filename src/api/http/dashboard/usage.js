@@ -14,7 +14,7 @@ const PAUSES = 30;
 const NEAR_PERCENT = 80;
 
 /** @param {Limit} limit */
-export const isMetered = (limit) => (limit.history ?? 0) > 0;
+export const isMetered = (limit) => (limit.history ?? (limit.algorithm === 'calendar-window' ? 1 : 0)) > 0;
 
 /**
  * A time in the reader's time zone.
