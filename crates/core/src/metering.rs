@@ -63,8 +63,8 @@ pub struct Import<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct TopUp {
     pub tokens: u64,
-    /// A wall-clock time in the period that gets the tokens.
-    pub set_at: u64,
+    /// The period that gets the tokens.
+    pub period: Period,
     /// The plan that the key's requests name, and the [`Rule::count_tag`] of its count.
     pub plan: Option<String>,
     pub count_tag: u64,

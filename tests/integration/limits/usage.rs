@@ -52,7 +52,10 @@ fn column(rows: &[Value], member: &str) -> Value {
 
 async fn until_used(daemon: &Daemon, key: &str, used: u64) {
     let path = format!("/v1/usage/api/{key}");
-    until("the usage is known", async || daemon.send("GET", &path, Value::Null).await.json()["usage"][0]["used"] == used).await;
+    until("the usage is known", async || {
+        daemon.send("GET", &path, Value::Null).await.json()["usage"][0]["used"] == used
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -64,7 +67,10 @@ async fn usage_is_imported_topped_up_and_listed_in_pages_at_any_node() {
         assert_eq!(raised["raised"].as_u64().unwrap() + raised["unchanged"].as_u64().unwrap(), 250, "{raised}");
     }
     let row = daemons[1].send("PUT", "/v1/usage/api/k/250/extra", json!({"tokens": 250})).await.json();
-    assert_eq!([&row["key"], &row["used"], &row["capacity"], &row["extra"]], [&json!("k/250"), &json!(1000), &json!(1000), &json!(250)]);
+    assert_eq!(
+        [&row["key"], &row["used"], &row["capacity"], &row["extra"]],
+        [&json!("k/250"), &json!(1000), &json!(1000), &json!(250)]
+    );
     for daemon in &daemons {
         until("the top-up is known", async || daemon.check("k/250", 0).await["remaining"] == 250).await;
     }
@@ -74,7 +80,8 @@ async fn usage_is_imported_topped_up_and_listed_in_pages_at_any_node() {
         until_used(daemon, "k/250", 1250).await;
     }
     let all = listed(&daemons, "api?n=7").await;
-    let by_key: BTreeMap<_, _> = all.iter().map(|row| (row["key"].as_str().unwrap(), row["used"].as_u64().unwrap())).collect();
+    let by_key: BTreeMap<_, _> =
+        all.iter().map(|row| (row["key"].as_str().unwrap(), row["used"].as_u64().unwrap())).collect();
     assert_eq!((all.len(), by_key.len(), by_key.values().sum::<u64>()), (250, 250, 2 * 250 * 251 + 250));
     let high = listed(&daemons, "api?n=2&sort=percent&min_percent=99.2").await;
     assert_eq!(column(&high, "key"), json!(["k/250", "k/249", "k/248"]));
@@ -128,7 +135,10 @@ async fn usage_outlives_a_crash_a_new_name_and_the_step_into_a_running_cluster()
     daemon.send("PUT", "/v1/limits/api/keys/acme", json!({"plan": "gold"})).await;
     let log = data_dir(&directory, "a").join("spillgate.usage");
     assert_eq!(daemon.check("acme", 3000).await["allowed"], true);
-    until("the usage is saved", async || std::fs::read(&log).is_ok_and(|bytes| bytes.windows(4).any(|text| text == b"acme"))).await;
+    until("the usage is saved", async || {
+        std::fs::read(&log).is_ok_and(|bytes| bytes.windows(4).any(|text| text == b"acme"))
+    })
+    .await;
     daemon.kill().await;
     daemon.setup.name = "b".to_owned();
     let mut daemon = daemon.restart().await;
@@ -136,7 +146,8 @@ async fn usage_outlives_a_crash_a_new_name_and_the_step_into_a_running_cluster()
     daemon.stop().await;
 
     let secret = Some(write_secret(directory.path(), "secret"));
-    let other = Daemon::start(&directory, Setup { name: "c".to_owned(), secret: secret.clone(), ..Setup::single(QUOTA) }).await;
+    let other =
+        Daemon::start(&directory, Setup { name: "c".to_owned(), secret: secret.clone(), ..Setup::single(QUOTA) }).await;
     until("it is ready", async || other.ready().await).await;
     assert_eq!(other.check("acme", 5).await["allowed"], true);
     (daemon.setup.secret, daemon.setup.seeds) = (secret, vec![other.cluster.unwrap().to_string()]);

@@ -7,10 +7,11 @@ use super::context::Context;
 use super::registry::Lease;
 use crate::amount::Amount;
 use crate::counts::Counted;
-use crate::key::fnv;
+use crate::key::{KeyId, fnv};
 use crate::lease::LeaseId;
+use crate::limit::{Origin, Rule};
 use crate::requests::PendingRefund;
-use crate::table::{EntryIndex, Shard};
+use crate::table::{Entry, EntryIndex, Shard};
 use crate::time::{Nanos, Now};
 
 /// A refund for another node's lease waits for the counts of the lease's grant, until the lease is this old.
@@ -31,9 +32,8 @@ impl Leases {
         }
         self.registry.log(id);
         self.outcomes.booked.push((before.key, Arc::clone(&before.rule), Arc::clone(&before.record.key)));
-        let (record, main) = (&before.record, before.key.of_count(before.rule.count_tag()));
-        let (key, of) = cx.table().localize(main, Arc::clone(&before.rule), now);
-        let mut shard = cx.table().lock(key);
+        let (record, mut shard) = (&before.record, cx.table().lock(before.key));
+        let (key, of) = count_of(&mut shard, &before, unbooked.granted > 0, now);
         // the key may have got another plan since the lease was granted
         let rule = shard.entry(key).map_or_else(|| Arc::clone(&of), |entry| Arc::clone(&entry.rule));
         let index = shard.index_for(key, &rule, now);
@@ -62,6 +62,18 @@ impl Leases {
             cx.replication.report_key(cx.peers, &mut shard, key, now);
         }
     }
+}
+
+/// The id of the count that has a lease's tokens, and the lease's rule with that count's tag. A change of settings may have
+/// merged the count in which the lease was granted into another. A charge goes to the count that is running.
+fn count_of(shard: &mut Shard, lease: &Lease, is_charge: bool, now: Now) -> (KeyId, Arc<Rule>) {
+    let (rule, part) = (Arc::clone(&lease.rule), lease.record.part);
+    let has_usage = |entry: &mut Entry| !is_charge && entry.has_usage_of(rule.period(part));
+    if rule.origin() == Origin::Inline || rule.has_periods() && shard.find(lease.key, now).is_some_and(has_usage) {
+        return (lease.key, rule);
+    }
+    let (key, of) = shard.localize(lease.key.of_count(rule.count_tag()), rule, now);
+    (if is_charge { key } else { shard.holder_of(key, &of, part, now) }, of)
 }
 
 /// Whether a refund would overtake its grant, because the bucket is too full to have counted that grant. After a fault,

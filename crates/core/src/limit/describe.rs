@@ -80,8 +80,8 @@ pub struct WireSource {
     pub settings: Option<Arc<[u8]>>,
     /// The plan whose rate the rule has.
     pub plan: Option<Arc<str>>,
-    /// Whether the rule has a count of its own beside the key's main count.
-    pub has_own_count: bool,
+    /// Tells the counts of one key apart. 0 for the key's main count.
+    pub count_tag: u64,
     /// The tokens of a top-up that the described capacity includes.
     pub extra: u64,
     /// How many ended periods are kept.
@@ -104,7 +104,7 @@ impl WireSource {
         (spec.history, spec.replaced_rate) = (Some(self.history), spec.rate.is_fixed().then_some(periods));
         let rule = Rule::new(&wire.limit, Origin::Configured, spec).ok().filter(Rule::has_counts)?;
         let Self { asked_plan, pattern, settings, plan, .. } = self.clone();
-        let rule = rule.with_count_tag(if self.has_own_count { rule.period_tag() } else { 0 });
+        let rule = rule.with_count_tag(self.count_tag);
         Some(
             Arc::new(rule.chosen_by(Source { asked_plan, pattern, settings, is_unknown: false }, plan))
                 .with_extra(self.extra),
@@ -121,7 +121,7 @@ pub fn describe_source(rule: &Rule) -> Option<WireSource> {
         pattern,
         settings,
         plan: rule.plan().cloned(),
-        has_own_count: rule.count_tag() != 0,
+        count_tag: rule.count_tag(),
         extra: rule.extra(),
         history: rule.history(),
         is_unlimited: rule.rate().is_fixed().then(|| rule.rate().is_unlimited()),

@@ -201,8 +201,9 @@ impl Metering<'_> {
             _ => {}
         }
         let (plan, count_tag) = (rule.asked_plan().map(|plan| plan.to_string()), rule.count_tag());
-        let content = encode(&TopUp { tokens, set_at: now.wall, plan, count_tag });
-        let ends = Nanos(rule.period(rule.part_at(now.wall)).ends).plus(TOP_UP_KEPT).as_millis_ceil();
+        let period = rule.period(rule.part_at(now.wall));
+        let content = encode(&TopUp { tokens, period, plan, count_tag });
+        let ends = Nanos(period.ends).plus(TOP_UP_KEPT).as_millis_ceil();
         Ok(self.0.records.make(Subject { kind: Kind::TopUp, limit, key }, content, Some(ends), now))
     }
 

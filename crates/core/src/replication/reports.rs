@@ -172,8 +172,9 @@ impl Replication {
         count.slot.run = run;
         self.runs.note(run, count.slot.report);
         let closed = peers.member(peer).and_then(|member| peers.membership().closed_for(member));
+        let key = shard.holder_of(key, rule, count.slot.part, now);
         let index = shard.index_for(key, rule, now);
-        if count.slot.counted.granted > 0 && count.slot.part >= shard.at_touched(index).part() {
+        if count.slot.counted.granted > 0 && shard.at_touched(index).ended_for(rule, count.slot.part, now).is_none() {
             shard.note_latest(index);
         }
         let entry = shard.at_touched(index);

@@ -111,6 +111,7 @@ impl Replication {
         for SavedSlots { key, rule, reset, mut counts } in keys {
             let Some(rule) = part.rule(rule, &table.catalog()) else { continue };
             let (key, rule) = table.localize(KeyId::from_bytes(key), rule, now);
+            let key = table.lock(key).holder_of(key, &rule, counts.first().map_or(0, |count| count.slot.part), now);
             let is_refilled = !rule.algorithm().windowed() && Nanos(now.wall).since(Nanos(part.wall)) >= rule.window();
             counts.retain_mut(|Count { slot, reset, .. }| {
                 *reset = 0;

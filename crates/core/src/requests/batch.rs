@@ -20,15 +20,21 @@ enum Planned {
     /// The check needs no entry. The fields are the decision, the limit's tally, and whether the rule is enforced.
     Decided(Decision, u16, bool),
     /// The check has an entry. `enforced` says whether a refusal of this check refuses the batch.
-    Entry { plan: Plan, enforced: bool },
+    /// `has_other_rule` says whether the entry has another plan than the check.
+    Entry { plan: Plan, enforced: bool, has_other_rule: bool },
 }
 
 impl Planned {
     const fn is_allowed(&self) -> bool {
         match self {
             Self::Decided(decision, ..) => decision.allowed,
-            Self::Entry { plan, enforced } => plan.result.is_ok() || !*enforced,
+            Self::Entry { plan, enforced, .. } => plan.result.is_ok() || !*enforced,
         }
+    }
+
+    /// Whether the check is refused, and no tokens from peers can change that.
+    const fn is_ruled_out(&self) -> bool {
+        !self.is_allowed() && !matches!(self, Self::Entry { plan: Plan { result: Err(Reason::Unconfirmed), .. }, .. })
     }
 }
 
@@ -89,9 +95,9 @@ impl Limiter {
             let earlier = wanted.entry(request.id).or_insert(0);
             planned.push(self.plan_one(&mut shards[shard_of(request.id)], request, earlier).map_err(|e| (i, e))?);
         }
-        let is_granted = planned.iter().all(Planned::is_allowed);
+        let outcome = (planned.iter().all(Planned::is_allowed), planned.iter().any(Planned::is_ruled_out));
         let finish = |(i, (request, planned)): (usize, (&Request<'_>, _))| {
-            self.finish_one(&mut shards[shard_of(request.id)], request, planned, is_granted).map_err(|e| (i, e))
+            self.finish_one(&mut shards[shard_of(request.id)], request, planned, outcome).map_err(|e| (i, e))
         };
         requests.iter().zip(planned).enumerate().map(finish).collect()
     }
@@ -107,7 +113,7 @@ impl Limiter {
         let entry = copy.as_ref().unwrap_or_else(|| shard.at(index, now));
         let plan = plan(entry, index, request, if check.cost > 0 { *earlier } else { 0 })?;
         *earlier += if plan.result.is_ok() || plan.counts_refusal { check.cost } else { 0 };
-        Ok(Planned::Entry { plan, enforced: entry.rule.spec().enforce })
+        Ok(Planned::Entry { plan, enforced: entry.rule.spec().enforce, has_other_rule: copy.is_some() })
     }
 
     /// Finds the entry of a check whose batch may be refused. If the check names another plan than the entry has, the
@@ -135,19 +141,21 @@ impl Limiter {
         shard: &mut Shard,
         request: &Request<'_>,
         planned: Planned,
-        is_granted: bool,
+        (is_granted, is_ruled_out): (bool, bool),
     ) -> Result<Decision, CheckError> {
         let Request { check, id, now, attempt, summary } = *request;
         let (decision, tally, enforced) = match planned {
             Planned::Decided(decision, tally, enforced) => (decision, tally, enforced),
-            Planned::Entry { plan, .. } if is_granted || plan.result.is_err() && !plan.counts_refusal => {
+            Planned::Entry { plan, has_other_rule, .. }
+                if is_granted || plan.result.is_err() && !plan.counts_refusal && !(has_other_rule && is_ruled_out) =>
+            {
                 // later checks may have moved the entry, or changed its rule
                 let index = self.locate(shard, id, check.limit, check.key, now)?;
                 let levels = shard.at(index, now).levels(now);
                 let result = plan.result.map(|paid| (paid - Amount::tokens(plan.earlier)).max(Amount::ZERO));
                 return Ok(self.carry_out(shard, request, Plan { index, levels, result, ..plan }));
             }
-            Planned::Entry { plan, enforced } => {
+            Planned::Entry { plan, enforced, .. } => {
                 let (index, copy) = self.locate_or_copy(shard, request)?;
                 let entry = shard.at(index, now);
                 let outcome = Outcome { cost: check.cost, reserved: plan.reserved, reason: plan.result.err() };

@@ -102,7 +102,7 @@ impl Shard {
         let record = self.catalog.records.get(Subject { kind: Kind::TopUp, limit: entry.rule.limit(), key }, now);
         let top_up = record.and_then(|value| TopUp::decode(&value.content));
         let Some(top_up) = top_up.filter(|top_up| top_up.count_tag == entry.rule.count_tag()) else { return };
-        if entry.top_up(top_up.tokens, top_up.set_at, now) {
+        if entry.top_up(top_up.tokens, top_up.period, now) {
             self.note_changed(index);
         }
     }

@@ -169,6 +169,18 @@ impl Shard {
         (main.of_count(tag), if tag == of.count_tag() { of } else { Arc::new(of.with_count_tag(tag)) })
     }
 
+    /// The id of the count that has the tokens which were counted in `part` under the rule `of`. That is `id`, whose rule
+    /// has the tag of `of`, unless the period has ended and a change has taken it to another of the key's counts.
+    pub fn holder_of(&mut self, id: KeyId, of: &Rule, part: u64, now: Now) -> KeyId {
+        if !self.catalog.has_own_counts() || !of.is_metered() {
+            return id;
+        }
+        let mut counts = [id].into_iter().chain(self.counts_of(id.of_count(of.count_tag()), of.limit()));
+        let has_period =
+            |count: &KeyId| self.index_of(*count).is_some_and(|index| self.at(index, now).has_ended(of.period(part)));
+        counts.find(has_period).unwrap_or(id)
+    }
+
     /// Returns the entry for a message of a peer, and makes it if there is none. `of` is the key's rule at the peer.
     pub fn entry_for(&mut self, key: KeyId, of: &Arc<Rule>, now: Now) -> &mut Entry {
         let index = self.index_for(key, of, now);

@@ -53,6 +53,10 @@ impl Ended {
         self.rule.period(self.part)
     }
 
+    fn has_length_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.rule, &other.rule) || self.rule.period_tag() == other.rule.period_tag()
+    }
+
     pub fn slots(&self) -> &[Slot] {
         self.open.as_ref().map_or(&[], |open| open.counter.slots())
     }
@@ -149,10 +153,21 @@ impl Entry {
 
     /// The ended periods that the key's limit keeps and that have something to bill, the newest first.
     pub fn kept_periods(&self, now: Now) -> impl Iterator<Item = &Ended> {
-        let ended = self.ended().iter().rev().filter(move |ended| ended.is_used() && ended.period().ends <= now.wall);
-        let kept =
-            ended.zip(0..).filter(move |(ended, newer)| *newer < self.history_of(ended) && !self.is_old(ended, now));
-        kept.map(|(ended, _)| ended)
+        let is_kept =
+            move |ended: &&Ended| self.newer_than(ended, now) < self.history_of(ended) && !self.is_old(ended, now);
+        self.ended()
+            .iter()
+            .rev()
+            .filter(move |ended| ended.is_used() && ended.period().ends <= now.wall)
+            .filter(is_kept)
+    }
+
+    /// How many periods of the same length have ended after `ended`. So days don't push a month out after a change of plan.
+    fn newer_than(&self, ended: &Ended, now: Now) -> u64 {
+        let ends = ended.period().ends;
+        let later = self.ended().iter().rev().take_while(|other| other.period().ends > ends);
+        later.filter(|other| other.period().ends <= now.wall && other.is_used() && other.has_length_of(ended)).count()
+            as u64
     }
 
     /// How many periods are kept. A limit that keeps fewer than before does not erase those that have ended.
@@ -170,9 +185,14 @@ impl Entry {
         self.kept_until(ended) <= now.wall
     }
 
-    /// Whether no other period lies between `ended` and the running one.
+    /// Whether no other period lies between `ended` and the running one. A key whose counts were merged has one such period
+    /// of each length.
     pub fn is_previous(&self, ended: &Ended) -> bool {
-        self.rule.has_periods() && ended.period().ends >= self.began(self.running_period())
+        let (running, ends) = (self.running_period(), ended.period().ends);
+        let is_between = |other: &Ended| {
+            (ends.saturating_add(1)..running.ends).contains(&other.period().ends) && other.has_length_of(ended)
+        };
+        self.rule.has_periods() && ends >= self.began(running) && !self.ended().iter().any(is_between)
     }
 
     /// Takes the running period's usage and counts out of the entry. The level stays as it is. The slots for which
@@ -209,7 +229,11 @@ impl Entry {
         self.edit_ended(|all| {
             // only a wrong clock can have ended this period or a later one
             all.retain(|known| is_moved_back || !is_same(known) && known.period().ends <= now.wall);
-            all.drain(..all.len().saturating_sub(usize::from(most) - 1));
+            let mut left = all.iter().filter(|known| known.has_length_of(&ended)).count();
+            all.retain(|known| {
+                left -= usize::from(known.has_length_of(&ended));
+                !known.has_length_of(&ended) || left < usize::from(most) - 1
+            });
             all.push(ended.clone());
         });
     }

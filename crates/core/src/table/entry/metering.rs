@@ -5,6 +5,7 @@ use bincode::{Decode, Encode};
 use super::{Entry, Flag, Move};
 use crate::amount::Amount;
 use crate::counts::{Counted, RunIndex};
+use crate::limit::Period;
 use crate::slice::share::part_of;
 use crate::time::Now;
 
@@ -62,14 +63,14 @@ impl Entry {
         }
     }
 
-    /// Gives a top-up of `tokens` to the period that was running at the wall-clock time `set_at`. Returns whether that
+    /// Gives a top-up of `tokens` to `period`, or to the period into which that has moved. Returns whether that
     /// changes anything.
-    pub fn top_up(&mut self, tokens: u64, set_at: u64, now: Now) -> bool {
-        let is_in = |period| (self.began(period)..period.ends).contains(&set_at);
-        let ended = self.ended().iter().position(|ended| is_in(ended.period()));
+    pub fn top_up(&mut self, tokens: u64, period: Period, now: Now) -> bool {
+        let period = self.moved(period);
+        let ended = self.ended().iter().position(|ended| ended.period() == period);
         let rule = match ended {
             Some(position) => &self.ended()[position].rule,
-            None if self.rule.is_metered() && is_in(self.running_period()) => &self.rule,
+            None if self.rule.is_metered() && self.running_period() == period => &self.rule,
             None => return false,
         };
         let Some(rule) = Some(rule.with_extra(tokens)).filter(|new| new.extra() != rule.extra()) else { return false };

@@ -70,8 +70,7 @@ impl Entry {
     }
 
     pub(super) fn prune_moves(&mut self, now: Now) {
-        let is_kept = |period: Period| self.ended().iter().any(|ended| ended.period() == period);
-        let is_needed = |one: &&Move| one.from.ends.max(one.into.ends) > now.wall || is_kept(one.into);
+        let is_needed = |one: &&Move| one.from.ends.max(one.into.ends) > now.wall || self.has_ended(one.into);
         self.set_moves(&self.moves().iter().filter(is_needed).copied().collect::<Vec<_>>());
     }
 
@@ -83,6 +82,16 @@ impl Entry {
     /// The period that now has the usage of `period`.
     pub(super) fn moved(&self, period: Period) -> Period {
         self.moves().iter().find(|one| one.from == period).map_or(period, |one| one.into)
+    }
+
+    /// Whether `period` is one of the ended periods.
+    pub fn has_ended(&self, period: Period) -> bool {
+        self.ended().iter().any(|ended| ended.period() == period)
+    }
+
+    /// Whether the usage of `period` is in this entry, in the running period or in an ended one.
+    pub fn has_usage_of(&self, period: Period) -> bool {
+        self.moved(period) == self.running_period() || self.has_ended(self.moved(period))
     }
 
     /// The wall-clock time since which tokens have been counted in `period`. That is its start, unless usage was moved
@@ -179,6 +188,16 @@ impl Entry {
         }
     }
 
+    fn merge_moves(&mut self, other: &Self) {
+        let running = self.running_period();
+        let began = self.began(running).min(other.began(running));
+        other.moves().iter().for_each(|one| self.note_move(one.from, one.into));
+        if began < self.began(running) {
+            // one of the counts has been in this period from its start
+            self.set_moves(&[self.moves(), &[Move { from: running, into: running }]].concat());
+        }
+    }
+
     /// Adds another count of the same key, because a change has given both counts the same period. `other` must have a
     /// rule with the same periods as this entry.
     pub fn merge_count(&mut self, mut other: Self, now: Now) {
@@ -193,7 +212,7 @@ impl Entry {
         running.used = used;
         self.add_running(&running, paid, now);
         other.ended().iter().for_each(|ended| self.add_ended(ended));
-        other.moves().iter().for_each(|one| self.note_move(one.from, one.into));
+        self.merge_moves(&other);
         let latest = if other.has(Flag::Superseded) && !self.has(Flag::Superseded) { &self.rule } else { &other.rule };
         self.convert(latest.with_extra(extra), now);
         self.set_named_at(self.named_at().max(other.named_at()));
