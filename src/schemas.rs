@@ -61,7 +61,7 @@ members! {
     optional_algorithm = optional_word(&Algorithm::ALL.map(Algorithm::as_str));
     accuracy = word(&ACCURACIES);
     optional_accuracy = optional_word(&ACCURACIES);
-    reason = optional_word(&Reason::ALL.map(Reason::as_str));
+    reason = optional_word(&[&Reason::ALL.map(Reason::as_str)[..], &[Reason::QueueFull.as_str()]].concat());
     lease_id = text().pattern(Some("^[0-9a-f]{32}$"));
     lease_state = word(&["held", "released", "settled"]);
     holder = text().schema_type(or_null(Type::String)).max_length(Some(HOLDER_BYTES_MAX));

@@ -8,6 +8,7 @@ use crate::amount::Amount;
 use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
 use crate::key::KeyId;
 use crate::limit::{Accuracy, Algorithm, Ban, Limits, Origin, Rule, RuleSpec};
+use crate::pool::has_room;
 use crate::rate::Rate;
 use crate::records::{BANS_MAX, Record, Records};
 use crate::table::Shard;
@@ -40,16 +41,25 @@ pub fn prepare(
     now: Now,
 ) -> Result<Record, BanError> {
     validate(key, 0)?;
-    let most = match limit.origin() {
-        Origin::Inline => AUTOMATIC_MAX,
+    let is_full = match limit.origin() {
+        Origin::Inline => !has_automatic_room(all, limit),
         Origin::Configured => {
-            limits.find(limit.name()).map(|_| BANS_MAX).ok_or_else(|| CheckError::unknown_limit(limit.name()))?
+            limits.find(limit.name()).ok_or_else(|| CheckError::unknown_limit(limit.name()))?;
+            all.counts().bans >= BANS_MAX
         }
     };
-    if all.counts().bans >= most && all.get(limit.ban_of(key), now).is_none() {
-        return Err(BanError::Full(most));
+    if is_full && all.get(limit.ban_of(key), now).is_none() {
+        return Err(BanError::Full(all.counts().bans));
     }
     Ok(ban_for(all, limit, key, time, now))
+}
+
+/// Whether there is room for an automatic ban, or for an application's. A flood under one limit leaves room for the
+/// others. The limits that requests define count as one, because a caller can make up their names.
+fn has_automatic_room(all: &Records, limit: LimitRef<'_>) -> bool {
+    let (bans, name) = (all.counts().bans, (limit.origin() == Origin::Configured).then(|| limit.name()));
+    // counting the bans of a limit takes a lock for each bucket
+    has_room(bans, bans, AUTOMATIC_MAX) || bans < AUTOMATIC_MAX && has_room(all.bans_under(name), bans, AUTOMATIC_MAX)
 }
 
 fn ban_for(all: &Records, limit: LimitRef<'_>, key: &str, time: Nanos, now: Now) -> Record {
@@ -101,7 +111,7 @@ impl RefusalCounter {
 
     /// The record that bans the key of `check`, if there is room for it. Extends the times in `decision` to the ban's end.
     pub fn ban(&self, all: &Records, check: &Check<'_>, decision: &mut Decision, now: Now) -> Option<Record> {
-        (all.counts().bans < AUTOMATIC_MAX).then(|| {
+        has_automatic_room(all, check.limit).then(|| {
             decision.retry_after = decision.retry_after.max(self.ban.time);
             decision.reset_after = decision.reset_after.max(self.ban.time);
             ban_for(all, check.limit, check.key, self.ban.time, now)

@@ -166,10 +166,13 @@ pub enum Reason {
     TooLarge,
     /// The key is banned.
     Banned,
+    /// The request could not wait, because too many requests wait already. Only a node's driver gives this reason.
+    /// The tallies have the reason for which the request would have waited.
+    QueueFull,
 }
 
 impl Reason {
-    /// Every reason, in the order of its discriminant.
+    /// Every reason that the tallies count, in the order of its discriminant.
     pub const ALL: [Self; 5] = [Self::OverLimit, Self::Unconfirmed, Self::Partition, Self::TooLarge, Self::Banned];
 
     /// The name in answers and metrics.
@@ -181,6 +184,7 @@ impl Reason {
             Self::Partition => "partition",
             Self::TooLarge => "too_large",
             Self::Banned => "banned",
+            Self::QueueFull => "queue_full",
         }
     }
 }

@@ -6,7 +6,7 @@
 //! `peers`, and each node applies all counts to one meter ([`algorithm`]) for the whole limit: the key's level.
 //!
 //! **A [`slice`](mod@slice) is a node's permission to grant a part of that without asking.** A check locks one shard of
-//! the `table`, and takes its tokens from the key's slice. If there are too few, the request waits ([`waiting`]) while
+//! the `table`, and takes its tokens from the key's slice. If there are too few, the request waits (`queues`) while
 //! the node asks peers for a piece of their slices.
 //!
 //! **A recount makes all slices anew from the counts**, whenever the members change ([`membership`]). So no token has
@@ -34,6 +34,8 @@ pub mod membership;
 pub mod node;
 mod outbox;
 mod peers;
+pub mod pool;
+mod queues;
 pub mod records;
 mod replication;
 pub mod requests;

@@ -20,7 +20,7 @@ use crate::limit::{Algorithm, Rule};
 use crate::time::{Nanos, Now};
 
 /// The deepest debt that [`Meter::level`] returns, so that sums and differences of amounts never overflow.
-const DEBT_MAX: Amount = Amount::from_millionths(1 << 61);
+pub(crate) const DEBT_MAX: Amount = Amount::from_millionths(1 << 61);
 
 /// Counts the tokens in a slice, or in a whole limit.
 #[derive(Clone, Debug, PartialEq, Eq)]

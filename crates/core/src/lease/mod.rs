@@ -27,7 +27,7 @@ use crate::time::Nanos;
 
 /// A node grants no lease while it knows this many that are held.
 pub const LEASES_MAX: usize = 100_000;
-/// A node remembers this many leases that have ended.
+/// A node remembers this many leases that have ended, and further ones whose end a peer may have missed.
 pub const ENDED_MAX: usize = 50_000;
 /// A node remembers a lease for this long after its expiry time, even if the lease was ended earlier.
 pub const REMEMBERED: Nanos = Nanos::from_secs(600);
@@ -102,12 +102,12 @@ pub enum Change {
     Settle(u64),
 }
 
-/// The oldest request that waits at a node.
+/// The oldest requests that wait at a node for a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Want {
-    /// The wall-clock time at which the request arrived.
+    /// The wall-clock time at which the first of them arrived.
     pub since: u64,
-    /// The request's cost. 0 if no request waits any more.
+    /// The sum of their costs. 0 if no request waits any more.
     pub cost: u64,
     /// The tokens that the node lacks.
     pub need: Amount,
@@ -188,6 +188,12 @@ pub enum LeaseError {
     /// Too many leases are held.
     #[error("{LEASES_MAX} leases are held, and a node keeps no more; release leases, or shorten lease_ttl")]
     TooMany,
+    /// The key holds this many leases, which is as many as are still free.
+    #[error(
+        "the key holds {0} leases, and may hold no more than are still free of the {LEASES_MAX} that a node keeps; \
+         release leases, or shorten lease_ttl"
+    )]
+    TooManyOfKey(usize),
     /// The node has no record of the lease.
     #[error("the lease has ended long ago, or has never existed")]
     Unknown,

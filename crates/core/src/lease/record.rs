@@ -92,6 +92,13 @@ impl Record {
         true
     }
 
+    /// Whether the lease gives tokens back when it expires, and has not done so.
+    #[must_use]
+    pub fn awaits_refund(&self) -> bool {
+        let Counted { granted, refunded } = self.counted();
+        self.refunds_on_expiry && self.is_counted && self.end.is_none() && granted > refunded
+    }
+
     /// The sum of the grant and all bookings.
     #[must_use]
     pub fn counted(&self) -> Counted {

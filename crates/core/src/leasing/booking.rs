@@ -57,11 +57,13 @@ impl Leases {
     }
 }
 
-/// Whether a refund would overtake its grant, because the bucket is too full to have counted that grant. After a fault,
-/// a lease can arrive before its counts. The full bucket would drop the refund, and then count the grant.
+/// Whether a refund would overtake its grant, because the key is too full to have counted that grant. After a fault, a
+/// lease can arrive before its counts. The full key would drop the refund, and then count the grant.
 fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) -> bool {
     let (rule, age) = (&lease.rule, Nanos(now.wall.saturating_sub(lease.record.granted)));
-    if rule.algorithm().windowed() || !rule.is_slow() || age > COUNTS_AWAITED {
+    let is_window = rule.algorithm().windowed();
+    let still_counts = if is_window { now.wall < lease.record.window_end } else { rule.is_slow() };
+    if !still_counts || age > COUNTS_AWAITED {
         return false;
     }
     let mut shard = cx.table().lock(lease.key);
@@ -69,7 +71,8 @@ fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) ->
         let entry = shard.at(index, now);
         entry.rule.whole() - entry.levels(now).total
     });
-    (missing + rule.fill().refilled(rule.whole(), age)).ceil() < refund
+    let refilled = if is_window { Amount::ZERO } else { rule.fill().refilled(rule.whole(), age) };
+    (missing + refilled).ceil() < refund
 }
 
 /// Refunds tokens of a lease to the entry at `index`.

@@ -21,12 +21,12 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    pub(super) const fn table(&self) -> &'a Table {
+    pub const fn table(&self) -> &'a Table {
         self.limiter.table()
     }
 
     /// The rule that applies to a check now.
-    pub(super) fn rule_of(&self, check: &Check<'_>, now: Now) -> Result<Arc<Rule>, CheckError> {
+    pub fn rule_of(&self, check: &Check<'_>, now: Now) -> Result<Arc<Rule>, CheckError> {
         Ok(self.table().catalog().rule(check.limit, check.key, now)?.into_owned())
     }
 
@@ -51,7 +51,7 @@ impl<'a> Context<'a> {
     }
 
     /// The link to that run, if the run can exchange pieces with this node now.
-    pub(super) fn partner(&self, run: &RunId, now: Instant) -> Option<PeerIndex> {
+    pub fn partner(&self, run: &RunId, now: Instant) -> Option<PeerIndex> {
         self.live_member(run, now).filter(|peer| self.peers.shares_division(*peer))
     }
 }

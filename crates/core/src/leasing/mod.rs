@@ -1,9 +1,9 @@
-//! Keeps a node's leases, and the requests that wait for one. [`crate::lease`] explains how leases work.
+//! Keeps a node's leases. [`crate::lease`] explains how leases work.
 //!
 //! | file | does |
 //! | --- | --- |
 //! | `registry.rs` | stores the leases, and logs their changes for the peers |
-//! | `slots.rs`, `queue.rs` | decide requests under a concurrency, in order of arrival |
+//! | `slots.rs` | decides requests under a concurrency |
 //! | `booking.rs` | charges or refunds the difference of a settlement under a rate |
 //! | `upkeep.rs` | expires leases, and exchanges them with the peers |
 //!
@@ -12,25 +12,23 @@
 
 mod booking;
 mod context;
-mod queue;
 mod registry;
 mod slots;
 #[cfg(test)]
-mod tests;
+pub mod tests;
 mod upkeep;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use self::context::Context;
-use self::queue::Queue;
 pub use self::registry::Lease;
 use self::registry::Registry;
+pub use self::slots::{Ahead, rounding};
 use crate::decision::{Check, CheckError, Decision, Refunded, validate};
 use crate::key::KeyId;
 use crate::lease::{
-    Acquired, Change, End, HOLDER_BYTES_MAX, LeaseError, LeaseId, LeaseRequest, LeaseView, REMEMBERED, Record, State,
-    Terms,
+    Change, End, HOLDER_BYTES_MAX, LeaseError, LeaseId, LeaseRequest, LeaseView, REMEMBERED, Record, State, Terms,
 };
 use crate::limit::{Algorithm, COST_MAX, Rule, RuleSpec, TallyId};
 use crate::rate::Rate;
@@ -40,19 +38,18 @@ use crate::time::{Instant, Nanos, Now};
 /// The results of a call that the node has to pass on. The node does so after it has unlocked the cluster.
 #[derive(Debug, Default)]
 pub struct Outcomes {
-    /// The final decisions on requests that have waited, by ticket.
-    pub answers: Vec<(u64, Decision)>,
     /// The keys that this node has charged or refunded for a lease, each with its rule and its text.
     pub booked: Vec<(KeyId, Arc<Rule>, Arc<str>)>,
 }
 
-/// The leases at a node, and the requests that wait for one.
+/// The leases at a node.
 #[derive(Debug, Default)]
 pub struct Leases {
     registry: Registry,
-    queues: BTreeMap<KeyId, Queue>,
-    /// The keys whose queues have to be served.
+    /// The keys of concurrency limits whose held tokens have changed.
     changed: Vec<KeyId>,
+    /// How many members were silent or behind at the last tick.
+    lagging: usize,
     outcomes: Outcomes,
     /// After a pause of the process, the peers' renewals may be unread until this instant.
     behind_until: Instant,
@@ -61,25 +58,27 @@ pub struct Leases {
 }
 
 impl Leases {
-    /// Decides a request for a lease, see [`crate::node::Node::acquire`].
-    pub fn acquire(
-        &mut self,
+    /// Validates a request for a lease. Under a concurrency limit, returns the id of its key and its rule.
+    pub fn admit(
+        &self,
         cx: &mut Context<'_>,
-        request: &LeaseRequest<'_>,
-        ticket: Option<u64>,
+        LeaseRequest { check, terms, .. }: &LeaseRequest<'_>,
         now: Now,
-    ) -> Result<Acquired, LeaseError> {
-        let LeaseRequest { check, terms, .. } = request;
+    ) -> Result<Option<(KeyId, Arc<Rule>)>, LeaseError> {
         validate(check.key, check.cost)?;
         if let Some(holder) = terms.holder.as_ref().filter(|holder| holder.len() > HOLDER_BYTES_MAX) {
             return Err(LeaseError::Holder(holder.len()));
         }
         let rule = cx.rule_of(check, now)?;
         reserved(&rule, check.priority)?;
-        if self.registry.is_full() {
-            return Err(LeaseError::TooMany);
+        let key = cx.table().key_id(check.limit, check.key);
+        let key = if rule.is_concurrency() { key.of_slots() } else { key };
+        self.registry.find_room(key)?;
+        if rule.is_concurrency() && !rule.rate().is_fixed() {
+            let shard = cx.table().lock(key);
+            cx.small_limits.notice(&rule, shard.portion(), shard.catalog(), cx.peers.membership_mut());
         }
-        Ok(if rule.is_concurrency() { self.take_slots(cx, request, &rule, ticket, now) } else { Acquired::NeedsCheck })
+        Ok(rule.is_concurrency().then_some((key, rule)))
     }
 
     /// Makes a lease for a check under a rate. `decision` has just allowed the check.
@@ -108,13 +107,8 @@ impl Leases {
         Ok(())
     }
 
-    /// Takes back a request whose caller has gone, whether it still waits or has its lease by now.
-    pub fn abandon(&mut self, cx: &mut Context<'_>, request: &LeaseRequest<'_>, now: Now) {
-        let (key, id) = (cx.table().key_id(request.check.limit, request.check.key).of_slots(), request.terms.id);
-        if let Some(queue) = self.queues.get_mut(&key) {
-            queue.waiters.retain(|waiter| waiter.terms.id != id);
-            self.changed.push(key);
-        }
+    /// Releases a lease whose holder has gone before it got the response.
+    pub fn abandon(&mut self, cx: &mut Context<'_>, id: LeaseId, now: Now) {
         self.end_lease(cx, id, None, now);
     }
 
@@ -163,9 +157,9 @@ impl Leases {
         self.expired.get(&tally).copied().unwrap_or(0)
     }
 
-    /// Whether a request waits, at this node or at a peer.
-    pub fn has_queues(&self) -> bool {
-        !self.queues.is_empty()
+    /// The keys of concurrency limits whose held tokens have changed since the last call.
+    pub fn take_freed(&mut self) -> Vec<KeyId> {
+        std::mem::take(&mut self.changed)
     }
 
     /// Returns whether a lease has changed since the last call.

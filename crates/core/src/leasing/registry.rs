@@ -8,10 +8,17 @@ use std::sync::Arc;
 use crate::amount::Amount;
 use crate::counts::{Counted, RunId};
 use crate::key::KeyId;
-use crate::lease::{ENDED_MAX, End, LEASES_MAX, LeaseId, LeaseView, REMEMBERED, Record, State};
+use crate::lease::{ENDED_MAX, End, LEASES_MAX, LeaseError, LeaseId, LeaseView, REMEMBERED, Record, State};
 use crate::limit::Rule;
+use crate::pool::has_room;
 use crate::slice::share::{Share, part_of};
 use crate::time::{Instant, Nanos, Now};
+
+/// A node remembers this many further leases whose end a peer may have missed. A peer that falls behind knows no more
+/// leases than this.
+const MISSED_MAX: usize = 2 * LEASES_MAX;
+/// Other nodes may go on sending leases to a peer for this long after this node has found it silent.
+const NOTICED_WITHIN: Nanos = Nanos::SECOND;
 
 /// A lease at one node.
 #[derive(Clone, Debug)]
@@ -35,12 +42,15 @@ pub struct Lease {
     logged: u64,
     /// When the lease is next reviewed. `None` until the first review.
     due: Option<Instant>,
+    /// The time of the first review.
+    known_since: Instant,
 }
 
 impl Lease {
     /// A lease that the node forgets at `until`.
     pub const fn new(record: Record, key: KeyId, rule: Arc<Rule>, until: Instant, is_own: bool) -> Self {
-        Self { record, key, rule, until, source: None, is_own, is_held: false, is_paid: false, logged: 0, due: None }
+        let (source, due, known_since) = (None, None, Instant::START);
+        Self { record, key, rule, until, source, is_own, is_held: false, is_paid: false, logged: 0, due, known_since }
     }
 
     pub const fn is_own(&self) -> bool {
@@ -124,8 +134,9 @@ struct Taken {
 #[derive(Debug, Default)]
 pub struct Registry {
     leases: BTreeMap<LeaseId, Box<Lease>>,
-    /// How many of the leases are held.
+    /// How many of the leases are held, in all and by key.
     held: usize,
+    held_by_key: BTreeMap<KeyId, usize>,
     /// The leases that this node must send to every peer, in the order of their changes. These are the leases that this
     /// node has changed itself, and the leases that were last changed by a run that has ended or is silent.
     log: BTreeMap<u64, LeaseId>,
@@ -133,6 +144,10 @@ pub struct Registry {
     due: BTreeSet<(Instant, LeaseId)>,
     /// The leases that have ended, in the order of their ends. Some may have been removed from `leases` already.
     ended: VecDeque<LeaseId>,
+    /// The leases that have left `ended`, but whose end must not be forgotten yet.
+    missed: VecDeque<LeaseId>,
+    /// When a member last fell silent or behind. It may hold the leases that this node knew by then for live ones.
+    lagging_since: Option<Instant>,
     taken: BTreeMap<KeyId, Taken>,
     /// Whether a record has changed since the last call of `take_changed`.
     has_changed: bool,
@@ -144,9 +159,18 @@ impl Registry {
         std::mem::take(&mut self.has_changed)
     }
 
-    /// Whether the node must grant no more leases.
-    pub const fn is_full(&self) -> bool {
-        self.held >= LEASES_MAX
+    /// Returns an error if the node must grant no further lease for the key.
+    pub fn find_room(&self, key: KeyId) -> Result<(), LeaseError> {
+        match self.held_by_key.get(&key).copied().unwrap_or(0) {
+            _ if self.held >= LEASES_MAX => Err(LeaseError::TooMany),
+            own if !has_room(own, self.held, LEASES_MAX) => Err(LeaseError::TooManyOfKey(own)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Notes that a member has fallen silent or behind, so that it misses the ends of leases.
+    pub const fn note_lagging(&mut self, now: Instant) {
+        self.lagging_since = Some(now);
     }
 
     pub fn get(&self, id: LeaseId) -> Option<&Lease> {
@@ -229,13 +253,20 @@ impl Registry {
     }
 
     /// Sets whether the lease is held and paid for, and when it is next reviewed.
-    pub fn count(&mut self, id: LeaseId, is_held: bool, is_paid: bool, due: Instant) {
+    pub fn count(&mut self, id: LeaseId, is_held: bool, is_paid: bool, due: Instant, now: Instant) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         let before = lease.due.replace(due);
         before.inspect(|before| _ = self.due.remove(&(*before, id)));
         self.due.insert((due, id));
+        lease.known_since = if before.is_none() { now } else { lease.known_since };
         let has_ended = !is_held && (lease.is_held || before.is_none());
-        self.held = self.held + usize::from(is_held) - usize::from(lease.is_held);
+        if is_held != lease.is_held {
+            let of_key = self.held_by_key.entry(lease.key).or_default();
+            (self.held, *of_key) = if is_held { (self.held + 1, *of_key + 1) } else { (self.held - 1, *of_key - 1) };
+            if *of_key == 0 {
+                self.held_by_key.remove(&lease.key);
+            }
+        }
         if lease.takes_slots() && (lease.is_held, lease.is_paid) != (is_held, is_paid) {
             let new = || Taken { rule: Arc::clone(&lease.rule), held: 0, paid: Vec::new() };
             let taken = self.taken.entry(lease.key).or_insert_with(new);
@@ -247,10 +278,27 @@ impl Registry {
         (lease.is_held, lease.is_paid) = (is_held, is_paid);
         if has_ended {
             self.ended.push_back(id);
+            self.forget_oldest(now);
         }
-        if self.ended.len() > ENDED_MAX
-            && let Some(oldest) = self.ended.pop_front()
-        {
+    }
+
+    /// Makes room for a lease that has ended.
+    ///
+    /// A peer that has missed the end of a lease would pass the lease on as held, and would refund it when it expires.
+    /// So a node keeps the leases that such a peer may know, and those that are yet to be booked.
+    fn forget_oldest(&mut self, now: Instant) {
+        let Some(oldest) = (self.ended.len() > ENDED_MAX).then(|| self.ended.pop_front()).flatten() else { return };
+        let is_needed = self.get(oldest).is_some_and(|lease| {
+            let is_known = self.lagging_since.is_some_and(|since| lease.known_since <= since.plus(NOTICED_WITHIN));
+            // every node sees a lease expire by itself
+            let has_news = lease.record.end.is_some() || lease.record.refunds_on_expiry;
+            is_known && has_news || lease.unbooked(now) != Counted::default()
+        });
+        if !is_needed {
+            return self.forget(oldest);
+        }
+        self.missed.push_back(oldest);
+        if let Some(oldest) = (self.missed.len() > MISSED_MAX).then(|| self.missed.pop_front()).flatten() {
             self.forget(oldest);
         }
     }

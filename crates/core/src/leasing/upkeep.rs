@@ -4,14 +4,11 @@ use std::sync::Arc;
 
 use super::Leases;
 use super::context::Context;
-use super::queue::{Queue, Wanted};
 use super::registry::Lease;
-use super::slots::REPEAT_EVERY;
 use crate::amount::Amount;
 use crate::counts::{Counted, RunId};
-use crate::decision::Decision;
 use crate::key::KeyId;
-use crate::lease::{LeaseId, REMEMBERED, Record, State, Want};
+use crate::lease::{LeaseId, REMEMBERED, Record, State};
 use crate::limit::Rule;
 use crate::peers::{PeerIndex, Peers};
 use crate::slice::share::WHOLE;
@@ -25,8 +22,6 @@ const REVIEWED_PER_TICK: usize = 4096;
 /// Leases are not queued for a peer that has left this many bytes unconfirmed. The peer gets their latest states once
 /// its backlog has shrunk.
 const BACKLOG_MAX: usize = 2 << 20;
-/// The most keys for which a node remembers what peers wait for.
-const QUEUES_MAX: usize = 65_536;
 
 impl Leases {
     /// Brings the counts up to date with a lease's current state, and schedules its next review. Must be called after
@@ -51,10 +46,11 @@ impl Leases {
         }
         let is_changed = lease.takes_slots() && (lease.is_held(), lease.is_paid()) != (is_held, is_paid);
         let (key, rule, is_over) = (lease.key, is_changed.then(|| Arc::clone(&lease.rule)), now.at >= lease.until);
+        let is_owed = is_unbooked(&lease);
         let is_freed = lease.is_own() && lease.is_paid() && !is_paid;
         let is_freed = is_freed && cx.peers.membership().paying_division() == Some(lease.record.division);
         let freed = Amount::tokens(if is_freed && cx.peers.membership().is_closed() { lease.record.cost } else { 0 });
-        self.registry.count(id, is_held, is_paid, due);
+        self.registry.count(id, is_held, is_paid, due, now.at);
         if let Some(rule) = rule {
             let mut shard = cx.table().lock(key);
             let entry = self.follow_leases(cx, &mut shard, key, &rule, now);
@@ -64,7 +60,8 @@ impl Leases {
             shard.tallies().note_debt(tally, debt);
             self.changed.push(key);
         }
-        if is_over {
+        // a node that is still joining may have to book the lease
+        if is_over && (cx.keeps_leases() || !is_owed) {
             self.registry.forget(id);
         }
     }
@@ -80,13 +77,18 @@ impl Leases {
         lease.takes_slots() && (is_cut_off || summary.silent > 0 && !is_near())
     }
 
-    /// Ends the leases that have expired, and the requests whose time is up.
+    /// Ends the leases that have expired.
     pub fn tick(&mut self, cx: &mut Context<'_>, now: Now) {
+        let (peers, members) = (&*cx.peers, cx.peers.membership().members());
+        let is_current = |(peer, _): &(PeerIndex, _)| peers[*peer].backlog() < BACKLOG_MAX;
+        let lagging = members.saturating_sub(1 + peers.live_members(now.at).filter(is_current).count());
+        if lagging > std::mem::replace(&mut self.lagging, lagging) {
+            self.registry.note_lagging(now.at);
+        }
         for _ in 0..REVIEWED_PER_TICK {
             let Some(id) = self.registry.next_due(now.at) else { break };
             self.review(cx, id, now);
         }
-        self.changed.extend(self.queues.keys());
     }
 
     /// Makes the levels and slices of concurrency limits anew, after a division or in a new table.
@@ -94,8 +96,6 @@ impl Leases {
         for (key, rule) in self.registry.keys() {
             self.follow_leases(cx, &mut cx.table().lock(key), key, rule, now);
         }
-        self.queues.values_mut().for_each(Queue::repeat);
-        self.changed.extend(self.queues.keys());
     }
 
     /// Merges a lease from the peer `from`, or from a snapshot if `from` is `None`. The node remembers the lease for
@@ -119,22 +119,9 @@ impl Leases {
         }
     }
 
-    /// Serves the requests for the keys that have changed, and queues the changes of leases for the peers.
-    pub fn serve_and_send(&mut self, cx: &mut Context<'_>, now: Now) {
-        if !self.changed.is_empty() {
-            let mut keys = std::mem::take(&mut self.changed);
-            keys.sort_unstable();
-            keys.dedup();
-            keys.iter().for_each(|key| self.serve(cx, *key, now));
-            self.changed.clear();
-        }
-        cx.peers.all().for_each(|peer| self.send_to(cx.peers, peer, now.at));
-    }
-
-    /// Refuses all requests that wait for a lease, and returns their tickets and decisions.
-    pub fn refuse_waiters(&mut self) -> Vec<(u64, Decision)> {
-        let waiters = self.queues.values_mut().flat_map(|queue| queue.waiters.drain(..));
-        waiters.map(|waiter| (waiter.ticket, Decision { allowed: false, ..waiter.refused })).collect()
+    /// Queues the changes of leases for the peers.
+    pub fn send(&self, peers: &mut Peers, now: Instant) {
+        peers.all().for_each(|peer| self.send_to(peers, peer, now));
     }
 
     /// Whether all leases that a peer lacks have been queued for it.
@@ -175,25 +162,8 @@ impl Leases {
         self.behind_until = until;
     }
 
-    /// Records what a peer's run waits for under a key.
-    pub fn take_want(&mut self, run: RunId, key: KeyId, rule: &Arc<Rule>, want: Want, now: Instant) {
-        if rule.is_concurrency() && (self.queues.len() < QUEUES_MAX || self.queues.contains_key(&key)) {
-            let until = now.plus(REPEAT_EVERY.times(4));
-            self.queues.entry(key).or_default().hear(Wanted { run, want, rule: Arc::clone(rule), until });
-            self.changed.push(key);
-        }
-    }
-
-    /// Notes that a piece of a key has arrived.
-    pub fn note_piece(&mut self, key: KeyId) {
-        if let Some(queue) = self.queues.get_mut(&key) {
-            queue.repeat();
-            self.changed.push(key);
-        }
-    }
-
-    /// Whether this node's slice of a key pays for a lease in that division, or a request waits for the key.
+    /// Whether this node's slice of a key pays for a lease in that division.
     pub fn is_in_use(&self, key: KeyId, division: Option<u64>) -> bool {
-        self.registry.paid(key, division, WHOLE) > Amount::ZERO || self.queues.contains_key(&key)
+        self.registry.paid(key, division, WHOLE) > Amount::ZERO
     }
 }

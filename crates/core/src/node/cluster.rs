@@ -3,9 +3,10 @@
 use super::NodeConfig;
 use super::suspension::Suspensions;
 use crate::clock::Clock;
-use crate::leasing::{Context, Leases};
+use crate::leasing::{Context, Leases, Outcomes};
 use crate::outbox::Outbox;
 use crate::peers::Peers;
+use crate::queues::Queues;
 use crate::replication::Replication;
 use crate::requests::{Limiter, Refunds, SmallLimits};
 use crate::summary::ClusterSummary;
@@ -18,6 +19,7 @@ pub(super) struct Cluster {
     pub peers: Peers,
     pub replication: Replication,
     pub leases: Leases,
+    pub queues: Queues,
     pub refunds: Refunds,
     pub small_limits: SmallLimits,
     pub clock: Clock,
@@ -40,6 +42,7 @@ impl Cluster {
             replication: Replication::new(&peers.membership().run_id(), config.clustered),
             peers,
             leases: Leases::default(),
+            queues: Queues::default(),
             refunds: Refunds::default(),
             small_limits: SmallLimits::default(),
             clock: Clock::default(),
@@ -54,8 +57,27 @@ impl Cluster {
 
     /// Calls the leases with the other parts that they need.
     pub fn with_leases<T>(&mut self, limiter: &Limiter, call: impl FnOnce(&mut Leases, &mut Context<'_>) -> T) -> T {
-        let Self { peers, replication, leases, refunds, small_limits, .. } = self;
-        call(leases, &mut Context { limiter, peers, replication, refunds, small_limits })
+        self.with_queues(limiter, |_, leases, cx| call(leases, cx))
+    }
+
+    /// Calls the queues with the other parts that they need.
+    pub fn with_queues<T>(
+        &mut self,
+        limiter: &Limiter,
+        call: impl FnOnce(&mut Queues, &mut Leases, &mut Context<'_>) -> T,
+    ) -> T {
+        let Self { peers, replication, leases, queues, refunds, small_limits, .. } = self;
+        call(queues, leases, &mut Context { limiter, peers, replication, refunds, small_limits })
+    }
+
+    /// Tries the waiting requests that were woken, and queues the changes of leases for the peers. Returns the keys
+    /// that were charged or refunded for leases.
+    pub fn serve(&mut self, limiter: &Limiter, now: Now) -> Outcomes {
+        let outcomes = self.leases.take_outcomes();
+        self.queues.wake(outcomes.booked.iter().map(|(key, ..)| *key));
+        self.with_queues(limiter, |queues, leases, cx| queues.serve(leases, cx, now));
+        self.leases.send(&mut self.peers, now.at);
+        outcomes
     }
 
     /// Updates the state that decisions read. Returns whether a refused request may now get another decision.

@@ -25,7 +25,11 @@ impl Node {
         now: Now,
         outbox: &mut impl Outbox,
     ) -> Result<Acquired, LeaseError> {
-        self.call_leases(now, outbox, |leases, cx| leases.acquire(cx, request, ticket, now))
+        let mut cluster = self.lock();
+        let acquired =
+            cluster.with_queues(&self.limiter, |queues, leases, cx| queues.acquire(leases, cx, request, ticket, now));
+        self.finish_quickly(cluster, now, outbox);
+        acquired
     }
 
     /// Makes a lease of a check under a rate, which `decision` has just allowed.
@@ -44,7 +48,9 @@ impl Node {
 
     /// Takes back a request whose caller has gone, whether it still waits or has its lease by now.
     pub fn abandon(&self, request: &LeaseRequest<'_>, now: Now, outbox: &mut impl Outbox) {
-        self.call_leases(now, outbox, |leases, cx| leases.abandon(cx, request, now));
+        let (key, id) = (self.key_id(request.check.limit, request.check.key).of_slots(), request.terms.id);
+        self.lock().queues.cancel_lease(self.table(), key, id);
+        self.call_leases(now, outbox, |leases, cx| leases.abandon(cx, id, now));
     }
 
     /// Renews, releases or settles a lease of any node. Only the first release or settlement counts.

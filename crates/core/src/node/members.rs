@@ -5,6 +5,7 @@ use parking_lot::MutexGuard;
 use super::cluster::Cluster;
 use super::{Node, Outbox, Suspension};
 use crate::decision::LimitRef;
+use crate::leasing::Outcomes;
 use crate::limit::Origin;
 use crate::table::Urgency;
 use crate::time::{Instant, Now};
@@ -69,21 +70,19 @@ impl Node {
         cluster.peers.membership().has_left() && cluster.peers.have_confirmed(now)
     }
 
-    /// Ends a call: does what has become due, sends all queued messages, and retries the waiting requests if the members
-    /// or their slices have changed.
+    /// Ends a call: does what has become due, tries the waiting requests that may have tokens now, and sends all queued
+    /// messages.
     pub(super) fn finish_call(&self, mut guard: MutexGuard<'_, Cluster>, now: Now, outbox: &mut impl Outbox) {
         let (cluster, limiter) = (&mut *guard, &self.limiter);
         cluster.advance(limiter, now);
-        let has_changed = cluster.publish(limiter, now.at) | std::mem::take(&mut cluster.must_retry);
-        cluster.with_leases(limiter, |leases, cx| leases.serve_and_send(cx, now));
-        let refunded = cluster.refunds.pass_on(limiter, &mut cluster.peers, now);
-        cluster.send(false, now, outbox);
-        self.unlock(guard, now, outbox);
-        if has_changed {
-            self.retries.retry_all(limiter, now, outbox);
-        } else {
-            self.retries.retry_keys(limiter, &refunded, now, outbox);
+        if cluster.publish(limiter, now.at) | std::mem::take(&mut cluster.must_retry) {
+            cluster.queues.wake_all();
         }
+        let refunded = cluster.refunds.pass_on(limiter, &mut cluster.peers, now);
+        cluster.queues.wake(refunded);
+        let outcomes = cluster.serve(limiter, now);
+        cluster.send(false, now, outbox);
+        self.unlock(guard, outcomes, outbox);
     }
 
     /// Ends a call that can't have changed the members. Only the messages that can't wait for the next tick are sent.
@@ -91,20 +90,20 @@ impl Node {
         if !cluster.refunds.is_empty() {
             return self.finish_call(cluster, now, outbox);
         }
-        cluster.with_leases(&self.limiter, |leases, cx| leases.serve_and_send(cx, now));
+        let outcomes = cluster.serve(&self.limiter, now);
         cluster.send(true, now, outbox);
-        self.unlock(cluster, now, outbox);
+        self.unlock(cluster, outcomes, outbox);
     }
 
-    /// Unlocks the cluster, and then tells `outbox` what has become of leases.
-    fn unlock(&self, mut cluster: MutexGuard<'_, Cluster>, now: Now, outbox: &mut impl Outbox) {
-        let outcomes = cluster.leases.take_outcomes();
+    /// Unlocks the cluster, and then tells `outbox` what has become of waiting requests and of leases.
+    pub(super) fn unlock(&self, mut cluster: MutexGuard<'_, Cluster>, outcomes: Outcomes, outbox: &mut impl Outbox) {
+        let answers = cluster.queues.take_answers();
+        self.note_next_due(&cluster);
         drop(cluster);
-        outcomes.answers.into_iter().for_each(|(ticket, decision)| outbox.answer(ticket, vec![decision]));
-        for (id, rule, key) in outcomes.booked {
+        for (_, rule, key) in outcomes.booked {
             let is_inline = rule.origin() == Origin::Inline;
             outbox.booked(if is_inline { LimitRef::Inline(&rule) } else { LimitRef::Named(rule.limit()) }, &key);
-            self.retries.retry_keys(&self.limiter, &[id], now, outbox);
         }
+        answers.into_iter().for_each(|(ticket, decisions)| outbox.answer(ticket, decisions));
     }
 }

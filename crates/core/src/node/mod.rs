@@ -9,10 +9,9 @@
 //!
 //! 1. the exchange of records
 //! 2. the cluster
-//! 3. the requests that wait for tokens
-//! 4. the shards of the table, in the order of their indices
-//! 5. the catalog of limits; the keys that need a search
-//! 6. a bucket of records
+//! 3. the shards of the table, in the order of their indices
+//! 4. the catalog of limits; the keys that need a search
+//! 5. a bucket of records
 
 mod audit;
 mod cluster;
@@ -28,7 +27,7 @@ mod suspension;
 mod tick;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -42,7 +41,6 @@ use crate::key::KeyId;
 use crate::limit::Limits;
 pub use crate::outbox::Outbox;
 use crate::records::{Exchange, Records};
-use crate::requests::Retries;
 pub use crate::requests::{Attempt, Limiter};
 pub use crate::summary::ClusterSummary;
 pub use crate::table::{Table, Tally};
@@ -149,7 +147,8 @@ pub struct NodeConfig {
 pub struct Node {
     replica: ReplicaId,
     limiter: Limiter,
-    retries: Retries,
+    /// See [`Self::next_due`], in nanoseconds since the start. The caller reads it often, so it needs no lock.
+    next_due: AtomicU64,
     /// The limits that callers have set, and the settings and bans of keys. They outlive a change of the configuration.
     records: Arc<Records>,
     exchange: Exchange<ReplicaId>,
@@ -166,7 +165,7 @@ impl Node {
         let records = Arc::clone(&table.catalog().records);
         Self {
             limiter: Limiter::new(table, config.clustered, config.pace.forget_after),
-            retries: Retries::default(),
+            next_due: AtomicU64::new(u64::MAX),
             records,
             exchange: Exchange::new(config.replica.clone()),
             wall: AtomicI64::new(0),

@@ -50,12 +50,12 @@ impl Node {
         if cluster.peers.end_message(peer, &header, now.at) {
             cluster.replication.take_header(&mut cluster.peers, peer, header.reports);
         }
+        cluster.queues.wake(gained);
         if may_change_members || cluster.peers[peer].feed().is_under_way() || cluster.is_leaving {
             self.finish_call(guard, now, outbox);
         } else {
             self.finish_quickly(guard, now, outbox);
         }
-        self.retries.retry_keys(limiter, &gained, now, outbox);
         result
     }
 }
@@ -116,12 +116,12 @@ impl Cluster {
         let (peers, replication, table) = (&mut self.peers, &mut self.replication, limiter.table());
         match item {
             KeyItem::Ask { demand, share, need } => {
-                let ask = Ask { demand: demand.into(), share, need };
+                let ask = (Ask { demand: demand.into(), share, need }, self.queues.has_turns(key));
                 lend::respond((peers, peer), replication, &mut table.lock(key), (key, rule), ask, now);
             }
             KeyItem::Piece(piece) => {
                 if Searcher::new(peers, replication).take_piece(peer, &mut table.lock(key), (key, rule), &piece, now) {
-                    self.leases.note_piece(key);
+                    self.queues.note_piece(key, rule, peers[peer].trip().unwrap_or_default(), now.at);
                 }
                 return true;
             }
@@ -138,12 +138,19 @@ impl Cluster {
             KeyItem::Count(count) => {
                 // A slice may be in debt after a central store has decided. The count shows that the peer can be
                 // reached again, so this node asks for tokens.
-                let cover_debt = |entry: &mut _| limiter.cover_debt(entry, now);
+                let is_sender_in_debt = count.missing > rule.whole();
+                let cover_debt = |entry: &mut _| {
+                    limiter.cover_debt(entry, now);
+                    if is_sender_in_debt {
+                        limiter.note_debt(entry, now);
+                    }
+                };
                 let shard = &mut table.lock(key);
                 return replication.take_count((peers, peer), shard, (key, rule), count, now, cover_debt) == Some(true);
             }
             KeyItem::Copy(copied) => replication.copy_key((peers, peer), table, (key, rule), copied, now),
-            KeyItem::Refund(_) | KeyItem::Lease(..) | KeyItem::Want(_) if !peers.shares_counts(peer) => {}
+            KeyItem::Refund(_) | KeyItem::Lease(..) | KeyItem::Want(_) | KeyItem::WantAbove(..)
+                if !peers.shares_counts(peer) => {}
             KeyItem::Refund(mut refund) => {
                 if !peers.shares_division(peer) {
                     // the recount between the two divisions has given out these tokens, because they are counted
@@ -156,7 +163,10 @@ impl Cluster {
                     leases.merge(cx, Some(peer), (key, rule), (*record, Nanos(kept)), now)
                 });
             }
-            KeyItem::Want(want) => self.leases.take_want(peers[peer].run_id(), key, rule, want, now.at),
+            KeyItem::Want(want) => self.queues.take_want(peers[peer].run_id(), (key, rule), want, 0, now.at),
+            KeyItem::WantAbove(want, reserved) => {
+                self.queues.take_want(peers[peer].run_id(), (key, rule), want, reserved, now.at);
+            }
         }
         false
     }

@@ -1,7 +1,11 @@
-//! The calls that decide requests, and that let them wait. [`crate::requests`] does the work.
+//! The calls that decide requests, and that let them wait. [`crate::requests`] and `queues` do the work.
 
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::cluster::Cluster;
 use super::{Attempt, Node, Outbox};
 use crate::decision::{Check, CheckError, Decision, LimitRef, Refunded, validate};
+use crate::queues::Queues;
 use crate::replication::reset_stage;
 use crate::requests::Searcher;
 use crate::time::{Instant, Nanos, Now};
@@ -104,49 +108,83 @@ impl Node {
         let cluster = &mut *guard;
         let mut searcher = Searcher::new(&mut cluster.peers, &cluster.replication);
         let without_peer = searcher.begin_all(&self.limiter, &mut cluster.small_limits, now);
-        cluster.send(true, now, outbox);
-        drop(guard);
         // without a peer to ask, the requests can be decided now
-        self.retries.retry_keys(&self.limiter, &without_peer, now, outbox);
+        cluster.queues.wake(without_peer);
+        let outcomes = cluster.serve(&self.limiter, now);
+        cluster.send(true, now, outbox);
+        self.unlock(guard, outcomes, outbox);
     }
 
     /// Lets a request that was just `refused` wait until it is granted, for at most `wait` or the `confirm_wait` of its
-    /// limits. Then [`Outbox::answer`] receives the decisions. Each `ticket` must be greater than those before. Returns
+    /// limits. Requests for a key are served in order of arrival. Then [`Outbox::answer`] receives the decisions.
+    /// Each `ticket` must be greater than those before. Returns
     /// false if waiting is useless; then `refused` is final.
     pub fn wait(&self, ticket: u64, checks: &[Check<'_>], refused: &[Decision], wait: Nanos, now: Now) -> bool {
-        self.retries.add(&self.limiter, ticket, (checks, refused), wait, now)
+        let mut cluster = self.lock();
+        let is_added =
+            cluster.with_queues(&self.limiter, |queues, _, cx| queues.add(cx, ticket, (checks, refused), wait, now));
+        self.note_next_due(&cluster);
+        is_added
     }
 
     /// Removes a request whose caller has gone.
     pub fn cancel(&self, ticket: u64) {
-        self.retries.cancel(ticket);
+        let mut cluster = self.lock();
+        cluster.queues.cancel(self.table(), ticket);
+        self.note_next_due(&cluster);
     }
 
-    /// When [`Self::retry_due`] is to be called next.
+    /// When [`Self::retry_due`] is to be called next. Any call but a check may change that time.
     #[must_use]
     pub fn next_due(&self) -> Option<Instant> {
-        self.retries.next_due()
+        Some(Instant::after_start(Nanos(self.next_due.load(Relaxed)))).filter(|due| *due < Instant::NEVER)
+    }
+
+    pub(super) fn note_next_due(&self, cluster: &Cluster) {
+        self.next_due.store(cluster.queues.next_due().unwrap_or(Instant::NEVER).since_start().0, Relaxed);
+    }
+
+    /// Sets by how much the caller's timer for [`Self::next_due`] may be late without wasting refill. Up to that time,
+    /// a request that waits for a bucket is decided as at the instant at which it was due. The default is zero.
+    pub fn set_timer_slack(&self, slack: Nanos) {
+        self.lock().queues.set_timer_slack(slack);
     }
 
     /// Retries the requests that are due.
     pub fn retry_due(&self, now: Now, outbox: &mut impl Outbox) {
-        self.retries.retry_due(&self.limiter, now, outbox);
+        if self.next_due().is_some_and(|due| due <= now.at) {
+            self.retry(now, outbox, |queues| queues.wake_due(now.at));
+        }
     }
 
     /// Retries all waiting requests.
     pub fn retry_all(&self, now: Now, outbox: &mut impl Outbox) {
-        self.retries.retry_all(&self.limiter, now, outbox);
+        self.retry(now, outbox, Queues::wake_all);
     }
 
     /// Retries the requests that wait for a key, after a refund or a reset.
     pub fn retry_key(&self, limit: LimitRef<'_>, key: &str, now: Now, outbox: &mut impl Outbox) {
-        self.retries.retry_keys(&self.limiter, &[self.key_id(limit, key)], now, outbox);
+        self.retry(now, outbox, |queues| queues.wake([self.key_id(limit, key)]));
+    }
+
+    fn retry(&self, now: Now, outbox: &mut impl Outbox, wake: impl FnOnce(&mut Queues)) {
+        let mut cluster = self.lock();
+        wake(&mut cluster.queues);
+        let had_queues = cluster.queues.has_queues();
+        let outcomes = cluster.serve(&self.limiter, now);
+        // requests that wait aside send nothing
+        if had_queues || cluster.queues.has_queues() {
+            cluster.send(true, now, outbox);
+        }
+        self.unlock(cluster, outcomes, outbox);
     }
 
     /// Responds to all waiting requests with their last decisions.
     pub fn answer_all(&self, outbox: &mut impl Outbox) {
-        let refused = self.lock().leases.refuse_waiters();
-        refused.into_iter().for_each(|(ticket, decision)| outbox.answer(ticket, vec![decision]));
-        self.retries.answer_all(outbox);
+        let mut cluster = self.lock();
+        let answers = cluster.queues.cancel_all(self.table());
+        self.note_next_due(&cluster);
+        drop(cluster);
+        answers.into_iter().for_each(|(ticket, decisions)| outbox.answer(ticket, decisions));
     }
 }

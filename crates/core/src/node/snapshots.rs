@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::Node;
 use crate::counts::Lineage;
 use crate::key::KeyId;
-use crate::lease::LeaseId;
+use crate::lease::{LeaseId, REMEMBERED};
 use crate::table::Cursor;
 use crate::time::{Nanos, Now};
 use crate::wire::DecodeError;
@@ -150,6 +150,8 @@ impl Node {
         }
         for SavedLease { key, rule, record, kept } in leases {
             let (key, kept) = (KeyId::from_bytes(key), Nanos(kept).since(Nanos(now.wall).since(Nanos(part.wall))));
+            // a lease that has expired during a long stop may still have to be refunded
+            let kept = if record.awaits_refund() { kept.max(REMEMBERED) } else { kept };
             if let Some(rule) = rule_at(rule).filter(|_| kept > Nanos::ZERO) {
                 cluster
                     .with_leases(&self.limiter, |leases, cx| leases.merge(cx, None, (key, rule), (record, kept), now));

@@ -43,7 +43,7 @@ impl Node {
         let is_idle = (peers.membership().is_settled() || !peers.are_watched() && !replication.is_adding())
             && !cluster.is_leaving
             && cluster.refunds.is_empty()
-            && !cluster.leases.has_queues()
+            && !cluster.queues.has_queues()
             && !cluster.sweeper.is_under_way();
         let rest = peers.idle_for().filter(|_| is_idle && self.table().is_idle());
         rest.map(|rest| rest.min(REPORT_SLOW_WITHIN))
@@ -101,7 +101,10 @@ impl Cluster {
             self.peers.membership_mut().request_recount();
         }
         let division = self.peers.membership().division();
-        let in_use = |entry: &Entry| entry.rule.is_concurrency() && self.leases.is_in_use(entry.key, division);
+        let in_use = |entry: &Entry| {
+            self.queues.has_queue(entry.key)
+                || entry.rule.is_concurrency() && self.leases.is_in_use(entry.key, division)
+        };
         lend::return_shares(&mut self.peers, limiter.table(), in_use, now);
     }
 

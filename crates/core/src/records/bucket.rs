@@ -28,6 +28,8 @@ pub(super) struct Bucket {
     /// The wall-clock time of the last call of [`Self::advance`]. `counts` describes the records at this time.
     time: u64,
     counts: Counts,
+    /// The number of bans under each configured limit. The empty name stands for all limits that requests define.
+    bans: BTreeMap<Box<str>, usize>,
     /// The total size in bytes of the records of limits that are set.
     limit_bytes: usize,
     /// The names of these records. Deletions may be many more, and are left out.
@@ -43,6 +45,10 @@ impl Bucket {
 
     pub const fn counts(&self) -> Counts {
         self.counts
+    }
+
+    pub fn bans_under(&self, limit: &str) -> usize {
+        self.bans.get(limit).copied().unwrap_or(0)
     }
 
     pub const fn limit_bytes(&self) -> usize {
@@ -109,7 +115,14 @@ impl Bucket {
     fn count(&mut self, record: &Record, change: isize) {
         let (count, change) = match record.subject() {
             Some(Subject { kind: Kind::Settings, .. }) => (&mut self.counts.settings, change),
-            Some(Subject { kind: Kind::Ban | Kind::InlineBan, .. }) => (&mut self.counts.bans, change),
+            Some(Subject { kind: kind @ (Kind::Ban | Kind::InlineBan), limit, .. }) => {
+                let limit = if kind == Kind::Ban { limit } else { "" };
+                match self.bans_under(limit).wrapping_add_signed(change) {
+                    0 => self.bans.remove(limit),
+                    bans => self.bans.insert(limit.into(), bans),
+                };
+                (&mut self.counts.bans, change)
+            }
             Some(Subject { kind: Kind::Limit, .. }) => {
                 if change > 0 {
                     self.set_limits.insert(record.name.clone());

@@ -95,6 +95,11 @@ impl Records {
         Counts { settings, bans, records }
     }
 
+    /// The number of bans under a configured limit, or with `None` under all limits that requests define.
+    pub(crate) fn bans_under(&self, limit: Option<&str>) -> usize {
+        self.buckets.iter().map(|bucket| bucket.read().bans_under(limit.unwrap_or_default())).sum()
+    }
+
     fn bucket(&self, name: &[u8]) -> &RwLock<Bucket> {
         &self.buckets
             [if record::is_limit(name) { LIMITS_BUCKET } else { record::hash(name, &[]) as usize % KEY_BUCKETS }]

@@ -46,6 +46,17 @@ impl Limiter {
         now: Now,
         before: &[Decision],
     ) -> Result<Vec<Decision>, (usize, CheckError)> {
+        self.check_all_behind(checks, now, before, &[])
+    }
+
+    /// Like [`Self::check_all`]. `ahead` has the [`Request::ahead`] of each check, or is empty.
+    pub(crate) fn check_all_behind(
+        &self,
+        checks: &[Check<'_>],
+        now: Now,
+        before: &[Decision],
+        ahead: &[Option<u64>],
+    ) -> Result<Vec<Decision>, (usize, CheckError)> {
         self.validate(checks)?;
         if !before.is_empty() && before.iter().all(|decision| decision.allowed) {
             let again = |(i, (check, decision)): (usize, (_, &Decision))| match decision.reason {
@@ -65,6 +76,7 @@ impl Limiter {
             now,
             attempt: before.get(i).map_or(Attempt::First, |decision| Attempt::Again(decision.reason)),
             summary,
+            ahead: ahead.get(i).copied().flatten(),
         };
         let requests: Vec<Request<'_>> = checks.iter().enumerate().map(request).collect();
         let mut decisions = self.decide_all(&requests)?;
@@ -116,7 +128,7 @@ impl Limiter {
         planned: Planned,
         is_granted: bool,
     ) -> Result<Decision, CheckError> {
-        let Request { check, id, now, attempt, summary } = *request;
+        let Request { check, id, now, attempt, summary, .. } = *request;
         let (decision, tally, enforced) = match planned {
             Planned::Decided(decision, tally, enforced) => (decision, tally, enforced),
             Planned::Entry { plan, enforced } => {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::Limiter;
 use super::concurrency::peek;
-use super::decide::{decide, delay};
-use super::response::{Outcome, banned, fixed};
+use super::decide::{decide, decide_behind, delay};
+use super::response::{Outcome, banned, fixed, refilled_in};
 use crate::amount::Amount;
 use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
 use crate::key::KeyId;
@@ -47,6 +47,8 @@ pub(super) struct Request<'a> {
     pub now: Now,
     pub attempt: Attempt,
     pub summary: ClusterSummary,
+    /// For a request in the key's queue, the tokens that earlier requests wait for. Other requests are behind all.
+    pub ahead: Option<u64>,
 }
 
 /// A decision that has not been carried out.
@@ -59,6 +61,8 @@ pub(super) struct Plan {
     pub reserved: u64,
     /// The tokens that earlier checks of the same batch want of this key.
     pub earlier: u64,
+    /// The tokens that earlier requests wait for.
+    pub ahead: u64,
     /// What the slice pays, or why the request is refused.
     pub result: Result<Amount, Reason>,
 }
@@ -67,10 +71,22 @@ impl Limiter {
     /// Decides a request, and takes its tokens if it is granted. After an error, nothing has changed.
     #[inline]
     pub(crate) fn check(&self, check: &Check<'_>, now: Now, attempt: Attempt) -> Result<Decision, CheckError> {
+        self.check_behind(check, now, attempt, None)
+    }
+
+    /// Like [`Self::check`]. See [`Request::ahead`].
+    #[inline]
+    pub(crate) fn check_behind(
+        &self,
+        check: &Check<'_>,
+        now: Now,
+        attempt: Attempt,
+        ahead: Option<u64>,
+    ) -> Result<Decision, CheckError> {
         validate(check.key, check.cost)?;
         let id = self.table.key_id(check.limit, check.key);
         let shard = &mut *self.table.lock(id);
-        let request = Request { check, id, now, attempt, summary: self.summary.at(now.at) };
+        let request = Request { check, id, now, attempt, summary: self.summary.at(now.at), ahead };
         let index = match shard.index_of(id).filter(|index| shard.has_rule(*index, check.limit)) {
             Some(index) => index,
             None => match self.check_without_entry(shard, &request)? {
@@ -114,7 +130,11 @@ impl Limiter {
         let (cost, reserved) = (check.cost, reserved(rule, check.priority)?);
         let decision = if let Some(until) = rule.banned_until() {
             rule.refuse_without_lease(cost)?;
-            banned(rule, cost, until, now)
+            let refused = banned(rule, cost, until, now);
+            // a retry can't succeed before the key has its tokens
+            let entry = shard.entry(id).filter(|entry| !refused.allowed && entry.takes_rule(rule));
+            let tokens_in = entry.map(|entry| refilled_in(entry, (cost + reserved).min(rule.capacity()), now));
+            Decision { retry_after: refused.retry_after.max(tokens_in.unwrap_or_default()), ..refused }
         } else if rule.is_concurrency() {
             peek(shard, id, rule, cost, now)?
         } else if rule.rate().is_fixed() {
@@ -145,7 +165,7 @@ impl Limiter {
             entry.slice.demand.add(now.at, cost);
         }
         let delay = if reason.is_none() && cost > 0 { delay(entry, before) } else { Nanos::ZERO };
-        if reason == Some(Reason::Unconfirmed) && summary.may_grant() && !summary.is_closed {
+        if reason == Some(Reason::Unconfirmed) && plan.ahead == 0 && summary.may_grant() && !summary.is_closed {
             self.request_search(entry, entry.needed(Amount::tokens(cost + plan.earlier), reserved), now.at);
         } else if reason.is_none() && cost > 0 && summary.members > 1 && entry.rule.is_sliced() {
             let demand = || entry.slice.demand.rate(now.at);
@@ -159,7 +179,11 @@ impl Limiter {
             }
         }
         let outcome = Outcome { cost: if reason.is_some() { cost + plan.earlier } else { cost }, reserved, reason };
-        let decision = Decision { cost, delay, ..self.decided(entry, levels, outcome, now, summary) };
+        let mut decision = Decision { cost, delay, ..self.decided(entry, levels, outcome, now, summary) };
+        if plan.ahead > 0 && !decision.allowed && reason == Some(Reason::OverLimit) {
+            let all = plan.ahead.saturating_add(outcome.cost + reserved);
+            decision.retry_after = decision.retry_after.max(refilled_in(entry, all, now));
+        }
         entry.note_decision(&decision, attempt.reason(), now.at);
         let (tally, enforced) = (entry.tally, entry.rule.spec().enforce);
         count(shard, tally, &decision, attempt, enforced);
@@ -253,7 +277,12 @@ pub(super) fn plan(
     let entry = shard.at(index, now);
     let (reserved, levels) = (reserved(&entry.rule, check.priority)?, entry.levels(now));
     let result = decide(entry, levels, check.cost + earlier, reserved, now, summary);
-    Ok(Plan { index, levels, reserved, earlier, result })
+    let ahead = request.ahead.unwrap_or_else(|| shard.queued(request.id, reserved));
+    let result = match ahead {
+        0 => result,
+        _ => decide_behind(shard.at_touched(index), levels, (check.cost + earlier, reserved), ahead, result),
+    };
+    Ok(Plan { index, levels, reserved, earlier, ahead, result })
 }
 
 #[inline]

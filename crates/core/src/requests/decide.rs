@@ -37,7 +37,7 @@ pub(super) fn decide(
     }
     // the slice holds back only its own part of the reserve, and other priorities may have taken the rest at other
     // nodes
-    if entry.is_used_up(levels, need) || reserved > 0 && !levels.total.covers(need + Amount::tokens(reserved)) {
+    if entry.is_used_up(levels, need, now) || reserved > 0 && !levels.total.covers(need + Amount::tokens(reserved)) {
         return Err(Reason::OverLimit);
     }
     let amount = entry.needed(need, reserved);
@@ -89,6 +89,27 @@ fn decide_beyond_slice(
         true if !summary.is_recounting || !levels.total.covers(need) => Reason::OverLimit,
         _ => Reason::Unconfirmed,
     })
+}
+
+/// Changes the `result` for a request if earlier requests wait for `ahead` tokens. The request passes them only if this
+/// node has the tokens for all.
+#[inline(never)]
+pub(super) fn decide_behind(
+    entry: &Entry,
+    levels: Levels,
+    (cost, reserved): (u64, u64),
+    ahead: u64,
+    result: Result<Amount, Reason>,
+) -> Result<Amount, Reason> {
+    let (rule, all) = (&entry.rule, Amount::tokens(cost.saturating_add(ahead)));
+    let is_final = cost == 0 || matches!(result, Err(Reason::TooLarge | Reason::Partition));
+    if is_final || levels.own.covers(entry.needed(all, reserved)) {
+        return result;
+    }
+    // under a fast limit, the level lacks the grants that peers have not reported yet
+    let unreported = if rule.is_slow() { Amount::ZERO } else { rule.whole().scaled(1, 10) };
+    let peers_have_all = levels.total > levels.own && levels.total.covers(all + Amount::tokens(reserved) + unreported);
+    Err(if peers_have_all { Reason::Unconfirmed } else { Reason::OverLimit })
 }
 
 /// How far this node's slice may go into debt now.

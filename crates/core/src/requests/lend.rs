@@ -15,13 +15,13 @@ use crate::time::{Nanos, Now};
 use crate::wire::{KeyItem, Piece};
 
 /// Responds to a peer that asks for tokens of a key. `rule` is the key's rule at the peer, and `shard` is the key's
-/// shard.
+/// shard. `has_turns` says whether the nodes take turns for the key, because requests wait for it.
 pub fn respond(
     (peers, peer): (&mut Peers, PeerIndex),
     replication: &mut Replication,
     shard: &mut Shard,
     (key, rule): (KeyId, &Arc<Rule>),
-    ask: Ask,
+    (ask, has_turns): (Ask, bool),
     now: Now,
 ) {
     if !peers.shares_division(peer) {
@@ -32,12 +32,18 @@ pub fn respond(
     if shard.entry_for(key, rule, now).unreported().granted > 0 {
         replication.report_key(peers, shard, key, now);
     }
+    // The tokens go to the oldest turn, unless they are reserved for a higher priority, which the peer may have. A node of
+    // version 0.2.0 has no turns under a rate.
+    let is_queued = has_turns && shard.queued(key, 0) > 0 && !peers[peer].is_of_older_version();
     let entry = shard.entry_for(key, rule, now);
     // an inline rule may change with each request, and the peer has seen the latest request
     if rule.is_inline_counter() && entry.rule.is_inline_counter() {
         entry.set_rule(Arc::clone(rule), now);
     }
-    let response = give(entry, &peers[peer], peers.me(), ask, now);
+    let response = match is_queued {
+        true => KeyItem::Nothing { left: entry.levels(now).own },
+        false => give(entry, &peers[peer], peers.me(), ask, now),
+    };
     peers[peer].queue_for_key(key, &entry.rule, response);
 }
 

@@ -8,7 +8,6 @@
 //! | `decide.rs` | whether a request is granted |
 //! | `response.rs`, `concurrency.rs` | what a decision tells the caller |
 //! | `store.rs` | checks that a central store decides |
-//! | `retry.rs` | requests that wait for tokens |
 //! | `search.rs`, `lend.rs` | asking peers for tokens; giving and returning them |
 //! | `refund.rs` | refunds and resets |
 //! | `small.rs` | which limits have fewer tokens than the cluster has nodes |
@@ -22,7 +21,6 @@ mod decide;
 pub(crate) mod lend;
 mod refund;
 mod response;
-mod retry;
 mod search;
 mod small;
 mod store;
@@ -37,7 +35,6 @@ pub use self::check::Attempt;
 pub(crate) use self::check::{count, reserved};
 pub(crate) use self::refund::{PendingRefund, Refunds};
 pub(crate) use self::response::banned;
-pub(crate) use self::retry::Retries;
 pub(crate) use self::search::Searcher;
 pub(crate) use self::small::SmallLimits;
 use crate::amount::Amount;
@@ -105,9 +102,20 @@ impl Limiter {
         std::mem::take(&mut *self.wanted.lock())
     }
 
+    /// Makes this node refuse a key whose level is in debt, even if the node's slice holds tokens.
+    pub(crate) fn note_debt(&self, entry: &mut Entry, now: Now) {
+        if self.clustered {
+            entry.note_debt(self.summary.get().members, now);
+        }
+    }
+
     /// Requests tokens from peers if this node's slice is in debt.
     pub(crate) fn cover_debt(&self, entry: &mut Entry, now: Now) {
         let is_in_debt = entry.rule.is_sliced() && !entry.slice.level(&entry.rule, now).covers(Amount::ZERO);
+        // the level of a slow limit may only seem to be in debt, because its counts have arrived late
+        if is_in_debt || !entry.rule.is_slow() {
+            self.note_debt(entry, now);
+        }
         // a slice of a concurrency limit needs no search, because its debt ends when its leases end
         if is_in_debt && !entry.rule.is_concurrency() && self.clustered && entry.search().may_begin(now.at) {
             self.request_search(entry, Amount::ZERO, now.at);

@@ -49,6 +49,15 @@ pub(crate) fn banned(rule: &Rule, cost: u64, until: u64, now: Now) -> Decision {
     }
 }
 
+/// The time until the whole limit has had that many tokens. For a window, no more than the time until it is full.
+pub(super) fn refilled_in(entry: &Entry, tokens: u64, now: Now) -> Nanos {
+    let (rule, tokens) = (&entry.rule, Amount::tokens(tokens));
+    match rule.algorithm().windowed() {
+        true => entry.known().wait_for(rule, rule.whole(), now, tokens.min(rule.whole())),
+        false => rule.fill().time_for(rule.whole(), tokens - entry.levels(now).total),
+    }
+}
+
 impl Limiter {
     /// Makes the decision. `levels` are the tokens left after it.
     #[inline(always)]

@@ -3,25 +3,11 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::decision::{Check, Decision, LimitRef, Reason};
+use crate::decision::{Check, LimitRef, Reason};
 use crate::limit::{Algorithm, Limit, Limits, RuleSpec};
-use crate::outbox::Outbox;
 use crate::peers::tests::{PACE, alone, at};
 use crate::slice::portion::Portion;
 use crate::summary::ClusterSummary;
-use crate::view::ReplicaId;
-
-/// The tickets of the requests that got a response, each with whether it was granted.
-#[derive(Default)]
-pub struct Responses(pub Vec<(u64, bool)>);
-
-impl Outbox for Responses {
-    fn send(&mut self, _: &ReplicaId, _: Vec<u8>) {}
-
-    fn answer(&mut self, ticket: u64, decisions: Vec<Decision>) {
-        self.0.push((ticket, decisions.iter().all(|decision| decision.allowed)));
-    }
-}
 
 /// A limiter whose only limit, `api`, has that rate.
 pub fn limiter(rate: &str, clustered: bool) -> Limiter {
@@ -56,22 +42,6 @@ fn a_request_in_a_window_that_joins_a_prefetch_gets_a_second_round() {
         entry.search_mut().repeat_if_due(1, false);
         assert_eq!(entry.search().batch(1, Nanos::ZERO, 0), peers_left, "{algorithm:?}");
     }
-}
-
-#[test]
-fn a_waiting_request_is_granted_when_its_token_is_due_unless_it_was_cancelled() {
-    let (limiter, retries, mut responses) = (limiter("10/s", false), Retries::default(), Responses::default());
-    limiter.check(&check(10), at(0), Attempt::First).unwrap();
-    for ticket in 1..=2 {
-        let refused = limiter.check(&check(1), at(0), Attempt::First).unwrap();
-        assert!(retries.add(&limiter, ticket, (&[check(1)], &[refused]), Nanos::SECOND, at(0)));
-    }
-    retries.cancel(1);
-    for ms in [0, 99, 100] {
-        assert_eq!(responses.0, []);
-        retries.retry_due(&limiter, at(ms), &mut responses);
-    }
-    assert_eq!((responses.0, retries.next_due()), (vec![(2, true)], None));
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod eviction;
 mod hasher;
 mod index;
 mod periods;
+mod queued;
 mod saved;
 mod shards;
 mod sweep;
@@ -31,6 +32,7 @@ pub use self::entries::EntryIndex;
 pub use self::entry::{Copied, Denial, Entry, LastReset, Levels, Reporter, Timing};
 use self::eviction::Eviction;
 use self::periods::LeftPeriods;
+use self::queued::QueuedTokens;
 pub use self::shards::Table;
 pub use self::sweep::{Sweep, Sweeper};
 pub use self::tallies::{Tallies, Tally};
@@ -56,6 +58,7 @@ pub struct Shard {
     /// Whether a level may have changed since this flag was last cleared.
     has_changed: bool,
     entries: Entries,
+    queued: QueuedTokens,
     steps: Steps,
     /// The keys whose counts have yet to be reported to peers.
     dirty: DirtyKeys,
@@ -86,6 +89,7 @@ impl Shard {
             clustered,
             has_changed: false,
             entries: Entries::new(),
+            queued: QueuedTokens::default(),
             steps: Steps::new(if clustered { 0 } else { WHOLE }),
             dirty: DirtyKeys::default(),
             entries_max: entries_max.max(1),

@@ -12,7 +12,7 @@ use crate::table::Copied;
 
 /// The total number of kinds of [`Item`], [`KeyItem`] and [`crate::records::Kind`] that this version understands. A new
 /// kind is added at the end of its enum, and a new field at the end of its item.
-pub const ITEM_KINDS: u32 = 23;
+pub const ITEM_KINDS: u32 = 24;
 /// The [`ITEM_KINDS`] of version 0.2.0, which sends no [`Item::Hearing`].
 pub(crate) const KINDS_WITHOUT_HEARING: u32 = 20;
 
@@ -100,8 +100,11 @@ pub enum KeyItem {
     /// A lease, and for how many more nanoseconds the sender remembers it. The receiver derives the lease's expiry from
     /// this time.
     Lease(Box<Record>, u64),
-    /// What the sender waits for under a concurrency limit. The item replaces the sender's previous `Want` for the key.
+    /// The oldest requests that wait at the sender. The item replaces the sender's previous `Want` or `WantAbove` for
+    /// the key. Version 0.2.0 ignores it under a rate.
     Want(Want),
+    /// Like `Want`, for requests whose priority must leave that many tokens.
+    WantAbove(Want, u64),
 }
 
 /// A share with its tokens.

@@ -16,10 +16,11 @@ use bincode::{Decode, Encode};
 
 pub(crate) use self::items::KINDS_WITHOUT_HEARING;
 pub use self::items::{CopyHead, ITEM_KINDS, Item, KeyItem, Piece, Refund};
+use crate::algorithm::DEBT_MAX;
 pub use crate::algorithm::usage::{Reading, Used};
 use crate::amount::Amount;
 use crate::counts::{ANCESTORS_MAX, Counted, Progress, RunIndex, Slot};
-use crate::lease::{BOOKINGS_MAX, HOLDER_BYTES_MAX, KEPT_MAX, Record};
+use crate::lease::{BOOKINGS_MAX, HOLDER_BYTES_MAX, KEPT_MAX, Record, Want};
 pub use crate::limit::WireRule;
 use crate::limit::{CAPACITY_MAX, COST_MAX, KEY_BYTES_MAX, LEASE_TTL_MAX};
 use crate::membership::{Listing, Status};
@@ -230,13 +231,17 @@ fn validate_digest(digest: &[Progress]) -> Result<(), DecodeError> {
 
 fn validate_for_key(about: &KeyItem) -> Result<(), DecodeError> {
     let is_amount = |amount: Amount| (Amount::ZERO..=Amount::tokens(CAPACITY_MAX)).contains(&amount);
+    let is_left = |left: Amount| left == Amount::MAX || (-DEBT_MAX..=Amount::tokens(CAPACITY_MAX)).contains(&left);
+    let is_want = |want: &Want| want.cost <= COST_MAX && want.need >= Amount::ZERO;
     match about {
         KeyItem::Ask { demand, share, need } => within(
             "a request for tokens",
             demand.is_finite() && *demand >= 0.0 && *share <= WHOLE && *need >= Amount::ZERO,
         ),
-        KeyItem::Piece(piece) => within("a piece", piece.share <= WHOLE && is_amount(piece.amount)),
-        KeyItem::Nothing { .. } => Ok(()),
+        KeyItem::Piece(piece) => {
+            within("a piece", piece.share <= WHOLE && is_amount(piece.amount) && piece.left.is_none_or(is_left))
+        }
+        KeyItem::Nothing { left } => within("what a peer holds", is_left(*left)),
         KeyItem::Count(count) => within("a count", is_slot(&count.slot) && count.increase.is_none_or(is_counted)),
         KeyItem::Refund(Refund { unplaced, uncounted, hops }) => {
             within("a refund", is_amount(*unplaced) && *uncounted <= COST_MAX && usize::from(*hops) <= 2 * MEMBERS_MAX)
@@ -246,7 +251,10 @@ fn validate_for_key(about: &KeyItem) -> Result<(), DecodeError> {
             within("a count", copied.level.part <= COUNT_MAX && copied.slots.iter().all(is_slot))
         }
         KeyItem::Lease(record, kept) => validate_lease(record, *kept),
-        KeyItem::Want(want) => within("a request for tokens", want.cost <= COST_MAX && want.need >= Amount::ZERO),
+        KeyItem::Want(want) => within("a request for tokens", is_want(want)),
+        KeyItem::WantAbove(want, reserved) => {
+            within("a request for tokens", is_want(want) && *reserved <= CAPACITY_MAX)
+        }
     }
 }
 
@@ -275,6 +283,14 @@ fn is_slot(slot: &Slot) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_peer_holds_no_more_than_a_capacity() {
+        let is_valid = |left| validate_for_key(&KeyItem::Nothing { left }).is_ok();
+        let (most, step) = (Amount::tokens(CAPACITY_MAX), Amount::from_millionths(1));
+        assert_eq!([most, -DEBT_MAX, Amount::MAX].map(is_valid), [true; 3]);
+        assert_eq!([most + step, -DEBT_MAX - step].map(is_valid), [false; 2]);
+    }
 
     #[test]
     fn unknown_items_and_trailing_fields_are_skipped() {

@@ -264,7 +264,7 @@ fn only_leases_take_tokens_and_a_reset_releases_them() {
 #[test]
 fn a_node_keeps_a_bounded_number_of_leases_and_forgets_idle_keys() {
     let mut cluster = cluster(1, 1_000_000);
-    let ids: Vec<_> = (0..LEASES_MAX).map(|_| cluster.take(0, 1).unwrap()).collect();
+    let ids: Vec<_> = (0..LEASES_MAX).map(|n| cluster.lease(0, wanted("api", &n.to_string(), 1, 0)).unwrap()).collect();
     let refused = cluster.call(0, |node, now, output| node.acquire(&wanted("api", "k", 1, 0), None, now, output));
     assert_eq!(refused, Err(LeaseError::TooMany));
     cluster.run(TTL + SECOND);

@@ -111,8 +111,8 @@ fn a_flood_of_bans_from_an_application_leaves_room_for_bans_by_hand() {
             let ban = bans::prepare(&node.limits(), node.records(), limit, key, Nanos::from_secs(60), now);
             ban.map(|ban| assert_eq!(node.merge(vec![ban], Source::Copy, now).news.len(), 1))
         };
-        (0..BANS_MAX / 2).for_each(|i| ban(LimitRef::Inline(&login), &i.to_string()).unwrap());
-        assert_eq!(ban(LimitRef::Inline(&login), "next"), Err(BanError::Full(BANS_MAX / 2)));
+        (0..BANS_MAX / 4).for_each(|i| ban(LimitRef::Inline(&login), &i.to_string()).unwrap());
+        assert_eq!(ban(LimitRef::Inline(&login), "next"), Err(BanError::Full(BANS_MAX / 4)));
         assert_eq!(ban(LimitRef::Inline(&login), "0"), Ok(()));
         assert_eq!(ban(LimitRef::Named("api"), "next"), Ok(()));
     });

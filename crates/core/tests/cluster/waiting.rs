@@ -106,16 +106,6 @@ fn a_refused_priority_does_not_refuse_another_one() {
 }
 
 #[test]
-fn a_small_request_passes_a_large_one_that_lacks_tokens() {
-    let mut cluster = cluster(1, "10/s", 10);
-    assert!(cluster.check(0, "k", 10).allowed);
-    let [large, small] = [8, 1].map(|cost| queue(&mut cluster, 0, cost, 2 * SECOND).expect("it waits"));
-    cluster.run(2 * SECOND);
-    let answered: Vec<_> = cluster.answers.iter().map(|(_, _, ticket, d)| (*ticket, d[0].allowed)).collect();
-    assert_eq!(answered, [(small, true), (large, true)]);
-}
-
-#[test]
 fn a_node_that_stops_answers_all_waiting_requests() {
     let mut cluster = cluster(1, "1/h", 1);
     assert!(cluster.check(0, "k", 1).allowed);

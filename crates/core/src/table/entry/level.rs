@@ -126,13 +126,30 @@ impl Entry {
 
     /// Whether the counts leave too little for `need`, whatever the slices hold.
     #[inline]
-    pub fn is_used_up(&self, levels: Levels, need: Amount) -> bool {
-        !levels.total.covers(need) && !(levels.total + error_max(&self.rule)).covers(need)
+    pub fn is_used_up(&self, levels: Levels, need: Amount, now: Now) -> bool {
+        !levels.total.covers(need) && !(levels.total + self.doubt(now)).covers(need)
     }
 
     /// The time until [`Self::is_used_up`] is false.
     pub fn used_up_for(&self, need: Amount, now: Now) -> Nanos {
-        self.known().wait_for(&self.rule, self.rule.whole(), now, need - error_max(&self.rule))
+        self.known().wait_for(&self.rule, self.rule.whole(), now, need - self.doubt(now))
+    }
+
+    /// How many tokens the slice may grant beyond the level, because the level may be too low. After a debt, slices
+    /// hold tokens that another slice owes, so the level counts as it is.
+    fn doubt(&self, now: Now) -> Amount {
+        if self.cold().is_some_and(|cold| now.at < cold.owes_until) { Amount::ZERO } else { error_max(&self.rule) }
+    }
+
+    /// Notes if a bucket's level is in a debt that overdrafts and late counts don't explain.
+    pub fn note_debt(&mut self, members: u16, now: Now) {
+        let (rule, debt) = (&self.rule, -self.levels(now).total - Amount::TOKEN.scaled(1, 2));
+        if debt <= Amount::ZERO || rule.algorithm().windowed() || !rule.is_sliced() {
+            return;
+        }
+        if debt > overshoot_max(rule, members).scaled(2, 1).min(rule.fill().refilled(rule.whole(), Nanos::SECOND)) {
+            self.cold_mut().owes_until = now.at.plus(self.known().wait_for(rule, rule.whole(), now, rule.whole()));
+        }
     }
 
     /// Counts a grant of `cost` tokens, of which the slice pays `paid`. `levels` must be current. Returns the tokens

@@ -94,6 +94,8 @@ struct ColdState {
     owed: (u32, Amount),
     /// For a bucket, the refunded tokens that have arrived before their grants, and when the last ones arrived.
     credit: (Amount, Instant),
+    /// For a bucket that was in debt, when it is full again.
+    owes_until: Instant,
     /// What a central store has counted.
     account: Option<Account>,
     /// What is left of the whole limit according to a central store, if that is more recent than the peers' counts.

@@ -142,7 +142,7 @@ fn a_cluster_has_the_leases_of_one_central_limiter_under_any_mix_of_features_and
         };
         std::panic::catch_unwind(run).is_err()
     };
-    // with seed 70, a lease arrives before the counts of its grant
+    // with seeds 27 and 70, a lease arrives before the counts of its grant
     let failed: Vec<u64> = (0..u64::from(crate::cases(60).cases)).chain([70]).filter(fails).collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }

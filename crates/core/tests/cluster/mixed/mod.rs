@@ -4,6 +4,7 @@
 //! cluster has come to rest, every node must have the central limiter's tokens, and must be able to grant them.
 
 mod bans;
+mod crowd;
 mod faults;
 mod leases;
 mod reference;

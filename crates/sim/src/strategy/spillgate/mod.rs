@@ -451,7 +451,7 @@ fn verdict(decision: &Decision) -> Verdict {
     use spillgate_core::decision::Reason as Core;
     let reason = match decision.reason {
         None => Reason::Granted,
-        Some(Core::OverLimit | Core::Banned) => Reason::OverLimit,
+        Some(Core::OverLimit | Core::Banned | Core::QueueFull) => Reason::OverLimit,
         Some(Core::Unconfirmed) => Reason::Unconfirmed,
         Some(Core::Partition) => Reason::Partition,
         Some(Core::TooLarge) => Reason::TooLarge,

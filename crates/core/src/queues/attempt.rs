@@ -1,0 +1,129 @@
+//! Decides a request with regard to the requests that wait before it.
+
+use super::Queues;
+use super::waiter::Waiter;
+use crate::decision::{Decision, Reason};
+use crate::key::KeyId;
+use crate::lease::{Acquired, LeaseError, LeaseRequest};
+use crate::leasing::{Ahead, Context, Leases};
+use crate::requests::Attempt;
+use crate::time::{Instant, Nanos, Now};
+use crate::waiting::{awaited, hold_time};
+
+impl Queues {
+    /// Decides a new request for a lease, see [`crate::node::Node::acquire`].
+    pub fn acquire(
+        &mut self,
+        leases: &mut Leases,
+        cx: &mut Context<'_>,
+        request: &LeaseRequest<'_>,
+        ticket: Option<u64>,
+        now: Now,
+    ) -> Result<Acquired, LeaseError> {
+        let LeaseRequest { check, wait, terms } = request;
+        let Some((key, rule)) = leases.admit(cx, request, now)? else { return Ok(Acquired::NeedsCheck) };
+        let ahead = self.queues.get(&key).map_or_else(Ahead::default, |queue| Ahead {
+            here: queue.cost(),
+            elsewhere: queue.wanted_before(cx, (0, now.wall), now.at),
+            waited: Nanos::ZERO,
+        });
+        let decision = leases.judge(cx, key, check, &rule, ahead, now);
+        let Some(ticket) = ticket.filter(|_| hold_time(&decision, *wait) > Nanos::ZERO) else {
+            return Ok(Acquired::Decided(leases.conclude(cx, key, (check, terms), &rule, decision, now)));
+        };
+        let mut waiter = Waiter::new(cx.table(), &[*check], Some(terms.clone()), vec![decision], *wait, now);
+        let (places, next) = (waiter.find_places(cx, now), waiter.deadline());
+        self.move_to(ticket, &mut waiter, places);
+        self.insert(ticket, waiter, next);
+        Ok(Acquired::Waiting(decision))
+    }
+
+    /// Decides a request again, and keeps the decisions in `waiter`. Returns when to retry if no tokens arrive, or
+    /// `None` if the decisions are final.
+    pub(super) fn attempt(
+        &self,
+        leases: &mut Leases,
+        cx: &mut Context<'_>,
+        ticket: u64,
+        waiter: &mut Waiter,
+        now: Now,
+    ) -> Option<Instant> {
+        if is_settled(waiter, now.at) {
+            return None;
+        }
+        waiter.hash_keys(cx.table());
+        if waiter.terms.is_some() {
+            return self.attempt_lease(leases, cx, ticket, waiter, now);
+        }
+        let ahead = |key| self.ahead(cx, ticket, waiter, key, now).map(|(here, elsewhere)| here + elsewhere);
+        let (checks, ahead): (_, Vec<_>) = (waiter.checks(), waiter.keys.iter().copied().map(ahead).collect());
+        let decisions = match (checks.as_slice(), waiter.refused.as_slice()) {
+            ([check], [before]) => {
+                let decision = cx.limiter.check_behind(check, now, Attempt::Again(before.reason), ahead[0]);
+                decision.ok().map(|decision| vec![decision])
+            }
+            _ => cx.limiter.check_all_behind(&checks, now, &waiter.refused, &ahead).ok(),
+        };
+        // if the request's limit has been removed, the last decision stands
+        if let Some(decisions) = decisions {
+            (waiter.refused, waiter.tried) = (decisions, now.at);
+        }
+        waiter.next(now.at).or_else(|| {
+            note_unconfirmed(cx, waiter, now.at);
+            None
+        })
+    }
+
+    fn attempt_lease(
+        &self,
+        leases: &mut Leases,
+        cx: &mut Context<'_>,
+        ticket: u64,
+        waiter: &mut Waiter,
+        now: Now,
+    ) -> Option<Instant> {
+        let (check, key, terms) = (waiter.checks()[0], waiter.keys[0], waiter.terms.as_ref()?);
+        // the limit may have been removed, or replaced by a rate
+        let Some(rule) = cx.rule_of(&check, now).ok().filter(|rule| rule.is_concurrency()) else {
+            waiter.refused[0].allowed = false;
+            return None;
+        };
+        let (here, elsewhere) = self.ahead(cx, ticket, waiter, key, now).unwrap_or_default();
+        let waited = now.at.since(waiter.start.at);
+        let decision = leases.judge(cx, key, &check, &rule, Ahead { here, elsewhere, waited }, now);
+        let is_final = waited >= hold_time(&decision, waiter.wait);
+        let decision =
+            if is_final { leases.conclude(cx, key, (&check, terms), &rule, decision, now) } else { decision };
+        waiter.refused[0] = decision;
+        waiter.next(now.at).filter(|_| !is_final)
+    }
+
+    /// The tokens that earlier requests for a key want, at this node and at peers. `None` unless the request is in the
+    /// key's queue.
+    fn ahead(&self, cx: &Context<'_>, ticket: u64, waiter: &Waiter, key: KeyId, now: Now) -> Option<(u64, u64)> {
+        let place = waiter.places.iter().find(|place| place.key == key)?;
+        Some(self.queues.get(&key)?.before(cx, ticket, place, now.at))
+    }
+}
+
+/// Whether a request that waits aside may wait no longer and its last decision still holds, because no tokens can have
+/// arrived since.
+fn is_settled(waiter: &Waiter, now: Instant) -> bool {
+    let is_over = |d: &Decision| d.reason != Some(Reason::Unconfirmed) && waiter.tried.plus(d.retry_after) > now;
+    waiter.places.is_empty()
+        && waiter.terms.is_none()
+        && waiter.next(now).is_none()
+        && awaited(&waiter.refused).all(is_over)
+}
+
+/// Records a denial for each key whose tokens have not come from peers in time.
+fn note_unconfirmed(cx: &Context<'_>, waiter: &Waiter, now: Instant) {
+    for (key, decision) in waiter.keys.iter().zip(&waiter.refused) {
+        if !decision.allowed
+            && decision.reason == Some(Reason::Unconfirmed)
+            && let Some(entry) = cx.table().lock(*key).find_untouched(*key)
+        {
+            entry.note_denied(decision.reason, now);
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! The requests that wait, for tokens under a rate or for a lease under a concurrency limit.
+//!
+//! Each key has one queue. Only the first request of a queue is tried, and new requests don't pass the queue. Each node
+//! tells its peers of its oldest requests, and free tokens go to the oldest requests that a node knows.
+//!
+//! Two kinds of requests wait *aside*, where they hold nobody up: those that only wait for a peer's piece, and those
+//! whose tokens refill can't bring in time. They are tried again when their key gains tokens.
+//!
+//! | file | does |
+//! | --- | --- |
+//! | `queue.rs` | the order of the requests for one key, here and at peers |
+//! | `waiter.rs` | a request that waits, and in which queues it belongs |
+//! | `attempt.rs` | decides a request again |
+//! | `turns.rs` | tells peers of this node's oldest requests, and gives tokens to theirs |
+
+mod attempt;
+mod queue;
+#[cfg(test)]
+mod tests;
+mod turns;
+mod waiter;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use self::queue::{Queue, Wanted};
+use self::waiter::{Place, Waiter};
+use crate::counts::RunId;
+use crate::decision::{Check, Decision};
+use crate::key::KeyId;
+use crate::lease::{LeaseId, Want};
+use crate::leasing::{Context, Leases};
+use crate::limit::Rule;
+use crate::table::Table;
+use crate::time::{Instant, Nanos, Now};
+
+/// The most keys for which a node remembers what peers wait for.
+const QUEUES_MAX: usize = 65_536;
+/// The first request of a queue is tried at least this often, because a key's rule may change at any time.
+const TRY_EVERY: Nanos = Nanos::from_millis(100);
+/// A batch that leaves one queue changes another. One call follows this many such steps, and the next call the rest.
+const ROUNDS_MAX: usize = 16;
+
+/// All requests that wait at this node, and what it knows of those at its peers.
+#[derive(Debug, Default)]
+pub struct Queues {
+    /// The requests by ticket, each with the time of its next attempt.
+    waiters: BTreeMap<u64, (Waiter, Instant)>,
+    attempts: BTreeSet<(Instant, u64)>,
+    /// The tickets of the requests that are in no queue, by key.
+    aside: BTreeSet<(KeyId, u64)>,
+    queues: BTreeMap<KeyId, Queue>,
+    /// When each queue has to tell or to give something to a peer.
+    timers: BTreeSet<(Instant, KeyId)>,
+    /// The keys whose queues have to be served.
+    changed: Vec<KeyId>,
+    /// The requests that have to be tried, although they are not the first of a queue.
+    woken: Vec<u64>,
+    answers: Vec<(u64, Vec<Decision>)>,
+    /// See [`crate::node::Node::set_timer_slack`].
+    timer_slack: Nanos,
+}
+
+impl Queues {
+    pub const fn set_timer_slack(&mut self, slack: Nanos) {
+        self.timer_slack = slack;
+    }
+
+    /// Lets a request that was just `refused` wait under `ticket`, see [`crate::node::Node::wait`].
+    pub fn add(
+        &mut self,
+        cx: &Context<'_>,
+        ticket: u64,
+        (checks, refused): (&[Check<'_>], &[Decision]),
+        wait: Nanos,
+        now: Now,
+    ) -> bool {
+        let mut waiter = Waiter::new(cx.table(), checks, None, refused.to_vec(), wait, now);
+        let Some(again) = waiter.next(now.at) else { return false };
+        let places = waiter.find_places(cx, now);
+        self.move_to(ticket, &mut waiter, places);
+        let is_searched = |key: &KeyId| cx.table().lock(*key).entry(*key).is_some_and(|e| !e.search().is_idle());
+        let next = match waiter.places.is_empty() {
+            true if waiter.keys.iter().any(is_searched) => again,
+            false if self.first_in(ticket, &waiter).next().is_none() => waiter.deadline(),
+            // tokens may have arrived since the refusal
+            _ => now.at,
+        };
+        waiter.places.iter().filter_map(|place| self.queues.get_key_value(&place.key)).for_each(|(key, queue)| {
+            cx.table().lock(*key).set_queued(*key, queue.by_priority(cx, now.at));
+        });
+        self.insert(ticket, waiter, next);
+        true
+    }
+
+    /// Removes a request, and returns its last decisions.
+    pub fn cancel(&mut self, table: &Table, ticket: u64) -> Option<Vec<Decision>> {
+        let mut waiter = self.remove(ticket)?;
+        for Place { key, .. } in self.move_to(ticket, &mut waiter, Vec::new()) {
+            if let Some(mut queue) = self.take_queue(key) {
+                // the next request in the queue is tried at once
+                queue.due = Instant::START;
+                if queue.is_idle() {
+                    table.lock(key).set_queued(key, Vec::new());
+                }
+                self.put_queue(key, queue);
+            }
+        }
+        Some(waiter.last_decisions())
+    }
+
+    /// Removes the request for the lease `id` from the queue of `key`.
+    pub fn cancel_lease(&mut self, table: &Table, key: KeyId, id: LeaseId) {
+        let is_for_lease = |ticket: &u64| self.waiters.get(ticket).is_some_and(|(waiter, _)| waiter.is_for(id));
+        if let Some(ticket) = self.queues.get(&key).and_then(|queue| queue.tickets().find(is_for_lease)) {
+            self.cancel(table, ticket);
+        }
+    }
+
+    /// Removes all requests, and returns their tickets and last decisions.
+    pub fn cancel_all(&mut self, table: &Table) -> Vec<(u64, Vec<Decision>)> {
+        let tickets: Vec<u64> = self.waiters.keys().copied().collect();
+        tickets.into_iter().filter_map(|ticket| Some((ticket, self.cancel(table, ticket)?))).collect()
+    }
+
+    /// When [`Self::wake_due`] is to be called next.
+    pub fn next_due(&self) -> Option<Instant> {
+        self.attempts.first().map(|(at, _)| *at).into_iter().chain(self.timers.first().map(|(at, _)| *at)).min()
+    }
+
+    /// Whether any key has a queue, at this node or at a peer.
+    pub fn has_queues(&self) -> bool {
+        !self.queues.is_empty()
+    }
+
+    /// Whether the key has a queue, at this node or at a peer.
+    pub fn has_queue(&self, key: KeyId) -> bool {
+        self.queues.contains_key(&key)
+    }
+
+    /// The final decisions since the last call, by ticket.
+    pub fn take_answers(&mut self) -> Vec<(u64, Vec<Decision>)> {
+        std::mem::take(&mut self.answers)
+    }
+
+    /// Makes [`Self::serve`] try the requests for keys that may have gained tokens.
+    pub fn wake(&mut self, keys: impl IntoIterator<Item = KeyId>) {
+        for key in keys {
+            self.changed.extend(self.has_queue(key).then_some(key));
+            self.wake_aside(key);
+        }
+    }
+
+    fn wake_aside(&mut self, key: KeyId) {
+        self.woken.extend(self.aside.range((key, 0)..=(key, u64::MAX)).map(|(_, ticket)| *ticket));
+    }
+
+    /// Makes [`Self::serve`] try the requests of all keys, and tell the peers of them again. A recount drops the pieces
+    /// that are in transit.
+    pub fn wake_all(&mut self) {
+        self.queues.values_mut().for_each(|queue| queue.repeat_by(Instant::START));
+        self.changed.extend(self.queues.keys());
+        let aside = self.waiters.iter().filter(|(_, (waiter, _))| waiter.places.is_empty());
+        self.woken.extend(aside.map(|(ticket, _)| *ticket));
+    }
+
+    /// Makes [`Self::serve`] do what is due.
+    pub fn wake_due(&mut self, now: Instant) {
+        self.changed.extend(self.timers.range(..=(now, KeyId(u128::MAX))).map(|(_, key)| *key));
+        for (_, ticket) in self.attempts.range(..=(now, u64::MAX)) {
+            let waiter = self.waiters.get(ticket).map(|(waiter, _)| waiter);
+            match waiter.and_then(|waiter| self.first_in(*ticket, waiter).next()) {
+                Some(key) => self.changed.push(key),
+                None => self.woken.push(*ticket),
+            }
+        }
+    }
+
+    /// Records what a peer's run waits for under a key. Its requests must leave `reserved` tokens.
+    pub fn take_want(&mut self, run: RunId, (key, rule): (KeyId, &Arc<Rule>), want: Want, reserved: u64, now: Instant) {
+        if self.has_queue(key) || want.cost > 0 && self.queues.len() < QUEUES_MAX {
+            self.queues.entry(key).or_default().hear(Wanted::new(run, want, reserved, rule, now));
+            self.changed.push(key);
+        }
+    }
+
+    /// Tries the requests that were woken, and those for the keys whose leases have changed.
+    pub fn serve(&mut self, leases: &mut Leases, cx: &mut Context<'_>, now: Now) {
+        for _ in 0..ROUNDS_MAX {
+            self.wake(leases.take_freed());
+            if self.changed.is_empty() && self.woken.is_empty() {
+                return;
+            }
+            let mut keys = std::mem::take(&mut self.changed);
+            keys.sort_unstable();
+            keys.dedup();
+            keys.into_iter().for_each(|key| self.serve_queue(leases, cx, key, now));
+            let mut seen = BTreeSet::new();
+            for ticket in std::mem::take(&mut self.woken).into_iter().filter(|ticket| seen.insert(*ticket)) {
+                self.retry(leases, cx, ticket, now);
+            }
+        }
+    }
+
+    /// Hands the free tokens of a key to the oldest requests, here or at peers.
+    fn serve_queue(&mut self, leases: &mut Leases, cx: &mut Context<'_>, key: KeyId, now: Now) {
+        let (mut due, mut tried) = (None, None);
+        while let Some(queue) = self.queues.get_mut(&key) {
+            let first = queue.tickets().next();
+            if first.is_some() && first == tried {
+                break;
+            }
+            turns::give(leases, cx, key, queue, now);
+            let Some((waiter, next)) = first.and_then(|ticket| self.waiters.get(&ticket)) else { break };
+            // A bucket that is full gains nothing, so a late timer would waste a part of the rate. The requests are
+            // decided as at the time at which the first of them was due.
+            let due = *due.get_or_insert_with(|| (*next).clamp(now.at.minus(self.timer_slack), now.at));
+            let late = if waiter.waits_for_bucket() { now.at.since(due.max(waiter.start.at)) } else { Nanos::ZERO };
+            tried = first;
+            let then = Now { at: now.at.minus(late), wall: now.wall.saturating_sub(late.0) };
+            first.into_iter().for_each(|ticket| self.retry(leases, cx, ticket, then));
+        }
+        self.changed.retain(|changed| *changed != key);
+        let Some(mut queue) = self.take_queue(key) else { return };
+        let first = queue.tickets().next().and_then(|ticket| self.waiters.get(&ticket)).map(|(waiter, _)| waiter);
+        queue.due = turns::tell(leases, cx, key, &mut queue, first, now).min(queue.next_gift(now.at));
+        if cx.table().lock(key).set_queued(key, queue.by_priority(cx, now.at)) {
+            self.wake_aside(key);
+        }
+        self.put_queue(key, queue);
+    }
+
+    /// Decides a request again. Responds to it, or lets it wait in the queues of the keys that have refused it.
+    fn retry(&mut self, leases: &mut Leases, cx: &mut Context<'_>, ticket: u64, now: Now) {
+        let Some(mut waiter) = self.remove(ticket) else { return };
+        let again = self.attempt(leases, cx, ticket, &mut waiter, now);
+        let places = if again.is_some() { waiter.find_places(cx, now) } else { Vec::new() };
+        self.move_to(ticket, &mut waiter, places);
+        let Some(again) = again else { return self.answers.push((ticket, waiter.refused)) };
+        let is_first = self.first_in(ticket, &waiter).next().is_some();
+        let next = match waiter.places.is_empty() {
+            true => again,
+            false if is_first || waiter.is_overdue(now.at) => again.min(now.at.plus(waiter.pause(TRY_EVERY))),
+            false => waiter.deadline(),
+        };
+        self.insert(ticket, waiter, next);
+    }
+
+    /// The keys in whose queues a request is the first at this node.
+    fn first_in(&self, ticket: u64, waiter: &Waiter) -> impl Iterator<Item = KeyId> {
+        let is_first = move |key: &KeyId| self.queues.get(key).and_then(|queue| queue.tickets().next()) == Some(ticket);
+        waiter.places.iter().map(|place| place.key).filter(is_first)
+    }
+
+    /// Gives a request these `places` in queues, and returns those that it had.
+    fn move_to(&mut self, ticket: u64, waiter: &mut Waiter, places: Vec<Place>) -> Vec<Place> {
+        let before = std::mem::replace(&mut waiter.places, places);
+        for place in before.iter().filter(|place| !waiter.places.iter().any(|other| other.is_same(place))) {
+            self.queues.entry(place.key).or_default().leave(ticket, place);
+            self.changed.push(place.key);
+        }
+        for place in waiter.places.iter().filter(|place| !before.iter().any(|other| other.is_same(place))) {
+            self.queues.entry(place.key).or_default().join(ticket, place, waiter.start.wall);
+            self.changed.push(place.key);
+        }
+        before
+    }
+
+    fn insert(&mut self, ticket: u64, waiter: Waiter, next: Instant) {
+        self.aside.extend(waiter.keys.iter().filter(|_| waiter.places.is_empty()).map(|key| (*key, ticket)));
+        self.attempts.insert((next, ticket));
+        self.waiters.insert(ticket, (waiter, next));
+    }
+
+    /// Removes a request, but leaves it in its queues.
+    fn remove(&mut self, ticket: u64) -> Option<Waiter> {
+        let (waiter, next) = self.waiters.remove(&ticket)?;
+        waiter.keys.iter().for_each(|key| _ = self.aside.remove(&(*key, ticket)));
+        self.attempts.remove(&(next, ticket));
+        Some(waiter)
+    }
+
+    fn take_queue(&mut self, key: KeyId) -> Option<Queue> {
+        self.queues.remove(&key).inspect(|queue| _ = self.timers.remove(&(queue.due, key)))
+    }
+
+    /// Keeps a queue, unless it is idle.
+    fn put_queue(&mut self, key: KeyId, queue: Queue) {
+        if !queue.is_idle() {
+            self.timers.extend((queue.due < Instant::NEVER).then_some((queue.due, key)));
+            self.queues.insert(key, queue);
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Tells the peers of this node's turn, and gives free tokens to the turns of peers that precede it.
+//!
+//! Tokens only move as pieces, so the order can't make the nodes exceed a limit. A piece takes along little more share
+//! than its tokens need. Most of the refill stays where it is, and goes on while the piece is in transit.
+
+use std::sync::Arc;
+
+use super::Queues;
+use super::queue::{Queue, Queued, REPEAT_EVERY, Told, Wanted};
+use super::waiter::{Place, Waiter};
+use crate::amount::Amount;
+use crate::key::KeyId;
+use crate::lease::Want;
+use crate::leasing::{Context, Leases, rounding};
+use crate::limit::{COST_MAX, Rule};
+use crate::requests::lend::cut;
+use crate::slice::share::{Share, WHOLE, part_of, share_for};
+use crate::table::{Entry, Shard};
+use crate::time::{Instant, Nanos, Now};
+use crate::wire::KeyItem;
+
+/// Under a rate, a turn has the requests that the refill of this many round trips pays for, and at least one. Changing
+/// turns takes half a round trip, so that it costs no more than 2 % of the time.
+const TURN_TRIPS: u64 = 30;
+/// Under a rate, a node's own refill and a search usually serve a request sooner than a turn does. So the peers only
+/// hear of a request that has waited for this long, and for two round trips.
+const GRACE: Nanos = Nanos::from_millis(10);
+/// The shortest time between two pieces of a bucket for the same turn.
+const GIFT_PAUSE_MIN: Nanos = Nanos::from_millis(2);
+
+impl Queues {
+    /// Whether this node or a peer has a turn for the key.
+    pub fn has_turns(&self, key: KeyId) -> bool {
+        self.queues.get(&key).is_some_and(|queue| queue.told.is_some() || !queue.wanted.is_empty())
+    }
+
+    /// Notes that a piece of a key has arrived. The peers have to hear what is still missing, also because the piece may
+    /// go on to an earlier turn.
+    pub fn note_piece(&mut self, key: KeyId, rule: &Rule, trip: Nanos, now: Instant) {
+        // under a rate, all peers send pieces at about the same time
+        let pause = if rule.is_concurrency() { Nanos::ZERO } else { trip.plus(GIFT_PAUSE_MIN) };
+        self.queues.get_mut(&key).into_iter().for_each(|queue| queue.repeat_by(now.plus(pause)));
+    }
+}
+
+/// Gives this node's free tokens to the peers whose turns precede the first request here.
+pub fn give(leases: &Leases, cx: &mut Context<'_>, key: KeyId, queue: &mut Queue, now: Now) {
+    queue.wanted.retain(|wanted| now.at < wanted.until);
+    let rank = queue.requests().next().map_or((u64::MAX, u64::MAX), |first| queue.rank(first));
+    let earlier = queue.wanted.iter().take_while(|wanted| wanted.precedes(rank, cx.peers.me())).count();
+    for wanted in queue.wanted.iter_mut().take(earlier).filter(|wanted| wanted.want.need > Amount::ZERO) {
+        let Some(peer) = cx.partner(&wanted.run, now.at) else { continue };
+        let mut shard = cx.table().lock(key);
+        let entry = entry_of(leases, cx, &mut shard, (key, &wanted.rule), now);
+        let (share, amount) = match entry.rule.algorithm().windowed() {
+            _ if !entry.rule.is_sliced() => return,
+            true => piece_of_window(entry, wanted, now),
+            false => piece_of_bucket(entry, wanted, now),
+        };
+        if share > 0 {
+            wanted.want.need -= amount.min(wanted.want.need);
+            let piece = cut(entry, share, amount, now);
+            cx.peers[peer].queue_for_key(key, &entry.rule, KeyItem::Piece(piece));
+        }
+        if wanted.want.need > Amount::ZERO {
+            return;
+        }
+    }
+}
+
+/// The entry of a key, with current levels.
+fn entry_of<'a>(
+    leases: &Leases,
+    cx: &Context<'_>,
+    shard: &'a mut Shard,
+    (key, rule): (KeyId, &Arc<Rule>),
+    now: Now,
+) -> &'a mut Entry {
+    if rule.is_concurrency() { leases.slots_of(cx, shard, key, rule, now) } else { shard.entry_for(key, rule, now) }
+}
+
+/// The tokens of this node's slice that a peer's turn may take, and the tokens of the whole limit that it must leave.
+fn free_and_kept(entry: &Entry, wanted: &Wanted, now: Now) -> (Amount, Amount) {
+    let kept = entry.needed(Amount::ZERO, wanted.reserved);
+    (entry.levels(now).own - kept, kept.scaled(WHOLE, entry.slice.share().max(1)))
+}
+
+/// The share and the tokens to give under a window or a concurrency limit. Used tokens stay with their share.
+fn piece_of_window(entry: &Entry, wanted: &mut Wanted, now: Now) -> (Share, Amount) {
+    let (whole, level, (free, kept)) = (entry.rule.whole(), entry.levels(now).own, free_and_kept(entry, wanted, now));
+    if level + Amount::SLACK < entry.capacity() && !entry.rule.is_concurrency() {
+        wanted.next_gift = now.at.plus(entry.wait_for(level.max(Amount::ZERO) + Amount::SLACK, now));
+    }
+    let unused = entry.slice.share().saturating_sub(share_for(whole, entry.capacity() - level));
+    let tokens = if kept > Amount::ZERO { wanted.want.need.min(free) } else { wanted.want.need };
+    let share = share_for(whole - kept, tokens).min(unused);
+    Some((share, part_of(whole, share))).filter(|(_, amount)| *amount > Amount::ZERO).unwrap_or_default()
+}
+
+/// The share and the tokens to give under a bucket.
+fn piece_of_bucket(entry: &Entry, wanted: &mut Wanted, now: Now) -> (Share, Amount) {
+    let (whole, own, level) = (entry.rule.whole(), entry.slice.share(), entry.levels(now).own);
+    let ((free, kept), Want { cost, need, .. }) = (free_and_kept(entry, wanted, now), wanted.want);
+    // what a piece may hold at first, so that it is not full before the turn has all its tokens
+    let room = whole - kept - Amount::tokens(cost);
+    if room < Amount::tokens(cost) && level.covers(Amount::ZERO) {
+        return (own, level.max(Amount::ZERO));
+    }
+    // each node gives its part of the need, so that the turn has its tokens when one central bucket would
+    let part = part_of(need, own);
+    let is_due = free >= need || now.at >= wanted.next_gift && free + free >= part;
+    if is_due || now.at >= wanted.next_gift {
+        let pause = entry.rule.fill().time_for(entry.capacity(), if is_due { part } else { part - free });
+        wanted.next_gift = now.at.plus(pause.max(GIFT_PAUSE_MIN));
+    }
+    if !is_due || free <= Amount::ZERO {
+        return (0, Amount::ZERO);
+    }
+    let share = share_for(room, free.min(need)).min(own);
+    // the remaining tokens must fit the remaining share
+    let amount = (free.min(need) + part_of(kept, share)).max(level - part_of(whole, own - share));
+    (share, amount.min(level).min(part_of(whole, share)))
+}
+
+/// Tells the peers of this node's turn, if that has changed or is due to be repeated. `first` is the first request
+/// here. Returns when this function is to be called again.
+pub fn tell(
+    leases: &Leases,
+    cx: &mut Context<'_>,
+    key: KeyId,
+    queue: &mut Queue,
+    first: Option<&Waiter>,
+    now: Now,
+) -> Instant {
+    let trip = Nanos::from_millis(cx.limiter.summary().get().trip_ms.max(1).into());
+    let first = first.and_then(|waiter| Some((waiter, waiter.places.iter().find(|place| place.key == key)?)));
+    let first = first.filter(|(waiter, Place { rule, .. })| {
+        // a request that waits for less than one turn would often end before the tokens come
+        let is_long = rule.is_concurrency() || waiter.wait >= trip.times(TURN_TRIPS);
+        cx.limiter.is_clustered() && is_long && rule.is_sliced() && !rule.rate().is_fixed()
+    });
+    let (turn, rule) = match (first.zip(queue.requests().next()), &queue.told) {
+        (Some(((waiter, place), request)), told) => {
+            let earliest = waiter.start.at.plus(GRACE).plus(trip.times(2));
+            if told.is_none() && now.at < earliest && !place.rule.is_concurrency() {
+                return earliest;
+            }
+            let turn = turn(leases, cx, queue, (place, request), trip, now);
+            // under a rate, the need changes all the time, and the peers can do without that
+            let is_same = |told: &&Told| told.want == turn.want || !place.rule.is_concurrency();
+            if let Some(told) = queue.turn_of(request).filter(is_same).filter(|told| now.at < told.again) {
+                return told.again;
+            }
+            (Some(turn), Arc::clone(&place.rule))
+        }
+        (None, Some(told)) => (None, Arc::clone(&told.rule)),
+        (None, None) => return Instant::NEVER,
+    };
+    let item = match &turn {
+        Some(Told { want, reserved: 0, .. }) => KeyItem::Want(*want),
+        Some(Told { want, reserved, .. }) => KeyItem::WantAbove(*want, *reserved),
+        None => KeyItem::Want(Want::default()),
+    };
+    let live: Vec<_> = cx.peers.live_members(now.at).map(|(peer, _)| peer).filter(|p| cx.peers.has_room(*p)).collect();
+    live.into_iter().for_each(|peer| cx.peers[peer].queue_for_key(key, &rule, item.clone()));
+    queue.told = turn;
+    queue.told.as_ref().map_or(Instant::NEVER, |told| told.again)
+}
+
+/// The turn that the `first` request of the queue belongs to.
+fn turn(
+    leases: &Leases,
+    cx: &Context<'_>,
+    queue: &Queue,
+    (Place { key, rule, .. }, first): (&Place, &Queued),
+    trip: Nanos,
+    now: Now,
+) -> Told {
+    let (known, (reserved, since)) = (queue.turn_of(first), queue.rank(first));
+    let (mut last, mut cost) = (first.ticket, first.cost);
+    for request in queue.requests().skip(1).take_while(|request| request.reserved == reserved) {
+        let has_time = || !rule.is_concurrency() && rule.rate().time_for(cost + request.cost) <= trip.times(TURN_TRIPS);
+        if !known.map_or_else(has_time, |told| told.tickets.contains(&request.ticket)) {
+            break;
+        }
+        (last, cost) = (request.ticket, cost + request.cost);
+    }
+    let mut shard = cx.table().lock(*key);
+    let entry = entry_of(leases, cx, &mut shard, (*key, rule), now);
+    let levels = entry.levels(now);
+    let need = if rule.is_concurrency() {
+        let need = Amount::tokens(queue.cost().min(levels.remaining()).max(cost)) - levels.own;
+        if need > rounding(cx.limiter.summary().get()) { need } else { Amount::ZERO }
+    } else if queue.wanted_before(cx, (reserved, since), now.at) > 0 {
+        // the tokens of this node go to the earlier turns
+        Amount::tokens(cost)
+    } else {
+        (entry.needed(Amount::tokens(cost), reserved) - levels.own).max(Amount::ZERO)
+    };
+    let (want, again) = (Want { since, cost: cost.min(COST_MAX), need }, now.at.plus(REPEAT_EVERY));
+    Told { want, reserved, tickets: first.ticket..=last, rule: Arc::clone(rule), again }
+}

@@ -1,0 +1,207 @@
+//! A request that waits, and the queues in which it belongs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::amount::Amount;
+use crate::decision::{Check, Decision, LimitRef, Reason};
+use crate::key::KeyId;
+use crate::lease::{LeaseId, Terms};
+use crate::leasing::Context;
+use crate::limit::Rule;
+use crate::table::Table;
+use crate::time::{Instant, Nanos, Now};
+use crate::waiting::{SOONEST, next};
+
+/// A request for a lease that waits for a peer's piece is tried this often.
+const TRY_LEASE_EVERY: Nanos = Nanos::from_millis(10);
+
+/// A [`Check`] that owns its strings.
+#[derive(Clone, Debug)]
+struct Owned {
+    /// The request's own rule, or else the name of a configured limit.
+    limit: Result<Arc<Rule>, Box<str>>,
+    plan: Option<Box<str>>,
+    key: Box<str>,
+    cost: u64,
+    priority: Box<str>,
+}
+
+impl Owned {
+    fn new(check: &Check<'_>) -> Self {
+        Self {
+            limit: match check.limit {
+                LimitRef::Inline(rule) => Ok(Arc::clone(rule)),
+                LimitRef::Named(name) | LimitRef::Plan(name, _) => Err(name.into()),
+            },
+            plan: if let LimitRef::Plan(_, plan) = check.limit { Some(plan.into()) } else { None },
+            key: check.key.into(),
+            cost: check.cost,
+            priority: check.priority.into(),
+        }
+    }
+
+    fn as_check(&self) -> Check<'_> {
+        let limit = match &self.limit {
+            Ok(rule) => LimitRef::Inline(rule),
+            Err(name) => LimitRef::Named(name).or_plan(self.plan.as_deref()),
+        };
+        Check { limit, key: &self.key, cost: self.cost, priority: &self.priority }
+    }
+}
+
+/// A request's place in the queue of a key.
+#[derive(Clone, Debug)]
+pub struct Place {
+    pub key: KeyId,
+    pub rule: Arc<Rule>,
+    /// The tokens that the request's priority must leave. The fewer, the higher the priority.
+    pub reserved: u64,
+    pub cost: u64,
+    /// The time from the last attempt until this node's slice holds the tokens.
+    pub refilled_in: Nanos,
+}
+
+impl Place {
+    pub fn is_same(&self, other: &Self) -> bool {
+        (self.key, self.reserved, self.cost) == (other.key, other.reserved, other.cost)
+    }
+}
+
+/// A waiting request: one check, several that are granted together or not at all, or a request for a lease.
+#[derive(Debug)]
+pub struct Waiter {
+    checks: Vec<Owned>,
+    /// The terms of a lease under a concurrency limit.
+    pub terms: Option<Terms>,
+    /// The keys of the checks.
+    pub keys: Vec<KeyId>,
+    /// The decisions of the last attempt, one for each check.
+    pub refused: Vec<Decision>,
+    /// Empty if the request waits aside.
+    pub places: Vec<Place>,
+    /// When the request arrived. `wait` is how long its caller is willing to wait.
+    pub start: Now,
+    pub wait: Nanos,
+    /// When the request was last tried.
+    pub tried: Instant,
+}
+
+impl Waiter {
+    /// A request that was refused just now.
+    pub fn new(
+        table: &Table,
+        checks: &[Check<'_>],
+        terms: Option<Terms>,
+        refused: Vec<Decision>,
+        wait: Nanos,
+        now: Now,
+    ) -> Self {
+        let (checks, keys, places) = (checks.iter().map(Owned::new).collect(), Vec::new(), Vec::new());
+        let mut waiter = Self { checks, terms, keys, refused, places, start: now, wait, tried: now.at };
+        waiter.hash_keys(table);
+        waiter
+    }
+
+    /// Computes the ids of the keys. They change when the node joins a cluster.
+    pub fn hash_keys(&mut self, table: &Table) {
+        let ids = self.checks.iter().map(Owned::as_check).map(|check| table.key_id(check.limit, check.key));
+        self.keys = ids.map(|id| if self.terms.is_some() { id.of_slots() } else { id }).collect();
+    }
+
+    pub fn checks(&self) -> Vec<Check<'_>> {
+        self.checks.iter().map(Owned::as_check).collect()
+    }
+
+    /// Whether the request is for that lease.
+    pub fn is_for(&self, id: LeaseId) -> bool {
+        self.terms.as_ref().is_some_and(|terms| terms.id == id)
+    }
+
+    /// Whether the request is a single check that waits for the refill of a bucket.
+    pub fn waits_for_bucket(&self) -> bool {
+        self.checks.len() == 1 && self.places.iter().all(|place| !place.rule.algorithm().windowed())
+    }
+
+    /// The response to a request that is not decided again. Even a dry run gets no lease then.
+    pub fn last_decisions(mut self) -> Vec<Decision> {
+        self.refused.iter_mut().for_each(|decision| decision.allowed &= self.terms.is_none());
+        self.refused
+    }
+
+    /// The end of the caller's wait.
+    pub const fn deadline(&self) -> Instant {
+        self.start.at.plus(self.wait)
+    }
+
+    /// Whether the caller's wait is over. The request may still wait for a peer's piece.
+    pub fn is_overdue(&self, now: Instant) -> bool {
+        now >= self.deadline()
+    }
+
+    /// When to retry if no tokens arrive. `None` if the request may wait no longer.
+    pub fn next(&self, now: Instant) -> Option<Instant> {
+        next(&self.refused, self.start.at, self.wait, now)
+    }
+
+    /// The time until the next attempt of a request whose turn it is, at most `longest`.
+    pub fn pause(&self, longest: Nanos) -> Nanos {
+        if self.terms.is_some() && self.refused.iter().any(|decision| decision.reason != Some(Reason::OverLimit)) {
+            return TRY_LEASE_EVERY;
+        }
+        let refilled_in = self.places.iter().map(|place| place.refilled_in).max().filter(|time| *time > Nanos::ZERO);
+        refilled_in.map_or(longest, |time| time.clamp(SOONEST, longest))
+    }
+
+    /// The queues in which the request belongs after its last attempt.
+    ///
+    /// A batch waits only in the queues of the keys that have refused it. Otherwise a batch that waits for one
+    /// customer's key would hold up a key that all customers share. But it keeps a place that it has if it needs the
+    /// place again soon, so that it does not lose each key while it waits for the other.
+    pub fn find_places(&self, cx: &Context<'_>, now: Now) -> Vec<Place> {
+        let checks = self.checks.iter().map(Owned::as_check).zip(&self.keys).zip(&self.refused);
+        if self.terms.is_some() {
+            let place = |((check, key), _): ((Check<'_>, &KeyId), _)| {
+                let rule = cx.rule_of(&check, now).ok()?;
+                Some(Place { key: *key, rule, reserved: 0, cost: check.cost, refilled_in: Nanos::ZERO })
+            };
+            return checks.filter_map(place).collect();
+        }
+        if self.is_overdue(now.at) {
+            return Vec::new();
+        }
+        let is_refusal = |decision: &Decision| !decision.allowed && decision.reason.is_some();
+        let longest = self.refused.iter().filter(|d| is_refusal(d)).map(|d| d.retry_after).max().unwrap_or(Nanos::MAX);
+        let is_kept = |key| self.places.iter().any(|at| at.key == key && longest <= at.rule.rate().time_for(at.cost));
+        let mut wanted = BTreeMap::new();
+        for ((check, key), decision) in checks {
+            let (sum, is_needed) = wanted.entry(*key).or_insert((Check { cost: 0, ..check }, is_kept(*key)));
+            (sum.cost, *is_needed) = (sum.cost + check.cost, *is_needed || is_refusal(decision));
+        }
+        let needed = wanted.into_iter().filter(|(_, (_, is_needed))| *is_needed);
+        let places = needed.map(|(key, (check, _))| self.place_under_rate(cx, key, &check, now));
+        places.collect::<Option<_>>().unwrap_or_default()
+    }
+
+    /// The request's place in the queue of a key. `None` if refill can't bring the tokens before the wait ends.
+    fn place_under_rate(&self, cx: &Context<'_>, key: KeyId, check: &Check<'_>, now: Now) -> Option<Place> {
+        let (mut shard, summary) = (cx.table().lock(key), cx.limiter.summary().get());
+        let index = shard.index_of(key).filter(|index| check.cost > 0 && shard.has_rule(*index, check.limit))?;
+        let entry = shard.at(index, now);
+        let (rule, reserved) = (Arc::clone(&entry.rule), entry.rule.reserved(check.priority)?);
+        let all = Amount::tokens(check.cost + reserved);
+        let refilled_in = entry.wait_for(entry.needed(Amount::tokens(check.cost), reserved), now);
+        // the shares of silent members are out of reach
+        let heard = summary.members.saturating_sub(summary.silent);
+        let is_in_reach = all <= rule.whole().scaled(heard.into(), summary.members.max(1).into());
+        let together = if is_in_reach { entry.known().wait_for(&rule, rule.whole(), now, all) } else { Nanos::MAX };
+        let soonest = refilled_in.min(together).max(entry.used_up_for(Amount::tokens(check.cost), now));
+        (soonest <= self.deadline().since(now.at)).then_some(Place {
+            key,
+            rule,
+            reserved,
+            cost: check.cost,
+            refilled_in,
+        })
+    }
+}
