@@ -17,9 +17,9 @@ use crate::driver::{BatchError, Held, worth_holding};
 pub(super) enum FirstResult {
     /// The final decision.
     Decided(Decision),
-    /// Redis decides, or this node's refusal may become a grant while the response is held. The slot must be kept for
+    /// Redis decides, or this node's refusal may become a grant while the response is held. A slot must be kept for
     /// that time. The decision is this node's own, if it has made one.
-    Open(OwnedSemaphorePermit, Option<Decision>),
+    Open(Option<OwnedSemaphorePermit>, Option<Decision>),
 }
 
 impl Api {
@@ -31,8 +31,7 @@ impl Api {
         }
     }
 
-    /// A permit to hold a response, or to wait for Redis. If none is free, this node responds at once, so that
-    /// waiting requests don't block others.
+    /// One of the [`Api::hold_permits`], if any is free.
     pub(super) fn slot(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.hold_permits).try_acquire_owned().ok()
     }
@@ -46,14 +45,23 @@ impl Api {
             FirstResult::Open(_slot, decided) if wait == Nanos::ZERO => {
                 self.driver.check_wait(&check, wait, decided).await
             }
-            FirstResult::Open(_slot, decided) => {
-                let mut held = [Held { check, wait, outcome: decided.map(Ok) }];
-                self.hold_open(&mut held, reached(eof)).await;
-                let [Held { outcome, .. }] = held;
-                outcome.unwrap_or_else(|| self.driver.check(&check))
-            }
+            FirstResult::Open(_slot, decided) => self.check_open(check, wait, decided, eof).await,
         };
         outcome.map(|decision| self.driver.conclude(&check, decision)).map_err(|e| self.problem(&e))
+    }
+
+    /// Like [`Self::check`], but counts no refusal toward a ban. `decided` is this node's decision, if it has made one.
+    pub(super) async fn check_open(
+        &self,
+        check: Check<'_>,
+        wait: Nanos,
+        decided: Option<Decision>,
+        eof: Option<&Eof>,
+    ) -> Result<Decision, CheckError> {
+        let mut held = [Held { check, wait, outcome: decided.map(Ok) }];
+        self.hold_open(&mut held, reached(eof)).await;
+        let [Held { outcome, .. }] = held;
+        outcome.unwrap_or_else(|| self.driver.check(&check))
     }
 
     /// Decides several checks, and holds the response like [`Self::check`]. `wait` returns how long the check at an
@@ -145,9 +153,11 @@ impl Api {
         let conclude = |decision| FirstResult::Decided(self.driver.conclude(&wanted.check(), decision));
         match decided {
             Some(decision) if !worth_holding(&decision, wanted.wait) => Ok(conclude(decision)),
+            // the driver bounds the requests that wait for tokens
+            _ if decided.is_some() || wanted.wait > Nanos::ZERO => Ok(FirstResult::Open(None, decided)),
             _ => match self.slot() {
-                Some(slot) => Ok(FirstResult::Open(slot, decided)),
-                None => decided.map_or_else(|| self.decide(wanted), Ok).map(conclude),
+                Some(slot) => Ok(FirstResult::Open(Some(slot), None)),
+                None => self.decide(wanted).map(conclude),
             },
         }
     }

@@ -182,10 +182,10 @@ pub struct Api {
     pub control: Arc<dyn Control>,
     /// Who may do what.
     pub access: Arc<Access>,
-    /// Permits to hold responses. Without a free permit, the node responds at once.
+    /// Permits to wait for Redis, or for a peer to book a lease. Without a free permit, the node responds at once.
     pub hold_permits: Arc<Semaphore>,
 }
 
-/// The most responses that a node holds at once, while their requests wait for tokens or for confirmation. Each takes
-/// some kilobytes, and the node decides its request again whenever there is news about the key.
+/// The number of [`Api::hold_permits`]. Requests that wait for tokens have bounds of their own, see
+/// [`crate::driver::WAITING_MAX`].
 pub const HELD_MAX: usize = 4096;

@@ -51,6 +51,8 @@ pub enum Kind {
     LeaseEnded,
     /// The node keeps no more leases.
     TooManyLeases,
+    /// The key holds its part of the leases that the node keeps.
+    TooManyLeasesOfKey,
     /// The new configuration has a mistake; the old one stays in force.
     ReloadRefused,
     /// The node is still joining its cluster, or waiting for Redis.
@@ -95,6 +97,10 @@ impl Kind {
             Self::LeaseEnded => ("urn:spillgate:problem:lease-ended", "Lease ended", StatusCode::GONE),
             Self::TooManyLeases => {
                 ("urn:spillgate:problem:too-many-leases", "Too many leases", StatusCode::SERVICE_UNAVAILABLE)
+            }
+            // not 503, which a client may take for an outage, and then allow the request
+            Self::TooManyLeasesOfKey => {
+                ("urn:spillgate:problem:too-many-leases", "Too many leases", StatusCode::TOO_MANY_REQUESTS)
             }
             Self::ReloadRefused => {
                 ("urn:spillgate:problem:reload-refused", "Reload refused", StatusCode::UNPROCESSABLE_ENTITY)

@@ -10,6 +10,7 @@ pub mod demo;
 mod doctor;
 mod exit;
 mod key;
+mod lease;
 mod limit;
 mod output;
 mod paging;
@@ -35,6 +36,7 @@ pub use credentials::CredentialArgs;
 pub use demo::args::{AccuracyName, DemoArgs};
 pub use doctor::args::DoctorArgs;
 pub use key::args::{KeyArgs, KeyCommand};
+pub use lease::{LeaseArgs, LeaseCommand};
 pub use limit::args::{LimitArgs, LimitCommand};
 pub use run::RunArgs;
 pub use serve::ServeArgs;
@@ -83,6 +85,8 @@ pub enum Command {
     Reset(ResetArgs),
     /// Run a command under a lease, like flock across machines.
     Run(RunArgs),
+    /// Show who holds leases.
+    Lease(LeaseArgs),
     /// Set or delete a limit on all nodes while they run.
     Limit(LimitArgs),
     /// Give single keys a plan, a rate or a calendar of their own, also from a CSV file.
@@ -120,6 +124,7 @@ pub fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Reset(args) => check::args::reset(&args),
         Command::Limit(args) => limit::args::run(&args),
         Command::Run(args) => run::run(&args),
+        Command::Lease(args) => lease::run(&args),
         Command::Key(args) => key::run(&args),
         Command::Ban(args) => ban::run(&args),
         Command::Status(args) => status::args::run(&args),

@@ -30,6 +30,7 @@ impl Drop for Waiting<'_> {
         shared.waiting.lock().remove(&self.ticket);
         if let Some(request) = self.request {
             shared.node.abandon(request, self.driver.now(), &mut &*shared);
+            self.driver.wake_if_urgent();
         }
     }
 }
@@ -43,7 +44,7 @@ impl Driver {
         LeaseId(high << 64 | low)
     }
 
-    /// Decides a request for a lease under a concurrency limit. If it `may_wait`, the answer is held until `gone`
+    /// Decides a request for a lease under a concurrency limit. The answer is held until `gone`
     /// resolves at the latest. Returns `None` if the limit has a rate, see [`Self::reserve`].
     ///
     /// # Errors
@@ -51,18 +52,19 @@ impl Driver {
     pub async fn acquire(
         &self,
         request: &LeaseRequest<'_>,
-        may_wait: bool,
         gone: impl Future<Output = ()>,
     ) -> Result<Option<Decision>, LeaseError> {
+        let seat = self.seat([&request.check], request.wait);
+        let request = &LeaseRequest { wait: seat.wait, ..request.clone() };
         let (ticket, (sender, answer)) = (self.0.tickets.fetch_add(1, Relaxed), oneshot::channel());
         self.0.waiting.lock().insert(ticket, sender);
         let mut waiting = Waiting { driver: self, ticket, request: None };
-        let ticket = Some(ticket).filter(|_| may_wait && !self.0.closing.load(Relaxed));
+        let ticket = Some(ticket).filter(|_| seat.may_wait() && !self.0.closing.load(Relaxed));
         let acquired = self.0.node.acquire(request, ticket, self.now(), &mut &*self.0);
         self.hurry();
         let refused = match acquired? {
             Acquired::NeedsCheck => return Ok(None),
-            Acquired::Decided(decision) => return Ok(Some(decision)),
+            Acquired::Decided(decision) => return Ok(Some(seat.explain(decision))),
             Acquired::Waiting(refused) => Decision { allowed: false, ..refused },
         };
         waiting.request = Some(request);
@@ -72,7 +74,7 @@ impl Driver {
             answer = answer => answer.ok().and_then(|decisions| decisions.first().copied()),
         };
         waiting.request = waiting.request.filter(|_| answer.is_none());
-        Ok(answer.or(Some(refused)))
+        Ok(Some(seat.explain(answer.unwrap_or(refused))))
     }
 
     /// Makes a lease of a check under a rate, which `decision` has just allowed.

@@ -5,6 +5,7 @@ mod clock;
 mod durations;
 mod leases;
 mod records;
+mod room;
 #[cfg(test)]
 mod tests;
 mod wait;
@@ -19,7 +20,7 @@ use parking_lot::Mutex;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Refunded};
 use spillgate_core::limit::Limits;
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox, Restored, Suspension};
-use spillgate_core::time::{Nanos, Now};
+use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::{Explanation, PeerView, ReplicaId, TopBy, TopKey};
 use spillgate_core::wire::DecodeError;
 use tokio::sync::{Notify, oneshot};
@@ -27,7 +28,11 @@ use tokio::sync::{Notify, oneshot};
 use clock::Clock;
 
 pub use durations::Durations;
+pub use room::{Crowd, WAITING_MAX};
 pub use wait::{Held, worth_holding};
+
+/// The runtime's timers fire a millisecond late, and later on a busy machine. See [`Node::set_timer_slack`].
+const TIMER_SLACK: Nanos = Nanos::from_millis(10);
 
 /// A check of a batch could not be decided. No check of the batch changed anything, unless the limits were replaced
 /// meanwhile.
@@ -85,6 +90,9 @@ struct Shared {
     clock: Clock,
     /// Signals work that can't wait for the next tick.
     urgent: Notify,
+    /// When [`Driver::run_urgent`] wakes up by itself, in nanoseconds since the start.
+    alarm: AtomicU64,
+    room: room::Room,
     /// Whether the next tick is postponed, and the signal that a request has ended that.
     is_resting: AtomicBool,
     woken: Notify,
@@ -132,10 +140,13 @@ impl Driver {
     pub fn new(config: NodeConfig, limits: Limits) -> Self {
         let (node, clock) = (Node::new(config, limits), Clock::new());
         node.set_clock(clock.look());
+        node.set_timer_slack(TIMER_SLACK);
         Self(Arc::new(Shared {
             node,
             clock,
             urgent: Notify::new(),
+            alarm: AtomicU64::new(u64::MAX),
+            room: room::Room::default(),
             is_resting: AtomicBool::new(false),
             woken: Notify::new(),
             closing: AtomicBool::new(false),
@@ -212,12 +223,13 @@ impl Driver {
         if self.0.is_resting.load(Relaxed) && self.0.is_resting.swap(false, Relaxed) {
             self.0.woken.notify_one();
         }
-        self.ask_peers_soon();
+        self.wake_if_urgent();
     }
 
-    /// Asks the node's peers for tokens at once, if a request lacks them.
-    fn ask_peers_soon(&self) {
-        if self.0.node.needs_peers() {
+    /// Wakes [`Self::run_urgent`] if a request lacks tokens that peers may have, or is due before the alarm.
+    fn wake_if_urgent(&self) {
+        let is_sooner = |due: Instant| due.since_start().0 < self.0.alarm.load(Relaxed);
+        if self.0.node.needs_peers() || self.0.node.next_due().is_some_and(is_sooner) {
             self.0.urgent.notify_one();
         }
     }
@@ -268,6 +280,7 @@ impl Driver {
     fn note_refund(&self, limit: LimitRef<'_>, key: &str) {
         self.0.node.flush(self.now(), &mut &*self.0);
         self.0.node.retry_key(limit, key, self.now(), &mut &*self.0);
+        self.wake_if_urgent();
         if let Some(store) = self.active_store() {
             store.note_refund(limit, key);
         }
@@ -338,7 +351,7 @@ impl Driver {
     /// [`DecodeError`].
     pub fn receive(&self, from: &ReplicaId, bytes: &[u8]) -> Result<(), DecodeError> {
         let heard = self.0.node.receive(from, bytes, self.now(), &mut &*self.0);
-        self.ask_peers_soon();
+        self.wake_if_urgent();
         heard
     }
 
@@ -354,6 +367,7 @@ impl Driver {
     pub fn tick(&self) {
         self.0.node.set_clock(self.0.clock.look());
         self.0.node.tick(self.now(), &mut &*self.0);
+        self.wake_if_urgent();
     }
 
     /// Postpones the next tick for as long as the node allows, or until a request comes. Returns whether a request came.
@@ -372,7 +386,9 @@ impl Driver {
     /// when they are due.
     pub async fn run_urgent(&self) {
         loop {
-            let due = self.0.node.next_due().map(|due| due.since(self.now().at));
+            self.0.alarm.store(u64::MAX, Relaxed);
+            let due = self.0.node.next_due().inspect(|due| self.0.alarm.store(due.since_start().0, Relaxed));
+            let due = due.map(|due| due.since(self.now().at));
             tokio::select! {
                 () = self.0.urgent.notified() => {}
                 () = tokio::time::sleep(due.unwrap_or(Nanos::SECOND).into()) => {}

@@ -39,6 +39,7 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         if self.driver.0.waiting.lock().remove(&self.ticket).is_some() {
             self.driver.0.node.cancel(self.ticket);
+            self.driver.wake_if_urgent();
         }
     }
 }
@@ -74,15 +75,16 @@ impl Driver {
         if !worth_holding(&decision, wait) {
             return Ok(decision);
         }
-        if self.decides_alone() {
-            let answer = self.wait(std::slice::from_ref(check), vec![decision], wait).await;
-            return Ok(answer.first().copied().unwrap_or(decision));
+        let seat = self.seat([check], wait);
+        if seat.may_wait() && self.decides_alone() {
+            let answer = self.wait(std::slice::from_ref(check), vec![decision], seat.wait).await;
+            return Ok(seat.explain(answer.first().copied().unwrap_or(decision)));
         }
-        while let Some(pause) = self.pause(&[decision], wait, start) {
+        while let Some(pause) = self.pause(&[decision], seat.wait, start).filter(|_| seat.may_wait()) {
             tokio::time::sleep(pause.into()).await;
             decision = self.decide(check, Attempt::Again(decision.reason)).await?;
         }
-        Ok(decision)
+        Ok(seat.explain(decision))
     }
 
     /// How long to wait before the next attempt, or `None` if the time is up.
@@ -103,7 +105,7 @@ impl Driver {
         if !self.0.node.wait(ticket, checks, &refused, wait, self.now()) {
             return refused;
         }
-        self.0.urgent.notify_one();
+        self.wake_if_urgent();
         answer.await.unwrap_or(refused)
     }
 
@@ -182,19 +184,21 @@ impl Driver {
     /// [`BatchError`].
     pub async fn check_all(&self, checks: &[Check<'_>], wait: Nanos) -> Result<Vec<Decision>, BatchError> {
         let start = self.now().at;
-        let decisions = self.decide_all(checks, &[]).await?;
-        if !decisions.iter().any(|decision| decision.reason.is_some()) {
+        let mut decisions = self.decide_all(checks, &[]).await?;
+        if self.pause(&decisions, wait, start).is_none() {
             return Ok(decisions);
         }
-        if self.decides_alone() {
-            return Ok(self.wait(checks, decisions, wait).await);
+        let lacking = checks.iter().zip(&decisions).filter(|(_, decision)| decision.reason.is_some());
+        let seat = self.seat(lacking.map(|(check, _)| check), wait);
+        if seat.may_wait() && self.decides_alone() {
+            decisions = self.wait(checks, decisions, seat.wait).await;
+        } else {
+            while let Some(pause) = self.pause(&decisions, seat.wait, start).filter(|_| seat.may_wait()) {
+                tokio::time::sleep(pause.into()).await;
+                decisions = self.decide_all(checks, &decisions).await?;
+            }
         }
-        let mut decisions = decisions;
-        while let Some(pause) = self.pause(&decisions, wait, start) {
-            tokio::time::sleep(pause.into()).await;
-            decisions = self.decide_all(checks, &decisions).await?;
-        }
-        Ok(decisions)
+        Ok(decisions.into_iter().map(|decision| seat.explain(decision)).collect())
     }
 
     async fn decide_all(&self, checks: &[Check<'_>], before: &[Decision]) -> Result<Vec<Decision>, BatchError> {

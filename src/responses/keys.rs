@@ -32,6 +32,8 @@ pub struct Key {
     pub used: u64,
     pub resets_at: Option<String>,
     pub banned_until: Option<String>,
+    /// How many requests with `wait_ms` wait for the key at this node.
+    pub waiting: usize,
 }
 
 /// What one run of a node has granted a key.
@@ -69,6 +71,9 @@ pub struct TopKey {
     /// Tokens asked for each second. It is absent unless the list is sorted by it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub demand: Option<f64>,
+    /// How many requests with `wait_ms` wait for the key at this node.
+    #[serde(default)]
+    pub waiting: usize,
 }
 
 /// The settings of a key. What is not set is absent.

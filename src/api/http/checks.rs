@@ -56,9 +56,7 @@ pub async fn decide<'b>(api: &Api, body: &'b [u8], eof: Option<&Eof>) -> Result<
 pub async fn many(api: &Api, body: &[u8], eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
     let batch = request::batch(body)?;
     api.refuse_if_draining()?;
-    let slot = api.slot();
-    // without a slot the response is not held, though Redis may still decide
-    let wait = |i: usize| if slot.is_some() { batch.checks[i].wait } else { Nanos::ZERO };
+    let wait = |i: usize| batch.checks[i].wait;
     let asked: Vec<_> = batch.checks.iter().map(CheckRequest::check).collect();
     let decisions = api.checks(&asked, batch.mode, wait, eof).await.map_err(|e| api.problem_of_item(&e))?;
     let answers = asked.iter().zip(&decisions);

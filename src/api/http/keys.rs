@@ -20,12 +20,13 @@ pub async fn get_key(State(api): Shared, path: PathResult<(String, String)>) -> 
         Some(explanation) if !usage.rule.rate().is_fixed() => view::key(&limit, &key, explanation),
         _ => view::unknown_key(&limit, &key, &usage.rule),
     };
-    Ok(answer::json(&view::with_usage(state, &usage)))
+    let waiting = api.driver.waiting_for(LimitRef::Named(&limit), &key);
+    Ok(answer::json(&view::with_usage(Key { waiting, ..state }, &usage)))
 }
 
 /// Lists the busiest keys.
 #[utoipa::path(get, path = "/v1/top", params(TopQuery), responses((status = 200, body = Top), (status = 503)))]
 pub async fn list_busiest_keys(State(api): Shared, uri: Uri) -> Answered {
     let (by, n) = parameters::top(&uri)?;
-    run_blocking(move || answer::json(&view::top(&api, by, api.driver.top(by, n)))).await
+    run_blocking(move || answer::json(&view::top(&api, by, n))).await
 }

@@ -25,6 +25,10 @@ use crate::schemas;
 const LISTED_DEFAULT: usize = 1000;
 const LISTED_MAX: usize = 10_000;
 
+/// The refusal of a request for a lease that is willing to wait this long does not count toward a ban. Such a caller
+/// waits for its turn, as `spillgate run` does, and asks again when its wait ends.
+const PATIENT_WAIT: Nanos = Nanos::SECOND;
+
 type Answered = Result<Response<Bytes>, Problem>;
 type Routed = Result<Response<Body>, Problem>;
 
@@ -63,13 +67,16 @@ pub async fn take(api: &Api, body: &[u8], eof: Option<&Eof>) -> Answered {
     let (wanted, terms) = request::lease(body, api.driver.new_lease_id())?;
     api.refuse_if_draining()?;
     let request = LeaseRequest { check: wanted.check(), wait: wanted.wait, terms };
-    let (slot, gone) = (api.slot(), reached(eof.filter(|_| wanted.wait > Nanos::ZERO)));
-    let acquired = api.driver.acquire(&request, slot.is_some(), gone).await.map_err(|e| problem(api, &e))?;
-    drop(slot);
-    let decision = match acquired {
+    let gone = reached(eof.filter(|_| wanted.wait > Nanos::ZERO));
+    let is_patient = wanted.wait >= PATIENT_WAIT;
+    let decision = match api.driver.acquire(&request, gone).await.map_err(|e| problem(api, &e))? {
+        Some(decision) if is_patient => decision,
         Some(decision) => api.driver.conclude(&request.check, decision),
         None => {
-            let decision = api.check(&wanted, eof).await?;
+            let decision = match is_patient {
+                true => api.check_open(request.check, wanted.wait, None, eof).await.map_err(|e| api.problem(&e))?,
+                false => api.check(&wanted, eof).await?,
+            };
             if decision.allowed {
                 api.driver.reserve(&request, &decision).map_err(|e| api.problem(&e))?;
             }
@@ -107,6 +114,7 @@ fn problem(api: &Api, error: &LeaseError) -> Problem {
         }
         LeaseError::Holder(_) | LeaseError::NoRate(_) => Kind::InvalidValue,
         LeaseError::TooMany => Kind::TooManyLeases,
+        LeaseError::TooManyOfKey(_) => Kind::TooManyLeasesOfKey,
         LeaseError::Unknown | LeaseError::Ended(_) => Kind::LeaseEnded,
         LeaseError::Unavailable => Kind::Unavailable,
     };
@@ -115,7 +123,7 @@ fn problem(api: &Api, error: &LeaseError) -> Problem {
 
 /// Decides a check, and makes a lease of it.
 #[utoipa::path(post, path = "/v1/leases", operation_id = "take_lease", request_body = request::LeaseBody<'_>,
-    responses((status = 200, body = DecisionAndLease), (status = 404), (status = 503)))]
+    responses((status = 200, body = DecisionAndLease), (status = 404), (status = 429), (status = 503)))]
 pub async fn post(State(api): Shared, request: Request<Body>) -> Routed {
     let eof = request.extensions().get::<Eof>().cloned();
     let body = body::read(request).await?;

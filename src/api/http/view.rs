@@ -9,6 +9,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::api::{Api, ChangeView};
+use crate::driver::Crowd;
 use crate::responses::{self, millis};
 
 /// Shows only the ends of the overrides' keys, where they are secret. A prefix names no key, and stays.
@@ -141,7 +142,14 @@ pub fn with_usage(state: responses::Key, usage: &KeyUsage) -> responses::Key {
 pub const TOP_MAX: usize = 1000;
 
 /// The busiest keys, busiest first.
-pub fn top(api: &Api, by: TopBy, keys: Vec<TopKey>) -> responses::Top {
+pub fn top(api: &Api, by: TopBy, n: usize) -> responses::Top {
+    let (mut keys, crowds) = (api.driver.top(by, n), api.driver.crowds());
+    // a key has no demand while all its callers wait
+    let is_unlisted = |crowd: &&Crowd| !keys.iter().any(|top| top.key == crowd.key && top.limit == crowd.limit);
+    let unlisted = crowds.iter().filter(is_unlisted).take(n.saturating_sub(keys.len()));
+    let quiet = |Crowd { limit, key, .. }| TopKey { limit, key, granted: 0, denied: 0, demand: 0.0 };
+    keys.extend(unlisted.cloned().map(quiet).collect::<Vec<_>>());
+    let waiting: BTreeMap<_, _> = crowds.iter().map(|crowd| ((&*crowd.limit, &*crowd.key), crowd.waiting)).collect();
     let by = match by {
         TopBy::Granted => "granted",
         TopBy::Denied => "denied",
@@ -151,6 +159,7 @@ pub fn top(api: &Api, by: TopBy, keys: Vec<TopKey>) -> responses::Top {
     let json = |k: TopKey| responses::TopKey {
         key: api.shown_key(&k.limit, Origin::Inline, &k.key).into_owned(),
         secret: api.has_secret_keys(&k.limit, Origin::Inline),
+        waiting: waiting.get(&(&*k.limit, &*k.key)).copied().unwrap_or(0),
         limit: k.limit,
         granted: k.granted,
         denied: k.denied,

@@ -52,8 +52,8 @@ pub struct Waiting {
     pub resp3: bool,
     /// The reply's place in the output, in bytes.
     pub at: usize,
-    /// One of the slots that limit how many replies a node holds at once.
-    pub _slot: OwnedSemaphorePermit,
+    /// One of the slots that limit how many checks wait for Redis.
+    pub _slot: Option<OwnedSemaphorePermit>,
 }
 
 /// One client's session.

@@ -117,12 +117,15 @@ fn say(text: &str) {
 }
 
 fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+}
+
+fn check(args: &RunArgs) -> Check {
+    args.plan.iter().fold(Check::new(args.limit.as_str(), &args.key).cost(args.cost), Check::plan)
 }
 
 fn request(args: &RunArgs, wait: Duration) -> LeaseRequest {
-    let check = Check::new(args.limit.as_str(), &args.key).cost(args.cost).wait_ms(millis(wait));
-    let check = args.plan.iter().fold(check, Check::plan);
+    let check = check(args).wait_ms(millis(wait));
     let holder = args.holder.clone().unwrap_or_else(|| {
         format!("{} {} {}", gethostname::gethostname().display(), std::process::id(), args.command[0].display())
     });
@@ -135,26 +138,26 @@ fn request(args: &RunArgs, wait: Duration) -> LeaseRequest {
 async fn take(client: &Client, args: &RunArgs) -> anyhow::Result<Option<Lease>> {
     let asking = client.inner().clone().unavailable(Unavailable::Error);
     let wait = if args.no_wait { Some(Nanos::ZERO) } else { args.wait };
-    let deadline = wait.map(|wait| Instant::now() + wait.into());
-    // The first request does not wait. A node that has answered it may then restart without ending the wait.
-    let mut is_first = true;
+    // A node that has answered once may restart without ending the wait. A peek is no refusal that counts toward a ban.
+    let may_retry = wait != Some(Nanos::ZERO);
+    if may_retry {
+        asking.check(&check(args).cost(0)).await.map_err(|error| client.explain(error))?;
+    }
+    let mut sent = Instant::now();
+    let deadline = wait.map(|wait| sent + wait.into());
     loop {
-        let sent = Instant::now();
         let left = deadline.map_or(WAIT_MAX, |deadline| (deadline - sent).min(WAIT_MAX));
-        let answer = asking.lease(request(args, if is_first { Duration::ZERO } else { left })).await;
-        let is_last = left.is_zero();
-        match answer {
+        let refused = match asking.lease(request(args, left)).await {
             Ok(Leased::Granted(lease)) => return Ok(Some(lease)),
-            Ok(Leased::Denied(decision)) if is_last || decision.retry_after_ms.is_none() => {
-                say(&format!("no lease ({}), so the command was not run", decision.reason.unwrap_or_default()));
-                return Ok(None);
-            }
-            Ok(Leased::Denied(_)) => {}
-            Err(Error::Unavailable(_)) if !is_first && !is_last => {}
+            Ok(Leased::Denied(decision)) => Ok(decision.reason.unwrap_or_default()),
+            Err(error @ Error::Unavailable(_)) if may_retry => Err(error),
             Err(error) => return Err(client.explain(error)),
-        }
-        if !std::mem::take(&mut is_first) {
-            sleep_until(sent + RETRY_INTERVAL.min(left)).await;
+        };
+        sleep_until(sent + RETRY_INTERVAL.min(left)).await;
+        sent = Instant::now();
+        if deadline.is_some_and(|deadline| deadline <= sent) {
+            say(&format!("no lease ({}), so the command was not run", refused.map_err(|error| client.explain(error))?));
+            return Ok(None);
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::responses::TopKey;
 
 /// How many queries the average covers. One query measures only a fraction of a second.
 const QUERIES: f64 = 10.0;
-/// Below this average a key is left out.
+/// Below this average a key is left out, unless requests wait for it.
 const LEAST: f64 = 0.05;
 
 /// The average demand for each key of the last queries.
@@ -22,13 +22,15 @@ impl Busy {
     pub(super) fn add(&mut self, latest: &[TopKey]) -> Vec<TopKey> {
         self.queries += 1.0;
         let weight = 1.0 / self.queries.min(QUERIES);
-        self.keys.values_mut().for_each(|(demand, _)| *demand *= 1.0 - weight);
+        for (demand, state) in self.keys.values_mut() {
+            (*demand, state.waiting) = (*demand * (1.0 - weight), 0);
+        }
         for key in latest {
             let (demand, state) = self.keys.entry([key.limit.clone(), key.key.clone()]).or_default();
             *demand += key.demand.unwrap_or_default() * weight;
             *state = key.clone();
         }
-        self.keys.retain(|_, (demand, _)| *demand >= LEAST);
+        self.keys.retain(|_, (demand, state)| *demand >= LEAST || state.waiting > 0);
         let mut busiest: Vec<_> = self.keys.iter().collect();
         busiest.sort_by(|(a, (x, _)), (b, (y, _))| y.total_cmp(x).then_with(|| a.cmp(b)));
         busiest.into_iter().map(|(_, (demand, state))| TopKey { demand: Some(*demand), ..state.clone() }).collect()

@@ -52,6 +52,7 @@ impl Detail {
         };
         let left = format!("Left: {:.0} of {} on all nodes together.", known.level.floor(), known.capacity);
         let mut lines = vec![why, left];
+        lines.extend((known.waiting > 0).then(|| format!("Requests that wait at this node: {}.", known.waiting)));
         if let Some(weight) = known.weight.filter(|_| known.accuracy != "gossip") {
             let (own, others) = (weight * 100.0, 100.0 - weight * 100.0);
             lines.push(format!("This node's share of the limit: {own:.0} %, the others': {others:.0} %."));

@@ -48,7 +48,7 @@ impl Kind {
             Self::Limits => {
                 vec![text("LIMIT", 11), granted, text("PER KEY", 9), denied, number("KEYS", 7), text("DENIED FOR", 24)]
             }
-            Self::Busiest => vec![text("KEY", 16), number("ASKED", 8), denied, text("LIMIT", 16)],
+            Self::Busiest => vec![text("KEY", 16), number("ASKED", 8), number("WAIT", 5), denied, text("LIMIT", 16)],
             Self::Denied => vec![text("KEY", 16), denied, granted, text("LIMIT", 16)],
             Self::Members => {
                 vec![text("NODE", 12), text("STATE", 7), number("TRIP", 7), granted, denied, text("ADDRESS", 21)]
@@ -171,7 +171,8 @@ fn denied_row(key: &TopKey) -> Vec<String> {
 }
 
 fn busy_row(key: &TopKey) -> Vec<String> {
-    vec![printable(&key.key), rate(key.demand.unwrap_or_default()), key.denied.to_string(), printable(&key.limit)]
+    let (asked, waiting) = (rate(key.demand.unwrap_or_default()), key.waiting.to_string());
+    vec![printable(&key.key), asked, waiting, key.denied.to_string(), printable(&key.limit)]
 }
 
 fn lease_row(lease: &Lease) -> Vec<String> {

@@ -271,7 +271,7 @@ async fn limits_and_keys_are_explained() {
     assert_eq!(limits["limits"][0], expected);
     // a key without requests is full, by its own rule
     let unknown = daemon.get_raw("/v1/keys/api/vip-x").await;
-    let expected = r#"{"limit":"api","key":"vip-x","algorithm":"token-bucket","accuracy":"bounded","rate":"1/h","capacity":500,"level":500.0,"unacked":0.0,"allowance":null,"weight":null,"demand":0.0,"bound":null,"window":null,"last_denied":null,"last_denied_age_ms":null,"replicas":[],"plan":null,"used":0,"resets_at":null,"banned_until":null}"#;
+    let expected = r#"{"limit":"api","key":"vip-x","algorithm":"token-bucket","accuracy":"bounded","rate":"1/h","capacity":500,"level":500.0,"unacked":0.0,"allowance":null,"weight":null,"demand":0.0,"bound":null,"window":null,"last_denied":null,"last_denied_age_ms":null,"replicas":[],"plan":null,"used":0,"resets_at":null,"banned_until":null,"waiting":0}"#;
     assert_eq!(unknown.text(), expected);
     daemon.check("ü/x", 25).await;
     let known = good(&daemon.get_raw("/v1/keys/api/%C3%BC/x").await);

@@ -33,8 +33,8 @@ use crate::harness::relay::{Path, Relay};
 const HUNDRED: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\naccuracy = \"strict\"\n";
 const PLENTY: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 1000000\naccuracy = \"gossip\"\n";
 
-/// The most requests that may wait at a node. Others are answered at once.
-const HELD_MAX: usize = spillgate::api::HELD_MAX;
+/// The most requests that may wait for one key at a node. Others are answered at once.
+const HELD_MAX: usize = spillgate::driver::WAITING_MAX / 2;
 
 #[tokio::test]
 async fn callers_that_wait_keep_nobody_out_and_no_grant_is_lost() {
@@ -51,14 +51,21 @@ async fn callers_that_wait_keep_nobody_out_and_no_grant_is_lost() {
         asking.spawn(async move {
             let mut connection = Http1::tcp(address).await;
             connection.send(waiting).await;
-            let allowed = connection.answer().await.json()["allowed"] == true;
+            let answer = connection.answer().await.json();
+            let allowed = answer["allowed"] == true;
+            assert!(allowed || answer["reason"] == "queue_full", "{answer}");
             refused.fetch_add(u64::from(!allowed), Relaxed);
             u64::from(allowed)
         });
     }
     until("those beyond are told to come again", async || refused.load(Relaxed) >= more as u64).await;
     assert_eq!(refused.load(Relaxed), more as u64, "and none besides");
-    assert_eq!(daemon.check("other", 1).await["allowed"], true);
+    assert_eq!(daemon.check("other", 1000).await["allowed"], true);
+    let other = daemon.post("/v1/check", json!({"limit": "api", "key": "other", "wait_ms": 10})).await.unwrap();
+    assert_eq!(other["reason"], "over_limit", "it has had room to wait");
+    assert_eq!(daemon.get("/v1/keys/api/k").await["waiting"], HELD_MAX);
+    let top = daemon.get("/v1/top?by=demand").await;
+    assert!(top["keys"].as_array().unwrap().iter().any(|top| top["key"] == "k" && top["waiting"] == HELD_MAX), "{top}");
     assert_eq!(daemon.get("/v1/keys/api/k").await["level"].as_f64().map(f64::round), Some(0.0));
     let reset = daemon.post("/v1/reset", json!({"limit": "api", "key": "k"})).await.unwrap();
     assert_eq!(reset["remaining"], 1000);

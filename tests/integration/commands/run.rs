@@ -264,3 +264,26 @@ async fn a_command_keeps_its_lease_while_the_daemon_restarts() {
     assert_eq!(ended(child).await, (0, String::new()));
     assert_eq!(subject.holders().await, 0);
 }
+
+#[tokio::test]
+async fn a_waiting_command_earns_no_ban_and_waits_while_the_concurrency_is_0() {
+    let limit = "[[limit]]\nname = 'jobs'\nconcurrency = 1\nban = { after = 1, for = '1h' }\n";
+    let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(limit)).await;
+    let spillgate = |args: &[&str]| {
+        let mut command = command(args);
+        command.env("SPILLGATE_ADDR", format!("http://{}", daemon.http));
+        command
+    };
+    let set = async |concurrency| finish(spillgate(&["key", "set", "jobs", "k", "--concurrency", concurrency])).await;
+    set("0").await.good();
+    finish(spillgate(&["run", "jobs", "k", "--wait", "1s", "--", "true"])).await.assert_fails(1, &["(over_limit)"]);
+    let args = ["run", "jobs", "k", "--holder", "nightly", "--", "cat"];
+    let mut child = spillgate(&args).stdin(Stdio::piped()).spawn().unwrap();
+    until("it waits", async || daemon.get("/v1/keys/jobs/k").await["waiting"] == 1).await;
+    set("1").await.good();
+    let list = async |key| finish(spillgate(&["lease", "list", "jobs", key])).await;
+    until("it is listed", async || list("k").await.good().contains("nightly")).await;
+    assert!(!list("other").await.good().contains("nightly"));
+    drop(child.stdin.take());
+    assert_eq!(ended(child).await.0, 0);
+}

@@ -55,25 +55,20 @@ async fn a_client_that_closes_while_it_waits_is_not_charged() {
 }
 
 #[tokio::test]
-async fn checks_are_answered_at_once_while_no_slot_is_free() {
+async fn checks_that_wait_take_no_slot_and_end_with_their_connection() {
     let resp = resp_with(Readiness::Ready, None, 2);
     let (mut waiting, mut other) = (Client::of(&resp), Client::of(&resp));
-    // a check that doesn't wait leaves its slot free
-    other.ask("SPILLGATE.CHECK api k", "*20\r\n$7\r\nallowed\r\n:1\r\n").await;
-    other.until("$6\r\nreason\r\n$-1\r\n").await;
-    waiting.ask("SPILLGATE.CHECK api k 999", "*20\r\n$7\r\nallowed\r\n:1\r\n").await;
+    waiting.ask("SPILLGATE.CHECK api k 1000", "*20\r\n$7\r\nallowed\r\n:1\r\n").await;
     waiting.until("$6\r\nreason\r\n$-1\r\n").await;
-    waiting.send("SPILLGATE.CHECK api k WAIT 60000\r\n".repeat(2)).await;
-    while resp.api.hold_permits.available_permits() > 0 {
+    waiting.send("SPILLGATE.CHECK api k WAIT 60000\r\n".repeat(3)).await;
+    while resp.api.driver.waiting_for(spillgate_core::decision::LimitRef::Named("api"), "k") < 3 {
         tokio::task::yield_now().await;
     }
+    assert_eq!(resp.api.hold_permits.available_permits(), 2);
     other.ask("CL.THROTTLE k 0 1 3600", "*5\r\n:0\r\n").await;
-    other.until(":3600\r\n").await;
-    other.ask("SPILLGATE.CHECK api k WAIT 60000", "*20\r\n$7\r\nallowed\r\n:0\r\n").await;
-    // a client that disconnects frees its slots
     drop(waiting.stream);
     timeout(DEADLINE, waiting.served).await.unwrap().unwrap();
-    assert_eq!(resp.api.hold_permits.available_permits(), 2);
+    assert!(resp.api.driver.crowds().is_empty());
 }
 
 #[tokio::test]
