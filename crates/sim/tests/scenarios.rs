@@ -100,6 +100,23 @@ fn the_quick_ones_come_to_what_they_claim() {
 }
 
 #[test]
+fn requests_wait_about_as_long_as_in_one_central_queue_with_any_number_of_nodes() {
+    let text = std::fs::read_to_string(directory().join("vendor-queue.toml")).unwrap();
+    for nodes in [3, 10, 50] {
+        let text =
+            text.replace("count = 10", &format!("count = {nodes}")).replace("duration = \"8s\"", "duration = \"3s\"");
+        let scenario = Scenario::parse("vendor-queue", &text, &|_| Err("no files".to_owned())).unwrap();
+        // a run of 50 nodes takes some seconds
+        let strategies = &scenario.strategies[..if nodes < 50 { 2 } else { 1 }];
+        for result in run_all(&scenario, strategies, &[scenario.seed], 2, &|_| {}) {
+            let failed: Vec<String> = failures(&scenario, &result).iter().map(ToString::to_string).collect();
+            assert!(failed.is_empty() && result.violations.is_empty(), "{nodes}: {failed:#?} {:#?}", result.violations);
+            assert!(result.measures.value("queue_wait_max_ms").unwrap() > 500.0, "the requests queue");
+        }
+    }
+}
+
+#[test]
 fn equal_seeds_give_equal_runs_and_others_do_not() {
     let scenario = load("partition-even");
     let strict = strategy::find("strict").unwrap();

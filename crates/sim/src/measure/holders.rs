@@ -47,8 +47,8 @@ struct Admitted {
 pub(super) struct Queues(BTreeMap<(LimitIndex, KeyIndex), Admitted>);
 
 impl Queues {
-    /// Whether the request gets its tokens within its wait.
-    pub fn admit(&mut self, scenario: &Scenario, request: &Request) -> bool {
+    /// How long the request waits for its tokens. `None` if they would come too late.
+    pub fn admit(&mut self, scenario: &Scenario, request: &Request) -> Option<Nanos> {
         let workload = &scenario.workloads[usize::from(request.workload)];
         let capacity = scenario.rule(request.limit, request.key).capacity();
         let queue = self.0.entry((request.limit, request.key)).or_default();
@@ -61,10 +61,10 @@ impl Queues {
         }
         if request.cost > capacity || begins.since(request.at) > workload.wait {
             queue.ends.extend(ended);
-            return false;
+            return None;
         }
         queue.ends.push(Reverse((begins.plus(workload.lasts.unwrap_or_default()), request.cost)));
         (queue.held, queue.last) = (held + request.cost, begins);
-        true
+        Some(begins.since(request.at))
     }
 }

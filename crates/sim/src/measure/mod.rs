@@ -3,6 +3,7 @@
 mod durations;
 mod excess;
 mod holders;
+mod queue;
 mod refused;
 mod results;
 mod stated;
@@ -16,6 +17,7 @@ use spillgate_core::time::{Instant, Nanos, Now};
 pub use durations::{Durations, Spread};
 pub use excess::Excess;
 pub use holders::Holders;
+pub use queue::Queueing;
 pub use refused::Refused;
 pub use results::{KeyClass, LimitMeasures, Measures, Volume};
 pub use stated::{Stated, Uncovered};
@@ -26,6 +28,7 @@ use crate::cluster::WALL_AT_START;
 use crate::observe::{Decided, Fault, Observation, Reason, Request};
 use crate::scenario::{KeyIndex, LimitIndex, Scenario};
 use holders::Queues;
+use queue::CentralWaits;
 use timeline::Spans;
 
 /// What was requested and admitted under one key.
@@ -79,6 +82,8 @@ pub struct Measure<'s> {
     stated: Vec<Stated>,
     central: Buckets,
     queues: Queues,
+    /// `None` if no workload waits.
+    central_waits: Option<CentralWaits>,
     holders: Holders,
     convergence: Durations,
     waits: Durations,
@@ -110,6 +115,7 @@ impl<'s> Measure<'s> {
             measures: Measures { limits, ..Measures::default() },
             central: Buckets::default(),
             queues: Queues::default(),
+            central_waits: scenario.workloads.iter().any(|w| w.wait > Nanos::ZERO).then(CentralWaits::default),
             holders: Holders::default(),
             convergence: Durations::default(),
             waits: Durations::default(),
@@ -156,10 +162,14 @@ impl<'s> Measure<'s> {
         }
         let rule = self.scenario.rule(request.limit, request.key);
         let now = Now { at: Instant::after_start(request.at), wall: WALL_AT_START + request.at.0 };
-        let is_allowed = match rule.is_concurrency() {
-            true => self.queues.admit(self.scenario, request),
-            false => self.central.decide(rule, now, request.limit, request.key, request.cost).allowed,
+        let (is_allowed, wait) = if rule.is_concurrency() {
+            let wait = self.queues.admit(self.scenario, request);
+            (wait.is_some(), wait)
+        } else {
+            let wait = self.central_waits.as_mut().and_then(|waits| waits.admit(self.scenario, request));
+            (self.central.decide(rule, now, request.limit, request.key, request.cost).allowed, wait)
         };
+        self.central_waits.iter_mut().zip(wait).for_each(|(waits, wait)| waits.offered(request, wait));
         if !is_allowed {
             return;
         }
@@ -179,6 +189,7 @@ impl<'s> Measure<'s> {
         let Decided { at, request, verdict } = decided;
         self.reasons[verdict.reason as usize] += 1;
         self.waits.add(decided.waited());
+        self.central_waits.iter_mut().for_each(|waits| waits.decided(decided));
         let rule = self.scenario.rule(request.limit, request.key);
         let held = rule
             .is_concurrency()
@@ -280,6 +291,7 @@ impl<'s> Measure<'s> {
             node_seconds: self.uptime.seconds,
             convergence: self.convergence.spread(),
             waits: self.waits.spread(),
+            queueing: self.central_waits.map(|waits| waits.results).unwrap_or_default(),
             spans: self.spans.finish(end),
             slice_ms: self.slice.0 as f64 / 1e6,
             ..self.measures

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::durations::Spread;
+use super::queue::Queueing;
 use super::refused::Refused;
 use super::timeline::{Slice, Span};
 use crate::names::MEASURES;
@@ -42,6 +43,9 @@ pub struct Measures {
     pub convergence: Spread,
     /// How long clients waited for answers.
     pub waits: Spread,
+    /// How the waits compare with those in one central queue.
+    #[serde(default)]
+    pub queueing: Queueing,
     /// The faults, and when they happened.
     pub spans: Vec<Span>,
     /// The length of a slice in [`LimitMeasures::slices`], in milliseconds.
@@ -153,6 +157,11 @@ impl Measures {
             "wait_median_ms" => self.waits.median_ms,
             "wait_p99_ms" => self.waits.p99_ms,
             "wait_max_ms" => self.waits.max_ms,
+            "queue_wait_max_ms" => self.queueing.longest_ms,
+            "queue_wait_ratio" => self.waits.max_ms / self.queueing.longest_ms.max(1.0),
+            "queue_excess_ms" => self.queueing.excess_ms,
+            "queue_utilisation_percent" if self.queueing.tokens == 0 => 100.0,
+            "queue_utilisation_percent" => self.admitted.sum as f64 / self.queueing.tokens as f64 * 100.0,
             "bytes_per_node_second" => self.per_node_second(self.traffic.sum),
             "frames_per_node_second" => self.per_node_second(self.traffic.count),
             "bound_max" => most(|l| l.bound_max),
