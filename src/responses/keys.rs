@@ -71,9 +71,13 @@ pub struct TopKey {
     /// Tokens asked for each second. It is absent unless the list is sorted by it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub demand: Option<f64>,
-    /// How many requests with `wait_ms` wait for the key at this node.
-    #[serde(default)]
+    /// How many requests with `wait_ms` wait for the key at this node. It is absent if none does.
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub waiting: usize,
+}
+
+const fn is_zero(number: &usize) -> bool {
+    *number == 0
 }
 
 /// The settings of a key. What is not set is absent.

@@ -65,7 +65,7 @@ fn rates_stand_beside_their_limits_with_the_reasons_of_refusals() {
         "Silent: b",
         "api 98/s 100/s 3.2/s 12 3.0 over_limit, 0.2 unconfirmed",
         "idle 4.0/m 5/m 2.0/m 1 2.0 over_limit",
-        "user:1 7.0/s 0 api",
+        "user:1 7.0/s 0 0 api",
         "a alive this 98/s 3.2/s",
         "b silent 1.5 ms - -",
     ] {

@@ -34,7 +34,7 @@ impl Subject {
     async fn assert_untouched(&mut self) {
         assert_eq!(self.daemon.check("k", 0).await["remaining"], 70);
         let top = self.daemon.get("/v1/top?n=1000").await;
-        assert_eq!(top["keys"], json!([{"limit": "api", "key": "k", "granted": 30, "denied": 0, "waiting": 0}]));
+        assert_eq!(top["keys"], json!([{"limit": "api", "key": "k", "granted": 30, "denied": 0}]));
         let metrics = self.daemon.get_raw("/metrics").await;
         assert!(metrics.text().contains("\nspillgate_keys{limit=\"api\"} 1\n"), "{}", metrics.text());
     }

@@ -275,12 +275,12 @@ async fn a_waiting_command_earns_no_ban_and_waits_while_the_concurrency_is_0() {
         command
     };
     let set = async |concurrency| finish(spillgate(&["key", "set", "jobs", "k", "--concurrency", concurrency])).await;
-    set("0").await.good();
+    assert_eq!(set("0").await.code, 0);
     finish(spillgate(&["run", "jobs", "k", "--wait", "1s", "--", "true"])).await.assert_fails(1, &["(over_limit)"]);
     let args = ["run", "jobs", "k", "--holder", "nightly", "--", "cat"];
     let mut child = spillgate(&args).stdin(Stdio::piped()).spawn().unwrap();
     until("it waits", async || daemon.get("/v1/keys/jobs/k").await["waiting"] == 1).await;
-    set("1").await.good();
+    assert_eq!(set("1").await.code, 0);
     let list = async |key| finish(spillgate(&["lease", "list", "jobs", key])).await;
     until("it is listed", async || list("k").await.good().contains("nightly")).await;
     assert!(!list("other").await.good().contains("nightly"));

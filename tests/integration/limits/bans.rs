@@ -50,7 +50,9 @@ async fn a_ban_holds_at_every_node_and_ends_on_time() {
     assert!(refusals >= 3);
     for daemon in &daemons {
         until("it knows the ban", async || reason(daemon, "k", 0).await == "banned").await;
-        let left = daemon.check("k", 1).await["retry_after_ms"].as_u64().unwrap();
+        let left = daemon.check("k", 0).await["retry_after_ms"].as_u64().unwrap();
+        let until_a_token = daemon.check("k", 1).await["retry_after_ms"].as_u64().unwrap();
+        assert!(until_a_token > 365 * 86_400_000, "{until_a_token}");
         assert!((3_000_000..=3_600_000).contains(&left) && reason(daemon, "other", 1).await.is_null());
     }
     let shorter = daemons[1].send("PUT", "/v1/bans/api/k", json!({"for": "2s"})).await.json();
