@@ -145,7 +145,7 @@ impl Queue {
         earlier.map(Wanted::tokens).fold(0, u64::saturating_add)
     }
 
-    /// The tokens that all requests want, by the tokens that they must leave. See [`crate::table::Shard::queued`].
+    /// The tokens that all requests want, by the tokens that they must leave. See [`crate::table::QueuedTokens`].
     pub fn by_priority(&self, cx: &Context<'_>, now: Instant) -> Vec<(u64, u64)> {
         let mut costs = self.costs.clone();
         for wanted in self.of_partners(cx, now).filter(|wanted| wanted.want.need > Amount::ZERO) {

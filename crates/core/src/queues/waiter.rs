@@ -186,7 +186,10 @@ impl Waiter {
     /// The request's place in the queue of a key. `None` if refill can't bring the tokens before the wait ends.
     fn place_under_rate(&self, cx: &Context<'_>, key: KeyId, check: &Check<'_>, now: Now) -> Option<Place> {
         let (mut shard, summary) = (cx.table().lock(key), cx.limiter.summary().get());
-        let index = shard.index_of(key).filter(|index| check.cost > 0 && shard.has_rule(*index, check.limit))?;
+        let has_tokens =
+            |rule: &Rule| !rule.rate().is_fixed() && !rule.is_concurrency() && rule.banned_until().is_none();
+        let has_tokens = shard.rule(key, check.limit, check.key, now).is_ok_and(|rule| has_tokens(&rule));
+        let index = shard.index_of(key).filter(|_| check.cost > 0 && has_tokens)?;
         let entry = shard.at(index, now);
         let (rule, reserved) = (Arc::clone(&entry.rule), entry.rule.reserved(check.priority)?);
         let all = Amount::tokens(check.cost + reserved);
