@@ -32,6 +32,8 @@ pub(super) struct Bucket {
     time: u64,
     counts: Counts,
     keys_by_plan: KeysByPlan,
+    /// The number of bans under each configured limit. The empty name stands for all limits that requests define.
+    bans: BTreeMap<Box<str>, usize>,
     /// The total size in bytes of the records of limits that are set.
     limit_bytes: usize,
     /// The names of these records. Deletions may be many more, and are left out.
@@ -51,6 +53,10 @@ impl Bucket {
 
     pub const fn keys_by_plan(&self) -> &KeysByPlan {
         &self.keys_by_plan
+    }
+
+    pub fn bans_under(&self, limit: &str) -> usize {
+        self.bans.get(limit).copied().unwrap_or(0)
     }
 
     pub const fn limit_bytes(&self) -> usize {
@@ -128,7 +134,14 @@ impl Bucket {
                 self.keys_by_plan.extend((keys > 0).then_some((name, keys)));
                 (&mut self.counts.settings, change)
             }
-            Some(Subject { kind: Kind::Ban | Kind::InlineBan, .. }) => (&mut self.counts.bans, change),
+            Some(Subject { kind: kind @ (Kind::Ban | Kind::InlineBan), limit, .. }) => {
+                let limit = if kind == Kind::Ban { limit } else { "" };
+                match self.bans_under(limit).wrapping_add_signed(change) {
+                    0 => self.bans.remove(limit),
+                    bans => self.bans.insert(limit.into(), bans),
+                };
+                (&mut self.counts.bans, change)
+            }
             Some(Subject { kind: Kind::Limit, .. }) => {
                 if change > 0 {
                     self.set_limits.insert(record.name.clone());

@@ -53,6 +53,17 @@ impl Limiter {
         now: Now,
         before: &[Decision],
     ) -> Result<Vec<Decision>, (usize, CheckError)> {
+        self.check_all_behind(checks, now, before, &[])
+    }
+
+    /// Like [`Self::check_all`]. `ahead` has the [`Request::ahead`] of each check, or is empty.
+    pub(crate) fn check_all_behind(
+        &self,
+        checks: &[Check<'_>],
+        now: Now,
+        before: &[Decision],
+        ahead: &[Option<u64>],
+    ) -> Result<Vec<Decision>, (usize, CheckError)> {
         self.validate(checks)?;
         if !before.is_empty() && before.iter().all(|decision| decision.allowed) {
             let again = |(i, (check, decision)): (usize, (_, &Decision))| match decision.reason {
@@ -72,6 +83,7 @@ impl Limiter {
             now,
             attempt: before.get(i).map_or(Attempt::First, |decision| Attempt::Again(decision.reason)),
             summary,
+            ahead: ahead.get(i).copied().flatten(),
         };
         let requests: Vec<Request<'_>> = checks.iter().enumerate().map(request).collect();
         let mut decisions = self.decide_all(&requests)?;
@@ -110,8 +122,9 @@ impl Limiter {
             return Ok(Planned::Decided(decision, tally, enforced));
         }
         let (index, copy) = self.locate_or_copy(shard, request)?;
-        let entry = copy.as_ref().unwrap_or_else(|| shard.at(index, now));
-        let plan = plan(entry, index, request, if check.cost > 0 { *earlier } else { 0 })?;
+        let (entry, queued) = shard.at_with_queued(index, now);
+        let entry = copy.as_ref().unwrap_or(entry);
+        let plan = plan((entry, queued), index, request, if check.cost > 0 { *earlier } else { 0 })?;
         *earlier += if plan.result.is_ok() || plan.counts_refusal { check.cost } else { 0 };
         Ok(Planned::Entry { plan, enforced: entry.rule.spec().enforce, has_other_rule: copy.is_some() })
     }
@@ -143,7 +156,7 @@ impl Limiter {
         planned: Planned,
         (is_granted, is_ruled_out): (bool, bool),
     ) -> Result<Decision, CheckError> {
-        let Request { check, id, now, attempt, summary } = *request;
+        let Request { check, id, now, attempt, summary, .. } = *request;
         let (decision, tally, enforced) = match planned {
             Planned::Decided(decision, tally, enforced) => (decision, tally, enforced),
             Planned::Entry { plan, has_other_rule, .. }

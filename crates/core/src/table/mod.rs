@@ -15,6 +15,7 @@ mod index;
 mod metering;
 mod periods;
 mod plans;
+mod queued;
 mod rules;
 mod saved;
 mod shards;
@@ -39,6 +40,7 @@ use self::hasher::Hasher;
 pub use self::metering::Forgotten;
 use self::periods::LeftPeriods;
 use self::plans::Peeks;
+pub use self::queued::QueuedTokens;
 pub use self::shards::Table;
 pub use self::sweep::{Sweep, Sweeper};
 pub use self::tallies::{Tallies, Tally};
@@ -66,6 +68,7 @@ pub struct Shard {
     /// Whether the slots of any key may have changed since this flag was last cleared.
     has_new_slots: bool,
     entries: Entries,
+    queued: QueuedTokens,
     steps: Steps,
     /// The keys whose counts have yet to be reported to peers.
     dirty: DirtyKeys,
@@ -104,6 +107,7 @@ impl Shard {
             has_changed: false,
             has_new_slots: false,
             entries: Entries::new(),
+            queued: QueuedTokens::default(),
             steps: Steps::new(if clustered { 0 } else { WHOLE }),
             dirty: DirtyKeys::default(),
             entries_max: entries_max.max(1),
