@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use percent_encoding::percent_decode_str;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo as _};
 use spillgate_core::time::Nanos;
 
@@ -53,10 +54,28 @@ impl RedisMode {
     }
 }
 
-/// One URL, or several of nodes in the same Redis Cluster. All have been checked. Output never contains their
-/// passwords.
+/// One URL, several of nodes in the same Redis Cluster, or one of Sentinels. All have been checked. Output never contains
+/// their passwords.
 #[derive(Clone, PartialEq, Eq)]
-pub struct RedisUrl(Vec<String>);
+pub struct RedisUrl {
+    /// A URL for each address. That of a Sentinel has the credentials and the database of the primary.
+    nodes: Vec<String>,
+    sentinels: Option<Sentinels>,
+}
+
+/// What a URL says about Sentinels, apart from their addresses.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Sentinels {
+    /// The name under which the Sentinels know the primary.
+    pub primary: String,
+    /// The user at the Sentinels.
+    pub username: Option<String>,
+    /// The password of the Sentinels, if it is not that of the primary.
+    pub password: Option<String>,
+}
+
+/// The port of a Sentinel whose address has none.
+const SENTINEL_PORT: u16 = 26379;
 
 /// Why a URL was refused. Doesn't contain the URL, because that may include a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -64,9 +83,17 @@ pub enum RedisUrlError {
     /// A part of the text isn't a Redis URL.
     #[error(
         "must be like \"redis://10.0.0.1:6379\", \"rediss://user:password@redis.example:6380/0\" for TLS, or \
-         \"redis+unix:///run/redis.sock\"; several nodes of one Redis Cluster stand in one text with commas between them"
+         \"redis+unix:///run/redis.sock\"; several nodes of one Redis Cluster stand in one text with commas between them; \
+         for Sentinel, write \"redis+sentinel://10.0.0.1:26379,10.0.0.2:26379/NAME\""
     )]
     Form,
+    /// The URL names Sentinels in another form.
+    #[error(
+        "must be like \"redis+sentinel://10.0.0.1:26379,10.0.0.2:26379/mymaster\": the Sentinels' addresses, then the \
+         name of the primary as in `sentinel monitor`; a database may follow as in \"/mymaster/2\", and the Sentinels' \
+         own credentials as in \"?sentinel_username=NAME&sentinel_password=WORD\""
+    )]
+    SentinelForm,
     /// The URL asks for TLS without checking the certificate, which isn't supported.
     #[error(
         "must not end in #insecure: the server's certificate is always checked; give ca_file the PEM file of the \
@@ -81,25 +108,72 @@ impl RedisUrl {
     /// # Errors
     /// [`RedisUrlError`], if any of the URLs is refused.
     pub fn parse(text: &str) -> Result<Self, RedisUrlError> {
-        let parts: Vec<String> = text.split(',').map(|part| part.trim().to_owned()).collect();
-        for part in &parts {
-            if let ConnectionAddr::TcpTls { insecure: true, .. } = info(part).ok_or(RedisUrlError::Form)?.addr() {
+        let (scheme, rest) = text.trim().split_once("://").unwrap_or_default();
+        let url = match scheme.to_ascii_lowercase().as_str() {
+            "redis+sentinel" | "redis-sentinel" | "valkey+sentinel" => Self::of_sentinels("redis", rest)?,
+            "rediss+sentinel" | "rediss-sentinel" | "valkeys+sentinel" => Self::of_sentinels("rediss", rest)?,
+            _ => Self { nodes: text.split(',').map(|part| part.trim().to_owned()).collect(), sentinels: None },
+        };
+        let form = if url.sentinels.is_some() { RedisUrlError::SentinelForm } else { RedisUrlError::Form };
+        for node in &url.nodes {
+            if let ConnectionAddr::TcpTls { insecure: true, .. } = info(node).ok_or_else(|| form.clone())?.addr() {
                 return Err(RedisUrlError::Insecure);
             }
         }
-        Ok(Self(parts))
+        Ok(url)
+    }
+
+    /// Reads `[user:password@]host[:port],.../primary[/database][?parameters]`.
+    fn of_sentinels(scheme: &str, text: &str) -> Result<Self, RedisUrlError> {
+        if text.ends_with("#insecure") {
+            return Err(RedisUrlError::Insecure);
+        }
+        let (text, parameters) = text.split_once('?').unwrap_or((text, ""));
+        let (credentials, text) = text.split_at(text.rfind('@').map_or(0, |at| at + 1));
+        let (hosts, path) = text.split_once('/').ok_or(RedisUrlError::SentinelForm)?;
+        let (primary, database) = path.split_once('/').unwrap_or((path, ""));
+        let decoded = |text: &str| percent_decode_str(text).decode_utf8().map(String::from).ok();
+        let primary = decoded(primary).filter(|name| !name.is_empty() && !name.contains([',', ' ', '#']));
+        let mut sentinels = Sentinels { primary: primary.ok_or(RedisUrlError::SentinelForm)?, ..Sentinels::default() };
+        for parameter in parameters.split('&').filter(|parameter| !parameter.is_empty()) {
+            match parameter.split_once('=') {
+                Some(("sentinel_username", name)) => sentinels.username = decoded(name),
+                Some(("sentinel_password", word)) => sentinels.password = decoded(word),
+                _ => return Err(RedisUrlError::SentinelForm),
+            }
+        }
+        let node = |host: &str| {
+            let has_port = host.rsplit(']').next().is_some_and(|end| end.contains(':'));
+            let port = if has_port { String::new() } else { format!(":{SENTINEL_PORT}") };
+            format!("{scheme}://{credentials}{host}{port}/{database}")
+        };
+        Ok(Self { nodes: hosts.split(',').map(str::trim).map(node).collect(), sentinels: Some(sentinels) })
     }
 
     /// Returns the nodes to connect to, at least one.
     #[must_use]
     pub fn nodes(&self) -> Vec<ConnectionInfo> {
-        self.0.iter().filter_map(|part| info(part)).collect()
+        self.nodes.iter().filter_map(|part| info(part)).collect()
+    }
+
+    /// Returns `None` unless the nodes are Sentinels.
+    #[must_use]
+    pub const fn sentinels(&self) -> Option<&Sentinels> {
+        self.sentinels.as_ref()
+    }
+
+    /// Returns whether the URL has the port of a Sentinel, although it names no primary.
+    #[must_use]
+    pub fn has_sentinel_port(&self) -> bool {
+        let is_sentinel = |node: &ConnectionInfo| node.addr().to_string().ends_with(&format!(":{SENTINEL_PORT}"));
+        self.sentinels.is_none() && self.nodes().iter().any(is_sentinel)
     }
 
     /// Returns whether a URL contains a password.
     #[must_use]
     pub fn has_password(&self) -> bool {
-        self.nodes().iter().any(|node| node.redis_settings().password().is_some())
+        self.sentinels.as_ref().is_some_and(|sentinels| sentinels.password.is_some())
+            || self.nodes().iter().any(|node| node.redis_settings().password().is_some())
     }
 }
 
@@ -108,10 +182,11 @@ fn info(text: &str) -> Option<ConnectionInfo> {
 }
 
 impl fmt::Display for RedisUrl {
-    /// Writes only the addresses.
+    /// Writes only the addresses, and the name of the primary.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let addresses: Vec<String> = self.nodes().iter().map(|node| node.addr().to_string()).collect();
-        f.write_str(&addresses.join(","))
+        f.write_str(&addresses.join(","))?;
+        self.sentinels.iter().try_for_each(|sentinels| write!(f, "/{}", sentinels.primary))
     }
 }
 
@@ -171,8 +246,31 @@ mod tests {
     }
 
     #[test]
+    fn a_url_of_sentinels_has_their_addresses_and_the_name_of_the_primary() {
+        let text = "rediss+sentinel://me:a%40,b@one, two:5000,[::1]/my-master/2?sentinel_password=hunter%32";
+        let url = RedisUrl::parse(text).unwrap();
+        assert!(url.to_string().starts_with("one:26379,two:5000,") && url.to_string().ends_with(":26379/my-master"));
+        assert_eq!(url.sentinels().unwrap().password.as_deref(), Some("hunter2"));
+        for node in url.nodes() {
+            let settings = node.redis_settings();
+            assert_eq!((settings.username(), settings.password(), settings.db()), (Some("me"), Some("a@,b"), 2));
+            assert!(matches!(node.addr(), ConnectionAddr::TcpTls { .. }));
+        }
+        assert!(RedisUrl::parse("redis+sentinel://a/m?sentinel_password=x").unwrap().has_password());
+        assert!(!url.has_sentinel_port() && RedisUrl::parse("redis://a:26379").unwrap().has_sentinel_port());
+        for wrong in ["a:1", "a:1/", "/m", "a:1,/m", "a:x/m", "a:1/m/x", "a:1/m?master=m", "a/m,redis+sentinel://b/m"] {
+            let parsed = RedisUrl::parse(&format!("redis+sentinel://{wrong}"));
+            assert_eq!(parsed, Err(RedisUrlError::SentinelForm), "{wrong}");
+        }
+    }
+
+    #[test]
     fn a_url_that_could_never_connect_is_refused() {
-        for url in ["rediss://a:1/#insecure", "rediss://a:1,rediss://:hunter2@b:1/0#insecure"] {
+        for url in [
+            "rediss://a:1/#insecure",
+            "rediss+sentinel://a/m#insecure",
+            "rediss://a:1,rediss://:hunter2@b:1/0#insecure",
+        ] {
             assert_eq!(RedisUrl::parse(url), Err(RedisUrlError::Insecure), "{url}");
         }
     }

@@ -28,6 +28,12 @@ impl fmt::Display for Config {
         }
         if let Some(redis) = &self.redis {
             writeln!(f, "redis    {}", RedisLine(redis))?;
+            if redis.url.has_sentinel_port() {
+                writeln!(
+                    f,
+                    "warning  redis.url has a Sentinel's port; a Sentinel needs \"redis+sentinel://HOST:PORT/NAME\""
+                )?;
+            }
         }
         if self.limits.is_empty() {
             writeln!(f, "limit    none")?;

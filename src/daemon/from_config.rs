@@ -56,7 +56,7 @@ pub(super) fn central(
     driver: &Driver,
 ) -> anyhow::Result<Central> {
     let (password, ca) = (section.password_file.as_deref(), section.ca_file.as_deref());
-    let target = redis::target(section.url.nodes(), password, ca, section.timeout.into())?;
+    let target = redis::target(&section.url, password, ca, section.timeout.into())?;
     let cluster = config.cluster.as_ref();
     let name = cluster.map_or(CLUSTER_NAME_DEFAULT, |c| c.name.as_str()).to_owned();
     let own = advertised.map(|a| a.to_string());

@@ -2,21 +2,22 @@
 //! that the node returns.
 
 mod clock;
+mod counts;
 mod durations;
 mod leases;
 mod records;
+mod store;
 #[cfg(test)]
 mod tests;
 mod wait;
 
 use std::collections::HashMap;
 use std::hash::RandomState;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Refunded};
+use spillgate_core::decision::{Check, CheckError, Decision, LimitRef};
 use spillgate_core::limit::Limits;
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox, Restored, Suspension};
 use spillgate_core::time::{Nanos, Now};
@@ -27,6 +28,7 @@ use tokio::sync::{Notify, oneshot};
 use clock::Clock;
 
 pub use durations::Durations;
+pub use store::{CentralStore, StoreDecisions, StoreFuture};
 pub use wait::{Held, worth_holding};
 
 /// A check of a batch could not be decided. No check of the batch changed anything, unless the limits were replaced
@@ -44,27 +46,6 @@ impl From<(usize, CheckError)> for BatchError {
     fn from((index, error): (usize, CheckError)) -> Self {
         Self { index, error }
     }
-}
-
-/// The decisions on checks, in the same order. `None` means that the node must decide that check.
-pub type StoreDecisions = Result<Vec<Option<Decision>>, BatchError>;
-
-/// Another decider that can take the node's place, such as Redis.
-pub trait CentralStore: Send + Sync {
-    /// Whether it decides now. This is called for every check, so it must be cheap.
-    fn is_active(&self) -> bool;
-
-    /// Decides `checks`, each by itself or, with `all`, all or none. Takes the tokens that it grants. `attempts` says
-    /// for each check whether it was tried before.
-    fn decide<'a>(
-        &'a self,
-        checks: &'a [Check<'a>],
-        attempts: &'a [Attempt],
-        all: bool,
-    ) -> Pin<Box<dyn Future<Output = StoreDecisions> + Send + 'a>>;
-
-    /// Called when this node has given back tokens of a key.
-    fn note_refund(&self, limit: LimitRef<'_>, key: &str);
 }
 
 /// Carries the node's messages.
@@ -119,9 +100,9 @@ impl Outbox for &Shared {
         }
     }
 
-    fn booked(&mut self, limit: LimitRef<'_>, key: &str) {
-        if let Some(store) = self.store.get().filter(|store| store.is_active()) {
-            store.note_refund(limit, key);
+    fn note_settlements(&mut self) {
+        if let Some(store) = self.store.get() {
+            store.note_settlements();
         }
     }
 }
@@ -219,57 +200,6 @@ impl Driver {
     fn ask_peers_soon(&self) {
         if self.0.node.needs_peers() {
             self.0.urgent.notify_one();
-        }
-    }
-
-    /// Charges a cost that is known only afterwards, in full and at this node, even while another decider is active.
-    /// Returns the tokens that are left, which may be below zero.
-    ///
-    /// # Errors
-    /// [`CheckError`]. Nothing was changed then.
-    pub fn charge(&self, limit: LimitRef<'_>, key: &str, cost: u64) -> Result<(Decision, i64), CheckError> {
-        let charged = self.0.node.charge(limit, key, cost, self.now());
-        self.hurry();
-        charged
-    }
-
-    /// Takes the cost of a check that was `refused`, as [`Driver::charge`] does.
-    ///
-    /// # Errors
-    /// [`CheckError`]. Nothing was changed then.
-    pub fn count_refused(&self, check: &Check<'_>, refused: &Decision) -> Result<Decision, CheckError> {
-        let counted = self.0.node.count_refused(check, refused, self.now());
-        self.hurry();
-        counted
-    }
-
-    /// Gives tokens back.
-    ///
-    /// # Errors
-    /// [`CheckError`].
-    pub fn refund(&self, limit: LimitRef<'_>, key: &str, cost: u64) -> Result<Refunded, CheckError> {
-        let refunded = self.0.node.refund(limit, key, cost, self.now());
-        self.note_refund(limit, key);
-        refunded
-    }
-
-    /// Gives the key its whole capacity back, and lifts its ban: at this node at once, and at the peers as soon as they
-    /// hear of it.
-    ///
-    /// # Errors
-    /// [`CheckError`].
-    pub fn reset(&self, limit: LimitRef<'_>, key: &str) -> Result<Refunded, CheckError> {
-        let refunded = self.0.node.reset(limit, key, self.now());
-        self.lift_ban(limit, key);
-        self.note_refund(limit, key);
-        refunded
-    }
-
-    fn note_refund(&self, limit: LimitRef<'_>, key: &str) {
-        self.0.node.flush(self.now(), &mut &*self.0);
-        self.0.node.retry_key(limit, key, self.now(), &mut &*self.0);
-        if let Some(store) = self.active_store() {
-            store.note_refund(limit, key);
         }
     }
 

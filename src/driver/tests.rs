@@ -12,17 +12,10 @@ impl CentralStore for Fixed {
         true
     }
 
-    fn decide<'a>(
-        &'a self,
-        _: &'a [Check<'a>],
-        _: &'a [Attempt],
-        _: bool,
-    ) -> Pin<Box<dyn Future<Output = StoreDecisions> + Send + 'a>> {
+    fn decide<'a>(&'a self, _: &'a [Check<'a>], _: &'a [Attempt], _: bool) -> StoreFuture<'a, StoreDecisions> {
         self.0.fetch_add(1, Relaxed);
         Box::pin(async { Ok(self.1.clone()) })
     }
-
-    fn note_refund(&self, _: LimitRef<'_>, _: &str) {}
 }
 
 #[tokio::test]

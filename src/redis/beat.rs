@@ -1,6 +1,5 @@
 //! Runs beside the checks: connects to Redis, sends heartbeats, and switches between Redis and the nodes.
 
-use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -11,6 +10,8 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::connection::Connection;
+use super::script::Presences;
+use super::sentinel::Finder;
 use super::switch::{Decider, PRESENCE_BELIEVED, goes_on_without_store, is_cut_off};
 use super::{Central, RedisError, When, script};
 use crate::shutdown::wait_for_shutdown;
@@ -21,6 +22,9 @@ const BEAT_EVERY: Duration = Duration::from_millis(250);
 const PROBE_EVERY: Duration = Duration::from_millis(50);
 /// Time between attempts to connect.
 const CONNECT_EVERY: Duration = Duration::from_millis(500);
+/// How often the node asks the Sentinels for the primary, and how long it waits for them.
+const FIND_EVERY: Duration = Duration::from_millis(500);
+const FIND_MAX: Duration = Duration::from_secs(3);
 /// After this many failed heartbeats in a row, the node connects anew, because the client library may be stuck.
 const BEATS_LOST_MAX: u32 = 20;
 /// After this many late replies in a row, a starting node no longer waits for Redis before it grants.
@@ -32,53 +36,105 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 const BY_ITSELF: &str = "self";
 const BY_REDIS: &str = "redis";
 
-/// For each other node, its last message in Redis, and how much older that is than this node's previous message.
-type Presences = HashMap<String, (String, Nanos)>;
-
 impl Central {
     /// Keeps the connection, and switches between Redis and the nodes, until stopped.
     pub async fn run(self, mut stopped: watch::Receiver<bool>) {
-        let (heard, hearing) = watch::channel(Presences::new());
+        let (heard, hearing) = watch::channel(Presences::default());
         tokio::select! {
+            () = self.connect() => {}
             () = self.beat(heard) => {}
             () = self.look(hearing) => {}
+            () = self.catch_up() => {}
+            () = self.settle() => {}
             () = wait_for_shutdown(&mut stopped) => {}
         }
     }
 
+    /// Connects whenever there is no connection. With Sentinels, also follows each change of the primary.
+    async fn connect(&self) {
+        let (shared, mut finder, mut address) = (&self.0, self.0.target.finder(), String::new());
+        loop {
+            let is_open = self.connection().is_some();
+            let opened = match &mut finder {
+                None if is_open => None,
+                None => Some(Connection::open(&shared.target).await.map(|open| (open, shared.address.clone()))),
+                Some(Err(error)) => Some(Err(error.clone())),
+                Some(Ok(finder)) => self.open_primary(finder, is_open.then_some(&address)).await,
+            };
+            match opened {
+                Some(Ok((connection, at))) => {
+                    tracing::info!(address = at, cluster = connection.is_cluster(), "connected to Redis");
+                    shared.health.begin_again();
+                    (*shared.connection.lock(), address) = (Some(connection), at);
+                    shared.is_connected.notify_one();
+                }
+                Some(Err(error)) => {
+                    self.release();
+                    shared.health.failed(&error);
+                }
+                None => {}
+            }
+            sleep(if finder.is_some() { FIND_EVERY } else { CONNECT_EVERY }).await;
+        }
+    }
+
+    /// Connects to the primary, and returns its address too. Returns `None` if the node stays with the server at
+    /// `current`. It does so while the Sentinels can't be asked.
+    async fn open_primary(
+        &self,
+        finder: &mut Finder,
+        current: Option<&String>,
+    ) -> Option<Result<(Connection, String), RedisError>> {
+        let found = tokio::time::timeout(FIND_MAX, finder.primary()).await;
+        let client = match found.unwrap_or(Err(RedisError::Timeout(FIND_MAX))) {
+            Ok(client) => client,
+            Err(error) => return current.is_none().then_some(Err(error)),
+        };
+        let address = client.get_connection_info().addr().to_string();
+        if current == Some(&address) {
+            return None;
+        }
+        self.disconnect();
+        Some(Connection::open_with(&self.0.target, client).await.map(|connection| (connection, address)))
+    }
+
+    fn disconnect(&self) {
+        self.0.health.begin_again();
+        *self.0.connection.lock() = None;
+    }
+
     async fn beat(&self, heard: watch::Sender<Presences>) {
         let shared = &self.0;
-        let mut lost = 0;
         loop {
             let Some(connection) = self.connection() else {
-                match Connection::open(&shared.target).await {
-                    Ok(connection) => {
-                        tracing::info!(
-                            address = shared.address,
-                            cluster = connection.is_cluster(),
-                            "connected to Redis"
-                        );
-                        *shared.connection.lock() = Some(connection);
-                        lost = 0;
-                    }
-                    Err(error) => {
-                        self.release();
-                        shared.health.failed(&error);
-                        sleep(CONNECT_EVERY).await;
-                    }
-                }
+                shared.is_connected.notified().await;
                 continue;
             };
+            tokio::select! {
+                biased;
+                () = shared.is_connected.notified() => {}
+                () = self.beat_on(&connection, &heard) => self.disconnect(),
+            }
+        }
+    }
+
+    /// Sends heartbeats until the connection is of no use.
+    async fn beat_on(&self, connection: &Connection, heard: &watch::Sender<Presences>) {
+        let (shared, mut lost) = (&self.0, 0);
+        loop {
             // when Redis has just come back, the next heartbeat follows soon and tells the others that this node asks
             // Redis
             let was_up = shared.health.is_up();
-            match self.beat_once(&connection).await {
+            match self.beat_once(connection).await {
+                // the node is connecting to another server
+                Ok(_) if self.connection().is_none() => {}
                 Ok(presences) => {
                     lost = 0;
-                    if !was_up && !shared.health.is_reachable() {
-                        self.begin_anew();
-                    }
-                    shared.health.beat_well();
+                    self.note_heartbeat(
+                        !shared.health.is_up() && !shared.health.is_reachable(),
+                        presences.is_remembered,
+                    );
+                    shared.health.beat_well(shared.has_reported.load(Relaxed));
                     if shared.health.is_up() {
                         self.release();
                     }
@@ -91,25 +147,13 @@ impl Central {
                         self.release();
                     }
                     shared.health.failed(&error);
-                    if lost >= BEATS_LOST_MAX {
-                        *shared.connection.lock() = None;
+                    // the address may stand for another server by now. A Redis Cluster redirects by itself
+                    if lost >= BEATS_LOST_MAX || error == RedisError::ReadOnly && !connection.is_cluster() {
+                        return;
                     }
                 }
             }
             sleep(if was_up && shared.health.is_up() { BEAT_EVERY } else { PROBE_EVERY }).await;
-        }
-    }
-
-    /// Begins a new account with Redis, which has come back.
-    ///
-    /// By now, each node knows what all nodes granted without Redis, so the first node that asks about a key reports
-    /// the sum. If each node reported only its own grants, some would be missing until that node asks, and grants would
-    /// count twice if Redis came back empty. But nobody knows what a silent peer has granted, so the old account
-    /// continues while a peer is silent.
-    fn begin_anew(&self) {
-        let peers = self.0.driver.peers();
-        if !peers.is_empty() && peers.iter().all(|peer| peer.state == PeerState::Alive) {
-            self.0.episode.fetch_add(1, Relaxed);
         }
     }
 
@@ -121,15 +165,14 @@ impl Central {
             Err(_) => Err(RedisError::Timeout(timeout)),
         };
         // Redis may accept heartbeats and still refuse checks; the others must not believe then that Redis decides here
-        let trial = run(&shared.scripts.token_bucket, script::trial_call(&shared.cluster)).await;
+        let trial = run(&shared.scripts.token_bucket, script::trial_call(&shared.caller.cluster)).await;
         let node = shared.driver.node().replica().node.to_string();
         // if Redis should decide but can't, this node decides
-        let asks = shared.decides.load(Relaxed) && shared.health.is_up() && trial.is_ok();
+        let asks = self.limiter().store_decides() && shared.health.is_up() && trial.is_ok();
         let word = if asks && !self.is_coming_back() { BY_REDIS } else { BY_ITSELF };
-        let reply = run(&shared.scripts.presence, script::presence_call(&shared.cluster, &node, word)).await?;
+        let reply = run(&shared.scripts.presence, script::presence_call(&shared.caller.cluster, &node, word)).await?;
         trial?;
-        let told = script::presences(reply)?.into_iter();
-        Ok(told.map(|(node, word, age)| (node, (word, Nanos(age.saturating_mul(1000))))).collect())
+        Ok(script::presences(reply)?)
     }
 
     /// Whether the cluster is back, so that this node will soon decide by itself. The others hear of it in advance.
@@ -145,16 +188,20 @@ impl Central {
     }
 
     async fn look(&self, hearing: watch::Receiver<Presences>) {
-        if let When::Always { patience, .. } = self.0.when {
-            self.wait_for_first_answer(patience).await;
-            return std::future::pending().await;
-        }
-        let mut ticks = interval(LOOK_EVERY);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            ticks.tick().await;
-            self.look_once(&hearing.borrow());
-        }
+        let first_answer = async {
+            if let When::Always { patience, .. } = self.0.when {
+                self.wait_for_first_answer(patience).await;
+            }
+        };
+        let looking = async {
+            let mut ticks = interval(LOOK_EVERY);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            loop {
+                ticks.tick().await;
+                self.look_once(&hearing.borrow());
+            }
+        };
+        tokio::join!(first_answer, looking);
     }
 
     /// Lets a node grant that has waited for Redis to answer or to fail.
@@ -184,9 +231,13 @@ impl Central {
         let shared = &self.0;
         let now = shared.driver.now().at;
         let peers = shared.driver.peers();
+        self.follow_peers(&peers);
         let alone = !peers.iter().any(|p| p.state == PeerState::Alive);
+        if matches!(shared.when, When::Always { .. }) {
+            return shared.alone.store(alone, Relaxed);
+        }
         let said = |node: &str| {
-            let (word, _) = presences.get(node).filter(|(_, before)| *before < PRESENCE_BELIEVED)?;
+            let (word, _) = presences.others.get(node).filter(|(_, before)| *before < PRESENCE_BELIEVED)?;
             Some(if word == BY_REDIS { Decider::Redis } else { Decider::Nodes })
         };
         let shares = peers.iter().any(|p| goes_on_without_store(p.state, said(&p.replica.node)));
@@ -197,14 +248,14 @@ impl Central {
         let switched = shared.switch.lock().look(now.since_start(), cut_off);
         match switched {
             Some(Decider::Redis) => {
-                shared.episode.fetch_add(1, Relaxed);
-                shared.decides.store(true, Relaxed);
+                self.begin_fallback();
+                self.limiter().set_store_decides(true);
                 shared.switches[0].fetch_add(1, Relaxed);
                 let up = shared.health.is_up();
                 tracing::warn!(address = shared.address, up, "cut off from the cluster: Redis decides from now on");
             }
             Some(Decider::Nodes) => {
-                shared.decides.store(false, Relaxed);
+                self.limiter().set_store_decides(false);
                 shared.switches[1].fetch_add(1, Relaxed);
                 tracing::info!("the cluster is back: the nodes decide by themselves again");
             }

@@ -6,17 +6,22 @@ use redis::aio::{ConnectionManager, ConnectionManagerConfig};
 use redis::cluster::ClusterClient;
 use redis::cluster_async::ClusterConnection;
 use redis::{
-    AsyncConnectionConfig, Client, Cmd, ConnectionInfo, ErrorKind, RedisResult, ServerErrorKind, TlsCertificates, Value,
+    AsyncConnectionConfig, Client, Cmd, ConnectionInfo, ErrorKind, InfoDict, RedisResult, ServerErrorKind,
+    TlsCertificates, Value,
 };
 
 use super::RedisError;
 use super::script::{Call, Script};
+use super::sentinel::Finder;
+use crate::config::Sentinels;
 
 /// How long connecting may take, including all handshakes. No check waits for it.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// The shortest timeout for a reply. It is longer than callers wait, because a late reply still says what Redis
 /// counted.
-const RESPONSE_LEAST: Duration = Duration::from_secs(1);
+const RESPONSE_LEAST: Duration = Duration::from_secs(10);
+/// The shortest time for which a report waits for its reply.
+const PATIENCE_LEAST: Duration = Duration::from_secs(1);
 /// The timeout for a reply, as a multiple of the time that callers wait.
 const RESPONSE_TIMEOUTS: u32 = 4;
 /// The most requests that wait for replies at once.
@@ -28,6 +33,8 @@ const REDIRECTIONS_MAX: u32 = 3;
 #[derive(Clone)]
 pub struct Target {
     pub(super) nodes: Vec<ConnectionInfo>,
+    /// If given, the nodes are Sentinels.
+    pub(super) sentinels: Option<Sentinels>,
     pub(super) tls: Option<TlsCertificates>,
     /// How long a caller waits for Redis.
     pub(super) timeout: Duration,
@@ -41,14 +48,14 @@ pub(super) enum Connection {
 }
 
 impl Connection {
-    /// Connects, and finds out whether Redis is a cluster.
+    /// Connects to the first address that can decide, and finds out whether Redis is a cluster.
     ///
     /// # Errors
     /// The [`RedisError`] of the last address that was tried.
     pub(super) async fn open(target: &Target) -> Result<Self, RedisError> {
         let mut failed = None;
         for node in &target.nodes {
-            match within(CONNECT_MAX, Self::open_at(target, node)).await {
+            match Self::open_with(target, target.client(node)?).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => failed = Some(error),
             }
@@ -56,13 +63,21 @@ impl Connection {
         Err(failed.unwrap_or(RedisError::Timeout(CONNECT_MAX)))
     }
 
-    async fn open_at(target: &Target, node: &ConnectionInfo) -> RedisResult<Self> {
-        let client = target.client(node)?;
+    /// Connects to the server of `client`.
+    ///
+    /// # Errors
+    /// [`RedisError`], also if the server is a Sentinel or a replica.
+    pub(super) async fn open_with(target: &Target, client: Client) -> Result<Self, RedisError> {
+        let opened = tokio::time::timeout(CONNECT_MAX, Self::open_at(target, client)).await;
+        opened.unwrap_or(Err(RedisError::Timeout(CONNECT_MAX)))
+    }
+
+    async fn open_at(target: &Target, client: Client) -> Result<Self, RedisError> {
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(CONNECT_MAX))
             .set_response_timeout(Some(target.response_timeout()));
         let mut plain = client.get_multiplexed_async_connection_with_config(&config).await?;
-        if is_cluster(redis::cmd("INFO").arg("cluster").query_async(&mut plain).await)? {
+        if is_cluster(redis::cmd("INFO").query_async(&mut plain).await)? {
             return Ok(Self::Cluster(target.cluster_client()?.get_async_connection().await?));
         }
         let config = ConnectionManagerConfig::new()
@@ -83,9 +98,9 @@ impl Connection {
     /// # Errors
     /// [`RedisError`]. Redis may have run the script all the same, unless the error says otherwise.
     pub(super) async fn run(&self, script: &Script, call: &Call) -> Result<Value, RedisError> {
-        let reply = match self.send(&script.by_hash(call)).await {
+        let reply = match self.send(&script.by_hash(call, self.is_cluster())).await {
             Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoScript) => {
-                self.send(&script.in_full(call)).await
+                self.send(&script.in_full(call, self.is_cluster())).await
             }
             other => other,
         };
@@ -101,6 +116,21 @@ impl Connection {
 }
 
 impl Target {
+    pub(super) const fn has_sentinels(&self) -> bool {
+        self.sentinels.is_some()
+    }
+
+    /// `None` if the nodes are no Sentinels.
+    pub(super) fn finder(&self) -> Option<Result<Finder, RedisError>> {
+        let sentinels = self.sentinels.as_ref()?;
+        Some(Finder::new(&self.nodes, sentinels, self.tls.as_ref()).map_err(RedisError::from))
+    }
+
+    /// How long a report waits for its reply. No request waits for a report.
+    pub(super) fn patience(&self) -> Duration {
+        self.timeout.max(PATIENCE_LEAST)
+    }
+
     fn client(&self, node: &ConnectionInfo) -> RedisResult<Client> {
         match &self.tls {
             Some(tls) => Client::build_with_tls(node.clone(), tls.clone()),
@@ -127,18 +157,20 @@ impl Target {
     }
 }
 
-async fn within<T>(most: Duration, work: impl Future<Output = RedisResult<T>>) -> Result<T, RedisError> {
-    match tokio::time::timeout(most, work).await {
-        Ok(done) => done.map_err(RedisError::from),
-        Err(_) => Err(RedisError::Timeout(most)),
-    }
-}
-
-/// Whether the reply to `INFO cluster` names a cluster. A user without permission for INFO sees no cluster.
-fn is_cluster(info: RedisResult<Value>) -> RedisResult<bool> {
-    match info {
-        Ok(value) => Ok(redis::from_redis_value::<String>(value)?.contains("cluster_enabled:1")),
-        Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoPerm) => Ok(false),
-        Err(error) => Err(error),
+/// Whether the reply to `INFO` names a cluster. A user without permission for INFO sees no cluster.
+///
+/// # Errors
+/// The server can't decide, because it is a Sentinel or a read-only replica.
+fn is_cluster(info: RedisResult<InfoDict>) -> Result<bool, RedisError> {
+    let info = match info {
+        Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoPerm) => return Ok(false),
+        info => info?,
+    };
+    let is = |field: &str, value: &str| info.get::<String>(field).is_some_and(|own| own == value);
+    match is("cluster_enabled", "1") {
+        // Valkey calls it server_mode
+        false if is("redis_mode", "sentinel") || is("server_mode", "sentinel") => Err(RedisError::IsSentinel),
+        false if is("slave_read_only", "1") => Err(RedisError::ReadOnly),
+        is_cluster => Ok(is_cluster),
     }
 }

@@ -25,6 +25,18 @@ pub enum RedisError {
     /// Redis is in a failover or a restart, or is moving slots.
     #[error("is not ready to decide: {0}")]
     NotReady(String),
+    /// The server is a replica, as a primary is after a failover.
+    #[error("is not ready to decide: it is a read-only replica; the node looks for the primary again")]
+    ReadOnly,
+    /// The address is that of a Sentinel, but the URL does not say so.
+    #[error("is a Sentinel; write [redis] url as \"redis+sentinel://HOST:PORT/NAME\", with the name of the primary")]
+    IsSentinel,
+    /// The URL names Sentinels, but the servers are none.
+    #[error("is not a Sentinel; give [redis] url the Sentinels' addresses, or begin it with redis://")]
+    NoSentinel,
+    /// The Sentinels know no such primary, or consider it down.
+    #[error("the Sentinels know no working primary named {0:?}; it is down, or `SENTINEL MASTERS` lists another name")]
+    NoPrimary(String),
     /// The reply has an unknown format.
     #[error("its reply is not understood; is it Redis 5 or later?")]
     Reply,
@@ -41,15 +53,16 @@ impl From<redis::RedisError> for RedisError {
             | (_, Some("NOAUTH" | "WRONGPASS")) => Self::NotLetIn(text),
             (_, Some("OOM")) => Self::OutOfMemory(text),
             (_, Some("WRONGTYPE" | "FOREIGN")) => Self::Foreign(text),
+            (ErrorKind::Server(ServerErrorKind::ReadOnly), _) => Self::ReadOnly,
             // a script reports an error of a command that it calls under its own error code
             _ if text.contains("OOM ") => Self::OutOfMemory(text),
+            _ if text.contains("READONLY ") => Self::ReadOnly,
             _ if text.contains("WRONGTYPE") => Self::Foreign(text),
             (
                 ErrorKind::Server(
                     ServerErrorKind::BusyLoading
                     | ServerErrorKind::ClusterDown
                     | ServerErrorKind::MasterDown
-                    | ServerErrorKind::ReadOnly
                     | ServerErrorKind::TryAgain
                     | ServerErrorKind::Moved
                     | ServerErrorKind::Ask,

@@ -12,11 +12,13 @@ const FAILURES_MAX: u32 = 3;
 /// that time, every node tells Redis what it has granted without it. Otherwise, the first node that asks would get
 /// tokens that others have spent.
 const BEATS_LEAST: u32 = 6;
+/// The node waits for this many heartbeats at most, about 2 s, if it has much to tell.
+const BEATS_MOST: u32 = 40;
 
 /// How a request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Redis granted it.
+    /// Redis granted it, or carried it out.
     Allowed,
     /// Redis denied it.
     Denied,
@@ -103,10 +105,17 @@ impl Health {
         }
     }
 
-    /// Notes that a heartbeat succeeded.
-    pub(super) fn beat_well(&self) {
-        let beats = self.beats.fetch_add(1, Relaxed) + 1;
-        if beats >= BEATS_LEAST && !self.up.swap(true, Relaxed) {
+    /// Stops the requests until enough heartbeats have succeeded, because the next server may be another one.
+    pub(super) fn begin_again(&self) {
+        self.up.store(false, Relaxed);
+        self.beats.store(0, Relaxed);
+    }
+
+    /// Notes that a heartbeat succeeded. `has_reported` says whether the node has told Redis what it did without it.
+    pub(super) fn beat_well(&self, has_reported: bool) {
+        let beats = self.beats.load(Relaxed).saturating_add(1);
+        self.beats.store(beats, Relaxed);
+        if beats >= if has_reported { BEATS_LEAST } else { BEATS_MOST } && !self.up.swap(true, Relaxed) {
             self.failures.store(0, Relaxed);
             *self.last_error.lock() = None;
             tracing::info!("Redis is available");
@@ -125,7 +134,7 @@ mod tests {
         let health = Health::default();
         let error = RedisError::Timeout(Duration::from_millis(1));
         assert!(!health.is_up(), "not before it has been seen");
-        let beats = |n: u32| (0..n).for_each(|_| health.beat_well());
+        let beats = |n: u32| (0..n).for_each(|_| health.beat_well(true));
         beats(BEATS_LEAST - 1);
         assert!(!health.is_up() && health.is_reachable());
         beats(1);

@@ -1,5 +1,6 @@
 //! Requests to Redis. Each runs in its own task, so that its reply counts even if the caller no longer waits for it.
 
+use futures_util::future::join_all;
 use spillgate_core::store::{StoreQuery, StoreReply};
 use tokio::sync::oneshot;
 
@@ -7,72 +8,63 @@ use super::connection::Connection;
 use super::script::{self, Call};
 use super::{Central, Outcome, RedisError};
 
-/// Checks that one script decides.
+/// Queries that one script carries out.
 pub(super) struct Job {
     pub(super) central: Central,
     pub(super) call: Call,
     pub(super) queries: Vec<StoreQuery>,
-    pub(super) costs: Vec<u64>,
-    pub(super) all: bool,
 }
 
 pub(super) type Reply = Result<Vec<StoreReply>, RedisError>;
 
 impl Job {
     /// Sends the request.
-    pub(super) fn start(self, connection: Connection) -> Waiting {
+    pub(super) fn start(self, connection: &Connection) -> Waiting {
+        let (waiting, work) = self.prepare(connection.clone());
+        tokio::spawn(work);
+        waiting
+    }
+
+    /// Sends the requests from one task, so that Redis gets them in this order.
+    pub(super) fn start_all(jobs: Vec<Self>, connection: &Connection) -> Vec<Waiting> {
+        let (waiting, work): (Vec<_>, Vec<_>) = jobs.into_iter().map(|job| job.prepare(connection.clone())).unzip();
+        tokio::spawn(join_all(work));
+        waiting
+    }
+
+    fn prepare(self, connection: Connection) -> (Waiting, impl Future<Output = ()> + Send + 'static) {
         let (sender, receiver) = oneshot::channel();
-        tokio::spawn(async move {
-            let reply = self.run(&connection).await;
+        let work = async move {
+            let script = self.central.0.scripts.of(&self.queries);
+            let reply = connection.run(script, &self.call).await;
+            let reply = reply.and_then(|reply| script::replies(&self.queries, reply).ok_or(RedisError::Reply));
             // the caller has another answer already, or has disconnected
             if let Err((job, reply)) = sender.send((self, reply)) {
                 job.come_late(reply);
             }
-        });
-        Waiting(receiver)
-    }
-
-    /// Tells Redis what this node has granted, without asking for tokens.
-    pub(super) fn tell(mut self, connection: Connection) {
-        self.call = self.call.of_nothing();
-        tokio::spawn(async move {
-            match self.run(&connection).await {
-                Ok(_) => {
-                    self.queries.iter().for_each(|query| self.central.0.driver.node().limiter().note_counted(query, 0))
-                }
-                Err(_) => self.undo_query(),
-            }
-        });
-    }
-
-    pub(super) async fn run(&self, connection: &Connection) -> Reply {
-        let script = self.central.0.scripts.of(&self.queries);
-        let reply = connection.run(script, &self.call).await?;
-        script::words(&self.queries, reply).ok_or(RedisError::Reply)
+        };
+        (Waiting(receiver), work)
     }
 
     /// Notes that Redis may not have received the request, so that the node tells it again what it has granted.
     ///
-    /// If the script ran and only its reply was lost, those few tokens count twice in Redis until they are refilled. To
-    /// avoid that, Redis would have to store for each key what every node told it last, and every check would have to
-    /// read and write that.
+    /// If the script ran and only its reply was lost, those few tokens count twice in Redis. Only receipts tell the two
+    /// cases apart, and they cost every request a write. So only a Redis with Sentinels keeps them.
     pub(super) fn undo_query(&self) {
-        self.queries.iter().for_each(|query| self.central.0.driver.node().limiter().undo_query(query));
+        self.queries.iter().for_each(|query| self.central.limiter().undo_query(query));
+        self.central.fall_behind();
     }
 
-    /// Handles a reply that nobody waits for. What Redis counted is set against what the node has granted by itself
+    /// Handles a reply that nobody waits for. What Redis counted is set against what the node has done by itself
     /// meanwhile.
     fn come_late(self, reply: Reply) {
-        let Ok(words) = reply else {
+        let Ok(replies) = reply else {
             self.undo_query();
             return;
         };
         self.central.0.health.count(Outcome::Late);
-        let charged = !self.all || !self.queries.iter().zip(&words).any(|(b, w)| refuses(b, w));
-        for ((query, word), cost) in self.queries.iter().zip(&words).zip(&self.costs) {
-            let counted = if word.granted && charged { *cost } else { 0 };
-            self.central.0.driver.node().limiter().note_counted(query, counted);
-        }
+        self.central.note_counted(&self.queries, &replies);
+        self.central.fall_behind();
     }
 }
 
@@ -89,6 +81,6 @@ impl Drop for Waiting {
 }
 
 /// Whether this reply makes Redis deny the whole batch. A limit that is not enforced never does.
-pub(super) fn refuses(query: &StoreQuery, word: &StoreReply) -> bool {
-    !word.granted && query.rule.spec().enforce
+pub(super) fn refuses(query: &StoreQuery, reply: &StoreReply) -> bool {
+    !reply.granted && query.rule.spec().enforce
 }

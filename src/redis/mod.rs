@@ -1,33 +1,35 @@
-//! Lets Redis decide checks in place of the nodes. Each check runs as one script, which also tells Redis what the node
-//! has granted by itself. The node adds what Redis grants to its own counters, so that every grant counts once, even
-//! when the decider changes. If Redis is slow, down, full or returns nonsense, the node decides, and gives back any
-//! tokens that Redis took for a late reply.
+//! Lets Redis decide in place of the nodes. Each request that reads or changes a count runs as one script. The node then
+//! makes the same change to its own counters, so that every token counts once, even when the decider changes. If Redis
+//! is slow, down, full or returns nonsense, the node decides, and reports to Redis afterwards.
 
 mod beat;
+mod catch_up;
 mod connection;
+mod episode;
 mod error;
 mod health;
 mod job;
 mod query;
 mod script;
+mod sentinel;
 mod switch;
 
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use redis::{ConnectionInfo, TlsCertificates};
-use spillgate_core::decision::{Check, CheckError, LimitRef};
-use spillgate_core::node::Attempt;
-use spillgate_core::node::Suspension;
-use spillgate_core::store::StoreQuery;
-use spillgate_core::time::Nanos;
+use spillgate_core::decision::{Check, CheckError};
+use spillgate_core::node::{Attempt, Limiter, Suspension};
+use spillgate_core::store::{Episode, StoreOp, StoreResult};
+use spillgate_core::time::{Instant, Nanos};
+use tokio::sync::Notify;
 
-use crate::driver::{CentralStore, Driver, StoreDecisions};
+use crate::config::RedisUrl;
+use crate::driver::{CentralStore, Driver, StoreDecisions, StoreFuture};
 use crate::private_file::warn_if_public;
 
 pub use connection::Target;
@@ -36,9 +38,9 @@ pub use health::Outcome;
 pub use switch::{BACK_AFTER, CUT_OFF_AFTER};
 
 use connection::Connection;
+use episode::Episodes;
 use health::Health;
-use job::Job;
-use script::Scripts;
+use script::{Caller, Scripts};
 use switch::{Decider, Switch};
 
 /// When Redis decides.
@@ -112,14 +114,14 @@ pub struct View {
 /// # Errors
 /// A file can't be read, or is not text. The error names the file.
 pub fn target(
-    nodes: Vec<ConnectionInfo>,
+    url: &RedisUrl,
     password_file: Option<&Path>,
     ca_file: Option<&Path>,
     timeout: Duration,
 ) -> anyhow::Result<Target> {
     let read = |path: &Path| std::fs::read(path).with_context(|| format!("cannot read {}", path.display()));
     let nodes = match password_file {
-        None => nodes,
+        None => url.nodes(),
         Some(path) => {
             warn_if_public(path, "the password of Redis");
             let bytes = read(path)?;
@@ -129,14 +131,14 @@ pub fn target(
                 let settings = node.redis_settings().clone().set_password(text.trim());
                 node.set_redis_settings(settings)
             };
-            nodes.into_iter().map(with).collect()
+            url.nodes().into_iter().map(with).collect()
         }
     };
     let tls = match ca_file {
         None => None,
         Some(path) => Some(TlsCertificates { client_tls: None, root_cert: Some(read(path)?) }),
     };
-    Ok(Target { nodes, tls, timeout })
+    Ok(Target { nodes, sentinels: url.sentinels().cloned(), tls, timeout })
 }
 
 /// Lets Redis decide for the driver. Clones share the connection and the state.
@@ -145,17 +147,17 @@ pub struct Central(Arc<Shared>);
 
 struct Shared {
     driver: Driver,
-    /// The cluster's name. It separates the keys of clusters that share one Redis.
-    cluster: String,
+    caller: Caller,
     target: Target,
     address: String,
     when: When,
     scripts: Scripts,
     connection: Mutex<Option<Connection>>,
+    /// Signals a new connection.
+    is_connected: Notify,
     health: Health,
-    /// Who decides. Every check reads the result in `decides` instead, which needs no lock.
+    /// Who decides. Every request reads the result from the node instead, which needs no lock.
     switch: Mutex<Switch>,
-    decides: AtomicBool,
     /// Whether other nodes decide without Redis. This node then grants only what its own share allows, too.
     shares: AtomicBool,
     /// Whether Redis knows all that the other nodes grant: no peer is alive, and none decides without Redis.
@@ -164,8 +166,14 @@ struct Shared {
     awaited: AtomicBool,
     /// Whether the node grants nothing until Redis has answered or failed for the first time.
     holds_back: AtomicBool,
-    /// Counts how often this node has begun a new account with Redis.
-    episode: AtomicU32,
+    episodes: Mutex<Episodes>,
+    /// Whether the table may have keys to report to Redis.
+    is_behind: AtomicBool,
+    /// Whether the table has been searched for such keys since Redis came back.
+    has_reported: AtomicBool,
+    /// Redis may have lost what it has answered since this instant.
+    lost: Mutex<Option<Instant>>,
+    has_settlements: Notify,
     switches: [AtomicU64; 2],
     told_of_split: AtomicBool,
 }
@@ -180,22 +188,29 @@ impl Central {
         if holds_back {
             driver.set_suspended(Suspension::AwaitingStore, true);
         }
+        driver.node().limiter().set_store_decides(decider == Decider::Redis);
+        let (replica, is_fallback) = (driver.node().replica().to_string(), decider == Decider::Nodes);
+        let episode = Episode { reset_stage: driver.node().reset_stage(), ..Episode::default() };
         Self(Arc::new(Shared {
             driver,
-            cluster,
+            caller: Caller { cluster, replica, is_fallback },
             target,
             address,
             when,
             scripts: Scripts::new(),
             connection: Mutex::new(None),
+            is_connected: Notify::new(),
             health: Health::default(),
             switch: Mutex::new(Switch::new(decider)),
-            decides: AtomicBool::new(decider == Decider::Redis),
             shares: AtomicBool::new(false),
-            alone: AtomicBool::new(false),
+            alone: AtomicBool::new(holds_back),
             awaited: AtomicBool::new(decider == Decider::Redis),
             holds_back: AtomicBool::new(holds_back),
-            episode: AtomicU32::new(1),
+            episodes: Mutex::new(Episodes::new(episode)),
+            is_behind: AtomicBool::new(false),
+            has_reported: AtomicBool::new(false),
+            lost: Mutex::new(None),
+            has_settlements: Notify::new(),
             switches: [AtomicU64::new(0), AtomicU64::new(0)],
             told_of_split: AtomicBool::new(false),
         }))
@@ -207,7 +222,7 @@ impl Central {
         let shared = &self.0;
         let is_up = shared.health.is_up();
         View {
-            mode: match (shared.decides.load(Relaxed), is_up) {
+            mode: match (self.is_active(), is_up) {
                 (false, _) => Mode::Local,
                 (true, true) => Mode::Redis,
                 (true, false) => Mode::Degraded,
@@ -233,31 +248,14 @@ impl Central {
         self.0.connection.lock().clone()
     }
 
-    fn job(&self, checks: &[Check<'_>], queries: Vec<StoreQuery>, all: bool) -> Job {
-        let call = script::call(&self.0.cluster, checks, &queries);
-        Job { central: self.clone(), call, costs: checks.iter().map(|c| c.cost).collect(), queries, all }
-    }
-
-    fn query(&self, check: &Check<'_>) -> Result<Option<StoreQuery>, CheckError> {
-        let driver = &self.0.driver;
-        driver.node().limiter().store_query(check, driver.now(), self.0.episode.load(Relaxed))
-    }
-
-    /// Tells Redis what this node has granted or given back on a key, without a check.
-    fn settle(&self, limit: LimitRef<'_>, key: &str) {
-        let check = Check { limit, key, cost: 0, priority: "normal" };
-        let Ok(Some(query)) = self.query(&check) else { return };
-        if let (Some(connection), true) = (self.connection(), self.0.health.is_up()) {
-            self.job(&[check], vec![query], false).tell(connection);
-        } else {
-            self.0.driver.node().limiter().undo_query(&query);
-        }
+    fn limiter(&self) -> &Limiter {
+        self.0.driver.node().limiter()
     }
 }
 
 impl CentralStore for Central {
     fn is_active(&self) -> bool {
-        self.0.decides.load(Relaxed)
+        self.limiter().store_decides()
     }
 
     fn decide<'a>(
@@ -265,11 +263,27 @@ impl CentralStore for Central {
         checks: &'a [Check<'a>],
         attempts: &'a [Attempt],
         all: bool,
-    ) -> Pin<Box<dyn Future<Output = StoreDecisions> + Send + 'a>> {
+    ) -> StoreFuture<'a, StoreDecisions> {
         if all { Box::pin(self.all(checks, attempts)) } else { Box::pin(self.each(checks, attempts)) }
     }
 
-    fn note_refund(&self, limit: LimitRef<'_>, key: &str) {
-        self.settle(limit, key);
+    fn carry_out<'a>(
+        &'a self,
+        check: &'a Check<'a>,
+        op: StoreOp,
+    ) -> StoreFuture<'a, Result<Option<StoreResult>, CheckError>> {
+        Box::pin(self.change(check, op))
+    }
+
+    fn has_all_counts(&self) -> bool {
+        !self.0.shares.load(Relaxed)
+    }
+
+    fn note_done_without(&self, check: &Check<'_>, op: StoreOp) {
+        self.note_missed(check, op);
+    }
+
+    fn note_settlements(&self) {
+        self.0.has_settlements.notify_one();
     }
 }

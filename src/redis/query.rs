@@ -1,86 +1,131 @@
-//! Asks Redis to decide checks within the timeout, each by itself or all or none.
+//! Asks Redis within the timeout: one request, several checks each by itself, or a batch of all or none.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::join_all;
-use spillgate_core::decision::Check;
+use spillgate_core::decision::{Check, CheckError, Decision};
 use spillgate_core::node::Attempt;
-use spillgate_core::store::{StoreQuery, StoreReply};
+use spillgate_core::requests::Answer;
+use spillgate_core::store::{StoreOp, StoreQuery, StoreReply, StoreResult};
 use tokio::time::{Instant, timeout_at};
 
 use super::job::{Job, Waiting, refuses};
-use super::{Central, Outcome, RedisError};
+use super::{Central, Outcome, RedisError, script};
 use crate::driver::{BatchError, StoreDecisions};
 
+/// The checks of a batch that Redis decides.
+#[derive(Default)]
+struct Batch<'a> {
+    /// The index of each in the whole batch.
+    indices: Vec<usize>,
+    keys: Vec<&'a str>,
+    queries: Vec<StoreQuery>,
+}
+
 impl Central {
+    /// Carries out a request other than a check. Returns `None` if the node must handle it.
+    pub(super) async fn change(&self, check: &Check<'_>, op: StoreOp) -> Result<Option<StoreResult>, CheckError> {
+        let Some(query) = self.query(check, op)? else { return Ok(None) };
+        let replies = self.ask(self.job([check.key], vec![query.clone()]), Instant::now() + self.0.target.timeout);
+        let Some(replies) = replies.await else { return Ok(None) };
+        self.0.health.count(Outcome::Allowed);
+        self.limiter().apply_change(self.answer(check.key, &query, &replies[0]), self.0.driver.now()).map(Some)
+    }
+
     /// Decides each check by itself. The result is `None` for a check that the node must decide.
     pub(super) async fn each(&self, checks: &[Check<'_>], attempts: &[Attempt]) -> StoreDecisions {
         let deadline = Instant::now() + self.0.target.timeout;
-        let mut asked = Vec::with_capacity(checks.len());
-        for (index, check) in checks.iter().enumerate() {
-            asked.push(match self.query(check).map_err(|error| BatchError { index, error })? {
-                Some(query) => self.start(self.job(&[*check], vec![query.clone()], false)).map(|reply| (query, reply)),
-                None => None,
-            });
+        let mut decisions = vec![None; checks.len()];
+        // the node reports the error if a limit has been removed meanwhile, and the other checks keep their decisions
+        let query = |(index, check)| Some((index, self.query(check, StoreOp::Check).ok()??));
+        let asked: Vec<(usize, StoreQuery)> = checks.iter().enumerate().filter_map(query).collect();
+        let jobs = asked.iter().map(|(index, query)| self.job([checks[*index].key], vec![query.clone()])).collect();
+        let waiting: Vec<_> = self.start_all(jobs).into_iter().map(|waiting| self.wait(waiting, deadline)).collect();
+        for ((index, query), replies) in asked.iter().zip(join_all(waiting).await) {
+            let Some(replies) = replies.filter(|replies| self.is_final(std::slice::from_ref(query), replies)) else {
+                continue;
+            };
+            let answer = self.answer(checks[*index].key, query, &replies[0]);
+            decisions[*index] = self.limiter().apply_check(answer, attempts[*index], true, self.0.driver.now()).ok();
         }
-        let waiting = asked.into_iter().map(async |asked| {
-            let (query, reply) = asked?;
-            Some((query, self.wait(reply, deadline).await?))
-        });
-        let words = join_all(waiting).await;
-        let mut decisions = Vec::with_capacity(checks.len());
-        for (index, (check, heard)) in checks.iter().zip(words).enumerate() {
-            decisions.push(match heard {
-                Some((query, words)) => {
-                    let taken = self.take(&[*check], &[query], &words, &attempts[index..], false, index);
-                    // if the limit was removed meanwhile, the node reports that, and the other checks keep their
-                    // decisions
-                    taken.ok().and_then(|mut ruled| ruled.pop())
-                }
-                None => None,
-            });
-        }
-        Ok(decisions.into_iter().map(Option::flatten).collect())
+        Ok(decisions)
     }
 
     /// Decides all checks together, all or none. All results are `None` if the node must decide.
     pub(super) async fn all(&self, checks: &[Check<'_>], attempts: &[Attempt]) -> StoreDecisions {
         let deadline = Instant::now() + self.0.target.timeout;
-        let nobody = || vec![None; checks.len()];
-        let mut queries = Vec::with_capacity(checks.len());
-        for (index, check) in checks.iter().enumerate() {
-            match self.query(check).map_err(|error| BatchError { index, error })? {
-                Some(query) => queries.push(query),
-                None => {
-                    queries.iter().for_each(|b| self.0.driver.node().limiter().undo_query(b));
-                    return Ok(nobody());
-                }
-            }
-        }
-        let apart = self.connection().is_some_and(|c| c.is_cluster()) && checks.iter().any(|c| c.key != checks[0].key);
-        let words = if apart {
-            self.all_apart(checks, &mut queries, deadline).await
-        } else {
-            match self.start(self.job(checks, queries.clone(), true)) {
-                Some(reply) => self.wait(reply, deadline).await,
-                None => None,
-            }
+        let mut batch = self.batch_of(checks)?;
+        let apart = self.connection().is_some_and(|c| c.is_cluster()) && batch.keys.iter().any(|k| *k != batch.keys[0]);
+        let replies = match batch.queries.is_empty() {
+            true => None,
+            false if apart => self.all_apart(&mut batch, deadline).await,
+            false => self.ask(self.job(batch.keys.iter().copied(), batch.queries.clone()), deadline).await,
         };
-        match words {
-            Some(words) => self.take(checks, &queries, &words, attempts, true, 0),
-            None => Ok(nobody()),
+        match replies.filter(|replies| self.is_final(&batch.queries, replies)) {
+            Some(replies) => self.decisions(checks, attempts, &batch, &replies),
+            None => Ok(vec![None; checks.len()]),
         }
+    }
+
+    /// The queries for a batch. Blocked, unlimited and banned keys need none. If one of these refuses the batch, the
+    /// queries take nothing.
+    fn batch_of<'a>(&self, checks: &[Check<'a>]) -> Result<Batch<'a>, BatchError> {
+        let (mut batch, mut is_refused) = (Batch::default(), false);
+        let mut add = |index: usize, check: &Check<'a>| {
+            if let Some(query) = self.query(check, StoreOp::Check)? {
+                batch.indices.push(index);
+                batch.keys.push(check.key);
+                batch.queries.push(query);
+            } else {
+                let decision = self.limiter().decide_without_store(check, None, self.0.driver.now())?;
+                is_refused |= decision.is_some_and(|decision| !decision.allowed);
+            }
+            Ok(())
+        };
+        let added = (0..).zip(checks).try_for_each(|(i, check)| add(i, check).map_err(|e: CheckError| (i, e)));
+        if let Err(error) = added {
+            batch.queries.iter().for_each(|query| self.limiter().undo_query(query));
+            return Err(error.into());
+        }
+        batch.queries.iter_mut().filter(|_| is_refused).for_each(|query| query.op = StoreOp::Try);
+        Ok(batch)
+    }
+
+    /// Applies the replies to a batch, and decides its checks that had no query.
+    fn decisions(
+        &self,
+        checks: &[Check<'_>],
+        attempts: &[Attempt],
+        batch: &Batch<'_>,
+        replies: &[StoreReply],
+    ) -> StoreDecisions {
+        let (limiter, now) = (self.limiter(), self.0.driver.now());
+        let is_granted = !is_refused(&batch.queries, replies);
+        let decide = |(index, (check, attempt)): (usize, (&Check<'_>, &Attempt))| {
+            let decision = match batch.indices.binary_search(&index) {
+                Ok(i) => {
+                    let answer = self.answer(check.key, &batch.queries[i], &replies[i]);
+                    limiter.apply_check(answer, *attempt, is_granted, now)
+                }
+                Err(_) if is_granted => self.0.driver.node().check(check, now, *attempt),
+                Err(_) => limiter.decide_without_store(check, Some(*attempt), now).and_then(|decision| {
+                    // the key's rule has just changed
+                    let peek = || self.0.driver.node().check(&Check { cost: 0, ..*check }, now, *attempt);
+                    decision.map_or_else(|| peek().map(|peek| Decision { allowed: false, ..peek }), Ok)
+                }),
+            };
+            decision.map(Some).map_err(|error| BatchError { index, error })
+        };
+        // every reply is applied, also after an error
+        let decisions: Vec<_> = checks.iter().zip(attempts).enumerate().map(decide).collect();
+        decisions.into_iter().collect()
     }
 
     /// Decides checks whose keys are in different slots of a Redis Cluster, which no script can read together. Asks for
     /// one key after another, and gives back what was granted if a later key is denied. Until then, other nodes see
     /// those tokens as spent.
-    async fn all_apart(
-        &self,
-        checks: &[Check<'_>],
-        queries: &mut [StoreQuery],
-        deadline: Instant,
-    ) -> Option<Vec<StoreReply>> {
+    async fn all_apart(&self, batch: &mut Batch<'_>, deadline: Instant) -> Option<Vec<StoreReply>> {
         self.0.health.count(Outcome::Split);
         if !self.0.told_of_split.swap(true, Relaxed) {
             tracing::warn!(
@@ -88,98 +133,85 @@ impl Central {
                  only if all its checks have the same key"
             );
         }
-        let mut words: Vec<Option<StoreReply>> = vec![None; checks.len()];
-        while let Some(first) = words.iter().position(Option::is_none) {
-            let group: Vec<usize> = (first..checks.len()).filter(|i| checks[*i].key == checks[first].key).collect();
-            let own: Vec<Check<'_>> = group.iter().map(|i| checks[*i]).collect();
-            let own_briefs: Vec<StoreQuery> = group.iter().map(|i| queries[*i].clone()).collect();
-            let heard = match self.start(self.job(&own, own_briefs, true)) {
-                Some(reply) => self.wait(reply, deadline).await,
-                None => None,
-            };
+        let mut replies: Vec<Option<StoreReply>> = vec![None; batch.keys.len()];
+        while let Some(first) = replies.iter().position(Option::is_none) {
+            let group: Vec<usize> = (first..replies.len()).filter(|i| batch.keys[*i] == batch.keys[first]).collect();
+            let queries: Vec<StoreQuery> = group.iter().map(|i| batch.queries[*i].clone()).collect();
+            let heard = self.ask(self.job(group.iter().map(|i| batch.keys[*i]), queries.clone()), deadline).await;
             let Some(heard) = heard else {
                 // the job itself settles this group
-                self.break_off(checks, queries, &words, &group);
+                for (i, (query, reply)) in batch.queries.iter().zip(&replies).enumerate() {
+                    match reply {
+                        Some(reply) => self.limiter().note_counted(query, reply, self.0.driver.now()),
+                        None if !group.contains(&i) => self.limiter().undo_query(query),
+                        None => {}
+                    }
+                }
                 return None;
             };
-            if group.iter().zip(&heard).any(|(i, word)| refuses(&queries[*i], word)) {
-                self.break_off(checks, queries, &words, &group);
-                // checks that were not sent count as granted: as far as the node knows, they are not the reason for the
-                // denial
-                let wall = self.0.driver.now().wall;
-                let unasked = |query: &StoreQuery| StoreReply { granted: true, used: query.known, wall };
-                let mut all: Vec<StoreReply> =
-                    words.iter().zip(&*queries).map(|(w, b)| w.unwrap_or_else(|| unasked(b))).collect();
-                group.into_iter().zip(heard).for_each(|(i, word)| all[i] = word);
-                return Some(all);
+            if is_refused(&queries, &heard) {
+                batch.queries.iter_mut().for_each(|query| query.op = StoreOp::Try);
             }
-            group.into_iter().zip(heard).for_each(|(i, word)| words[i] = Some(word));
+            group.into_iter().zip(heard).for_each(|(i, reply)| replies[i] = Some(reply));
         }
-        words.into_iter().collect()
-    }
-
-    /// Ends a batch that is not granted. Gives back what Redis has granted so far, and keeps what Redis has not heard
-    /// to tell it later. Leaves out the checks at the indices `but`, whose replies are handled elsewhere.
-    fn break_off(&self, checks: &[Check<'_>], queries: &mut [StoreQuery], words: &[Option<StoreReply>], but: &[usize]) {
-        let node = self.0.driver.node();
-        for (i, ((check, query), word)) in checks.iter().zip(queries).zip(words).enumerate() {
-            if but.contains(&i) {
-                continue;
-            }
-            match word {
-                Some(word) if word.granted && check.cost > 0 => {
-                    node.limiter().note_counted(query, check.cost);
-                    self.settle(check.limit, check.key);
+        let mut replies: Vec<StoreReply> = replies.into_iter().flatten().collect();
+        if is_refused(&batch.queries, &replies) {
+            let mut granted = Vec::new();
+            for ((key, query), reply) in batch.keys.iter().zip(&mut batch.queries).zip(&mut replies) {
+                if reply.taken > 0 {
+                    self.limiter().withdraw_grant(query, reply, self.0.driver.now());
+                    granted.push((Arc::clone(&query.rule), *key));
                 }
-                Some(_) => node.limiter().note_counted(query, 0),
-                None => node.limiter().undo_query(query),
             }
-            // the debt of this query is settled
-            query.owed = 0;
+            // the reply counts even if it comes later
+            let _ = timeout_at(deadline, self.report(&granted)).await;
         }
+        Some(replies)
     }
 
-    /// Adds the replies to this node's counters, and makes decisions of them. All results are `None` if Redis granted
-    /// the checks but this node's share must allow them, too.
-    fn take(
-        &self,
-        checks: &[Check<'_>],
-        queries: &[StoreQuery],
-        words: &[StoreReply],
-        attempts: &[Attempt],
-        all: bool,
-        first: usize,
-    ) -> StoreDecisions {
-        let driver = &self.0.driver;
-        let refused = queries.iter().zip(words).any(|(b, w)| refuses(b, w));
+    /// Counts the outcome of checks. Returns false if Redis has granted them, but this node's share must allow them too.
+    fn is_final(&self, queries: &[StoreQuery], replies: &[StoreReply]) -> bool {
+        let refused = is_refused(queries, replies);
         self.0.health.count(if refused { Outcome::Denied } else { Outcome::Allowed });
-        if self.0.shares.load(Relaxed) && !refused {
-            for ((check, query), word) in checks.iter().zip(queries).zip(words) {
-                driver.node().limiter().note_counted(query, if word.granted { check.cost } else { 0 });
-            }
-            return Ok(vec![None; checks.len()]);
+        let is_final = refused || !self.0.shares.load(Relaxed);
+        if !is_final {
+            self.note_counted(queries, replies);
         }
-        let items: Vec<_> = checks.iter().zip(queries).zip(words).map(|((c, b), w)| (c, b, *w)).collect();
-        let alone = self.0.alone.load(Relaxed);
-        let attempt = |i: usize| attempts.get(i).copied().unwrap_or(Attempt::First);
-        let decisions = driver.node().limiter().apply_replies(&items, driver.now(), attempt, all, alone);
-        let decisions = decisions.map_err(|(index, error)| BatchError { index: first + index, error })?;
-        Ok(decisions.into_iter().map(Some).collect())
+        is_final
     }
 
-    /// Sends a request and returns its future reply. Returns `None` if Redis counts as down. If Redis can be reached,
-    /// it is still told what this node has granted.
-    fn start(&self, job: Job) -> Option<Waiting> {
-        let connection = self.connection();
-        let Some(connection) = connection.clone().filter(|_| self.0.health.is_up()) else {
+    pub(super) fn note_counted(&self, queries: &[StoreQuery], replies: &[StoreReply]) {
+        let now = self.0.driver.now();
+        queries.iter().zip(replies).for_each(|(query, reply)| self.limiter().note_counted(query, reply, now));
+    }
+
+    pub(super) fn answer<'a>(&self, key: &'a str, query: &'a StoreQuery, reply: &'a StoreReply) -> Answer<'a> {
+        Answer { key, query, reply, is_alone: self.0.alone.load(Relaxed) }
+    }
+
+    pub(super) fn query(&self, check: &Check<'_>, op: StoreOp) -> Result<Option<StoreQuery>, CheckError> {
+        self.limiter().store_query(check, op, self.episode(), self.0.driver.now())
+    }
+
+    pub(super) fn job<'a>(&self, keys: impl IntoIterator<Item = &'a str>, queries: Vec<StoreQuery>) -> Job {
+        Job { central: self.clone(), call: script::call(&self.0.caller, keys, &queries), queries }
+    }
+
+    /// Sends a request, and waits for its reply until `deadline`. Returns `None` if there is none.
+    async fn ask(&self, job: Job, deadline: Instant) -> Option<Vec<StoreReply>> {
+        self.wait(self.start_all(vec![job]).pop()?, deadline).await
+    }
+
+    /// Sends requests and returns their future replies. Returns none if Redis counts as down.
+    fn start_all(&self, jobs: Vec<Job>) -> Vec<Waiting> {
+        if let Some(connection) = self.connection().filter(|_| self.0.health.is_up()) {
+            return Job::start_all(jobs, &connection);
+        }
+        for job in jobs {
             self.0.health.count(Outcome::Skipped);
-            match connection.filter(|_| self.0.health.is_reachable()) {
-                Some(connection) => job.tell(connection),
-                None => job.undo_query(),
-            }
-            return None;
-        };
-        Some(job.start(connection))
+            job.undo_query();
+        }
+        Vec::new()
     }
 
     /// Waits for the reply until `deadline`. Returns `None` if the reply is late or an error.
@@ -191,9 +223,9 @@ impl Central {
             return None;
         };
         match reply {
-            Ok(words) => {
+            Ok(replies) => {
                 self.0.health.request_well();
-                Some(words)
+                Some(replies)
             }
             Err(error) => {
                 self.0.health.count(Outcome::Error);
@@ -203,4 +235,9 @@ impl Central {
             }
         }
     }
+}
+
+/// Whether a batch with these replies is refused.
+fn is_refused(queries: &[StoreQuery], replies: &[StoreReply]) -> bool {
+    queries.iter().zip(replies).any(|(query, reply)| query.op == StoreOp::Try || refuses(query, reply))
 }

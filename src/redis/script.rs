@@ -1,9 +1,11 @@
 //! The scripts that run in Redis, with their arguments and replies.
 
+use std::collections::HashMap;
+
 use redis::{Cmd, RedisError, Value};
-use spillgate_core::decision::Check;
 use spillgate_core::limit::{Algorithm, Origin};
-use spillgate_core::store::{StoreQuery, StoreReply, StoreUsage};
+use spillgate_core::store::{Compare, PARTS, StoreOp, StoreQuery, StoreReply, StoreUsage};
+use spillgate_core::time::Nanos;
 
 /// A script, with the hash under which Redis stores it.
 pub(super) struct Script {
@@ -17,13 +19,13 @@ impl Script {
     }
 
     /// The command that runs the script by its hash.
-    pub(super) fn by_hash(&self, call: &Call) -> Cmd {
-        call.command("EVALSHA", &self.hash)
+    pub(super) fn by_hash(&self, call: &Call, is_cluster: bool) -> Cmd {
+        call.command("EVALSHA", &self.hash, is_cluster)
     }
 
     /// The command that sends the whole script, which Redis then stores.
-    pub(super) fn in_full(&self, call: &Call) -> Cmd {
-        call.command("EVAL", self.text)
+    pub(super) fn in_full(&self, call: &Call, is_cluster: bool) -> Cmd {
+        call.command("EVAL", self.text, is_cluster)
     }
 }
 
@@ -31,23 +33,30 @@ impl Script {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Call {
     keys: Vec<String>,
+    /// Keys that usually don't exist. While a slot moves, a Redis Cluster refuses a command that declares such a key.
+    optional_keys: Vec<String>,
     arguments: Vec<String>,
 }
 
-/// The number of arguments for each key, and the index of the cost among them.
-const ARGUMENTS: usize = 15;
-const COST: usize = 5;
+/// Who calls the scripts.
+pub(super) struct Caller {
+    /// The cluster's name. It separates the keys of clusters that share one Redis.
+    pub(super) cluster: String,
+    /// The node's process, which names its receipts.
+    pub(super) replica: String,
+    /// Whether Redis decides only at times, so that its counts may be out of date.
+    pub(super) is_fallback: bool,
+}
+
+/// The number of arguments for each request, and of words in its reply.
+const ARGUMENTS: usize = 28;
+const REPLY_WORDS: usize = 6;
 
 impl Call {
-    /// The same call with a cost of 0 for every key. It only tells Redis what this node has granted.
-    pub(super) fn of_nothing(mut self) -> Self {
-        self.arguments.iter_mut().skip(COST).step_by(ARGUMENTS).for_each(|cost| "0".clone_into(cost));
-        self
-    }
-
-    fn command(&self, name: &str, script: &str) -> Cmd {
+    fn command(&self, name: &str, script: &str, is_cluster: bool) -> Cmd {
+        let optional = if is_cluster { &[] } else { &self.optional_keys[..] };
         let mut command = redis::cmd(name);
-        command.arg(script).arg(self.keys.len()).arg(&self.keys).arg(&self.arguments);
+        command.arg(script).arg(self.keys.len() + optional.len()).arg(&self.keys).arg(optional).arg(&self.arguments);
         command
     }
 }
@@ -69,6 +78,7 @@ macro_rules! script {
         Script::new(concat!(
             include_str!("scripts/shared.lua"),
             $(include_str!(concat!("scripts/", $algorithm, ".lua")),)+
+            include_str!("scripts/notes.lua"),
             include_str!("scripts/decide.lua")
         ))
     };
@@ -113,10 +123,17 @@ impl Scripts {
     }
 }
 
-/// The key in Redis. All limits of one key share a hash tag, so that they are in one slot of a Redis Cluster.
-pub(super) fn key(cluster: &str, check: &Check<'_>, query: &StoreQuery) -> String {
+/// The keys in Redis of a count and of its notes. All limits of one key share a hash tag, so that they are in one slot of
+/// a Redis Cluster.
+fn keys(cluster: &str, key: &str, limit: &str) -> [String; 2] {
+    let key = escaped(key);
+    ["", "notes"].map(|kind| format!("spillgate:{cluster}:{kind}{{{key}}}:{limit}"))
+}
+
+/// The name of a query's limit in the keys of Redis.
+fn limit_name(query: &StoreQuery) -> String {
     let own = if query.rule.origin() == Origin::Inline { "~" } else { "" };
-    format!("spillgate:{cluster}:{{{}}}:{own}{}", escaped(check.key), query.rule.limit())
+    format!("{own}{}", query.rule.limit())
 }
 
 /// Escapes the characters that would end the hash tag early.
@@ -124,43 +141,95 @@ fn escaped(key: &str) -> String {
     key.replace('%', "%25").replace('{', "%7B").replace('}', "%7D")
 }
 
-/// The call that decides `checks`.
-pub(super) fn call(cluster: &str, checks: &[Check<'_>], queries: &[StoreQuery]) -> Call {
+/// The call that carries out `queries`. `texts` has the key of each.
+pub(super) fn call<'a>(caller: &Caller, texts: impl IntoIterator<Item = &'a str>, queries: &[StoreQuery]) -> Call {
     let mut call = Call::default();
-    for (check, query) in checks.iter().zip(queries) {
-        call.keys.push(key(cluster, check, query));
-        call.arguments.extend(arguments(check.cost, query));
+    for (text, query) in texts.into_iter().zip(queries) {
+        let [count, notes] = keys(&caller.cluster, text, &limit_name(query));
+        call.keys.push(count);
+        call.optional_keys.push(notes.clone());
+        // the fields that decide.lua names, in the same order
+        call.arguments.extend(rule_arguments(query));
+        call.arguments.extend(request_arguments(query));
+        call.arguments.extend(account_arguments(caller, query));
+        call.arguments.push(notes);
     }
     call
 }
 
-/// The fields that decide.lua names, in the same order.
-fn arguments(cost: u64, query: &StoreQuery) -> [String; ARGUMENTS] {
+/// The number of the node's window, and the tokens used.
+fn known(query: &StoreQuery) -> (u64, String) {
+    match query.known {
+        StoreUsage::Bucket(used) => (0, used.to_string()),
+        StoreUsage::Window { number, current } => (number, current.to_string()),
+        StoreUsage::Sliding { number, parts } => (number, parts.iter().sum::<u64>().to_string()),
+    }
+}
+
+fn flag(on: bool) -> String {
+    u8::from(on).to_string()
+}
+
+fn rule_arguments(query: &StoreQuery) -> [String; 9] {
     let rule = &query.rule;
-    let delay_max = rule.spec().max_delay.map_or(-1.0, |most| micros(most.0));
-    let (used, window) = match query.known {
-        StoreUsage::Bucket(used) => (used.to_string(), 0),
-        StoreUsage::Window { number, current } => (current.to_string(), number),
+    let boundary = |ahead: u64| match query.known {
+        StoreUsage::Window { number, .. } if rule.anchor().is_some() => rule.part_start(number + ahead) / 1000,
+        _ => 0,
     };
-    let boundary =
-        |ahead: u64| if rule.anchor().is_some() { rule.part_start(window + ahead) / 1000 } else { 0 }.to_string();
-    let flag = |on: bool| u8::from(on).to_string();
     [
         rule.algorithm().as_str().to_owned(),
         rule.rate().tokens().to_string(),
         micros(rule.rate().period().0).to_string(),
         rule.capacity().to_string(),
-        delay_max.to_string(),
-        cost.to_string(),
-        query.reserved.to_string(),
+        rule.spec().max_delay.map_or(-1.0, |most| micros(most.0)).to_string(),
         flag(rule.spec().enforce),
-        flag(query.first),
+        boundary(0).to_string(),
+        boundary(1).to_string(),
+        boundary(2).to_string(),
+    ]
+}
+
+fn request_arguments(query: &StoreQuery) -> [String; 6] {
+    let op = match query.op {
+        StoreOp::Check => "check",
+        StoreOp::Try => "try",
+        StoreOp::Charge | StoreOp::ChargeRefused(_) | StoreOp::ChargeLease | StoreOp::Read => "charge",
+        StoreOp::Refund | StoreOp::RefundLease { .. } => "refund",
+        StoreOp::Reset => "reset",
+    };
+    let (part, granted) = if let StoreOp::RefundLease { part, granted } = query.op { (part, granted) } else { (0, 0) };
+    let [cost, reserved, mark, part, granted] =
+        [query.cost, query.reserved, query.mark, part, granted].map(|number| number.to_string());
+    [op.to_owned(), cost, reserved, mark, part, granted]
+}
+
+fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 12] {
+    let compare = match query.compare {
+        Compare::Never => "never",
+        Compare::IfMissing => "if_missing",
+        Compare::Raise => "raise",
+        Compare::Restore => "restore",
+        Compare::Replace => "replace",
+    };
+    let parts = match query.known {
+        StoreUsage::Sliding { parts, .. } => parts.map(|used| used.to_string()).join(","),
+        _ => String::new(),
+    };
+    let ((window, used), receipt) = (known(query), query.receipt);
+    [
+        compare.to_owned(),
+        query.age.map_or(-1.0, |age| micros(age.0)).to_string(),
         window.to_string(),
         used,
+        parts,
         query.owed.to_string(),
-        boundary(0),
-        boundary(1),
-        boundary(2),
+        query.reset.to_string(),
+        flag(caller.is_fallback),
+        receipt.map_or_else(String::new, |_| caller.replica.clone()),
+        // the script would read digits alone as a number, and round it
+        receipt.map_or_else(String::new, |receipt| format!("a{}", receipt.account)),
+        receipt.map_or(0, |receipt| receipt.server).to_string(),
+        receipt.and_then(|receipt| receipt.sum).map_or_else(|| "none".to_owned(), |sum| sum.to_string()),
     ]
 }
 
@@ -170,7 +239,7 @@ fn micros(nanos: u64) -> f64 {
 
 /// The call that tells the other nodes how this node decides, and returns what they said.
 pub(super) fn presence_call(cluster: &str, node: &str, word: &str) -> Call {
-    Call { keys: vec![register(cluster)], arguments: vec![node.to_owned(), word.to_owned()] }
+    Call { keys: vec![register(cluster)], arguments: vec![node.to_owned(), word.to_owned()], ..Call::default() }
 }
 
 fn register(cluster: &str) -> String {
@@ -182,33 +251,50 @@ fn register(cluster: &str) -> String {
 pub(super) fn trial_call(cluster: &str) -> Call {
     let mut arguments =
         vec![Algorithm::TokenBucket.as_str().to_owned(), "1".to_owned(), "1000000".to_owned(), "1".to_owned()];
-    arguments.resize(ARGUMENTS, "0".to_owned());
-    Call { keys: vec![format!("spillgate:{cluster}:{{{}}}:trial", register(cluster))], arguments }
+    let [count, notes] = keys(cluster, &register(cluster), "trial");
+    arguments.resize(ARGUMENTS - 1, "0".to_owned());
+    arguments.push(notes.clone());
+    Call { keys: vec![count], optional_keys: vec![notes], arguments }
 }
 
 /// The replies to `queries`, in the same order. Returns `None` if the reply has an unknown format.
-pub(super) fn words(queries: &[StoreQuery], reply: Value) -> Option<Vec<StoreReply>> {
-    let parts: Vec<String> = redis::from_redis_value(reply).ok()?;
-    let (time, rest) = parts.split_first()?;
-    let wall = (time.parse::<f64>().ok()? * 1e3) as u64;
-    if rest.len() != queries.len() * 5 {
-        return None;
-    }
-    let word = |(query, parts): (&StoreQuery, &[String])| {
-        let whole = |text: &str| text.parse::<f64>().ok().map(|n| n as u64);
-        let used = if query.rule.algorithm().windowed() {
-            StoreUsage::Window { number: whole(&parts[2])?, current: whole(&parts[3])? }
-        } else {
-            StoreUsage::Bucket(parts[1].parse().ok()?)
+pub(super) fn replies(queries: &[StoreQuery], reply: Value) -> Option<Vec<StoreReply>> {
+    let words: Vec<String> = redis::from_redis_value(reply).ok()?;
+    let (time, rest) = words.split_first().filter(|(_, rest)| rest.len() == queries.len() * REPLY_WORDS)?;
+    let number = |text: &str| text.parse::<f64>().ok();
+    let whole = |text: &str| number(text).map(|n| n as u64);
+    let wall = whole(time)?.checked_mul(1000)?;
+    let reply = |(query, words): (&StoreQuery, &[String])| {
+        let [granted, taken, mark, receipt, window, used] = words else { return None };
+        let used = match query.known {
+            StoreUsage::Bucket(_) => StoreUsage::Bucket(number(used)?),
+            StoreUsage::Window { .. } => StoreUsage::Window { number: whole(window)?, current: whole(used)? },
+            StoreUsage::Sliding { .. } => {
+                let parts: [u64; PARTS] = used.split(' ').map(whole).collect::<Option<Vec<_>>>()?.try_into().ok()?;
+                StoreUsage::Sliding { number: whole(window)?, parts }
+            }
         };
-        Some(StoreReply { granted: parts[0] == "1", used, wall })
+        let (taken, receipt) = (number(taken)? as i64, number(receipt)? as i64);
+        Some(StoreReply { granted: granted == "1", taken, used, mark: whole(mark)?, receipt, wall })
     };
-    queries.iter().zip(rest.chunks(5)).map(word).collect()
+    queries.iter().zip(rest.chunks(REPLY_WORDS)).map(reply).collect()
 }
 
-/// For each other node, its last message, and by how many microseconds that is older than this node's previous message.
-pub(super) fn presences(reply: Value) -> Result<Vec<(String, String, u64)>, RedisError> {
-    let parts: Vec<String> = redis::from_redis_value(reply)?;
-    let told = |three: &[String]| Some((three[0].clone(), three[1].clone(), three[2].parse().ok()?));
-    Ok(parts.chunks_exact(3).filter_map(told).collect())
+/// The reply to a heartbeat.
+#[derive(Default)]
+pub(super) struct Presences {
+    /// Whether Redis still had this node's previous message. If not, it has lost its data or is new to this node.
+    pub(super) is_remembered: bool,
+    /// For each other node, its last message, and how much older that is than this node's previous message.
+    pub(super) others: HashMap<String, (String, Nanos)>,
+}
+
+pub(super) fn presences(reply: Value) -> Result<Presences, RedisError> {
+    let words: Vec<String> = redis::from_redis_value(reply)?;
+    let told = |three: &[String]| {
+        let micros: u64 = three[2].parse().ok()?;
+        Some((three[0].clone(), (three[1].clone(), Nanos(micros.saturating_mul(1000)))))
+    };
+    let others = words.get(1..).unwrap_or_default().chunks_exact(3).filter_map(told).collect();
+    Ok(Presences { is_remembered: words.first().is_some_and(|word| word == "1"), others })
 }

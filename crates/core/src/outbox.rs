@@ -1,6 +1,6 @@
 //! How messages and responses leave the core.
 
-use crate::decision::{Decision, LimitRef};
+use crate::decision::Decision;
 use crate::view::ReplicaId;
 
 /// Receives the messages and responses of a call.
@@ -17,6 +17,6 @@ pub trait Outbox {
     /// Responds to a request that waited, see [`crate::node::Node::wait`].
     fn answer(&mut self, ticket: u64, decisions: Vec<Decision>);
 
-    /// Notes that the node has charged or refunded a key for a lease.
-    fn booked(&mut self, _limit: LimitRef<'_>, _key: &str) {}
+    /// Notes that [`crate::node::Node::take_settlements`] has settlements for a central store.
+    fn note_settlements(&mut self) {}
 }

@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::decision::Reason;
-use crate::limit::Rule;
 use crate::limit::rate::Rate;
+use crate::limit::{Algorithm, Rule};
 use crate::time::Nanos;
 
 /// One process of a node. After a restart, the node is another replica.
@@ -111,6 +111,19 @@ pub struct KeyUsage {
     pub used: u64,
     /// For a window, when none of the used tokens will count any more, in nanoseconds since the Unix epoch.
     pub resets_at: Option<u64>,
+}
+
+impl KeyUsage {
+    /// Sets the usage at the wall-clock time `wall`. None of the used tokens counts any more after `reset_after`.
+    pub fn set_used(&mut self, used: u64, reset_after: Nanos, wall: u64) {
+        let rule = &self.rule;
+        self.used = used;
+        self.resets_at = match rule.algorithm() {
+            _ if rule.rate().is_fixed() || rule.is_concurrency() || !rule.algorithm().windowed() => None,
+            Algorithm::FixedWindow | Algorithm::CalendarWindow => Some(rule.part_start(rule.part_at(wall) + 1)),
+            _ => (reset_after > Nanos::ZERO).then(|| wall.saturating_add(reset_after.0)),
+        };
+    }
 }
 
 /// The state of a key.

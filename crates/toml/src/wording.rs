@@ -42,12 +42,14 @@ pub fn shorten(text: &str) -> String {
     short
 }
 
-/// Removes what is between `://` and the last `@` of a URL.
+/// Removes what is between `://` and the last `@` of a URL, and all after a parameter that is a password.
 fn without_password(text: &str) -> String {
+    let text =
+        &text.split_once("_password=").map_or_else(|| text.to_owned(), |(start, _)| format!("{start}_password=..."));
     match (text.find("://"), text.rfind('@')) {
         (Some(start), Some(end)) if start < end => format!("{}://...{}", &text[..start], &text[end..]),
         // a URL without `@` may be cut off within the password
         (Some(start), None) if text[..start].contains("redis") => format!("{}://...", &text[..start]),
-        _ => text.to_owned(),
+        _ => text.clone(),
     }
 }

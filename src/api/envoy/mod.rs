@@ -78,10 +78,11 @@ fn end_with_window(api: &Api, asked: &MatchedDescriptor, decision: &mut Decision
 /// Returns a decision for each descriptor that has a limit.
 async fn decide(api: &Api, asked: &[MatchedDescriptor]) -> Result<Vec<Option<Decision>>, Failure> {
     let mut decisions = vec![None; asked.len()];
-    for one in asked.iter().filter(|one| one.gives_back) {
-        if let Some(check) = check(one, 0) {
+    for one in asked {
+        if let Some(check) = check(one, 0).filter(|_| one.gives_back) {
             api.driver
                 .refund(check.limit, check.key, one.hits.min(COST_MAX))
+                .await
                 .map_err(|e| of_problem(api.problem(&e)))?;
         }
     }
@@ -89,22 +90,23 @@ async fn decide(api: &Api, asked: &[MatchedDescriptor]) -> Result<Vec<Option<Dec
     ask(api, asked, is_firm, false, Mode::All, &mut decisions).await?;
     let is_refused = decisions.iter().flatten().any(|decision| !decision.allowed);
     ask(api, asked, |one| !is_firm(one), is_refused, Mode::Each, &mut decisions).await?;
-    charge(api, asked, &mut decisions)?;
+    charge(api, asked, &mut decisions).await?;
     Ok(decisions)
 }
 
 /// Charges the costs that the request states and that are not charged yet. Envoy reports the cost of a response like
 /// this, when it is too late to refuse it.
-fn charge(api: &Api, asked: &[MatchedDescriptor], decisions: &mut [Option<Decision>]) -> Result<(), Failure> {
-    for (one, decision) in asked.iter().zip(decisions).filter(|(one, _)| one.has_cost && !one.gives_back) {
-        let (Some(check), Some(decision)) = (check(one, 0), decision) else { continue };
+async fn charge(api: &Api, asked: &[MatchedDescriptor], decisions: &mut [Option<Decision>]) -> Result<(), Failure> {
+    for (one, decision) in asked.iter().zip(decisions) {
+        let check = check(one, 0).filter(|_| one.has_cost && !one.gives_back);
+        let (Some(check), Some(decision)) = (check, decision) else { continue };
         // a dry run allows what it has not charged
         let is_charged = decision.allowed && decision.reason.is_none();
         let mut left = one.hits.saturating_sub(if is_charged { decision.cost } else { 0 });
         while left > 0 {
             let cost = left.min(COST_MAX);
             let (charged, _) =
-                api.driver.charge(check.limit, check.key, cost).map_err(|e| of_problem(api.problem(&e)))?;
+                api.driver.charge(check.limit, check.key, cost).await.map_err(|e| of_problem(api.problem(&e)))?;
             (decision.remaining, decision.reset_after) = (charged.remaining, charged.reset_after);
             left -= cost;
         }

@@ -92,7 +92,7 @@ pub async fn count(State(api): Shared, request: Request<Body>) -> Answered {
     let wanted = CheckRequest { limit, key, cost, wait: Nanos::ZERO, priority: "normal".into() };
     let mut decision = api.check(&wanted, None).await?;
     if decision.reason.is_some() && cost > 0 {
-        decision = api.driver.count_refused(&wanted.check(), &decision).map_err(|e| api.problem(&e))?;
+        decision = api.driver.count_refused(&wanted.check(), &decision).await.map_err(|e| api.problem(&e))?;
     }
     let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
     Ok(answer::counted(answer, |limit| api.is_windowed(limit)).map(Body::from))
@@ -104,7 +104,7 @@ pub async fn count(State(api): Shared, request: Request<Body>) -> Answered {
 pub async fn charge(State(api): Shared, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let Target { limit, key, cost } = request::tokens(&body)?;
-    let (decision, left) = api.driver.charge(limit.as_ref(), &key, cost).map_err(|e| api.problem(&e))?;
+    let (decision, left) = api.driver.charge(limit.as_ref(), &key, cost).await.map_err(|e| api.problem(&e))?;
     let answer = Answer { limit: limit.as_ref(), key: &key, decision: &decision };
     Ok(answer::charged(answer, left, |limit| api.is_windowed(limit)).map(Body::from))
 }
@@ -115,7 +115,7 @@ pub async fn charge(State(api): Shared, request: Request<Body>) -> Answered {
 pub async fn refund(State(api): Shared, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let Target { limit, key, cost } = request::tokens(&body)?;
-    let refunded = api.driver.refund(limit.as_ref(), &key, cost).map_err(|e| api.problem(&e))?;
+    let refunded = api.driver.refund(limit.as_ref(), &key, cost).await.map_err(|e| api.problem(&e))?;
     Ok(answer::refunded(limit.as_ref().name(), &key, refunded))
 }
 
@@ -126,7 +126,7 @@ pub async fn reset(State(api): Shared, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let Target { limit, key, .. } = request::reset(&body)?;
     let was_banned = super::bans::is_banned(&api, limit.as_ref(), &key);
-    let refunded = api.driver.reset(limit.as_ref(), &key).map_err(|e| api.problem(&e))?;
+    let refunded = api.driver.reset(limit.as_ref(), &key).await.map_err(|e| api.problem(&e))?;
     if was_banned {
         super::bans::save(&api).await?;
     }

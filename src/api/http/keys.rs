@@ -9,17 +9,22 @@ use super::{Answered, Shared, run_blocking, view};
 use crate::api::answer;
 use crate::responses::{Key, Top};
 
-/// Returns the state of a key on this node.
+/// Returns the state of a key on this node. While Redis decides, the usage is the one in Redis.
 #[utoipa::path(get, path = "/v1/keys/{limit}/{*key}", responses((status = 200, body = Key), (status = 404)))]
 pub async fn get_key(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
     let (limit, key) = parameters::limit_and_key(path)?;
+    let stored = api.driver.stored_state(LimitRef::Named(&limit), &key).await.map_err(|e| api.problem(&e))?;
     let explanation = api.driver.explain(LimitRef::Named(&limit), &key).map_err(|e| api.problem(&e))?;
-    let usage =
+    let mut usage =
         api.driver.node().usage(LimitRef::Named(&limit), &key, api.driver.now()).map_err(|e| api.problem(&e))?;
-    let state = match &explanation {
+    let mut state = match &explanation {
         Some(explanation) if !usage.rule.rate().is_fixed() => view::key(&limit, &key, explanation),
         _ => view::unknown_key(&limit, &key, &usage.rule),
     };
+    if let Some(stored) = stored {
+        state.level = stored.level;
+        usage.set_used(stored.decision.used, stored.decision.reset_after, stored.wall);
+    }
     Ok(answer::json(&view::with_usage(state, &usage)))
 }
 

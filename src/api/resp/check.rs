@@ -260,14 +260,14 @@ pub fn answer(form: Form, wanted: &CheckRequest<'_>, decided: &Result<Decision, 
 }
 
 /// Runs `SPILLGATE.CHARGE` with its limit, key and cost.
-pub fn charge(api: &Api, [limit, key, cost]: [&[u8]; 3], reply: &mut Reply<'_>) {
-    let charged = || {
+pub async fn charge(api: &Api, [limit, key, cost]: [&[u8]; 3], reply: &mut Reply<'_>) {
+    let charged = async {
         let (limit, key) = (text(limit, "limit", CHARGE)?, text(key, "key", CHARGE)?);
         let cost = whole(cost, "cost", COST_MAX, CHARGE)?;
-        let charged = api.driver.charge(LimitRef::Named(limit), key, cost).map_err(|e| api.problem(&e))?;
+        let charged = api.driver.charge(LimitRef::Named(limit), key, cost).await.map_err(|e| api.problem(&e))?;
         Ok((limit, key, charged))
     };
-    match charged() {
+    match charged.await {
         Ok((limit, key, (decision, left))) => own(limit, key, &decision, left, reply),
         Err(problem) => error(&problem, reply),
     }

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use std::{io, mem};
 
+use spillgate_core::time::Nanos;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -115,7 +116,7 @@ enum Batch {
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     async fn run(&mut self, mut stop: Pin<&mut impl Future<Output = ()>>) -> io::Result<()> {
         loop {
-            let batch = match self.run_batch() {
+            let batch = match self.run_batch().await {
                 // more commands may have come while replies were held
                 Batch::Done if !self.waiting.is_empty() => Batch::More,
                 batch => batch,
@@ -136,7 +137,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// Runs the commands that were read, until there are too many bytes of replies or too many held replies.
-    fn run_batch(&mut self) -> Batch {
+    async fn run_batch(&mut self) -> Batch {
         self.session.renew_rights();
         let batch = loop {
             if self.output.len() >= OUTPUT_BYTES || self.waiting.len() >= WAITING_MAX {
@@ -152,14 +153,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                     break Batch::Last;
                 }
             };
-            let then = match self.args.len() {
+            let mut then = match self.args.len() {
                 0 => Then::Next,
                 _ => self.session.run(&self.args, bytes, &mut self.output),
             };
+            if let Then::Change(change) = then {
+                decide_first(&self.session.resp, &mut self.waiting).await;
+                then = self.session.change(change, &self.args, bytes, &mut self.output).await;
+            }
             self.read.start += length;
             (self.owed_since, self.asked) = (None, true);
             match then {
-                Then::Next => {}
+                Then::Next | Then::Change(_) => {}
                 Then::Hold(waiting) => self.waiting.push(waiting),
                 Then::Run(commands) => {
                     self.read.end += commands.len();
@@ -286,6 +291,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let _ = timeout(PARTING, discard).await;
         Ok(())
     }
+}
+
+/// Gives the held checks that wait for Redis their first decisions, so that a later command does not overtake them.
+async fn decide_first(resp: &Resp, waiting: &mut [Waiting]) {
+    let (mut held, mut decisions) = (Vec::new(), Vec::new());
+    for Waiting { wanted, decision, .. } in waiting {
+        if decision.is_none() {
+            held.push(Held { check: wanted.check(), wait: Nanos::ZERO, outcome: None });
+            decisions.push(decision);
+        }
+    }
+    if !held.is_empty() {
+        resp.api.driver.hold_all(&mut held).await;
+    }
+    decisions.into_iter().zip(held).for_each(|(decision, held)| *decision = held.outcome.and_then(Result::ok));
 }
 
 fn late(what: &str) -> io::Error {

@@ -12,6 +12,7 @@ use super::reply::Reply;
 use super::transaction::Transaction;
 use super::wire::Args;
 use super::{Resp, about};
+use crate::api::Api;
 use crate::api::decide::FirstResult;
 use crate::api::problem::Problem;
 use crate::api::request::CheckRequest;
@@ -33,10 +34,22 @@ pub enum Then {
     Next,
     /// Hold the reply. The check was denied but may still be granted, or another decider than this node must decide it.
     Hold(Waiting),
+    /// The command changes a count, and may have to wait for Redis. Call [`Session::change`] with it, once the earlier
+    /// commands have their first decisions.
+    Change(Change),
     /// Run these commands before all later ones. Their replies belong to an array that has already begun.
     Run(Vec<u8>),
     /// Send the replies and close the connection.
     Close,
+}
+
+/// A command that changes a count.
+#[derive(Debug)]
+pub enum Change {
+    /// `SPILLGATE.CHARGE`.
+    Charge,
+    /// A check that first gives this many tokens back.
+    Refund(u64, Form, CheckRequest<'static>),
 }
 
 /// A check whose reply is held.
@@ -138,14 +151,40 @@ impl Session {
         then
     }
 
-    fn check(&mut self, form: Form, args: &Args, bytes: &[u8], out: &mut Vec<u8>) -> Then {
-        let wanted = match self.give_back(form, args, bytes) {
-            Ok(wanted) => wanted,
-            Err(problem) => {
-                check::error(&problem, &mut Reply::new(out, self.resp3));
-                return Then::Next;
+    /// Finishes the command for which [`Self::run`] has returned `change`.
+    pub async fn change(&mut self, change: Change, args: &Args, bytes: &[u8], out: &mut Vec<u8>) -> Then {
+        let (api, start) = (&self.resp.api, out.len());
+        let then = match change {
+            Change::Charge => {
+                let rest: Vec<&[u8]> = (1..args.len()).map(|i| args.of(bytes, i)).collect();
+                if let [limit, key, cost] = rest[..] {
+                    check::charge(api, [limit, key, cost], &mut Reply::new(out, self.resp3)).await;
+                }
+                Then::Next
             }
+            Change::Refund(tokens, form, wanted) => match give_back(api, &wanted, tokens).await {
+                Ok(()) => self.decide(form, wanted, out),
+                Err(problem) => self.fail(&problem, out),
+            },
         };
+        self.counts.errors += u64::from(out.get(start) == Some(&b'-'));
+        then
+    }
+
+    fn check(&mut self, form: Form, args: &Args, bytes: &[u8], out: &mut Vec<u8>) -> Then {
+        match check::wanted(form, args, bytes, &mut self.rules) {
+            Ok((wanted, 0)) => self.decide(form, wanted, out),
+            Ok((wanted, refund)) => Then::Change(Change::Refund(refund, form, wanted.into_owned())),
+            Err(problem) => self.fail(&problem, out),
+        }
+    }
+
+    fn fail(&self, problem: &Problem, out: &mut Vec<u8>) -> Then {
+        check::error(problem, &mut Reply::new(out, self.resp3));
+        Then::Next
+    }
+
+    fn decide(&self, form: Form, wanted: CheckRequest<'_>, out: &mut Vec<u8>) -> Then {
         let decided = match self.resp.api.begin(&wanted) {
             Ok(FirstResult::Decided(decision)) => Ok(decision),
             Ok(FirstResult::Open(slot, decision)) => {
@@ -156,18 +195,6 @@ impl Session {
         };
         check::answer(form, &wanted, &decided, &mut Reply::new(out, self.resp3));
         Then::Next
-    }
-
-    /// Gives back the tokens that the command returns, if any. Returns what the command asks for.
-    fn give_back<'a>(&mut self, form: Form, args: &'a Args, bytes: &'a [u8]) -> Result<CheckRequest<'a>, Problem> {
-        let (wanted, refund) = check::wanted(form, args, bytes, &mut self.rules)?;
-        if refund > 0 {
-            let api = &self.resp.api;
-            // a client that is sent to another node must not have given the tokens back here already
-            api.refuse_if_draining()?;
-            api.driver.refund(wanted.limit.as_ref(), &wanted.key, refund).map_err(|e| api.problem(&e))?;
-        }
-        Ok(wanted)
     }
 
     fn other(&mut self, name: &[u8], args: &Args, bytes: &[u8], out: &mut Vec<u8>) -> Then {
@@ -194,7 +221,7 @@ impl Session {
             _ if !self.rights.allow(Need::Application) && !HARMLESS.contains(&name) => {
                 reply.error("NOPERM", "the read token may not run this command; send AUTH with a token of token_file")
             }
-            (b"SPILLGATE.CHARGE", [limit, key, cost]) => check::charge(&self.resp.api, [limit, key, cost], &mut reply),
+            (b"SPILLGATE.CHARGE", [_, _, _]) => return Then::Change(Change::Charge),
             (b"PING", []) => reply.simple("PONG"),
             (b"PING" | b"ECHO", [message]) => reply.bulk(message),
             (b"SELECT", [b"0"]) => reply.simple("OK"),
@@ -339,6 +366,12 @@ impl Session {
             _ => reply.error("ERR", "unknown subcommand or wrong number of arguments for CLIENT"),
         }
     }
+}
+
+async fn give_back(api: &Api, wanted: &CheckRequest<'_>, tokens: u64) -> Result<(), Problem> {
+    // a client that is sent to another node must not have given the tokens back here already
+    api.refuse_if_draining()?;
+    api.driver.refund(wanted.limit.as_ref(), &wanted.key, tokens).await.map(drop).map_err(|e| api.problem(&e))
 }
 
 const NAME_ALLOWED: &str = "a client's name is of visible ASCII, without spaces";

@@ -1,80 +1,165 @@
--- The end of every script. Reads the state of each key, decides all checks or none, and writes what changed.
--- ARGV: for each key, the algorithm and the fields below.
--- Reply: the time, then for each key whether the check was granted, and what is used.
+-- The end of every script. Reads the state of each key, carries out all requests or none, and writes what changed.
+-- KEYS: for each request, the key of the count. The keys of the notes may follow.
+-- ARGV: for each request, the fields below. `StoreQuery` in the core explains them.
+-- Reply: the time, then for each request whether it was granted, the tokens that it took, the mark of the last reset,
+-- the node's receipt, the number of the window, and what is used.
 
 local FIELDS = {
-  'tokens', 'period', 'capacity', 'delay_max', 'cost', 'reserved', 'enforced', 'first',
-  'window', 'used', 'owed', 'begins', 'ends', 'next_ends',
+  'algorithm', 'tokens', 'period', 'capacity', 'delay_max', 'enforced', 'begins', 'ends', 'next_ends',
+  'op', 'cost', 'reserved', 'mark', 'lease_part', 'lease_granted',
+  'compare', 'age', 'window', 'used', 'parts', 'owed', 'reset', 'is_fallback', 'node', 'account', 'server', 'sum',
+  'notes',
 }
 -- how much longer than necessary a key is kept, in milliseconds, so that small differences between clocks lose nothing
 local LINGER = 1000
-local LIFE_MAX = 1e15
 
-local states, checks, refused = {}, {}, false
-
-for i, key in ipairs(KEYS) do
-  local at = (i - 1) * (#FIELDS + 1)
-  local a = { algorithm = ARGV[at + 1] }
-  for f, name in ipairs(FIELDS) do
-    a[name] = tonumber(ARGV[at + 1 + f])
-  end
-  local algorithm = algorithms[a.algorithm]
-  local s = states[key]
-  if not s then
-    local text = redis.call('GET', key)
-    s = text and algorithm.read(text, a)
-    if text and not s and not string.match(text, '^%l+ [%w%.%+%- ]+$') then
-      return redis.error_reply('FOREIGN a key of spillgate holds a value that is not its own')
-    end
-    local known = s ~= nil and s ~= false
-    s = s or algorithm.none(a)
-    if a.first == 1 or not known then
-      algorithm.know(s, a)
-    end
-    s.dirty = s.moved or (known and a.first == 1) or s.used > 0 and not known
-    states[key] = s
-  end
-  if a.owed ~= 0 then
-    algorithm.owe(s, a)
-    s.dirty = true
-  end
-  s.algorithm, s.args = algorithm, a
-  local granted = algorithm.free(s, a) + HAIR >= a.cost + a.reserved
-  if granted and a.cost > 0 and algorithm.late and algorithm.late(s, a) then
-    granted = false
-  end
-  if granted then
-    algorithm.add(s, a.cost)
-    s.dirty = s.dirty or a.cost > 0
-  elseif a.enforced == 1 then
-    refused = true
-  end
-  checks[i] = { key = key, granted = granted, cost = a.cost }
+local function life_of(s, a)
+  return select(2, s.algorithm.write(s, a))
 end
 
-if refused then
-  for _, c in ipairs(checks) do
-    if c.granted then
-      local s = states[c.key]
-      s.algorithm.add(s, -c.cost)
-    end
+-- Must precede a refund or a reset. The notes outlive every total that includes the tokens.
+local function lower(s, a)
+  notes.keep(s.notes, life_of(s, a))
+  s.notes.lowered, s.dirty = now, true
+end
+
+local function reset(s, a, mark)
+  lower(s, a)
+  s.algorithm.clear(s)
+  s.notes.mark = mark
+end
+
+local function owe(s, a, tokens)
+  if tokens < 0 then lower(s, a) end
+  if tokens ~= 0 then
+    s.algorithm.owe(s, a, tokens)
+    s.dirty = true
   end
+end
+
+-- After a loss of data, each node has the last total that Redis has told it. The newest of these counts, and what the
+-- nodes have reported since comes on top.
+local function restore(s, a)
+  local n = s.notes
+  if n.told_at == 0 then
+    s.algorithm.know(s, a)
+  elseif now - a.age > n.told_at then
+    s.algorithm.owe(s, a, a.used - n.told)
+  else
+    return
+  end
+  n.told, n.told_at = a.used, now - a.age
+  notes.keep(n, life_of(s, a))
+end
+
+-- Compares the count with the total that the node knows. `is_current` says whether that total is newer than the last
+-- refund or reset.
+local function compare(s, a, is_found, is_current)
+  local before, n = s.used, s.notes
+  if a.compare == 'restore' and n.mark == 0 then
+    restore(s, a)
+  elseif is_current and a.compare ~= 'never' and not (a.compare == 'if_missing' and is_found) then
+    if a.compare == 'replace' and a.age >= 0 and n.written <= now - a.age then
+      s.algorithm.clear(s)
+      s.dirty = s.dirty or is_found
+    end
+    s.algorithm.know(s, a)
+  end
+  s.dirty = s.dirty or s.used ~= before
+end
+
+-- Reads a key, and makes up for the time in which the node was without Redis. Returns nil for a foreign value.
+local function read(key, a)
+  local algorithm, text = algorithms[a.algorithm], redis.call('GET', key)
+  local s = text and algorithm.read(text, a)
+  if text and not s and not string.match(text, '^%l+ [%w%.%+%- ]+$') then return nil end
+  local is_found, n = s and true or false, notes.read(a.notes)
+  s = s or algorithm.none(a)
+  s.algorithm, s.notes, s.dirty = algorithm, n, s.moved
+  local is_current = n.lowered == 0 or a.age >= 0 and n.lowered <= now - a.age
+  if a.server > 0 then
+    -- what the node has counted in an earlier window is no longer in its total
+    owe(s, a, math.min(notes.read_receipt(n, a), math.ceil(a.used)))
+  end
+  if a.reset > n.mark then
+    reset(s, a, a.reset)
+    is_current = true
+  end
+  compare(s, a, is_found, is_current)
+  return s
+end
+
+-- Carries out a request. Returns whether it is granted, and the tokens that it has taken.
+local function run(s, a)
+  local algorithm, before = s.algorithm, s.used
+  if a.op == 'reset' then
+    reset(s, a, math.max(a.mark, s.notes.mark + 1))
+    return true, -math.ceil(before - HAIR)
+  elseif a.op == 'refund' then
+    local is_reset_since = a.lease_granted > 0 and s.notes.mark > a.lease_granted
+    if before > HAIR and a.cost > 0 and not is_reset_since then
+      lower(s, a)
+      algorithm.refund(s, a)
+    end
+    return true, -math.ceil(before - s.used - HAIR)
+  elseif a.op == 'check' or a.op == 'try' then
+    local free = algorithm.free(s, a)
+    -- a peek is refused only for a debt
+    if a.cost == 0 then return free > HAIR - 1, 0 end
+    if free + HAIR < a.cost + a.reserved or algorithm.late and algorithm.late(s, a) then return false, 0 end
+  end
+  algorithm.add(s, a.cost)
+  return true, a.cost
+end
+
+local states, results, refused = {}, {}, false
+
+for i = 1, #ARGV / #FIELDS do
+  local key, a = KEYS[i], {}
+  for f, name in ipairs(FIELDS) do
+    local word = ARGV[(i - 1) * #FIELDS + f]
+    a[name] = tonumber(word) or word
+  end
+  local s = states[key] or read(key, a)
+  if not s then
+    return redis.error_reply('FOREIGN a key of spillgate holds a value that is not its own')
+  end
+  states[key], s.args = s, a
+  owe(s, a, a.owed)
+  s.notes.sum = s.notes.sum + a.owed
+  local granted, taken = run(s, a)
+  refused = refused or a.op == 'try' or not granted and a.enforced == 1
+  results[i] = { state = s, granted = granted, taken = taken, is_reset = a.op == 'reset', usage = s.algorithm.tell(s) }
+end
+
+for _, r in ipairs(results) do
+  local s = r.state
+  if refused and r.taken > 0 then
+    s.algorithm.add(s, -r.taken)
+    r.taken = 0
+  end
+  s.dirty = s.dirty or r.taken ~= 0
+  s.notes.sum = s.notes.sum + (r.is_reset and 0 or r.taken)
 end
 
 for key, s in pairs(states) do
+  local a, n = s.args, s.notes
+  local text, life = s.algorithm.write(s, a)
   if s.dirty then
-    local text, life = s.algorithm.write(s, s.args)
     redis.call('SET', key, text, 'PX', string.format('%.0f', math.min(LIFE_MAX, math.ceil(life / 1000) + LINGER)))
+    n.written = a.is_fallback == 1 and now or n.written
   end
+  if s.dirty and (a.is_fallback == 1 or n.has_receipt) or n.has_receipt and n.sum ~= n.sum_read then
+    notes.keep(n, life)
+  end
+  if n.dirty then notes.write(n, a) end
 end
 
 local reply = { exact(now) }
-for _, c in ipairs(checks) do
-  local s = states[c.key]
-  local told = s.algorithm.tell(s)
-  reply[#reply + 1] = c.granted and '1' or '0'
-  for _, part in ipairs(told) do
-    reply[#reply + 1] = part
+for _, r in ipairs(results) do
+  local n, usage = r.state.notes, refused and r.state.algorithm.tell(r.state) or r.usage
+  for _, word in ipairs({ r.granted and '1' or '0', exact(r.taken), exact(n.mark), exact(n.sum), usage[1], usage[2] }) do
+    reply[#reply + 1] = word
   end
 end
 return reply

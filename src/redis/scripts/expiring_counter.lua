@@ -1,7 +1,7 @@
 -- Expiring counter: a window that begins with the first token taken, in whole milliseconds. Its end is 0 while none is
 -- running. Nodes and Redis tell each other the time that is left of it, so their clocks may differ.
 -- Stored as "counter END USED".
-local counter = {}
+local counter = { refund = refund }
 local now_ms = math.floor(now / 1000)
 
 function counter.none(a)
@@ -37,9 +37,9 @@ function counter.know(s, a)
   end
 end
 
-function counter.owe(s, a)
+function counter.owe(s, a, tokens)
   if joins(s, a) then
-    s.used = math.max(0, s.used + a.owed)
+    s.used = math.max(0, s.used + tokens)
   end
 end
 
@@ -54,6 +54,10 @@ function counter.add(s, tokens)
   end
 end
 
+function counter.clear(s)
+  s.ends, s.used = 0, 0
+end
+
 function counter.free(s, a)
   return a.capacity - s.used
 end
@@ -63,7 +67,7 @@ function counter.write(s)
 end
 
 function counter.tell(s)
-  return { '0', exact(math.max(0, s.ends - now_ms)), exact(s.used), '0' }
+  return { exact(math.max(0, s.ends - now_ms)), exact(s.used) }
 end
 
 algorithms['expiring-counter'] = counter

@@ -2,17 +2,17 @@
 -- from this node's previous message: if Redis or the machine was paused, all messages are equally late, and no node
 -- seems to be gone.
 -- KEYS[1]: the register of nodes. ARGV: this node's id, and how it decides.
--- Reply: for each other node its id, its message, and how much older that is, in microseconds.
+-- Reply: whether Redis still had this node's previous message, then for each other node its id, its message, and how much older that is, in microseconds.
 
 local clock = redis.call('TIME')
 local now = clock[1] * 1000000 + clock[2]
 local FORGOTTEN = 3600000000
 
 local last = string.match(redis.call('HGET', KEYS[1], ARGV[1]) or '', '^%S+ (%S+)$')
+local reply = { last and '1' or '0' }
 last = tonumber(last) or now
 redis.call('HSET', KEYS[1], ARGV[1], ARGV[2] .. ' ' .. string.format('%.17g', now))
 redis.call('EXPIRE', KEYS[1], 3600)
-local reply = {}
 local all = redis.call('HGETALL', KEYS[1])
 for i = 1, #all, 2 do
   local word, at = string.match(all[i + 1], '^(%S+) (%S+)$')

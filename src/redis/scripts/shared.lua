@@ -1,5 +1,11 @@
 -- The start of every script: the clock of Redis in microseconds, and the arithmetic of buckets and windows. A script
--- decides all of KEYS together or none, and never trusts a caller's clock.
+-- carries out all its requests together or none, and never trusts a caller's clock.
+--
+-- An algorithm has these functions for the state `s` of a key and the arguments `a` of a request:
+--   none, read, write  make the state of an unused key; convert a state from and to its stored text
+--   free, tell         the tokens that are left; the number of the window and what is used
+--   add, refund, clear take tokens; give up to `a.cost` back; give all back
+--   know, owe          raise the count to the node's total; add tokens that the node has counted in its own window
 
 local clock = redis.call('TIME')
 local now = clock[1] * 1000000 + clock[2]
@@ -10,15 +16,26 @@ local HAIR = 1e-6
 -- put back
 local TOLERANCE = 10000000
 
+-- the longest life of a key, in milliseconds
+local LIFE_MAX = 1e15
+
 local algorithms = {}
 
 local function exact(n)
   return string.format('%.17g', n)
 end
 
+local function clear(s)
+  s.used, s.before = 0, 0
+end
+
+local function refund(s, a)
+  s.used = math.max(0, s.used - a.cost)
+end
+
 -- Buckets: the number of missing tokens, and when they were counted.
 -- Stored as "bucket MISSING MICROSECONDS".
-local bucket = {}
+local bucket = { clear = clear, refund = refund }
 
 function bucket.none()
   return { used = 0 }
@@ -35,8 +52,8 @@ function bucket.know(s, a)
   s.used = math.max(s.used, a.used)
 end
 
-function bucket.owe(s, a)
-  s.used = math.max(0, s.used + a.owed)
+function bucket.owe(s, a, tokens)
+  s.used = math.max(0, s.used + tokens)
 end
 
 function bucket.add(s, tokens)
@@ -52,12 +69,12 @@ function bucket.write(s, a)
 end
 
 function bucket.tell(s)
-  return { exact(s.used), '0', '0', '0' }
+  return { '0', exact(s.used) }
 end
 
 -- Windows, numbered from the epoch: the tokens used in one window and in the one before.
 -- Stored as "window PERIOD NUMBER USED BEFORE".
-local window = {}
+local window = { clear = clear }
 
 function window.none(a)
   return { number = math.floor(now / a.period), used = 0, before = 0 }
@@ -68,8 +85,11 @@ function window.read(text, a)
   period, number, used, before = tonumber(period), tonumber(number), tonumber(used), tonumber(before)
   if not period or not number or not used or not before then return nil end
   local s = window.none(a)
-  -- the rule had another period
-  if period ~= a.period then return s end
+  if period ~= a.period then
+    -- what was used stays used when the key gets another period
+    s.used, s.moved = (number + 1) * period > now and used or 0, true
+    return s
+  end
   if number > s.number then
     if number - s.number <= math.ceil(TOLERANCE / a.period) then
       s.number = number
@@ -94,12 +114,17 @@ function window.know(s, a)
   end
 end
 
-function window.owe(s, a)
+function window.owe(s, a, tokens)
   if a.window >= s.number then
-    s.used = math.max(0, s.used + a.owed)
+    s.used = math.max(0, s.used + tokens)
   elseif a.window == s.number - 1 then
-    s.before = math.max(0, s.before + a.owed)
+    s.before = math.max(0, s.before + tokens)
   end
+end
+
+function window.refund(s, a)
+  -- a lease gets nothing back from a window that the node has not seen begin yet
+  if a.lease_granted == 0 or a.window >= s.number then refund(s, a) end
 end
 
 function window.add(s, tokens)
@@ -107,7 +132,7 @@ function window.add(s, tokens)
 end
 
 function window.tell(s)
-  return { '0', exact(s.number), exact(s.used), exact(s.before) }
+  return { exact(s.number), exact(s.used) }
 end
 
 function window.write(s, a, lasts)

@@ -24,15 +24,16 @@ function parts.read(text, a)
   local period, number, rest = string.match(text, '^parts (%S+) (%S+) (.+)$')
   period, number = tonumber(period), tonumber(number)
   if not period or not number then return nil end
-  -- the rule had another period
-  if period ~= a.period then return s end
-  local ago = s.number - number
+  local ago = math.floor(now / tenth({ period = period })) - number
+  s.moved = period ~= a.period
   for word in string.gmatch(rest, '%S+') do
     local tokens = tonumber(word)
     if not tokens then return nil end
     -- a clock that was put back must not free any tokens
     local place = math.max(0, ago)
     if place < PARTS then
+      -- what was used stays used when the key gets another period
+      place = s.moved and 0 or place
       s.uses[place] = (s.uses[place] or 0) + tokens
       s.used = s.used + tokens
     end
@@ -46,18 +47,39 @@ function parts.add(s, tokens)
   s.used = s.used + tokens
 end
 
-function parts.know(s, a)
-  parts.add(s, math.max(0, a.used - s.used))
+function parts.clear(s)
+  s.used, s.uses = 0, {}
 end
 
-function parts.owe(s, a)
-  if a.owed > 0 then return parts.add(s, a.owed) end
-  local back = -a.owed
-  for place = 0, PARTS - 1 do
-    local off = math.min(back, s.uses[place] or 0)
-    s.uses[place] = (s.uses[place] or 0) - off
-    s.used, back = s.used - off, back - off
+-- The tokens that the count lacks go into the tenths in which the node has more, the newest first.
+function parts.know(s, a)
+  local lacking, ago = a.used - s.used, s.number - a.window
+  for word in string.gmatch(a.parts, '[^,]+') do
+    local place = math.max(0, ago)
+    local more = math.max(0, math.min(lacking, tonumber(word) - (s.uses[place] or 0)))
+    if place < PARTS then
+      s.uses[place], s.used, lacking = (s.uses[place] or 0) + more, s.used + more, lacking - more
+    end
+    ago = ago + 1
   end
+end
+
+-- Gives tokens back from the place `from` on, and then from the newer ones.
+local function give_back(s, tokens, from)
+  for step = 0, PARTS - 1 do
+    local place = (from + step) % PARTS
+    local off = math.min(tokens, s.uses[place] or 0)
+    s.uses[place], s.used, tokens = (s.uses[place] or 0) - off, s.used - off, tokens - off
+  end
+end
+
+function parts.owe(s, a, tokens)
+  if tokens > 0 then parts.add(s, tokens) else give_back(s, -tokens, 0) end
+end
+
+function parts.refund(s, a)
+  local from = a.lease_granted > 0 and math.max(0, s.number - a.lease_part) or 0
+  if from < PARTS then give_back(s, a.cost, from) end
 end
 
 function parts.free(s, a)
@@ -65,15 +87,15 @@ function parts.free(s, a)
 end
 
 function parts.tell(s)
-  return { '0', exact(s.number), exact(s.used), '0' }
+  local words = {}
+  for place = 0, PARTS - 1 do
+    words[place + 1] = exact(s.uses[place] or 0)
+  end
+  return { exact(s.number), table.concat(words, ' ') }
 end
 
 function parts.write(s, a)
-  local text = 'parts ' .. exact(a.period) .. ' ' .. exact(s.number)
-  for place = 0, PARTS - 1 do
-    text = text .. ' ' .. exact(s.uses[place] or 0)
-  end
-  return text, PARTS * tenth(a)
+  return 'parts ' .. exact(a.period) .. ' ' .. table.concat(parts.tell(s), ' '), PARTS * tenth(a)
 end
 
 algorithms['sliding-window'] = parts

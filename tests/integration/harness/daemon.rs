@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -22,9 +22,10 @@ pub const DEADLINE: Duration = Duration::from_secs(30);
 /// How often to check a condition.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// The program under test.
+/// The program under test. `SPILLGATE_TEST_PROGRAM` names another build, for example an earlier version.
 pub fn program() -> &'static str {
-    env!("CARGO_BIN_EXE_spillgate")
+    static OTHER: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("SPILLGATE_TEST_PROGRAM").ok());
+    OTHER.as_deref().unwrap_or(env!("CARGO_BIN_EXE_spillgate"))
 }
 
 /// Waits until `condition` holds, or fails with `what`.

@@ -13,6 +13,9 @@ use tokio::process::{Child, Command};
 
 use crate::harness::daemon::until;
 
+/// The name of a server's configuration file, if it has one.
+const CONFIG: &str = "redis.conf";
+
 /// A running server. It is killed when dropped.
 pub struct Redis {
     pub port: u16,
@@ -36,11 +39,21 @@ impl Redis {
 
     /// Starts a server with more arguments. `password` and `ca` are what clients need.
     pub async fn start_with(arguments: &[&str], password: Option<&str>, ca: Option<Vec<u8>>) -> Self {
+        Self::start_from(None, arguments, password, ca).await
+    }
+
+    /// Starts a Sentinel with this text as its configuration.
+    pub async fn start_sentinel(config: &str, password: Option<&str>, ca: Option<Vec<u8>>) -> Self {
+        Self::start_from(Some(config), &["--sentinel"], password, ca).await
+    }
+
+    async fn start_from(config: Option<&str>, arguments: &[&str], password: Option<&str>, ca: Option<Vec<u8>>) -> Self {
         let arguments: Vec<String> = arguments.iter().map(|&a| a.to_owned()).collect();
         // another process may take the port in the meantime
         for _ in 0..10 {
             let port = free_port();
             let directory = TempDir::new().unwrap();
+            config.into_iter().for_each(|text| std::fs::write(directory.path().join(CONFIG), text).unwrap());
             let mut child = spawn(port, ca.is_some(), &arguments, directory.path());
             if listens(port, &mut child).await {
                 let password = password.map(str::to_owned);
@@ -124,6 +137,7 @@ impl Redis {
 
 fn spawn(port: u16, tls: bool, arguments: &[String], directory: &Path) -> Child {
     let mut command = Command::new("redis-server");
+    command.args(Some(directory.join(CONFIG)).filter(|file| file.exists()));
     command.args(["--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--dir"]).arg(directory);
     if tls {
         command.args(["--port", "0", "--tls-port", &port.to_string()]);

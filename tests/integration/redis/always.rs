@@ -74,8 +74,7 @@ async fn an_expiring_counter_has_one_window_at_all_nodes_that_use_redis() {
         until("time passes", async || count(&b, 0).await.2 < 3900).await;
         assert!(matches!(count(&b, 1).await, (true, 3, 1..3900)));
         assert!(matches!(count(&a, 1).await, (false, 4, 1..3950)));
-        // a node tells Redis of a denied request with its next one
-        assert!(matches!([count(&a, 0).await, count(&b, 0).await], [(false, 4, _), (false, 4, _)]));
+        assert!(matches!([count(&b, 0).await, count(&a, 0).await], [(false, 4, _), (false, 4, _)]));
         until("the window ends", async || count(&b, 0).await.2 == 0).await;
     }
 }
@@ -97,7 +96,7 @@ async fn an_answer_of_redis_reads_like_any_other() {
     // a request with cost 0 takes nothing and stores nothing
     assert_eq!(check(&daemon, "api", "new", 0).await["remaining"], 100);
     assert_eq!(redis.used("new", "api").await, 0.0);
-    // Redis is not asked about a check that can never be granted
+    // a check that can never be granted takes nothing
     assert!(daemon.post("/v1/check", json!({"limit": "api", "key": "k", "cost": 101})).await.is_err());
     assert!((redis.used("k", "api").await - 30.0).abs() < 0.01);
     // a dry run is allowed, and takes the tokens that are left
@@ -306,6 +305,7 @@ async fn a_slot_that_moves_loses_no_count() {
     let ids: [String; 2] = [old.ask(&["CLUSTER", "MYID"]).await, new.ask(&["CLUSTER", "MYID"]).await];
     new.ask::<()>(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &ids[0]]).await;
     old.ask::<()>(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &ids[1]]).await;
+    assert_eq!(check(&daemon, "api", "moves", 0).await["remaining"], 40);
     let keys: Vec<String> = old.ask(&["CLUSTER", "GETKEYSINSLOT", &slot, "10"]).await;
     for key in &keys {
         old.ask::<String>(&["MIGRATE", "127.0.0.1", &new.port.to_string(), key, "0", "5000"]).await;
@@ -317,5 +317,5 @@ async fn a_slot_that_moves_loses_no_count() {
     }
     // the old master answers MOVED
     assert_eq!(check(&daemon, "api", "moves", 10).await["remaining"], 20);
-    assert_eq!((outcome(&daemon, "allowed").await, outcome(&daemon, "error").await), (3, 0));
+    assert_eq!((outcome(&daemon, "allowed").await, outcome(&daemon, "error").await), (4, 0));
 }

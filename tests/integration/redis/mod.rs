@@ -1,9 +1,12 @@
 //! Redis as the central store.
 
 mod always;
+mod changes;
 mod chaos;
 mod fallback;
 mod faults;
+mod mixed;
 mod resp;
+mod sentinel;
 mod start;
 mod user;

@@ -15,7 +15,7 @@ use crate::harness::relay::Relay;
 
 const HUNDRED: &str = "[resp]\nlisten = \"127.0.0.1:0\"\n[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
 
-/// Far above the `timeout` for Redis, because the machine may be busy, but below the second after which the Redis
+/// Far above the `timeout` for Redis, because the machine may be busy, but below the time after which the Redis
 /// client gives up by itself.
 const ANSWER_MAX: Duration = Duration::from_millis(900);
 

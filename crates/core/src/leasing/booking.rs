@@ -9,8 +9,10 @@ use crate::amount::Amount;
 use crate::counts::Counted;
 use crate::key::fnv;
 use crate::lease::LeaseId;
+use crate::limit::Rule;
 use crate::requests::PendingRefund;
-use crate::table::{EntryIndex, Shard};
+use crate::store::{Settlement, StoreOp, StoreResult};
+use crate::table::{Entry, EntryIndex, Shard};
 use crate::time::{Nanos, Now};
 
 /// A refund for another node's lease waits for the counts of the lease's grant, until the lease is this old.
@@ -18,43 +20,91 @@ const COUNTS_AWAITED: Nanos = Nanos::from_secs(60);
 
 impl Leases {
     /// Charges or refunds the part of a lease's cost that has not been booked. Only the lease's keeper may call this.
+    /// While a central store decides, the booking waits until the store has counted it.
     pub(super) fn book(&mut self, cx: &mut Context<'_>, id: LeaseId, now: Now) {
         let run = cx.peers.membership().run_id();
-        let Some(lease) = self.registry.get_mut(id) else { return };
+        let Some(lease) = self.registry.get(id).filter(|_| !self.at_store.contains_key(&id)) else { return };
         let unbooked = lease.unbooked(now.at);
         let before = lease.clone();
         if before.record.run != run && precedes_its_grant(cx, &before, unbooked.refunded, now) {
             return;
         }
+        let (rule, due) = due(cx, &before, unbooked, now);
+        if !cx.limiter.store_decides() || due == Counted::default() {
+            return self.count_booking(cx, id, unbooked, due, now);
+        }
+        let (part, granted) = (before.record.part, before.record.granted / 1_000_000);
+        let op = if due.granted > 0 { StoreOp::ChargeLease } else { StoreOp::RefundLease { part, granted } };
+        let (key, cost) = (before.record.key, due.granted + due.refunded);
+        self.at_store.insert(id, Some(Settlement { lease: id, rule, key, op, cost, unbooked }));
+        self.outcomes.has_settlements = true;
+    }
+
+    /// The settlements that have begun to wait for a central store since the last call.
+    pub fn take_settlements(&mut self) -> Vec<Settlement> {
+        self.at_store.values_mut().filter_map(Option::take).collect()
+    }
+
+    /// Books a settlement that has waited for a central store. A charge that the store has counted is in this node's
+    /// counts already.
+    pub fn book_settlement(&mut self, cx: &mut Context<'_>, of: &Settlement, stored: Option<&StoreResult>, now: Now) {
+        let due = match stored {
+            Some(stored) => Counted { granted: 0, refunded: stored.refunded },
+            None if of.op.takes() => Counted::grant(of.cost),
+            None => Counted { granted: 0, refunded: of.cost },
+        };
+        self.at_store.remove(&of.lease);
+        self.count_booking(cx, of.lease, of.unbooked, due, now);
+        self.review(cx, of.lease, now);
+    }
+
+    /// Notes `unbooked` as booked in the lease's record, and adds `due` to the key's counts.
+    fn count_booking(&mut self, cx: &mut Context<'_>, id: LeaseId, unbooked: Counted, due: Counted, now: Now) {
+        let run = cx.peers.membership().run_id();
+        let Some(lease) = self.registry.get_mut(id) else { return };
         if !lease.record.book(fnv(run.number, run.node.bytes()), unbooked) {
             return;
         }
+        let lease = lease.clone();
         self.registry.log(id);
-        self.outcomes.booked.push((before.key, Arc::clone(&before.rule), Arc::clone(&before.record.key)));
-        let mut shard = cx.table().lock(before.key);
-        let record = &before.record;
-        // the key may have got another plan since the lease was granted
-        let rule = Arc::clone(shard.entry(before.key).map_or(&before.rule, |entry| &entry.rule));
-        let is_in_window = shard.entry_for(before.key, &rule, now).counts_in(record.part, record.window_end, now);
-        let Some(index) = shard.index_of(before.key) else { return };
-        if unbooked.granted > 0 {
-            // an earlier refund did not go to the current window, so this window pays only what exceeds the estimate
-            let beyond = before.due_cost(now.at).saturating_sub(record.cost);
-            let cost = if is_in_window { unbooked.granted } else { unbooked.granted.min(beyond) };
+        self.outcomes.booked.push(lease.key);
+        let mut shard = cx.table().lock(lease.key);
+        entry_of(&mut shard, &lease, now);
+        let Some(index) = shard.index_of(lease.key) else { return };
+        if due.granted > 0 {
             let levels = shard.at(index, now).levels(now);
-            shard.grant(index, cost, Amount::tokens(cost), levels, now);
+            shard.grant(index, due.granted, Amount::tokens(due.granted), levels, now);
             let timing = shard.timing(index);
             // if two keepers have refunded the same tokens, the bucket may not have had room for both
-            shard.at(index, now).pay_from_credit(Amount::tokens(cost), timing, now);
+            shard.at(index, now).pay_from_credit(Amount::tokens(due.granted), timing, now);
             cx.limiter.cover_debt(shard.at(index, now), now);
-        } else if is_in_window {
-            refund_lease(cx, &mut shard, index, &before, unbooked, now);
+        } else if due.refunded > 0 {
+            refund_lease(cx, &mut shard, index, &lease, due, now);
         }
         if cx.limiter.is_clustered() {
             // send the counts together with the record that shows them as booked
-            cx.replication.report_key(cx.peers, &mut shard, before.key, now);
+            cx.replication.report_key(cx.peers, &mut shard, lease.key, now);
         }
     }
+}
+
+/// The entry of a lease's key. It is made if there is none.
+fn entry_of<'a>(shard: &'a mut Shard, lease: &Lease, now: Now) -> &'a mut Entry {
+    // the key may have got another plan since the lease was granted
+    let rule = Arc::clone(shard.entry(lease.key).map_or(&lease.rule, |entry| &entry.rule));
+    shard.entry_for(lease.key, &rule, now)
+}
+
+/// The key's rule, and by how much the `unbooked` tokens of a lease change the key's counts.
+fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rule>, Counted) {
+    let (mut shard, record) = (cx.table().lock(lease.key), &lease.record);
+    let entry = entry_of(&mut shard, lease, now);
+    let due = match entry.counts_in(record.part, record.window_end, now) {
+        true => unbooked,
+        // an earlier refund did not go to the current window, so this window pays only what exceeds the estimate
+        false => Counted::grant(unbooked.granted.min(lease.due_cost(now.at).saturating_sub(record.cost))),
+    };
+    (Arc::clone(&entry.rule), due)
 }
 
 /// Whether a refund would overtake its grant, because the bucket is too full to have counted that grant. After a fault,

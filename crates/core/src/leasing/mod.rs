@@ -35,6 +35,7 @@ use crate::lease::{
 use crate::limit::{Algorithm, COST_MAX, Rule, RuleSpec, TallyId};
 use crate::rate::Rate;
 use crate::requests::reserved;
+use crate::store::Settlement;
 use crate::time::{Instant, Nanos, Now};
 
 /// The results of a call that the node has to pass on. The node does so after it has unlocked the cluster.
@@ -42,8 +43,10 @@ use crate::time::{Instant, Nanos, Now};
 pub struct Outcomes {
     /// The final decisions on requests that have waited, by ticket.
     pub answers: Vec<(u64, Decision)>,
-    /// The keys that this node has charged or refunded for a lease, each with its rule and its text.
-    pub booked: Vec<(KeyId, Arc<Rule>, Arc<str>)>,
+    /// The keys that this node has charged or refunded for a lease.
+    pub booked: Vec<KeyId>,
+    /// Whether a settlement has begun to wait for a central store.
+    pub has_settlements: bool,
 }
 
 /// The leases at a node, and the requests that wait for one.
@@ -58,6 +61,8 @@ pub struct Leases {
     behind_until: Instant,
     /// For each limit, how many leases have expired while this node was their keeper.
     expired: BTreeMap<TallyId, u64>,
+    /// The leases whose bookings wait for a central store, each with its settlement until the driver takes that.
+    at_store: BTreeMap<LeaseId, Option<Settlement>>,
 }
 
 impl Leases {

@@ -7,6 +7,7 @@ use super::{Node, Outbox};
 use crate::decision::{CheckError, Decision};
 use crate::lease::{Acquired, Change, LeaseError, LeaseId, LeaseRequest, LeaseTally, LeaseView, State};
 use crate::leasing::{Context, Lease, Leases};
+use crate::store::{Settlement, StoreResult};
 use crate::time::Now;
 
 /// A list of leases locks the cluster for this many leases at a time.
@@ -59,6 +60,17 @@ impl Node {
         outbox: &mut impl Outbox,
     ) -> Result<LeaseView, LeaseError> {
         self.call_leases(now, outbox, |leases, cx| leases.change(cx, id, change, now))
+    }
+
+    /// The settlements that a central store has to count. [`Self::book_settlement`] must follow for each.
+    #[must_use]
+    pub fn take_settlements(&self) -> Vec<Settlement> {
+        self.lock().leases.take_settlements()
+    }
+
+    /// Books a settlement. `stored` is the store's result, or `None` if the store has not counted the settlement.
+    pub fn book_settlement(&self, of: &Settlement, stored: Option<&StoreResult>, now: Now, outbox: &mut impl Outbox) {
+        self.call_leases(now, outbox, |leases, cx| leases.book_settlement(cx, of, stored, now));
     }
 
     /// The lease with that id, held or ended.

@@ -4,8 +4,6 @@ use parking_lot::MutexGuard;
 
 use super::cluster::Cluster;
 use super::{Node, Outbox, Suspension};
-use crate::decision::LimitRef;
-use crate::limit::Origin;
 use crate::table::Urgency;
 use crate::time::{Instant, Now};
 use crate::view::ReplicaId;
@@ -101,10 +99,9 @@ impl Node {
         let outcomes = cluster.leases.take_outcomes();
         drop(cluster);
         outcomes.answers.into_iter().for_each(|(ticket, decision)| outbox.answer(ticket, vec![decision]));
-        for (id, rule, key) in outcomes.booked {
-            let is_inline = rule.origin() == Origin::Inline;
-            outbox.booked(if is_inline { LimitRef::Inline(&rule) } else { LimitRef::Named(rule.limit()) }, &key);
-            self.retries.retry_keys(&self.limiter, &[id], now, outbox);
+        if outcomes.has_settlements {
+            outbox.note_settlements();
         }
+        outcomes.booked.into_iter().for_each(|id| self.retries.retry_keys(&self.limiter, &[id], now, outbox));
     }
 }

@@ -86,8 +86,10 @@ impl Node {
         self.limiter.reset(limit, key, self.reset_stage(), now)
     }
 
-    /// See [`reset_stage`]. `None` for a node without peers, which need not remember resets.
-    pub(super) fn reset_stage(&self) -> Option<Nanos> {
+    /// The length of the stages in which the node forgets a reset. `None` for a node without peers, which need not
+    /// remember resets.
+    #[must_use]
+    pub fn reset_stage(&self) -> Option<Nanos> {
         self.limiter.is_clustered().then(|| reset_stage(&self.lock().peers))
     }
 

@@ -7,7 +7,7 @@
 //! | `check.rs`, `batch.rs` | one check or charge, and several checks together |
 //! | `decide.rs` | whether a request is granted |
 //! | `response.rs`, `concurrency.rs` | what a decision tells the caller |
-//! | `store.rs` | checks that a central store decides |
+//! | `store.rs`, `backlog.rs` | requests that a central store carries out; what the node has done without it |
 //! | `retry.rs` | requests that wait for tokens |
 //! | `search.rs`, `lend.rs` | asking peers for tokens; giving and returning them |
 //! | `refund.rs` | refunds and resets |
@@ -15,6 +15,7 @@
 //!
 //! The last four files also use the peers, so the node calls them under the cluster's lock.
 
+mod backlog;
 mod batch;
 mod check;
 pub(crate) mod concurrency;
@@ -33,6 +34,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
+pub use self::backlog::Backlog;
 pub use self::check::Attempt;
 pub(crate) use self::check::{count, reserved};
 pub(crate) use self::refund::{PendingRefund, Refunds};
@@ -40,6 +42,7 @@ pub(crate) use self::response::banned;
 pub(crate) use self::retry::Retries;
 pub(crate) use self::search::Searcher;
 pub(crate) use self::small::SmallLimits;
+pub use self::store::Answer;
 use crate::amount::Amount;
 use crate::key::KeyId;
 use crate::limit::{Accuracy, Rule};
@@ -60,12 +63,15 @@ pub struct Limiter {
     /// Whether the node has peers.
     clustered: bool,
     forget_after: Nanos,
+    /// Whether a central store is to decide.
+    store_decides: AtomicBool,
 }
 
 impl Limiter {
     pub(crate) fn new(table: Table, clustered: bool, forget_after: Nanos) -> Self {
         let summary = SharedSummary::new(clustered);
-        Self { table, summary, wanted: Mutex::default(), has_wanted: AtomicBool::new(false), clustered, forget_after }
+        let (has_wanted, store_decides) = Default::default();
+        Self { table, summary, wanted: Mutex::default(), has_wanted, clustered, forget_after, store_decides }
     }
 
     #[inline(always)]

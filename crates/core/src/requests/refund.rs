@@ -177,7 +177,6 @@ impl Limiter {
             Some(stage) => entry.announce_reset(stage, now),
             None => entry.fill(now),
         }
-        entry.note_reset(refunded);
         shard.note_urgent(id);
         Ok(Refunded { refunded, capacity, remaining: capacity })
     }

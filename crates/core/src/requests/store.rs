@@ -1,43 +1,91 @@
-//! Checks that a central store decides: prepares the queries, and applies the responses.
+//! Requests that a central store carries out: prepares the queries, and applies the responses.
 
 use std::sync::Arc;
 
 use super::Limiter;
-use super::check::{Attempt, count, reserved};
+use super::check::{Attempt, Request, count, reserved};
 use super::response::Outcome;
+use crate::algorithm::Meter;
 use crate::amount::Amount;
 use crate::decision::{Check, CheckError, Decision, Reason, validate};
 use crate::limit::Algorithm;
 use crate::slice::Steps;
 use crate::slice::share::WHOLE;
-use crate::store::{StoreQuery, StoreReply};
+use crate::store::{Compare, Episode, StoreOp, StoreQuery, StoreReply, StoreResult, StoreUsage, limit_of};
 use crate::summary::ClusterSummary;
-use crate::table::Entry;
-use crate::time::{Nanos, Now};
+use crate::table::{Entry, EntryIndex, Shard};
+use crate::time::Now;
+
+/// A store's response, with the request that it answers.
+#[derive(Clone, Copy, Debug)]
+pub struct Answer<'a> {
+    /// The key's text.
+    pub key: &'a str,
+    /// The query.
+    pub query: &'a StoreQuery,
+    /// The response.
+    pub reply: &'a StoreReply,
+    /// Whether the store is the only source of information about the other nodes. The node then adopts its usage.
+    pub is_alone: bool,
+}
 
 impl Limiter {
-    /// The query that a central store needs to decide `check`. `None` if the decision does not depend on usage; then
-    /// the node decides. `episode` changes each time the store begins to decide.
+    /// The query that a central store needs to carry out `op` with the key and the cost of `check`. `None` if the result
+    /// does not depend on a count that the store keeps; then the node handles the request.
     ///
-    /// Every query must be followed by [`Self::apply_replies`], [`Self::note_counted`] or [`Self::undo_query`].
+    /// Every query must be followed by [`Self::apply_check`], [`Self::apply_change`], [`Self::note_counted`] or
+    /// [`Self::undo_query`].
     ///
     /// # Errors
     /// [`CheckError`].
-    pub fn store_query(&self, check: &Check<'_>, now: Now, episode: u32) -> Result<Option<StoreQuery>, CheckError> {
-        validate(check.key, check.cost)?;
-        let id = self.table.key_id(check.limit, check.key);
+    pub fn store_query(
+        &self,
+        check: &Check<'_>,
+        op: StoreOp,
+        episode: Episode,
+        now: Now,
+    ) -> Result<Option<StoreQuery>, CheckError> {
+        let (Check { key, cost, .. }, is_check) = (*check, matches!(op, StoreOp::Check | StoreOp::Try));
+        validate(key, cost)?;
+        let id = self.table.key_id(check.limit, key);
         let mut shard = self.table.lock(id);
-        let rule = shard.rule(id, check.limit, check.key, now)?.into_owned();
-        let reserve = reserved(&rule, check.priority)?;
-        let is_decided = rule.rate().is_fixed() || rule.banned_until().is_some() || rule.is_concurrency();
-        if is_decided || rule.can_never_grant(check.cost, reserve) {
+        let last_plan = if is_check { None } else { shard.last_plan(id, check.limit) };
+        let limit = check.limit.or_plan(last_plan.as_deref());
+        let rule = shard.rule(id, limit, key, now)?.into_owned();
+        let reserved = if is_check { reserved(&rule, check.priority)? } else { 0 };
+        if rule.rate().is_fixed() || rule.is_concurrency() || is_check && rule.banned_until().is_some() {
             return Ok(None);
         }
-        if shard.index_of(id).is_none() && check.cost == 0 {
-            return Ok(Some(StoreQuery::of_none(id, rule, reserve, now)));
+        // as without a store, a flood of peeks and mistakes can't evict other keys
+        let needs_entry = match op {
+            StoreOp::Check => cost > 0 && !rule.can_never_grant(cost, reserved),
+            _ => op.takes() || matches!(op, StoreOp::RefundLease { .. }),
+        };
+        let compare = match episode.replaces {
+            true if !episode.is_catching_up => Compare::Replace,
+            _ => Compare::Never,
+        };
+        let mut query = StoreQuery {
+            key: id,
+            known: StoreUsage::of(&Meter::full(&rule, rule.whole(), now), &rule, now),
+            rule,
+            op,
+            cost,
+            reserved,
+            compare,
+            age: episode.heard.map(|heard| now.at.since(heard)),
+            owed: 0,
+            reset: 0,
+            mark: now.wall_millis(),
+            receipt: None,
+            account: None,
+            episode,
+        };
+        if needs_entry || shard.index_of(id).is_some() {
+            let index = shard.locate(id, limit, key, now)?;
+            shard.at(index, now).complete_query(&mut query, self.silent_since(), now);
         }
-        let index = shard.locate(id, check.limit, check.key, now)?;
-        Ok(Some(shard.at(index, now).query(now, reserve, episode, self.summary.heard_all())))
+        Ok(Some(query))
     }
 
     /// Undoes a query that the store may not have received. The next query reports its owed tokens again.
@@ -47,110 +95,161 @@ impl Limiter {
         }
     }
 
-    /// Notes that the store has received `query` and has counted a grant of `cost` tokens. Unless this node grants the
-    /// tokens too, it gives them back with the next query.
-    pub fn note_counted(&self, query: &StoreQuery, cost: u64) {
+    /// Notes a response that the node does not apply, because it has handled the request by itself or is about to. The
+    /// next query makes up for any difference between the two results.
+    pub fn note_counted(&self, query: &StoreQuery, reply: &StoreReply, now: Now) {
         if let Some(entry) = self.table.lock(query.key).find_untouched(query.key) {
-            entry.note_counted(query, cost);
+            let is_void = query.op == StoreOp::Reset || entry.is_reset_after(reply) && query.reset == 0;
+            entry.note_counted(query, reply, if is_void { 0 } else { reply.taken }, now.at);
         }
     }
 
-    /// Applies a central store's responses to `checks` and returns the decisions. With `all`, the checks are granted
-    /// together or not at all.
-    ///
-    /// `alone` says that the store is the only source of information about the peers. The node then adopts the usage
-    /// that the store reports.
+    /// Notes that this node does not make the grant in `reply`, so that its next query gives the tokens back. Changes
+    /// `query` and `reply` as if the store had taken nothing.
+    pub fn withdraw_grant(&self, query: &mut StoreQuery, reply: &mut StoreReply, now: Now) {
+        self.note_counted(query, reply, now);
+        (query.account, query.owed) = (None, 0);
+        (reply.used, reply.taken) = (reply.used.less(reply.taken), 0);
+    }
+
+    /// Applies the store's response to a check, and returns the decision. `is_batch_granted` is false if the check is in
+    /// a batch that is refused as a whole.
     ///
     /// # Errors
-    /// The index of the first check whose limit has been removed meanwhile, and the error. The responses before it have
-    /// been applied.
-    pub fn apply_replies(
+    /// The limit has been removed meanwhile.
+    pub fn apply_check(
         &self,
-        checks: &[(&Check<'_>, &StoreQuery, StoreReply)],
-        now: Now,
-        attempt: impl Fn(usize) -> Attempt,
-        all: bool,
-        alone: bool,
-    ) -> Result<Vec<Decision>, (usize, CheckError)> {
-        let refuses = |query: &StoreQuery, reply: &StoreReply| !reply.granted && query.rule.spec().enforce;
-        let granted = !all || !checks.iter().any(|(_, query, reply)| refuses(query, reply));
-        let take = |(i, (check, query, reply)): (usize, &(&Check<'_>, &StoreQuery, StoreReply))| {
-            self.apply_reply(check, query, *reply, now, attempt(i), granted, alone).map_err(|e| (i, e))
-        };
-        checks.iter().enumerate().map(take).collect()
-    }
-
-    #[allow(clippy::too_many_arguments)] // one answer's whole context, private to the batch above
-    fn apply_reply(
-        &self,
-        check: &Check<'_>,
-        query: &StoreQuery,
-        reply: StoreReply,
-        now: Now,
+        answer: Answer<'_>,
         attempt: Attempt,
-        all_granted: bool,
-        alone: bool,
+        is_batch_granted: bool,
+        now: Now,
     ) -> Result<Decision, CheckError> {
-        let id = query.key;
-        let reason = (!reply.granted).then_some(Reason::OverLimit);
-        let granted = if reply.granted && all_granted { check.cost } else { 0 };
-        let mut shard = self.table.lock(id);
-        let mut decision = self.decision_of_store(check, query, reply, now, granted);
-        if !all_granted && reason.is_none() {
-            (decision.allowed, decision.delay) = (false, Nanos::ZERO);
+        let Answer { query, reply, .. } = answer;
+        let is_too_large = query.cost > 0 && query.rule.can_never_grant(query.cost, query.reserved);
+        let reason = (!reply.granted).then_some(if is_too_large { Reason::TooLarge } else { Reason::OverLimit });
+        let mut decision = self.result_of(query, reply, reason, now).decision;
+        let is_spared = !is_batch_granted && reason.is_none();
+        decision.allowed &= !is_spared;
+        let mut shard = self.table.lock(query.key);
+        if let Some(index) = self.apply(&mut shard, answer, now)? {
+            let entry = shard.at_touched(index);
+            if attempt == Attempt::First && !is_too_large {
+                entry.slice.demand.add(now.at, query.cost);
+            }
+            entry.note_decision(&decision, attempt.reason(), now.at);
         }
-        let enforced = query.rule.spec().enforce;
-        // the limit may have been removed or blocked meanwhile
-        let rule = shard.rule(id, check.limit, check.key, now).map(|rule| rule.rate().is_fixed());
-        if let Some(entry) = shard.find_untouched(id) {
-            entry.note_counted(query, granted);
-        }
-        if rule? || shard.index_of(id).is_none() && check.cost == 0 {
-            let tally = shard.catalog().tally(&query.rule);
-            count(&mut shard, tally, &decision, attempt, enforced);
-            return Ok(decision);
-        }
-        let index = shard.locate(id, check.limit, check.key, now)?;
-        shard.at(index, now).follow_store(now, reply.used);
-        let levels = shard.at(index, now).levels(now);
-        if granted > 0 {
-            shard.grant(index, granted, Amount::tokens(granted), levels, now);
-        }
-        let entry = shard.at(index, now);
-        if attempt == Attempt::First {
-            entry.slice.demand.add(now.at, check.cost);
-        }
-        if alone {
-            entry.align(now, reply.used);
-        }
-        entry.note_decision(&decision, attempt.reason(), now.at);
-        let tally = entry.tally;
-        if all_granted || reason.is_some() {
+        let (tally, enforced) = (shard.catalog().tally(&query.rule), query.rule.spec().enforce);
+        if is_spared {
+            shard.tallies().undo(tally, attempt.reason(), enforced);
+        } else {
             count(&mut shard, tally, &decision, attempt, enforced);
         }
         Ok(decision)
     }
 
-    /// The decision that follows from the store's state.
-    fn decision_of_store(
+    /// Applies the store's response to a request other than a check. After a refund, the caller has to refund
+    /// [`StoreResult::refunded`] at this node too.
+    ///
+    /// # Errors
+    /// The limit has been removed meanwhile.
+    pub fn apply_change(&self, answer: Answer<'_>, now: Now) -> Result<StoreResult, CheckError> {
+        let query = answer.query;
+        let reason = if let StoreOp::ChargeRefused(reason) = query.op { Some(reason) } else { None };
+        let result = self.result_of(query, answer.reply, reason, now);
+        let mut shard = self.table.lock(query.key);
+        let index = self.apply(&mut shard, answer, now)?;
+        if query.op == StoreOp::Charge {
+            index.into_iter().for_each(|index| shard.at_touched(index).slice.demand.add(now.at, query.cost));
+            let tally = shard.catalog().tally(&query.rule);
+            count(&mut shard, tally, &result.decision, Attempt::First, query.rule.spec().enforce);
+        }
+        Ok(result)
+    }
+
+    /// Decides a check for which [`Self::store_query`] has no query, and takes nothing. With `attempt`, the decision is
+    /// final because the check's batch is refused.
+    ///
+    /// # Errors
+    /// [`CheckError`].
+    pub fn decide_without_store(
         &self,
         check: &Check<'_>,
-        query: &StoreQuery,
-        reply: StoreReply,
+        attempt: Option<Attempt>,
         now: Now,
-        granted: u64,
-    ) -> Decision {
+    ) -> Result<Option<Decision>, CheckError> {
+        let id = self.table.key_id(check.limit, check.key);
+        let mut shard = self.table.lock(id);
+        let request = Request { check, id, now, attempt: Attempt::First, summary: self.summary.at(now.at) };
+        let Some((decision, tally, enforced)) = self.check_without_entry(&shard, &request)? else { return Ok(None) };
+        match attempt {
+            Some(attempt) if decision.reason.is_none() => {
+                shard.tallies().undo(tally, attempt.reason(), enforced);
+                return Ok(Some(Decision { allowed: false, ..decision }));
+            }
+            Some(attempt) => count(&mut shard, tally, &decision, attempt, enforced),
+            None => {}
+        }
+        Ok(Some(decision))
+    }
+
+    /// Makes the store's change to this node's counts, unless it is a refund. Returns the key's entry, if it has one.
+    fn apply(&self, shard: &mut Shard, answer: Answer<'_>, now: Now) -> Result<Option<EntryIndex>, CheckError> {
+        let Answer { key, query, reply, is_alone } = answer;
+        let (id, limit, is_reset) = (query.key, limit_of(&query.rule), query.op == StoreOp::Reset);
+        if is_reset {
+            shard.forget_periods(id);
+        }
+        // the peers have to hear of a change, even if this node did not know the key
+        let is_news = self.clustered && (reply.taken != 0 || is_reset && !shard.is_full());
+        // the limit may have been removed or blocked meanwhile
+        let is_fixed = shard.rule(id, limit, key, now).map(|rule| rule.rate().is_fixed());
+        if is_fixed != Ok(false) || shard.index_of(id).is_none() && reply.taken <= 0 && !is_news {
+            shard.find_untouched(id).into_iter().for_each(|entry| entry.undo_query(query));
+            return is_fixed.map(|_| None);
+        }
+        let index = shard.locate(id, limit, key, now)?;
+        let entry = shard.at(index, now);
+        let is_new_reset = is_reset && reply.mark > entry.last_reset().mark;
+        let follows = is_new_reset || entry.lacks_reset(reply.mark, &query.episode, now);
+        if let Some(stage) = query.episode.reset_stage.filter(|_| follows) {
+            // otherwise the reset would cancel this grant when it arrives from the peer
+            entry.repeat_reset(reply.mark, stage, now);
+            shard.note_urgent(id);
+        }
+        let entry = shard.at(index, now);
+        let (granted, before) = (u64::try_from(reply.taken).unwrap_or(0), is_alone.then(|| entry.known().clone()));
+        entry.open_account(&query.episode, self.silent_since(), now);
+        let is_newest = entry.note_counted(query, reply, granted.cast_signed(), now.at);
+        entry.follow_store(now, reply.used);
+        if granted > 0 {
+            let levels = entry.levels(now);
+            shard.grant(index, granted, Amount::tokens(granted), levels, now);
+        }
+        if let Some(before) = before {
+            let entry = shard.at(index, now);
+            let refund = if is_reset { 0 } else { reply.taken.min(0) };
+            let meter = if is_newest { entry.meter_of(reply.used.less(refund), reply.wall, now) } else { before };
+            entry.align(meter, self.clustered, now);
+            if self.clustered && refund < 0 {
+                entry.expect_refund(refund.unsigned_abs(), now);
+            }
+        }
+        Ok(Some(index))
+    }
+
+    /// The result that follows from the store's state.
+    fn result_of(&self, query: &StoreQuery, reply: &StoreReply, reason: Option<Reason>, now: Now) -> StoreResult {
         let (rule, now) = (&query.rule, Now { wall: reply.wall, ..now });
         let mut entry = Entry::new(query.key, Arc::clone(rule), WHOLE, &Steps::new(WHOLE), now);
-        entry.follow_store(now, reply.used);
-        entry.align(now, reply.used);
-        let (levels, reason) = (entry.levels(now), (!reply.granted).then_some(Reason::OverLimit));
-        let outcome = Outcome { cost: check.cost, reserved: query.reserved, reason };
-        let mut decision =
-            self.decided(&entry, levels, outcome, now, ClusterSummary { members: 1, ..ClusterSummary::default() });
-        if granted > 0 && rule.algorithm() == Algorithm::LeakyBucket {
-            decision.delay = rule.fill().time_for(rule.whole(), rule.whole() - levels.total - Amount::tokens(granted));
+        entry.restore(reply.used.meter(rule, now), now);
+        let (levels, outcome) = (entry.levels(now), Outcome { cost: query.cost, reserved: query.reserved, reason });
+        let summary = ClusterSummary { members: 1, ..ClusterSummary::default() };
+        let mut decision = self.decided(&entry, levels, outcome, now, summary);
+        if query.op == StoreOp::Check && reply.taken > 0 && rule.algorithm() == Algorithm::LeakyBucket {
+            let queued = rule.whole() - levels.total - Amount::tokens(query.cost);
+            decision.delay = rule.fill().time_for(rule.whole(), queued);
         }
-        decision
+        let refunded = reply.taken.min(0).unsigned_abs();
+        StoreResult { decision, level: levels.total.as_f64(), refunded, wall: reply.wall }
     }
 }

@@ -1,116 +1,229 @@
 //! What a node and a central store (Redis) exchange about a key while the store decides.
 //!
-//! The store counts for all nodes that use it. With each query, a node reports the tokens that it has granted by itself
-//! since its last report ([`StoreQuery::owed`]). It also sends the usage that it knows of, in case the store has no
-//! state for the key ([`StoreQuery::known`]). The node takes the tokens that the store grants from its own slice. The
-//! slice may go into debt, because the peers' slices keep their tokens.
+//! The store counts for all nodes that use it. Every request that reads or changes a count is a [`StoreQuery`]. The
+//! store carries it out first, and the node then makes the same change to its own counts. The node takes the tokens
+//! that the store grants from its own slice. The slice may go into debt, because the peers' slices keep their tokens.
+//!
+//! A query also makes up for the time without the store. It reports what this node has done by itself
+//! ([`StoreQuery::owed`], [`StoreQuery::reset`]). And it has the usage that the node knows of, in case the store has
+//! missed or lost some ([`StoreQuery::known`], [`Compare`]).
+
+mod usage;
 
 use std::sync::Arc;
 
-use crate::amount::Amount;
+pub use self::usage::{PARTS, StoreUsage};
+use crate::counts::Counted;
+use crate::decision::{Decision, LimitRef, Reason};
 use crate::key::KeyId;
-use crate::limit::{Algorithm, Rule};
-use crate::time::Now;
+use crate::lease::LeaseId;
+use crate::limit::{Origin, Rule};
+use crate::time::{Instant, Nanos};
 
-/// The usage of a limit.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum StoreUsage {
-    /// For a bucket, the missing tokens, 0 or more.
-    Bucket(f64),
-    /// For a window.
-    Window {
-        /// The window's number, counted from the Unix epoch. For a sliding window, this is the number of the current
-        /// tenth. For an expiring counter, it is the milliseconds until the counter ends, or 0 if none is running.
-        number: u64,
-        /// The tokens used in the window. For a sliding window, these are all tokens that still count.
-        current: u64,
+/// What a request does with a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreOp {
+    /// Takes the cost if there are enough tokens.
+    Check,
+    /// Decides a check of a batch that is refused anyway, and takes nothing.
+    Try,
+    /// Takes the cost even if there are fewer tokens.
+    Charge,
+    /// Like [`Self::Charge`], for a check that was refused for this reason.
+    ChargeRefused(Reason),
+    /// Like [`Self::Charge`], for what a lease has cost beyond its estimate.
+    ChargeLease,
+    /// Gives the cost back, at most the tokens that are used.
+    Refund,
+    /// Like [`Self::Refund`], for a lease. Nothing is refunded into a later window, or after a reset.
+    RefundLease {
+        /// The part of the window in which the lease was granted.
+        part: u64,
+        /// The wall clock at the grant, in milliseconds since the Unix epoch.
+        granted: u64,
     },
+    /// Gives the whole capacity back.
+    Reset,
+    /// Changes nothing, and does not count as a request.
+    Read,
 }
 
-/// What a central store needs to decide a request.
+impl StoreOp {
+    /// Whether the operation may take tokens.
+    #[must_use]
+    pub const fn takes(self) -> bool {
+        matches!(self, Self::Check | Self::Charge | Self::ChargeRefused(_) | Self::ChargeLease)
+    }
+}
+
+/// What the store does with the usage that a node knows of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compare {
+    /// Nothing. The usage may include tokens that other nodes are about to report.
+    Never,
+    /// The store adopts it if it has no state for the key.
+    IfMissing,
+    /// The store counts at least that much.
+    Raise,
+    /// The store has lost its data, and the usage is its own last response. The newest such response counts, and what
+    /// the nodes have reported since the loss comes on top.
+    Restore,
+    /// The store adopts it, unless the key was used there since [`StoreQuery::age`]. The nodes have decided in between,
+    /// and may have refunded tokens.
+    Replace,
+}
+
+/// How a node and the store stand with each other. The driver keeps this up to date.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Episode {
+    /// Changes when what the node owes no longer matters, because the store will get the cluster's totals instead.
+    pub number: u32,
+    /// The store compares its count of a key with the node's once in each round.
+    pub round: u32,
+    /// Whether the store is just back, and the nodes are still reporting what they did without it.
+    pub is_catching_up: bool,
+    /// Whether the first comparison of a key is [`Compare::Replace`].
+    pub replaces: bool,
+    /// Whether the round has begun because the store has lost its data.
+    pub restores: bool,
+    /// Grows each time the store may have lost its last writes. 0 if the store keeps no [receipts](Receipt).
+    pub server: u32,
+    /// Receipts of an earlier server than this are void, because the store has lost all data since.
+    pub first_server: u32,
+    /// The node knows all refunds and resets that its peers have made before this instant.
+    pub heard: Option<Instant>,
+    /// The length of the stages in which the node forgets a reset. `None` for a node without peers.
+    pub reset_stage: Option<Nanos>,
+}
+
+/// The sum of all changes that one node has made to a key in the store. The store keeps that sum too. After a failover,
+/// the difference between the two is what the new server has missed, or has counted without a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    /// Identifies the sum. A node that has dropped the key begins another.
+    pub account: u64,
+    /// The [`Episode::server`] that the query is meant for.
+    pub server: u32,
+    /// The sum in the last response. `None` if it is void.
+    pub sum: Option<i64>,
+}
+
+/// What a central store needs to carry out a request.
 #[derive(Clone, Debug)]
 pub struct StoreQuery {
     /// Hash of limit and key.
     pub key: KeyId,
     /// The key's rule.
     pub rule: Arc<Rule>,
+    /// What to do.
+    pub op: StoreOp,
+    /// The tokens to take or to give back.
+    pub cost: u64,
     /// The tokens that must remain after a grant.
     pub reserved: u64,
     /// The usage that this node knows of, without [`Self::owed`].
     pub known: StoreUsage,
-    /// Whether the store must count at least [`Self::known`] as used even if it has state for the key. This is true
-    /// until the store's first response, because until then nodes may have granted tokens without the store.
-    pub first: bool,
+    /// What to do with [`Self::known`].
+    pub compare: Compare,
+    /// The age of [`Self::known`], if the node can tell. The store ignores a usage that is older than the key's last
+    /// refund or reset.
+    pub age: Option<Nanos>,
     /// Tokens granted here that the store has not counted. Negative if more were refunded.
     pub owed: i64,
-    /// The [`Account::episode`] that the query belongs to.
-    pub(crate) episode: u32,
+    /// The mark of a reset that the store may have missed, or 0. A mark is about the wall-clock time of its reset, in
+    /// milliseconds since the Unix epoch.
+    pub reset: u64,
+    /// For [`StoreOp::Reset`], the lowest mark that the reset may get.
+    pub mark: u64,
+    /// `None` if the store keeps no receipt for the key.
+    pub receipt: Option<Receipt>,
+    /// The [`Account::id`] that the query belongs to. `None` if the key has no entry.
+    pub(crate) account: Option<u64>,
+    pub(crate) episode: Episode,
 }
 
 /// A central store's response to one request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct StoreReply {
-    /// Whether there are enough tokens.
+    /// Whether there are enough tokens. True for all operations but checks.
     pub granted: bool,
-    /// The usage after the decision.
+    /// The tokens that the request has taken. Negative if it has given tokens back.
+    pub taken: i64,
+    /// The usage after the request.
     pub used: StoreUsage,
+    /// The mark of the key's last reset, or 0.
+    pub mark: u64,
+    /// See [`Receipt::sum`].
+    pub receipt: i64,
     /// The store's wall clock, in nanoseconds since the Unix epoch. The store numbers its windows by this clock.
     pub wall: u64,
 }
 
-/// How many of this node's grants a central store has counted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The state of a key in the store, after a request other than a check.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct StoreResult {
+    /// The state in the form of a decision.
+    pub decision: Decision,
+    /// The tokens that are left. Negative if the key is in debt.
+    pub level: f64,
+    /// The tokens that the request has given back.
+    pub refunded: u64,
+    /// The store's wall clock, see [`StoreReply::wall`].
+    pub wall: u64,
+}
+
+/// The difference between a lease's cost and its estimate. The store has to count it before the node books it.
+#[derive(Clone, Debug)]
+pub struct Settlement {
+    /// The lease.
+    pub lease: LeaseId,
+    /// The key's rule.
+    pub rule: Arc<Rule>,
+    /// The key's text.
+    pub key: Arc<str>,
+    /// [`StoreOp::ChargeLease`] or [`StoreOp::RefundLease`].
+    pub op: StoreOp,
+    /// The tokens to charge or to refund.
+    pub cost: u64,
+    /// What the lease's record will show as booked.
+    pub(crate) unbooked: Counted,
+}
+
+/// What a central store has counted of this node's requests for a key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Account {
-    /// Identifies a period in which the store decides. Each period has another number.
+    /// Differs from the ids of the key's earlier accounts.
+    pub(crate) id: u64,
+    /// The [`Episode::number`] that the account belongs to.
     pub(crate) episode: u32,
-    /// Whether the store has responded in this period.
-    pub(crate) heard: bool,
-    /// This node's grants minus its refunds, as far as the store has counted them.
+    /// The last [`Episode::round`] in which the store has compared its count with this node's.
+    pub(crate) round: Option<u32>,
+    /// This node owes the store its grants minus this number.
     pub(crate) counted: i64,
     /// The tokens that were reported to the store in queries that have no response yet.
     pub(crate) under_way: i64,
     /// The number of queries without a response. The key's entry must stay until all are answered, because a response
     /// may grant tokens.
     pub(crate) questions: u32,
+    /// See [`StoreQuery::reset`].
+    pub(crate) reset: u64,
+    /// Whether this node has made a refund or a reset without the store. The entry must stay until the store has it.
+    pub(crate) has_given_back: bool,
+    /// When the newest response arrived, and the store's wall clock in it.
+    pub(crate) answered: Option<(Instant, u64)>,
+    /// Whether the node has adopted the usage in that response.
+    pub(crate) is_adopted: bool,
+    /// The server of the newest response, and its [`Receipt::sum`].
+    pub(crate) receipt: (u32, i64),
+    /// The server of the newest query.
+    pub(crate) server: u32,
 }
 
-impl StoreUsage {
-    /// The usage of a limit that has `level` tokens left. An expiring counter is reported as not running.
-    #[must_use]
-    pub fn of(rule: &Rule, level: Amount, now: Now) -> Self {
-        let missing = (rule.whole() - level).max(Amount::ZERO);
-        if rule.algorithm().windowed() {
-            let number = if rule.algorithm() == Algorithm::ExpiringCounter { 0 } else { rule.part_at(now.wall) };
-            return Self::Window { number, current: missing.ceil() };
-        }
-        Self::Bucket(missing.as_f64())
-    }
-
-    /// What is left of the whole limit.
-    #[must_use]
-    pub fn level(self, rule: &Rule) -> Amount {
-        let used = match self {
-            Self::Bucket(tokens) => Amount::from_f64(tokens),
-            Self::Window { current, .. } => Amount::tokens(current),
-        };
-        rule.whole() - used
-    }
-
-    pub(crate) fn less(self, tokens: i64) -> Self {
-        match self {
-            Self::Bucket(used) => Self::Bucket((used - tokens as f64).max(0.0)),
-            Self::Window { number, current } => {
-                Self::Window { number, current: u64::try_from(current.cast_signed() - tokens).unwrap_or(0) }
-            }
-        }
-    }
-}
-
-impl StoreQuery {
-    /// The query for a key that has no entry at this node, and so no known usage.
-    #[must_use]
-    pub fn of_none(key: KeyId, rule: Arc<Rule>, reserved: u64, now: Now) -> Self {
-        let known = StoreUsage::of(&rule, rule.whole(), now);
-        Self { key, rule, reserved, known, first: true, owed: 0, episode: 0 }
+/// The limit that a request has to name to get `rule`.
+#[must_use]
+pub fn limit_of(rule: &Arc<Rule>) -> LimitRef<'_> {
+    match rule.origin() {
+        Origin::Inline => LimitRef::Inline(rule),
+        _ => LimitRef::Named(rule.limit()).or_plan(rule.asked_plan().map(|plan| &**plan)),
     }
 }

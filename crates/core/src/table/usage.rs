@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::Shard;
 use crate::decision::{CheckError, LimitRef};
 use crate::key::KeyId;
-use crate::limit::Algorithm;
 use crate::time::{Nanos, Now};
 use crate::view::KeyUsage;
 
@@ -26,11 +25,7 @@ impl Shard {
             let whole = entry.rule.whole();
             reset_after = entry.known().wait_for(&entry.rule, whole, now, whole).max(entry.window_left(now));
         }
-        usage.resets_at = match rule.algorithm() {
-            _ if rule.rate().is_fixed() || rule.is_concurrency() || !rule.algorithm().windowed() => None,
-            Algorithm::FixedWindow | Algorithm::CalendarWindow => Some(rule.part_start(rule.part_at(now.wall) + 1)),
-            _ => (reset_after > Nanos::ZERO).then(|| now.wall.saturating_add(reset_after.0)),
-        };
+        usage.set_used(usage.used, reset_after, now.wall);
         Ok(usage)
     }
 }

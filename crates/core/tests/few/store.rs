@@ -2,11 +2,25 @@
 
 use spillgate_core::decision::{Check, LimitRef};
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
-use spillgate_core::node::Attempt;
-use spillgate_core::store::{StoreReply, StoreUsage};
-use spillgate_core::time::Nanos;
+use spillgate_core::node::{Attempt, Node};
+use spillgate_core::requests::Answer;
+use spillgate_core::store::{Episode, StoreOp, StoreQuery, StoreReply, StoreUsage};
+use spillgate_core::time::{Nanos, Now};
 
 use crate::nodes::{Cluster, limits};
+
+fn query(node: &Node, check: &Check<'_>, number: u32, now: Now) -> StoreQuery {
+    node.limiter().store_query(check, StoreOp::Check, Episode { number, ..Episode::default() }, now).unwrap().unwrap()
+}
+
+/// The response of a store that has granted `taken` tokens of an unused key. It refuses if that is 0.
+fn reply(query: &StoreQuery, taken: u32, now: Now) -> StoreReply {
+    let used = match query.known {
+        StoreUsage::Window { number, .. } => StoreUsage::Window { number, current: taken.into() },
+        other => other,
+    };
+    StoreReply { granted: taken > 0, taken: taken.into(), used, mark: 0, receipt: 0, wall: now.wall }
+}
 
 /// The key is full when the node queries the store, so only the open query keeps its entry in the table.
 #[test]
@@ -15,12 +29,12 @@ fn a_late_grant_of_the_store_counts_even_if_the_key_was_idle() {
     for algorithm in Algorithm::ALL {
         for nodes in [1, 3] {
             let mut cluster = Cluster::new(nodes, &limits(algorithm, 300));
-            let query = cluster.call(0, |node, now, _| node.limiter().store_query(&check, now, 1)).unwrap().unwrap();
+            let asked = cluster.call(0, |node, now, _| query(node, &check, 1, now));
             cluster.pass(Nanos::from_secs(5));
             assert_eq!(cluster.drain(&[0], 40), 40);
-            cluster.call(0, |node, _, _| node.limiter().note_counted(&query, 40));
-            let query = cluster.call(0, |node, now, _| node.limiter().store_query(&check, now, 1)).unwrap().unwrap();
-            assert_eq!(query.owed, 0, "{algorithm:?}, {nodes} nodes");
+            cluster.call(0, |node, now, _| node.limiter().note_counted(&asked, &reply(&asked, 40, now), now));
+            let asked = cluster.call(0, |node, now, _| query(node, &check, 1, now));
+            assert_eq!(asked.owed, 0, "{algorithm:?}, {nodes} nodes");
         }
     }
 }
@@ -37,9 +51,9 @@ fn a_node_owes_the_store_at_least_the_tokens_used_here() {
         cluster.crash(2);
         assert_eq!(cluster.drain(&[0], 5), 5);
         cluster.pass(Nanos::from_millis(10 * u64::from(episode)));
-        let query = cluster.call(0, |node, now, _| node.limiter().store_query(&check, now, episode)).unwrap().unwrap();
+        let asked = cluster.call(0, |node, now, _| query(node, &check, episode, now));
         let used = 5.0 - 0.1 * f64::from(episode);
-        assert!(query.owed as f64 > used - 0.01, "{} owed, {used} used", query.owed);
+        assert!(asked.owed as f64 > used - 0.01, "{} owed, {used} used", asked.owed);
     }
 }
 
@@ -49,11 +63,9 @@ fn a_refused_batch_takes_nothing_from_what_the_store_has_reported() {
     let check = |key, cost| Check { limit: LimitRef::Named("api"), key, cost, priority: "normal" };
     let first = check("k", 10);
     let remaining = cluster.call(0, |node, now, _| {
-        let query = node.limiter().store_query(&first, now, 1).unwrap().unwrap();
-        let number = now.wall / query.rule.part();
-        let reply = StoreReply { granted: true, used: StoreUsage::Window { number, current: 10 }, wall: now.wall };
-        node.limiter().apply_replies(&[(&first, &query, reply)], now, |_| Attempt::First, false, true).unwrap()[0]
-            .remaining
+        let query = &query(node, &first, 1, now);
+        let answer = Answer { key: "k", query, reply: &reply(query, 10, now), is_alone: true };
+        node.limiter().apply_check(answer, Attempt::First, true, now).unwrap().remaining
     });
     assert_eq!(remaining, 90);
     let batch = [check("k", 20), check("other", 60), check("other", 60)];
@@ -61,4 +73,23 @@ fn a_refused_batch_takes_nothing_from_what_the_store_has_reported() {
     assert!(decisions.iter().all(|decision| !decision.allowed));
     let left = cluster.call(0, |node, now, _| node.check(&check("k", 0), now, Attempt::First)).unwrap().remaining;
     assert_eq!(left, 90);
+}
+
+#[test]
+fn a_refusal_leaves_the_tallies_when_its_retry_is_spared_in_a_refused_batch() {
+    let mut cluster = Cluster::new(1, &limits(Algorithm::FixedWindow, 100));
+    let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 10, priority: "normal" };
+    cluster.call(0, |node, now, _| {
+        let decide = |granted, attempt| {
+            let query = &query(node, &check, 1, now);
+            let reply = &StoreReply { granted, ..reply(query, 0, now) };
+            let answer = Answer { key: "k", query, reply, is_alone: true };
+            let decision = node.limiter().apply_check(answer, attempt, false, now).unwrap();
+            let tally = node.tallies().into_iter().find(|(name, ..)| name == "api").unwrap().1;
+            (decision.reason, tally.denied.iter().sum::<u64>() + tally.allowed)
+        };
+        let (reason, counted) = decide(false, Attempt::First);
+        assert_eq!(counted, 1);
+        assert_eq!(decide(true, Attempt::Again(reason)), (None, 0));
+    });
 }

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
-use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
+use spillgate_core::decision::{Check, Decision, Reason};
 use spillgate_core::node::Attempt;
 use tokio::sync::Notify;
 
@@ -56,8 +56,6 @@ impl CentralStore for Strict {
             Ok(checks.iter().map(decide).collect())
         })
     }
-
-    fn note_refund(&self, _: LimitRef<'_>, _: &str) {}
 }
 
 fn with_store(store: &Arc<Strict>) -> Arc<Resp> {

@@ -208,7 +208,6 @@ impl Entry {
             self.take_own(Use { part, amount: -Amount::tokens(refunded), floor: None }, timing, now);
             if self.shared.is_some() {
                 self.add_pending(part, Counted { granted: 0, refunded }, false);
-                self.cold_mut().refunded = self.cold_mut().refunded.saturating_add(refunded);
             }
         }
         tokens

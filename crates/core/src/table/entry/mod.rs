@@ -81,8 +81,6 @@ struct Shared {
 struct ColdState {
     /// Counts of this node that are neither reported nor in [`Entry::unreported`].
     pending: Vec<Pending>,
-    /// Tokens refunded here since the entry was made.
-    refunded: u64,
     reset: Option<Reset>,
     /// The number of a recount, and the level from which the recount will make this node's slice. Unlike
     /// [`Entry::level`], this level leaves out what peers have granted since they closed their slices. What this node
@@ -95,7 +93,7 @@ struct ColdState {
     /// For a bucket, the refunded tokens that have arrived before their grants, and when the last ones arrived.
     credit: (Amount, Instant),
     /// What a central store has counted.
-    account: Option<Account>,
+    account: Option<Box<Account>>,
     /// What is left of the whole limit according to a central store, if that is more recent than the peers' counts.
     stored: Option<Meter>,
 }
@@ -267,9 +265,8 @@ impl Entry {
         own_in.max(level_in(self.known())).max(level_in(&self.level)).max(self.window_left(now))
     }
 
-    /// Whether neither a search nor a query to a central store is waiting for a response.
+    /// Whether no search is waiting for a response, and a central store has all that it must hear of.
     pub fn is_answered(&self) -> bool {
-        let account = self.cold().and_then(|cold| cold.account.as_ref());
-        self.search().is_idle() && account.is_none_or(|account| account.questions == 0)
+        self.search().is_idle() && self.is_account_settled()
     }
 }

@@ -107,6 +107,7 @@ impl Entry {
             self.fill(now);
             let (last, ends) = (LastReset { mark, carrier: None }, now.at.plus(stage.times(4)));
             self.cold_mut().reset = Some(Reset { last, ends, stage });
+            self.note_reset(mark);
         }
         self.reset_within(0, now).is_none_or(|reset| mark >= reset.last.mark)
     }

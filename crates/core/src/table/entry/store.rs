@@ -1,77 +1,159 @@
 //! What a key's entry exchanges with a central store.
 
-use std::sync::Arc;
-
-use super::{Entry, Levels};
-use crate::algorithm::Meter;
+use super::Entry;
+use crate::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::amount::Amount;
-use crate::store::{Account, StoreQuery, StoreUsage};
-use crate::time::{Instant, Now};
+use crate::store::{Account, Compare, Episode, Receipt, StoreQuery, StoreReply, StoreUsage};
+use crate::time::{Instant, Nanos, Now};
 
 impl Entry {
-    /// Builds the query that a central store needs to decide on this key. The query's `owed` tokens count as reported
-    /// to the store from now on. `episode` changes each time the store begins to decide. `heard` is when the peer that
-    /// has been silent the longest sent its last message.
-    pub fn query(&mut self, now: Now, reserved: u64, episode: u32, heard: Instant) -> StoreQuery {
-        let Levels { own, total } = self.levels(now);
-        let net = self.granted.wrapping_sub(self.cold_mut().refunded).cast_signed();
-        // tokens that have been refilled since are not owed; a part of a token counts as a whole one, so that the store
-        // never grants too much
-        let missing = (self.capacity() - own).ceil().cast_signed();
+    fn account(&self) -> Option<&Account> {
+        self.cold()?.account.as_deref()
+    }
+
+    fn account_mut(&mut self) -> Option<&mut Account> {
+        self.shared.as_mut()?.cold.as_mut()?.account.as_deref_mut()
+    }
+
+    /// The key's account in this episode, as it is or as it would begin. `heard` is when the peer that has been silent
+    /// the longest sent its last message.
+    fn account_in(&self, episode: &Episode, heard: Instant, now: Now) -> Account {
+        let (last, granted) = (self.account(), self.granted.cast_signed());
+        if let Some(account) = last.filter(|account| account.episode == episode.number) {
+            return *account;
+        }
+        // grants that the peers know of are in every node's total, so only unreported grants are owed
         let unheard = self.shared.as_ref().filter(|shared| shared.reported >= heard).map(|shared| shared.unheard);
         let unheard = self.unreported().granted.saturating_add(unheard.unwrap_or(0).into());
-        let last = self.cold_mut().account;
+        // tokens that have been refilled since are not owed; a part of a token counts as a whole one, so that the store
+        // never grants too much
+        let missing = (self.capacity() - self.levels(now).own).ceil().cast_signed();
         // tokens that the store counted when it last decided are not owed either
-        let newer = last.map_or(i64::MAX, |account| net.wrapping_sub(account.counted).max(0));
-        let unreported = i64::try_from(unheard).unwrap_or(i64::MAX).min(missing).min(newer);
-        // grants that the peers know of are in every node's `known`, so only unreported grants are owed
-        let new = Account { episode, heard: false, counted: net.wrapping_sub(unreported), under_way: 0, questions: 0 };
-        let mut account = last.filter(|account| account.episode == episode).unwrap_or(new);
-        let uncounted = net.wrapping_sub(account.counted);
-        let owed = uncounted.wrapping_sub(account.under_way);
-        account.under_way = uncounted;
-        account.questions += 1;
-        self.cold_mut().account = Some(account);
-        let mut known = StoreUsage::of(&self.rule, total, now).less(uncounted);
-        if let (StoreUsage::Window { number, .. }, Some(span)) = (&mut known, self.level.span()) {
-            *number = span.left(now).as_millis_ceil();
+        let newer = last.map_or(i64::MAX, |account| granted.wrapping_sub(account.counted).max(0));
+        let owed = i64::try_from(unheard).unwrap_or(i64::MAX).min(missing).min(newer);
+        let mark = self.last_reset().mark;
+        Account {
+            id: now.at.since_start().0,
+            episode: episode.number,
+            counted: granted.wrapping_sub(owed),
+            reset: if episode.replaces && is_unheard(mark, episode, now) { mark } else { 0 },
+            receipt: (episode.server, 0),
+            server: episode.server,
+            ..Account::default()
         }
-        let rule = Arc::clone(&self.rule);
-        StoreQuery { key: self.key, rule, reserved, known, first: !account.heard, owed, episode }
     }
 
-    fn account(&mut self) -> Option<&mut Account> {
-        self.shared.as_mut()?.cold.as_mut()?.account.as_mut()
+    /// Begins the key's account in this episode, unless it has one.
+    pub fn open_account(&mut self, episode: &Episode, heard: Instant, now: Now) -> &mut Account {
+        let account = self.account_in(episode, heard, now);
+        let own = self.cold_mut().account.get_or_insert_default();
+        **own = account;
+        own
     }
 
-    fn account_of(&mut self, query: &StoreQuery) -> Option<&mut Account> {
-        self.account().filter(|account| account.episode == query.episode)
+    /// Adds to `query` what this node knows and owes. The owed tokens count as reported to the store from now on.
+    pub fn complete_query(&mut self, query: &mut StoreQuery, heard: Instant, now: Now) {
+        let (episode, granted) = (query.episode, self.granted.cast_signed());
+        let known = StoreUsage::of(self.known(), &self.rule, now);
+        let (has_receipt, mark) = (episode.server > 0 && self.rule.is_slow(), self.last_reset().mark);
+        query.rule = std::sync::Arc::clone(&self.rule);
+        let account = self.open_account(&episode, heard, now);
+        let uncounted = granted.wrapping_sub(account.counted);
+        query.owed = uncounted.wrapping_sub(std::mem::replace(&mut account.under_way, uncounted));
+        (account.questions, account.server) = (account.questions + 1, episode.server);
+        (query.account, query.known) = (Some(account.id), known.less(uncounted));
+        query.compare = compare(account, &episode, has_receipt);
+        let adopted = account.answered.filter(|_| account.is_adopted).map(|(at, _)| at);
+        query.age = adopted.max(episode.heard).map(|at| now.at.since(at));
+        // a peer's reset matters here only if it separates the owed tokens from the earlier ones
+        if account.has_given_back || query.owed != 0 || query.compare == Compare::Replace {
+            query.reset = account.reset;
+        }
+        query.mark = query.mark.max(mark.saturating_add(1));
+        let sum = (account.receipt.0 >= episode.first_server).then_some(account.receipt.1);
+        query.receipt = has_receipt.then_some(Receipt { account: account.id, server: episode.server, sum });
+    }
+
+    /// Whether the store has to hear of the key although no request may come for it. It has to if this node owes it
+    /// something. It also has to if it may have lost a response that it has given since `lost`.
+    pub fn must_report(&self, episode: &Episode, heard: Instant, lost: Option<Instant>, now: Now) -> bool {
+        let answered = self.account().and_then(|account| account.answered);
+        let may_be_lost = lost.zip(answered).is_some_and(|(lost, (at, _))| at >= lost) && self.rule.is_slow();
+        let account = self.account_in(episode, heard, now);
+        let owed = self.granted.cast_signed().wrapping_sub(account.counted).wrapping_sub(account.under_way);
+        account.has_given_back || may_be_lost || owed < 0 || owed > 0 && !self.is_full(now)
     }
 
     /// Makes the tokens of `query` owed again, because the store may not have received the query.
     pub fn undo_query(&mut self, query: &StoreQuery) {
-        if let Some(account) = self.account_of(query) {
+        if let Some(account) = self.account_mut().filter(|account| Some(account.id) == query.account) {
             account.under_way = account.under_way.wrapping_sub(query.owed);
             account.questions = account.questions.saturating_sub(1);
         }
     }
 
-    /// Records that the store has received `query` and has counted a grant of `cost` tokens, whether or not this node
-    /// grants the tokens too.
-    pub fn note_counted(&mut self, query: &StoreQuery, cost: u64) {
-        if let Some(account) = self.account_of(query) {
-            account.under_way = account.under_way.wrapping_sub(query.owed);
-            account.counted = account.counted.wrapping_add(query.owed).wrapping_add_unsigned(cost);
-            account.heard = true;
-            account.questions = account.questions.saturating_sub(1);
+    /// Records that the store has received `query` and has counted `taken` tokens, whether or not this node counts them
+    /// too. Returns false if the node has had a newer response.
+    pub fn note_counted(&mut self, query: &StoreQuery, reply: &StoreReply, taken: i64, now: Instant) -> bool {
+        self.undo_query(query);
+        let granted = self.granted.cast_signed();
+        let Some(account) = self.account_mut() else { return true };
+        let Episode { server, round, is_catching_up, .. } = query.episode;
+        // after a failover, the receipt decides which of the old server's changes count
+        if query.account.is_some_and(|id| id != account.id) || query.receipt.is_some() && server < account.server {
+            return false;
+        }
+        account.counted = account.counted.wrapping_add(query.owed).wrapping_add(taken);
+        if query.account.is_none() {
+            return true;
+        }
+        if reply.mark >= account.reset || account.reset == query.reset {
+            account.reset = 0;
+        }
+        account.has_given_back &= account.reset > 0 || granted.wrapping_sub(account.counted) < 0;
+        account.round = if is_catching_up { account.round } else { Some(round) };
+        let is_later = |(_, wall): (Instant, u64)| (1..CLOCK_TOLERANCE.0).contains(&wall.saturating_sub(reply.wall));
+        let is_newest = server > account.receipt.0 || !account.answered.is_some_and(is_later);
+        if is_newest {
+            (account.answered, account.is_adopted) = (Some((now, reply.wall)), false);
+            account.receipt = (server, reply.receipt);
+        }
+        is_newest
+    }
+
+    /// Whether this node knows of a reset that the store had not made yet when it gave `reply`.
+    pub fn is_reset_after(&self, reply: &StoreReply) -> bool {
+        self.account().is_some_and(|account| account.reset > reply.mark)
+    }
+
+    /// Records that the key has been reset with this mark. The grants before it are no longer owed.
+    pub fn note_reset(&mut self, mark: u64) {
+        let granted = self.granted.cast_signed();
+        if let Some(account) = self.account_mut() {
+            (account.counted, account.reset) = (granted.wrapping_sub(account.under_way), mark);
         }
     }
 
-    /// Records that a reset has returned `tokens`. The store learns of the reset as a refund.
-    pub fn note_reset(&mut self, tokens: u64) {
-        if let Some(account) = self.account() {
-            account.counted = account.counted.wrapping_add_unsigned(tokens);
+    /// Records that this node has refunded `tokens` without the store, or has reset the key.
+    pub fn note_given_back(&mut self, tokens: u64) {
+        if let Some(account) = self.account_mut() {
+            (account.counted, account.has_given_back) = (account.counted.wrapping_add_unsigned(tokens), true);
         }
+    }
+
+    /// Lets the entry go although the store has not heard of its refunds and resets.
+    pub fn forget_given_back(&mut self) {
+        self.account_mut().into_iter().for_each(|account| account.has_given_back = false);
+    }
+
+    /// Whether no query waits for a response, and the store has heard of all refunds and resets.
+    pub(super) fn is_account_settled(&self) -> bool {
+        self.account().is_none_or(|account| account.questions == 0 && !account.has_given_back)
+    }
+
+    /// Whether the store's last reset is one that the peers have not been able to report yet.
+    pub fn lacks_reset(&self, mark: u64, episode: &Episode, now: Now) -> bool {
+        mark > self.last_reset().mark && is_unheard(mark, episode, now)
     }
 
     /// Makes the window of an expiring counter end when the store's window ends.
@@ -81,22 +163,41 @@ impl Entry {
         }
     }
 
-    /// Adopts the store's view of what is left of the whole limit. Only valid while the store is the only source of
-    /// information about the peers. The level stays as it is, because the peers will report the same grants.
+    /// The usage in `reply` as a meter, with what this node still owes the store.
+    pub fn meter_of(&self, used: StoreUsage, wall: u64, now: Now) -> Meter {
+        let owed = self.account().map_or(0, |account| self.granted.cast_signed().wrapping_sub(account.counted));
+        // an expiring counter tells the time that is left, so it does not depend on the store's clock
+        let wall = if self.level.span().is_some() { now.wall } else { wall };
+        used.less(-owed).meter(&self.rule, Now { wall, ..now })
+    }
+
+    /// Adopts the store's meter of the whole limit. Only valid while the store is the only source of information about
+    /// the other nodes.
     ///
-    /// If the store has granted more than this slice held, the slice goes into debt. The debt is at most what the
-    /// peers' slices can hold, because refilled tokens need no repayment.
-    pub fn align(&mut self, now: Now, used: StoreUsage) {
-        let (level, whole) = (used.level(&self.rule), self.rule.whole());
-        let rest = whole - self.slice.capacity(&self.rule);
-        if rest == Amount::ZERO || self.slice.level(&self.rule, now) < level - rest {
-            self.slice.set_level(&self.rule, now, level - rest);
+    /// A node with peers keeps its level, because the peers will report the same grants. If the store has granted more
+    /// than its slice held, the slice goes into debt. The debt is at most what the peers' slices can hold, because
+    /// refilled tokens need no repayment.
+    pub fn align(&mut self, mut meter: Meter, has_peers: bool, now: Now) {
+        self.account_mut().into_iter().for_each(|account| account.is_adopted = true);
+        if !has_peers {
+            return self.restore(meter, now);
         }
-        let stored = &mut self.shared.get_or_insert_default().cold.get_or_insert_default().stored;
-        let stored = stored.get_or_insert_with(|| Meter::full(&self.rule, whole, now));
-        stored.set_span(self.level.span().unwrap_or_default());
-        stored.set(&self.rule, whole, now, level);
+        let (rule, whole) = (&self.rule, self.rule.whole());
+        let (level, rest) = (meter.level(rule, whole, now), whole - self.slice.capacity(rule));
+        if rest == Amount::ZERO || self.slice.level(rule, now) < level - rest {
+            self.slice.set_level(rule, now, level - rest);
+        }
+        meter.set_span(self.level.span().unwrap_or_default());
+        self.cold_mut().stored = Some(meter);
         self.has_more_meters = true;
+    }
+
+    /// Prepares a refund of tokens that silent peers may have granted. A bucket that has not counted them keeps a credit
+    /// for the time when their counts arrive.
+    pub fn expect_refund(&mut self, tokens: u64, now: Now) {
+        if !self.rule.algorithm().windowed() {
+            self.after_credit(-Amount::tokens(tokens), now);
+        }
     }
 
     /// What is left of the whole limit according to a central store. Other nodes may then have spent tokens that this
@@ -110,6 +211,25 @@ impl Entry {
         if self.has_more_meters {
             self.cold_mut().stored = None;
             self.has_more_meters = self.cold_mut().next.is_some();
+            self.account_mut().into_iter().for_each(|account| account.is_adopted = false);
         }
+    }
+}
+
+/// Whether the reset with this mark is so recent that some nodes may not have heard of it from their peers.
+fn is_unheard(mark: u64, episode: &Episode, now: Now) -> bool {
+    episode.heard.is_some_and(|heard| Nanos::from_millis(mark) > Nanos(now.wall).since(now.at.since(heard)))
+}
+
+/// What the store has to do with the usage that this node knows.
+fn compare(account: &Account, episode: &Episode, has_receipt: bool) -> Compare {
+    match account.answered {
+        // the store had the key, so it has lost it if it is missing now
+        Some(_) if episode.is_catching_up && !has_receipt => Compare::IfMissing,
+        _ if episode.is_catching_up => Compare::Never,
+        _ if account.round == Some(episode.round) => Compare::IfMissing,
+        Some(_) if episode.restores && account.is_adopted => Compare::Restore,
+        None if episode.replaces => Compare::Replace,
+        _ => Compare::Raise,
     }
 }

@@ -1,0 +1,126 @@
+//! What a node has done without its central store, and has yet to report to it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use arcstr::ArcStr;
+
+use super::Limiter;
+use crate::decision::{CheckError, LimitRef};
+use crate::limit::Rule;
+use crate::store::Episode;
+use crate::table::{Cursor, Entry};
+use crate::time::{Instant, Now};
+
+/// A search for keys to report locks a shard for this many entries at a time.
+const SEARCHED_PER_LOCK: usize = 4096;
+
+/// The state of a search for the keys to report.
+#[derive(Debug)]
+pub struct Backlog {
+    cursor: Cursor,
+    lost: Option<Instant>,
+}
+
+impl Backlog {
+    /// Begins a search. It also finds the keys about which the store has responded since `lost`, because the store may
+    /// have lost their counts.
+    #[must_use]
+    pub const fn new(lost: Option<Instant>) -> Self {
+        Self { cursor: Cursor::START, lost }
+    }
+}
+
+impl Limiter {
+    /// Sets whether a central store is to decide. While it is, settlements wait for it, see
+    /// [`crate::node::Node::take_settlements`]. When it no longer is, the node stops keeping entries for it.
+    pub fn set_store_decides(&self, decides: bool) {
+        if self.store_decides.swap(decides, Relaxed) && !decides {
+            for mut shard in self.table.each_shard() {
+                shard.indices().for_each(|index| shard.at_touched(index).forget_given_back());
+            }
+        }
+    }
+
+    /// Whether a central store is to decide.
+    #[must_use]
+    pub fn store_decides(&self) -> bool {
+        self.store_decides.load(Relaxed)
+    }
+
+    /// When the member that has been silent the longest sent its last message.
+    #[must_use]
+    pub fn heard_all(&self) -> Instant {
+        self.summary.heard_all()
+    }
+
+    /// Reports that this node has sent since this instant may not have reached all members.
+    pub(super) fn silent_since(&self) -> Instant {
+        if self.summary.get().silent > 0 { self.summary.heard_all() } else { Instant::NEVER }
+    }
+
+    /// Notes that this node has refunded `tokens` without the store.
+    ///
+    /// # Errors
+    /// [`CheckError`].
+    pub fn owe_refund(
+        &self,
+        (limit, key): (LimitRef<'_>, &str),
+        tokens: u64,
+        episode: &Episode,
+        now: Now,
+    ) -> Result<(), CheckError> {
+        self.with_account((limit, key), episode, now, |entry| entry.note_given_back(tokens))
+    }
+
+    /// Notes that this node has reset a key without the store.
+    ///
+    /// # Errors
+    /// [`CheckError`].
+    pub fn owe_reset(&self, of: (LimitRef<'_>, &str), episode: &Episode, now: Now) -> Result<(), CheckError> {
+        self.with_account(of, episode, now, |entry| {
+            entry.note_reset(if self.clustered { entry.last_reset().mark } else { now.wall_millis() });
+            entry.note_given_back(0);
+        })
+    }
+
+    fn with_account(
+        &self,
+        (limit, key): (LimitRef<'_>, &str),
+        episode: &Episode,
+        now: Now,
+        change: impl FnOnce(&mut Entry),
+    ) -> Result<(), CheckError> {
+        let id = self.table.key_id(limit, key);
+        let mut shard = self.table.lock(id);
+        let last_plan = shard.last_plan(id, limit);
+        let limit = limit.or_plan(last_plan.as_deref());
+        let rule = shard.rule(id, limit, key, now)?;
+        if !rule.rate().is_fixed() && !rule.is_concurrency() {
+            let index = shard.locate(id, limit, key, now)?;
+            let entry = shard.at(index, now);
+            entry.open_account(episode, self.silent_since(), now);
+            change(entry);
+        }
+        Ok(())
+    }
+
+    /// The next keys that the store has to hear of, each with its rule. `None` at the end of the table.
+    #[must_use]
+    pub fn search_backlog(
+        &self,
+        backlog: &mut Backlog,
+        episode: &Episode,
+        now: Now,
+    ) -> Option<Vec<(Arc<Rule>, ArcStr)>> {
+        let mut shard = self.table.lock_shard(backlog.cursor.shard())?;
+        let (heard, mut keys) = (self.silent_since(), Vec::new());
+        for index in backlog.cursor.advance(shard.len(), SEARCHED_PER_LOCK) {
+            let entry = shard.at(index, now);
+            if !entry.rule.is_concurrency() && entry.must_report(episode, heard, backlog.lost, now) {
+                keys.extend(entry.text.clone().map(|text| (Arc::clone(&entry.rule), text)));
+            }
+        }
+        Some(keys)
+    }
+}

@@ -1,0 +1,149 @@
+//! The requests other than checks that read or change a count. While another decider is active, they go there first.
+
+use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason, Refunded};
+use spillgate_core::store::{Settlement, StoreOp, StoreResult};
+
+use super::Driver;
+
+/// Carries a request out at the node if its caller goes before the store has responded. Without a store, the request
+/// would have been done by then.
+struct Abandoned<F: FnOnce()>(Option<F>);
+
+impl<F: FnOnce()> Drop for Abandoned<F> {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(|carry_out| carry_out());
+    }
+}
+
+const fn request<'a>(limit: LimitRef<'a>, key: &'a str, cost: u64) -> Check<'a> {
+    Check { limit, key, cost, priority: "normal" }
+}
+
+impl Driver {
+    /// Charges a cost that is known only afterwards, in full. Returns the tokens that are left, which may be below zero.
+    ///
+    /// # Errors
+    /// [`CheckError`]. Nothing was changed then.
+    pub async fn charge(&self, limit: LimitRef<'_>, key: &str, cost: u64) -> Result<(Decision, i64), CheckError> {
+        let here = || self.0.node.charge(limit, key, cost, self.now());
+        let stored = |result: StoreResult| {
+            let result = self.complete(limit, key, result);
+            Ok((result.decision, result.level.floor() as i64))
+        };
+        self.change(&request(limit, key, cost), StoreOp::Charge, stored, here).await
+    }
+
+    /// Takes the cost of a check that was `refused`, as [`Driver::charge`] does.
+    ///
+    /// # Errors
+    /// [`CheckError`]. Nothing was changed then.
+    pub async fn count_refused(&self, check: &Check<'_>, refused: &Decision) -> Result<Decision, CheckError> {
+        let here = || self.0.node.count_refused(check, refused, self.now());
+        let Some(reason) = refused.reason.filter(|reason| *reason != Reason::Banned) else { return here() };
+        let stored = |result| Ok(self.complete(check.limit, check.key, result).decision);
+        self.change(check, StoreOp::ChargeRefused(reason), stored, here).await
+    }
+
+    /// Gives tokens back.
+    ///
+    /// # Errors
+    /// [`CheckError`].
+    pub async fn refund(&self, limit: LimitRef<'_>, key: &str, cost: u64) -> Result<Refunded, CheckError> {
+        let refund = |cost| self.0.node.refund(limit, key, cost, self.now()).inspect(|_| self.pass_on(limit, key));
+        let here = || refund(cost).inspect(|done| self.note_done(&request(limit, key, done.refunded), StoreOp::Refund));
+        let stored = |result: StoreResult| match self.has_all_counts() {
+            true => refund(result.refunded).map(|_| refunded(&result)),
+            false => refund(cost),
+        };
+        self.change(&request(limit, key, cost), StoreOp::Refund, stored, here).await
+    }
+
+    /// Gives the key its whole capacity back, and lifts its ban: at this node at once, and at the peers as soon as they
+    /// hear of it.
+    ///
+    /// # Errors
+    /// [`CheckError`].
+    pub async fn reset(&self, limit: LimitRef<'_>, key: &str) -> Result<Refunded, CheckError> {
+        let check = request(limit, key, 0);
+        let finish = |refunded| {
+            self.lift_ban(limit, key);
+            self.pass_on(limit, key);
+            refunded
+        };
+        let here = || {
+            let refunded = self.0.node.reset(limit, key, self.now());
+            refunded.inspect(|_| self.note_done(&check, StoreOp::Reset)).map(finish)
+        };
+        self.change(&check, StoreOp::Reset, |result| Ok(finish(refunded(&result))), here).await
+    }
+
+    /// The state of a key in the other decider. `None` if the node's own counts apply.
+    ///
+    /// # Errors
+    /// [`CheckError`].
+    pub async fn stored_state(&self, limit: LimitRef<'_>, key: &str) -> Result<Option<StoreResult>, CheckError> {
+        match self.active_store().filter(|store| store.has_all_counts()) {
+            Some(store) => store.carry_out(&request(limit, key, 0), StoreOp::Read).await,
+            None => Ok(None),
+        }
+    }
+
+    /// Books a settlement that has waited for the other decider, see [`spillgate_core::node::Node::book_settlement`].
+    pub fn book_settlement(&self, settlement: &Settlement, stored: Option<&StoreResult>) {
+        self.0.node.book_settlement(settlement, stored, self.now(), &mut &*self.0);
+        self.hurry();
+    }
+
+    /// Lets the other decider carry out a request, and passes its result to `stored`. Calls `here` instead if there is
+    /// no other decider, or if it fails.
+    async fn change<T>(
+        &self,
+        check: &Check<'_>,
+        op: StoreOp,
+        stored: impl FnOnce(StoreResult) -> Result<T, CheckError>,
+        here: impl Fn() -> Result<T, CheckError>,
+    ) -> Result<T, CheckError> {
+        let here = || {
+            let done = here();
+            if op.takes() {
+                self.note_done(check, op);
+            }
+            self.hurry();
+            done
+        };
+        let Some(store) = self.active_store() else { return here() };
+        let mut abandoned = Abandoned(Some(|| _ = here()));
+        let result = store.carry_out(check, op).await;
+        abandoned.0 = None;
+        self.hurry();
+        result?.map_or_else(here, stored)
+    }
+
+    fn has_all_counts(&self) -> bool {
+        self.0.store.get().is_some_and(|store| store.has_all_counts())
+    }
+
+    /// Adds the tokens that only this node knows to be used, while other nodes decide without the store.
+    fn complete(&self, limit: LimitRef<'_>, key: &str, mut result: StoreResult) -> StoreResult {
+        let own = if self.has_all_counts() { None } else { self.0.node.usage(limit, key, self.now()).ok() };
+        let more = own.map_or(0, |own| own.used.saturating_sub(result.decision.used));
+        result.level -= more as f64;
+        result.decision.used += more;
+        result.decision.remaining = result.decision.remaining.saturating_sub(more);
+        result
+    }
+
+    fn note_done(&self, check: &Check<'_>, op: StoreOp) {
+        self.active_store().into_iter().for_each(|store| store.note_done_without(check, op));
+    }
+
+    /// Tells the peers and the waiting requests that a key has got tokens back.
+    fn pass_on(&self, limit: LimitRef<'_>, key: &str) {
+        self.0.node.flush(self.now(), &mut &*self.0);
+        self.0.node.retry_key(limit, key, self.now(), &mut &*self.0);
+    }
+}
+
+const fn refunded(result: &StoreResult) -> Refunded {
+    Refunded { refunded: result.refunded, capacity: result.decision.capacity, remaining: result.decision.remaining }
+}

@@ -1,0 +1,115 @@
+//! Decides how Redis and the node's counts are brought together after a time apart.
+//!
+//! | what has happened | what Redis gets |
+//! | --- | --- |
+//! | it was away, and has its data | what each node has done meanwhile. Totals are compared once all nodes have reported |
+//! | it has lost its data | the cluster's totals. A node that hears no peer has the last totals of Redis instead |
+//! | the nodes have decided, in fallback mode | the cluster's totals, in place of its own |
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use spillgate_core::store::Episode;
+use spillgate_core::time::{Instant, Nanos};
+use spillgate_core::view::{PeerState, PeerView};
+use spillgate_core::wire::ITEM_KINDS;
+
+use super::Central;
+
+/// For this long after Redis is back, other nodes may still be reporting what they did without it. A node's total
+/// includes these tokens, so they would count twice if it were compared.
+const CATCHING_UP: Nanos = Nanos::from_secs(3);
+/// A peer reports a refund or a reset within this time.
+const REPORTED_WITHIN: Nanos = Nanos::from_millis(250);
+/// After a failover, the new primary may lack what the old one has answered in this time.
+const FAILOVER_LOSES: Nanos = Nanos::from_secs(60);
+
+/// The episode, and what changes it next.
+#[derive(Default)]
+pub(super) struct Episodes {
+    current: Episode,
+    /// When all nodes have reported, and the next round begins.
+    caught_up: Option<Instant>,
+    /// When Redis last answered a heartbeat.
+    answered: Option<Instant>,
+}
+
+impl Episodes {
+    pub(super) fn new(first: Episode) -> Self {
+        Self { current: first, ..Self::default() }
+    }
+}
+
+impl Central {
+    pub(super) fn episode(&self) -> Episode {
+        self.0.episodes.lock().current
+    }
+
+    /// Notes that Redis may have lost what it has answered since that instant.
+    pub(super) fn note_lost(&self, since: Instant) {
+        let lost = &mut *self.0.lost.lock();
+        *lost = Some(lost.map_or(since, |earlier| earlier.min(since)));
+    }
+
+    /// Notes that Redis has answered a heartbeat. `is_back` says whether it was away before. `is_remembered` says
+    /// whether it still had the previous heartbeat.
+    pub(super) fn note_heartbeat(&self, is_back: bool, is_remembered: bool) {
+        let (shared, now) = (&self.0, self.0.driver.now().at);
+        let is_whole = !is_remembered && is_whole(&shared.driver.peers());
+        let episodes = &mut *shared.episodes.lock();
+        let (answered, episode) = (episodes.answered.replace(now), &mut episodes.current);
+        if is_remembered && !is_back {
+            return;
+        }
+        episode.server += u32::from(shared.target.has_sentinels());
+        match answered {
+            Some(answered) if is_remembered => {
+                episode.is_catching_up = !shared.caller.is_fallback;
+                episodes.caught_up = episode.is_catching_up.then_some(now.plus(CATCHING_UP));
+                if shared.target.has_sentinels() {
+                    self.note_lost(answered.minus(FAILOVER_LOSES));
+                }
+            }
+            _ => {
+                // each node of a whole cluster knows what all have granted, so the first one to ask reports the sum
+                episode.number += u32::from(is_whole);
+                episodes.caught_up = is_whole.then_some(now.plus(CATCHING_UP));
+                episode.round += u32::from(shared.alone.load(Relaxed));
+                (episode.is_catching_up, episode.restores, episode.first_server) = (false, true, episode.server);
+                self.note_lost(Instant::START);
+            }
+        }
+        shared.has_reported.store(false, Relaxed);
+        self.fall_behind();
+    }
+
+    /// Keeps the episode up to date with the time and the peers.
+    pub(super) fn follow_peers(&self, peers: &[PeerView]) {
+        let (node, now) = (self.0.driver.node(), self.0.driver.now().at);
+        let (summary, reset_stage) = (node.summary(), node.reset_stage());
+        let has_counts = is_whole(peers) && summary.is_ready() && !summary.is_recounting && summary.members > 1;
+        let episodes = &mut *self.0.episodes.lock();
+        let episode = &mut episodes.current;
+        episode.reset_stage = reset_stage;
+        if has_counts && !(self.0.caller.is_fallback && self.limiter().store_decides()) {
+            episode.heard = Some(self.limiter().heard_all().min(now).minus(REPORTED_WITHIN));
+            // version 0.2.0 does not note when it has used a key in Redis
+            let is_current = |peer: &PeerView| peer.item_kinds.is_some_and(|kinds| kinds >= ITEM_KINDS);
+            episode.replaces = self.0.caller.is_fallback && peers.iter().all(is_current);
+        }
+        if episodes.caught_up.take_if(|at| now >= *at).is_some() {
+            (episode.is_catching_up, episode.restores, episode.round) = (false, false, episode.round + 1);
+        }
+    }
+
+    /// Begins the episode in which Redis decides for a node that is cut off.
+    pub(super) fn begin_fallback(&self) {
+        self.0.episodes.lock().current.number += 1;
+        *self.0.lost.lock() = None;
+        self.fall_behind();
+    }
+}
+
+/// Whether the node has peers and hears them all.
+fn is_whole(peers: &[PeerView]) -> bool {
+    !peers.is_empty() && peers.iter().all(|peer| peer.state == PeerState::Alive)
+}

@@ -1,0 +1,54 @@
+-- What is kept beside the count of a key, in a hash of its own. Most keys have none.
+--
+-- The field "notes" holds "LOWERED MARK WRITTEN TOLD TOLD_AT KEPT":
+--   lowered  when tokens were last given back. An older total of a node must not bring them back
+--   mark     the mark of the last reset
+--   written  when a node in fallback mode last changed the count
+--   told     the total from which the count was restored after a loss of data, and when Redis had told it
+--   kept     until when the hash is needed
+-- Each other field is named after a node, and holds its receipt: "ACCOUNT SERVER SUM".
+local notes = {}
+
+-- the shortest life of the hash, in microseconds
+local NOTES_LIFE_LEAST = 60000000
+
+function notes.read(key)
+  local text = redis.pcall('HGET', key, 'notes') or ''
+  -- while a slot of a Redis Cluster moves, a key that does not exist counts as being on the other server
+  local is_elsewhere = type(text) == 'table'
+  if is_elsewhere then text = '' end
+  local lowered, mark, written, told, told_at, kept = string.match(text, '^(%S+) (%S+) (%S+) (%S+) (%S+) (%S+)$')
+  return {
+    key = key, lowered = tonumber(lowered) or 0, mark = tonumber(mark) or 0, written = tonumber(written) or 0,
+    told = tonumber(told) or 0, told_at = tonumber(told_at) or 0, kept = tonumber(kept) or 0, sum = 0,
+    is_elsewhere = is_elsewhere,
+  }
+end
+
+-- Reads the node's receipt. Returns by how much it is behind the node's own sum, once after each failover.
+function notes.read_receipt(n, a)
+  local account, server, sum = string.match(redis.call('HGET', n.key, a.node) or '', '^(%S+) (%S+) (%S+)$')
+  local is_own = account == a.account
+  n.sum, n.server = is_own and tonumber(sum) or 0, is_own and tonumber(server) or 0
+  local is_new = a.server > n.server
+  n.server, n.has_receipt, n.sum_read = math.max(n.server, a.server), true, n.sum
+  if not is_new or a.sum == 'none' then return 0 end
+  local missed = a.sum - n.sum
+  n.sum = a.sum
+  return missed
+end
+
+-- Keeps the hash for at least `life` microseconds.
+function notes.keep(n, life)
+  n.kept, n.dirty = math.max(n.kept, now + life + NOTES_LIFE_LEAST), true
+end
+
+function notes.write(n, a)
+  if n.is_elsewhere then return end
+  local words = { exact(n.lowered), exact(n.mark), exact(n.written), exact(n.told), exact(n.told_at), exact(n.kept) }
+  redis.call('HSET', n.key, 'notes', table.concat(words, ' '))
+  if n.has_receipt then
+    redis.call('HSET', n.key, a.node, a.account .. ' ' .. exact(n.server) .. ' ' .. exact(n.sum))
+  end
+  redis.call('EXPIRE', n.key, string.format('%.0f', math.min(LIFE_MAX / 1000, math.ceil((n.kept - now) / 1000000))))
+end

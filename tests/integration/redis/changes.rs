@@ -1,0 +1,108 @@
+//! What the random test in `mixed` can't show: results that depend on time, and changes at the edge of an outage.
+
+use serde_json::{Value, json};
+
+use crate::harness::daemon::{Daemon, until};
+use crate::harness::redis_node::{ALWAYS, check, mode, start, start_with};
+use crate::harness::redis_server::Redis;
+
+async fn post(daemon: &Daemon, route: &str, limit: &str, cost: u64) -> Value {
+    let mut body = json!({"limit": limit, "key": "k", "cost": cost});
+    body.as_object_mut().unwrap().retain(|name, _| name != "cost" || route != "reset");
+    daemon.post(&format!("/v1/{route}"), body).await.unwrap()
+}
+
+async fn all_decide(daemons: &[Daemon], by: &str) {
+    for daemon in daemons {
+        until(&format!("{} decides by {by}", daemon.name), async || mode(daemon).await == by).await;
+    }
+}
+
+#[tokio::test]
+async fn a_reset_holds_after_its_count_has_expired_in_redis() {
+    let redis = Redis::start().await;
+    let [a, b] = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
+    check(&a, "api", "k", 60).await;
+    assert_eq!(post(&b, "reset", "api", 0).await["refunded"], 60);
+    let exists = async || redis.ask::<bool>(&["EXISTS", "spillgate:spillgate:{k}:api"]).await;
+    until("the count has expired", async || !exists().await).await;
+    assert_eq!(check(&a, "api", "k", 0).await["remaining"], 100, "a remembers 60 used tokens");
+    assert!(redis.ask::<i64>(&["TTL", "spillgate:spillgate:notes{k}:api"]).await > 0);
+}
+
+#[tokio::test]
+async fn a_reset_without_redis_reaches_it_from_a_node_that_never_had_the_key() {
+    let redis = Redis::start().await;
+    let daemons = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
+    check(&daemons[0], "expiring-counter", "k", 60).await;
+    redis.ask::<()>(&["ACL", "SETUSER", "default", "-eval", "-evalsha"]).await;
+    all_decide(&daemons, "degraded").await;
+    post(&daemons[1], "reset", "expiring-counter", 0).await;
+    post(&daemons[1], "charge", "expiring-counter", 7).await;
+    redis.ask::<()>(&["ACL", "SETUSER", "default", "+eval", "+evalsha"]).await;
+    all_decide(&daemons, "redis").await;
+    assert_eq!(check(&daemons[0], "expiring-counter", "k", 0).await["remaining"], 53);
+}
+
+#[tokio::test]
+async fn after_a_loss_of_data_the_newest_total_counts_and_all_that_was_granted_since() {
+    let mut redis = Redis::start().await;
+    let daemons = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
+    check(&daemons[0], "fixed-window", "k", 50).await;
+    post(&daemons[1], "charge", "fixed-window", 1).await;
+    assert_eq!(post(&daemons[1], "refund", "fixed-window", 41).await["remaining"], 50);
+    redis.kill().await;
+    all_decide(&daemons, "degraded").await;
+    check(&daemons[0], "fixed-window", "k", 3).await;
+    check(&daemons[1], "fixed-window", "k", 4).await;
+    redis.start_again().await;
+    all_decide(&daemons, "redis").await;
+    assert_eq!(check(&daemons[0], "fixed-window", "k", 0).await["remaining"], 43);
+}
+
+#[tokio::test]
+async fn a_change_whose_reply_comes_late_counts_once() {
+    let redis = Redis::start().await;
+    let daemons = [start("a", &redis.section("mode = \"always\"\ntimeout = \"300ms\"")).await];
+    check(&daemons[0], "api", "k", 50).await;
+    redis.signal("STOP");
+    assert_eq!(post(&daemons[0], "refund", "api", 20).await["remaining"], 70);
+    assert_eq!(post(&daemons[0], "charge", "api", 5).await["remaining"], 65);
+    all_decide(&daemons, "degraded").await;
+    redis.signal("CONT");
+    all_decide(&daemons, "redis").await;
+    assert_eq!(redis.used("k", "api").await.round(), 35.0);
+}
+
+#[tokio::test]
+async fn a_sliding_window_in_redis_frees_each_token_when_its_own_time_is_over() {
+    let redis = Redis::start().await;
+    let limit = "[[limit]]\nname = \"api\"\nalgorithm = \"sliding-window\"\nrate = \"10/10s\"\n";
+    let daemon = start_with("a", &format!("{limit}{}", redis.section(ALWAYS))).await;
+    check(&daemon, "api", "k", 10).await;
+    let retry_after = async || check(&daemon, "api", "k", 1).await["retry_after_ms"].as_u64().unwrap();
+    until("the wait has shrunk by more than a tenth of the window", async || (1..9500).contains(&retry_after().await))
+        .await;
+}
+
+#[tokio::test]
+async fn usage_stays_when_a_window_in_redis_gets_another_period() {
+    let redis = Redis::start().await;
+    let [a, b] = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
+    for algorithm in ["fixed-window", "sliding-window"] {
+        let body =
+            |rate| json!({"limit": {"name": algorithm, "algorithm": algorithm, "rate": rate}, "key": "k", "cost": 10});
+        assert_eq!(a.post("/v1/check", body("60/300d")).await.unwrap()["remaining"], 50);
+        assert_eq!(b.post("/v1/check", body("90/200d")).await.unwrap()["remaining"], 70, "{algorithm}");
+    }
+}
+
+#[tokio::test]
+async fn an_expired_lease_is_refunded_in_redis() {
+    let redis = Redis::start().await;
+    let [a, b] = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
+    check(&b, "api", "k", 10).await;
+    let lease = json!({"limit": "api", "key": "k", "cost": 40, "ttl_ms": 200, "on_expiry": "refund"});
+    assert_eq!(a.post("/v1/leases", lease).await.unwrap()["remaining"], 50);
+    until("the tokens are back", async || check(&b, "api", "k", 0).await["remaining"] == 90).await;
+}

@@ -1,0 +1,127 @@
+//! Lets Redis and peers come and go, with requests in between.
+
+use rand::Rng as _;
+
+use super::reference::Kind;
+use super::{Layout, NAMES, Phase, Trial};
+use crate::harness::daemon::{meet, until};
+use crate::harness::redis_node::mode;
+
+impl Trial {
+    /// Causes a fault or none, and ends it.
+    pub(super) async fn fault(&mut self) {
+        match (self.layout, self.chance.random_range(0..6)) {
+            (_, 0) => self.restart_node().await,
+            (Layout::OnlyRedis, 1) => self.restart_node().await,
+            (Layout::Fallback, 1) if self.daemons.len() > 2 => self.cut_one_off().await,
+            (Layout::Fallback, choice) => {
+                self.cut_all_off().await;
+                if choice >= 4 {
+                    self.lose_redis(Phase::Apart).await;
+                    self.await_modes("redis").await;
+                    self.phase = Phase::Redis;
+                    self.traffic().await;
+                }
+            }
+            (Layout::OnlyRedis, 2..=4) => self.lose_redis(Phase::Apart).await,
+            (Layout::Always, 1..=4) => self.lose_redis(Phase::Peers).await,
+            _ => return,
+        }
+        self.recover().await;
+    }
+
+    /// Ends a partition, and waits until all nodes decide in the usual way.
+    pub(super) async fn recover(&mut self) {
+        self.relay.heal();
+        if self.layout != Layout::OnlyRedis {
+            meet(&self.daemons).await;
+        }
+        let is_fallback = self.layout == Layout::Fallback;
+        self.await_modes(if is_fallback { "local" } else { "redis" }).await;
+        self.phase = if is_fallback { Phase::Peers } else { Phase::Redis };
+        self.note("all is well");
+    }
+
+    async fn await_modes(&self, wanted: &str) {
+        for daemon in &self.daemons {
+            until(&format!("{} is in mode {wanted}", daemon.name), async || mode(daemon).await == wanted).await;
+        }
+        for daemon in self.daemons.iter().filter(|_| wanted == "redis") {
+            let shares = async || daemon.get("/v1/cluster").await["redis"]["shares"] == true;
+            until("nobody decides without Redis", async || !shares().await).await;
+        }
+    }
+
+    async fn restart_node(&mut self) {
+        let node = self.chance.random_range(0..self.daemons.len());
+        self.note(&format!("{} restarts", NAMES[node]));
+        let mut daemon = self.daemons.remove(node);
+        daemon.stop().await;
+        self.daemons.insert(node, daemon.restart().await);
+    }
+
+    /// Redis refuses all scripts for a while, or crashes and comes back empty. `phase` is that of the time between.
+    async fn lose_redis(&mut self, phase: Phase) {
+        if phase == Phase::Apart {
+            // a node without peers knows only what Redis has told it
+            self.send_everywhere(Kind::Touch).await;
+        }
+        let crashes = self.chance.random_bool(0.5);
+        self.note(if crashes { "Redis crashes" } else { "Redis refuses" });
+        if crashes {
+            self.redis.kill().await;
+        } else {
+            self.redis.ask::<()>(&["ACL", "SETUSER", "default", "-eval", "-evalsha"]).await;
+        }
+        self.await_modes("degraded").await;
+        self.phase = phase;
+        self.traffic().await;
+        if phase == Phase::Peers {
+            self.send_everywhere(Kind::State).await;
+        }
+        if crashes {
+            self.redis.start_again().await;
+        } else {
+            self.redis.ask::<()>(&["ACL", "SETUSER", "default", "+eval", "+evalsha"]).await;
+        }
+        self.note("Redis is back");
+    }
+
+    /// Waits until each node has heard from its peers well after the last request. A node that is cut off sooner can't
+    /// know which of its last counts have arrived, and assumes the worst.
+    async fn await_quiet(&self) {
+        for daemon in &self.daemons {
+            until("the peers have been heard", async || {
+                let quiet_ms = self.last_request.elapsed().as_secs_f64() * 1e3 - 600.0;
+                let cluster = daemon.get("/v1/cluster").await;
+                let mut peers = cluster["members"].as_array().unwrap().iter().filter(|member| member["self"] != true);
+                peers.all(|peer| peer["news_age_ms"].as_f64().is_some_and(|age| age < quiet_ms))
+            })
+            .await;
+        }
+    }
+
+    async fn cut_all_off(&mut self) {
+        self.await_quiet().await;
+        let names = &NAMES[..self.daemons.len()];
+        (1..names.len()).for_each(|i| self.relay.split(&names[..i], &names[i..]));
+        self.await_modes("redis").await;
+        self.note("all are cut off");
+        self.phase = Phase::Redis;
+        self.traffic().await;
+    }
+
+    /// The node asks Redis, while the two others go on by themselves.
+    async fn cut_one_off(&mut self) {
+        self.await_quiet().await;
+        self.relay.split(&["a"], &["b", "c"]);
+        until("a asks Redis, and hears of the others there", async || {
+            let cluster = self.daemons[0].get("/v1/cluster").await;
+            cluster["mode"] == "redis" && cluster["redis"]["shares"] == true
+        })
+        .await;
+        self.note("a is cut off");
+        self.phase = Phase::Apart;
+        self.traffic().await;
+    }
+}

@@ -1,0 +1,208 @@
+//! Sends random requests of all kinds to real daemons with a real Redis, beside one central limiter. Every response must
+//! be that of the central limiter.
+//!
+//! Each key gets only some kinds of requests, so that a failure has a short history. `SPILLGATE_REDIS_SEEDS=0..50` runs
+//! other seeds.
+
+mod faults;
+mod reference;
+mod requests;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures_util::StreamExt as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+use serde_json::json;
+use tempfile::TempDir;
+use tokio::time::Instant;
+
+use self::reference::{Account, CAPACITY, GOLD, Kind};
+use crate::harness::daemon::{Daemon, Setup, meet};
+use crate::harness::nodes::{behind, start_behind};
+use crate::harness::redis_node::ALWAYS;
+use crate::harness::redis_server::Redis;
+use crate::harness::relay::Relay;
+
+const ALGORITHMS: [&str; 6] =
+    ["token-bucket", "leaky-bucket", "fixed-window", "sliding-window", "expiring-counter", "calendar-window"];
+const NAMES: [&str; 3] = ["a", "b", "c"];
+/// The seeds of a usual run, and how many run at once.
+const SEEDS: Range<u64> = 0..2;
+const AT_ONCE: usize = 3;
+const ROUNDS: usize = 4;
+/// The keys in use at a time, and the requests between two faults.
+const ACCOUNTS: usize = 10;
+const REQUESTS: usize = 30;
+
+/// How the nodes use Redis.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Layout {
+    /// `always`, without `[cluster]`.
+    OnlyRedis,
+    /// `always`, in a cluster.
+    Always,
+    Fallback,
+}
+
+/// Who decides, and so what a response can know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// Redis decides at all nodes. Any node responds exactly, at once.
+    Redis,
+    /// The nodes decide together. Any node responds exactly once the counts have reached it.
+    Peers,
+    /// Some nodes have neither Redis nor all their peers. Each key stays with one node, which may refuse a check for
+    /// lack of a share.
+    Apart,
+}
+
+struct Trial {
+    layout: Layout,
+    phase: Phase,
+    chance: StdRng,
+    redis: Redis,
+    relay: Relay,
+    daemons: Vec<Daemon>,
+    accounts: Vec<Account>,
+    keys_made: usize,
+    last_request: Instant,
+    /// The histories that have ended in a wrong response.
+    failures: Vec<String>,
+}
+
+fn limits() -> String {
+    let limit = |algorithm: &str| {
+        let period = if algorithm == "calendar-window" { "100 years" } else { "365d" };
+        format!(
+            "[[limit]]\nname = \"{algorithm}\"\nalgorithm = \"{algorithm}\"\nrate = \"{CAPACITY}/{period}\"\n\
+             accuracy = \"strict\"\nconfirm_wait = \"1s\"\nlease_ttl = \"1h\"\n\
+             [[limit.plan]]\nname = \"gold\"\nrate = \"{GOLD}/{period}\"\n"
+        )
+    };
+    let fixed = "[[limit]]\nname = \"open\"\nrate = \"unlimited\"\n[[limit]]\nname = \"closed\"\nrate = \"0/s\"\n";
+    format!("[resp]\nlisten = \"127.0.0.1:0\"\n{fixed}{}", ALGORITHMS.map(limit).concat())
+}
+
+impl Trial {
+    async fn start(layout: Layout, seed: u64) -> Self {
+        let (redis, mut relay, directory) = (Redis::start().await, Relay::new(seed), Arc::new(TempDir::new().unwrap()));
+        let mode = if layout == Layout::Fallback { "timeout = \"5s\"" } else { ALWAYS };
+        let (limits, names) = (limits() + &redis.section(mode), &NAMES[..2 + seed as usize % 2]);
+        let mut setups = behind(&mut relay, &directory, names, &limits).await;
+        for setup in &mut setups {
+            setup.node = format!("data_dir = {:?}", directory.path().join(&setup.name));
+        }
+        let mut daemons = Vec::new();
+        if layout == Layout::OnlyRedis {
+            for setup in setups {
+                daemons.push(Daemon::start(&directory, Setup { secret: None, ..setup }).await);
+            }
+        } else {
+            daemons = start_behind(&relay, &directory, setups).await;
+            meet(&daemons).await;
+        }
+        let (chance, last_request) = (StdRng::seed_from_u64(seed), Instant::now());
+        let (phase, accounts, failures) = (Phase::Redis, Vec::new(), Vec::new());
+        Self { layout, phase, chance, redis, relay, daemons, accounts, keys_made: 0, last_request, failures }
+    }
+
+    fn new_account(&mut self) -> Account {
+        self.keys_made += 1;
+        let algorithm = *ALGORITHMS.choose(&mut self.chance).unwrap();
+        let (is_inline, has_plan) = (self.chance.random_ratio(1, 6), self.chance.random_ratio(1, 4));
+        let inline =
+            json!({"name": "own", "algorithm": algorithm, "rate": format!("{CAPACITY}/365d"), "accuracy": "strict"});
+        // a request can't define how long it waits for peers
+        let is_inline = is_inline && algorithm != "calendar-window" && self.layout == Layout::OnlyRedis;
+        let kinds =
+            Kind::ALL.into_iter().filter(|kind| *kind == Kind::Check || self.chance.random_ratio(1, 3)).collect();
+        let home = self.chance.random_range(0..self.daemons.len());
+        let limit = if is_inline { inline } else { json!(algorithm) };
+        Account::new(limit, format!("k{}", self.keys_made), has_plan && !is_inline, kinds, home)
+    }
+
+    /// Sends random requests. Some keys are new, unless no node could know them.
+    async fn traffic(&mut self) {
+        if self.phase != Phase::Apart {
+            self.accounts.drain(..self.accounts.len().min(2));
+            while self.accounts.len() < ACCOUNTS {
+                let account = self.new_account();
+                self.accounts.push(account);
+            }
+        }
+        for _ in 0..REQUESTS {
+            if !self.accounts.is_empty() {
+                let index = self.chance.random_range(0..self.accounts.len());
+                let kind = *self.accounts[index].kinds.choose(&mut self.chance).unwrap();
+                self.send(index, kind, None).await;
+            }
+        }
+    }
+
+    /// Sends a request of this kind for every key to every node.
+    async fn send_everywhere(&mut self, kind: Kind) {
+        for index in (0..self.accounts.len()).rev() {
+            for node in 0..self.daemons.len() {
+                if !self.send(index, kind, Some(node)).await {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Sends one request. After a wrong response, notes the key's history, drops the key, and returns false.
+    async fn send(&mut self, index: usize, kind: Kind, node: Option<usize>) -> bool {
+        let mut account = self.accounts.remove(index);
+        let any =
+            if self.phase == Phase::Apart { account.home } else { self.chance.random_range(0..self.daemons.len()) };
+        let outcome = self.request(&mut account, kind, node.unwrap_or(any)).await;
+        self.last_request = Instant::now();
+        match &outcome {
+            Ok(()) => self.accounts.insert(index, account),
+            Err(wrong) => self.failures.push(format!("{account}\n    {wrong}")),
+        }
+        outcome.is_ok()
+    }
+
+    /// Adds an event to the history of every key.
+    fn note(&mut self, event: &str) {
+        self.accounts.iter_mut().for_each(|account| account.history.push(format!("[{event}]")));
+    }
+}
+
+async fn run(layout: Layout) {
+    let range = |text: String| text.split_once("..").and_then(|(a, b)| Some(a.parse().ok()?..b.parse().ok()?));
+    let seeds = std::env::var("SPILLGATE_REDIS_SEEDS").map_or(SEEDS, |text| range(text).expect("a range like 0..50"));
+    let trial = async |seed: u64| {
+        let mut trial = Trial::start(layout, seed).await;
+        trial.recover().await;
+        for _ in 0..ROUNDS {
+            trial.traffic().await;
+            trial.fault().await;
+        }
+        trial.send_everywhere(Kind::Peek).await;
+        trial.send_everywhere(Kind::Drain).await;
+        trial.failures.into_iter().map(|failure| format!("seed {seed}: {failure}")).collect::<Vec<_>>()
+    };
+    let failures = futures_util::stream::iter(seeds.clone()).map(trial).buffer_unordered(AT_ONCE).concat().await;
+    assert!(failures.is_empty(), "{layout:?}: {} wrong responses:\n{}", failures.len(), failures.join("\n"));
+    println!("{layout:?}: the seeds {seeds:?} pass");
+}
+
+#[tokio::test]
+async fn nodes_that_share_only_redis_respond_as_one_central_limiter() {
+    run(Layout::OnlyRedis).await;
+}
+
+#[tokio::test]
+async fn a_cluster_that_always_asks_redis_responds_as_one_central_limiter() {
+    run(Layout::Always).await;
+}
+
+#[tokio::test]
+async fn a_cluster_that_falls_back_to_redis_responds_as_one_central_limiter() {
+    run(Layout::Fallback).await;
+}
