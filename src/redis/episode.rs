@@ -29,8 +29,10 @@ pub(super) struct Episodes {
     current: Episode,
     /// When all nodes have reported, and the next round begins.
     caught_up: Option<Instant>,
-    /// When Redis last answered a heartbeat.
-    answered: Option<Instant>,
+    /// Whether the node has adopted levels from Redis, because it has heard no peer.
+    was_alone: bool,
+    /// When the register of nodes was made, according to the last heartbeat.
+    made: String,
 }
 
 impl Episodes {
@@ -50,13 +52,14 @@ impl Central {
         *lost = Some(lost.map_or(since, |earlier| earlier.min(since)));
     }
 
-    /// Notes that Redis has answered a heartbeat. `is_back` says whether it was away before. `is_remembered` says
-    /// whether it still had the previous heartbeat.
-    pub(super) fn note_heartbeat(&self, is_back: bool, is_remembered: bool) {
+    /// Notes that Redis has answered a heartbeat. `is_back` says whether it was away before. `made` is when its
+    /// register of nodes was made.
+    pub(super) fn note_heartbeat(&self, is_back: bool, made: &str) {
         let (shared, now) = (&self.0, self.0.driver.now().at);
-        let is_whole = !is_remembered && is_whole(&shared.driver.peers());
+        let is_whole = is_whole(&shared.driver.peers());
         let episodes = &mut *shared.episodes.lock();
-        let (answered, episode) = (episodes.answered.replace(now), &mut episodes.current);
+        let is_remembered = std::mem::replace(&mut episodes.made, made.to_owned()) == made;
+        let (answered, episode) = (episodes.current.heartbeat.replace(now), &mut episodes.current);
         if is_remembered && !is_back {
             return;
         }
@@ -87,17 +90,24 @@ impl Central {
         let (node, now) = (self.0.driver.node(), self.0.driver.now().at);
         let (summary, reset_stage) = (node.summary(), node.reset_stage());
         let has_counts = is_whole(peers) && summary.is_ready() && !summary.is_recounting && summary.members > 1;
-        let episodes = &mut *self.0.episodes.lock();
-        let episode = &mut episodes.current;
+        let mut guard = self.0.episodes.lock();
+        let episodes = &mut *guard;
+        episodes.was_alone |= self.0.alone.load(Relaxed);
+        let (episode, mut is_back) = (&mut episodes.current, false);
         episode.reset_stage = reset_stage;
         if has_counts && !(self.0.caller.is_fallback && self.limiter().store_decides()) {
             episode.heard = Some(self.limiter().heard_all().min(now).minus(REPORTED_WITHIN));
+            is_back = std::mem::take(&mut episodes.was_alone);
             // version 0.2.0 does not note when it has used a key in Redis
             let is_current = |peer: &PeerView| peer.item_kinds.is_some_and(|kinds| kinds >= ITEM_KINDS);
             episode.replaces = self.0.caller.is_fallback && peers.iter().all(is_current);
         }
         if episodes.caught_up.take_if(|at| now >= *at).is_some() {
             (episode.is_catching_up, episode.restores, episode.round) = (false, false, episode.round + 1);
+        }
+        drop(guard);
+        if is_back {
+            self.limiter().forget_stored_levels();
         }
     }
 

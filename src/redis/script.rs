@@ -49,7 +49,7 @@ pub(super) struct Caller {
 }
 
 /// The number of arguments for each request, and of words in its reply.
-const ARGUMENTS: usize = 28;
+const ARGUMENTS: usize = 30;
 const REPLY_WORDS: usize = 6;
 
 impl Call {
@@ -203,7 +203,7 @@ fn request_arguments(query: &StoreQuery) -> [String; 6] {
     [op.to_owned(), cost, reserved, mark, part, granted]
 }
 
-fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 12] {
+fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 14] {
     let compare = match query.compare {
         Compare::Never => "never",
         Compare::IfMissing => "if_missing",
@@ -219,12 +219,14 @@ fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 12] {
     [
         compare.to_owned(),
         query.age.map_or(-1.0, |age| micros(age.0)).to_string(),
+        (query.answered / 1000).to_string(),
         window.to_string(),
         used,
         parts,
         query.owed.to_string(),
         query.reset.to_string(),
         flag(caller.is_fallback),
+        flag(query.episode.is_catching_up),
         receipt.map_or_else(String::new, |_| caller.replica.clone()),
         // the script would read digits alone as a number, and round it
         receipt.map_or_else(String::new, |receipt| format!("a{}", receipt.account)),
@@ -283,8 +285,8 @@ pub(super) fn replies(queries: &[StoreQuery], reply: Value) -> Option<Vec<StoreR
 /// The reply to a heartbeat.
 #[derive(Default)]
 pub(super) struct Presences {
-    /// Whether Redis still had this node's previous message. If not, it has lost its data or is new to this node.
-    pub(super) is_remembered: bool,
+    /// When the register of nodes was made. It changes when Redis loses its data.
+    pub(super) made: String,
     /// For each other node, its last message, and how much older that is than this node's previous message.
     pub(super) others: HashMap<String, (String, Nanos)>,
 }
@@ -296,5 +298,5 @@ pub(super) fn presences(reply: Value) -> Result<Presences, RedisError> {
         Some((three[0].clone(), (three[1].clone(), Nanos(micros.saturating_mul(1000)))))
     };
     let others = words.get(1..).unwrap_or_default().chunks_exact(3).filter_map(told).collect();
-    Ok(Presences { is_remembered: words.first().is_some_and(|word| word == "1"), others })
+    Ok(Presences { made: words.first().cloned().unwrap_or_default(), others })
 }

@@ -81,7 +81,8 @@ pub(super) static REDIS: &[Key] = &[
         "url",
         Kind::Text,
         "Address of Redis: redis://host:port, rediss:// for TLS, or redis+unix:///path. A Redis Cluster is detected; \
-         several of its nodes can be given, separated by commas.",
+         several of its nodes can be given, separated by commas. With Sentinels: \
+         redis+sentinel://host:port,host:port/name, with the name of the primary.",
     )
     .required(),
     key(

@@ -7,8 +7,8 @@
 local FIELDS = {
   'algorithm', 'tokens', 'period', 'capacity', 'delay_max', 'enforced', 'begins', 'ends', 'next_ends',
   'op', 'cost', 'reserved', 'mark', 'lease_part', 'lease_granted',
-  'compare', 'age', 'window', 'used', 'parts', 'owed', 'reset', 'is_fallback', 'node', 'account', 'server', 'sum',
-  'notes',
+  'compare', 'age', 'answered', 'window', 'used', 'parts', 'owed', 'reset', 'is_fallback',
+  'is_catching_up', 'node', 'account', 'server', 'sum', 'notes',
 }
 -- how much longer than necessary a key is kept, in milliseconds, so that small differences between clocks lose nothing
 local LINGER = 1000
@@ -26,11 +26,19 @@ end
 local function reset(s, a, mark)
   lower(s, a)
   s.algorithm.clear(s)
-  s.notes.mark = mark
+  s.notes.mark, s.notes.told_at, s.notes.credit = mark, now, 0
 end
 
 local function owe(s, a, tokens)
+  local n = s.notes
   if tokens < 0 then lower(s, a) end
+  -- the nodes report in any order, so a refund may come before its grant
+  if a.is_catching_up == 1 and tokens < 0 then
+    n.credit = n.credit + math.max(0, -tokens - s.used)
+  elseif a.is_catching_up == 1 and n.credit > 0 then
+    local paid = math.min(tokens, n.credit)
+    tokens, n.credit, n.dirty = tokens - paid, n.credit - paid, true
+  end
   if tokens ~= 0 then
     s.algorithm.owe(s, a, tokens)
     s.dirty = true
@@ -43,12 +51,12 @@ local function restore(s, a)
   local n = s.notes
   if n.told_at == 0 then
     s.algorithm.know(s, a)
-  elseif now - a.age > n.told_at then
+  elseif a.answered > n.told_at then
     s.algorithm.owe(s, a, a.used - n.told)
   else
     return
   end
-  n.told, n.told_at = a.used, now - a.age
+  n.told, n.told_at, n.mark = a.used, a.answered, math.max(n.mark, a.mark)
   notes.keep(n, life_of(s, a))
 end
 
@@ -56,10 +64,10 @@ end
 -- refund or reset.
 local function compare(s, a, is_found, is_current)
   local before, n = s.used, s.notes
-  if a.compare == 'restore' and n.mark == 0 then
+  if a.compare == 'restore' then
     restore(s, a)
   elseif is_current and a.compare ~= 'never' and not (a.compare == 'if_missing' and is_found) then
-    if a.compare == 'replace' and a.age >= 0 and n.written <= now - a.age then
+    if a.compare == 'replace' and a.known_at > 0 and n.written <= a.known_at then
       s.algorithm.clear(s)
       s.dirty = s.dirty or is_found
     end
@@ -76,7 +84,8 @@ local function read(key, a)
   local is_found, n = s and true or false, notes.read(a.notes)
   s = s or algorithm.none(a)
   s.algorithm, s.notes, s.dirty = algorithm, n, s.moved
-  local is_current = n.lowered == 0 or a.age >= 0 and n.lowered <= now - a.age
+  a.known_at = math.max(a.answered, a.age >= 0 and now - a.age or 0)
+  local is_current = n.lowered <= a.known_at
   if a.server > 0 then
     -- what the node has counted in an earlier window is no longer in its total
     owe(s, a, math.min(notes.read_receipt(n, a), math.ceil(a.used)))

@@ -1,28 +1,32 @@
 -- What is kept beside the count of a key, in a hash of its own. Most keys have none.
 --
--- The field "notes" holds "LOWERED MARK WRITTEN TOLD TOLD_AT KEPT":
+-- The field "notes" holds these numbers:
 --   lowered  when tokens were last given back. An older total of a node must not bring them back
+--   credit   refunded tokens whose grants another node has yet to report
 --   mark     the mark of the last reset
 --   written  when a node in fallback mode last changed the count
---   told     the total from which the count was restored after a loss of data, and when Redis had told it
+--   told     the total from which the count was restored after a loss of data
+--   told_at  when Redis had told that total
 --   kept     until when the hash is needed
 -- Each other field is named after a node, and holds its receipt: "ACCOUNT SERVER SUM".
 local notes = {}
 
 -- the shortest life of the hash, in microseconds
 local NOTES_LIFE_LEAST = 60000000
+-- how long a credit waits for its grant, in microseconds
+local CREDIT_LIFE = 5000000
+local NOTES = { 'lowered', 'credit', 'mark', 'written', 'told', 'told_at', 'kept' }
 
 function notes.read(key)
   local text = redis.pcall('HGET', key, 'notes') or ''
   -- while a slot of a Redis Cluster moves, a key that does not exist counts as being on the other server
-  local is_elsewhere = type(text) == 'table'
-  if is_elsewhere then text = '' end
-  local lowered, mark, written, told, told_at, kept = string.match(text, '^(%S+) (%S+) (%S+) (%S+) (%S+) (%S+)$')
-  return {
-    key = key, lowered = tonumber(lowered) or 0, mark = tonumber(mark) or 0, written = tonumber(written) or 0,
-    told = tonumber(told) or 0, told_at = tonumber(told_at) or 0, kept = tonumber(kept) or 0, sum = 0,
-    is_elsewhere = is_elsewhere,
-  }
+  local n = { key = key, sum = 0, is_elsewhere = type(text) == 'table' }
+  local next_word = string.gmatch(n.is_elsewhere and '' or text, '%S+')
+  for _, name in ipairs(NOTES) do
+    n[name] = tonumber(next_word() or 0) or 0
+  end
+  if now - n.lowered > CREDIT_LIFE then n.credit = 0 end
+  return n
 end
 
 -- Reads the node's receipt. Returns by how much it is behind the node's own sum, once after each failover.
@@ -45,7 +49,10 @@ end
 
 function notes.write(n, a)
   if n.is_elsewhere then return end
-  local words = { exact(n.lowered), exact(n.mark), exact(n.written), exact(n.told), exact(n.told_at), exact(n.kept) }
+  local words = {}
+  for i, name in ipairs(NOTES) do
+    words[i] = exact(n[name])
+  end
   redis.call('HSET', n.key, 'notes', table.concat(words, ' '))
   if n.has_receipt then
     redis.call('HSET', n.key, a.node, a.account .. ' ' .. exact(n.server) .. ' ' .. exact(n.sum))

@@ -18,7 +18,8 @@ const QUOTA: u64 = 1_000_000;
 const AFTERWARDS: Duration = Duration::from_secs(4);
 
 async fn info_has(redis: &Redis, text: &str) -> bool {
-    redis.ask::<String>(&["INFO"]).await.contains(text)
+    // a Sentinel closes the connections of a server that it promotes
+    redis.try_ask::<String>(&redis::cmd("INFO")).await.is_ok_and(|info| info.contains(text))
 }
 
 fn monitor(primary: &Redis, quorum: usize) -> String {

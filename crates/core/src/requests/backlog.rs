@@ -36,9 +36,18 @@ impl Limiter {
     /// [`crate::node::Node::take_settlements`]. When it no longer is, the node stops keeping entries for it.
     pub fn set_store_decides(&self, decides: bool) {
         if self.store_decides.swap(decides, Relaxed) && !decides {
-            for mut shard in self.table.each_shard() {
-                shard.indices().for_each(|index| shard.at_touched(index).forget_given_back());
-            }
+            self.visit_all(Entry::forget_given_back);
+        }
+    }
+
+    /// Lets decisions rest on the counts again, because the peers have reported what only the store knew.
+    pub fn forget_stored_levels(&self) {
+        self.visit_all(Entry::forget_stored);
+    }
+
+    fn visit_all(&self, visit: impl Fn(&mut Entry)) {
+        for mut shard in self.table.each_shard() {
+            shard.indices().for_each(|index| visit(shard.at_touched(index)));
         }
     }
 

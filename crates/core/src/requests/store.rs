@@ -74,9 +74,10 @@ impl Limiter {
             reserved,
             compare,
             age: episode.heard.map(|heard| now.at.since(heard)),
+            answered: 0,
             owed: 0,
             reset: 0,
-            mark: now.wall_millis(),
+            mark: if op == StoreOp::Reset { now.wall_millis() } else { 0 },
             receipt: None,
             account: None,
             episode,
@@ -230,9 +231,6 @@ impl Limiter {
             let refund = if is_reset { 0 } else { reply.taken.min(0) };
             let meter = if is_newest { entry.meter_of(reply.used.less(refund), reply.wall, now) } else { before };
             entry.align(meter, self.clustered, now);
-            if self.clustered && refund < 0 {
-                entry.expect_refund(refund.unsigned_abs(), now);
-            }
         }
         Ok(Some(index))
     }

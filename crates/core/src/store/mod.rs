@@ -92,6 +92,8 @@ pub struct Episode {
     pub first_server: u32,
     /// The node knows all refunds and resets that its peers have made before this instant.
     pub heard: Option<Instant>,
+    /// When the store last answered a heartbeat.
+    pub heartbeat: Option<Instant>,
     /// The length of the stages in which the node forgets a reset. `None` for a node without peers.
     pub reset_stage: Option<Nanos>,
 }
@@ -125,21 +127,24 @@ pub struct StoreQuery {
     pub known: StoreUsage,
     /// What to do with [`Self::known`].
     pub compare: Compare,
-    /// The age of [`Self::known`], if the node can tell. The store ignores a usage that is older than the key's last
-    /// refund or reset.
+    /// The age of [`Self::known`], if it comes from the peers. The store ignores a usage that is older than the key's
+    /// last refund or reset.
     pub age: Option<Nanos>,
+    /// If [`Self::known`] comes from the store itself, the [`StoreReply::wall`] of that response. Otherwise 0.
+    pub answered: u64,
     /// Tokens granted here that the store has not counted. Negative if more were refunded.
     pub owed: i64,
     /// The mark of a reset that the store may have missed, or 0. A mark is about the wall-clock time of its reset, in
     /// milliseconds since the Unix epoch.
     pub reset: u64,
-    /// For [`StoreOp::Reset`], the lowest mark that the reset may get.
+    /// For [`StoreOp::Reset`], the lowest mark that the reset may get. Otherwise the last mark that the store has told.
     pub mark: u64,
     /// `None` if the store keeps no receipt for the key.
     pub receipt: Option<Receipt>,
     /// The [`Account::id`] that the query belongs to. `None` if the key has no entry.
     pub(crate) account: Option<u64>,
-    pub(crate) episode: Episode,
+    /// The episode in which the query was made.
+    pub episode: Episode,
 }
 
 /// A central store's response to one request.
@@ -211,6 +216,8 @@ pub struct Account {
     pub(crate) has_given_back: bool,
     /// When the newest response arrived, and the store's wall clock in it.
     pub(crate) answered: Option<(Instant, u64)>,
+    /// The [`StoreReply::mark`] in that response.
+    pub(crate) mark: u64,
     /// Whether the node has adopted the usage in that response.
     pub(crate) is_adopted: bool,
     /// The server of the newest response, and its [`Receipt::sum`].

@@ -40,7 +40,14 @@ impl Trial {
             Kind::Drain => account.remaining().max(1),
             _ => *[1, 10, 40, 300, 450].choose(&mut self.chance).unwrap(),
         };
-        let (daemon, body, is_apart) = (&self.daemons[node], account.body(cost), self.phase == Phase::Apart);
+        // the nodes pass the rest of a larger refund around, where it may cancel the next grant
+        let is_passed_on = kind == Kind::Refund && self.phase != Phase::Redis && self.layout != Layout::OnlyRedis;
+        let cost = if is_passed_on { cost.min(account.used) } else { cost };
+        let (daemon, mut body, is_apart) = (&self.daemons[node], account.body(cost), self.phase == Phase::Apart);
+        if kind == Kind::Drain {
+            // the last tokens may take several searches at the peers
+            body["wait_ms"] = json!(5000);
+        }
         account.history.push(format!("{kind:?} {cost} at {}", daemon.name));
         match kind {
             Kind::Check | Kind::Peek | Kind::Drain => {

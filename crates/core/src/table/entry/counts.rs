@@ -193,6 +193,7 @@ impl Entry {
     pub fn count_refund_up_to(&mut self, newest: u64, most: u64, timing: Timing, now: Now) -> u64 {
         let missing = self.missing(now).max(self.rule.whole() - self.levels(now).total);
         let (tokens, present) = (most.min(missing.ceil()), self.part());
+        self.expect_refund(tokens, now);
         // a window refunds the most recently used tokens first
         let uses = self.level.uses().1.iter().zip(0..).map(|(used, ago)| (present.wrapping_sub(ago), used.ceil()));
         let newest = if self.level.uses().1.len() > 1 { newest.min(present) } else { present };

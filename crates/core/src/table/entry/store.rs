@@ -3,7 +3,7 @@
 use super::Entry;
 use crate::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::amount::Amount;
-use crate::store::{Account, Compare, Episode, Receipt, StoreQuery, StoreReply, StoreUsage};
+use crate::store::{Account, Compare, Episode, Receipt, StoreOp, StoreQuery, StoreReply, StoreUsage};
 use crate::time::{Instant, Nanos, Now};
 
 impl Entry {
@@ -32,11 +32,12 @@ impl Entry {
         let newer = last.map_or(i64::MAX, |account| granted.wrapping_sub(account.counted).max(0));
         let owed = i64::try_from(unheard).unwrap_or(i64::MAX).min(missing).min(newer);
         let mark = self.last_reset().mark;
+        let is_missed = is_after(mark, if episode.replaces { episode.heard } else { episode.heartbeat }, now);
         Account {
             id: now.at.since_start().0,
             episode: episode.number,
             counted: granted.wrapping_sub(owed),
-            reset: if episode.replaces && is_unheard(mark, episode, now) { mark } else { 0 },
+            reset: if is_missed { mark } else { 0 },
             receipt: (episode.server, 0),
             server: episode.server,
             ..Account::default()
@@ -63,13 +64,12 @@ impl Entry {
         (account.questions, account.server) = (account.questions + 1, episode.server);
         (query.account, query.known) = (Some(account.id), known.less(uncounted));
         query.compare = compare(account, &episode, has_receipt);
-        let adopted = account.answered.filter(|_| account.is_adopted).map(|(at, _)| at);
-        query.age = adopted.max(episode.heard).map(|at| now.at.since(at));
+        query.answered = account.answered.filter(|_| account.is_adopted).map_or(0, |(_, wall)| wall);
         // a peer's reset matters here only if it separates the owed tokens from the earlier ones
         if account.has_given_back || query.owed != 0 || query.compare == Compare::Replace {
             query.reset = account.reset;
         }
-        query.mark = query.mark.max(mark.saturating_add(1));
+        query.mark = if query.op == StoreOp::Reset { query.mark.max(mark.saturating_add(1)) } else { account.mark };
         let sum = (account.receipt.0 >= episode.first_server).then_some(account.receipt.1);
         query.receipt = has_receipt.then_some(Receipt { account: account.id, server: episode.server, sum });
     }
@@ -116,7 +116,7 @@ impl Entry {
         let is_newest = server > account.receipt.0 || !account.answered.is_some_and(is_later);
         if is_newest {
             (account.answered, account.is_adopted) = (Some((now, reply.wall)), false);
-            account.receipt = (server, reply.receipt);
+            (account.receipt, account.mark) = ((server, reply.receipt), reply.mark);
         }
         is_newest
     }
@@ -153,7 +153,7 @@ impl Entry {
 
     /// Whether the store's last reset is one that the peers have not been able to report yet.
     pub fn lacks_reset(&self, mark: u64, episode: &Episode, now: Now) -> bool {
-        mark > self.last_reset().mark && is_unheard(mark, episode, now)
+        mark > self.last_reset().mark && is_after(mark, episode.heard, now)
     }
 
     /// Makes the window of an expiring counter end when the store's window ends.
@@ -194,8 +194,8 @@ impl Entry {
 
     /// Prepares a refund of tokens that silent peers may have granted. A bucket that has not counted them keeps a credit
     /// for the time when their counts arrive.
-    pub fn expect_refund(&mut self, tokens: u64, now: Now) {
-        if !self.rule.algorithm().windowed() {
+    pub(super) fn expect_refund(&mut self, tokens: u64, now: Now) {
+        if self.stored().is_some() && !self.rule.algorithm().windowed() {
             self.after_credit(-Amount::tokens(tokens), now);
         }
     }
@@ -207,7 +207,7 @@ impl Entry {
     }
 
     /// Drops the store's level, so that decisions rest on the counts again.
-    pub(super) fn forget_stored(&mut self) {
+    pub fn forget_stored(&mut self) {
         if self.has_more_meters {
             self.cold_mut().stored = None;
             self.has_more_meters = self.cold_mut().next.is_some();
@@ -216,9 +216,9 @@ impl Entry {
     }
 }
 
-/// Whether the reset with this mark is so recent that some nodes may not have heard of it from their peers.
-fn is_unheard(mark: u64, episode: &Episode, now: Now) -> bool {
-    episode.heard.is_some_and(|heard| Nanos::from_millis(mark) > Nanos(now.wall).since(now.at.since(heard)))
+/// Whether the reset with this mark was made after that instant.
+fn is_after(mark: u64, instant: Option<Instant>, now: Now) -> bool {
+    instant.is_some_and(|instant| Nanos::from_millis(mark) > Nanos(now.wall).since(now.at.since(instant)))
 }
 
 /// What the store has to do with the usage that this node knows.
