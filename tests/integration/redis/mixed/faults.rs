@@ -2,7 +2,7 @@
 
 use rand::Rng as _;
 
-use super::reference::Kind;
+use super::reference::{Account, Kind};
 use super::{Layout, NAMES, Phase, Trial};
 use crate::harness::daemon::{meet, until};
 use crate::harness::redis_node::mode;
@@ -11,8 +11,7 @@ impl Trial {
     /// Causes a fault or none, and ends it.
     pub(super) async fn fault(&mut self) {
         match (self.layout, self.chance.random_range(0..6)) {
-            (_, 0) => self.restart_node().await,
-            (Layout::OnlyRedis, 1) => self.restart_node().await,
+            (_, 0) | (Layout::OnlyRedis, 1) => return self.restart_node().await,
             (Layout::Fallback, 1) if self.daemons.len() > 2 => self.cut_one_off().await,
             (Layout::Fallback, choice) => {
                 self.cut_all_off().await;
@@ -52,12 +51,21 @@ impl Trial {
         }
     }
 
+    /// The node holds a lease of a new key meanwhile, and then settles it or takes another.
     async fn restart_node(&mut self) {
         let node = self.chance.random_range(0..self.daemons.len());
+        let account = Account { kinds: vec![Kind::Lease, Kind::Peek], home: node, ..self.new_account() };
+        self.accounts.push(account);
+        let index = self.accounts.len() - 1;
+        let is_leased = self.send(index, Kind::Lease, Some(node)).await;
         self.note(&format!("{} restarts", NAMES[node]));
         let mut daemon = self.daemons.remove(node);
         daemon.stop().await;
         self.daemons.insert(node, daemon.restart().await);
+        self.recover().await;
+        if is_leased && self.send(index, Kind::Lease, Some(node)).await {
+            self.send(index, Kind::Peek, Some(node)).await;
+        }
     }
 
     /// Redis refuses all scripts for a while, or crashes and comes back empty. `phase` is that of the time between.

@@ -10,6 +10,7 @@ mod requests;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use rand::rngs::StdRng;
@@ -17,7 +18,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 use tempfile::TempDir;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use self::reference::{Account, CAPACITY, GOLD, Kind};
 use crate::harness::daemon::{Daemon, Setup, meet};
@@ -31,11 +32,12 @@ const ALGORITHMS: [&str; 6] =
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// The seeds of a usual run, and how many run at once.
 const SEEDS: Range<u64> = 0..2;
-const AT_ONCE: usize = 3;
+const AT_ONCE: usize = 5;
 const ROUNDS: usize = 4;
 /// The keys in use at a time, and the requests between two faults.
-const ACCOUNTS: usize = 10;
-const REQUESTS: usize = 30;
+const ACCOUNTS: usize = 8;
+const REQUESTS: usize = 40;
+const REPORTED_WITHIN: Duration = Duration::from_millis(100);
 
 /// How the nodes use Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,17 +119,18 @@ impl Trial {
             json!({"name": "own", "algorithm": algorithm, "rate": format!("{CAPACITY}/365d"), "accuracy": "strict"});
         // a request can't define how long it waits for peers
         let is_inline = is_inline && algorithm != "calendar-window" && self.layout == Layout::OnlyRedis;
-        let kinds =
-            Kind::ALL.into_iter().filter(|kind| *kind == Kind::Check || self.chance.random_ratio(1, 3)).collect();
+        let how_many = *[1, 1, 1, 2, 4, Kind::ALL.len()].choose(&mut self.chance).unwrap();
+        let kinds = Kind::ALL.choose_multiple(&mut self.chance, how_many).copied().chain([Kind::Check]).collect();
         let home = self.chance.random_range(0..self.daemons.len());
         let limit = if is_inline { inline } else { json!(algorithm) };
-        Account::new(limit, format!("k{}", self.keys_made), has_plan && !is_inline, kinds, home)
+        let account = Account::new(limit, format!("k{}", self.keys_made), has_plan && !is_inline, kinds, home);
+        Account { stays_home: self.chance.random_ratio(1, 4), ..account }
     }
 
     /// Sends random requests. Some keys are new, unless no node could know them.
     async fn traffic(&mut self) {
         if self.phase != Phase::Apart {
-            self.accounts.drain(..self.accounts.len().min(2));
+            self.accounts.drain(..self.accounts.len().saturating_sub(ACCOUNTS - 2));
             while self.accounts.len() < ACCOUNTS {
                 let account = self.new_account();
                 self.accounts.push(account);
@@ -138,6 +141,10 @@ impl Trial {
                 let index = self.chance.random_range(0..self.accounts.len());
                 let kind = *self.accounts[index].kinds.choose(&mut self.chance).unwrap();
                 self.send(index, kind, None).await;
+                if matches!(kind, Kind::Charge | Kind::Count) && self.chance.random_bool(0.5) {
+                    // the next request comes after the peers have heard of this one, not before
+                    sleep(REPORTED_WITHIN).await;
+                }
             }
         }
     }
@@ -156,8 +163,11 @@ impl Trial {
     /// Sends one request. After a wrong response, notes the key's history, drops the key, and returns false.
     async fn send(&mut self, index: usize, kind: Kind, node: Option<usize>) -> bool {
         let mut account = self.accounts.remove(index);
-        let any =
-            if self.phase == Phase::Apart { account.home } else { self.chance.random_range(0..self.daemons.len()) };
+        let any = if self.phase == Phase::Apart || account.stays_home {
+            account.home
+        } else {
+            self.chance.random_range(0..self.daemons.len())
+        };
         let outcome = self.request(&mut account, kind, node.unwrap_or(any)).await;
         self.last_request = Instant::now();
         match &outcome {

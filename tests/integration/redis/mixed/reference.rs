@@ -67,6 +67,8 @@ pub struct Account {
     pub kinds: Vec<Kind>,
     /// The node that gets the requests while the nodes are apart.
     pub home: usize,
+    /// Whether that node gets the other requests too.
+    pub stays_home: bool,
     pub capacity: i64,
     pub used: i64,
     pub leases: Vec<Lease>,
@@ -76,7 +78,18 @@ pub struct Account {
 impl Account {
     pub fn new(limit: Value, key: String, has_plan: bool, kinds: Vec<Kind>, home: usize) -> Self {
         let capacity = if has_plan { GOLD } else { CAPACITY };
-        Self { limit, key, has_plan, kinds, home, capacity, used: 0, leases: Vec::new(), history: Vec::new() }
+        Self {
+            limit,
+            key,
+            has_plan,
+            kinds,
+            home,
+            stays_home: false,
+            capacity,
+            used: 0,
+            leases: Vec::new(),
+            history: Vec::new(),
+        }
     }
 
     pub fn body(&self, cost: i64) -> Value {
