@@ -33,6 +33,10 @@ pub enum Kind {
     UnknownRule,
     /// The key has no settings.
     NoSettings,
+    /// The limit keeps no usage.
+    NotMetered,
+    /// The request can't work for nodes that share only Redis.
+    NeedsCluster,
     /// The route doesn't support the method.
     MethodNotAllowed,
     /// The body did not arrive in time.
@@ -71,6 +75,8 @@ impl Kind {
             Self::UnknownLimit => ("urn:spillgate:problem:unknown-limit", "Unknown limit", StatusCode::NOT_FOUND),
             Self::UnknownRule => ("urn:spillgate:problem:unknown-rule", "Unknown rule", StatusCode::NOT_FOUND),
             Self::NoSettings => ("urn:spillgate:problem:no-settings", "No settings", StatusCode::NOT_FOUND),
+            Self::NotMetered => ("urn:spillgate:problem:not-metered", "Not metered", StatusCode::CONFLICT),
+            Self::NeedsCluster => ("urn:spillgate:problem:needs-cluster", "Needs a cluster", StatusCode::CONFLICT),
             Self::MethodNotAllowed => {
                 ("urn:spillgate:problem:method-not-allowed", "Method not allowed", StatusCode::METHOD_NOT_ALLOWED)
             }

@@ -1,9 +1,16 @@
 //! The requests other than checks that read or change a count. While another decider is active, they go there first.
 
+use std::sync::Arc;
+
+use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason, Refunded};
+use spillgate_core::metering::Import;
 use spillgate_core::store::{Settlement, StoreOp, StoreResult};
 
-use super::Driver;
+use super::{CentralStore, Driver};
+
+/// The most imported keys that wait for the other decider at once, so that checks still get their turn.
+const IMPORTED_AT_ONCE: usize = 32;
 
 /// Carries a request out at the node if its caller goes before the store has responded. Without a store, the request
 /// would have been done by then.
@@ -25,6 +32,8 @@ impl Driver {
     /// # Errors
     /// [`CheckError`]. Nothing was changed then.
     pub async fn charge(&self, limit: LimitRef<'_>, key: &str, cost: u64) -> Result<(Decision, i64), CheckError> {
+        let plan = self.last_plan(limit, key, true);
+        let limit = limit.or_plan(plan.as_deref());
         let here = || self.0.node.charge(limit, key, cost, self.now());
         let stored = |result: StoreResult| {
             let result = self.complete(limit, key, result);
@@ -38,6 +47,8 @@ impl Driver {
     /// # Errors
     /// [`CheckError`]. Nothing was changed then.
     pub async fn count_refused(&self, check: &Check<'_>, refused: &Decision) -> Result<Decision, CheckError> {
+        let plan = self.last_plan(check.limit, check.key, true);
+        let check = &Check { limit: check.limit.or_plan(plan.as_deref()), ..*check };
         let here = || self.0.node.count_refused(check, refused, self.now());
         let Some(reason) = refused.reason.filter(|reason| *reason != Reason::Banned) else { return here() };
         let stored = |result| Ok(self.complete(check.limit, check.key, result).decision);
@@ -49,6 +60,8 @@ impl Driver {
     /// # Errors
     /// [`CheckError`].
     pub async fn refund(&self, limit: LimitRef<'_>, key: &str, cost: u64) -> Result<Refunded, CheckError> {
+        let plan = self.last_plan(limit, key, true);
+        let limit = limit.or_plan(plan.as_deref());
         let refund = |cost| self.0.node.refund(limit, key, cost, self.now()).inspect(|_| self.pass_on(limit, key));
         let here = || refund(cost).inspect(|done| self.note_done(&request(limit, key, done.refunded), StoreOp::Refund));
         let stored = |result: StoreResult| match self.has_all_counts() {
@@ -64,6 +77,8 @@ impl Driver {
     /// # Errors
     /// [`CheckError`].
     pub async fn reset(&self, limit: LimitRef<'_>, key: &str) -> Result<Refunded, CheckError> {
+        let plan = self.last_plan(limit, key, true);
+        let limit = limit.or_plan(plan.as_deref());
         let check = request(limit, key, 0);
         let finish = |refunded| {
             self.lift_ban(limit, key);
@@ -82,10 +97,60 @@ impl Driver {
     /// # Errors
     /// [`CheckError`].
     pub async fn stored_state(&self, limit: LimitRef<'_>, key: &str) -> Result<Option<StoreResult>, CheckError> {
+        let plan = self.last_plan(limit, key, false);
+        let limit = limit.or_plan(plan.as_deref());
         match self.active_store().filter(|store| store.has_all_counts()) {
             Some(store) => store.carry_out(&request(limit, key, 0), StoreOp::Read).await,
             None => Ok(None),
         }
+    }
+
+    /// Whether the node shares its counts only through the other decider, and has no peers.
+    #[must_use]
+    pub fn shares_only_store(&self) -> bool {
+        self.0.node.limiter().store_decides() && self.0.node.reset_stage().is_none()
+    }
+
+    /// Must precede an import of usage. A node without peers gets the keys' counts from the other decider.
+    pub async fn before_import(&self, limit: &str, keys: &[Import<'_>]) {
+        if self.shares_only_store() {
+            self.for_imports(limit, keys, StoreOp::ChargeLease, |_, _| {}).await;
+        }
+    }
+
+    /// Must follow an import of usage. Raises the counts in the other decider too.
+    pub async fn after_import(&self, limit: &str, keys: &[Import<'_>]) {
+        self.for_imports(limit, keys, StoreOp::Read, CentralStore::note_import).await;
+    }
+
+    /// Passes each key with its imported usage to `first`, and then lets the other decider carry out `op` at no cost.
+    async fn for_imports(
+        &self,
+        limit: &str,
+        keys: &[Import<'_>],
+        op: StoreOp,
+        first: fn(&(dyn CentralStore + 'static), &Check<'_>),
+    ) {
+        let Some(store) = self.active_store() else { return };
+        for some in keys.chunks(IMPORTED_AT_ONCE) {
+            let mut asked = Vec::new();
+            for import in some.iter().filter(|import| import.used > 0) {
+                asked.push(async move {
+                    let limit = LimitRef::Named(limit).or_plan(import.plan);
+                    let plan = self.last_plan(limit, import.key, false);
+                    let check = request(limit.or_plan(plan.as_deref()), import.key, import.used);
+                    first(&**store, &check);
+                    // the import itself reports an invalid key, and the store hears later of what it misses now
+                    let _ = store.carry_out(&Check { cost: 0, ..check }, op).await;
+                });
+            }
+            join_all(asked).await;
+        }
+    }
+
+    /// The plan of the key's last check, if the other decider needs it.
+    fn last_plan(&self, limit: LimitRef<'_>, key: &str, changes: bool) -> Option<Arc<str>> {
+        self.active_store().and_then(|_| self.0.node.limiter().last_plan(limit, key, changes, self.now()))
     }
 
     /// Books a settlement that has waited for the other decider, see [`spillgate_core::node::Node::book_settlement`].
@@ -126,7 +191,7 @@ impl Driver {
     /// Adds the tokens that only this node knows to be used, while other nodes decide without the store.
     fn complete(&self, limit: LimitRef<'_>, key: &str, mut result: StoreResult) -> StoreResult {
         let own = if self.has_all_counts() { None } else { self.0.node.usage(limit, key, self.now()).ok() };
-        let more = own.map_or(0, |own| own.used.saturating_sub(result.decision.used));
+        let more = own.map_or(0, |own| own.used.saturating_sub(result.used));
         result.level -= more as f64;
         result.decision.used += more;
         result.decision.remaining = result.decision.remaining.saturating_sub(more);
@@ -139,7 +204,7 @@ impl Driver {
 
     /// Tells the peers and the waiting requests that a key has got tokens back.
     fn pass_on(&self, limit: LimitRef<'_>, key: &str) {
-        self.0.node.flush(self.now(), &mut &*self.0);
+        self.send_changes();
         self.0.node.retry_key(limit, key, self.now(), &mut &*self.0);
     }
 }

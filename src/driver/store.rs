@@ -46,6 +46,9 @@ pub trait CentralStore: Send + Sync {
     /// Notes that the node has carried out a request in its place. The cost is what the request has changed.
     fn note_done_without(&self, _check: &Check<'_>, _op: StoreOp) {}
 
+    /// Notes that an import has raised the key's usage at the node to the cost of `check`.
+    fn note_import(&self, _check: &Check<'_>) {}
+
     /// Notes that settlements wait for it, see [`spillgate_core::node::Node::take_settlements`].
     fn note_settlements(&self) {}
 }

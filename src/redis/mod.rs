@@ -283,6 +283,11 @@ impl CentralStore for Central {
         self.note_missed(check, op);
     }
 
+    fn note_import(&self, check: &Check<'_>) {
+        // if the limit has been removed meanwhile, nothing is owed
+        let _ = self.limiter().owe_import((check.limit, check.key), check.cost, &self.episode(), self.0.driver.now());
+    }
+
     fn note_settlements(&self) {
         self.0.has_settlements.notify_one();
     }

@@ -49,7 +49,7 @@ pub(super) struct Caller {
 }
 
 /// The number of arguments for each request, and of words in its reply.
-const ARGUMENTS: usize = 30;
+const ARGUMENTS: usize = 33;
 const REPLY_WORDS: usize = 6;
 
 impl Call {
@@ -145,14 +145,18 @@ fn escaped(key: &str) -> String {
 pub(super) fn call<'a>(caller: &Caller, texts: impl IntoIterator<Item = &'a str>, queries: &[StoreQuery]) -> Call {
     let mut call = Call::default();
     for (text, query) in texts.into_iter().zip(queries) {
-        let [count, notes] = keys(&caller.cluster, text, &limit_name(query));
+        let (limit, tag) = (limit_name(query), query.rule.count_tag());
+        // a plan with another period than its limit has a count of its own
+        let [count, notes] =
+            keys(&caller.cluster, text, &if tag == 0 { limit.clone() } else { format!("{limit}@{tag:x}") });
+        let main = (tag != 0).then(|| keys(&caller.cluster, text, &limit)).map(|[main, _]| main);
         call.keys.push(count);
-        call.optional_keys.push(notes.clone());
+        call.optional_keys.extend([notes.clone()].into_iter().chain(main.clone()));
         // the fields that decide.lua names, in the same order
         call.arguments.extend(rule_arguments(query));
         call.arguments.extend(request_arguments(query));
         call.arguments.extend(account_arguments(caller, query));
-        call.arguments.push(notes);
+        call.arguments.extend([main.unwrap_or_default(), notes]);
     }
     call
 }
@@ -170,7 +174,7 @@ fn flag(on: bool) -> String {
     u8::from(on).to_string()
 }
 
-fn rule_arguments(query: &StoreQuery) -> [String; 9] {
+fn rule_arguments(query: &StoreQuery) -> [String; 10] {
     let rule = &query.rule;
     let boundary = |ahead: u64| match query.known {
         StoreUsage::Window { number, .. } if rule.anchor().is_some() => rule.part_start(number + ahead) / 1000,
@@ -179,10 +183,11 @@ fn rule_arguments(query: &StoreQuery) -> [String; 9] {
     [
         rule.algorithm().as_str().to_owned(),
         rule.rate().tokens().to_string(),
-        micros(rule.rate().period().0).to_string(),
+        micros(if rule.rate().is_fixed() { rule.window() } else { rule.rate().period() }.0).to_string(),
         rule.capacity().to_string(),
         rule.spec().max_delay.map_or(-1.0, |most| micros(most.0)).to_string(),
         flag(rule.spec().enforce),
+        flag(rule.counts_all()),
         boundary(0).to_string(),
         boundary(1).to_string(),
         boundary(2).to_string(),
@@ -203,7 +208,7 @@ fn request_arguments(query: &StoreQuery) -> [String; 6] {
     [op.to_owned(), cost, reserved, mark, part, granted]
 }
 
-fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 14] {
+fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 15] {
     let compare = match query.compare {
         Compare::Never => "never",
         Compare::IfMissing => "if_missing",
@@ -225,6 +230,7 @@ fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 14] {
         parts,
         query.owed.to_string(),
         query.reset.to_string(),
+        query.least.to_string(),
         flag(caller.is_fallback),
         flag(query.episode.is_catching_up),
         receipt.map_or_else(String::new, |_| caller.replica.clone()),
@@ -254,8 +260,8 @@ pub(super) fn trial_call(cluster: &str) -> Call {
     let mut arguments =
         vec![Algorithm::TokenBucket.as_str().to_owned(), "1".to_owned(), "1000000".to_owned(), "1".to_owned()];
     let [count, notes] = keys(cluster, &register(cluster), "trial");
-    arguments.resize(ARGUMENTS - 1, "0".to_owned());
-    arguments.push(notes.clone());
+    arguments.resize(ARGUMENTS - 2, "0".to_owned());
+    arguments.extend([String::new(), notes.clone()]);
     Call { keys: vec![count], optional_keys: vec![notes], arguments }
 }
 

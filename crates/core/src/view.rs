@@ -119,7 +119,7 @@ impl KeyUsage {
         let rule = &self.rule;
         self.used = used;
         self.resets_at = match rule.algorithm() {
-            _ if rule.rate().is_fixed() || rule.is_concurrency() || !rule.algorithm().windowed() => None,
+            _ if !rule.has_counts() || rule.is_concurrency() || !rule.algorithm().windowed() => None,
             Algorithm::FixedWindow | Algorithm::CalendarWindow => Some(rule.part_start(rule.part_at(wall) + 1)),
             _ => (reset_after > Nanos::ZERO).then(|| wall.saturating_add(reset_after.0)),
         };

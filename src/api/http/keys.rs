@@ -18,12 +18,12 @@ pub async fn get_key(State(api): Shared, path: PathResult<(String, String)>) -> 
     let mut usage =
         api.driver.node().usage(LimitRef::Named(&limit), &key, api.driver.now()).map_err(|e| api.problem(&e))?;
     let mut state = match &explanation {
-        Some(explanation) if !usage.rule.rate().is_fixed() => view::key(&limit, &key, explanation),
+        Some(explanation) if usage.rule.has_counts() => view::key(&limit, &key, explanation),
         _ => view::unknown_key(&limit, &key, &usage.rule),
     };
     if let Some(stored) = stored {
         state.level = stored.level;
-        usage.set_used(stored.decision.used, stored.decision.reset_after, stored.wall);
+        usage.set_used(stored.used, stored.decision.reset_after, stored.wall);
     }
     Ok(answer::json(&view::with_usage(state, &usage)))
 }

@@ -1,14 +1,14 @@
 -- The end of every script. Reads the state of each key, carries out all requests or none, and writes what changed.
--- KEYS: for each request, the key of the count. The keys of the notes may follow.
+-- KEYS: for each request, the key of the count. The keys in the fields `main` and `notes` may follow.
 -- ARGV: for each request, the fields below. `StoreQuery` in the core explains them.
 -- Reply: the time, then for each request whether it was granted, the tokens that it took, the mark of the last reset,
 -- the node's receipt, the number of the window, and what is used.
 
 local FIELDS = {
-  'algorithm', 'tokens', 'period', 'capacity', 'delay_max', 'enforced', 'begins', 'ends', 'next_ends',
+  'algorithm', 'tokens', 'period', 'capacity', 'delay_max', 'enforced', 'counts_all', 'begins', 'ends', 'next_ends',
   'op', 'cost', 'reserved', 'mark', 'lease_part', 'lease_granted',
-  'compare', 'age', 'answered', 'window', 'used', 'parts', 'owed', 'reset', 'is_fallback',
-  'is_catching_up', 'node', 'account', 'server', 'sum', 'notes',
+  'compare', 'age', 'answered', 'window', 'used', 'parts', 'owed', 'reset', 'least', 'is_fallback',
+  'is_catching_up', 'node', 'account', 'server', 'sum', 'main', 'notes',
 }
 -- how much longer than necessary a key is kept, in milliseconds, so that small differences between clocks lose nothing
 local LINGER = 1000
@@ -76,14 +76,25 @@ local function compare(s, a, is_found, is_current)
   s.dirty = s.dirty or s.used ~= before
 end
 
+-- Version 0.2.0 counts all plans of a key together, under the key `main`. A plan that has a count of its own now begins
+-- with that count if it is of the plan's period.
+local function inherited(a)
+  local text = a.main ~= '' and redis.pcall('GET', a.main)
+  if type(text) ~= 'string' then return false end
+  local kind, first, second = string.match(text, '^(%l+) (%S+) (%S+)')
+  local is_same_calendar = kind == 'calendar' and tonumber(first) == a.begins and tonumber(second) == a.ends
+  return (is_same_calendar or (kind == 'window' or kind == 'parts') and tonumber(first) == a.period) and text
+end
+
 -- Reads a key, and makes up for the time in which the node was without Redis. Returns nil for a foreign value.
 local function read(key, a)
-  local algorithm, text = algorithms[a.algorithm], redis.call('GET', key)
+  local algorithm, own = algorithms[a.algorithm], redis.call('GET', key)
+  local text = own or inherited(a)
   local s = text and algorithm.read(text, a)
   if text and not s and not string.match(text, '^%l+ [%w%.%+%- ]+$') then return nil end
   local is_found, n = s and true or false, notes.read(a.notes)
   s = s or algorithm.none(a)
-  s.algorithm, s.notes, s.dirty = algorithm, n, s.moved
+  s.algorithm, s.notes, s.dirty = algorithm, n, s.moved or is_found and not own
   a.known_at = math.max(a.answered, a.age >= 0 and now - a.age or 0)
   local is_current = n.lowered <= a.known_at
   if a.server > 0 then
@@ -115,7 +126,11 @@ local function run(s, a)
     local free = algorithm.free(s, a)
     -- a peek is refused only for a debt
     if a.cost == 0 then return free > HAIR - 1, 0 end
-    if free + HAIR < a.cost + a.reserved or algorithm.late and algorithm.late(s, a) then return false, 0 end
+    if free + HAIR < a.cost + a.reserved or algorithm.late and algorithm.late(s, a) then
+      -- a dry run of a metered limit counts what it would refuse
+      algorithm.add(s, a.cost * a.counts_all)
+      return false, a.cost * a.counts_all
+    end
   end
   algorithm.add(s, a.cost)
   return true, a.cost
@@ -136,6 +151,7 @@ for i = 1, #ARGV / #FIELDS do
   states[key], s.args = s, a
   owe(s, a, a.owed)
   s.notes.sum = s.notes.sum + a.owed
+  owe(s, a, math.max(0, a.least - s.used))
   local granted, taken = run(s, a)
   refused = refused or a.op == 'try' or not granted and a.enforced == 1
   results[i] = { state = s, granted = granted, taken = taken, is_reset = a.op == 'reset', usage = s.algorithm.tell(s) }

@@ -9,4 +9,5 @@ mod mixed;
 mod resp;
 mod sentinel;
 mod start;
+mod usage;
 mod user;

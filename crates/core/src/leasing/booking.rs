@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use parking_lot::MutexGuard;
+
 use super::Leases;
 use super::context::Context;
 use super::registry::Lease;
@@ -12,7 +14,7 @@ use crate::lease::LeaseId;
 use crate::limit::Rule;
 use crate::requests::PendingRefund;
 use crate::store::{Settlement, StoreOp, StoreResult};
-use crate::table::{Entry, EntryIndex, Shard};
+use crate::table::{EntryIndex, Shard, Table};
 use crate::time::{Nanos, Now};
 
 /// A refund for another node's lease waits for the counts of the lease's grant, until the lease is this old.
@@ -22,21 +24,20 @@ impl Leases {
     /// Charges or refunds the part of a lease's cost that has not been booked. Only the lease's keeper may call this.
     /// While a central store decides, the booking waits until the store has counted it.
     pub(super) fn book(&mut self, cx: &mut Context<'_>, id: LeaseId, now: Now) {
-        let run = cx.peers.membership().run_id();
         let Some(lease) = self.registry.get(id).filter(|_| !self.at_store.contains_key(&id)) else { return };
-        let unbooked = lease.unbooked(now.at);
-        let before = lease.clone();
-        if before.record.run != run && precedes_its_grant(cx, &before, unbooked.refunded, now) {
+        let (unbooked, record) = (lease.unbooked(now.at), &lease.record);
+        if record.run != cx.peers.membership().run_id() && precedes_its_grant(cx, lease, unbooked.refunded, now) {
             return;
         }
-        let (rule, due) = due(cx, &before, unbooked, now);
+        let (rule, due) = due(cx, lease, unbooked, now);
         if !cx.limiter.store_decides() || due == Counted::default() {
             return self.count_booking(cx, id, unbooked, due, now);
         }
-        let (part, granted) = (before.record.part, before.record.granted / 1_000_000);
-        let op = if due.granted > 0 { StoreOp::ChargeLease } else { StoreOp::RefundLease { part, granted } };
-        let (key, cost) = (before.record.key, due.granted + due.refunded);
-        self.at_store.insert(id, Some(Settlement { lease: id, rule, key, op, cost, unbooked }));
+        let part = if rule.has_same_parts(&lease.rule) { record.part } else { u64::MAX };
+        let refund = StoreOp::RefundLease { part, granted: record.granted / 1_000_000 };
+        let (op, cost) = if due.granted > 0 { (StoreOp::ChargeLease, due.granted) } else { (refund, due.refunded) };
+        let settlement = Settlement { lease: id, rule, key: Arc::clone(&record.key), op, cost, unbooked };
+        self.at_store.insert(id, Some(settlement));
         self.outcomes.has_settlements = true;
     }
 
@@ -58,7 +59,7 @@ impl Leases {
         self.review(cx, of.lease, now);
     }
 
-    /// Notes `unbooked` as booked in the lease's record, and adds `due` to the key's counts.
+    /// Notes `unbooked` as booked in the lease's record, and adds `due` to the key's running counts.
     fn count_booking(&mut self, cx: &mut Context<'_>, id: LeaseId, unbooked: Counted, due: Counted, now: Now) {
         let run = cx.peers.membership().run_id();
         let Some(lease) = self.registry.get_mut(id) else { return };
@@ -67,44 +68,52 @@ impl Leases {
         }
         let lease = lease.clone();
         self.registry.log(id);
-        self.outcomes.booked.push(lease.key);
-        let mut shard = cx.table().lock(lease.key);
-        entry_of(&mut shard, &lease, now);
-        let Some(index) = shard.index_of(lease.key) else { return };
+        let (mut shard, index, of) = locate(cx.table(), &lease, now);
+        let entry = shard.at(index, now);
+        let (key, is_cancelled) = (entry.key, lease.record.granted < entry.cancelled_until(&of, lease.record.part));
+        self.outcomes.booked.push(key);
         if due.granted > 0 {
-            let levels = shard.at(index, now).levels(now);
+            let levels = entry.levels(now);
             shard.grant(index, due.granted, Amount::tokens(due.granted), levels, now);
             let timing = shard.timing(index);
             // if two keepers have refunded the same tokens, the bucket may not have had room for both
             shard.at(index, now).pay_from_credit(Amount::tokens(due.granted), timing, now);
             cx.limiter.cover_debt(shard.at(index, now), now);
+        } else if let Some((rule, part)) = entry.ended_for(&of, lease.record.part, now) {
+            if unbooked.refunded > 0 && !is_cancelled {
+                entry.refund_ended((&rule, part), unbooked.refunded);
+            }
         } else if due.refunded > 0 {
             refund_lease(cx, &mut shard, index, &lease, due, now);
         }
         if cx.limiter.is_clustered() {
             // send the counts together with the record that shows them as booked
-            cx.replication.report_key(cx.peers, &mut shard, lease.key, now);
+            cx.replication.report_key(cx.peers, &mut shard, key, now);
         }
     }
 }
 
-/// The entry of a lease's key. It is made if there is none.
-fn entry_of<'a>(shard: &'a mut Shard, lease: &Lease, now: Now) -> &'a mut Entry {
+/// Finds or makes the entry of a lease's count. Also returns the lease's rule with the tag of that count.
+fn locate<'a>(table: &'a Table, lease: &Lease, now: Now) -> (MutexGuard<'a, Shard>, EntryIndex, Arc<Rule>) {
+    let main = lease.key.of_count(lease.rule.count_tag());
+    let (key, of) = table.localize(main, Arc::clone(&lease.rule), now);
+    let mut shard = table.lock(key);
     // the key may have got another plan since the lease was granted
-    let rule = Arc::clone(shard.entry(lease.key).map_or(&lease.rule, |entry| &entry.rule));
-    shard.entry_for(lease.key, &rule, now)
+    let rule = shard.entry(key).map_or_else(|| Arc::clone(&of), |entry| Arc::clone(&entry.rule));
+    let index = shard.index_for(key, &rule, now);
+    (shard, index, of)
 }
 
-/// The key's rule, and by how much the `unbooked` tokens of a lease change the key's counts.
+/// The key's rule, and by how much the `unbooked` tokens of a lease change the key's running counts.
 fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rule>, Counted) {
-    let (mut shard, record) = (cx.table().lock(lease.key), &lease.record);
-    let entry = entry_of(&mut shard, lease, now);
-    let due = match entry.counts_in(record.part, record.window_end, now) {
-        true => unbooked,
-        // an earlier refund did not go to the current window, so this window pays only what exceeds the estimate
-        false => Counted::grant(unbooked.granted.min(lease.due_cost(now.at).saturating_sub(record.cost))),
-    };
-    (Arc::clone(&entry.rule), due)
+    let ((mut shard, index, of), record) = (locate(cx.table(), lease, now), &lease.record);
+    let entry = shard.at(index, now);
+    let is_in_window = record.granted >= entry.cancelled_until(&of, record.part)
+        && entry.ended_for(&of, record.part, now).is_none()
+        && entry.counts_in(&of, record.part, record.window_end, now);
+    // an earlier refund did not go to the current window, so this window pays only what exceeds the estimate
+    let beyond = Counted::grant(unbooked.granted.min(lease.due_cost(now.at).saturating_sub(record.cost)));
+    (Arc::clone(&entry.rule), if is_in_window { unbooked } else { beyond })
 }
 
 /// Whether a refund would overtake its grant, because the bucket is too full to have counted that grant. After a fault,
@@ -126,7 +135,8 @@ fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) ->
 fn refund_lease(cx: &mut Context<'_>, shard: &mut Shard, index: EntryIndex, of: &Lease, unbooked: Counted, now: Now) {
     let timing = shard.timing(index);
     let entry = shard.at(index, now);
-    let mut unplaced = Amount::tokens(entry.count_refund_up_to(of.record.part, unbooked.refunded, timing, now));
+    let newest = if entry.rule.has_same_parts(&of.rule) { of.record.part } else { u64::MAX };
+    let mut unplaced = Amount::tokens(entry.count_refund_up_to(newest, unbooked.refunded, timing, now));
     if !cx.limiter.is_clustered() {
         entry.slice.give_back(&entry.rule, now, unplaced);
         return;
@@ -138,7 +148,7 @@ fn refund_lease(cx: &mut Context<'_>, shard: &mut Shard, index: EntryIndex, of: 
     if is_only_keeper && cx.peers.membership().division().is_some() {
         unplaced -= entry.slice.give_back(&entry.rule, now, unplaced);
     }
-    let pending = PendingRefund::counted(of.key, &entry.rule, unplaced, cx.peers, now.at);
+    let pending = PendingRefund::counted(entry.key, &entry.rule, unplaced, cx.peers, now.at);
     if !is_only_keeper {
         pending.give_up(cx.peers);
     } else if unplaced > Amount::SLACK {

@@ -36,7 +36,7 @@ impl Limiter {
     /// [`crate::node::Node::take_settlements`]. When it no longer is, the node stops keeping entries for it.
     pub fn set_store_decides(&self, decides: bool) {
         if self.store_decides.swap(decides, Relaxed) && !decides {
-            self.visit_all(Entry::forget_given_back);
+            self.visit_all(Entry::forget_urgency);
         }
     }
 
@@ -88,9 +88,34 @@ impl Limiter {
     /// [`CheckError`].
     pub fn owe_reset(&self, of: (LimitRef<'_>, &str), episode: &Episode, now: Now) -> Result<(), CheckError> {
         self.with_account(of, episode, now, |entry| {
-            entry.note_reset(if self.clustered { entry.last_reset().mark } else { now.wall_millis() });
+            if !self.clustered {
+                // the key may have had no entry
+                entry.reset_alone(now);
+            }
+            entry.note_reset(entry.last_reset().mark);
             entry.note_given_back(0);
         })
+    }
+
+    /// Notes that an import has raised a key's usage to `used` at this node.
+    ///
+    /// # Errors
+    /// [`CheckError`].
+    pub fn owe_import(
+        &self,
+        of: (LimitRef<'_>, &str),
+        used: u64,
+        episode: &Episode,
+        now: Now,
+    ) -> Result<(), CheckError> {
+        self.with_account(of, episode, now, |entry| entry.note_import(used))
+    }
+
+    /// The plan that applies to a request other than a check, if `limit` names none. A request that `changes` a count
+    /// also follows the plan of a peek.
+    #[must_use]
+    pub fn last_plan(&self, limit: LimitRef<'_>, key: &str, changes: bool, now: Now) -> Option<Arc<str>> {
+        self.table.last_plan(limit, key, changes, now)
     }
 
     fn with_account(
@@ -102,10 +127,8 @@ impl Limiter {
     ) -> Result<(), CheckError> {
         let id = self.table.key_id(limit, key);
         let mut shard = self.table.lock(id);
-        let last_plan = shard.last_plan(id, limit);
-        let limit = limit.or_plan(last_plan.as_deref());
         let rule = shard.rule(id, limit, key, now)?;
-        if !rule.rate().is_fixed() && !rule.is_concurrency() {
+        if rule.has_counts() && !rule.is_concurrency() {
             let index = shard.locate(id, limit, key, now)?;
             let entry = shard.at(index, now);
             entry.open_account(episode, self.silent_since(), now);

@@ -8,13 +8,14 @@ use super::response::Outcome;
 use crate::algorithm::Meter;
 use crate::amount::Amount;
 use crate::decision::{Check, CheckError, Decision, Reason, validate};
-use crate::limit::Algorithm;
+use crate::key::KeyId;
+use crate::limit::{Algorithm, Origin, Rule};
 use crate::slice::Steps;
 use crate::slice::share::WHOLE;
 use crate::store::{Compare, Episode, StoreOp, StoreQuery, StoreReply, StoreResult, StoreUsage, limit_of};
 use crate::summary::ClusterSummary;
 use crate::table::{Entry, EntryIndex, Shard};
-use crate::time::Now;
+use crate::time::{Nanos, Now};
 
 /// A store's response, with the request that it answers.
 #[derive(Clone, Copy, Debug)]
@@ -49,16 +50,16 @@ impl Limiter {
         validate(key, cost)?;
         let id = self.table.key_id(check.limit, key);
         let mut shard = self.table.lock(id);
-        let last_plan = if is_check { None } else { shard.last_plan(id, check.limit) };
-        let limit = check.limit.or_plan(last_plan.as_deref());
-        let rule = shard.rule(id, limit, key, now)?.into_owned();
+        let rule = shard.rule(id, check.limit, key, now)?.into_owned();
         let reserved = if is_check { reserved(&rule, check.priority)? } else { 0 };
-        if rule.rate().is_fixed() || rule.is_concurrency() || is_check && rule.banned_until().is_some() {
+        // a dry run that counts all requests has counted its refusal
+        let is_counted = matches!(op, StoreOp::ChargeRefused(_)) && rule.counts_all();
+        if !rule.has_counts() || rule.is_concurrency() || is_check && rule.banned_until().is_some() || is_counted {
             return Ok(None);
         }
         // as without a store, a flood of peeks and mistakes can't evict other keys
         let needs_entry = match op {
-            StoreOp::Check => cost > 0 && !rule.can_never_grant(cost, reserved),
+            StoreOp::Check => cost > 0 && (rule.counts_all() || !rule.can_never_grant(cost, reserved)),
             _ => op.takes() || matches!(op, StoreOp::RefundLease { .. }),
         };
         let compare = match episode.replaces {
@@ -77,13 +78,16 @@ impl Limiter {
             answered: 0,
             owed: 0,
             reset: 0,
-            mark: if op == StoreOp::Reset { now.wall_millis() } else { 0 },
+            least: 0,
+            imported: 0,
+            mark: if op == StoreOp::Reset { now.wall_millis() + 1 } else { 0 },
             receipt: None,
             account: None,
             episode,
         };
         if needs_entry || shard.index_of(id).is_some() {
-            let index = shard.locate(id, limit, key, now)?;
+            let (index, rule) = locate(&mut shard, (id, key), &query.rule, false, now)?;
+            query.rule = rule;
             shard.at(index, now).complete_query(&mut query, self.silent_since(), now);
         }
         Ok(Some(query))
@@ -127,6 +131,7 @@ impl Limiter {
     ) -> Result<Decision, CheckError> {
         let Answer { query, reply, .. } = answer;
         let is_too_large = query.cost > 0 && query.rule.can_never_grant(query.cost, query.reserved);
+        let is_too_large = is_too_large && !query.rule.rate().is_fixed();
         let reason = (!reply.granted).then_some(if is_too_large { Reason::TooLarge } else { Reason::OverLimit });
         let mut decision = self.result_of(query, reply, reason, now).decision;
         let is_spared = !is_batch_granted && reason.is_none();
@@ -138,6 +143,11 @@ impl Limiter {
                 entry.slice.demand.add(now.at, query.cost);
             }
             entry.note_decision(&decision, attempt.reason(), now.at);
+        }
+        if query.cost == 0
+            && shard.index_of(query.key).is_none_or(|index| !shard.has_rule(index, limit_of(&query.rule)))
+        {
+            shard.note_peek(query.key, &query.rule, now);
         }
         let (tally, enforced) = (shard.catalog().tally(&query.rule), query.rule.spec().enforce);
         if is_spared {
@@ -181,7 +191,9 @@ impl Limiter {
         let id = self.table.key_id(check.limit, check.key);
         let mut shard = self.table.lock(id);
         let request = Request { check, id, now, attempt: Attempt::First, summary: self.summary.at(now.at) };
-        let Some((decision, tally, enforced)) = self.check_without_entry(&shard, &request)? else { return Ok(None) };
+        let Some((decision, tally, enforced)) = self.check_without_entry(&mut shard, &request)? else {
+            return Ok(None);
+        };
         match attempt {
             Some(attempt) if decision.reason.is_none() => {
                 shard.tallies().undo(tally, attempt.reason(), enforced);
@@ -203,18 +215,22 @@ impl Limiter {
         // the peers have to hear of a change, even if this node did not know the key
         let is_news = self.clustered && (reply.taken != 0 || is_reset && !shard.is_full());
         // the limit may have been removed or blocked meanwhile
-        let is_fixed = shard.rule(id, limit, key, now).map(|rule| rule.rate().is_fixed());
+        let is_fixed = shard.rule(id, limit, key, now).map(|rule| !rule.has_counts());
         if is_fixed != Ok(false) || shard.index_of(id).is_none() && reply.taken <= 0 && !is_news {
             shard.find_untouched(id).into_iter().for_each(|entry| entry.undo_query(query));
             return is_fixed.map(|_| None);
         }
-        let index = shard.locate(id, limit, key, now)?;
+        let changes = reply.taken != 0 || !matches!(query.op, StoreOp::Check | StoreOp::Try | StoreOp::Read);
+        let (index, _) = locate(shard, (id, key), &query.rule, changes, now)?;
         let entry = shard.at(index, now);
-        let is_new_reset = is_reset && reply.mark > entry.last_reset().mark;
+        let is_new_reset = (is_reset || !self.clustered) && reply.mark > entry.last_reset().mark;
         let follows = is_new_reset || entry.lacks_reset(reply.mark, &query.episode, now);
-        if let Some(stage) = query.episode.reset_stage.filter(|_| follows) {
-            // otherwise the reset would cancel this grant when it arrives from the peer
-            entry.repeat_reset(reply.mark, stage, now);
+        if follows {
+            match query.episode.reset_stage {
+                // otherwise the reset would cancel this grant when it arrives from the peer
+                Some(stage) => entry.repeat_reset(reply.mark, stage, now),
+                None => _ = entry.follow_reset(reply.mark, Nanos::ZERO, now),
+            }
             shard.note_urgent(id);
         }
         let entry = shard.at(index, now);
@@ -248,6 +264,29 @@ impl Limiter {
             decision.delay = rule.fill().time_for(rule.whole(), queued);
         }
         let refunded = reply.taken.min(0).unsigned_abs();
-        StoreResult { decision, level: levels.total.as_f64(), refunded, wall: reply.wall }
+        let used = rule.capacity().saturating_sub_signed(levels.total.floor());
+        StoreResult { decision, used, level: levels.total.as_f64(), refunded, wall: reply.wall }
     }
+}
+
+/// Finds or makes the entry for a request under `rule`, and returns it with the request's rule as it applies to that
+/// entry. A request that names another plan gives it to the entry only if it `changes` the count.
+fn locate(
+    shard: &mut Shard,
+    (id, key): (KeyId, &str),
+    rule: &Arc<Rule>,
+    changes: bool,
+    now: Now,
+) -> Result<(EntryIndex, Arc<Rule>), CheckError> {
+    let limit = limit_of(rule);
+    let may_differ = shard.index_of(id).is_some_and(|index| !shard.has_rule(index, limit));
+    if may_differ
+        && !changes
+        && rule.origin() == Origin::Configured
+        && let Some((copy, index)) = shard.preview(id, rule, key, now).zip(shard.index_of(id))
+    {
+        return Ok((index, copy.rule));
+    }
+    let index = shard.locate(id, limit, key, now)?;
+    Ok((index, Arc::clone(&shard.at(index, now).rule)))
 }

@@ -137,6 +137,10 @@ pub struct StoreQuery {
     /// The mark of a reset that the store may have missed, or 0. A mark is about the wall-clock time of its reset, in
     /// milliseconds since the Unix epoch.
     pub reset: u64,
+    /// The usage to which an import has raised the key, or 0. It includes [`Self::owed`].
+    pub least: u64,
+    /// The [`Account::least`] that the query settles.
+    pub(crate) imported: u64,
     /// For [`StoreOp::Reset`], the lowest mark that the reset may get. Otherwise the last mark that the store has told.
     pub mark: u64,
     /// `None` if the store keeps no receipt for the key.
@@ -171,6 +175,8 @@ pub struct StoreResult {
     pub decision: Decision,
     /// The tokens that are left. Negative if the key is in debt.
     pub level: f64,
+    /// The tokens that are used. An unlimited key has them only here.
+    pub used: u64,
     /// The tokens that the request has given back.
     pub refunded: u64,
     /// The store's wall clock, see [`StoreReply::wall`].
@@ -212,8 +218,10 @@ pub struct Account {
     pub(crate) questions: u32,
     /// See [`StoreQuery::reset`].
     pub(crate) reset: u64,
-    /// Whether this node has made a refund or a reset without the store. The entry must stay until the store has it.
-    pub(crate) has_given_back: bool,
+    /// See [`StoreQuery::least`].
+    pub(crate) least: u64,
+    /// Whether this node has made a refund, a reset or an import without the store. The entry must stay until the store has it.
+    pub(crate) is_urgent: bool,
     /// When the newest response arrived, and the store's wall clock in it.
     pub(crate) answered: Option<(Instant, u64)>,
     /// The [`StoreReply::mark`] in that response.

@@ -77,11 +77,13 @@ struct Trial {
 
 fn limits() -> String {
     let limit = |algorithm: &str| {
-        let period = if algorithm == "calendar-window" { "100 years" } else { "365d" };
+        let (period, shorter) =
+            if algorithm == "calendar-window" { ("100 years", "50 years") } else { ("365d", "300d") };
         format!(
             "[[limit]]\nname = \"{algorithm}\"\nalgorithm = \"{algorithm}\"\nrate = \"{CAPACITY}/{period}\"\n\
              accuracy = \"strict\"\nconfirm_wait = \"1s\"\nlease_ttl = \"1h\"\n\
-             [[limit.plan]]\nname = \"gold\"\nrate = \"{GOLD}/{period}\"\n"
+             [[limit.plan]]\nname = \"gold\"\nrate = \"{GOLD}/{period}\"\n\
+             [[limit.plan]]\nname = \"short\"\nrate = \"{GOLD}/{shorter}\"\n"
         )
     };
     let fixed = "[[limit]]\nname = \"open\"\nrate = \"unlimited\"\n[[limit]]\nname = \"closed\"\nrate = \"0/s\"\n";
@@ -114,7 +116,8 @@ impl Trial {
     fn new_account(&mut self) -> Account {
         self.keys_made += 1;
         let algorithm = *ALGORITHMS.choose(&mut self.chance).unwrap();
-        let (is_inline, has_plan) = (self.chance.random_ratio(1, 6), self.chance.random_ratio(1, 4));
+        let is_inline = self.chance.random_ratio(1, 6);
+        let plan = *[None, None, None, None, Some("gold"), Some("short")].choose(&mut self.chance).unwrap();
         let inline =
             json!({"name": "own", "algorithm": algorithm, "rate": format!("{CAPACITY}/365d"), "accuracy": "strict"});
         // a request can't define how long it waits for peers
@@ -123,8 +126,9 @@ impl Trial {
         let kinds = Kind::ALL.choose_multiple(&mut self.chance, how_many).copied().chain([Kind::Check]).collect();
         let home = self.chance.random_range(0..self.daemons.len());
         let limit = if is_inline { inline } else { json!(algorithm) };
-        let account = Account::new(limit, format!("k{}", self.keys_made), has_plan && !is_inline, kinds, home);
-        Account { stays_home: self.chance.random_ratio(1, 4), ..account }
+        let account = Account::new(limit, format!("k{}", self.keys_made), plan.filter(|_| !is_inline), kinds, home);
+        // the plan `short` has a count of its own, and a reset finds it by the key's last check at the node
+        Account { stays_home: self.chance.random_ratio(1, 4) || plan == Some("short"), ..account }
     }
 
     /// Sends random requests. Some keys are new, unless no node could know them.
@@ -194,6 +198,7 @@ async fn run(layout: Layout) {
             trial.fault().await;
         }
         trial.send_everywhere(Kind::Peek).await;
+        trial.compare_lists().await;
         trial.send_everywhere(Kind::Drain).await;
         trial.failures.into_iter().map(|failure| format!("seed {seed}: {failure}")).collect::<Vec<_>>()
     };

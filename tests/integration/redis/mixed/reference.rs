@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
-/// The capacity of every limit, and of its plan `gold`.
+/// The capacity of every limit, and of its plans.
 pub const CAPACITY: i64 = 1000;
 pub const GOLD: i64 = 2000;
 
@@ -26,6 +26,8 @@ pub enum Kind {
     Each,
     /// A check, a charge and a peek in one pipeline of the Redis protocol.
     Pipeline,
+    /// An import of usage, under a metered limit.
+    Import,
     /// A charge of nothing. The node then knows the key's count.
     Touch,
     /// A check of all that is left.
@@ -34,7 +36,7 @@ pub enum Kind {
 
 impl Kind {
     /// The kinds that are sent at random.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Check,
         Self::Peek,
         Self::Charge,
@@ -46,6 +48,7 @@ impl Kind {
         Self::All,
         Self::Each,
         Self::Pipeline,
+        Self::Import,
     ];
 }
 
@@ -62,8 +65,8 @@ pub struct Account {
     /// The limit's name, or the rule that the requests define.
     pub limit: Value,
     pub key: String,
-    /// Whether the requests name the plan `gold`.
-    pub has_plan: bool,
+    /// The plan that the requests name.
+    pub plan: Option<&'static str>,
     pub kinds: Vec<Kind>,
     /// The node that gets the requests while the nodes are apart.
     pub home: usize,
@@ -76,12 +79,12 @@ pub struct Account {
 }
 
 impl Account {
-    pub fn new(limit: Value, key: String, has_plan: bool, kinds: Vec<Kind>, home: usize) -> Self {
-        let capacity = if has_plan { GOLD } else { CAPACITY };
+    pub fn new(limit: Value, key: String, plan: Option<&'static str>, kinds: Vec<Kind>, home: usize) -> Self {
+        let capacity = if plan.is_some() { GOLD } else { CAPACITY };
         Self {
             limit,
             key,
-            has_plan,
+            plan,
             kinds,
             home,
             stays_home: false,
@@ -94,8 +97,8 @@ impl Account {
 
     pub fn body(&self, cost: i64) -> Value {
         let mut body = json!({"limit": self.limit, "key": self.key, "cost": cost});
-        if self.has_plan {
-            body["plan"] = json!("gold");
+        if let Some(plan) = self.plan {
+            body["plan"] = json!(plan);
         }
         body
     }
@@ -139,7 +142,7 @@ impl Account {
 
 impl fmt::Display for Account {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let plan = if self.has_plan { " with a plan" } else { "" };
+        let plan = self.plan.map(|plan| format!(" with the plan {plan}")).unwrap_or_default();
         write!(f, "{} under {}{plan}: {}", self.key, self.limit, self.history.join(", "))
     }
 }

@@ -15,6 +15,9 @@ use crate::harness::daemon::Daemon;
 /// Counts reach a peer within this time, even on a busy machine.
 const SPREAD_MAX: Duration = Duration::from_secs(10);
 
+/// The limit that keeps usage for billing.
+const METERED: &str = "calendar-window";
+
 /// The error says which response was wrong.
 type Outcome<T = ()> = Result<T, String>;
 
@@ -74,6 +77,14 @@ impl Trial {
             Kind::State if account.limit.is_string() => {
                 compare(&state(daemon, account).await, &json!({"used": account.used}))
             }
+            // in a partition, a node can't know how much of the imported usage its peers have counted
+            Kind::Import if account.limit == METERED && self.is_whole() => {
+                self.await_row(account, daemon).await?;
+                account.used = account.used.max(2 * cost);
+                let (path, used) =
+                    (format!("/v1/usage/{METERED}/{}", account.key), json!({"used": 2 * cost, "plan": account.plan}));
+                daemon.client().put(&path, &used).await.map(drop).map_err(|error| error.to_string())
+            }
             Kind::Lease => self.lease(account, cost, node).await,
             Kind::All if !is_apart => self.all_or_none(account, cost, node).await,
             // the nodes decide a check that waits for peers after the later ones
@@ -97,6 +108,39 @@ impl Trial {
             }
         }
         Ok(())
+    }
+
+    fn is_whole(&self) -> bool {
+        self.layout != Layout::Fallback || self.phase == Phase::Peers
+    }
+
+    /// Waits until a node of a cluster lists the key's usage.
+    async fn await_row(&self, account: &Account, daemon: &Daemon) -> Outcome {
+        let deadline = Instant::now() + SPREAD_MAX;
+        if self.layout == Layout::OnlyRedis {
+            return Ok(());
+        }
+        loop {
+            let list = daemon.get(&format!("/v1/usage/{METERED}")).await;
+            let rows = list["usage"].as_array().unwrap().iter().filter(|row| row["key"] == account.key);
+            let used: i64 = rows.map(|row| row["used"].as_i64().unwrap()).sum();
+            if used == account.used {
+                return Ok(());
+            } else if Instant::now() > deadline {
+                return Err(format!("{} lists {used}, not {}", daemon.name, account.used));
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// Every node must list what each metered key has used.
+    pub(super) async fn compare_lists(&mut self) {
+        for account in self.accounts.iter().filter(|account| account.limit == METERED) {
+            for daemon in &self.daemons {
+                let listed = self.await_row(account, daemon).await;
+                self.failures.extend(listed.err().map(|wrong| format!("{account}\n    {wrong}")));
+            }
+        }
     }
 
     fn compare_check(&self, account: &mut Account, cost: i64, response: &Value) -> Outcome {
@@ -167,7 +211,7 @@ async fn pipeline(daemon: &Daemon, account: &mut Account, cost: i64) -> Outcome 
     let config = redis::AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(None);
     let mut connection = client.get_multiplexed_async_connection_with_config(&config).await.unwrap();
     let (mut commands, limit) = (redis::pipe(), account.limit.as_str().unwrap());
-    let plan: &[&str] = if account.has_plan { &["PLAN", "gold"] } else { &[] };
+    let plan = &account.plan.map_or_else(Vec::new, |plan| vec!["PLAN", plan]);
     commands.cmd("SPILLGATE.CHECK").arg(limit).arg(&account.key).arg(cost).arg(plan);
     commands.cmd("SPILLGATE.CHARGE").arg(limit).arg(&account.key).arg(25);
     commands.cmd("SPILLGATE.CHECK").arg(limit).arg(&account.key).arg(0).arg(plan);

@@ -1,6 +1,6 @@
 //! What a key's entry exchanges with a central store.
 
-use super::Entry;
+use super::{Entry, Flag};
 use crate::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::amount::Amount;
 use crate::store::{Account, Compare, Episode, Receipt, StoreOp, StoreQuery, StoreReply, StoreUsage};
@@ -57,16 +57,18 @@ impl Entry {
         let (episode, granted) = (query.episode, self.granted.cast_signed());
         let known = StoreUsage::of(self.known(), &self.rule, now);
         let (has_receipt, mark) = (episode.server > 0 && self.rule.is_slow(), self.last_reset().mark);
-        query.rule = std::sync::Arc::clone(&self.rule);
+        let missing = self.missing(now).ceil();
         let account = self.open_account(&episode, heard, now);
         let uncounted = granted.wrapping_sub(account.counted);
         query.owed = uncounted.wrapping_sub(std::mem::replace(&mut account.under_way, uncounted));
         (account.questions, account.server) = (account.questions + 1, episode.server);
         (query.account, query.known) = (Some(account.id), known.less(uncounted));
-        query.compare = compare(account, &episode, has_receipt);
+        // the period of an import may have ended meanwhile
+        (query.compare, query.least) = (compare(account, &episode, has_receipt), account.least.min(missing));
         query.answered = account.answered.filter(|_| account.is_adopted).map_or(0, |(_, wall)| wall);
+        query.imported = account.least;
         // a peer's reset matters here only if it separates the owed tokens from the earlier ones
-        if account.has_given_back || query.owed != 0 || query.compare == Compare::Replace {
+        if account.is_urgent || query.owed != 0 || query.compare == Compare::Replace {
             query.reset = account.reset;
         }
         query.mark = if query.op == StoreOp::Reset { query.mark.max(mark.saturating_add(1)) } else { account.mark };
@@ -81,7 +83,7 @@ impl Entry {
         let may_be_lost = lost.zip(answered).is_some_and(|(lost, (at, _))| at >= lost) && self.rule.is_slow();
         let account = self.account_in(episode, heard, now);
         let owed = self.granted.cast_signed().wrapping_sub(account.counted).wrapping_sub(account.under_way);
-        account.has_given_back || may_be_lost || owed < 0 || owed > 0 && !self.is_full(now)
+        account.is_urgent || may_be_lost || owed < 0 || owed > 0 && !self.is_full(now)
     }
 
     /// Makes the tokens of `query` owed again, because the store may not have received the query.
@@ -110,7 +112,8 @@ impl Entry {
         if reply.mark >= account.reset || account.reset == query.reset {
             account.reset = 0;
         }
-        account.has_given_back &= account.reset > 0 || granted.wrapping_sub(account.counted) < 0;
+        account.least = if query.imported == account.least { 0 } else { account.least };
+        account.is_urgent &= account.reset > 0 || account.least > 0 || granted.wrapping_sub(account.counted) < 0;
         account.round = if is_catching_up { account.round } else { Some(round) };
         let is_later = |(_, wall): (Instant, u64)| (1..CLOCK_TOLERANCE.0).contains(&wall.saturating_sub(reply.wall));
         let is_newest = server > account.receipt.0 || !account.answered.is_some_and(is_later);
@@ -130,25 +133,39 @@ impl Entry {
     pub fn note_reset(&mut self, mark: u64) {
         let granted = self.granted.cast_signed();
         if let Some(account) = self.account_mut() {
-            (account.counted, account.reset) = (granted.wrapping_sub(account.under_way), mark);
+            (account.counted, account.reset, account.least) = (granted.wrapping_sub(account.under_way), mark, 0);
         }
     }
 
     /// Records that this node has refunded `tokens` without the store, or has reset the key.
     pub fn note_given_back(&mut self, tokens: u64) {
         if let Some(account) = self.account_mut() {
-            (account.counted, account.has_given_back) = (account.counted.wrapping_add_unsigned(tokens), true);
+            (account.counted, account.is_urgent) = (account.counted.wrapping_add_unsigned(tokens), true);
         }
     }
 
-    /// Lets the entry go although the store has not heard of its refunds and resets.
-    pub fn forget_given_back(&mut self) {
-        self.account_mut().into_iter().for_each(|account| account.has_given_back = false);
+    /// Records that an import has raised the usage to `used`.
+    pub fn note_import(&mut self, used: u64) {
+        if let Some(account) = self.account_mut() {
+            (account.least, account.is_urgent) = (account.least.max(used), true);
+        }
     }
 
-    /// Whether no query waits for a response, and the store has heard of all refunds and resets.
+    /// Records that another count with `granted` tokens of this node was added. The store gets the new total instead.
+    pub(super) fn note_merged(&mut self, granted: u64) {
+        if let Some(account) = self.account_mut() {
+            (account.counted, account.round) = (account.counted.wrapping_add_unsigned(granted), None);
+        }
+    }
+
+    /// Lets the entry go although the store has not heard of its refunds, resets and imports.
+    pub fn forget_urgency(&mut self) {
+        self.account_mut().into_iter().for_each(|account| account.is_urgent = false);
+    }
+
+    /// Whether no query waits for a response, and the store has heard of all refunds, resets and imports.
     pub(super) fn is_account_settled(&self) -> bool {
-        self.account().is_none_or(|account| account.questions == 0 && !account.has_given_back)
+        self.account().is_none_or(|account| account.questions == 0 && !account.is_urgent)
     }
 
     /// Whether the store's last reset is one that the peers have not been able to report yet.
@@ -189,7 +206,7 @@ impl Entry {
         }
         meter.set_span(self.level.span().unwrap_or_default());
         self.cold_mut().stored = Some(meter);
-        self.has_more_meters = true;
+        self.set(Flag::MoreMeters, true);
     }
 
     /// Prepares a refund of tokens that silent peers may have granted. A bucket that has not counted them keeps a credit
@@ -203,14 +220,14 @@ impl Entry {
     /// What is left of the whole limit according to a central store. Other nodes may then have spent tokens that this
     /// node's slice still holds.
     pub fn stored(&self) -> Option<&Meter> {
-        self.cold().filter(|_| self.has_more_meters)?.stored.as_ref()
+        self.cold().filter(|_| self.has(Flag::MoreMeters))?.stored.as_ref()
     }
 
     /// Drops the store's level, so that decisions rest on the counts again.
     pub fn forget_stored(&mut self) {
-        if self.has_more_meters {
+        if self.has(Flag::MoreMeters) {
             self.cold_mut().stored = None;
-            self.has_more_meters = self.cold_mut().next.is_some();
+            self.set(Flag::MoreMeters, self.cold().is_some_and(|cold| cold.next.is_some()));
             self.account_mut().into_iter().for_each(|account| account.is_adopted = false);
         }
     }

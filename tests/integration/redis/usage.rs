@@ -1,0 +1,139 @@
+//! Plans, top-ups, imports and lists of usage while Redis decides.
+
+use serde_json::{Value, json};
+
+use crate::harness::daemon::{Daemon, meet, start_cluster, until};
+use crate::harness::nodes::meet_behind;
+use crate::harness::redis_node::{ALWAYS, check, mode, start_with};
+use crate::harness::redis_server::Redis;
+use crate::harness::relay::Relay;
+
+const LIMITS: &str = "
+[[limit]]
+name = \"quota\"
+rate = \"100/50 years\"
+accuracy = \"strict\"
+[[limit.plan]]
+name = \"gold\"
+rate = \"1000/100 years\"
+[[limit.plan]]
+name = \"open\"
+rate = \"unlimited\"
+[[limit]]
+name = \"trial\"
+algorithm = \"fixed-window\"
+rate = \"10/300d\"
+history = 1
+enforce = false
+";
+
+async fn ask(daemon: &Daemon, key: &str, plan: Option<&str>, cost: u64) -> Value {
+    daemon.post("/v1/check", json!({"limit": "quota", "key": key, "plan": plan, "cost": cost})).await.unwrap()
+}
+
+async fn all_decide(daemons: &[Daemon], by: &str) {
+    for daemon in daemons {
+        let state = async || (mode(daemon).await, daemon.get("/v1/cluster").await["redis"]["shares"] == true);
+        until(&format!("{} decides by {by}", daemon.name), async || {
+            let (mode, shares) = state().await;
+            mode == by && (by != "redis" || !shares)
+        })
+        .await;
+    }
+}
+
+/// Waits until every node lists these rows: key, plan, used and extra.
+async fn all_list(daemons: &[Daemon], limit: &str, expected: Value) {
+    for daemon in daemons {
+        until(&format!("{} lists {expected}", daemon.name), async || {
+            let list = daemon.get(&format!("/v1/usage/{limit}")).await;
+            let brief = |row: &Value| json!([row["key"], row["plan"], row["used"], row["extra"]]);
+            let mut rows: Vec<Value> = list["usage"].as_array().unwrap().iter().map(brief).collect();
+            rows.sort_by_key(Value::to_string);
+            json!(rows) == expected
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_that_always_asks_redis_lists_what_redis_has_counted() {
+    let redis = Redis::start().await;
+    let daemons = start_cluster(2, &format!("{LIMITS}{}", redis.section(ALWAYS))).await;
+    all_decide(&daemons, "redis").await;
+    let [a, b] = [&daemons[0], &daemons[1]];
+    // a plan with another period has a count of its own, which a peek without the plan leaves alone
+    assert_eq!(ask(a, "acme", Some("gold"), 600).await["remaining"], 400);
+    assert_eq!(ask(b, "acme", None, 0).await["remaining"], 100);
+    assert_eq!(ask(b, "acme", Some("gold"), 401).await["allowed"], false);
+    // an unlimited plan and a dry run count all that they allow
+    for daemon in [a, b] {
+        assert_eq!(ask(daemon, "big", Some("open"), 5000).await["allowed"], true);
+        assert_eq!(check(daemon, "trial", "k", 8).await["allowed"], true);
+    }
+    assert_eq!(b.get("/v1/keys/quota/big").await["used"], 10_000);
+    assert_eq!(b.get("/v1/keys/trial/k").await["used"], 16);
+    let imported = a.post("/v1/usage/quota", json!({"usage": [{"key": "new", "used": 90}]})).await.unwrap();
+    assert_eq!(imported["raised"], 1);
+    assert_eq!(ask(b, "new", None, 11).await["allowed"], false);
+    a.client().put("/v1/usage/quota/new/extra", &json!({"tokens": 50})).await.unwrap();
+    until("b has the top-up", async || ask(b, "new", None, 0).await["remaining"] == 60).await;
+    assert_eq!(ask(b, "new", None, 60).await["allowed"], true);
+    assert_eq!(ask(a, "new", None, 1).await["allowed"], false);
+    let rows = json!([["acme", "gold", 600, 0], ["big", "open", 10_000, 0], ["new", null, 150, 50]]);
+    all_list(&daemons, "quota", rows).await;
+    all_list(&daemons, "trial", json!([["k", null, 16, 0]])).await;
+}
+
+#[tokio::test]
+async fn a_top_up_and_an_import_hold_while_redis_is_the_fallback() {
+    let (redis, mut relay) = (Redis::start().await, Relay::new(1));
+    let daemons = meet_behind(&mut relay, &["a", "b"], &format!("{LIMITS}{}", redis.section("timeout = \"5s\""))).await;
+    let [a, b] = [&daemons[0], &daemons[1]];
+    a.client().put("/v1/usage/quota/acme", &json!({"used": 90})).await.unwrap();
+    a.client().put("/v1/usage/quota/acme/extra", &json!({"tokens": 50})).await.unwrap();
+    all_list(&daemons, "quota", json!([["acme", null, 90, 50]])).await;
+    relay.split(&["a"], &["b"]);
+    all_decide(&daemons, "redis").await;
+    assert_eq!(ask(b, "acme", None, 45).await["remaining"], 15);
+    assert_eq!(ask(a, "acme", None, 16).await["allowed"], false);
+    a.client().put("/v1/usage/quota/late", &json!({"used": 70})).await.unwrap();
+    assert_eq!(ask(b, "late", None, 5).await["remaining"], 25);
+    relay.heal();
+    meet(&daemons).await;
+    all_list(&daemons, "quota", json!([["acme", null, 135, 50], ["late", null, 75, 0]])).await;
+}
+
+#[tokio::test]
+async fn nodes_that_share_only_redis_import_usage_and_refuse_what_needs_a_cluster() {
+    let redis = Redis::start().await;
+    let limits = format!("{LIMITS}{}", redis.section(ALWAYS));
+    let [a, b] = [start_with("a", &limits).await, start_with("b", &limits).await];
+    ask(&a, "acme", None, 40).await;
+    assert_eq!(b.client().put("/v1/usage/quota/acme", &json!({"used": 30})).await.unwrap()["used"], 40);
+    assert_eq!(b.client().put("/v1/usage/quota/acme", &json!({"used": 70})).await.unwrap()["used"], 70);
+    assert_eq!(a.get("/v1/keys/quota/acme").await["used"], 70);
+    let client = a.client();
+    let refused = [
+        client.get("/v1/usage/quota").await,
+        client.get("/v1/usage/quota/acme").await,
+        client.put("/v1/usage/quota/acme/extra", &json!({"tokens": 50})).await,
+    ];
+    for error in refused.map(|refused| refused.unwrap_err().to_string()) {
+        assert!(error.contains("need [cluster]"), "{error}");
+    }
+    assert_eq!(ask(&a, "acme", None, 0).await["remaining"], 30);
+}
+
+#[tokio::test]
+async fn a_plan_takes_over_the_count_that_an_earlier_version_has_kept_for_all_plans() {
+    let redis = Redis::start().await;
+    let daemon = start_with("a", &format!("{LIMITS}{}", redis.section(ALWAYS))).await;
+    ask(&daemon, "new", Some("gold"), 600).await;
+    let keys: Vec<String> = redis.ask(&["KEYS", "spillgate:spillgate:{new}:quota@*"]).await;
+    redis.ask::<()>(&["RENAME", &keys[0], "spillgate:spillgate:{old}:quota"]).await;
+    assert_eq!(ask(&daemon, "old", Some("gold"), 1).await["remaining"], 399);
+    // a count of the limit's own period is not the plan's
+    ask(&daemon, "free", None, 60).await;
+    assert_eq!(ask(&daemon, "free", Some("gold"), 1).await["remaining"], 999);
+}
