@@ -98,6 +98,20 @@ async fn usage_stays_when_a_window_in_redis_gets_another_period() {
 }
 
 #[tokio::test]
+async fn what_was_granted_without_redis_in_an_earlier_window_does_not_count_in_this_one() {
+    let redis = Redis::start().await;
+    let limit = "[[limit]]\nname = \"api\"\nalgorithm = \"fixed-window\"\nrate = \"100/2s\"\n";
+    let daemons = [start_with("a", &format!("{limit}{}", redis.section(ALWAYS))).await];
+    redis.ask::<()>(&["ACL", "SETUSER", "default", "-eval", "-evalsha"]).await;
+    all_decide(&daemons, "degraded").await;
+    check(&daemons[0], "api", "k", 60).await;
+    until("the window ends", async || check(&daemons[0], "api", "k", 0).await["remaining"] == 100).await;
+    redis.ask::<()>(&["ACL", "SETUSER", "default", "+eval", "+evalsha"]).await;
+    all_decide(&daemons, "redis").await;
+    assert_eq!(check(&daemons[0], "api", "k", 1).await["remaining"], 99);
+}
+
+#[tokio::test]
 async fn an_expired_lease_is_refunded_in_redis() {
     let redis = Redis::start().await;
     let [a, b] = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];

@@ -188,7 +188,8 @@ impl Rule {
     /// Tells the counts of one key apart, see [`crate::key::KeyId::of_count`]. It is 0 for the key's main count. A plan
     /// that a request names has a count of its own if its windows have another period than the key's main count.
     #[inline]
-    pub(crate) const fn count_tag(&self) -> u64 {
+    #[must_use]
+    pub const fn count_tag(&self) -> u64 {
         self.count_tag
     }
 

@@ -226,6 +226,8 @@ pub struct Account {
     pub(crate) answered: Option<(Instant, u64)>,
     /// The [`StoreReply::mark`] in that response.
     pub(crate) mark: u64,
+    /// Whether that response had used tokens.
+    pub(crate) was_used: bool,
     /// Whether the node has adopted the usage in that response.
     pub(crate) is_adopted: bool,
     /// The server of the newest response, and its [`Receipt::sum`].

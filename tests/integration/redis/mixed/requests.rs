@@ -47,8 +47,8 @@ impl Trial {
         let is_passed_on = kind == Kind::Refund && self.phase != Phase::Redis && self.layout != Layout::OnlyRedis;
         let cost = if is_passed_on { cost.min(account.used) } else { cost };
         let (daemon, mut body, is_apart) = (&self.daemons[node], account.body(cost), self.phase == Phase::Apart);
-        if kind == Kind::Drain {
-            // the last tokens may take several searches at the peers
+        if matches!(kind, Kind::Check | Kind::Lease | Kind::Drain) && self.phase == Phase::Peers {
+            // a search at the peers may be slow on a busy machine
             body["wait_ms"] = json!(5000);
         }
         account.history.push(format!("{kind:?} {cost} at {}", daemon.name));

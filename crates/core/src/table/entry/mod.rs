@@ -168,11 +168,10 @@ impl Entry {
     /// Frees the state that few keys need, if it holds nothing.
     pub fn shrink(&mut self) {
         let is_empty = |cold: &mut Box<ColdState>| {
-            let ColdState { pending, refunded, reset, named_at, foreign, next, owed, credit, account, stored } =
-                &**cold;
+            let ColdState { pending, reset, named_at, foreign, next, owed, credit, account, stored } = &**cold;
             let has_meters = next.is_some() || stored.is_some() || account.is_some();
             let has_counts = !pending.is_empty() || !foreign.is_empty() || (owed.1, credit.0) != Default::default();
-            !has_meters && !has_counts && reset.is_none() && (*refunded, *named_at) == (0, 0)
+            !has_meters && !has_counts && reset.is_none() && *named_at == 0
         };
         self.shared.iter_mut().for_each(|shared| drop(shared.cold.take_if(is_empty)));
     }

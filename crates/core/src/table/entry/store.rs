@@ -58,7 +58,13 @@ impl Entry {
         let known = StoreUsage::of(self.known(), &self.rule, now);
         let (has_receipt, mark) = (episode.server > 0 && self.rule.is_slow(), self.last_reset().mark);
         let missing = self.missing(now).ceil();
+        let used = (self.rule.whole() - self.levels(now).total).ceil().cast_signed();
+        let is_capped = self.rule.algorithm().windowed() && !self.has_refunds();
         let account = self.open_account(&episode, heard, now);
+        if is_capped && granted.wrapping_sub(account.counted) > used.max(account.under_way) {
+            // the other tokens were granted in a window that has ended
+            account.counted = granted.wrapping_sub(used.max(account.under_way));
+        }
         let uncounted = granted.wrapping_sub(account.counted);
         query.owed = uncounted.wrapping_sub(std::mem::replace(&mut account.under_way, uncounted));
         (account.questions, account.server) = (account.questions + 1, episode.server);
@@ -83,7 +89,12 @@ impl Entry {
         let may_be_lost = lost.zip(answered).is_some_and(|(lost, (at, _))| at >= lost) && self.rule.is_slow();
         let account = self.account_in(episode, heard, now);
         let owed = self.granted.cast_signed().wrapping_sub(account.counted).wrapping_sub(account.under_way);
-        account.is_urgent || may_be_lost || owed < 0 || owed > 0 && !self.is_full(now)
+        account.is_urgent || may_be_lost || owed < 0 || owed > 0 && (!self.is_full(now) || self.has_refunds())
+    }
+
+    /// Whether a peer may have refunded tokens that this node still owes the store.
+    fn has_refunds(&self) -> bool {
+        self.slots().iter().any(|slot| slot.counted.refunded > 0)
     }
 
     /// Makes the tokens of `query` owed again, because the store may not have received the query.
@@ -120,6 +131,7 @@ impl Entry {
         if is_newest {
             (account.answered, account.is_adopted) = (Some((now, reply.wall)), false);
             (account.receipt, account.mark) = ((server, reply.receipt), reply.mark);
+            account.was_used = reply.used != reply.used.less(1);
         }
         is_newest
     }
@@ -242,7 +254,7 @@ fn is_after(mark: u64, instant: Option<Instant>, now: Now) -> bool {
 fn compare(account: &Account, episode: &Episode, has_receipt: bool) -> Compare {
     match account.answered {
         // the store had the key, so it has lost it if it is missing now
-        Some(_) if episode.is_catching_up && !has_receipt => Compare::IfMissing,
+        Some(_) if episode.is_catching_up && account.was_used && !has_receipt => Compare::IfMissing,
         _ if episode.is_catching_up => Compare::Never,
         _ if account.round == Some(episode.round) => Compare::IfMissing,
         Some(_) if episode.restores && account.is_adopted => Compare::Restore,
