@@ -81,7 +81,7 @@ fn limits() -> String {
             if algorithm == "calendar-window" { ("100 years", "50 years") } else { ("365d", "300d") };
         format!(
             "[[limit]]\nname = \"{algorithm}\"\nalgorithm = \"{algorithm}\"\nrate = \"{CAPACITY}/{period}\"\n\
-             accuracy = \"strict\"\nconfirm_wait = \"1s\"\nlease_ttl = \"1h\"\n\
+             accuracy = \"strict\"\nconfirm_wait = \"3s\"\nlease_ttl = \"1h\"\n\
              [[limit.plan]]\nname = \"gold\"\nrate = \"{GOLD}/{period}\"\n\
              [[limit.plan]]\nname = \"short\"\nrate = \"{GOLD}/{shorter}\"\n"
         )
