@@ -35,6 +35,8 @@ pub enum Kind {
     NoSettings,
     /// The limit keeps no usage.
     NotMetered,
+    /// The request can't work for nodes that share only Redis.
+    NeedsCluster,
     /// The route doesn't support the method.
     MethodNotAllowed,
     /// The body did not arrive in time.
@@ -76,6 +78,7 @@ impl Kind {
             Self::UnknownRule => ("urn:spillgate:problem:unknown-rule", "Unknown rule", StatusCode::NOT_FOUND),
             Self::NoSettings => ("urn:spillgate:problem:no-settings", "No settings", StatusCode::NOT_FOUND),
             Self::NotMetered => ("urn:spillgate:problem:not-metered", "Not metered", StatusCode::CONFLICT),
+            Self::NeedsCluster => ("urn:spillgate:problem:needs-cluster", "Needs a cluster", StatusCode::CONFLICT),
             Self::MethodNotAllowed => {
                 ("urn:spillgate:problem:method-not-allowed", "Method not allowed", StatusCode::METHOD_NOT_ALLOWED)
             }

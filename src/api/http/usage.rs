@@ -28,6 +28,10 @@ const EXTRA: &str = "/extra";
 const PATIENCE: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
+const NEEDS_CLUSTER: &str = "rows of usage and top-ups need [cluster]: Redis keeps neither, so a node that shares only \
+    Redis does not know what the others have counted or were given; add [cluster] to the configuration, even for one \
+    node, or read a key's running usage with GET /v1/keys/{limit}/{key}";
+
 schemas::members! {
     tokens = schemas::number(0, CAPACITY_MAX);
 }
@@ -112,8 +116,12 @@ impl Api {
         }
     }
 
-    /// Refuses to read usage while the node's table is incomplete, because rows would be missing.
+    /// Refuses to read usage while the node's table is incomplete, because rows would be missing. The table of a node that
+    /// shares only Redis is never complete.
     pub(super) fn refuse_without_table(&self) -> Result<u64, Problem> {
+        if self.driver.shares_only_store() {
+            return Err(Problem::new(Kind::NeedsCluster, NEEDS_CLUSTER));
+        }
         let detail = "the node is joining its cluster, and does not have all usage yet; try again, or ask another node";
         self.driver.node().origin().map(|origin| origin.run).ok_or_else(|| Problem::new(Kind::Joining, detail))
     }
@@ -127,6 +135,8 @@ impl Api {
 
     /// Raises the usage of keys, and waits for a recount to end if there is one. An error has the index of its key.
     fn import(&self, limit: &str, keys: &[Import<'_>]) -> Result<usize, (usize, UsageError)> {
+        let runtime = tokio::runtime::Handle::current();
+        runtime.block_on(self.driver.before_import(limit, keys));
         let (node, begun, mut raised) = (self.driver.node(), Instant::now(), 0);
         let result = loop {
             match node.metering().import(limit, keys, self.driver.now(), &mut raised) {
@@ -135,6 +145,12 @@ impl Api {
             }
         };
         self.driver.send_changes();
+        let imported = match &result {
+            Ok(()) => keys,
+            Err((index, UsageError::Unavailable)) => &keys[..*index],
+            Err(_) => &[],
+        };
+        runtime.block_on(self.driver.after_import(limit, imported));
         result.map(|()| raised)
     }
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use parking_lot::MutexGuard;
+
 use super::Leases;
 use super::context::Context;
 use super::registry::Lease;
@@ -11,7 +13,8 @@ use crate::key::{KeyId, fnv};
 use crate::lease::LeaseId;
 use crate::limit::{Origin, Rule};
 use crate::requests::PendingRefund;
-use crate::table::{Entry, EntryIndex, Shard};
+use crate::store::{Settlement, StoreOp, StoreResult};
+use crate::table::{Entry, EntryIndex, Shard, Table};
 use crate::time::{Nanos, Now};
 
 /// A refund for another node's lease waits for the counts of the lease's grant, until the lease is this old.
@@ -19,49 +22,90 @@ const COUNTS_AWAITED: Nanos = Nanos::from_secs(60);
 
 impl Leases {
     /// Charges or refunds the part of a lease's cost that has not been booked. Only the lease's keeper may call this.
+    /// While a central store decides, the booking waits until the store has counted it.
     pub(super) fn book(&mut self, cx: &mut Context<'_>, id: LeaseId, now: Now) {
-        let run = cx.peers.membership().run_id();
-        let Some(lease) = self.registry.get_mut(id) else { return };
-        let unbooked = lease.unbooked(now.at);
-        let before = lease.clone();
-        if before.record.run != run && precedes_its_grant(cx, &before, unbooked.refunded, now) {
+        let Some(lease) = self.registry.get(id).filter(|_| !self.at_store.contains_key(&id)) else { return };
+        let (unbooked, record) = (lease.unbooked(now.at), &lease.record);
+        if record.run != cx.peers.membership().run_id() && precedes_its_grant(cx, lease, unbooked.refunded, now) {
             return;
         }
+        let (rule, due) = due(cx, lease, unbooked, now);
+        if !cx.limiter.store_decides() || due == Counted::default() {
+            return self.count_booking(cx, id, unbooked, due, now);
+        }
+        let part = if rule.has_same_parts(&lease.rule) { record.part } else { u64::MAX };
+        let refund = StoreOp::RefundLease { part, granted: record.granted / 1_000_000 };
+        let (op, cost) = if due.granted > 0 { (StoreOp::ChargeLease, due.granted) } else { (refund, due.refunded) };
+        let settlement = Settlement { lease: id, rule, key: Arc::clone(&record.key), op, cost, unbooked };
+        self.at_store.insert(id, Some(settlement));
+        self.outcomes.has_settlements = true;
+    }
+
+    /// The settlements that have begun to wait for a central store since the last call.
+    pub fn take_settlements(&mut self) -> Vec<Settlement> {
+        self.at_store.values_mut().filter_map(Option::take).collect()
+    }
+
+    /// Books a settlement that has waited for a central store. A charge that the store has counted is in this node's
+    /// counts already.
+    pub fn book_settlement(&mut self, cx: &mut Context<'_>, of: &Settlement, stored: Option<&StoreResult>, now: Now) {
+        let due = match stored {
+            Some(stored) => Counted { granted: 0, refunded: stored.refunded },
+            None if of.op.takes() => Counted::grant(of.cost),
+            None => Counted { granted: 0, refunded: of.cost },
+        };
+        self.at_store.remove(&of.lease);
+        self.count_booking(cx, of.lease, of.unbooked, due, now);
+        self.review(cx, of.lease, now);
+    }
+
+    /// Notes `unbooked` as booked in the lease's record, and adds `due` to the key's running counts.
+    fn count_booking(&mut self, cx: &mut Context<'_>, id: LeaseId, unbooked: Counted, due: Counted, now: Now) {
+        let run = cx.peers.membership().run_id();
+        let Some(lease) = self.registry.get_mut(id) else { return };
         if !lease.record.book(fnv(run.number, run.node.bytes()), unbooked) {
             return;
         }
+        let lease = lease.clone();
         self.registry.log(id);
-        self.outcomes.booked.push((before.key, Arc::clone(&before.rule), Arc::clone(&before.record.key)));
-        let (record, mut shard) = (&before.record, cx.table().lock(before.key));
-        let (key, of) = count_of(&mut shard, &before, unbooked.granted > 0, now);
-        // the key may have got another plan since the lease was granted
-        let rule = shard.entry(key).map_or_else(|| Arc::clone(&of), |entry| Arc::clone(&entry.rule));
-        let index = shard.index_for(key, &rule, now);
+        let (mut shard, index, of) = locate(cx.table(), &lease, unbooked, now);
         let entry = shard.at(index, now);
-        let is_cancelled = record.granted < entry.cancelled_until(&of, record.part);
-        let ended = entry.ended_for(&of, record.part, now);
-        let is_in_window =
-            !is_cancelled && ended.is_none() && entry.counts_in(&of, record.part, record.window_end, now);
-        if unbooked.granted > 0 {
-            // an earlier refund did not go to the current window, so this window pays only what exceeds the estimate
-            let beyond = before.due_cost(now.at).saturating_sub(record.cost);
-            let cost = if is_in_window { unbooked.granted } else { unbooked.granted.min(beyond) };
-            let levels = shard.at(index, now).levels(now);
-            shard.grant(index, cost, Amount::tokens(cost), levels, now);
+        let (key, is_cancelled) = (entry.key, lease.record.granted < entry.cancelled_until(&of, lease.record.part));
+        self.outcomes.booked.push(key);
+        if due.granted > 0 {
+            let levels = entry.levels(now);
+            shard.grant(index, due.granted, Amount::tokens(due.granted), levels, now);
             let timing = shard.timing(index);
             // if two keepers have refunded the same tokens, the bucket may not have had room for both
-            shard.at(index, now).pay_from_credit(Amount::tokens(cost), timing, now);
+            shard.at(index, now).pay_from_credit(Amount::tokens(due.granted), timing, now);
             cx.limiter.cover_debt(shard.at(index, now), now);
-        } else if is_in_window {
-            refund_lease(cx, &mut shard, index, &before, unbooked, now);
-        } else if let Some((rule, part)) = ended.filter(|_| !is_cancelled) {
-            entry.refund_ended((&rule, part), unbooked.refunded);
+        } else if let Some((rule, part)) = entry.ended_for(&of, lease.record.part, now) {
+            if unbooked.refunded > 0 && !is_cancelled {
+                entry.refund_ended((&rule, part), unbooked.refunded);
+            }
+        } else if due.refunded > 0 {
+            refund_lease(cx, &mut shard, index, &lease, due, now);
         }
         if cx.limiter.is_clustered() {
             // send the counts together with the record that shows them as booked
             cx.replication.report_key(cx.peers, &mut shard, key, now);
         }
     }
+}
+
+/// Finds or makes the entry of a lease's count, see [`count_of`].
+fn locate<'a>(
+    table: &'a Table,
+    lease: &Lease,
+    unbooked: Counted,
+    now: Now,
+) -> (MutexGuard<'a, Shard>, EntryIndex, Arc<Rule>) {
+    let mut shard = table.lock(lease.key);
+    let (key, of) = count_of(&mut shard, lease, unbooked.granted > 0, now);
+    // the key may have got another plan since the lease was granted
+    let rule = shard.entry(key).map_or_else(|| Arc::clone(&of), |entry| Arc::clone(&entry.rule));
+    let index = shard.index_for(key, &rule, now);
+    (shard, index, of)
 }
 
 /// The id of the count that has a lease's tokens, and the lease's rule with that count's tag. A change of settings may have
@@ -76,6 +120,18 @@ fn count_of(shard: &mut Shard, lease: &Lease, is_charge: bool, now: Now) -> (Key
     (if is_charge { key } else { shard.holder_of(key, &of, part, now) }, of)
 }
 
+/// The key's rule, and by how much the `unbooked` tokens of a lease change the key's running counts.
+fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rule>, Counted) {
+    let ((mut shard, index, of), record) = (locate(cx.table(), lease, unbooked, now), &lease.record);
+    let entry = shard.at(index, now);
+    let is_in_window = record.granted >= entry.cancelled_until(&of, record.part)
+        && entry.ended_for(&of, record.part, now).is_none()
+        && entry.counts_in(&of, record.part, record.window_end, now);
+    // an earlier refund did not go to the current window, so this window pays only what exceeds the estimate
+    let beyond = Counted::grant(unbooked.granted.min(lease.due_cost(now.at).saturating_sub(record.cost)));
+    (Arc::clone(&entry.rule), if is_in_window { unbooked } else { beyond })
+}
+
 /// Whether a refund would overtake its grant, because the key is too full to have counted that grant. After a fault, a
 /// lease can arrive before its counts. The full key would drop the refund, and then count the grant.
 fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) -> bool {
@@ -86,7 +142,8 @@ fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) ->
         return false;
     }
     let mut shard = cx.table().lock(lease.key);
-    let missing = shard.index_of(lease.key).map_or(Amount::ZERO, |index| {
+    let (key, _) = count_of(&mut shard, lease, false, now);
+    let missing = shard.index_of(key).map_or(Amount::ZERO, |index| {
         let entry = shard.at(index, now);
         entry.rule.whole() - entry.levels(now).total
     });

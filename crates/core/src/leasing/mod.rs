@@ -33,13 +33,16 @@ use crate::lease::{
 use crate::limit::{Algorithm, COST_MAX, Rule, RuleSpec, TallyId};
 use crate::rate::Rate;
 use crate::requests::reserved;
+use crate::store::Settlement;
 use crate::time::{Instant, Nanos, Now};
 
 /// The results of a call that the node has to pass on. The node does so after it has unlocked the cluster.
 #[derive(Debug, Default)]
 pub struct Outcomes {
-    /// The keys that this node has charged or refunded for a lease, each with its rule and its text.
-    pub booked: Vec<(KeyId, Arc<Rule>, Arc<str>)>,
+    /// The keys that this node has charged or refunded for a lease.
+    pub booked: Vec<KeyId>,
+    /// Whether a settlement has begun to wait for a central store.
+    pub has_settlements: bool,
 }
 
 /// The leases at a node.
@@ -55,6 +58,8 @@ pub struct Leases {
     behind_until: Instant,
     /// For each limit, how many leases have expired while this node was their keeper.
     expired: BTreeMap<TallyId, u64>,
+    /// The leases whose bookings wait for a central store, each with its settlement until the driver takes that.
+    at_store: BTreeMap<LeaseId, Option<Settlement>>,
     /// The leases under metered limits that may have changed since they were last saved. `None` if none are saved.
     unsaved: Option<BTreeSet<LeaseId>>,
     /// Whether leases have been restored since the last tick. Later states of them may follow, so nothing is booked yet.

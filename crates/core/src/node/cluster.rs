@@ -74,7 +74,7 @@ impl Cluster {
     /// that were charged or refunded for leases.
     pub fn serve(&mut self, limiter: &Limiter, now: Now) -> Outcomes {
         let outcomes = self.leases.take_outcomes();
-        self.queues.wake(outcomes.booked.iter().map(|(key, ..)| *key));
+        self.queues.wake(outcomes.booked.iter().copied());
         self.with_queues(limiter, |queues, leases, cx| queues.serve(leases, cx, now));
         self.leases.send(&mut self.peers, now.at);
         outcomes

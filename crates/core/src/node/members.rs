@@ -4,9 +4,7 @@ use parking_lot::MutexGuard;
 
 use super::cluster::Cluster;
 use super::{Node, Outbox, Suspension};
-use crate::decision::LimitRef;
 use crate::leasing::Outcomes;
-use crate::limit::Origin;
 use crate::table::Urgency;
 use crate::time::{Instant, Now};
 use crate::view::ReplicaId;
@@ -100,10 +98,9 @@ impl Node {
         let answers = cluster.queues.take_answers();
         self.note_next_due(&cluster);
         drop(cluster);
-        for (_, rule, key) in outcomes.booked {
-            let is_inline = rule.origin() == Origin::Inline;
-            outbox.booked(if is_inline { LimitRef::Inline(&rule) } else { LimitRef::Named(rule.limit()) }, &key);
-        }
         answers.into_iter().for_each(|(ticket, decisions)| outbox.answer(ticket, decisions));
+        if outcomes.has_settlements {
+            outbox.note_settlements();
+        }
     }
 }

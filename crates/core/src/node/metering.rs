@@ -11,6 +11,7 @@ use crate::lease::{LeaseId, State};
 use crate::limit::{CAPACITY_MAX, Rule};
 use crate::metering::{Age, Import, Row, TopUp, UsageError};
 use crate::records::{Kind, Record, Subject, encode};
+use crate::store::limit_of;
 use crate::table::{Cursor, Entry};
 use crate::time::{Nanos, Now};
 use crate::wire::DecodeError;
@@ -165,7 +166,7 @@ impl Metering<'_> {
                 return Err((some[0].0, UsageError::Unavailable));
             }
             for (i, (import, rule)) in some {
-                let Some(limit) = rule.as_deref().filter(|_| import.used > 0).map(limit_of) else { continue };
+                let Some(limit) = rule.as_ref().filter(|_| import.used > 0).map(limit_of) else { continue };
                 let id = self.0.key_id(limit, import.key);
                 let mut shard = self.0.table().lock(id);
                 let index = shard.locate(id, limit, import.key, now).map_err(|error| (*i, error.into()))?;
@@ -265,9 +266,4 @@ impl Metering<'_> {
         self.0.restore_leases(cluster, (std::mem::take(&mut part.leases), &rules), part.wall, now);
         Ok(self.0.table().restore_usage(&part, &rules, now))
     }
-}
-
-/// The limit of the requests that get `rule`.
-fn limit_of(rule: &Rule) -> LimitRef<'_> {
-    LimitRef::Named(rule.limit()).or_plan(rule.asked_plan().map(|plan| &**plan))
 }

@@ -177,7 +177,6 @@ impl Limiter {
             Some(stage) => entry.announce_reset(stage, now),
             None => entry.reset_alone(now),
         }
-        entry.note_reset(refunded);
         shard.note_urgent(id);
         Ok(Refunded { refunded, capacity, remaining: capacity })
     }

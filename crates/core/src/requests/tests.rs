@@ -33,8 +33,9 @@ fn a_request_that_lacks_tokens_asks_for_one_search() {
 #[test]
 fn a_request_in_a_window_that_joins_a_prefetch_gets_a_second_round() {
     for (algorithm, peers_left) in [(Algorithm::FixedWindow, 1), (Algorithm::TokenBucket, 0)] {
-        let limit = Limit::new("api", RuleSpec::new(algorithm, "10/5s".parse().unwrap()), &[]).unwrap();
-        let (limiter, rule) = (limiter("1/s", true), limit.rule());
+        let spec = RuleSpec::new(algorithm, "10/5s".parse().unwrap());
+        let (limiter, rule) =
+            (limiter("1/s", true), &Arc::new(Rule::new("login", crate::limit::Origin::Inline, spec).unwrap()));
         let mut shard = limiter.table.lock(KeyId(1));
         let entry = shard.entry_for(KeyId(1), rule, at(0));
         entry.search_mut().note_asked(1, false);

@@ -2,8 +2,7 @@
 
 use super::{Entry, Table};
 use crate::decision::{CheckError, LimitRef};
-use crate::limit::Algorithm;
-use crate::time::{Nanos, Now};
+use crate::time::Now;
 use crate::view::KeyUsage;
 
 impl Table {
@@ -21,11 +20,8 @@ impl Table {
         };
         let id = if rule.is_concurrency() { id.of_slots() } else { id };
         let (used, reset_after) = shard.read(id, &rule, key, now, read).unwrap_or_default();
-        let resets_at = match rule.algorithm() {
-            _ if !rule.has_counts() || rule.is_concurrency() || !rule.algorithm().windowed() => None,
-            Algorithm::FixedWindow | Algorithm::CalendarWindow => Some(rule.part_start(rule.part_at(now.wall) + 1)),
-            _ => (reset_after > Nanos::ZERO).then(|| now.wall.saturating_add(reset_after.0)),
-        };
-        Ok(KeyUsage { plan: rule.plan().map(|plan| plan.to_string()), rule, used, resets_at })
+        let mut usage = KeyUsage { plan: rule.plan().map(|plan| plan.to_string()), rule, used, resets_at: None };
+        usage.set_used(used, reset_after, now.wall);
+        Ok(usage)
     }
 }

@@ -90,8 +90,6 @@ struct Shared {
 struct ColdState {
     /// Counts of this node that are neither reported nor in [`Entry::unreported`].
     pending: Vec<Pending>,
-    /// Tokens refunded here since the entry was made.
-    refunded: u64,
     reset: Option<Reset>,
     /// See [`Name::named_at`].
     named_at: u64,
@@ -110,7 +108,7 @@ struct ColdState {
     /// For a bucket that was in debt, when it is full again.
     owes_until: Instant,
     /// What a central store has counted.
-    account: Option<Account>,
+    account: Option<Box<Account>>,
     /// What is left of the whole limit according to a central store, if that is more recent than the peers' counts.
     stored: Option<Meter>,
 }
@@ -172,25 +170,11 @@ impl Entry {
     /// Frees the state that few keys need, if it holds nothing.
     pub fn shrink(&mut self) {
         let is_empty = |cold: &mut Box<ColdState>| {
-            let ColdState {
-                pending,
-                refunded,
-                reset,
-                named_at,
-                foreign,
-                next,
-                owed,
-                credit,
-                owes_until,
-                account,
-                stored,
-            } = &**cold;
+            let ColdState { pending, reset, named_at, foreign, next, owed, credit, owes_until, account, stored } =
+                &**cold;
             let has_meters = next.is_some() || stored.is_some() || account.is_some();
             let has_counts = !pending.is_empty() || !foreign.is_empty() || (owed.1, credit.0) != Default::default();
-            !has_meters
-                && !has_counts
-                && reset.is_none()
-                && (*refunded, *named_at, *owes_until) == (0, 0, Instant::START)
+            !has_meters && !has_counts && reset.is_none() && (*named_at, *owes_until) == (0, Instant::START)
         };
         self.shared.iter_mut().for_each(|shared| drop(shared.cold.take_if(is_empty)));
     }
@@ -323,9 +307,8 @@ impl Entry {
         own_in.max(level_in(self.known())).max(level_in(&self.level)).max(self.window_left(now))
     }
 
-    /// Whether neither a search nor a query to a central store is waiting for a response.
+    /// Whether no search is waiting for a response, and a central store has all that it must hear of.
     pub fn is_answered(&self) -> bool {
-        let account = self.cold().and_then(|cold| cold.account.as_ref());
-        self.search().is_idle() && account.is_none_or(|account| account.questions == 0)
+        self.search().is_idle() && self.is_account_settled()
     }
 }

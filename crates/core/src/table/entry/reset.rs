@@ -140,6 +140,7 @@ impl Entry {
             let (last, ends) = (LastReset { mark, carrier: None }, now.at.plus(stage.times(4)));
             self.fill_period_at(last.made(), now);
             self.cold_mut().reset = Some(Reset { last, ends, stage });
+            self.note_reset(mark);
         }
         self.reset_within(0, now).is_none_or(|reset| mark >= reset.last.mark)
     }
