@@ -100,6 +100,9 @@ impl Join {
             let (waited, others) = (waiting_since.elapsed(), self.cluster.others());
             let is_discovering = waited < self.patience(others);
             if std::mem::replace(&mut was_discovering, is_discovering) != is_discovering {
+                if !is_discovering && others != SeedReach::None && self.driver.node().summary().members <= 1 {
+                    self.driver.node().metering().await_members(self.driver.now());
+                }
                 self.driver.set_discovering(is_discovering);
             }
             let summary = self.driver.node().summary();

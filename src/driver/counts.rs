@@ -136,8 +136,8 @@ impl Driver {
             let mut asked = Vec::new();
             for import in some.iter().filter(|import| import.used > 0) {
                 asked.push(async move {
-                    let limit = LimitRef::Named(limit).or_plan(import.plan);
-                    let plan = self.last_plan(limit, import.key, false);
+                    let limit = LimitRef::Named(limit).or_plan(import.plan.filter(|plan| !plan.is_empty()));
+                    let plan = self.last_plan(limit, import.key, false).filter(|_| import.plan.is_none());
                     let check = request(limit.or_plan(plan.as_deref()), import.key, import.used);
                     first(&**store, &check);
                     // the import itself reports an invalid key, and the store hears later of what it misses now

@@ -210,7 +210,10 @@ fn read_parts(
                 take(&part).map_or_else(|why| found.damage = Some(why), |keys| found.keys += keys);
             }
             Err(error) if error.kind() == io::ErrorKind::InvalidData => found.damage = Some(error.to_string()),
-            Err(error) if error.raw_os_error().is_none() && size.saturating_sub(found.bytes) <= CUT_BYTES_MAX => {
+            Err(error)
+                if error.kind() == io::ErrorKind::UnexpectedEof
+                    && size.saturating_sub(found.bytes) <= CUT_BYTES_MAX =>
+            {
                 tracing::warn!("the last write of metered usage is incomplete, as after a crash, and is ignored");
                 return found;
             }
@@ -273,6 +276,19 @@ mod tests {
         assert_eq!(restarted(directory.path(), "other").1, "");
         assert_eq!(files_set_aside(directory.path()), ["spillgate.usage.foreign", "spillgate.usage.unusable"]);
         assert_eq!(fs::read(directory.path().join("spillgate.usage.foreign")).unwrap(), damaged);
+    }
+
+    #[test]
+    fn no_flipped_bit_is_taken_for_a_cut_write() {
+        let intact = tempfile::tempdir().unwrap();
+        let whole = fs::read(written(intact.path()).path()).unwrap();
+        for byte in 0..whole.len() {
+            let (directory, mut damaged) = (tempfile::tempdir().unwrap(), whole.clone());
+            damaged[byte] ^= 0x40;
+            fs::write(directory.path().join(NAME), &damaged).unwrap();
+            restarted(directory.path(), "c");
+            assert_eq!(fs::read(directory.path().join("spillgate.usage.unusable")).unwrap(), damaged, "{byte}");
+        }
     }
 
     #[test]

@@ -43,7 +43,7 @@ schemas::members! {
 struct UsedBody {
     #[schema(schema_with = tokens)]
     used: Number,
-    /// The plan that the key's requests name. By default, that of its last check.
+    /// The plan that the key's requests name. By default, that of its last check. An empty text stands for none.
     plan: Option<String>,
 }
 
@@ -55,7 +55,7 @@ struct KeyUsedBody {
     key: String,
     #[schema(schema_with = tokens)]
     used: Number,
-    /// The plan that the key's requests name. By default, that of its last check.
+    /// The plan that the key's requests name. By default, that of its last check. An empty text stands for none.
     plan: Option<String>,
 }
 
@@ -79,7 +79,7 @@ struct ExtraBody {
     /// The tokens that the key gets beyond its rate. 0 removes the top-up.
     #[schema(schema_with = tokens)]
     tokens: Number,
-    /// The plan that the key's requests name. By default, that of its last check.
+    /// The plan that the key's requests name. By default, that of its last check. An empty text stands for none.
     plan: Option<String>,
 }
 

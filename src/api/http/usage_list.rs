@@ -56,7 +56,7 @@ pub struct UsageQuery {
 }
 
 /// The place of a row in a list: the sorted number, the sorted text, the id of the count, and the age of the period.
-type Position = (u64, String, u128, u64);
+type Position = (u64, String, u128, (u64, u64));
 
 /// Which rows a request wants, and in which order.
 struct Selection {
@@ -146,7 +146,7 @@ impl Selection {
             Some(_) => (0, key),
             None => (0, ""),
         };
-        (number, text.to_owned(), id.0, !row.period.ends)
+        (number, text.to_owned(), id.0, (!row.period.ends, row.period.starts))
     }
 }
 

@@ -102,7 +102,8 @@ async fn set_top_ups(client: &Client, limit: &str, top_ups: &[(String, Option<&s
 
 fn read<'l>(args: &ImportArgs, limit: &'l Limit) -> anyhow::Result<Contents<'l>> {
     let (zone, now) = (zone_of(None, limit).map_err(anyhow::Error::msg)?, now_millis());
-    let mut all = Contents::default();
+    let has_other_period = |plan: &Plan| period(&plan.rate.rate) != period(&limit.rate);
+    let (mut all, has_several_counts) = (Contents::default(), limit.plans.iter().any(has_other_period));
     args.sheet.read(&LAYOUT, |row| {
         if row.time("ends_at")?.is_some_and(|end| end.instant(&zone) <= now) {
             all.ended.get_or_insert((row.line, 0)).1 += 1;
@@ -111,7 +112,9 @@ fn read<'l>(args: &ImportArgs, limit: &'l Limit) -> anyhow::Result<Contents<'l>>
         row.refuse_sums()?;
         let plan = plan_in(row, limit).map(|name| known_plan(limit, name)).transpose()?;
         let name = plan.map(|plan| plan.name.as_str());
-        let has_own_count = plan.is_some_and(|plan| period(&plan.rate.rate) != period(&limit.rate));
+        let has_own_count = plan.is_some_and(has_other_period);
+        // if the row named no plan, its usage would go to the count of the key's last check
+        let name = name.or_else(|| (has_several_counts && row.reaches("plan")).then_some(""));
         let (item, before) = (Item { key: row.key, used: used_in(row)?, plan: name }, all.batches.len());
         all.batches.push(row.line, (row.key.into(), name.filter(|_| has_own_count)), &item).map_err(|first| {
             format!("the key {:?} has other usage on line {first}: add its rows up to one", printable(row.key))

@@ -91,9 +91,9 @@ async fn an_export_moves_usage_plans_and_top_ups_to_another_node() {
     for line in ["charge api =1+1 --cost 5", "charge api Total --cost 9 --plan gold", "usage extra api =1+1 50"] {
         from.line(line).await.good();
     }
-    from.line("charge api =2 --cost 2 --plan other").await.good();
+    from.line("charge api =1+1 --cost 2 --plan other").await.good();
     let rows = from.exported("api").await;
-    assert_eq!(rows[0], format!("'=1+1,,{PERIOD},5,100,50,false"));
+    assert!(rows.contains(&format!("'=1+1,,{PERIOD},5,100,50,false")), "{rows:?}");
     assert_eq!(rows[2], format!("'Total,gold,{PERIOD},9,5000,0,false"));
     let file = from.line("usage export api").await.good();
     assert_eq!(

@@ -9,6 +9,8 @@ pub const ANCESTORS_MAX: usize = 16;
 /// Nodes that stop together write their snapshots within this time. Snapshots that are this close in time don't replace
 /// each other.
 const TOGETHER: Nanos = Nanos::from_secs(60);
+/// A node that crashes has saved its metered usage within this time.
+const USAGE_SAVED_WITHIN: Nanos = Nanos::SECOND;
 
 /// Where the counts in a table come from. A cluster begins when a node finds no other node with a table. The cluster
 /// lasts as long as any node has its table.
@@ -47,6 +49,11 @@ impl Lineage {
             None if other.included(self.cluster).is_some() => Addition::Slots,
             None => Addition::Both,
         }
+    }
+
+    /// Whether this lineage includes a later state of the metered usage in a table of the lineage `other`.
+    pub(crate) fn has_later_usage(&self, other: &Self, saved: u64) -> bool {
+        self.included(other.cluster).is_some_and(|included| saved.saturating_add(USAGE_SAVED_WITHIN.0) <= included)
     }
 
     fn included(&self, cluster: u64) -> Option<u64> {

@@ -94,6 +94,13 @@ impl Metering<'_> {
         rows
     }
 
+    /// Tells a joining node that its seeds have not responded. They may have later counts than its saved table, so no period
+    /// becomes final for `forget_after`.
+    pub fn await_members(&self, now: Now) {
+        let cluster = &mut *self.0.lock();
+        cluster.replication.await_members(now.at.plus(cluster.peers.pace().forget_after));
+    }
+
     fn finality(&self, limit: &str, now: Now) -> Finality {
         let complete_until =
             if self.0.limiter.is_clustered() { self.0.lock().replication.complete_until() } else { now.wall };
@@ -112,11 +119,11 @@ impl Metering<'_> {
         Finality { complete_until, open_since }
     }
 
-    /// The rule of the count that an administrator's request is about.
+    /// The rule of the count that an administrator's request is about. An empty `plan` stands for requests without a plan.
     fn rule(&self, limit: &str, key: &str, plan: Option<&str>, now: Now) -> Result<Arc<Rule>, UsageError> {
         validate(key, 0)?;
-        let (table, named) = (self.0.table(), LimitRef::Named(limit).or_plan(plan));
-        let last_plan = table.last_plan(named, key, false, now);
+        let (table, named) = (self.0.table(), LimitRef::Named(limit).or_plan(plan.filter(|plan| !plan.is_empty())));
+        let last_plan = table.last_plan(named, key, false, now).filter(|_| plan.is_none());
         let rule = table.catalog().rule(named.or_plan(last_plan.as_deref()), key, now)?.into_owned();
         match rule.is_metered() {
             true if rule.has_counts() => Ok(rule),

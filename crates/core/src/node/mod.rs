@@ -45,9 +45,10 @@ pub use crate::outbox::Outbox;
 use crate::records::{Exchange, Records};
 pub use crate::requests::{Attempt, Limiter};
 pub use crate::summary::ClusterSummary;
-pub use crate::table::{Forgotten, Table, Tally};
+pub use crate::table::{Table, Tally};
 use crate::time::{Instant, Now, WallClock};
 use crate::view::ReplicaId;
+pub use crate::wire::Forgotten;
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]

@@ -8,9 +8,9 @@ use super::reports::SILENT_BACKLOG_MAX;
 use crate::counts::{Progress, Slot};
 use crate::membership::Stage;
 use crate::peers::{Gap, Link, PeerIndex, Peers, Wanted};
-use crate::table::{Copied, CopiedPeriod, Entry, Table, Urgency};
+use crate::table::{Entry, Table, Urgency};
 use crate::time::Now;
-use crate::wire::{CopyHead, Item, KeyItem, SLOTS_MAX};
+use crate::wire::{Copied, CopiedPeriod, CopyHead, Item, KeyItem, SLOTS_MAX};
 
 /// A walk through the table pauses while the peer has left this many bytes unconfirmed.
 const WALK_BACKLOG_MAX: usize = 1 << 20;

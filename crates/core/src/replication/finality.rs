@@ -7,7 +7,7 @@ use super::Replication;
 use crate::algorithm::CLOCK_TOLERANCE;
 use crate::peers::{Flow, PeerIndex, Peers};
 use crate::table::Entry;
-use crate::time::Now;
+use crate::time::{Instant, Now};
 use crate::wire::Item;
 
 /// Wall-clock times up to which the ended periods are complete.
@@ -19,6 +19,8 @@ pub(super) struct Finality {
     reported: u64,
     /// This node has the counts of all members up to this time.
     complete: u64,
+    /// Nothing is complete before this time, because nodes that have not started yet may have more counts.
+    awaits_members_until: Instant,
 }
 
 impl Replication {
@@ -32,6 +34,13 @@ impl Replication {
         self.finality.wanted = self.finality.wanted.max(ends);
     }
 
+    /// Keeps all periods from becoming final before `until`, if the node is joining with a saved table.
+    pub fn await_members(&mut self, until: Instant) {
+        if self.has_previous_table() {
+            self.finality.awaits_members_until = until;
+        }
+    }
+
     /// Notes that a peer has sent all its counts of the periods that have ended by `until`.
     pub fn take_counted_until(&mut self, peers: &mut Peers, peer: PeerIndex, until: u64) {
         peers[peer].feed_mut().counted_until = until;
@@ -40,7 +49,10 @@ impl Replication {
 
     /// Tells the peers up to when they have this node's counts. All counts must just have been reported.
     pub(super) fn tell_counted_until(&mut self, peers: &mut Peers, now: Now) {
-        let Finality { wanted, reported, complete } = &mut self.finality;
+        let Finality { wanted, reported, complete, awaits_members_until } = &mut self.finality;
+        if now.at < *awaits_members_until {
+            return;
+        }
         // a time in the future comes from a wrong clock, and would make periods final before their counts have arrived
         (*reported, *complete) = (now.wall.min(*wanted), now.wall.min(*complete));
         *wanted = now.wall.saturating_add(CLOCK_TOLERANCE.0).min(*wanted);

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use super::Replication;
+use super::unsent::Previous;
 use crate::counts::{Addition, Lineage, Progress, RunId, Slot};
 use crate::key::{KeyId, fnv};
 use crate::limit::Rule;
@@ -31,6 +32,8 @@ pub(super) struct Joining {
     is_rejoining: bool,
     /// Whether the snapshot has leases that the cluster may lack.
     has_unsent_leases: bool,
+    /// Whether the table was copied from a node of version 0.2.0.
+    has_older_donor: bool,
     /// The previous table, once a copy has begun to replace it.
     previous: Option<PreviousTable>,
 }
@@ -76,6 +79,11 @@ impl Replication {
     pub fn restore_unsent(&mut self, saved: u64, part: &[u8], has_leases: bool) {
         self.joining.iter_mut().for_each(|joining| joining.has_unsent_leases |= has_leases);
         self.unsent.push((saved, part.to_vec()));
+    }
+
+    /// Whether the node is joining, and has a previous table.
+    pub(super) fn has_previous_table(&self) -> bool {
+        self.joining.as_ref().is_some_and(|joining| joining.saved > 0)
     }
 
     /// Whether the node is adding its previous table. No message drives this work, so the node must keep ticking.
@@ -194,6 +202,7 @@ impl Replication {
     pub fn end_copy(&mut self, peers: &Peers, peer: PeerIndex, table: &Table) -> bool {
         let Some(joining) = &mut self.joining else { return false };
         let Some(id) = joining.copied_from(peers, peer) else { return false };
+        joining.has_older_donor = peers[peer].is_of_older_version();
         let previous = joining.previous.as_ref();
         let addition = previous.map(|previous| self.lineage.addition(&previous.lineage, joining.saved));
         joining.stage = Stage::Adding(id, addition.unwrap_or(Addition::Nothing));
@@ -216,6 +225,13 @@ impl Replication {
         now: Now,
     ) -> bool {
         let Some(previous) = joining.previous.as_mut().filter(|_| addition != Addition::Nothing) else { return true };
+        let of = Previous {
+            addition,
+            began: previous.lineage.cluster,
+            // a node with unsent counts may have been cut off, and then no other node has its usage
+            is_usage_outdated: self.unsent.is_empty() && self.lineage.has_later_usage(&previous.lineage, joining.saved),
+            lacks_periods: joining.has_older_donor,
+        };
         for _ in 0..ADDED_PER_CALL {
             let Some(shard) = previous.shards.last_mut() else { break };
             let Some(mut entry) = shard.pop() else {
@@ -228,7 +244,7 @@ impl Replication {
                 entry.key = table.hash(entry.rule.limit(), entry.rule.origin(), text).of_count(entry.rule.count_tag());
             }
             if !entry.rule.is_concurrency() {
-                self.add_entry(peers, table, entry, (addition, previous.lineage.cluster), now);
+                self.add_entry(peers, table, entry, of, now);
             }
         }
         if !previous.shards.is_empty() {

@@ -11,9 +11,21 @@ use crate::counts::{AWAY_MAX, Addition, Count, RunId, RunIndex, Slot};
 use crate::key::KeyId;
 use crate::limit::Rule;
 use crate::peers::Peers;
-use crate::table::{Cursor, Entry, LastReset, Table, Timing};
+use crate::table::{Cursor, Entry, Table, Timing};
 use crate::time::{Nanos, Now};
-use crate::wire::saved::{KEYS_MAX, Part, PartBuilder, SavedSlots, Unsent, decode_all};
+use crate::wire::saved::{KEYS_MAX, LastReset, Part, PartBuilder, SavedSlots, Unsent, decode_all};
+
+/// How a joining node's previous table relates to the cluster's.
+#[derive(Clone, Copy)]
+pub(super) struct Previous {
+    pub addition: Addition,
+    /// Roughly the wall-clock time at which the previous table's cluster began.
+    pub began: u64,
+    /// Whether the cluster has a later state of the metered usage. That may be lower, after a refund or a settlement.
+    pub is_usage_outdated: bool,
+    /// Whether the cluster's table was copied from version 0.2.0, which keeps no ended periods.
+    pub lacks_periods: bool,
+}
 
 /// The counts of one key that a joining node brings along, and that the cluster's table may lack.
 struct Brought<'a> {
@@ -32,26 +44,26 @@ struct Brought<'a> {
 }
 
 impl Replication {
-    /// Adds an entry of the previous table. `began` is roughly the wall-clock time at which that table's cluster began.
-    pub(super) fn add_entry(
-        &mut self,
-        peers: &Peers,
-        table: &Table,
-        mut entry: Entry,
-        (addition, began): (Addition, u64),
-        now: Now,
-    ) {
+    /// Adds an entry of the previous table.
+    pub(super) fn add_entry(&mut self, peers: &Peers, table: &Table, mut entry: Entry, of: Previous, now: Now) {
+        let Previous { addition, began, is_usage_outdated, lacks_periods } = of;
+        let (key, rule) = &table.localize(entry.key.of_count(entry.rule.count_tag()), Arc::clone(&entry.rule), now);
+        if is_usage_outdated && table.lock(*key).entry(*key).is_some_and(|own| own.is_billed() && own.text.is_some()) {
+            return;
+        }
         entry.roll(now);
         if addition == Addition::Usage {
             entry.fold_all();
+        }
+        if addition == Addition::Usage || lacks_periods {
             entry.fold_ended();
         }
+        let raises_periods = addition != Addition::Slots || lacks_periods;
         let is_new = |slot: &Slot| self.runs.id(slot.run).is_some() && slot.report > self.runs.complete(slot.run);
         let counts = all_counts(&entry, is_new, now);
         let bases = if addition == Addition::Slots { Vec::new() } else { entry.bases(now) };
         let has_unreported = entry.has_announcement() || entry.unreported() != Default::default();
-        let has_periods = entry.ended().iter().any(|ended| addition != Addition::Slots || ended.has_unreported());
-        let (key, rule) = &table.localize(entry.key.of_count(entry.rule.count_tag()), Arc::clone(&entry.rule), now);
+        let has_periods = entry.ended().iter().any(|ended| raises_periods || ended.has_unreported());
         let has_news = !counts.is_empty() || !bases.is_empty() || has_unreported || has_periods;
         if let Some(name) = entry.name() {
             table.lock(*key).bring_name(*key, rule, &name, has_news || !self.unsent.is_empty(), now);
@@ -65,7 +77,7 @@ impl Replication {
         let mut shard = table.lock(key);
         let own = shard.entry_for(key, rule, now);
         own.take_unreported(&entry, now);
-        entry.ended().iter().for_each(|ended| own.take_own_ended(ended, addition != Addition::Slots));
+        entry.ended().iter().for_each(|ended| own.take_own_ended(ended, raises_periods, now));
     }
 
     /// Adds the brought counts to the cluster's table, except those that a reset has cancelled. If the node brings a

@@ -4,9 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
-
-use super::{Cursor, Entry, EntryIndex, Flag, Name, Shard, Table};
+use super::{Cursor, Entry, EntryIndex, Flag, Shard, Table};
 use crate::amount::Amount;
 use crate::decision::LimitRef;
 use crate::key::KeyId;
@@ -14,20 +12,10 @@ use crate::limit::{Origin, Rule};
 use crate::metering::{Age, Row, TopUp};
 use crate::records::{Kind, Subject};
 use crate::time::Now;
+use crate::wire::{Forgotten, Name};
 
 /// A walk through the table locks a shard for this many entries at a time.
 const WALKED_PER_LOCK: usize = 2048;
-
-/// The metered usage that a full table has dropped under one limit.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Forgotten {
-    /// The limit's name.
-    pub limit: String,
-    /// The dropped tokens.
-    pub tokens: u64,
-    /// The wall-clock time until which the last of these tokens would have been kept.
-    pub until: u64,
-}
 
 impl Entry {
     /// The rows of a metered key, the newest first. None of them is marked as final.

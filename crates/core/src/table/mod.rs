@@ -32,12 +32,9 @@ use self::dirty::DirtyKeys;
 pub use self::dirty::Urgency;
 use self::entries::Entries;
 pub use self::entries::EntryIndex;
-pub use self::entry::{
-    Copied, CopiedPeriod, Denial, Ended, Entry, Flag, LastReset, Levels, MOVES_MAX, Move, Name, Reporter, Timing,
-};
+pub use self::entry::{Denial, Ended, Entry, Flag, Levels, Reporter, Timing};
 use self::eviction::Eviction;
 use self::hasher::Hasher;
-pub use self::metering::Forgotten;
 use self::periods::LeftPeriods;
 use self::plans::Peeks;
 pub use self::queued::QueuedTokens;
@@ -52,6 +49,7 @@ use crate::slice::portion::Portion;
 use crate::slice::share::{Share, WHOLE};
 use crate::slice::{Change, Step, Steps};
 use crate::time::Now;
+use crate::wire::Forgotten;
 
 /// A part of the table. The fields that every check writes come first, so that they share a cache line with the lock.
 ///
@@ -265,7 +263,7 @@ impl Shard {
             self.eviction.note_moved(key, self.entries_max);
             self.needs_recount = true;
         }
-        self.remove(index);
+        self.remove_for_good(index);
     }
 
     /// Counts a grant of `cost` tokens under the entry at `index`, and notes the key to be reported to peers. The slice

@@ -295,6 +295,9 @@ impl Shard {
                 continue;
             }
             if entry.text.replace(key.into()).is_none() {
+                if entry.is_billed() && self.clustered {
+                    self.rename(index);
+                }
                 self.note_changed(index);
             }
             index = self.renew(index, since, now);
@@ -352,8 +355,7 @@ impl Shard {
         let (id, rule) = (other.key.of_count(before ^ other.rule.count_tag()), other.rule.without_extra());
         // the shares that have moved under the old id are gone
         self.needs_recount |= other.slice.share() != self.usual_share(other.key, rule);
-        self.remove(index);
-        self.unsaved.note_gone(other.key);
+        self.remove_for_good(index);
         let index = self.index_of(id).unwrap_or_else(|| self.insert(id, Arc::clone(rule), now));
         self.at(index, now);
         let entry = &mut self.entries[index];

@@ -42,7 +42,8 @@ impl Table {
             window @ Used::Window(..) => window,
         };
         let (mut shard, then) = (self.lock(key), Now { wall: saved, ..now });
-        if shard.index_of(key).is_some() && saved <= self.usage_saved.load(Relaxed) {
+        // the saved usage is newer, even if it lacks the key
+        if (rule.is_metered() || shard.index_of(key).is_some()) && saved <= self.usage_saved.load(Relaxed) {
             return true;
         }
         if let Some(level) = usage::meter_for(rule, then, used) {
@@ -71,14 +72,12 @@ impl Table {
             let Some(mut shard) = self.lock_shard(index) else { break };
             let (keys, gone) = (std::mem::take(&mut shard.unsaved.keys), std::mem::take(&mut shard.unsaved.gone));
             drop(shard);
-            builder.part.gone.extend(gone.into_iter().map(KeyId::to_bytes));
+            for some in gone.chunks(KEYS_MAX) {
+                make_room(&mut builder, some.len(), &mut save);
+                builder.part.gone.extend(some.iter().copied().map(KeyId::to_bytes));
+            }
             for some in keys.chunks(KEYS_MAX) {
-                if builder.part.keys.len() + some.len() > KEYS_MAX {
-                    std::mem::replace(&mut builder, UsageBuilder::new(now.wall))
-                        .finish()
-                        .into_iter()
-                        .for_each(&mut save);
-                }
+                make_room(&mut builder, some.len(), &mut save);
                 let mut shard = self.lock(some[0]);
                 for key in some {
                     let entry = shard.index_of(*key).map(|index| shard.at(index, now));
@@ -86,7 +85,7 @@ impl Table {
                 }
             }
         }
-        if !builder.part.keys.is_empty() {
+        if !builder.part.keys.is_empty() || !builder.part.gone.is_empty() {
             builder.part.forgotten = self.forgotten(now);
         }
         builder.finish().into_iter().for_each(save);
@@ -157,6 +156,14 @@ impl Shard {
         entry.restore_reset(saved.reset, now);
         saved.name.iter().for_each(|name| self.install_name(key, rule, name));
         self.unsaved.is_tracked = is_tracked;
+    }
+}
+
+/// Passes a part to `save` and begins the next one, unless it has room for `keys` more.
+fn make_room(builder: &mut UsageBuilder, keys: usize, save: impl FnMut(Vec<u8>)) {
+    if builder.part.keys.len() + builder.part.gone.len() + keys > KEYS_MAX {
+        let next = UsageBuilder::new(builder.part.wall);
+        std::mem::replace(builder, next).finish().into_iter().for_each(save);
     }
 }
 

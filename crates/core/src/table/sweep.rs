@@ -112,7 +112,7 @@ impl Shard {
             false => entry.was_reset(now) || entry.granted > 0 && entry.slice.demand.quiet_for(now.at) < VISIBLE_FOR,
         };
         if entry.slice.share() == usual && entry.is_full(now) && entry.is_answered() && !is_needed() {
-            self.remove(entry_index);
+            self.remove_for_good(entry_index);
             return Some(entry_index.0);
         }
         let rest = self.rest(entry, usual, sweep).min(rest_of_open_periods(entry, now));

@@ -10,21 +10,27 @@ pub(super) struct Unsaved {
     pub is_tracked: bool,
     /// The keys with [`Flag::Unsaved`], and some that have been removed since.
     pub keys: Vec<KeyId>,
-    /// The counts that have been merged into others.
+    /// The counts that have been removed.
     pub gone: Vec<KeyId>,
 }
 
 impl Unsaved {
-    pub fn note_gone(&mut self, key: KeyId) {
-        self.gone.extend(self.is_tracked.then_some(key));
-    }
-
     pub fn clear(&mut self) {
         (self.keys, self.gone) = Default::default();
     }
 }
 
 impl Shard {
+    /// Removes the entry at `index`, so that a restart does not bring its saved usage back.
+    pub(super) fn remove_for_good(&mut self, index: EntryIndex) {
+        let entry = &self.entries[index];
+        // the list only gets this long while the disk fails, and then all usage is saved anew
+        if self.unsaved.is_tracked && entry.is_billed() && self.unsaved.gone.len() < 2 * self.entries_max {
+            self.unsaved.gone.push(entry.key);
+        }
+        self.remove(index);
+    }
+
     /// Notes that the entry at `index` may have changed.
     #[inline(always)]
     pub(super) fn note_unsaved(&mut self, index: EntryIndex) {

@@ -2,13 +2,13 @@
 
 use bincode::{Decode, Encode};
 
+use super::{Copied, CopiedPeriod, Forgotten, Name};
 use crate::amount::Amount;
 use crate::counts::{Count, Lineage, Progress, RunId, RunIndex};
 use crate::lease::{Record, Want};
 use crate::limit::{WireRule, WireSource};
 use crate::membership::{Hearing, Listing, Status};
 use crate::slice::share::Share;
-use crate::table::{Copied, CopiedPeriod, Forgotten, Name};
 
 /// The total number of kinds of [`Item`], [`KeyItem`] and [`crate::records::Kind`] that this version understands. A new
 /// kind is added at the end of its enum, and a new field at the end of its item.

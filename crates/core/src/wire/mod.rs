@@ -8,6 +8,7 @@
 //! can share limits with nodes of the next version.
 
 mod items;
+mod keys;
 pub mod saved;
 pub mod usage;
 
@@ -17,6 +18,7 @@ use bincode::{Decode, Encode};
 
 pub(crate) use self::items::KINDS_WITHOUT_HEARING;
 pub use self::items::{CopyHead, ITEM_KINDS, Item, KeyItem, Piece, Refund};
+pub use self::keys::{Copied, CopiedPeriod, Forgotten, LastReset, MOVES_MAX, Move, Name};
 use crate::algorithm::DEBT_MAX;
 pub use crate::algorithm::usage::{Reading, Used};
 use crate::amount::Amount;
@@ -26,8 +28,6 @@ use crate::limit::{CAPACITY_MAX, COST_MAX, KEY_BYTES_MAX, LEASE_TTL_MAX, NAME_BY
 pub use crate::limit::{WireRule, WireSource};
 use crate::membership::{Listing, Status};
 use crate::slice::share::WHOLE;
-use crate::table::MOVES_MAX;
-pub use crate::table::{Copied, CopiedPeriod, Forgotten, Move, Name};
 
 /// The version that this node speaks.
 pub const VERSION: u8 = 3;

@@ -18,7 +18,7 @@ pub struct UsagePart {
     pub wall: u64,
     /// The rules that the keys and leases name by their indices.
     pub rules: Vec<(WireRule, Option<WireSource>)>,
-    /// The ids of counts that have been merged into others. They are removed before `keys` are restored.
+    /// The ids of counts that have been removed. They are dropped before `keys` are restored.
     pub gone: Vec<[u8; 16]>,
     /// The keys.
     pub keys: Vec<SavedUsage>,

@@ -101,7 +101,6 @@ fn waiting_requests_get_97_percent_of_the_rate_with_any_burst() {
         let mut cluster = bucket(nodes, &format!("{rate}/s"), burst);
         let Workers { got, refused, .. } = Workers::measured(&mut cluster, vec![1; workers]);
         let sum: u64 = got.values().sum();
-        println!("{nodes} nodes, {rate}/s, burst {burst}, {workers} workers: {sum} tokens in 10 s");
         assert!(100 * sum >= 97 * 10 * rate && refused == 0, "{nodes} nodes, burst {burst}: {got:?}");
     }
 }

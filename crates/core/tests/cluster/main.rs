@@ -16,6 +16,7 @@ mod faults;
 mod holders;
 mod large;
 mod members;
+mod metered_restarts;
 mod metering;
 mod mistakes;
 mod mixed;

@@ -12,7 +12,7 @@ use crate::network::{Cluster, EPOCH, MS, SECOND, Snapshot, limit, limits};
 const DAY: i64 = 86_400 * SECOND.cast_signed();
 
 /// 1000 tokens a month, which begins on the 14th at 22:13 and that second. Virtual time begins at 22:13:20.5.
-fn monthly(second: u64) -> RuleSpec {
+pub fn monthly(second: u64) -> RuleSpec {
     let anchor = Anchor { starts: format!("2023-11-14T22:13:{second}").parse().unwrap(), ..Anchor::default() };
     RuleSpec {
         anchor,
@@ -22,7 +22,7 @@ fn monthly(second: u64) -> RuleSpec {
 }
 
 /// The age, the usage and the finality of the key's rows, which must be the same at all nodes.
-fn rows(cluster: &Cluster, key: &str) -> Vec<(Age, u64, bool)> {
+pub fn rows(cluster: &Cluster, key: &str) -> Vec<(Age, u64, bool)> {
     let all: Vec<_> =
         cluster.up().into_iter().map(|i| cluster.node(i).metering().rows("api", key, cluster.present(i))).collect();
     assert!(all.iter().all(|rows| *rows == all[0]), "{all:#?}");

@@ -168,7 +168,8 @@ impl Cluster {
         self.update_meeting(i);
     }
 
-    fn boot(&mut self, i: usize, saved: &Snapshot) {
+    /// Starts a node that has not met any other yet.
+    pub fn boot(&mut self, i: usize, saved: &Snapshot) {
         self.incarnations += 1;
         let forget_after = Nanos(self.forget_after);
         let pace = Pace { interval: Nanos(TICK), stale_after: Nanos::from_millis(200), forget_after };

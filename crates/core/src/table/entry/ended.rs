@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
 use crdts::{CmRDT as _, CvRDT as _};
 
 use super::{Entry, Flag, Pending, Reporter};
@@ -14,6 +13,7 @@ use crate::amount::Amount;
 use crate::counts::{Count, Counted, Counter, Runs, Slot};
 use crate::limit::{Period, Rule};
 use crate::time::Now;
+use crate::wire::CopiedPeriod;
 
 /// A period that has ended, with its usage.
 #[derive(Clone, Debug)]
@@ -31,17 +31,6 @@ pub struct Ended {
 struct Open {
     counter: Counter,
     pending: Vec<Pending>,
-}
-
-/// An ended period, for a node that joins.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct CopiedPeriod {
-    /// The number of the period under the item's rule.
-    pub part: u64,
-    /// The period's usage.
-    pub used: Amount,
-    /// The slots that the usage includes.
-    pub slots: Vec<Slot>,
 }
 
 impl Ended {
@@ -284,13 +273,16 @@ impl Entry {
 
     /// Adds what this node had counted in `earlier`, a period of its previous table, and not reported. With
     /// `raises_base`, also raises the usage that is in no slot to that of `earlier`.
-    pub fn take_own_ended(&mut self, earlier: &Ended, raises_base: bool) {
-        let period = (&earlier.rule, earlier.part);
-        if raises_base && earlier.is_used() {
-            self.count_own(period, Counted::grant(earlier.base().ceil()), true);
-        }
-        for own in earlier.pending().iter().filter(|own| !own.is_restored) {
-            self.count_own(period, own.counted, false);
+    pub fn take_own_ended(&mut self, earlier: &Ended, raises_base: bool, now: Now) {
+        let base = (raises_base && earlier.is_used()).then(|| earlier.base().ceil());
+        let unreported = earlier.pending().iter().filter(|own| !own.is_restored);
+        if let Some((rule, part)) = self.ended_for(&earlier.rule, earlier.part, now) {
+            base.into_iter().for_each(|base| self.count_own((&rule, part), Counted::grant(base), true));
+            unreported.for_each(|own| self.count_own((&rule, part), own.counted, false));
+        } else {
+            // the cluster has moved the period's usage into the running period
+            base.into_iter().for_each(|base| self.raise_base(&earlier.rule, earlier.part, base, now));
+            unreported.for_each(|own| self.count_again(*own, &earlier.rule, now));
         }
     }
 

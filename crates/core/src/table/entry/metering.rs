@@ -1,24 +1,12 @@
 //! What only the entry of a metered key does: it tells peers its text and plan, and takes top-ups and imported usage.
 
-use bincode::{Decode, Encode};
-
-use super::{Entry, Flag, Move};
+use super::{Entry, Flag};
 use crate::amount::Amount;
 use crate::counts::{Counted, RunIndex};
 use crate::limit::Period;
 use crate::slice::share::part_of;
 use crate::time::Now;
-
-/// What a peer needs beside the counts to list a metered key.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Name {
-    /// The key's text.
-    pub text: String,
-    /// The wall-clock time at which a request last named another plan. 0 if none has. The later plan wins.
-    pub named_at: u64,
-    /// The key's moved periods. Only a node that joins takes them over.
-    pub moves: Vec<Move>,
-}
+use crate::wire::Name;
 
 impl Entry {
     /// Whether the entry has usage that is kept for billing.

@@ -19,15 +19,11 @@ use arcstr::ArcStr;
 
 pub use self::counts::Reporter;
 pub use self::denial::Denial;
-pub use self::ended::{CopiedPeriod, Ended};
+pub use self::ended::Ended;
 pub use self::flags::Flag;
 pub use self::level::Timing;
-pub use self::metering::Name;
 use self::moves::History;
-pub use self::moves::{MOVES_MAX, Move};
-pub use self::reset::LastReset;
 use self::reset::Reset;
-pub use self::transfer::Copied;
 use crate::algorithm::Meter;
 use crate::amount::Amount;
 use crate::counts::{Counted, Counter, Slot};
@@ -91,7 +87,7 @@ struct ColdState {
     /// Counts of this node that are neither reported nor in [`Entry::unreported`].
     pending: Vec<Pending>,
     reset: Option<Reset>,
-    /// See [`Name::named_at`].
+    /// See [`crate::wire::Name::named_at`].
     named_at: u64,
     /// The slots that peers have counted under another calendar, each with the start of its period there.
     foreign: Vec<(Slot, u64)>,

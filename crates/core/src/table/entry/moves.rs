@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
 use crdts::CvRDT as _;
 
 use super::{Ended, Entry, Flag};
@@ -13,18 +12,7 @@ use crate::amount::Amount;
 use crate::counts::Slot;
 use crate::limit::{Period, Rule};
 use crate::time::Now;
-
-/// The most moves that an entry remembers.
-pub const MOVES_MAX: usize = 16;
-
-/// The usage of one period has become usage of another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Move {
-    /// The period under the old rule.
-    pub from: Period,
-    /// The period under the new rule.
-    pub into: Period,
-}
+use crate::wire::{MOVES_MAX, Move};
 
 /// What an entry knows of periods other than the running one.
 #[derive(Clone, Debug, Default)]
@@ -64,7 +52,8 @@ impl Entry {
 
     fn note_move(&mut self, from: Period, into: Period) {
         let redirected = |known: &Move| Move { into: if known.into == from { into } else { known.into }, ..*known };
-        let others = self.moves().iter().filter(|known| known.from != from).map(redirected);
+        // a period to which the key returns has its own usage again
+        let others = self.moves().iter().filter(|known| known.from != from && known.from != into).map(redirected);
         let moves: Vec<Move> = others.chain([Move { from, into }]).filter(|one| one.from != one.into).collect();
         self.set_moves(&moves);
     }

@@ -13,25 +13,13 @@
 
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
-
 use super::{Entry, Flag};
 use crate::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::amount::Amount;
-use crate::counts::{AWAY_MAX, Count, Counted, Counter, RunIndex};
+use crate::counts::{AWAY_MAX, Count, Counted, Counter};
 use crate::limit::{Algorithm, Rule};
 use crate::time::{Instant, Nanos, Now};
-
-/// The last reset of a key.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct LastReset {
-    /// The reset's mark: the first millisecond after the reset in the cluster's time, since the Unix epoch. 0 if the key has
-    /// not been reset.
-    pub mark: u64,
-    /// The run and the number of the first report in which this node saw the mark. Any node that has this report has
-    /// heard of the reset.
-    pub carrier: Option<(RunIndex, u64)>,
-}
+use crate::wire::LastReset;
 
 /// A reset, and how this node forgets it.
 #[derive(Clone, Copy, Debug)]

@@ -3,11 +3,10 @@
 
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
 use crdts::CvRDT as _;
 
 use super::level::Use;
-use super::reset::{LastReset, Reset};
+use super::reset::Reset;
 use super::{Entry, Flag, Pending, Timing};
 use crate::algorithm::Meter;
 use crate::algorithm::usage::Reading;
@@ -15,17 +14,7 @@ use crate::amount::Amount;
 use crate::counts::{Count, Counted, Slot};
 use crate::limit::Rule;
 use crate::time::{Nanos, Now};
-
-/// A key's counts, for a node that joins.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Copied {
-    /// The key's level.
-    pub level: Reading,
-    /// The mark of a recent reset, and the milliseconds until its last stage ends.
-    pub reset: Option<(u64, u64)>,
-    /// The slots that the level includes.
-    pub slots: Vec<Slot>,
-}
+use crate::wire::{Copied, LastReset};
 
 impl Entry {
     /// Copies the key's counts for a joining node. This node's own counts must all have been reported.
@@ -121,7 +110,7 @@ impl Entry {
     }
 
     /// Adds a count that this node has made under the rule `of` to the level, and to what it will report.
-    fn count_again(&mut self, own: Pending, of: &Rule, now: Now) {
+    pub(super) fn count_again(&mut self, own: Pending, of: &Rule, now: Now) {
         if let Some(part) = self.part_for(own.part, of, own.counted, now) {
             self.take(Use { part, amount: own.counted.net(), floor: None }, Timing::Open, now);
             self.add_pending(part, own.counted, own.is_restored);

@@ -296,7 +296,7 @@ fn every_row_of_usage_follows_from_the_list_of_grants() {
             let mut trial = Trial::new(*seed);
             (0..12).for_each(|_| trial.round());
         };
-        std::panic::catch_unwind(run).inspect_err(|_| eprintln!("seed {seed} has failed")).is_err()
+        std::panic::catch_unwind(run).is_err()
     };
     let failed: Vec<u64> = (0..u64::from(crate::cases(40).cases)).filter(fails).collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");

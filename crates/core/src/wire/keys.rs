@@ -1,0 +1,75 @@
+//! The state of a key, as copies of a table and saved parts hold it.
+
+use bincode::{Decode, Encode};
+
+use crate::algorithm::usage::Reading;
+use crate::amount::Amount;
+use crate::counts::{RunIndex, Slot};
+use crate::limit::Period;
+
+/// The most moves that an entry remembers.
+pub const MOVES_MAX: usize = 16;
+
+/// A key's counts, for a node that joins.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Copied {
+    /// The key's level.
+    pub level: Reading,
+    /// The mark of a recent reset, and the milliseconds until its last stage ends.
+    pub reset: Option<(u64, u64)>,
+    /// The slots that the level includes.
+    pub slots: Vec<Slot>,
+}
+
+/// An ended period, for a node that joins.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct CopiedPeriod {
+    /// The number of the period under the item's rule.
+    pub part: u64,
+    /// The period's usage.
+    pub used: Amount,
+    /// The slots that the usage includes.
+    pub slots: Vec<Slot>,
+}
+
+/// The last reset of a key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct LastReset {
+    /// The reset's mark: the first millisecond after the reset in the cluster's time, since the Unix epoch. 0 if the key has
+    /// not been reset.
+    pub mark: u64,
+    /// The run and the number of the first report in which this node saw the mark. Any node that has this report has
+    /// heard of the reset.
+    pub carrier: Option<(RunIndex, u64)>,
+}
+
+/// What a peer needs beside the counts to list a metered key.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Name {
+    /// The key's text.
+    pub text: String,
+    /// The wall-clock time at which a request last named another plan. 0 if none has. The later plan wins.
+    pub named_at: u64,
+    /// The key's moved periods. Only a node that joins takes them over.
+    pub moves: Vec<Move>,
+}
+
+/// The usage of one period has become usage of another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Move {
+    /// The period under the old rule.
+    pub from: Period,
+    /// The period under the new rule.
+    pub into: Period,
+}
+
+/// The metered usage that a full table has dropped under one limit.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Forgotten {
+    /// The limit's name.
+    pub limit: String,
+    /// The dropped tokens.
+    pub tokens: u64,
+    /// The wall-clock time until which the last of these tokens would have been kept.
+    pub until: u64,
+}
