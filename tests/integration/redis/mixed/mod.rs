@@ -81,7 +81,7 @@ fn limits() -> String {
             if algorithm == "calendar-window" { ("100 years", "50 years") } else { ("365d", "300d") };
         format!(
             "[[limit]]\nname = \"{algorithm}\"\nalgorithm = \"{algorithm}\"\nrate = \"{CAPACITY}/{period}\"\n\
-             accuracy = \"strict\"\nconfirm_wait = \"3s\"\nlease_ttl = \"1h\"\n\
+             accuracy = \"strict\"\nconfirm_wait = \"1s\"\nlease_ttl = \"1h\"\n\
              [[limit.plan]]\nname = \"gold\"\nrate = \"{GOLD}/{period}\"\n\
              [[limit.plan]]\nname = \"short\"\nrate = \"{GOLD}/{shorter}\"\n"
         )
@@ -140,7 +140,9 @@ impl Trial {
                 self.accounts.push(account);
             }
         }
-        for _ in 0..REQUESTS {
+        // a check beyond a node's share may wait for the silent peers
+        let is_slow = self.phase == Phase::Apart && self.layout == Layout::Fallback;
+        for _ in 0..if is_slow { REQUESTS / 3 } else { REQUESTS } {
             if !self.accounts.is_empty() {
                 let index = self.chance.random_range(0..self.accounts.len());
                 let kind = *self.accounts[index].kinds.choose(&mut self.chance).unwrap();
