@@ -10,16 +10,19 @@ pub mod demo;
 mod doctor;
 mod exit;
 mod key;
+mod lease;
 mod limit;
 mod output;
 mod paging;
 mod run;
 mod secret;
 mod serve;
+mod sheet;
 mod simulate;
 mod status;
 mod terminal_text;
 mod top;
+mod usage;
 
 use std::io;
 
@@ -28,19 +31,21 @@ use spillgate_core::rate::{RateError, parse_duration};
 use spillgate_core::time::Nanos;
 
 pub use ban::{BanArgs, BanCommand};
-pub use check::args::{CheckArgs, ClientArgs, PeekArgs, RefundArgs, ResetArgs};
+pub use check::args::{ChargeArgs, CheckArgs, ClientArgs, PeekArgs, RefundArgs, ResetArgs};
 pub use completions::CompletionsArgs;
 pub use config::{ConfigArgs, ConfigCommand};
 pub use credentials::CredentialArgs;
 pub use demo::args::{AccuracyName, DemoArgs};
 pub use doctor::args::DoctorArgs;
 pub use key::args::{KeyArgs, KeyCommand};
+pub use lease::{LeaseArgs, LeaseCommand};
 pub use limit::args::{LimitArgs, LimitCommand};
 pub use run::RunArgs;
 pub use serve::ServeArgs;
 pub use simulate::SimulateArgs;
 pub use status::args::StatusArgs;
 pub use top::args::TopArgs;
+pub use usage::args::{UsageArgs, UsageCommand};
 
 pub use exit::Exit;
 
@@ -77,16 +82,23 @@ pub enum Command {
     Check(CheckArgs),
     /// Ask a running node how many tokens a key has, without taking any.
     Peek(PeekArgs),
+    /// Take tokens for work that is done, even if the key has fewer left.
+    #[command(after_help = check::args::CHARGE_EXAMPLES)]
+    Charge(ChargeArgs),
     /// Give tokens back to a key.
     Refund(RefundArgs),
     /// Give a key its whole capacity back, cluster-wide.
     Reset(ResetArgs),
     /// Run a command under a lease, like flock across machines.
     Run(RunArgs),
+    /// Show who holds leases.
+    Lease(LeaseArgs),
     /// Set or delete a limit on all nodes while they run.
     Limit(LimitArgs),
     /// Give single keys a plan, a rate or a calendar of their own, also from a CSV file.
     Key(KeyArgs),
+    /// List, export or import what keys have used under a metered limit, or give a key a top-up.
+    Usage(UsageArgs),
     /// Ban a key on all nodes, lift a ban, or list the bans.
     Ban(BanArgs),
     /// Show the nodes, limits and busiest keys that a running node knows.
@@ -116,11 +128,14 @@ pub fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Demo(args) => demo::args::run(&args),
         Command::Check(args) => check::args::check(&args),
         Command::Peek(args) => check::args::peek(&args),
+        Command::Charge(args) => check::args::charge(&args),
         Command::Refund(args) => check::args::refund(&args),
         Command::Reset(args) => check::args::reset(&args),
         Command::Limit(args) => limit::args::run(&args),
         Command::Run(args) => run::run(&args),
+        Command::Lease(args) => lease::run(&args),
         Command::Key(args) => key::run(&args),
+        Command::Usage(args) => usage::run(&args),
         Command::Ban(args) => ban::run(&args),
         Command::Status(args) => status::args::run(&args),
         Command::Top(args) => top::args::run(&args),

@@ -9,6 +9,7 @@ use spillgate_core::limit::{Limit, Limits};
 use spillgate_core::records::{LimitChange, Source};
 
 use super::definitions::definitions;
+use super::orphans::OrphanWatch;
 use crate::api::ChangeView;
 use crate::cluster::Cluster;
 use crate::config::limit_of_change;
@@ -19,6 +20,7 @@ pub(super) struct LiveLimits {
     driver: Driver,
     cluster: Option<Cluster>,
     state: Mutex<State>,
+    pub(super) orphans: OrphanWatch,
 }
 
 struct State {
@@ -36,7 +38,8 @@ impl State {
 impl LiveLimits {
     /// Adds the limits in the records of `driver` to its limits, which must be those of `configured`.
     pub(super) fn new(driver: Driver, cluster: Option<Cluster>, configured: Limits) -> Self {
-        let limits = Self { driver, cluster, state: Mutex::new(State { configured, changes: BTreeMap::new() }) };
+        let state = Mutex::new(State { configured, changes: BTreeMap::new() });
+        let limits = Self { orphans: OrphanWatch::new(driver.clone()), driver, cluster, state };
         limits.follow_records();
         limits.enforce(&limits.state.lock());
         limits
@@ -76,6 +79,8 @@ impl LiveLimits {
         self.follow(&mut state);
         let set = change.limit.as_deref().map_or_else(|| "deleted".to_owned(), for_the_log);
         tracing::info!(limit = change.name, set, by = change.by, "a caller has changed a limit");
+        drop(state);
+        self.orphans.look();
         Ok(Some(change))
     }
 

@@ -82,12 +82,16 @@ impl LiveConfig {
                 report += &format!("; the API's limits stay in force for {}", kept.join(", "));
             }
             running.limits = new.limits;
+            self.limits.orphans.look();
         }
         if running.gateways != new.gateways {
             self.limits.mark_secret(&(&running.gateways.secret_limits | &new.gateways.secret_limits));
             *self.gateways.write() = Arc::new(new.gateways.clone());
             running.gateways = new.gateways;
         }
+        // also those of an earlier reload: the watcher may have read the file just before a caller asks for it
+        report.extend(self.limits.orphans.all().iter().map(|orphans| format!("; {orphans}")));
+        report.extend(new.limit_warnings.iter().map(|warning| format!("; {warning}")));
         Ok(report)
     }
 }

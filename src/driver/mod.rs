@@ -6,6 +6,7 @@ mod counts;
 mod durations;
 mod leases;
 mod records;
+mod room;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -20,7 +21,7 @@ use parking_lot::Mutex;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef};
 use spillgate_core::limit::Limits;
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox, Restored, Suspension};
-use spillgate_core::time::{Nanos, Now};
+use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::{Explanation, PeerView, ReplicaId, TopBy, TopKey};
 use spillgate_core::wire::DecodeError;
 use tokio::sync::{Notify, oneshot};
@@ -28,8 +29,12 @@ use tokio::sync::{Notify, oneshot};
 use clock::Clock;
 
 pub use durations::Durations;
+pub use room::{Crowd, WAITING_MAX};
 pub use store::{CentralStore, StoreDecisions, StoreFuture};
 pub use wait::{Held, worth_holding};
+
+/// The runtime's timers fire a millisecond late, and later on a busy machine. See [`Node::set_timer_slack`].
+const TIMER_SLACK: Nanos = Nanos::from_millis(10);
 
 /// A check of a batch could not be decided. No check of the batch changed anything, unless the limits were replaced
 /// meanwhile.
@@ -66,6 +71,9 @@ struct Shared {
     clock: Clock,
     /// Signals work that can't wait for the next tick.
     urgent: Notify,
+    /// When [`Driver::run_urgent`] wakes up by itself, in nanoseconds since the start.
+    alarm: AtomicU64,
+    room: room::Room,
     /// Whether the next tick is postponed, and the signal that a request has ended that.
     is_resting: AtomicBool,
     woken: Notify,
@@ -113,10 +121,13 @@ impl Driver {
     pub fn new(config: NodeConfig, limits: Limits) -> Self {
         let (node, clock) = (Node::new(config, limits), Clock::new());
         node.set_clock(clock.look());
+        node.set_timer_slack(TIMER_SLACK);
         Self(Arc::new(Shared {
             node,
             clock,
             urgent: Notify::new(),
+            alarm: AtomicU64::new(u64::MAX),
+            room: room::Room::default(),
             is_resting: AtomicBool::new(false),
             woken: Notify::new(),
             closing: AtomicBool::new(false),
@@ -193,12 +204,13 @@ impl Driver {
         if self.0.is_resting.load(Relaxed) && self.0.is_resting.swap(false, Relaxed) {
             self.0.woken.notify_one();
         }
-        self.ask_peers_soon();
+        self.wake_if_urgent();
     }
 
-    /// Asks the node's peers for tokens at once, if a request lacks them.
-    fn ask_peers_soon(&self) {
-        if self.0.node.needs_peers() {
+    /// Wakes [`Self::run_urgent`] if a request lacks tokens that peers may have, or is due before the alarm.
+    fn wake_if_urgent(&self) {
+        let is_sooner = |due: Instant| due.since_start().0 < self.0.alarm.load(Relaxed);
+        if self.0.node.needs_peers() || self.0.node.next_due().is_some_and(is_sooner) {
             self.0.urgent.notify_one();
         }
     }
@@ -268,7 +280,7 @@ impl Driver {
     /// [`DecodeError`].
     pub fn receive(&self, from: &ReplicaId, bytes: &[u8]) -> Result<(), DecodeError> {
         let heard = self.0.node.receive(from, bytes, self.now(), &mut &*self.0);
-        self.ask_peers_soon();
+        self.wake_if_urgent();
         heard
     }
 
@@ -284,6 +296,7 @@ impl Driver {
     pub fn tick(&self) {
         self.0.node.set_clock(self.0.clock.look());
         self.0.node.tick(self.now(), &mut &*self.0);
+        self.wake_if_urgent();
     }
 
     /// Postpones the next tick for as long as the node allows, or until a request comes. Returns whether a request came.
@@ -302,7 +315,9 @@ impl Driver {
     /// when they are due.
     pub async fn run_urgent(&self) {
         loop {
-            let due = self.0.node.next_due().map(|due| due.since(self.now().at));
+            self.0.alarm.store(u64::MAX, Relaxed);
+            let due = self.0.node.next_due().inspect(|due| self.0.alarm.store(due.since_start().0, Relaxed));
+            let due = due.map(|due| due.since(self.now().at));
             tokio::select! {
                 () = self.0.urgent.notified() => {}
                 () = tokio::time::sleep(due.unwrap_or(Nanos::SECOND).into()) => {}

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::warnings::Warning;
 use crate::schemas;
 
 /// The state of a key on this node. `null` means unknown, or unbounded.
@@ -32,6 +33,8 @@ pub struct Key {
     pub used: u64,
     pub resets_at: Option<String>,
     pub banned_until: Option<String>,
+    /// How many requests with `wait_ms` wait for the key at this node.
+    pub waiting: usize,
 }
 
 /// What one run of a node has granted a key.
@@ -69,6 +72,13 @@ pub struct TopKey {
     /// Tokens asked for each second. It is absent unless the list is sorted by it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub demand: Option<f64>,
+    /// How many requests with `wait_ms` wait for the key at this node. It is absent if none does.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub waiting: usize,
+}
+
+const fn is_zero(number: &usize) -> bool {
+    *number == 0
 }
 
 /// The settings of a key. What is not set is absent.
@@ -94,6 +104,9 @@ pub struct KeySettings {
     /// After a change, whether it is saved on this node's disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub persistent: Option<bool>,
+    /// What the change has done that may not be meant. It is absent if there is nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
 }
 
 /// A page of the keys that have settings.
@@ -116,6 +129,12 @@ pub struct KeysSet {
     /// Whether the settings are saved on this node's disk. It is absent after a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub persistent: Option<bool>,
+    /// With `remove_empty`: how many keys lose their settings, because their items have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub removed: Option<usize>,
+    /// What the change has done that may not be meant. It is absent if there is nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
 }
 
 /// A key that all nodes refuse.

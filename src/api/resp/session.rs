@@ -65,8 +65,8 @@ pub struct Waiting {
     pub resp3: bool,
     /// The reply's place in the output, in bytes.
     pub at: usize,
-    /// One of the slots that limit how many replies a node holds at once.
-    pub _slot: OwnedSemaphorePermit,
+    /// One of the slots that limit how many checks wait for Redis.
+    pub _slot: Option<OwnedSemaphorePermit>,
 }
 
 /// One client's session.
@@ -157,8 +157,8 @@ impl Session {
         let then = match change {
             Change::Charge => {
                 let rest: Vec<&[u8]> = (1..args.len()).map(|i| args.of(bytes, i)).collect();
-                if let [limit, key, cost] = rest[..] {
-                    check::charge(api, [limit, key, cost], &mut Reply::new(out, self.resp3)).await;
+                if let [limit, key, cost, ref options @ ..] = rest[..] {
+                    check::charge(api, [limit, key, cost], options, &mut Reply::new(out, self.resp3)).await;
                 }
                 Then::Next
             }
@@ -221,7 +221,9 @@ impl Session {
             _ if !self.rights.allow(Need::Application) && !HARMLESS.contains(&name) => {
                 reply.error("NOPERM", "the read token may not run this command; send AUTH with a token of token_file")
             }
-            (b"SPILLGATE.CHARGE", [_, _, _]) => return Then::Change(Change::Charge),
+            (b"SPILLGATE.CHARGE", [_, _, _, options @ ..]) if options.len() % 2 == 0 => {
+                return Then::Change(Change::Charge);
+            }
             (b"PING", []) => reply.simple("PONG"),
             (b"PING" | b"ECHO", [message]) => reply.bulk(message),
             (b"SELECT", [b"0"]) => reply.simple("OK"),

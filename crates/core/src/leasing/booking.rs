@@ -9,12 +9,12 @@ use super::context::Context;
 use super::registry::Lease;
 use crate::amount::Amount;
 use crate::counts::Counted;
-use crate::key::fnv;
+use crate::key::{KeyId, fnv};
 use crate::lease::LeaseId;
-use crate::limit::Rule;
+use crate::limit::{Origin, Rule};
 use crate::requests::PendingRefund;
 use crate::store::{Settlement, StoreOp, StoreResult};
-use crate::table::{EntryIndex, Shard, Table};
+use crate::table::{Entry, EntryIndex, Shard, Table};
 use crate::time::{Nanos, Now};
 
 /// A refund for another node's lease waits for the counts of the lease's grant, until the lease is this old.
@@ -68,7 +68,7 @@ impl Leases {
         }
         let lease = lease.clone();
         self.registry.log(id);
-        let (mut shard, index, of) = locate(cx.table(), &lease, now);
+        let (mut shard, index, of) = locate(cx.table(), &lease, unbooked.granted > 0, now);
         let entry = shard.at(index, now);
         let (key, is_cancelled) = (entry.key, lease.record.granted < entry.cancelled_until(&of, lease.record.part));
         self.outcomes.booked.push(key);
@@ -94,10 +94,14 @@ impl Leases {
 }
 
 /// Finds or makes the entry of a lease's count. Also returns the lease's rule with the tag of that count.
-fn locate<'a>(table: &'a Table, lease: &Lease, now: Now) -> (MutexGuard<'a, Shard>, EntryIndex, Arc<Rule>) {
-    let main = lease.key.of_count(lease.rule.count_tag());
-    let (key, of) = table.localize(main, Arc::clone(&lease.rule), now);
-    let mut shard = table.lock(key);
+fn locate<'a>(
+    table: &'a Table,
+    lease: &Lease,
+    is_charge: bool,
+    now: Now,
+) -> (MutexGuard<'a, Shard>, EntryIndex, Arc<Rule>) {
+    let mut shard = table.lock(lease.key);
+    let (key, of) = count_of(&mut shard, lease, is_charge, now);
     // the key may have got another plan since the lease was granted
     let rule = shard.entry(key).map_or_else(|| Arc::clone(&of), |entry| Arc::clone(&entry.rule));
     let index = shard.index_for(key, &rule, now);
@@ -106,7 +110,7 @@ fn locate<'a>(table: &'a Table, lease: &Lease, now: Now) -> (MutexGuard<'a, Shar
 
 /// The key's rule, and by how much the `unbooked` tokens of a lease change the key's running counts.
 fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rule>, Counted) {
-    let ((mut shard, index, of), record) = (locate(cx.table(), lease, now), &lease.record);
+    let ((mut shard, index, of), record) = (locate(cx.table(), lease, unbooked.granted > 0, now), &lease.record);
     let entry = shard.at(index, now);
     let is_in_window = record.granted >= entry.cancelled_until(&of, record.part)
         && entry.ended_for(&of, record.part, now).is_none()
@@ -116,11 +120,27 @@ fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rul
     (Arc::clone(&entry.rule), if is_in_window { unbooked } else { beyond })
 }
 
-/// Whether a refund would overtake its grant, because the bucket is too full to have counted that grant. After a fault,
-/// a lease can arrive before its counts. The full bucket would drop the refund, and then count the grant.
+/// The id of the count that has a lease's tokens, and the lease's rule with that count's tag. A change of settings may have
+/// merged the count in which the lease was granted into another. A charge goes to the count that is running.
+fn count_of(shard: &mut Shard, lease: &Lease, is_charge: bool, now: Now) -> (KeyId, Arc<Rule>) {
+    let (rule, part) = (Arc::clone(&lease.rule), lease.record.part);
+    let has_usage = |entry: &mut Entry| !is_charge && entry.has_usage_of(rule.period(part));
+    if rule.origin() == Origin::Inline || rule.has_periods() && shard.find(lease.key, now).is_some_and(has_usage) {
+        return (lease.key, rule);
+    }
+    let (key, of) = shard.localize(lease.key.of_count(rule.count_tag()), rule, now);
+    (if is_charge { key } else { shard.holder_of(key, &of, part, now) }, of)
+}
+
+/// Whether a refund would overtake its grant, because the key is too full to have counted that grant. After a fault, a
+/// lease can arrive before its counts. The full key would drop the refund, and then count the grant.
 fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) -> bool {
     let (rule, age) = (&lease.rule, Nanos(now.wall.saturating_sub(lease.record.granted)));
-    if rule.algorithm().windowed() || !rule.is_slow() || age > COUNTS_AWAITED {
+    let is_window = rule.algorithm().windowed();
+    let still_counts = if is_window { now.wall < lease.record.window_end } else { rule.is_slow() };
+    // a node without peers gets no counts, and its central store has the grant
+    let is_in_store = cx.limiter.store_decides() && !cx.limiter.is_clustered();
+    if !still_counts || age > COUNTS_AWAITED || is_in_store {
         return false;
     }
     let mut shard = cx.table().lock(lease.key);
@@ -128,7 +148,8 @@ fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) ->
         let entry = shard.at(index, now);
         entry.rule.whole() - entry.levels(now).total
     });
-    (missing + rule.fill().refilled(rule.whole(), age)).ceil() < refund
+    let refilled = if is_window { Amount::ZERO } else { rule.fill().refilled(rule.whole(), age) };
+    (missing + refilled).ceil() < refund
 }
 
 /// Refunds tokens of a lease to the entry at `index`.

@@ -9,7 +9,7 @@ use super::Node;
 use super::cluster::Cluster;
 use crate::counts::Lineage;
 use crate::key::KeyId;
-use crate::lease::LeaseId;
+use crate::lease::{LeaseId, REMEMBERED};
 use crate::leasing::Lease;
 use crate::limit::Rule;
 use crate::replication::Replication;
@@ -181,6 +181,8 @@ impl Node {
         let mut restored = 0;
         for SavedLease { key, rule, record, kept } in leases {
             let kept = Nanos(kept).since(Nanos(now.wall).since(Nanos(saved)));
+            // a lease that has expired during a long stop may still have to be refunded
+            let kept = if record.awaits_refund() { kept.max(REMEMBERED) } else { kept };
             if let Some(rule) = rules.get(usize::from(rule)).and_then(Option::as_ref).filter(|_| kept > Nanos::ZERO) {
                 let key = KeyId::from_bytes(key).of_count(rule.count_tag());
                 cluster

@@ -190,7 +190,8 @@ impl Limiter {
     ) -> Result<Option<Decision>, CheckError> {
         let id = self.table.key_id(check.limit, check.key);
         let mut shard = self.table.lock(id);
-        let request = Request { check, id, now, attempt: Attempt::First, summary: self.summary.at(now.at) };
+        let request =
+            Request { check, id, now, attempt: Attempt::First, summary: self.summary.at(now.at), ahead: None };
         let Some((decision, tally, enforced)) = self.check_without_entry(&mut shard, &request)? else {
             return Ok(None);
         };

@@ -105,6 +105,8 @@ struct ColdState {
     owed: (u32, Amount),
     /// For a bucket, the refunded tokens that have arrived before their grants, and when the last ones arrived.
     credit: (Amount, Instant),
+    /// For a bucket that was in debt, when it is full again.
+    owes_until: Instant,
     /// What a central store has counted.
     account: Option<Box<Account>>,
     /// What is left of the whole limit according to a central store, if that is more recent than the peers' counts.
@@ -168,10 +170,11 @@ impl Entry {
     /// Frees the state that few keys need, if it holds nothing.
     pub fn shrink(&mut self) {
         let is_empty = |cold: &mut Box<ColdState>| {
-            let ColdState { pending, reset, named_at, foreign, next, owed, credit, account, stored } = &**cold;
+            let ColdState { pending, reset, named_at, foreign, next, owed, credit, owes_until, account, stored } =
+                &**cold;
             let has_meters = next.is_some() || stored.is_some() || account.is_some();
             let has_counts = !pending.is_empty() || !foreign.is_empty() || (owed.1, credit.0) != Default::default();
-            !has_meters && !has_counts && reset.is_none() && *named_at == 0
+            !has_meters && !has_counts && reset.is_none() && (*named_at, *owes_until) == (0, Instant::START)
         };
         self.shared.iter_mut().for_each(|shared| drop(shared.cold.take_if(is_empty)));
     }

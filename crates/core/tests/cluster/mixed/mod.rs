@@ -5,6 +5,7 @@
 
 mod bans;
 mod billing;
+mod crowd;
 mod faults;
 mod leases;
 mod reference;
