@@ -157,7 +157,7 @@ impl Session {
         let then = match change {
             Change::Charge => {
                 let rest: Vec<&[u8]> = (1..args.len()).map(|i| args.of(bytes, i)).collect();
-                if let [limit, key, cost, options @ ..] = &rest[..] {
+                if let [limit, key, cost, ref options @ ..] = rest[..] {
                     check::charge(api, [limit, key, cost], options, &mut Reply::new(out, self.resp3)).await;
                 }
                 Then::Next

@@ -68,7 +68,7 @@ impl Leases {
         }
         let lease = lease.clone();
         self.registry.log(id);
-        let (mut shard, index, of) = locate(cx.table(), &lease, unbooked, now);
+        let (mut shard, index, of) = locate(cx.table(), &lease, unbooked.granted > 0, now);
         let entry = shard.at(index, now);
         let (key, is_cancelled) = (entry.key, lease.record.granted < entry.cancelled_until(&of, lease.record.part));
         self.outcomes.booked.push(key);
@@ -93,15 +93,15 @@ impl Leases {
     }
 }
 
-/// Finds or makes the entry of a lease's count, see [`count_of`].
+/// Finds or makes the entry of a lease's count. Also returns the lease's rule with the tag of that count.
 fn locate<'a>(
     table: &'a Table,
     lease: &Lease,
-    unbooked: Counted,
+    is_charge: bool,
     now: Now,
 ) -> (MutexGuard<'a, Shard>, EntryIndex, Arc<Rule>) {
     let mut shard = table.lock(lease.key);
-    let (key, of) = count_of(&mut shard, lease, unbooked.granted > 0, now);
+    let (key, of) = count_of(&mut shard, lease, is_charge, now);
     // the key may have got another plan since the lease was granted
     let rule = shard.entry(key).map_or_else(|| Arc::clone(&of), |entry| Arc::clone(&entry.rule));
     let index = shard.index_for(key, &rule, now);
@@ -122,7 +122,7 @@ fn count_of(shard: &mut Shard, lease: &Lease, is_charge: bool, now: Now) -> (Key
 
 /// The key's rule, and by how much the `unbooked` tokens of a lease change the key's running counts.
 fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rule>, Counted) {
-    let ((mut shard, index, of), record) = (locate(cx.table(), lease, unbooked, now), &lease.record);
+    let ((mut shard, index, of), record) = (locate(cx.table(), lease, unbooked.granted > 0, now), &lease.record);
     let entry = shard.at(index, now);
     let is_in_window = record.granted >= entry.cancelled_until(&of, record.part)
         && entry.ended_for(&of, record.part, now).is_none()
@@ -138,7 +138,9 @@ fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) ->
     let (rule, age) = (&lease.rule, Nanos(now.wall.saturating_sub(lease.record.granted)));
     let is_window = rule.algorithm().windowed();
     let still_counts = if is_window { now.wall < lease.record.window_end } else { rule.is_slow() };
-    if !still_counts || age > COUNTS_AWAITED {
+    // a node without peers gets no counts, and its central store has the grant
+    let is_in_store = cx.limiter.store_decides() && !cx.limiter.is_clustered();
+    if !still_counts || age > COUNTS_AWAITED || is_in_store {
         return false;
     }
     let mut shard = cx.table().lock(lease.key);

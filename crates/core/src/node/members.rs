@@ -98,9 +98,9 @@ impl Node {
         let answers = cluster.queues.take_answers();
         self.note_next_due(&cluster);
         drop(cluster);
-        answers.into_iter().for_each(|(ticket, decisions)| outbox.answer(ticket, decisions));
         if outcomes.has_settlements {
             outbox.note_settlements();
         }
+        answers.into_iter().for_each(|(ticket, decisions)| outbox.answer(ticket, decisions));
     }
 }
