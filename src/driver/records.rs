@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, Decision, LimitRef};
-use spillgate_core::records::{Merged, Record, RecordError, Source};
+use spillgate_core::records::{Kind, Merged, Record, RecordError, Source, Subject};
 use spillgate_core::view::ReplicaId;
 use tokio::sync::Notify;
 
@@ -38,6 +38,13 @@ impl Driver {
     }
 
     fn keep(&self, Merged { news, refused }: Merged) -> Result<(), RecordError> {
+        let may_have_tokens = |subject: &Subject<'_>| matches!(subject.kind, Kind::Settings | Kind::TopUp);
+        for Subject { limit, key, .. } in news.iter().filter_map(Record::subject).filter(may_have_tokens) {
+            if self.0.node.next_due().is_some() {
+                self.0.node.retry_key(LimitRef::Named(limit), key, self.now(), &mut &*self.0);
+                self.wake_if_urgent();
+            }
+        }
         self.0.unsaved.changes.lock().extend(Some(news).filter(|news| !news.is_empty()));
         refused.map_or(Ok(()), Err)
     }

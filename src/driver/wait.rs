@@ -12,6 +12,9 @@ use tokio::sync::oneshot;
 
 use super::{BatchError, Driver};
 
+/// The longest pause between two attempts at another decider. Nothing tells the node of a refund or a reset there.
+const PAUSE_MAX: Nanos = Nanos::from_millis(250);
+
 /// A request that has no decision yet, or may be decided again.
 #[derive(Clone, Debug)]
 pub struct Held<'a> {
@@ -90,7 +93,9 @@ impl Driver {
     /// How long to wait before the next attempt, or `None` if the time is up.
     fn pause(&self, refused: &[Decision], wait: Nanos, start: Instant) -> Option<Nanos> {
         let now = self.now().at;
-        next(refused, start, wait, now).filter(|_| !self.0.closing.load(Relaxed)).map(|then| then.since(now))
+        next(refused, start, wait, now)
+            .filter(|_| !self.0.closing.load(Relaxed))
+            .map(|then| then.since(now).min(PAUSE_MAX))
     }
 
     /// Lets the node keep a request until it is granted or its time is up.

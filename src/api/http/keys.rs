@@ -25,7 +25,8 @@ pub async fn get_key(State(api): Shared, path: PathResult<(String, String)>) -> 
         state.level = stored.level;
         usage.set_used(stored.used, stored.decision.reset_after, stored.wall);
     }
-    let waiting = api.driver.waiting_for(LimitRef::Named(&limit), &key);
+    let waiting =
+        api.driver.waiting_for(LimitRef::Named(&limit).or_plan(usage.rule.asked_plan().map(|plan| &**plan)), &key);
     Ok(answer::json(&view::with_usage(Key { waiting, ..state }, &usage)))
 }
 

@@ -173,3 +173,16 @@ async fn a_file_that_was_set_aside_is_named_until_it_is_removed() {
     std::fs::remove_file(data_dir(&directory, "a").join("spillgate.usage.unusable")).unwrap();
     assert!(!doctor().await.contains("spillgate.usage"));
 }
+
+#[tokio::test]
+async fn a_top_up_serves_a_request_that_waits() {
+    let daemons = start_cluster(2, QUOTA).await;
+    daemons[0].send("PUT", "/v1/usage/api/k", json!({"used": 1000})).await;
+    until_used(&daemons[1], "k", 1000).await;
+    let waiting = daemons[1].post("/v1/check", json!({"limit": "api", "key": "k", "wait_ms": 60_000}));
+    let top_up = async {
+        until("the request waits", async || daemons[1].get("/v1/keys/api/k").await["waiting"] == 1).await;
+        daemons[0].send("PUT", "/v1/usage/api/k/extra", json!({"tokens": 10})).await;
+    };
+    assert_eq!(tokio::join!(waiting, top_up).0.unwrap()["allowed"], true);
+}

@@ -104,7 +104,8 @@ fn piece_of_bucket(entry: &Entry, wanted: &mut Wanted, now: Now) -> (Share, Amou
     // what a piece may hold at first, so that it is not full before the turn has all its tokens
     let room = whole - kept - Amount::tokens(cost);
     if room < Amount::tokens(cost) && level.covers(Amount::ZERO) {
-        return (own, level.max(Amount::ZERO));
+        // a peer that has stopped repeating its turn may be dead, and would take the whole share with it
+        return if wanted.is_fresh(now.at) { (own, level.max(Amount::ZERO)) } else { (0, Amount::ZERO) };
     }
     // each node gives its part of the need, so that the turn has its tokens when one central bucket would
     let part = part_of(need, own);
