@@ -49,13 +49,14 @@ impl Finder {
                 }
                 Err(error) => error,
             };
-            failed = match error.kind() {
+            let cause = match error.kind() {
                 ErrorKind::MasterNameNotFoundBySentinel => RedisError::NoPrimary(self.primary.clone()),
                 ErrorKind::InvalidClientConfig => RedisError::NoSentinel,
                 _ => error.into(),
             };
-            if !matches!(failed, RedisError::NotLetIn(_)) {
-                break;
+            // the library reports only the last Sentinel's error, so another one may have wanted the next credentials
+            if index == 0 || matches!(failed, RedisError::NotLetIn(_)) {
+                failed = cause;
             }
         }
         Err(failed)

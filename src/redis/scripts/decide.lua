@@ -94,7 +94,8 @@ local function read(key, a)
   if text and not s and not string.match(text, '^%l+ [%w%.%+%- ]+$') then return nil end
   local is_found, n = s and true or false, notes.read(a.notes)
   s = s or algorithm.none(a)
-  s.algorithm, s.notes, s.dirty = algorithm, n, s.moved or is_found and not own
+  -- a peek must not convert a count that a plan has yet to inherit
+  s.algorithm, s.notes, s.dirty = algorithm, n, s.moved and a.cost > 0 or is_found and not own
   a.known_at = math.max(a.answered, a.age >= 0 and now - a.age or 0)
   local is_current = n.lowered <= a.known_at
   if a.server > 0 then
