@@ -142,6 +142,7 @@ impl LiveLimits {
         let all = unchanged().chain(state.set_limits().map(|(_, limit)| limit.clone()));
         let limits = Limits::new(all).expect("the limits that are set have other names than the unchanged ones");
         if *self.driver.limits() != limits {
+            self.orphans.note_change(&limits);
             self.driver.set_limits(limits);
         }
         if let Some(cluster) = &self.cluster {

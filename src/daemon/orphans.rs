@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
+use spillgate_core::limit::{Limit, Limits};
 
 use crate::driver::Driver;
 use crate::responses::Orphans;
 
 /// How often the usage under a missing limit is counted again, because it ends with its periods.
 const COUNT_EVERY: Duration = Duration::from_secs(30);
+/// How long a change is reported whose effect on the keys can't be seen in the table afterwards.
+const REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// The name of a limit, and of its plan if that is what is missing.
 type Missing = (String, Option<String>);
@@ -19,6 +22,8 @@ pub(super) struct OrphanWatch {
     driver: Driver,
     /// For each missing limit, the keys with usage. It is kept, because counting them reads the whole table.
     with_usage: RwLock<BTreeMap<String, usize>>,
+    /// For each limit that is no longer metered, and each removed plan that requests named: the keys that had usage, and when.
+    changed: RwLock<BTreeMap<Missing, (usize, Instant)>>,
     last: Mutex<Option<Look>>,
 }
 
@@ -32,7 +37,7 @@ struct Look {
 
 impl OrphanWatch {
     pub(super) fn new(driver: Driver) -> Self {
-        Self { driver, with_usage: RwLock::default(), last: Mutex::default() }
+        Self { driver, with_usage: RwLock::default(), changed: RwLock::default(), last: Mutex::default() }
     }
 
     /// What is missing now. This does not read the table.
@@ -50,17 +55,48 @@ impl OrphanWatch {
         for (name, keys) in self.with_usage.read().iter() {
             found.entry((name.clone(), None)).or_default().1 = *keys;
         }
-        let orphans = |((limit, plan), (with_settings, with_usage))| Orphans { limit, plan, with_settings, with_usage };
+        for (missing, (keys, _)) in self.changed.read().iter().filter(|(_, (_, at))| at.elapsed() < REPORTED_FOR) {
+            found.entry(missing.clone()).or_default().1 = *keys;
+        }
+        let orphans = |((limit, plan), (with_settings, with_usage)): (Missing, _)| {
+            let unmetered = plan.is_none() && limits.find(&limit).is_some();
+            Orphans { limit, plan, with_settings, with_usage, unmetered }
+        };
         found.into_iter().map(orphans).collect()
+    }
+
+    /// Counts the keys whose usage loses its metering or its plan under the `new` limits. Call this before they are in force.
+    pub(super) fn note_change(&self, new: &Limits) {
+        let is_lost = |name: &str, plan: Option<&str>| {
+            let lacks = |limit: &Limit| plan.map_or(!limit.rule().is_metered(), |plan| limit.find_plan(plan).is_none());
+            new.find(name).is_some_and(lacks)
+        };
+        self.changed.write().retain(|(name, plan), _| is_lost(name, plan.as_deref()));
+        let old = self.driver.limits();
+        let was_metered = |name: &str| old.find(name).is_some_and(|limit| limit.rule().is_metered());
+        let may_lose = |(name, limit): (&str, &Limit)| {
+            was_metered(name) && (is_lost(name, None) || limit.plans().any(|(plan, _)| is_lost(name, Some(plan))))
+        };
+        if !old.iter().any(may_lose) {
+            return;
+        }
+        for (name, by_plan) in
+            self.driver.node().table().metered_keys().into_iter().filter(|(name, _)| was_metered(name))
+        {
+            let all = (None, by_plan.values().sum());
+            let named = by_plan.iter().filter_map(|(plan, keys)| Some((Some(plan.as_deref()?.to_owned()), *keys)));
+            let lost = named.chain([all]).filter(|(plan, _)| is_lost(&name, plan.as_deref()));
+            self.changed.write().extend(lost.map(|(plan, keys)| ((name.clone(), plan), (keys, Instant::now()))));
+        }
     }
 
     /// Reads the table, and logs what has gone missing since the last call. Call this after the limits have changed.
     pub(super) fn look(&self) {
         let mut last = self.last.lock();
         let (run, limits) = (self.run(), self.driver.limits());
-        let mut with_usage = self.driver.node().table().metered_keys();
-        with_usage.retain(|name, _| limits.find(name).is_none());
-        *self.with_usage.write() = with_usage;
+        let missing =
+            self.driver.node().table().metered_keys().into_iter().filter(|(name, _)| limits.find(name).is_none());
+        *self.with_usage.write() = missing.map(|(name, by_plan)| (name, by_plan.values().sum())).collect();
         let mut logged = BTreeSet::new();
         for orphans in self.all() {
             let missing = (orphans.limit.clone(), orphans.plan.clone());

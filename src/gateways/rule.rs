@@ -32,11 +32,17 @@ impl GatewayRule {
         by_address.or_else(|| (self.allows_preflights && client.is_preflight()).then_some(Listed::Exempt))
     }
 
-    /// The keys under which `counted`, one of the rule's limits, counts a request.
+    /// The keys under which `counted`, one of the rule's limits, counts a request. `is_known` says whether a key has
+    /// settings or a ban.
     #[must_use]
-    pub fn keys(&self, counted: &RuleLimit, client: &Forwarded<'_>) -> Vec<String> {
+    pub fn keys(&self, counted: &RuleLimit, client: &Forwarded<'_>, is_known: impl Fn(&str) -> bool) -> Vec<String> {
         let among_joined = self.limits.iter().any(|other| other.key.joins() && other.limit == counted.limit);
-        counted.key.of(client, among_joined)
+        let keys = counted.key.of(client, among_joined);
+        if among_joined || !keys.iter().any(|key| key.contains('|')) || keys.iter().any(|key| is_known(key)) {
+            return keys;
+        }
+        // version 0.2.0 quotes every value with a bar, so a customer's plan or ban may be under that key
+        Some(counted.key.of(client, true)).filter(|quoted| quoted.iter().any(|key| is_known(key))).unwrap_or(keys)
     }
 }
 

@@ -45,17 +45,19 @@ impl Warning {
     }
 }
 
-/// Keys whose limit or plan does not exist.
+/// Keys whose limit or plan does not exist, or whose limit is no longer metered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Orphans {
     pub limit: String,
-    /// The plan that the limit lacks. `null` if the limit itself is missing.
+    /// The plan that the limit lacks. `null` if the limit itself is missing or not metered.
     pub plan: Option<String>,
     /// How many keys have settings under that limit, or with that plan.
     pub with_settings: usize,
-    /// How many keys have metered usage under the missing limit.
+    /// How many keys have metered usage under that limit, or from requests that name that plan.
     pub with_usage: usize,
+    /// Whether the limit exists, but is no longer metered.
+    pub unmetered: bool,
 }
 
 impl fmt::Display for Orphans {
@@ -63,10 +65,17 @@ impl fmt::Display for Orphans {
         let have = |keys: usize| if keys == 1 { "1 key has".to_owned() } else { format!("{keys} keys have") };
         let limit = printable(&self.limit);
         if let Some(plan) = self.plan.as_deref().map(printable) {
-            let have = have(self.with_settings);
+            let have = have(self.with_settings + self.with_usage);
             return write!(
                 f,
                 "the limit {limit} has no plan {plan}, but {have} it: the limit's own rate applies instead"
+            );
+        }
+        if self.unmetered {
+            let have = have(self.with_usage);
+            return write!(
+                f,
+                "the limit {limit} is no longer metered, but {have} usage under it: the running period gets no row"
             );
         }
         let counts = [(self.with_settings, "settings"), (self.with_usage, "metered usage")];

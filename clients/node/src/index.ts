@@ -123,9 +123,10 @@ export class Client {
     return this.#manage('PUT', `${usageOf(limit)}/${segment(key)}`, { used, plan });
   }
 
-  /** Does the same for up to 10,000 keys. The rows of `listUsage` fit, if they are of the running period. */
+  /** Does the same for up to 10,000 keys. The rows of `listUsage` fit; those of ended periods are left out. */
   async raiseUsages(limit: string, usage: NewUsage[]): Promise<UsageRaised> {
-    return this.#manage('POST', usageOf(limit), { usage: usage.map(({ key, used, plan }) => ({ key: keyText(key), used, plan })) });
+    const running = usage.filter((row) => !('ends_at' in row) || Date.parse(String(row.ends_at)) > Date.now());
+    return this.#manage('POST', usageOf(limit), { usage: running.map(({ key, used, plan }) => ({ key: keyText(key), used, plan })) });
   }
 
   /** Gives a key more tokens until its running period ends, in place of an earlier top-up. */

@@ -9,6 +9,7 @@ use axum::http::header::RETRY_AFTER;
 use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use bytes::Bytes;
 use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
+use spillgate_core::records::{self, Subject};
 use spillgate_core::time::Nanos;
 
 use crate::api::answer::{self, Answer};
@@ -79,7 +80,13 @@ pub async fn answer(
 /// The checks that `rule` makes of a client's request.
 fn checks_of<'r>(api: &Api, rule: &'r GatewayRule, client: &Forwarded<'_>) -> Vec<CheckRequest<'r>> {
     let counted = rule.limits.iter().filter(|counted| counted.applies(client));
-    let keys = counted.flat_map(|counted| rule.keys(counted, client).into_iter().map(move |key| (counted, key)));
+    let is_known = |limit: &str, key: &str| {
+        let has = |kind| api.driver.node().records().get(Subject { kind, limit, key }, api.driver.now()).is_some();
+        has(records::Kind::Settings) || has(records::Kind::Ban)
+    };
+    let keys = counted.flat_map(|counted| {
+        rule.keys(counted, client, |key| is_known(&counted.limit, key)).into_iter().map(move |key| (counted, key))
+    });
     let wanted = keys.map(|(counted, key)| CheckRequest {
         limit: limit_of(api, counted, client),
         key: Cow::Owned(key),

@@ -90,7 +90,9 @@ fn read(args: &ImportArgs, limit: &Limit) -> anyhow::Result<(Batches<String>, us
 
 fn settings_in(row: &Row<'_>, limit: &Limit) -> Result<KeySettings, String> {
     let text = |column| row.text(column).map(str::to_owned);
-    let (starts, expires_at) = (row.time("starts")?, row.time("expires_at")?);
+    // billing systems write the last day of the year 9999 for no end
+    let is_endless = row.text("expires_at").is_some_and(|text| text.starts_with("9999-") || text.contains("/9999"));
+    let (starts, expires_at) = (row.time("starts")?, if is_endless { None } else { row.time("expires_at")? });
     let zone = starts.or(expires_at).map(|_| zone_of(row.text("timezone"), limit)).transpose()?.unwrap_or_default();
     Ok(KeySettings {
         key: row.key.to_owned(),

@@ -84,6 +84,11 @@ pub(super) fn columns(header: &Rows<'_>, layout: &Layout, args: &SheetArgs) -> R
     for name in unknown.iter().take(NAMED_MAX).filter(|name| nearest(name, absent()).is_some()) {
         note(&format!("the column {:?} is left out{}", printable(name), suggestion(name, absent())));
     }
+    if layout.required.is_none() && !unknown.is_empty() && absent().any(|known| known == "plan") {
+        note(
+            "no column is named plan, so the keys of this file will have none; if a column has their plans, rename it",
+        );
+    }
     let needed = layout.required.as_ref().map_or(layout.columns, std::slice::from_ref);
     if needed.iter().all(|needed| !columns.contains(&Column::Known(needed))) {
         return Err(header.mistake(format!("the header needs a column named {}: rename one", needed.join(" or "))));

@@ -8,7 +8,7 @@ use spillgate_core::limit::CAPACITY_MAX;
 
 use super::export::now_millis;
 use super::query::{key_path, path};
-use crate::cli::client::Client;
+use crate::cli::client::{Client, ClientError};
 use crate::cli::exit::Exit;
 use crate::cli::key::args::ImportArgs;
 use crate::cli::output::{Output, note};
@@ -48,7 +48,11 @@ struct Contents<'l> {
 pub(super) async fn run(client: &Client, args: &ImportArgs, output: &mut Output<'_>) -> anyhow::Result<Exit> {
     let (path, sheet) = (path(&args.limit), &args.sheet);
     // a limit that is not metered is reported before a large file is read
-    client.get(&key_path(&args.limit, "-")).await?;
+    match client.get(&key_path(&args.limit, "-")).await {
+        // nodes that share only Redis have no rows, but can import
+        Err(ClientError::Refused { kind, .. }) if kind.ends_with("needs-cluster") => {}
+        rows => drop(rows?),
+    }
     let limit = client.limit(&args.limit).await?;
     let Contents { batches, top_ups, ended } = read(args, &limit)?;
     let (total, ended_rows) = (batches.len(), ended.map_or(0, |(_, rows)| rows));
@@ -108,6 +112,11 @@ fn read<'l>(args: &ImportArgs, limit: &'l Limit) -> anyhow::Result<Contents<'l>>
         if row.time("ends_at")?.is_some_and(|end| end.instant(&zone) <= now) {
             all.ended.get_or_insert((row.line, 0)).1 += 1;
             return Ok(());
+        }
+        if row.text("starts_at").is_some() && row.text("ends_at").is_none() {
+            return Err("the row has starts_at but no ends_at, so its period may have ended: add ends_at, or use \
+                        --skip-column starts_at if all rows are of the running period"
+                .to_owned());
         }
         row.refuse_sums()?;
         let plan = plan_in(row, limit).map(|name| known_plan(limit, name)).transpose()?;

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use spillgate_core::limit::format_instant;
+use spillgate_core::limit::{Zone, format_instant};
 
 use super::args::Selection;
 use crate::cli::client::Client;
@@ -30,7 +30,14 @@ impl Selection {
             write!(path, "&min_percent={percent}")?;
         }
         if by_end {
-            let zone = zone_of(None, &client.limit(&self.limit).await?).map_err(anyhow::Error::msg)?;
+            let zone = match client.limit(&self.limit).await {
+                Ok(limit) => zone_of(None, &limit).map_err(anyhow::Error::msg)?,
+                // a limit that has been removed still has its rows
+                Err(error) => {
+                    note(&format!("times without an offset are read as UTC: {error}"));
+                    Zone::default()
+                }
+            };
             for (name, time) in [("ended_after", self.ended_after), ("ended_before", self.ended_before)] {
                 if let Some(time) = time {
                     write!(path, "&{name}={}", escape(&format_instant(time.instant(&zone))))?;

@@ -234,14 +234,13 @@ async fn a_snapshot_that_can_not_be_used_is_set_aside_and_the_node_starts() {
         assert_eq!(fs::read(aside).unwrap(), bytes);
         a.stop().await;
     }
-    // the snapshot of another node
+    // the snapshot of another node is usable, because a machine may get a new name
     let mut b = Daemon::start(&directory, keeping(&directory, "b")).await;
     b.check("k", 60).await;
     b.stop().await;
     fs::copy(snapshot(&directory, "b"), &file).unwrap();
     let a = a.restart().await;
-    assert_eq!(a.check("k", 0).await["remaining"], 100);
-    assert_eq!(a.logged("it is of node \\\"b\\\""), 1, "{}", a.log());
+    assert_eq!(a.check("k", 0).await["remaining"], 40, "{}", a.log());
 }
 
 #[tokio::test]

@@ -142,3 +142,13 @@ async fn a_file_is_checked_to_its_end_before_any_usage_is_raised() {
         .sum::<u64>();
     assert_eq!(used, 1500 + (1..25_000).sum::<u64>());
 }
+
+#[tokio::test]
+async fn the_usage_of_a_suspended_customer_is_imported_and_counts_when_the_suspension_ends() {
+    let subject = Subject::with(LIMITS).await;
+    subject.line("key set api k --rate 0/100years").await.good();
+    subject.import_usage("key,used,extra\nk,60,7\n", &[]).await.good();
+    assert_eq!(subject.listed("api").await, json!([["k", 60]]));
+    subject.line("key delete api k").await.good();
+    assert_eq!(subject.exported("api").await, [format!("k,,{PERIOD},60,100,7,false")]);
+}

@@ -124,3 +124,21 @@ async fn a_configuration_with_a_capital_m_starts_with_a_warning() {
     let checked = run_in(daemon.directory.path(), &["config", "check", "a.toml"]).await.good();
     assert!(checked.contains("warning  a.toml:10: rate \"500/M\" is read as \"500/month\""), "{checked}");
 }
+
+#[tokio::test]
+async fn a_removed_plan_that_requests_name_and_the_end_of_metering_are_reported() {
+    let daemons = start_cluster(1, "").await;
+    let client = daemons[0].client();
+    client.put("/v1/limits/api", &json!({"rate": "9/month", "plans": [{"name": "gold"}]})).await.unwrap();
+    for body in [json!({"limit": "api", "key": "a", "plan": "gold"}), json!({"limit": "api", "key": "b"})] {
+        daemons[0].post("/v1/check", body).await.unwrap();
+    }
+    for (rate, text) in [
+        ("9/month", "the limit api has no plan gold, but 1 key has it"),
+        ("9/h", "the limit api is no longer metered, but 2 keys have usage under it"),
+    ] {
+        let answer = client.put("/v1/limits/api", &json!({ "rate": rate })).await.unwrap();
+        assert!(answer["warnings"].to_string().contains(text), "{answer}");
+        is_reported(&daemons[0], text).await;
+    }
+}

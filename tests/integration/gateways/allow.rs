@@ -289,3 +289,11 @@ async fn a_bar_in_a_header_is_quoted_only_where_the_rule_joins_keys_of_that_limi
     daemon.allowed("joined", &[("x-user", "team|GET")]).await;
     assert_eq!([daemon.left("api", "team%7CGET").await, daemon.left("api", "%22team%7CGET%22").await], [3.0, 2.0]);
 }
+
+#[tokio::test]
+async fn a_ban_of_the_key_that_version_0_2_0_has_quoted_still_holds() {
+    let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(CONFIG)).await;
+    daemon.client().put("/v1/bans/api/%22idp%7C42%22", &serde_json::json!({"for": "1h"})).await.unwrap();
+    assert_eq!(daemon.allowed("web", &[("x-api-key", "idp|42")]).await, 429);
+    assert_eq!(daemon.allowed("web", &[("x-api-key", "idp|43")]).await, 200);
+}

@@ -121,7 +121,7 @@ class AsyncClient(Base):
         return row
 
     async def raise_usages(self, limit: str, usage: Iterable[NewUsage | UsageRow]) -> UsageRaised:
-        """Raise the usage of the running period for up to 10,000 keys."""
+        """Raise the usage of the running period for up to 10,000 keys. Rows of ended periods are left out."""
         result: UsageRaised = await self._content(calls.raise_usages(limit, usage))
         return result
 

@@ -2,7 +2,9 @@
 
 import hashlib
 import math
+import time
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 from numbers import Number
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
@@ -82,8 +84,13 @@ def raise_usage(limit: str, key: Key, used: int, plan: str | None) -> Call:
     return Call("PUT", f"/v1/usage/{_name(limit)}/{_key(key)}", {"used": used, "plan": plan}, MANAGEMENT_WAIT)
 
 
+def _is_running(row: Mapping[str, Any]) -> bool:
+    end = row.get("ends_at")
+    return end is None or datetime.fromisoformat(end.replace("Z", "+00:00")).timestamp() > time.time()
+
+
 def raise_usages(limit: str, usage: Iterable[NewUsage | UsageRow]) -> Call:
-    rows = [body({"key": row["key"], "used": row["used"], "plan": row.get("plan")}) for row in usage]
+    rows = [body({"key": row["key"], "used": row["used"], "plan": row.get("plan")}) for row in usage if _is_running(row)]
     return Call("POST", f"/v1/usage/{_name(limit)}", {"usage": rows}, MANAGEMENT_WAIT)
 
 

@@ -127,7 +127,11 @@ impl Metering<'_> {
         let rule = table.catalog().rule(named.or_plan(last_plan.as_deref()), key, now)?.into_owned();
         match rule.is_metered() {
             true if rule.has_counts() => Ok(rule),
-            true => Err(UsageError::Blocked),
+            // a suspended customer's usage is kept under the limit's own rule
+            true => {
+                let own = table.catalog().limits.find(limit).map(|limit| Arc::clone(limit.rule()));
+                own.filter(|own| own.has_counts() && rule.count_tag() == 0).ok_or(UsageError::Blocked)
+            }
             false => Err(UsageError::NotMetered(limit.to_owned())),
         }
     }
@@ -173,10 +177,10 @@ impl Metering<'_> {
                 return Err((some[0].0, UsageError::Unavailable));
             }
             for (i, (import, rule)) in some {
-                let Some(limit) = rule.as_ref().filter(|_| import.used > 0).map(limit_of) else { continue };
-                let id = self.0.key_id(limit, import.key);
+                let Some(rule) = rule.as_ref().filter(|_| import.used > 0) else { continue };
+                let id = self.0.key_id(limit_of(rule), import.key);
                 let mut shard = self.0.table().lock(id);
-                let index = shard.locate(id, limit, import.key, now).map_err(|error| (*i, error.into()))?;
+                let index = shard.locate_for_import(id, rule, import.key, now).map_err(|error| (*i, error.into()))?;
                 let entry = shard.at(index, now);
                 entry.fold(cluster.replication.runs());
                 if entry.raise(import.used, now) {

@@ -155,17 +155,18 @@ impl Table {
         }
     }
 
-    /// For each limit's name, the number of keys with metered usage. A limit that has been removed is included for as
-    /// long as its usage is kept. This call reads the whole table.
+    /// The number of keys with metered usage, for each limit and each plan that their requests name. A limit that has been
+    /// removed is included for as long as its usage is kept. This call reads the whole table.
     #[must_use]
-    pub fn metered_keys(&self) -> BTreeMap<String, usize> {
-        let (mut all, mut cursor) = (BTreeMap::<String, usize>::new(), Cursor::START);
+    pub fn metered_keys(&self) -> BTreeMap<String, BTreeMap<Option<Arc<str>>, usize>> {
+        let (mut all, mut cursor) = (BTreeMap::<String, BTreeMap<_, _>>::new(), Cursor::START);
         while let Some(shard) = self.lock_shard(cursor.shard()) {
             for entry in cursor.advance(shard.len(), WALKED_PER_LOCK).map(|index| &shard.entries[index]) {
+                let plan = entry.rule.asked_plan().cloned();
                 match all.get_mut(entry.rule.limit()) {
                     _ if entry.billed_tokens().ceil() == 0 => {}
-                    Some(keys) => *keys += 1,
-                    None => _ = all.insert(entry.rule.limit().to_owned(), 1),
+                    Some(keys) => *keys.entry(plan).or_default() += 1,
+                    None => _ = all.insert(entry.rule.limit().to_owned(), [(plan, 1)].into()),
                 }
             }
         }

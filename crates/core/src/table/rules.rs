@@ -122,6 +122,26 @@ impl Shard {
         Ok(index)
     }
 
+    /// Like [`Self::locate`], for a request that gets `rule`. A key whose own rule has no counts gets an entry too.
+    pub fn locate_for_import(
+        &mut self,
+        id: KeyId,
+        rule: &Arc<Rule>,
+        key: &str,
+        now: Now,
+    ) -> Result<EntryIndex, CheckError> {
+        let limit = LimitRef::Named(rule.limit()).or_plan(rule.asked_plan().map(|plan| &**plan));
+        if self.catalog.rule(limit, key, now)?.has_counts() {
+            return self.locate(id, limit, key, now);
+        }
+        let index = self.index_of(id).unwrap_or_else(|| self.insert(id, Arc::clone(rule), now));
+        let entry = self.at(index, now);
+        entry.text.get_or_insert_with(|| key.into());
+        entry.set(Flag::Stale, true);
+        self.note_changed(index);
+        Ok(index)
+    }
+
     /// Lists a metered key, so that the next report tells the peers its name.
     pub(super) fn rename(&mut self, index: EntryIndex) {
         self.entries[index].rename();

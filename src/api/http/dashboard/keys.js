@@ -151,7 +151,8 @@ export class KeyWindow {
         ? 'A browser can\'t ask for this key. Use curl --path-as-is.'
         : await get(`v1/keys/${path}`);
       if (typeof answer !== 'string' && this.limits.some((known) => known.name === limit && isMetered(known))) {
-        periods = (await get(`v1/usage/${path}`)).usage;
+        // nodes that share only Redis have a key's state, but no rows
+        periods = await get(`v1/usage/${path}`).then((page) => page.usage, () => []);
       }
     } catch (error) {
       answer = error instanceof Error ? error.message : String(error);
