@@ -222,8 +222,8 @@ async fn a_snapshot_that_can_not_be_used_is_set_aside_and_the_node_starts() {
     let newer = b"spillgate snapshot 2\n{}\n".to_vec();
     for (bytes, name, why) in [
         (whole[..whole.len() / 2].to_vec(), "torn", "ends too early"),
-        (garbage, "torn", "no whole snapshot"),
-        (Vec::new(), "torn", "ends too early"),
+        (garbage, "torn.2", "no whole snapshot"),
+        (Vec::new(), "torn.3", "ends too early"),
         (newer, "newer", "it has format 2"),
     ] {
         fs::write(&file, &bytes).unwrap();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Entry, Shard};
 use crate::key::KeyId;
+use crate::limit::{Origin, Rule};
 use crate::slice::portion::Portion;
 use crate::time::{Instant, Now};
 use crate::view::{TopBy, TopKey};
@@ -49,7 +50,11 @@ impl Shard {
             TopBy::Denied => u64::from(entry.denied),
             TopBy::Demand => (demand(entry) * 1000.0) as u64,
         };
-        let mut busy: Vec<&Entry> = self.entries.all().iter().filter(|e| count(e) > 0 && e.text.is_some()).collect();
+        // nothing tells whether the keys of a removed limit were secret
+        let has_limit =
+            |rule: &Rule| rule.origin() == Origin::Inline || self.catalog.limits.find(rule.limit()).is_some();
+        let is_listed = |entry: &&Entry| count(entry) > 0 && entry.text.is_some() && has_limit(&entry.rule);
+        let mut busy: Vec<&Entry> = self.entries.all().iter().filter(is_listed).collect();
         if busy.len() > n && n > 0 {
             busy.select_nth_unstable_by_key(n - 1, |entry| std::cmp::Reverse(count(entry)));
             busy.truncate(n);
