@@ -106,11 +106,11 @@ impl Queues {
     }
 }
 
-/// Whether a request that has only waited for a peer's piece may wait no longer, and its last decision still holds because
-/// no tokens can have arrived since.
+/// Whether a request that waits aside may wait no longer and its last decision still holds, because no tokens can have
+/// arrived since.
 fn is_settled(waiter: &Waiter, now: Instant) -> bool {
     let is_over = |d: &Decision| d.reason != Some(Reason::Unconfirmed) && waiter.tried.plus(d.retry_after) > now;
-    waiter.wait == Nanos::ZERO
+    waiter.places.is_empty()
         && waiter.terms.is_none()
         && waiter.next(now).is_none()
         && awaited(&waiter.refused).all(is_over)

@@ -31,7 +31,7 @@ use crate::key::KeyId;
 use crate::lease::{LeaseId, Want};
 use crate::leasing::{Context, Leases};
 use crate::limit::Rule;
-use crate::table::{Table, Waited};
+use crate::table::Table;
 use crate::time::{Instant, Nanos, Now};
 
 /// The most keys for which a node remembers what peers wait for.
@@ -87,7 +87,7 @@ impl Queues {
             _ => now.at,
         };
         waiter.places.iter().filter_map(|place| self.queues.get_key_value(&place.key)).for_each(|(key, queue)| {
-            cx.table().lock(*key).set_queued(*key, queue.tokens(cx, now.at));
+            cx.table().lock(*key).set_queued(*key, queue.by_priority(cx, now.at));
         });
         self.insert(ticket, waiter, next);
         true
@@ -101,7 +101,7 @@ impl Queues {
                 // the next request in the queue is tried at once
                 queue.due = Instant::START;
                 if queue.is_idle() {
-                    table.lock(key).set_queued(key, Waited::default());
+                    table.lock(key).set_queued(key, Vec::new());
                 }
                 self.put_queue(key, queue);
             }
@@ -224,7 +224,7 @@ impl Queues {
         let Some(mut queue) = self.take_queue(key) else { return };
         let first = queue.tickets().next().and_then(|ticket| self.waiters.get(&ticket)).map(|(waiter, _)| waiter);
         queue.due = turns::tell(leases, cx, key, &mut queue, first, now).min(queue.next_gift(now.at));
-        if cx.table().lock(key).set_queued(key, queue.tokens(cx, now.at)) {
+        if cx.table().lock(key).set_queued(key, queue.by_priority(cx, now.at)) {
             self.wake_aside(key);
         }
         self.put_queue(key, queue);

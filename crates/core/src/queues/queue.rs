@@ -14,7 +14,6 @@ use crate::counts::RunId;
 use crate::lease::Want;
 use crate::leasing::Context;
 use crate::limit::Rule;
-use crate::table::Waited;
 use crate::time::{Instant, Nanos};
 
 /// A node tells its peers of its turn this often. The peers forget the turn after four times as long.
@@ -151,20 +150,14 @@ impl Queue {
         earlier.map(Wanted::tokens).fold(0, u64::saturating_add)
     }
 
-    /// The tokens that all requests want.
-    pub fn tokens(&self, cx: &Context<'_>, now: Instant) -> Waited {
+    /// The tokens that all requests want, by the tokens that they must leave. See [`crate::table::QueuedTokens`].
+    pub fn by_priority(&self, cx: &Context<'_>, now: Instant) -> Vec<(u64, u64)> {
         let mut costs = self.costs.clone();
         for wanted in self.of_partners(cx, now).filter(|wanted| wanted.want.need > Amount::ZERO) {
             let sum = costs.entry(wanted.reserved).or_default();
             *sum = sum.saturating_add(wanted.tokens());
         }
-        let here = self.requests().next();
-        let is_first = |wanted: &&Wanted| here.is_none_or(|here| wanted.precedes(self.rank(here), cx.peers.me()));
-        let elsewhere = self.of_partners(cx, now).next().filter(is_first).map(|wanted| wanted.want.cost);
-        Waited {
-            by_priority: costs.into_iter().collect(),
-            first: elsewhere.or(here.map(|here| here.cost)).unwrap_or(0),
-        }
+        costs.into_iter().collect()
     }
 
     /// The turns of the peers that this node can give tokens to.

@@ -312,10 +312,7 @@ pub(super) fn plan(
     let Request { check, now, summary, .. } = *request;
     let (reserved, levels) = (reserved(&entry.rule, check.priority)?, entry.levels(now));
     let result = decide(entry, levels, check.cost + earlier, reserved, now, summary);
-    let ahead = request.ahead.unwrap_or_else(|| match queued.before(request.id, reserved) {
-        1.. if result != Err(Reason::OverLimit) && queued.waits_for_next_window(entry, levels.total) => 0,
-        ahead => ahead,
-    });
+    let ahead = request.ahead.unwrap_or_else(|| queued.before(request.id, reserved));
     let result = match ahead {
         0 => result,
         _ => decide_behind(entry, levels, (check.cost + earlier, reserved), ahead, result),

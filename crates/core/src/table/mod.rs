@@ -37,7 +37,7 @@ use self::eviction::Eviction;
 use self::hasher::Hasher;
 use self::periods::LeftPeriods;
 use self::plans::Peeks;
-pub use self::queued::{QueuedTokens, Waited};
+pub use self::queued::QueuedTokens;
 pub use self::shards::Table;
 pub use self::sweep::{Sweep, Sweeper};
 pub use self::tallies::{Tallies, Tally};

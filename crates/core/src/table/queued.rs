@@ -3,23 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::{Entry, EntryIndex, Shard};
-use crate::amount::Amount;
 use crate::key::KeyId;
-use crate::limit::Algorithm;
 use crate::time::Now;
 
-/// The tokens that the requests for one key wait for.
+/// For each key with a queue, pairs of the tokens that a priority must leave and the tokens that its requests wait for.
 #[derive(Debug, Default)]
-pub struct Waited {
-    /// Pairs of the tokens that a priority must leave and the tokens that its requests wait for.
-    pub by_priority: Vec<(u64, u64)>,
-    /// The cost of the first request or turn.
-    pub first: u64,
-}
-
-/// What is waited for under each key with a queue.
-#[derive(Debug, Default)]
-pub struct QueuedTokens(BTreeMap<KeyId, Waited>);
+pub struct QueuedTokens(BTreeMap<KeyId, Vec<(u64, u64)>>);
 
 impl QueuedTokens {
     /// The tokens that requests wait for, here and at peers, before a new request that must leave `reserved` tokens.
@@ -29,16 +18,8 @@ impl QueuedTokens {
         if self.0.is_empty() {
             return 0;
         }
-        let priorities = self.0.get(&key).into_iter().flat_map(|waited| &waited.by_priority);
+        let priorities = self.0.get(&key).into_iter().flatten();
         priorities.filter(|(of, _)| *of <= reserved).fold(0, |sum, (_, tokens)| sum.saturating_add(*tokens))
-    }
-
-    /// Whether the first request has to wait for the next window. The `left` tokens of this window are of no use to it.
-    pub fn waits_for_next_window(&self, entry: &Entry, left: Amount) -> bool {
-        matches!(
-            entry.rule.algorithm(),
-            Algorithm::FixedWindow | Algorithm::CalendarWindow | Algorithm::ExpiringCounter
-        ) && self.0.get(&entry.key).is_some_and(|waited| !left.covers(Amount::tokens(waited.first)))
     }
 }
 
@@ -55,11 +36,11 @@ impl Shard {
     }
 
     /// Replaces what [`QueuedTokens::before`] adds up. Returns whether the last request has left the key's queue.
-    pub fn set_queued(&mut self, key: KeyId, waited: Waited) -> bool {
-        if waited.by_priority.is_empty() {
+    pub fn set_queued(&mut self, key: KeyId, priorities: Vec<(u64, u64)>) -> bool {
+        if priorities.is_empty() {
             return self.queued.0.remove(&key).is_some();
         }
-        self.queued.0.insert(key, waited);
+        self.queued.0.insert(key, priorities);
         false
     }
 }

@@ -224,17 +224,3 @@ fn a_debt_holds_at_every_node() {
         assert!((5..=11).contains(&granted), "{rate}, {accuracy:?}: {granted}");
     }
 }
-
-#[test]
-fn a_request_that_waits_for_the_next_window_leaves_this_window_to_the_others() {
-    for nodes in [1, 3] {
-        let mut cluster = Cluster::formed(nodes, limits(limit(Algorithm::FixedWindow, "100/4s", Accuracy::Strict)));
-        assert!(cluster.request(0, "k", 41, SECOND).allowed);
-        cluster.run(100 * MS);
-        let large = cluster.enqueue(0, &[check(60)], 10 * SECOND);
-        cluster.run(100 * MS);
-        (0..50).for_each(|i| assert!(cluster.request(i % nodes, "k", 1, 100 * MS).allowed, "{nodes} nodes, {i}"));
-        cluster.run(4 * SECOND);
-        assert!(cluster.answer(large)[0].allowed);
-    }
-}

@@ -42,7 +42,7 @@ fn a_late_grant_of_the_store_counts_even_if_the_key_was_idle() {
 /// The store adds `owed` to what other nodes have reported, so `owed` must not be too low.
 #[test]
 fn a_node_owes_the_store_at_least_the_tokens_used_here() {
-    let spec = RuleSpec { burst: Some(30), ..RuleSpec::new(Algorithm::TokenBucket, "30/s".parse().unwrap()) };
+    let spec = RuleSpec { burst: Some(30), ..RuleSpec::new(Algorithm::TokenBucket, "3/s".parse().unwrap()) };
     let limits = Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap();
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 0, priority: "normal" };
     for episode in 1..10 {
@@ -50,9 +50,11 @@ fn a_node_owes_the_store_at_least_the_tokens_used_here() {
         cluster.crash(1);
         cluster.crash(2);
         assert_eq!(cluster.drain(&[0], 5), 5);
-        cluster.pass(Nanos::from_millis(10 * u64::from(episode)));
+        // until the peers are silent, the node expects them to have its grants in their totals
+        cluster.pass(Nanos::from_millis(2000 + 100 * u64::from(episode)));
+        assert_eq!(cluster.call(0, |node, _, _| node.summary().silent), 2);
         let asked = cluster.call(0, |node, now, _| query(node, &check, episode, now));
-        let used = 5.0 - 0.1 * f64::from(episode);
+        let used = 3.0 - 0.1 * f64::from(episode);
         assert!(asked.owed as f64 > used - 0.01, "{} owed, {used} used", asked.owed);
     }
 }
