@@ -90,7 +90,9 @@ def _is_running(row: Mapping[str, Any]) -> bool:
 
 
 def raise_usages(limit: str, usage: Iterable[NewUsage | UsageRow]) -> Call:
-    rows = [body({"key": row["key"], "used": row["used"], "plan": row.get("plan")}) for row in usage if _is_running(row)]
+    rows = [
+        body({"key": row["key"], "used": row["used"], "plan": row.get("plan")}) for row in usage if _is_running(row)
+    ]
     return Call("POST", f"/v1/usage/{_name(limit)}", {"usage": rows}, MANAGEMENT_WAIT)
 
 
