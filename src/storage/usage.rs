@@ -5,10 +5,10 @@
 //! When most of the file is outdated, a new one is written beside it. Changes go to both files meanwhile.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, Read, Write as _};
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
-use super::frames::{HEAD_BYTES, read_frame, read_up_to, write_frame};
+use super::frames::{HEAD_BYTES, has_whole_frame, read_frame, read_up_to, write_frame};
 use super::snapshot::{Identity, Replacement};
 use super::{UNUSABLE, path_aside};
 
@@ -196,7 +196,7 @@ impl UsageLog {
 
 /// Passes the parts from the offset `bytes` on to `take`. The file has `size` bytes. Goes on after a damaged part.
 fn read_parts(
-    mut file: impl Read,
+    mut file: impl Read + Seek,
     bytes: u64,
     size: u64,
     mut take: impl FnMut(&[u8]) -> Result<usize, String>,
@@ -210,16 +210,19 @@ fn read_parts(
                 take(&part).map_or_else(|why| found.damage = Some(why), |keys| found.keys += keys);
             }
             Err(error) if error.kind() == io::ErrorKind::InvalidData => found.damage = Some(error.to_string()),
-            Err(error)
-                if error.kind() == io::ErrorKind::UnexpectedEof
-                    && size.saturating_sub(found.bytes) <= CUT_BYTES_MAX =>
-            {
+            Err(error) if error.raw_os_error().is_none() && is_cut(&mut file, found.bytes, size) => {
                 tracing::warn!("the last write of metered usage is incomplete, as after a crash, and is ignored");
                 return found;
             }
             Err(error) => return Found { damage: Some(error.to_string()), ..found },
         }
     }
+}
+
+/// Whether a file of `size` bytes has nothing but the start of one write from the offset `at` on.
+fn is_cut(file: &mut (impl Read + Seek), at: u64, size: u64) -> bool {
+    let mut rest = || file.seek(SeekFrom::Start(at)).and_then(|_| read_up_to(file, CUT_BYTES_MAX as usize));
+    size.saturating_sub(at) <= CUT_BYTES_MAX && rest().is_ok_and(|rest| !has_whole_frame(&rest))
 }
 
 #[cfg(test)]

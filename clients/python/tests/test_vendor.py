@@ -29,7 +29,8 @@ def test_the_workers_of_the_recipe_keep_the_limits_and_pause_together(daemon, ru
         return await asyncio.gather(*(worker["call_vendor"](send, 500) for _ in range(40)))
 
     assert [response.status for response in run(work())] == [200] * 40
-    assert len(begun) == 60 and most <= 20
+    assert len(begun) == 60
+    assert most <= 20
     # each slot's next call follows a 429
     assert begun[20] - begun[0] >= 1
     assert spillgate.leases() == []
