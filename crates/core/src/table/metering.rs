@@ -11,9 +11,11 @@ use crate::key::KeyId;
 use crate::limit::{Origin, Rule};
 use crate::metering::{Age, Row, TopUp};
 use crate::records::{Kind, Subject};
-use crate::time::Now;
+use crate::time::{Nanos, Now};
 use crate::wire::{Forgotten, Name};
 
+/// How long a key of which a peer has only sent the name is kept.
+const COUNT_AWAITED: Nanos = Nanos::from_secs(60);
 /// A walk through the table locks a shard for this many entries at a time.
 const WALKED_PER_LOCK: usize = 2048;
 
@@ -55,7 +57,11 @@ impl Shard {
             self.entries[index].set_named_at(name.named_at);
             index = self.apply(index, rule, name.named_at, now);
         }
-        self.renew_if_stale(index, now);
+        let index = self.renew_if_stale(index, now);
+        if self.entries[index].is_full(now) && !self.entries[index].has_history() {
+            // the count may follow in a later message, and the sweep must not drop the name before that
+            self.entries.set_due(index, now.at.plus(COUNT_AWAITED));
+        }
     }
 
     /// Takes in the name that a key had in this node's previous table, and tells the peers if they lack it. A key without

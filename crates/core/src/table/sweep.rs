@@ -165,7 +165,8 @@ mod tests {
     use super::*;
     use crate::decision::LimitRef;
     use crate::key::KeyId;
-    use crate::limit::{Algorithm, Catalog, Limits, Origin, Rule, RuleSpec};
+    use crate::limit::{Algorithm, Catalog, Limit, Limits, Origin, Rule, RuleSpec};
+    use crate::wire::Name;
 
     /// Sweeps the shard at the given second, and returns the number of visits.
     fn visits(shard: &mut Shard, second: u64) -> usize {
@@ -173,6 +174,21 @@ mod tests {
             Sweep { runs: &Runs::default(), members: 1, closed_until: 0, now: Now::at(Nanos::from_secs(second)) };
         let first = Some(shard.begin_sweep(sweep));
         std::iter::successors(first, |end| shard.sweep_next(*end, sweep, |_| {})).count() - 1
+    }
+
+    #[test]
+    fn a_name_that_has_arrived_before_its_count_outlasts_a_sweep() {
+        let spec = RuleSpec::new(Algorithm::CalendarWindow, "10/month".parse().expect("a rate"));
+        let limit = Limit::new("api", spec, &[]).expect("a limit");
+        let (rule, table) =
+            (Arc::clone(limit.rule()), Table::new(Limits::new([limit]).expect("limits"), [1; 16], 99, 1, true));
+        let id = table.hash("api", Origin::Configured, "k");
+        let (mut shard, name) = (table.lock(id), Name { text: "k".into(), named_at: 0, moves: Vec::new() });
+        shard.take_name(id, &rule, &name, Now::at(Nanos::ZERO));
+        visits(&mut shard, 1);
+        assert_eq!(shard.entry(id).and_then(Entry::name), Some(name));
+        visits(&mut shard, 61);
+        assert_eq!(shard.len(), 0);
     }
 
     #[test]
