@@ -1,6 +1,6 @@
 //! Keeps the records of limits, settings and bans on disk, so that they survive a restart of the whole cluster.
 //!
-//! The file is a log. After its first line come [frames](super::frames). The first
+//! The file is a log. After its first line come frames (`frames.rs`). The first
 //! frame has the cluster's name, and each further one a list of records. A change appends one frame, so it is kept
 //! completely or not at all. The file is written anew when most of its records are outdated.
 

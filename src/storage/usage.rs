@@ -1,6 +1,6 @@
 //! Keeps the usage of metered keys on disk, so that a crash forgets a second of it at most.
 //!
-//! The file is a log. After its first line come [frames](super::frames). The first frame has the [`Identity`] of the
+//! The file is a log. After its first line come frames (`frames.rs`). The first frame has the [`Identity`] of the
 //! table, as JSON. Each further one has the whole state of some keys, and replaces what earlier frames say about them.
 //! When most of the file is outdated, a new one is written beside it. Changes go to both files meanwhile.
 
