@@ -149,6 +149,11 @@ impl Runs {
         slot.report <= self.stable(slot.run)
     }
 
+    /// Whether the run has ended, but may be alive and come back with higher counts in its slots.
+    pub fn may_return(&self, run: RunIndex) -> bool {
+        self.known.get(&run).is_some_and(|known| matches!(known.state, State::Settled { .. }))
+    }
+
     pub fn is_folded(&self, run: RunIndex) -> bool {
         self.known.get(&run).is_none_or(|known| matches!(known.state, State::Folded { .. }))
     }

@@ -2,7 +2,8 @@
 //!
 //! When a period ends, its usage and its slots leave the entry's level for an [`Ended`]. A count that arrives late is
 //! added there. A run's slots of a period don't change once the period has ended at that run: each later count begins a
-//! new slot. So the slots can be dropped when all members have reported beyond the period's end.
+//! new slot. So the slots can be dropped when all members have reported beyond the period's end. A run that was ended
+//! for its silence has not, so its slots stay. Without them, the counts that it brings back would be added twice.
 
 use std::sync::Arc;
 
@@ -337,7 +338,7 @@ impl Entry {
         if self.history().is_none() {
             return;
         }
-        self.retain_ended_slots(|ends, slot| ends > closed_until || !runs.is_stable(slot));
+        self.retain_ended_slots(|ends, slot| ends > closed_until || !runs.is_stable(slot) || runs.may_return(slot.run));
         let kept: Vec<Period> = self.kept_periods(now).map(Ended::period).collect();
         let is_needed = |ended: &Ended| ended.is_open() && !self.is_old(ended, now) || kept.contains(&ended.period());
         let needed: Vec<Period> = self.ended().iter().filter(|ended| is_needed(ended)).map(Ended::period).collect();
