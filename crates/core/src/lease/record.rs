@@ -6,9 +6,14 @@ use bincode::{Decode, Encode};
 
 use super::LeaseId;
 use crate::counts::{Counted, RunId};
+use crate::time::Nanos;
 
 /// The most runs that may charge or refund tokens for one lease. Usually only one run does.
 pub const BOOKINGS_MAX: usize = 64;
+/// Two values of [`Booking::run`] stand for no run, and mark what resets have done to the lease. Such a booking charges
+/// as much as it refunds, so nodes and files of version 0.3.0 keep it without knowing what it means.
+const CANCELLED_BY: u64 = 0;
+const SPARED_BY: u64 = 1;
 
 /// A lease, as it is sent to peers and saved in snapshots. Times are in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -90,6 +95,26 @@ impl Record {
             Err(_) => return false,
         }
         true
+    }
+
+    /// Notes whether the reset with that `mark` has cancelled the lease's tokens. Returns whether that changes the record.
+    pub fn note_reset(&mut self, mark: u64, is_cancelled: bool) -> bool {
+        let outcome = if is_cancelled { CANCELLED_BY } else { SPARED_BY };
+        let increase = mark.saturating_sub(self.noted_mark(outcome));
+        self.book(outcome, Counted { granted: increase, refunded: increase })
+    }
+
+    /// Whether a reset has cancelled the lease's tokens. By the key's last reset, the tokens that were counted before
+    /// the wall-clock time `cancelled_until` are cancelled. That only decides if the record has no note of that reset.
+    #[must_use]
+    pub fn is_cancelled(&self, cancelled_until: u64) -> bool {
+        let spared_until = self.granted.max(Nanos::from_millis(self.noted_mark(SPARED_BY)).0);
+        self.noted_mark(CANCELLED_BY) > 0 || spared_until < cancelled_until
+    }
+
+    /// The mark of the last reset with that `outcome`, or 0.
+    fn noted_mark(&self, outcome: u64) -> u64 {
+        self.bookings.iter().find(|booking| booking.run == outcome).map_or(0, |booking| booking.counted.granted)
     }
 
     /// Whether the lease gives tokens back when it expires, and has not done so.

@@ -41,6 +41,28 @@ impl Leases {
         self.outcomes.has_settlements = true;
     }
 
+    /// Notes in each lease of a metered key whether a reset has cancelled its tokens. This node has just reset the key's
+    /// `count`. The count could not tell that later: it remembers only its last reset, and may be merged with another.
+    pub fn note_reset(&mut self, cx: &mut Context<'_>, (limit, key): (&str, &str), count: KeyId, now: Now) {
+        let is_of_key = |lease: &&Lease| *lease.record.key == *key && lease.rule.limit() == limit;
+        let leases = self.registry.after(None).filter(is_of_key).filter(|lease| lease.rule.has_periods());
+        let outcome = |lease: &Lease| {
+            let mut shard = cx.table().lock(count);
+            let (holder, of) = count_of(&mut shard, lease, false, now);
+            let entry = shard.find(count, now)?;
+            let until = if holder == count { entry.cancelled_until(&of, lease.record.part) } else { 0 };
+            Some((lease.record.id, entry.last_reset().mark, lease.record.is_cancelled(until)))
+        };
+        let outcomes: Vec<_> =
+            leases.filter(|lease| lease.rule.origin() != Origin::Inline).filter_map(outcome).collect();
+        for (id, mark, is_cancelled) in outcomes {
+            if self.registry.get_mut(id).is_some_and(|lease| lease.record.note_reset(mark, is_cancelled)) {
+                self.registry.log(id);
+                self.review(cx, id, now);
+            }
+        }
+    }
+
     /// The settlements that have begun to wait for a central store since the last call.
     pub fn take_settlements(&mut self) -> Vec<Settlement> {
         self.at_store.values_mut().filter_map(Option::take).collect()
@@ -70,7 +92,7 @@ impl Leases {
         self.registry.log(id);
         let (mut shard, index, of) = locate(cx.table(), &lease, unbooked.granted > 0, now);
         let entry = shard.at(index, now);
-        let (key, is_cancelled) = (entry.key, lease.record.granted < entry.cancelled_until(&of, lease.record.part));
+        let (key, is_cancelled) = (entry.key, lease.record.is_cancelled(entry.cancelled_until(&of, lease.record.part)));
         self.outcomes.booked.push(key);
         if due.granted > 0 {
             let levels = entry.levels(now);
@@ -117,14 +139,14 @@ fn count_of(shard: &mut Shard, lease: &Lease, is_charge: bool, now: Now) -> (Key
         return (lease.key, rule);
     }
     let (key, of) = shard.localize(lease.key.of_count(rule.count_tag()), rule, now);
-    (if is_charge { key } else { shard.holder_of(key, &of, part, now) }, of)
+    (if is_charge { key } else { shard.count_with_usage(key, &of, part, now) }, of)
 }
 
 /// The key's rule, and by how much the `unbooked` tokens of a lease change the key's running counts.
 fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rule>, Counted) {
     let ((mut shard, index, of), record) = (locate(cx.table(), lease, unbooked.granted > 0, now), &lease.record);
     let entry = shard.at(index, now);
-    let is_in_window = record.granted >= entry.cancelled_until(&of, record.part)
+    let is_in_window = !record.is_cancelled(entry.cancelled_until(&of, record.part))
         && entry.ended_for(&of, record.part, now).is_none()
         && entry.counts_in(&of, record.part, record.window_end, now);
     // an earlier refund did not go to the current window, so this window pays only what exceeds the estimate

@@ -87,7 +87,11 @@ impl Node {
             let slots = self.key_id(limit, key).of_slots();
             return Ok(self.lock().with_leases(&self.limiter, |leases, cx| leases.release_all(cx, slots, &rule, now)));
         }
-        self.limiter.reset(limit, key, self.reset_stage(), now)
+        let (refunded, count) = self.limiter.reset(limit, key, self.reset_stage(), now)?;
+        if rule.is_metered() {
+            self.lock().with_leases(&self.limiter, |leases, cx| leases.note_reset(cx, (rule.limit(), key), count, now));
+        }
+        Ok(refunded)
     }
 
     /// The length of the stages in which the node forgets a reset. `None` for a node without peers, which need not

@@ -192,13 +192,22 @@ impl Shard {
     /// The id of the count that has the tokens which were counted in `part` under the rule `of`. That is `id`, whose rule
     /// has the tag of `of`, unless the period has ended and a change has taken it to another of the key's counts.
     pub fn holder_of(&mut self, id: KeyId, of: &Rule, part: u64, now: Now) -> KeyId {
+        self.first_count(id, of, now, |entry| entry.has_ended(of.period(part)))
+    }
+
+    /// Like [`Self::holder_of`], for tokens that this node has counted already. A change may have taken them to another
+    /// count while their period was running, and may have moved them into another period.
+    pub fn count_with_usage(&mut self, id: KeyId, of: &Rule, part: u64, now: Now) -> KeyId {
+        self.first_count(id, of, now, |entry| entry.has_usage_of(of.period(part)))
+    }
+
+    /// The first of a metered key's counts that `is_wanted`, beginning with `id`. If there is none, that is `id`.
+    fn first_count(&mut self, id: KeyId, of: &Rule, now: Now, is_wanted: impl Fn(&Entry) -> bool) -> KeyId {
         if !self.catalog.has_own_counts() || !of.is_metered() {
             return id;
         }
         let mut counts = [id].into_iter().chain(self.counts_of(id.of_count(of.count_tag()), of.limit()));
-        let has_period =
-            |count: &KeyId| self.index_of(*count).is_some_and(|index| self.at(index, now).has_ended(of.period(part)));
-        counts.find(has_period).unwrap_or(id)
+        counts.find(|count| self.find(*count, now).is_some_and(|entry| is_wanted(entry))).unwrap_or(id)
     }
 
     /// Returns the entry for a message of a peer, and makes it if there is none. `of` is the key's rule at the peer.

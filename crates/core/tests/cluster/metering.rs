@@ -7,7 +7,7 @@ use spillgate_core::metering::Age;
 use spillgate_core::time::Nanos;
 
 use crate::holders::wanted;
-use crate::network::{Cluster, EPOCH, MS, SECOND, Snapshot, limit, limits};
+use crate::network::{Cluster, EPOCH, FORGET, MS, SECOND, Snapshot, limit, limits};
 
 const DAY: i64 = 86_400 * SECOND.cast_signed();
 
@@ -232,4 +232,35 @@ fn a_single_node_brings_its_usage_into_a_cluster_that_hashes_keys_differently() 
     cluster.start_from(2, &single.saved(0));
     cluster.run(3 * SECOND);
     assert_eq!(rows(cluster, "k"), [(Age::Current, 23, false), (Age::Previous, 100, true)]);
+}
+
+#[test]
+fn a_member_that_returns_after_the_end_of_a_period_adds_only_its_new_counts() {
+    let cluster = &mut Cluster::formed(3, limits(monthly(23)));
+    assert!(cluster.check(2, "k", 10).allowed);
+    cluster.run(100 * MS);
+    cluster.isolate(2);
+    assert!(cluster.check(2, "k", 5).allowed);
+    cluster.run(6 * FORGET);
+    cluster.heal();
+    cluster.run(3 * SECOND);
+    assert_eq!(rows(cluster, "k"), [(Age::Previous, 15, true)]);
+}
+
+#[test]
+fn a_lease_that_a_reset_has_cancelled_stays_cancelled_after_a_reset_of_the_next_period() {
+    let cluster = &mut Cluster::formed(3, limits(monthly(23)));
+    let reset = |cluster: &mut Cluster, i| {
+        cluster.call(i, |node, now, _| node.reset(LimitRef::Named("api"), "k", now)).unwrap();
+        cluster.run(200 * MS);
+    };
+    let lease = cluster.lease(0, wanted("api", "k", 20, 0)).unwrap();
+    cluster.run(100 * MS);
+    reset(cluster, 1);
+    assert!(cluster.check(2, "k", 30).allowed);
+    cluster.run(3 * SECOND);
+    reset(cluster, 2);
+    cluster.change(0, lease, Change::Settle(5)).unwrap();
+    cluster.run(3 * SECOND);
+    assert_eq!(rows(cluster, "k"), [(Age::Previous, 30, true)]);
 }
