@@ -107,7 +107,8 @@ pub enum Change {
 pub struct Want {
     /// The wall-clock time at which the first of them arrived.
     pub since: u64,
-    /// The sum of their costs. 0 if no request waits any more.
+    /// The sum of their costs. 0 if no request waits any more. Under a window, the sum includes the node's later
+    /// requests of the same priority, up to the key's capacity.
     pub cost: u64,
     /// The tokens that the node lacks.
     pub need: Amount,

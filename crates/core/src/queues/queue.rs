@@ -26,7 +26,7 @@ pub type Rank = (u64, u64);
 #[derive(Debug)]
 pub struct Wanted {
     pub run: RunId,
-    /// This node subtracts the tokens that it gives from the `need`.
+    /// This node subtracts the tokens that it gives from the `need`. Under a window, also from the `cost`.
     pub want: Want,
     /// The tokens that the peer's requests must leave.
     pub reserved: u64,
@@ -53,9 +53,14 @@ impl Wanted {
         now.plus(REPEAT_EVERY.times(3)) <= self.until
     }
 
+    /// Whether the peer lacks tokens. Under a window, more requests may wait behind a turn that has its tokens.
+    fn holds_up_new_requests(&self) -> bool {
+        self.want.need > Amount::ZERO || !self.rule.is_concurrency() && self.tokens() > 0
+    }
+
     /// The tokens that later requests at this node must leave.
     fn tokens(&self) -> u64 {
-        if self.rule.is_concurrency() { self.want.cost } else { self.want.need.ceil() }
+        if self.rule.algorithm().windowed() { self.want.cost } else { self.want.need.ceil() }
     }
 }
 
@@ -67,7 +72,8 @@ pub struct Told {
     /// The tickets of the turn's requests.
     pub tickets: RangeInclusive<u64>,
     pub rule: Arc<Rule>,
-    /// When the peers are told again.
+    /// When the peers were told, and when they are told again.
+    pub at: Instant,
     pub again: Instant,
 }
 
@@ -127,6 +133,11 @@ impl Queue {
         self.costs.values().sum()
     }
 
+    /// The sum of the costs of the requests at this node that must leave `reserved` tokens.
+    pub fn cost_of_priority(&self, reserved: u64) -> u64 {
+        self.costs.get(&reserved).copied().unwrap_or(0)
+    }
+
     /// The turn that the peers know, if the request belongs to it.
     pub fn turn_of(&self, request: &Queued) -> Option<&Told> {
         self.told.as_ref().filter(|told| told.reserved == request.reserved && told.tickets.contains(&request.ticket))
@@ -153,7 +164,7 @@ impl Queue {
     /// The tokens that all requests want, by the tokens that they must leave. See [`crate::table::QueuedTokens`].
     pub fn by_priority(&self, cx: &Context<'_>, now: Instant) -> Vec<(u64, u64)> {
         let mut costs = self.costs.clone();
-        for wanted in self.of_partners(cx, now).filter(|wanted| wanted.want.need > Amount::ZERO) {
+        for wanted in self.of_partners(cx, now).filter(|wanted| wanted.holds_up_new_requests()) {
             let sum = costs.entry(wanted.reserved).or_default();
             *sum = sum.saturating_add(wanted.tokens());
         }

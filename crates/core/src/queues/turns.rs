@@ -59,6 +59,9 @@ pub fn give(leases: &Leases, cx: &mut Context<'_>, key: KeyId, queue: &mut Queue
         };
         if share > 0 {
             wanted.want.need -= amount.min(wanted.want.need);
+            if has_window(&entry.rule) {
+                wanted.want.cost = wanted.want.cost.saturating_sub(amount.ceil());
+            }
             let piece = cut(entry, share, amount, now);
             cx.peers[peer].queue_for_key(key, &entry.rule, KeyItem::Piece(piece));
         }
@@ -66,6 +69,11 @@ pub fn give(leases: &Leases, cx: &mut Context<'_>, key: KeyId, queue: &mut Queue
             return;
         }
     }
+}
+
+/// Whether the rule is a rate whose tokens come back all at once.
+fn has_window(rule: &Rule) -> bool {
+    rule.algorithm().windowed() && !rule.is_concurrency()
 }
 
 /// The entry of a key, with current levels.
@@ -149,8 +157,12 @@ pub fn tell(
             let turn = turn(leases, cx, queue, (place, request), trip, now);
             // under a rate, the need changes all the time, and the peers can do without that
             let is_same = |told: &&Told| told.want == turn.want || !place.rule.is_concurrency();
-            if let Some(told) = queue.turn_of(request).filter(is_same).filter(|told| now.at < told.again) {
-                return told.again;
+            if let Some(told) = queue.turn_of(request).filter(is_same) {
+                let has_grown = has_window(&place.rule) && turn.want.cost > told.want.cost;
+                let due = if has_grown { told.again.min(told.at.plus(GRACE)) } else { told.again };
+                if now.at < due {
+                    return due;
+                }
             }
             (Some(turn), Arc::clone(&place.rule))
         }
@@ -198,6 +210,11 @@ fn turn(
     } else {
         (entry.needed(Amount::tokens(cost), reserved) - levels.own).max(Amount::ZERO)
     };
+    if has_window(rule) {
+        // A new window has tokens for many turns. Peers must leave those for the requests behind this turn too, or they
+        // would serve younger requests before they hear of the next turn.
+        cost = queue.cost_of_priority(reserved).min(entry.rule.capacity()).max(cost);
+    }
     let (want, again) = (Want { since, cost: cost.min(COST_MAX), need }, now.at.plus(REPEAT_EVERY));
-    Told { want, reserved, tickets: first.ticket..=last, rule: Arc::clone(rule), again }
+    Told { want, reserved, tickets: first.ticket..=last, rule: Arc::clone(rule), at: now.at, again }
 }

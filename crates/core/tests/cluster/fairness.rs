@@ -224,3 +224,20 @@ fn a_debt_holds_at_every_node() {
         assert!((5..=11).contains(&granted), "{rate}, {accuracy:?}: {granted}");
     }
 }
+
+/// Node 1 has the oldest requests, and node 2 has as many younger ones.
+#[test]
+fn a_new_window_goes_to_the_oldest_requests_also_if_they_wait_at_one_node() {
+    for algorithm in [Algorithm::FixedWindow, Algorithm::SlidingWindow, Algorithm::ExpiringCounter] {
+        let mut cluster = Cluster::formed(3, limits(limit(algorithm, "30/10s", Accuracy::Strict)));
+        assert!(cluster.request(0, "k", 30, 100 * MS).allowed);
+        cluster.run(100 * MS);
+        let enqueue = |n: usize| {
+            cluster.run(20 * MS);
+            cluster.enqueue(1 + n / 30, &[check(1)], 60 * SECOND)
+        };
+        let tickets: Vec<u64> = (0..60).map(enqueue).collect();
+        cluster.run(12 * SECOND);
+        assert_eq!(cluster.granted(), tickets[..30], "{algorithm:?}");
+    }
+}
