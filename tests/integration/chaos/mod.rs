@@ -7,11 +7,10 @@
 //! Each run of the tests has two short runs of this one. Long runs take about two minutes each:
 //!
 //! ```console
-//! $ SPILLGATE_CHAOS_SEED=7 SPILLGATE_CHAOS_ROUNDS=12 cargo test --test integration chaos:: -- --nocapture
+//! $ SPILLGATE_SEEDS=7 SPILLGATE_CHAOS_ROUNDS=12 cargo test --test integration chaos:: -- --nocapture
 //! ```
 //!
-//! The seed determines the faults, but not how the processes are scheduled. A failure prints the seed and all rounds so
-//! far.
+//! A failure prints the seed and all rounds so far.
 
 mod faults;
 mod limits;
@@ -33,6 +32,7 @@ use crate::harness::nodes::{behind, start_behind};
 use crate::harness::redis_node::mode;
 use crate::harness::redis_server::Redis;
 use crate::harness::relay::Relay;
+use crate::harness::seeds;
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 /// The number of rounds in a short run.
@@ -43,10 +43,6 @@ const HELD_MAX: Duration = Duration::from_millis(25);
 const MACHINE: Duration = Duration::from_millis(300);
 /// How much a daemon's memory may grow after its first round. The allocator took half of that in twelve rounds.
 const GROWN_MAX: u64 = 8 << 20;
-
-pub fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
-}
 
 /// The state of a run.
 struct Run {
@@ -77,7 +73,7 @@ impl Run {
         let daemons = start_behind(&relay, &directory, setups.into_iter().map(keep).collect()).await;
         meet(&daemons).await;
         let load = Load::start(&daemons);
-        let story = format!("SPILLGATE_CHAOS_SEED={seed} SPILLGATE_CHAOS_ROUNDS=");
+        let story = format!("SPILLGATE_SEEDS={seed} SPILLGATE_CHAOS_ROUNDS=");
         Self {
             relay,
             redis,
@@ -203,7 +199,7 @@ impl Run {
 }
 
 async fn chaos(seed: u64, with_redis: bool) {
-    let rounds = setting("SPILLGATE_CHAOS_ROUNDS", ROUNDS);
+    let rounds = seeds::rounds(ROUNDS);
     let mut run = Run::begin(seed, with_redis).await;
     run.story += &rounds.to_string();
     let mut faults = Faults::new(seed);
@@ -223,12 +219,12 @@ async fn chaos(seed: u64, with_redis: bool) {
     run.load.finish().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_daemons_keep_their_word_whatever_breaks() {
-    chaos(setting("SPILLGATE_CHAOS_SEED", 1), false).await;
+#[test]
+fn random_faults_break_no_promise_of_five_daemons() {
+    seeds::run(1, 1..2, async |seed| chaos(seed, false).await);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_daemons_and_redis_keep_their_word_whatever_breaks() {
-    chaos(setting("SPILLGATE_CHAOS_SEED", 1), true).await;
+#[test]
+fn random_faults_break_no_promise_of_five_daemons_with_redis() {
+    seeds::run(1, 1..2, async |seed| chaos(seed, true).await);
 }

@@ -12,5 +12,6 @@ pub mod overshoot;
 pub mod redis_node;
 pub mod redis_server;
 pub mod relay;
+pub mod seeds;
 pub mod terminal;
 pub mod world;

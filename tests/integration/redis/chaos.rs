@@ -1,7 +1,7 @@
 //! Kills, pauses and flushes Redis under load, and cuts nodes off from each other. After each round, every node must
 //! have counted each grant to a caller exactly once.
 //!
-//! `SPILLGATE_CHAOS_SEED` and `SPILLGATE_CHAOS_ROUNDS` select other runs. A failure prints both.
+//! `SPILLGATE_SEEDS` and `SPILLGATE_CHAOS_ROUNDS` select other runs. A failure prints both.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -21,6 +21,7 @@ use crate::harness::overshoot::certain_overshoot;
 use crate::harness::redis_node::{check, mode, outcome};
 use crate::harness::redis_server::Redis;
 use crate::harness::relay::Relay;
+use crate::harness::seeds;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// The capacity of a limit that never runs out. Its level shows how many tokens were counted.
@@ -37,10 +38,6 @@ const CALLERS: usize = 3;
 const PAUSE: Duration = Duration::from_millis(2);
 /// The longest time for an answer: the daemon waits 20 ms for Redis, and the machine may be busy.
 const PROMPT: Duration = Duration::from_secs(5);
-
-fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
-}
 
 /// What callers were granted.
 #[derive(Default)]
@@ -163,22 +160,25 @@ async fn all_have_counted(daemons: &[Daemon], granted: &Granted, story: &str) {
     }
 }
 
-#[tokio::test]
-async fn no_charge_is_lost_or_doubled_whatever_becomes_of_redis_and_the_network() {
-    let rounds = setting("SPILLGATE_CHAOS_ROUNDS", ROUNDS);
-    chaos(rounds, "expiring-counter", async |chance, relay, redis| round(chance, relay, redis).await).await;
+#[test]
+fn random_faults_of_redis_and_the_network_neither_lose_nor_double_a_charge() {
+    seeds::run(1, 1..2, async |seed| chaos(seed, seeds::rounds(ROUNDS), "expiring-counter", round).await);
 }
 
 /// Reconnected peers request each other's tables. A node that knows the others' grants from Redis must not count them
 /// again from a table. A bug with this effect counted 300 to 900 tokens too many within three rounds.
 #[tokio::test]
 async fn what_redis_told_of_the_silent_is_not_charged_again_by_a_table() {
-    chaos(4, "fixed-window", async |_, relay, redis| heal_as_redis_goes_on(relay, redis).await).await;
+    chaos(1, 4, "fixed-window", async |_, relay, redis| heal_as_redis_goes_on(relay, redis).await).await;
 }
 
 /// Runs this many rounds of `faults`. The quota has that `algorithm`.
-async fn chaos(rounds: u64, algorithm: &str, mut faults: impl AsyncFnMut(&mut StdRng, &Relay, &mut Redis) -> String) {
-    let seed = setting("SPILLGATE_CHAOS_SEED", 1);
+async fn chaos(
+    seed: u64,
+    rounds: u64,
+    algorithm: &str,
+    mut faults: impl AsyncFnMut(&mut StdRng, &Relay, &mut Redis) -> String,
+) {
     let mut chance = StdRng::seed_from_u64(seed);
     let mut redis = Redis::start().await;
     let mut relay = Relay::new(seed);
@@ -203,7 +203,7 @@ async fn chaos(rounds: u64, algorithm: &str, mut faults: impl AsyncFnMut(&mut St
     for daemon in daemons.iter().cycle().take(CALLERS * daemons.len()) {
         callers.spawn(load(daemon.client(), begun, granted.clone()));
     }
-    let mut story = format!("SPILLGATE_CHAOS_SEED={seed} SPILLGATE_CHAOS_ROUNDS={rounds}");
+    let mut story = format!("SPILLGATE_SEEDS={seed} SPILLGATE_CHAOS_ROUNDS={rounds}");
     for _ in 0..rounds {
         let told = faults(&mut chance, &relay, &mut redis).await;
         story = format!("{story}; {told}");

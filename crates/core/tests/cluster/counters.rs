@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::limit::{Accuracy, Algorithm};
 
-use crate::cases;
+use crate::draw_and_test;
 use crate::network::{Cluster, MS, SECOND, limit, limits};
 
 const KEY: &str = "k";
@@ -70,37 +70,43 @@ fn play(cluster: &mut Cluster, quota: u64, events: &[Event]) -> Result<u64, Test
     Ok(net)
 }
 
-proptest! {
-    #![proptest_config(cases(60))]
+#[test]
+fn random_events_leave_all_nodes_with_the_same_counts() {
+    spillgate_seeds::run(0..60, |seed| {
+        draw_and_test(seed, &(0..4usize, any::<bool>(), events()), |(which, gossip, events)| {
+            let accuracy = if gossip { Accuracy::Gossip } else { Accuracy::default() };
+            let mut cluster = Cluster::formed(3, limits(limit(Algorithm::ALL[which], "1000/d", accuracy)));
+            let net = play(&mut cluster, 1000, &events)?;
+            cluster.run(4 * SECOND);
+            let refunds = events.iter().any(|event| matches!(event, Event::Refund(..)));
+            for event in events.iter().filter(|_| net > 0) {
+                let Event::Ask(of, _) = *event else { continue };
+                let mut all: Vec<_> = (0..3).map(|i| counted(&cluster, i, of)).collect();
+                // if all tokens were refunded, a node that had no entry for the key has no counters
+                all.retain(|count| count.is_some_and(|count| count != (0, 0)) || !refunds);
+                prop_assert!(all.windows(2).all(|pair| pair[0] == pair[1]), "of node {of}: {all:?}");
+            }
+            if !refunds {
+                let left = [0, 1, 2].map(|i| cluster.remaining(i, KEY));
+                prop_assert_eq!(left, [1000 - net; 3]);
+            }
+            Ok(())
+        });
+    });
+}
 
-    #[test]
-    fn all_nodes_end_with_the_same_counts(which in 0..4usize, gossip in any::<bool>(), events in events()) {
-        let accuracy = if gossip { Accuracy::Gossip } else { Accuracy::default() };
-        let mut cluster = Cluster::formed(3, limits(limit(Algorithm::ALL[which], "1000/d", accuracy)));
-        let net = play(&mut cluster, 1000, &events)?;
-        cluster.run(4 * SECOND);
-        let refunds = events.iter().any(|event| matches!(event, Event::Refund(..)));
-        for event in events.iter().filter(|_| net > 0) {
-            let Event::Ask(of, _) = *event else { continue };
-            let mut all: Vec<_> = (0..3).map(|i| counted(&cluster, i, of)).collect();
-            // if all tokens were refunded, a node that had no entry for the key has no counters
-            all.retain(|count| count.is_some_and(|count| count != (0, 0)) || !refunds);
-            prop_assert!(all.windows(2).all(|pair| pair[0] == pair[1]), "of node {of}: {all:?}");
-        }
-        if !refunds {
-            let left = [0, 1, 2].map(|i| cluster.remaining(i, KEY));
-            prop_assert_eq!(left, [1000 - net; 3]);
-        }
-    }
-
-    /// Refunds are for a part of the tokens or all of them, at the node that granted them or at another.
-    #[test]
-    fn refunded_tokens_can_be_granted_again(which in 0..4usize, events in events()) {
-        let mut cluster = Cluster::formed(3, limits(limit(Algorithm::ALL[which], "100/d", Accuracy::Strict)));
-        let net = play(&mut cluster, 100, &events)?;
-        cluster.run(2 * SECOND);
-        prop_assert_eq!(drain(&mut cluster, 1), 100 - net);
-    }
+/// Refunds are for a part of the tokens or all of them, at the node that granted them or at another.
+#[test]
+fn random_refunds_can_be_granted_again() {
+    spillgate_seeds::run(0..60, |seed| {
+        draw_and_test(seed, &(0..4usize, events()), |(which, events)| {
+            let mut cluster = Cluster::formed(3, limits(limit(Algorithm::ALL[which], "100/d", Accuracy::Strict)));
+            let net = play(&mut cluster, 100, &events)?;
+            cluster.run(2 * SECOND);
+            prop_assert_eq!(drain(&mut cluster, 1), 100 - net);
+            Ok(())
+        });
+    });
 }
 
 #[test]

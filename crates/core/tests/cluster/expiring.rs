@@ -184,9 +184,9 @@ fn load(cluster: &mut Cluster, time: u64, grants: &mut Grants) {
 /// Nodes that are apart for longer than a period have windows of their own. Whatever these are, `n` periods touch at
 /// most `n + 1` windows of each share. Afterwards, there is one window again.
 #[test]
-fn no_share_is_granted_more_often_than_once_a_period_however_late_messages_are() {
+fn random_delays_let_no_share_be_granted_more_often_than_once_a_period() {
     const PERIOD: u64 = 300 * MS;
-    for seed in 0..u64::from(crate::cases(40).cases) {
+    spillgate_seeds::run(0..40, |seed| {
         let (mut cluster, mut grants) = (three_nodes("30/300ms"), Grants::default());
         cluster.random.0 = seed;
         for _ in 0..12 {
@@ -209,5 +209,5 @@ fn no_share_is_granted_more_often_than_once_a_period_however_late_messages_are()
         cluster.run(20 * MS);
         let left = [0, 1, 2].map(|i| cluster.check(i, "k", 0).reset_after);
         assert!(left.iter().all(|other| *other == left[0]), "seed {seed}: {left:?}");
-    }
+    });
 }

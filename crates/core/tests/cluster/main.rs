@@ -36,17 +36,13 @@ mod snapshots;
 mod unsent;
 mod waiting;
 
-use proptest::prelude::ProptestConfig;
-use proptest::test_runner::RngSeed;
+use proptest::strategy::Strategy;
+use proptest::test_runner::{Config, RngSeed, TestCaseResult, TestRunner};
 
-/// Runs `cases` cases, the same in each run. `PROPTEST_CASES=10000 PROPTEST_RNG_SEED=7` searches further.
-pub fn cases(cases: u32) -> ProptestConfig {
-    let mut config = ProptestConfig { failure_persistence: None, ..ProptestConfig::default() };
-    if std::env::var_os("PROPTEST_CASES").is_none() {
-        config.cases = cases;
+/// Tests the one value that `strategy` draws from `seed`. If that fails, the message has the simplest value that fails.
+pub fn draw_and_test<S: Strategy>(seed: u64, strategy: &S, test: impl Fn(S::Value) -> TestCaseResult) {
+    let config = Config { cases: 1, rng_seed: RngSeed::Fixed(seed), failure_persistence: None, ..Config::default() };
+    if let Err(error) = TestRunner::new(config).run(strategy, test) {
+        panic!("{error}");
     }
-    if std::env::var_os("PROPTEST_RNG_SEED").is_none() {
-        config.rng_seed = RngSeed::Fixed(1);
-    }
-    config
 }

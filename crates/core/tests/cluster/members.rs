@@ -59,16 +59,12 @@ impl Trial {
     }
 }
 
-fn loses_nothing(events: impl Fn(&mut Trial)) {
-    let lost = |seed| {
+fn loses_nothing(events: impl Fn(&mut Trial) + Sync) {
+    spillgate_seeds::run(0..120, |seed| {
         let mut trial = Trial::new(seed);
         events(&mut trial);
-        (seed, trial.lost())
-    };
-    let seeds = u64::from(crate::cases(120).cases);
-    let failed: Vec<_> = (0..seeds).map(lost).filter(|(_, lost)| *lost != [0, 0]).collect();
-    let worst = failed.iter().max_by_key(|(_, lost)| lost[0].abs().max(lost[1].abs()));
-    assert!(failed.is_empty(), "{} seeds lose tokens; first {:?}, worst {worst:?}", failed.len(), failed.first());
+        assert_eq!(trial.lost(), [0, 0]);
+    });
 }
 
 fn restart_all(trial: &mut Trial, before_each_step: impl Fn(&mut Trial)) {
@@ -84,12 +80,12 @@ fn restart_all(trial: &mut Trial, before_each_step: impl Fn(&mut Trial)) {
 }
 
 #[test]
-fn a_rolling_restart_loses_no_tokens_in_transit() {
+fn random_rolling_restarts_lose_no_tokens_in_transit() {
     loses_nothing(|trial| restart_all(trial, Trial::borrow));
 }
 
 #[test]
-fn a_rolling_restart_on_overloaded_machines_loses_no_tokens() {
+fn random_rolling_restarts_on_overloaded_machines_lose_no_tokens() {
     loses_nothing(|trial| {
         restart_all(trial, |trial| {
             trial.borrow();
@@ -115,23 +111,23 @@ fn overlap(nodes: &[usize]) {
 }
 
 #[test]
-fn nodes_that_leave_together_lose_no_tokens() {
+fn random_leaves_that_overlap_lose_no_tokens() {
     overlap(&[0, 1, 2]);
 }
 
 #[test]
-fn nodes_that_join_together_lose_no_tokens() {
+fn random_joins_that_overlap_lose_no_tokens() {
     overlap(&[5, 6, 7, 8]);
 }
 
 #[test]
-fn nodes_that_replace_others_lose_no_tokens() {
+fn random_replacements_that_overlap_lose_no_tokens() {
     overlap(&[5, 0, 1, 6]);
 }
 
 #[test]
-fn no_tokens_are_lost_when_a_long_partition_heals() {
-    for seed in 0..60 {
+fn random_heals_of_a_long_partition_lose_no_tokens() {
+    spillgate_seeds::run(0..60, |seed| {
         let mut cluster = Trial::new(seed).cluster;
         for (minority, majority) in [0, 1].into_iter().flat_map(|a| [2, 3, 4].map(|b| (a, b))) {
             cluster.cut(minority, majority);
@@ -140,12 +136,12 @@ fn no_tokens_are_lost_when_a_long_partition_heals() {
         cluster.run(FORGET + SECOND);
         cluster.heal();
         assert_eq!(Trial { cluster, granted: 0 }.lost(), [0, 0], "seed {seed}");
-    }
+    });
 }
 
 #[test]
-fn a_request_that_waits_for_peers_is_granted_although_members_change() {
-    for seed in 0..u64::from(crate::cases(120).cases) {
+fn random_changes_of_members_refuse_no_request_that_waits_for_peers() {
+    spillgate_seeds::run(0..120, |seed| {
         let mut trial = Trial::new(seed);
         if seed % 5 < 2 {
             trial.cluster.start(5);
@@ -158,5 +154,5 @@ fn a_request_that_waits_for_peers_is_granted_although_members_change() {
         cluster.run(time);
         let decision = cluster.request(node, "k", 400, 20 * MS + 20 * delay);
         assert!(decision.allowed, "seed {seed}: {decision:?}");
-    }
+    });
 }

@@ -31,8 +31,8 @@ fn join(cluster: &mut Cluster, seed: u64, mut each: impl FnMut(&mut Cluster)) {
 }
 
 #[test]
-fn the_slices_hold_exactly_what_was_not_granted_during_a_recount() {
-    for seed in 0..100 {
+fn random_grants_during_a_recount_leave_exactly_the_rest_in_the_slices() {
+    spillgate_seeds::run(0..100, |seed| {
         let (mut cluster, mut left) = (three_nodes(Algorithm::FixedWindow, "9000/365d"), 9000);
         join(&mut cluster, seed, |cluster| {
             let i = cluster.random.below(4) as usize;
@@ -44,13 +44,13 @@ fn the_slices_hold_exactly_what_was_not_granted_during_a_recount() {
         let slices =
             (0..4).map(|i| cluster.node(i).audit().slice(API, "k", cluster.present(i)).unwrap().level.as_f64());
         assert_eq!(slices.sum::<f64>().round() as i64, left, "seed {seed}");
-    }
+    });
 }
 
 /// Each node takes all that its slice holds at some moments, so that a token that exists twice is granted twice.
 #[test]
-fn closed_and_new_slices_never_hold_the_same_tokens() {
-    for seed in 0..300 {
+fn random_recounts_never_put_the_same_tokens_into_closed_and_new_slices() {
+    spillgate_seeds::run(0..300, |seed| {
         let rate = ["1200/365d", "1200/200ms"][seed as usize / 4 % 2];
         let mut cluster = three_nodes(Algorithm::ALL[seed as usize % 4], rate);
         let (mut grants, rule) = (Grants::default(), cluster.limits.find("api").unwrap().rule().clone());
@@ -63,13 +63,13 @@ fn closed_and_new_slices_never_hold_the_same_tokens() {
             }
         });
         assert_eq!(grants.over(&rule), 0.0, "seed {seed}");
-    }
+    });
 }
 
 /// A piece is in transit while its receiver closes.
 #[test]
-fn a_closed_slice_takes_no_piece() {
-    for seed in 0..100 {
+fn random_pieces_never_enter_a_closed_slice() {
+    spillgate_seeds::run(0..100, |seed| {
         let (mut cluster, mut least) = (three_nodes(Algorithm::FixedWindow, "1200/365d"), [u32::MAX; 4]);
         join(&mut cluster, seed, |cluster| {
             for (i, least) in least.iter_mut().enumerate() {
@@ -82,7 +82,7 @@ fn a_closed_slice_takes_no_piece() {
                 *least = if is_closed { share } else { u32::MAX };
             }
         });
-    }
+    });
 }
 
 /// Node 1 divides, and does not hear that node 0 has.

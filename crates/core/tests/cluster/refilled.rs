@@ -72,8 +72,8 @@ fn under_gossip_every_grant_is_reported() {
 
 /// Light use, surges and restarts in a random order, beside one central bucket.
 #[test]
-fn recounts_never_hand_out_the_tokens_of_counts_that_were_dropped() {
-    for seed in 0..40 {
+fn random_recounts_never_hand_out_the_tokens_of_counts_that_were_dropped() {
+    spillgate_seeds::run(0..40, |seed| {
         let nodes = [3, 5, 8][seed as usize % 3];
         let mut cluster = cluster(nodes, BUCKETS[seed as usize % 2]);
         (cluster.random.0, cluster.delay) = (seed, (MS, [0, 10 * MS][seed as usize / 2 % 2]));
@@ -97,5 +97,5 @@ fn recounts_never_hand_out_the_tokens_of_counts_that_were_dropped() {
             let pause = cluster.random.below(60 * MS);
             cluster.run(pause);
         }
-    }
+    });
 }

@@ -33,8 +33,8 @@ fn restart_in_the_past(cluster: &mut Cluster) {
 }
 
 #[test]
-fn a_node_whose_clock_was_set_back_gets_its_share_after_each_restart() {
-    for seed in 0..20 {
+fn random_restarts_with_a_clock_that_was_set_back_give_the_node_its_share() {
+    spillgate_seeds::run(0..20, |seed| {
         let mut cluster = three_nodes(seed);
         for _ in 0..3 {
             restart_in_the_past(&mut cluster);
@@ -44,7 +44,7 @@ fn a_node_whose_clock_was_set_back_gets_its_share_after_each_restart() {
         assert_complete(&mut cluster);
         cluster.run(2 * FORGET);
         assert_complete(&mut cluster);
-    }
+    });
 }
 
 #[test]

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use spillgate_core::limit::{Accuracy, Algorithm, Rule};
 
-use crate::cases;
 use crate::central::Grants;
+use crate::draw_and_test;
 use crate::network::{Cluster, FORGET, MS, limit, limits};
 
 /// An event in a cluster.
@@ -162,30 +162,29 @@ impl History {
     }
 }
 
-proptest! {
-    #![proptest_config(cases(60))]
-
-    #[test]
-    fn a_cluster_grants_no_more_than_one_central_meter_whatever_happens(
-        nodes in 2..5usize, which in 0..4usize, rate in prop::sample::select(vec!["100/d", "100/s", "20/s", "5/s", "1000/m"]),
-        seed in any::<u64>(), events in prop::collection::vec(event(4), 1..60),
-    ) {
-        let mut history = History::new(nodes, Algorithm::ALL[which], rate, seed);
-        for event in events {
-            let fits = |i: usize| i < nodes;
-            let is_valid = match event {
-                Event::Ask(i, _) | Event::Drain(i, _) | Event::Pause(i, _) => fits(i),
-                Event::Start(i) | Event::Crash(i) | Event::Leave(i) => fits(i),
-                Event::Cut(a, b) | Event::Hold(a, b) | Event::Lose(a, b) => fits(a) && fits(b),
-                Event::Pass(_) | Event::Heal | Event::Forget => true,
-            };
-            if is_valid {
-                history.happen(event);
-                history.audit()?;
+#[test]
+fn random_events_never_let_a_cluster_grant_more_than_one_central_meter() {
+    spillgate_seeds::run(0..60, |seed| {
+        let rates = prop::sample::select(vec!["100/d", "100/s", "20/s", "5/s", "1000/m"]);
+        let cases = (2..5usize, 0..4usize, rates, prop::collection::vec(event(4), 1..60));
+        draw_and_test(seed, &cases, |(nodes, which, rate, events)| {
+            let mut history = History::new(nodes, Algorithm::ALL[which], rate, seed);
+            for event in events {
+                let fits = |i: usize| i < nodes;
+                let is_valid = match event {
+                    Event::Ask(i, _) | Event::Drain(i, _) | Event::Pause(i, _) => fits(i),
+                    Event::Start(i) | Event::Crash(i) | Event::Leave(i) => fits(i),
+                    Event::Cut(a, b) | Event::Hold(a, b) | Event::Lose(a, b) => fits(a) && fits(b),
+                    Event::Pass(_) | Event::Heal | Event::Forget => true,
+                };
+                if is_valid {
+                    history.happen(event);
+                    history.audit()?;
+                }
             }
-        }
-        history.end_well()?;
-    }
+            history.end_well()
+        });
+    });
 }
 
 /// Replays events with which the test above once failed, so that each run includes them.

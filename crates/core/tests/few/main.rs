@@ -209,8 +209,8 @@ fn tokens_of_a_leaving_node_count_even_if_they_arrive_late() {
 
 /// Messages of different senders arrive in random order, and members change while messages are in transit.
 #[test]
-fn nodes_that_join_and_leave_at_any_time_neither_lose_nor_add_tokens() {
-    for seed in 1..300u64 {
+fn random_joins_and_leaves_neither_lose_nor_add_tokens() {
+    spillgate_seeds::run(1..300, |seed| {
         let limits = limits(Algorithm::ALL[seed as usize % 4], 1000);
         let mut cluster = Cluster::new(1 + seed as usize % 3, &limits);
         cluster.dice = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -241,7 +241,7 @@ fn nodes_that_join_and_leave_at_any_time_neither_lose_nor_add_tokens() {
         let rest = cluster.drain(&up, 2000);
         // rounding may cost the last token
         assert!(rest == left || rest + 1 == left, "{rest} of {left} tokens left: {story}");
-    }
+    });
 }
 
 #[test]

@@ -1,8 +1,7 @@
 //! Sends random requests of all kinds to real daemons with a real Redis, beside one central limiter. Every response must
 //! be that of the central limiter.
 //!
-//! Each key gets only some kinds of requests, so that a failure has a short history. `SPILLGATE_REDIS_SEEDS=0..50` runs
-//! other seeds.
+//! Each key gets only some kinds of requests, so that a failure has a short history.
 
 mod faults;
 mod reference;
@@ -12,7 +11,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -26,6 +24,7 @@ use crate::harness::nodes::{behind, start_behind};
 use crate::harness::redis_node::ALWAYS;
 use crate::harness::redis_server::Redis;
 use crate::harness::relay::Relay;
+use crate::harness::seeds;
 
 const ALGORITHMS: [&str; 6] =
     ["token-bucket", "leaky-bucket", "fixed-window", "sliding-window", "expiring-counter", "calendar-window"];
@@ -189,10 +188,8 @@ impl Trial {
     }
 }
 
-async fn run(layout: Layout) {
-    let range = |text: String| text.split_once("..").and_then(|(a, b)| Some(a.parse().ok()?..b.parse().ok()?));
-    let seeds = std::env::var("SPILLGATE_REDIS_SEEDS").map_or(SEEDS, |text| range(text).expect("a range like 0..50"));
-    let trial = async |seed: u64| {
+fn run(layout: Layout) {
+    seeds::run(AT_ONCE, SEEDS, async |seed| {
         let mut trial = Trial::start(layout, seed).await;
         trial.recover().await;
         for _ in 0..ROUNDS {
@@ -202,24 +199,21 @@ async fn run(layout: Layout) {
         trial.send_everywhere(Kind::Peek).await;
         trial.compare_lists().await;
         trial.send_everywhere(Kind::Drain).await;
-        trial.failures.into_iter().map(|failure| format!("seed {seed}: {failure}")).collect::<Vec<_>>()
-    };
-    let failures = futures_util::stream::iter(seeds.clone()).map(trial).buffer_unordered(AT_ONCE).concat().await;
-    assert!(failures.is_empty(), "{layout:?}: {} wrong responses:\n{}", failures.len(), failures.join("\n"));
-    println!("{layout:?}: the seeds {seeds:?} pass");
+        assert!(trial.failures.is_empty(), "{} wrong responses:\n{}", trial.failures.len(), trial.failures.join("\n"));
+    });
 }
 
-#[tokio::test]
-async fn nodes_that_share_only_redis_respond_as_one_central_limiter() {
-    run(Layout::OnlyRedis).await;
+#[test]
+fn random_requests_get_the_responses_of_one_central_limiter_from_nodes_that_share_only_redis() {
+    run(Layout::OnlyRedis);
 }
 
-#[tokio::test]
-async fn a_cluster_that_always_asks_redis_responds_as_one_central_limiter() {
-    run(Layout::Always).await;
+#[test]
+fn random_requests_get_the_responses_of_one_central_limiter_from_a_cluster_that_always_asks_redis() {
+    run(Layout::Always);
 }
 
-#[tokio::test]
-async fn a_cluster_that_falls_back_to_redis_responds_as_one_central_limiter() {
-    run(Layout::Fallback).await;
+#[test]
+fn random_requests_get_the_responses_of_one_central_limiter_from_a_cluster_that_falls_back_to_redis() {
+    run(Layout::Fallback);
 }

@@ -45,20 +45,14 @@ impl Trial {
     }
 }
 
-/// `PROPTEST_CASES=1000` runs more seeds.
 #[test]
-fn a_crowd_is_served_in_order_and_within_the_central_limit_after_any_fault() {
-    let fails = |seed: &u64| {
-        let run = || {
-            let mut trial = Trial::new(*seed);
-            for _ in 0..4 {
-                trial.round();
-                trial.crowd();
-                trial.compare();
-            }
-        };
-        std::panic::catch_unwind(run).is_err()
-    };
-    let failed: Vec<u64> = (0..u64::from(crate::cases(40).cases)).filter(fails).collect();
-    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+fn random_crowds_are_served_in_order_and_within_the_central_limit() {
+    spillgate_seeds::run(0..40, |seed| {
+        let mut trial = Trial::new(seed);
+        for _ in 0..4 {
+            trial.round();
+            trial.crowd();
+            trial.compare();
+        }
+    });
 }

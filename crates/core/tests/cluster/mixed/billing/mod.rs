@@ -288,16 +288,10 @@ impl Trial {
     }
 }
 
-/// `PROPTEST_CASES=1000` runs more seeds.
 #[test]
-fn every_row_of_usage_follows_from_the_list_of_grants() {
-    let fails = |seed: &u64| {
-        let run = || {
-            let mut trial = Trial::new(*seed);
-            (0..12).for_each(|_| trial.round());
-        };
-        std::panic::catch_unwind(run).is_err()
-    };
-    let failed: Vec<u64> = (0..u64::from(crate::cases(40).cases)).filter(fails).collect();
-    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+fn random_usage_has_the_rows_of_a_list_of_grants() {
+    spillgate_seeds::run(0..60, |seed| {
+        let mut trial = Trial::new(seed);
+        (0..12).for_each(|_| trial.round());
+    });
 }

@@ -1,0 +1,153 @@
+//! Chooses the seeds of a random test, runs them, and says how to repeat a failure.
+//!
+//! The name of a random test begins with `random_`, so that `tests/soak` finds it. By default, the test runs its usual
+//! seeds and those that `tests/seeds.txt` lists for it. Two environment variables change that:
+//!
+//! | variable | meaning |
+//! | --- | --- |
+//! | `SPILLGATE_SEEDS` | the seeds to run instead: `57`, or `0..1000` for 0 to 999 |
+//! | `SPILLGATE_SEEDS_SECONDS` | no further seed begins after that many seconds |
+
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Mutex;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// The file with the seeds that have failed. Each line has the name of a test and a seed.
+const FAILED_SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/seeds.txt");
+
+/// Calls `trial` with each seed of the calling test, on all cores.
+///
+/// # Panics
+/// If `trial` has panicked for any seed. The message has the command that repeats each of these seeds.
+pub fn run(usual: Range<u64>, trial: impl Fn(u64) + Sync) {
+    run_at_once(thread::available_parallelism().map_or(1, usize::from), usual, trial);
+}
+
+/// Like [`run`], but on that many `threads`.
+pub fn run_at_once(threads: usize, usual: Range<u64>, trial: impl Fn(u64) + Sync) {
+    // the test harness names each thread after its test
+    let path = thread::current().name().unwrap_or_default().to_owned();
+    let name = path.rsplit("::").next().unwrap_or_default();
+    assert!(name.starts_with("random_"), "tests/soak only finds {path:?} if its name begins with `random_`");
+    let (range, listed) = match std::env::var("SPILLGATE_SEEDS") {
+        Ok(text) => (parse_seeds(&text).expect("SPILLGATE_SEEDS must be like 57 or 0..1000"), Vec::new()),
+        Err(_) => (usual, failed_seeds().into_iter().filter(|(test, _)| test == name).map(|(_, seed)| seed).collect()),
+    };
+    let seconds = std::env::var("SPILLGATE_SEEDS_SECONDS").ok().map(|text| text.parse());
+    let time = seconds.map_or(Duration::MAX, |seconds| {
+        Duration::from_secs(seconds.expect("SPILLGATE_SEEDS_SECONDS must be a whole number"))
+    });
+    let seeds = range.clone().chain(listed.into_iter().filter(|seed| !range.contains(seed)));
+    let outcomes = try_seeds(threads, seeds, time, trial);
+    println!("{name} has run {} seeds", outcomes.len());
+    let failed = outcomes.iter().filter(|outcome| !outcome.has_passed);
+    let commands: Vec<String> = failed.map(|outcome| repeating_command(&path, outcome.seed)).collect();
+    assert!(commands.is_empty(), "{} seeds have failed. To repeat them:\n{}", commands.len(), commands.join("\n"));
+}
+
+/// The result of one seed.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Outcome {
+    seed: u64,
+    has_passed: bool,
+}
+
+/// Runs `seeds` until there are no more or the `time` is up. Each thread runs at least one seed, if there are enough.
+fn try_seeds(
+    threads: usize,
+    seeds: impl Iterator<Item = u64> + Send,
+    time: Duration,
+    trial: impl Fn(u64) + Sync,
+) -> Vec<Outcome> {
+    let (seeds, begun) = (Mutex::new(seeds), Instant::now());
+    let next_seed = || seeds.lock().expect("no trial holds the lock").next();
+    let work = || {
+        let mut outcomes = Vec::new();
+        while let Some(seed) = next_seed() {
+            let has_passed = catch_unwind(AssertUnwindSafe(|| trial(seed))).is_ok();
+            if !has_passed {
+                eprintln!("the panic above is from seed {seed}");
+            }
+            outcomes.push(Outcome { seed, has_passed });
+            if begun.elapsed() >= time {
+                break;
+            }
+        }
+        outcomes
+    };
+    let mut outcomes: Vec<Outcome> = thread::scope(|scope| {
+        let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().expect("a trial's panic is caught")).collect()
+    });
+    outcomes.sort();
+    outcomes
+}
+
+/// Reads `57` or `0..1000`. An empty range is `None`, because a test without seeds would pass.
+fn parse_seeds(text: &str) -> Option<Range<u64>> {
+    let range = match text.split_once("..") {
+        Some((first, end)) => first.trim().parse().ok()?..end.trim().parse().ok()?,
+        None => text.trim().parse().ok().and_then(|seed: u64| Some(seed..seed.checked_add(1)?))?,
+    };
+    (!range.is_empty()).then_some(range)
+}
+
+/// The names of the tests in [`FAILED_SEEDS`], each with a seed.
+fn failed_seeds() -> Vec<(String, u64)> {
+    let text = std::fs::read_to_string(FAILED_SEEDS).expect("tests/seeds.txt can be read");
+    let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
+    let entry = |line: &str| {
+        let entry = line.split_once(' ').and_then(|(test, seed)| Some((test.to_owned(), seed.trim().parse().ok()?)));
+        assert!(entry.is_some(), "tests/seeds.txt: {line:?} is not the name of a test and a seed");
+        entry
+    };
+    lines.filter(|line| !line.is_empty()).filter_map(entry).collect()
+}
+
+/// The command that runs one seed of the test at `path` in this test program. `tests/soak` reads these commands.
+fn repeating_command(path: &str, seed: u64) -> String {
+    let program = std::env::current_exe().unwrap_or_default();
+    // cargo names the program after its target, and appends a hash
+    let target = program.file_name().and_then(|name| Some(name.to_str()?.rsplit_once('-')?.0)).unwrap_or_default();
+    format!("SPILLGATE_SEEDS={seed} cargo test --workspace --test {target} -- --exact {path}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn a_failed_seed_does_not_stop_the_later_ones() {
+        let outcomes = try_seeds(2, 0..4, Duration::MAX, |seed| assert_ne!(seed, 1));
+        let passed: Vec<(u64, bool)> = outcomes.iter().map(|outcome| (outcome.seed, outcome.has_passed)).collect();
+        assert_eq!(passed, [(0, true), (1, false), (2, true), (3, true)]);
+    }
+
+    #[test]
+    fn no_seed_begins_when_the_time_is_up() {
+        assert_eq!(try_seeds(1, 7.., Duration::ZERO, |_| {}), [Outcome { seed: 7, has_passed: true }]);
+    }
+
+    #[test]
+    fn seeds_are_a_number_or_a_range_that_is_not_empty() {
+        assert_eq!(["57", "0..1000", " 3 .. 5"].map(parse_seeds), [Some(57..58), Some(0..1000), Some(3..5)]);
+        assert_eq!(["", "5..5", "9..2", "1-3", "-1", "18446744073709551615"].map(parse_seeds), [const { None }; 6]);
+    }
+
+    /// A test that is renamed must not lose its seeds.
+    #[test]
+    fn each_listed_seed_belongs_to_a_test() {
+        let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+        let mut tests: Vec<String> = failed_seeds().into_iter().map(|(test, _)| test).collect();
+        tests.dedup();
+        for test in tests {
+            let arguments = ["-rqF", "--include=*.rs", &format!("fn {test}("), "crates", "tests/integration"];
+            let found = Command::new("grep").args(arguments).current_dir(root).status().unwrap();
+            assert!(found.success(), "tests/seeds.txt names the test {test}, which does not exist");
+        }
+    }
+}
