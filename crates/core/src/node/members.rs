@@ -76,7 +76,7 @@ impl Node {
         if cluster.publish(limiter, now.at) | std::mem::take(&mut cluster.must_retry) {
             cluster.queues.wake_all();
         }
-        let refunded = cluster.refunds.pass_on(limiter, &mut cluster.peers, now);
+        let refunded = cluster.refunds.pass_on(limiter, &mut cluster.peers, &mut cluster.replication, now);
         cluster.queues.wake(refunded);
         let outcomes = cluster.serve(limiter, now);
         cluster.send(false, now, outbox);

@@ -13,6 +13,7 @@ use crate::decision::{CheckError, LimitRef, Refunded};
 use crate::key::KeyId;
 use crate::limit::Rule;
 use crate::peers::Peers;
+use crate::replication::Replication;
 use crate::table::{EntryIndex, Shard};
 use crate::time::{Instant, Nanos, Now};
 use crate::wire::{KeyItem, MEMBERS_MAX, Refund};
@@ -83,7 +84,13 @@ impl Refunds {
     }
 
     /// Puts the refunds into this node's slices, and passes the rest on. Returns the keys that have got tokens.
-    pub fn pass_on(&mut self, limiter: &Limiter, peers: &mut Peers, now: Now) -> Vec<KeyId> {
+    pub fn pass_on(
+        &mut self,
+        limiter: &Limiter,
+        peers: &mut Peers,
+        replication: &mut Replication,
+        now: Now,
+    ) -> Vec<KeyId> {
         if self.0.is_empty() || peers.membership().division().is_none() {
             return Vec::new();
         }
@@ -104,6 +111,10 @@ impl Refunds {
             match peers.next_of(&partners).filter(|_| refund.hops > 0) {
                 _ if !is_complete && !is_overdue && limiter.summary.get().silent == 0 => self.0.push(pending),
                 Some(next) => {
+                    if refund.uncounted > 0 {
+                        // the next member counts no more than it knows to be used, so it needs this node's grants first
+                        replication.report_key(peers, &mut limiter.table.lock(*key), *key, now);
+                    }
                     peers[next].queue_for_key(*key, rule, KeyItem::Refund(Refund { hops: refund.hops - 1, ..*refund }))
                 }
                 None => pending.give_up(peers),

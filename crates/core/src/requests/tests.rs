@@ -6,6 +6,7 @@ use super::*;
 use crate::decision::{Check, LimitRef, Reason};
 use crate::limit::{Algorithm, Limit, Limits, RuleSpec};
 use crate::peers::tests::{PACE, alone, at};
+use crate::replication::Replication;
 use crate::slice::portion::Portion;
 use crate::summary::ClusterSummary;
 
@@ -51,7 +52,8 @@ fn a_refund_that_finds_no_slice_under_a_slow_limit_asks_for_a_recount() {
         let (limiter, mut peers, mut refunds) = (limiter(rate, true), alone(), Refunds::default());
         let rule = Arc::clone(limiter.table.catalog().limits.find("api").unwrap().rule());
         refunds.add(PendingRefund::counted(KeyId(1), &rule, Amount::tokens(3), &peers, at(0).at), &mut peers);
-        assert!(refunds.pass_on(&limiter, &mut peers, at(0)).is_empty() && refunds.is_empty());
+        let mut replication = Replication::new(&peers.membership().run_id(), false);
+        assert!(refunds.pass_on(&limiter, &mut peers, &mut replication, at(0)).is_empty() && refunds.is_empty());
         assert_eq!(peers.membership_mut().advance(true, at(5000)).is_some(), recounts, "{rate}");
     }
 }

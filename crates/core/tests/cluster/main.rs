@@ -41,7 +41,13 @@ use proptest::test_runner::{Config, RngSeed, TestCaseResult, TestRunner};
 
 /// Tests the one value that `strategy` draws from `seed`. If that fails, the message has the simplest value that fails.
 pub fn draw_and_test<S: Strategy>(seed: u64, strategy: &S, test: impl Fn(S::Value) -> TestCaseResult) {
-    let config = Config { cases: 1, rng_seed: RngSeed::Fixed(seed), failure_persistence: None, ..Config::default() };
+    let config = Config {
+        cases: 1,
+        max_shrink_iters: 2000,
+        rng_seed: RngSeed::Fixed(seed),
+        failure_persistence: None,
+        ..Config::default()
+    };
     if let Err(error) = TestRunner::new(config).run(strategy, test) {
         panic!("{error}");
     }
