@@ -234,17 +234,21 @@ fn a_single_node_brings_its_usage_into_a_cluster_that_hashes_keys_differently() 
     assert_eq!(rows(cluster, "k"), [(Age::Current, 23, false), (Age::Previous, 100, true)]);
 }
 
+/// The others visit the key now and then. For some of these absences, they do so while the member copies their table.
 #[test]
 fn a_member_that_returns_after_the_end_of_a_period_adds_only_its_new_counts() {
-    let cluster = &mut Cluster::formed(3, limits(monthly(23)));
-    assert!(cluster.check(2, "k", 10).allowed);
-    cluster.run(100 * MS);
-    cluster.isolate(2);
-    assert!(cluster.check(2, "k", 5).allowed);
-    cluster.run(6 * FORGET);
-    cluster.heal();
-    cluster.run(3 * SECOND);
-    assert_eq!(rows(cluster, "k"), [(Age::Previous, 15, true)]);
+    for absence in (0..10).map(|n| FORGET + SECOND + n * 500 * MS) {
+        let cluster = &mut Cluster::formed(3, limits(monthly(23)));
+        assert!(cluster.check(2, "k", 10).allowed);
+        cluster.run(100 * MS);
+        cluster.isolate(2);
+        assert!(cluster.check(2, "k", 5).allowed);
+        cluster.run(absence);
+        cluster.delay = (90 * MS, 0);
+        cluster.heal();
+        cluster.run(5 * SECOND);
+        assert_eq!(rows(cluster, "k"), [(Age::Previous, 15, true)], "after {absence} ns");
+    }
 }
 
 #[test]
