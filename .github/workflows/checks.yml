@@ -34,6 +34,8 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+          # the tests build the last release from its commit
+          fetch-depth: 0
       # Debian 12's Node is too old for the client
       - uses: actions/setup-node@v7
         with:
@@ -44,6 +46,7 @@ jobs:
           apt-get update
           apt-get install --yes --no-install-recommends procps python3-venv systemd
           rustup component add clippy rustfmt
+          git config --global --add safe.directory "$PWD"
       - run: bash tests/run
 
   rust:
