@@ -14,4 +14,5 @@ mod leases;
 mod limits;
 mod reality;
 mod redis;
+mod releases;
 mod security;

@@ -56,6 +56,8 @@ pub struct Setup {
     pub advertise: Option<SocketAddr>,
     /// Environment variables.
     pub variables: Vec<(String, String)>,
+    /// The program to run. The default is the [`program`] under test.
+    pub program: PathBuf,
 }
 
 impl Setup {
@@ -73,6 +75,7 @@ impl Setup {
             cluster_port: 0,
             advertise: None,
             variables: Vec::new(),
+            program: program().into(),
         }
     }
 
@@ -122,7 +125,7 @@ impl Daemon {
     pub async fn try_start(directory: &Arc<TempDir>, setup: Setup) -> Result<Self, String> {
         let file = directory.path().join(format!("{}.toml", setup.name));
         std::fs::write(&file, setup.config()).unwrap();
-        let mut command = Command::new(program());
+        let mut command = Command::new(&setup.program);
         for (variable, _) in std::env::vars_os().filter(|(v, _)| v.to_string_lossy().starts_with("SPILLGATE_")) {
             command.env_remove(variable);
         }

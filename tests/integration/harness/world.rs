@@ -7,7 +7,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
+use std::time::{SystemTime, UNIX_EPOCH};
 
+use spillgate_core::limit::parse_instant;
 use tempfile::TempDir;
 
 use crate::harness::daemon::Setup;
@@ -37,6 +39,12 @@ impl World {
     /// Shifts the wall clock by this many seconds from now on.
     pub fn set_clock(&self, seconds: i64) {
         self.set("clock", &seconds.to_ne_bytes());
+    }
+
+    /// Sets the wall clock to a time in RFC 3339, give or take a second. The clock runs on from there.
+    pub fn set_time(&self, time: &str) {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+        self.set_clock((parse_instant(time).unwrap() / 1000).cast_signed() - now.cast_signed());
     }
 
     /// Sets the IP address of [`SEED`]. If `address` is empty, the name has no address.

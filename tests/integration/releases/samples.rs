@@ -1,0 +1,178 @@
+//! Nodes start on the files that each release has left, and report all that these hold.
+//!
+//! Each folder in `samples` has the configurations and data directories of a cluster and of a single node. A release
+//! wrote them, so they are never edited. Their secrets protect nothing else.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::facts::{Fact, all_report, change, grants_exactly};
+use super::fleet::Fleet;
+use crate::harness::command::run_in;
+use crate::harness::daemon::program;
+use crate::harness::data_dir::data_dir;
+
+struct Sample {
+    /// The version, or the commit if the release had no version of its own.
+    folder: &'static str,
+    /// A time shortly after the files were written. The nodes' clocks are set to it, so that nothing has expired.
+    time: &'static str,
+    /// What the files hold. The argument is what bob has used under each limit.
+    holds: fn(i64) -> Vec<Fact>,
+}
+
+const SAMPLES: [Sample; 4] = [
+    Sample { folder: "6a05d67", time: "2026-12-21T23:30:00Z", holds: in_6a05d67 },
+    Sample { folder: "de6d085", time: "2026-12-25T22:10:00Z", holds: in_de6d085 },
+    Sample { folder: "0.2.0", time: "2026-12-26T09:36:00Z", holds: in_0_2_0 },
+    Sample { folder: "0.3.0", time: "2026-12-27T00:00:00Z", holds: in_0_3_0 },
+];
+
+/// Only a snapshot.
+fn in_6a05d67(bob: i64) -> Vec<Fact> {
+    usage(&["bucket", "bucket-strict", "window", "sliding", "leaky"], bob)
+}
+
+/// The live limit is in `spillgate.limits`.
+fn in_de6d085(bob: i64) -> Vec<Fact> {
+    let live = json!({"algorithm": "fixed-window", "accuracy": "strict", "changed_by": "ops"});
+    [in_6a05d67(bob), debt_and_live_limit(live, bob)].concat()
+}
+
+/// The settings and the ban are in `spillgate.keys`.
+fn in_0_2_0(bob: i64) -> Vec<Fact> {
+    let carol = json!({"key": "carol", "plan": "gold", "starts": "2026-12-17T00:00"});
+    let own_year = json!({"used": 1500, "plan": "gold", "starts_at": "2026-12-16T23:00:00Z"});
+    let rest = vec![
+        Fact::get("/v1/usage/calendar/carol", json!({"usage": [own_year]})),
+        Fact::get("/v1/leases", json!({"leases": [{"holder": "sample"}]})),
+    ];
+    let live = debt_and_live_limit(json!({"algorithm": "fixed-window", "accuracy": "bounded"}), bob);
+    [in_6a05d67(bob), live, plan_lease_and_ban(carol, "2027-12-26T09:34", bob), rest].concat()
+}
+
+/// The rows are in `spillgate.usage`. The live limit and the top-up are in `spillgate.keys`.
+fn in_0_3_0(bob: i64) -> Vec<Fact> {
+    let turn = "2026-12-26T23:58:00Z";
+    let billed = json!([
+        {"key": "alice", "starts_at": turn, "used": 7, "capacity": 1000, "extra": 500, "final": false},
+        {"key": "alice", "ends_at": turn, "used": 300, "capacity": 1000, "extra": 0, "final": true},
+        {"key": "bob", "ends_at": turn, "used": bob, "capacity": 1000, "extra": 0, "final": true},
+    ]);
+    let calendar = json!([
+        {"key": "alice", "used": 300},
+        {"key": "bob", "used": bob},
+        {"key": "carol", "used": 1500, "plan": "gold", "capacity": 5000},
+        {"key": "dave", "used": 40},
+    ]);
+    let rows =
+        vec![Fact::rows("billed", billed), Fact::rows("calendar", calendar), Fact::used("billed", "alice", 7, 1500)];
+    let live = debt_and_live_limit(json!({"algorithm": "token-bucket", "burst": 1000}), bob);
+    let carol = json!({"key": "carol", "plan": "gold"});
+    [rows, in_6a05d67(bob), live, plan_lease_and_ban(carol, "2036-12-23T23:56", bob)].concat()
+}
+
+fn usage(limits: &[&str], bob: i64) -> Vec<Fact> {
+    let under = |limit: &&str| [Fact::used(limit, "alice", 300, 1000), Fact::used(limit, "bob", bob, 1000)];
+    limits.iter().flat_map(under).collect()
+}
+
+fn debt_and_live_limit(mut live: Value, bob: i64) -> Vec<Fact> {
+    (live["name"], live["rate"], live["source"]) = (json!("set-live"), json!("1000/365d"), json!("api"));
+    let facts = vec![
+        Fact::get("/v1/keys/window/debtor", json!({"level": -200.0})),
+        Fact::get("/v1/limits", json!({"limits": [live, "..."]})),
+        Fact::used("set-live", "big:one", 0, 5000),
+    ];
+    [facts, usage(&["set-live"], bob)].concat()
+}
+
+fn plan_lease_and_ban(carol: Value, banned_until: &str, bob: i64) -> Vec<Fact> {
+    let lease = json!({"limit": "calendar", "key": "dave", "cost": 40, "state": "held"});
+    let ban = json!({"limit": "calendar", "key": "mallory", "until": format!("{banned_until}...")});
+    let facts = vec![
+        Fact::get("/v1/limits/calendar/keys", json!({"keys": [carol]})),
+        Fact::used("calendar", "carol", 1500, 5000),
+        Fact::get("/v1/leases", json!({"leases": [lease]})),
+        Fact::used("calendar", "dave", 40, 1000),
+        Fact::get("/v1/bans", json!({"bans": [ban]})),
+        Fact::peek("calendar", "mallory", json!({"allowed": false, "reason": "banned"})),
+    ];
+    [facts, usage(&["calendar", "counter"], bob)].concat()
+}
+
+impl Sample {
+    fn path(&self) -> PathBuf {
+        samples().join(self.folder)
+    }
+
+    /// A directory with copies of the secret, and of the data directories of these nodes.
+    fn copy(&self, nodes: &[&str]) -> TempDir {
+        let directory = TempDir::new().unwrap();
+        let secret = directory.path().join("secret");
+        fs::copy(self.path().join("cluster.secret"), &secret).unwrap();
+        fs::set_permissions(secret, fs::Permissions::from_mode(0o600)).unwrap();
+        for node in nodes {
+            let copy = data_dir(&directory, node);
+            fs::create_dir(&copy).unwrap();
+            for file in fs::read_dir(self.path().join(format!("data-{node}"))).unwrap().map(Result::unwrap) {
+                fs::copy(file.path(), copy.join(file.file_name())).unwrap();
+            }
+        }
+        directory
+    }
+
+    /// Starts the nodes on a copy of their files, and again after they have added to these files.
+    async fn open(&self, nodes: &[&str], used_by_bob: i64) {
+        // The other parts of the configuration have fixed ports.
+        let config = fs::read_to_string(self.path().join(format!("{}.toml", nodes[0]))).unwrap();
+        let limits = &config[config.find("[[limit]]").unwrap()..];
+        let program = Path::new(program());
+        let mut fleet = Fleet::start(self.copy(nodes), nodes, limits, program, self.time).await;
+        let mut facts = (self.holds)(used_by_bob);
+        facts.push(Fact::no_file_is_set_aside());
+        all_report(&fleet.daemons, &facts, &format!("on the files of {}", self.folder)).await;
+
+        let daemon = &fleet.daemons[0];
+        change(daemon, "PUT", "/v1/limits/window/keys/erin", json!({"rate": "2000/365d"})).await;
+        change(daemon, "POST", "/v1/charge", json!({"limit": "window", "key": "erin", "cost": 5})).await;
+        facts.push(Fact::used("window", "erin", 5, 2000));
+        all_report(&fleet.daemons, &facts, &format!("after changes to the files of {}", self.folder)).await;
+
+        fleet.restart_all(program).await;
+        all_report(&fleet.daemons, &facts, &format!("after a restart on the files of {}", self.folder)).await;
+        grants_exactly(&fleet.daemons[0], "bucket-strict", "alice", 700).await;
+    }
+}
+
+fn samples() -> &'static Path {
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/releases/samples"))
+}
+
+#[tokio::test]
+async fn a_cluster_has_all_that_each_release_has_stored() {
+    join_all(SAMPLES.iter().map(|sample| sample.open(&["a", "b", "c"], 250))).await;
+}
+
+#[tokio::test]
+async fn a_single_node_has_all_that_each_release_has_stored() {
+    assert_eq!(fs::read_dir(samples()).unwrap().count(), SAMPLES.len(), "each folder needs an entry in SAMPLES");
+    for sample in &SAMPLES {
+        sample.open(&["single"], 1).await;
+    }
+}
+
+#[tokio::test]
+async fn the_configurations_of_each_release_are_valid() {
+    for sample in &SAMPLES {
+        for file in ["a.toml", "b.toml", "c.toml", "single.toml"] {
+            let outcome = run_in(&sample.path(), &["serve", "--check", "--config", file]).await;
+            assert_eq!(outcome.code, 0, "{file} of {}: {outcome:?}", sample.folder);
+        }
+    }
+}
