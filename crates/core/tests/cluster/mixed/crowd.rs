@@ -4,7 +4,7 @@ use spillgate_core::decision::{Check, LimitRef};
 
 use super::reference::Account;
 use super::{KEYS, Trial, WINDOW};
-use crate::network::MS;
+use crate::network::{EPOCH, MS};
 
 impl Trial {
     /// Asks for more than a window has. All requests must be granted, and none in a later window than a younger one.
@@ -19,7 +19,7 @@ impl Trial {
             let first = self.cluster.ask(i, &check);
             let ticket = self.cluster.wait(i, &[check], &[first], 20 * WINDOW);
             assert!(first.allowed || ticket.is_some());
-            crowd.push((ticket.unwrap_or(0), cost, first.allowed.then(|| self.count(account, cost))));
+            crowd.push((ticket.unwrap_or(0), cost, first.allowed.then(|| self.count(account, cost, self.wall()))));
             (0..100).for_each(|_| self.take_turns(account, &mut crowd));
         }
         while crowd.iter().any(|(.., window)| window.is_none()) {
@@ -31,17 +31,17 @@ impl Trial {
     /// Lets a moment pass, and counts the grants of the crowd.
     fn take_turns(&mut self, account: Account, crowd: &mut [(u64, u64, Option<u64>)]) {
         self.cluster.run(2 * MS);
-        for (_, _, ticket, decisions) in std::mem::take(&mut self.cluster.answers) {
+        for (at, _, ticket, decisions) in std::mem::take(&mut self.cluster.answers) {
             let (_, cost, window) = crowd.iter_mut().find(|(own, ..)| *own == ticket).expect("one of the crowd");
             assert!(decisions[0].allowed, "{decisions:?}");
-            *window = Some(self.count(account, *cost));
+            *window = Some(self.count(account, *cost, EPOCH + at));
         }
     }
 
     /// Counts a grant at the central limiter, and returns the number of its window.
-    fn count(&mut self, account: Account, cost: u64) -> u64 {
-        self.reference.grant(account, self.wall(), cost);
-        self.wall() / WINDOW
+    fn count(&mut self, account: Account, cost: u64, wall: u64) -> u64 {
+        self.reference.grant(account, wall, cost);
+        wall / WINDOW
     }
 }
 
