@@ -7,6 +7,8 @@
 //! | --- | --- |
 //! | `SPILLGATE_SEEDS` | the seeds to run instead: `57`, or `0..1000` for 0 to 999 |
 //! | `SPILLGATE_SEEDS_SECONDS` | no further seed begins after that many seconds |
+//!
+//! A seed that the file lists as known to fail must fail. So the list can't outlive the fault.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,7 +16,7 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The file with the seeds that have failed. Each line has the name of a test and a seed.
+/// The file with the seeds that have failed. Its first lines describe its format.
 const FAILED_SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/seeds.txt");
 
 /// Calls `trial` with each seed of the calling test, on all cores.
@@ -31,20 +33,38 @@ pub fn run_at_once(threads: usize, usual: Range<u64>, trial: impl Fn(u64) + Sync
     let path = thread::current().name().unwrap_or_default().to_owned();
     let name = path.rsplit("::").next().unwrap_or_default();
     assert!(name.starts_with("random_"), "tests/soak only finds {path:?} if its name begins with `random_`");
-    let (range, listed) = match std::env::var("SPILLGATE_SEEDS") {
-        Ok(text) => (parse_seeds(&text).expect("SPILLGATE_SEEDS must be like 57 or 0..1000"), Vec::new()),
-        Err(_) => (usual, failed_seeds().into_iter().filter(|(test, _)| test == name).map(|(_, seed)| seed).collect()),
+    let listed: Vec<FailedSeed> = failed_seeds().into_iter().filter(|failed| failed.test == name).collect();
+    let (range, kept) = match std::env::var("SPILLGATE_SEEDS") {
+        Ok(text) => (parse_seeds(&text).expect("SPILLGATE_SEEDS must be like 57 or 0..1000"), &[][..]),
+        Err(_) => (usual, &listed[..]),
     };
     let seconds = std::env::var("SPILLGATE_SEEDS_SECONDS").ok().map(|text| text.parse());
     let time = seconds.map_or(Duration::MAX, |seconds| {
         Duration::from_secs(seconds.expect("SPILLGATE_SEEDS_SECONDS must be a whole number"))
     });
-    let seeds = range.clone().chain(listed.into_iter().filter(|seed| !range.contains(seed)));
-    let outcomes = try_seeds(threads, seeds, time, trial);
+    let kept = kept.iter().map(|failed| failed.seed).filter(|seed| !range.contains(seed));
+    let outcomes = try_seeds(threads, range.clone().chain(kept), time, trial);
     println!("{name} has run {} seeds", outcomes.len());
-    let failed = outcomes.iter().filter(|outcome| !outcome.has_passed);
-    let commands: Vec<String> = failed.map(|outcome| repeating_command(&path, outcome.seed)).collect();
-    assert!(commands.is_empty(), "{} seeds have failed. To repeat them:\n{}", commands.len(), commands.join("\n"));
+    let complaints: Vec<String> = outcomes.iter().filter_map(|outcome| complaint(&path, outcome, &listed)).collect();
+    assert!(complaints.is_empty(), "these seeds have failed:\n{}", complaints.join("\n"));
+}
+
+/// A line of [`FAILED_SEEDS`].
+struct FailedSeed {
+    test: String,
+    seed: u64,
+    /// Whether the seed is known to fail, because its fault has not been fixed.
+    is_known: bool,
+}
+
+/// What is wrong with the outcome of a seed of the test at `path`, if anything.
+fn complaint(path: &str, &Outcome { seed, has_passed }: &Outcome, listed: &[FailedSeed]) -> Option<String> {
+    let is_known = listed.iter().any(|failed| failed.seed == seed && failed.is_known);
+    match (has_passed, is_known) {
+        (true, true) => Some(format!("seed {seed} passes, but tests/seeds.txt says that it is known to fail")),
+        (false, false) => Some(repeating_command(path, seed)),
+        _ => None,
+    }
 }
 
 /// The result of one seed.
@@ -94,16 +114,24 @@ fn parse_seeds(text: &str) -> Option<Range<u64>> {
     (!range.is_empty()).then_some(range)
 }
 
-/// The names of the tests in [`FAILED_SEEDS`], each with a seed.
-fn failed_seeds() -> Vec<(String, u64)> {
+fn failed_seeds() -> Vec<FailedSeed> {
     let text = std::fs::read_to_string(FAILED_SEEDS).expect("tests/seeds.txt can be read");
-    let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
-    let entry = |line: &str| {
-        let entry = line.split_once(' ').and_then(|(test, seed)| Some((test.to_owned(), seed.trim().parse().ok()?)));
-        assert!(entry.is_some(), "tests/seeds.txt: {line:?} is not the name of a test and a seed");
-        entry
+    let read = |line: &str| {
+        let failed = parse_line(line);
+        assert!(failed.is_some(), "tests/seeds.txt: {line:?} is not like `TEST SEED` or `TEST SEED known: CAUSE`");
+        failed
     };
-    lines.filter(|line| !line.is_empty()).filter_map(entry).collect()
+    text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).filter_map(read).collect()
+}
+
+fn parse_line(line: &str) -> Option<FailedSeed> {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    let (test, seed, is_known) = match words[..] {
+        [test, seed] => (test, seed, false),
+        [test, seed, "known:", _, ..] => (test, seed, true),
+        _ => return None,
+    };
+    Some(FailedSeed { test: test.to_owned(), seed: seed.parse().ok()?, is_known })
 }
 
 /// The command that runs one seed of the test at `path` in this test program. `tests/soak` reads these commands.
@@ -138,11 +166,21 @@ mod tests {
         assert_eq!(["", "5..5", "9..2", "1-3", "-1", "18446744073709551615"].map(parse_seeds), [const { None }; 6]);
     }
 
+    #[test]
+    fn a_seed_must_fail_if_it_is_known_to_and_must_pass_otherwise() {
+        let listed = ["random_x 1", "random_x 2 known: a cause"].map(|line| parse_line(line).unwrap());
+        let complaint = |seed, has_passed| complaint("m::random_x", &Outcome { seed, has_passed }, &listed);
+        assert_eq!([complaint(1, true), complaint(2, false), complaint(3, true)], [const { None }; 3]);
+        assert!(complaint(1, false).unwrap().starts_with("SPILLGATE_SEEDS=1 cargo test"));
+        assert!(complaint(2, true).unwrap().contains("known to fail"));
+        assert!(parse_line("random_x 2 known:").is_none(), "a known failure needs its cause");
+    }
+
     /// A test that is renamed must not lose its seeds.
     #[test]
     fn each_listed_seed_belongs_to_a_test() {
         let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-        let mut tests: Vec<String> = failed_seeds().into_iter().map(|(test, _)| test).collect();
+        let mut tests: Vec<String> = failed_seeds().into_iter().map(|failed| failed.test).collect();
         tests.dedup();
         for test in tests {
             let arguments = ["-rqF", "--include=*.rs", &format!("fn {test}("), "crates", "tests/integration"];
