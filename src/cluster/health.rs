@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
 use spillgate_core::view::ReplicaId;
 
 use super::identity::tls::Tls;
-use super::{Cluster, ClusterError, Credentials, DialFailure, Seed, SeedReach, Shared, Validity};
+use super::{Cluster, ClusterError, Credentials, DialFailure, OutdatedPeer, Seed, SeedReach, Shared, Validity};
 
 /// Checks whether a node can use these credentials, as [`Cluster::bind`] does. Returns when peers accept its
 /// certificate, or `None` if it never expires.
@@ -29,6 +30,12 @@ impl Cluster {
     #[must_use]
     pub fn is_refused(&self) -> bool {
         self.shared.mesh.refused.load(Relaxed) && self.shared.roster.lock().is_alone()
+    }
+
+    /// Returns the peers that this node refuses because they are too old, as long as they run.
+    #[must_use]
+    pub fn outdated_peers(&self) -> Vec<OutdatedPeer> {
+        self.shared.roster.lock().outdated(Instant::now())
     }
 
     /// Returns the address of the last node that this node dialed but can't join, and the reason: another secret,

@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use spillgate_core::view::ReplicaId;
+use spillgate_core::wire::Outdated;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -69,7 +70,7 @@ const CLOSING: Duration = Duration::from_secs(3);
 /// Receives what the cluster reports. The cluster's tasks call these methods. They must not block for long, and may
 /// call the [`Cluster`].
 ///
-/// Messages and settings of a peer arrive only while it is up: after [`peer_up`](Inbox::peer_up), and before
+/// Messages and records of a peer arrive only while it is up: after [`peer_up`](Inbox::peer_up), and before
 /// [`peer_dead`](Inbox::peer_dead), [`peer_left`](Inbox::peer_left) or [`peer_lost`](Inbox::peer_lost).
 pub trait Inbox: Send + Sync + 'static {
     /// The peer is up: membership considers it alive, and an authenticated connection to it exists. `address` is the
@@ -83,12 +84,13 @@ pub trait Inbox: Send + Sync + 'static {
     fn peer_lost(&self, peer: &ReplicaId);
     /// A complete message from the peer. Messages arrive in the order in which they were sent. Some may be lost when
     /// the connection breaks or the sender's queue is full.
-    fn message(&self, peer: &ReplicaId, bytes: &[u8]);
+    ///
+    /// # Errors
+    /// The message shows that the peer is too old. The cluster then reports it as dead, and refuses its connections.
+    fn message(&self, peer: &ReplicaId, bytes: &[u8]) -> Result<(), Outdated>;
     /// A live peer has published this text with [`Cluster::set_notice`]. Each text is reported once.
     fn notice(&self, _peer: &ReplicaId, _text: &str) {}
-    /// Changed limits from a peer of a version up to 0.2.0. They may arrive in any order, and some may be lost.
-    fn settings(&self, _peer: &ReplicaId, _bytes: Vec<u8>) {}
-    /// A message about limits, settings and bans. These, too, may arrive in any order or be lost.
+    /// A message about limits, settings and bans. Such messages may arrive in any order or be lost.
     fn records(&self, _peer: &ReplicaId, _bytes: Vec<u8>) {}
     /// A message from the peer was dropped because it was too long.
     fn too_long(&self, _peer: &ReplicaId) {}
@@ -116,6 +118,17 @@ pub struct Member {
     pub address: SocketAddr,
     /// The state of the node.
     pub state: MemberState,
+}
+
+/// A running node of this cluster that this node refuses, because it is too old.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutdatedPeer {
+    /// The node's process.
+    pub replica: ReplicaId,
+    /// The address that the node advertises.
+    pub address: SocketAddr,
+    /// The node's version, and the remedy.
+    pub reason: String,
 }
 
 /// This node's part in the cluster. Clones share it. If the last clone is dropped without [`leave`](Cluster::leave),

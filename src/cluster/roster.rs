@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use spillgate_core::view::ReplicaId;
 
-use super::{Member, MemberState};
+use super::{Member, MemberState, OutdatedPeer};
 
 /// How long a replica that is gone is remembered. During this time, neither late news about it nor its own process can
 /// bring it back.
@@ -16,6 +16,9 @@ pub(super) const REMEMBERED: Duration = Duration::from_secs(600);
 
 /// How many earlier runs of a node are remembered. If there are more within [`REMEMBERED`], the node fails repeatedly.
 const PAST_MAX: usize = 64;
+
+/// An outdated peer counts as running for this long after its last handshake. It is dialed several times meanwhile.
+const OUTDATED_RUNS_FOR: Duration = Duration::from_secs(10);
 
 /// A decision of the roster. The caller carries out all decisions in their order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +32,8 @@ pub(super) enum Change {
     Close(ReplicaId),
     /// The caller must close the replica's connections, and tell it that a newer run of its node is known.
     Supersede(ReplicaId),
+    /// The caller must close the replica's connections, because it is too old.
+    Refuse(ReplicaId),
 }
 
 /// Knows the newest run of each node that has proved its identity on a connection, and all replicas that membership
@@ -46,6 +51,8 @@ struct Entry {
     phase: Phase,
     /// Earlier runs of the node. Their connections are refused.
     past: Vec<u64>,
+    /// Why the replica is too old, if it is. It never comes up again then.
+    outdated: Option<String>,
     /// When the entry last changed. Old entries are forgotten.
     since: Instant,
 }
@@ -72,6 +79,9 @@ impl Roster {
             Some(known) if known.replica == *replica && known.phase == Phase::Left => {
                 return vec![Change::Close(replica.clone())];
             }
+            Some(known) if known.replica == *replica && known.outdated.is_some() => {
+                return vec![Change::Refuse(replica.clone())];
+            }
             Some(known) if known.replica == *replica => {}
             _ => {
                 let past = Vec::new();
@@ -81,6 +91,7 @@ impl Roster {
                     connected: true,
                     phase: Phase::Nothing,
                     past,
+                    outdated: None,
                     since: now,
                 };
                 if let Some(mut old) = self.proved.insert(replica.node.clone(), entry) {
@@ -131,6 +142,35 @@ impl Roster {
             Phase::Nothing => vec![Change::Close(replica.clone())],
             Phase::Up | Phase::Dead => vec![Change::Left(replica.clone()), Change::Close(replica.clone())],
         }
+    }
+
+    /// Refuses a replica for good, because it is too old. It counts as dead and not as ended, because it may be a member
+    /// for other nodes.
+    pub(super) fn refuse(&mut self, replica: &ReplicaId, reason: String, now: Instant) -> Vec<Change> {
+        let Some(entry) = self.proved.get_mut(&replica.node).filter(|entry| entry.replica == *replica) else {
+            return Vec::new();
+        };
+        (entry.outdated, entry.since) = (Some(reason), now);
+        entry.settle(false, now).into_iter().chain([Change::Refuse(replica.clone())]).collect()
+    }
+
+    /// Handles a handshake of the replica. If it has been [refused](Self::refuse), notes that it still runs, and returns
+    /// the reason.
+    pub(super) fn refuse_again(&mut self, replica: &ReplicaId, now: Instant) -> Option<String> {
+        let entry = self.proved.get_mut(&replica.node).filter(|entry| entry.replica == *replica)?;
+        let reason = entry.outdated.clone()?;
+        entry.since = now;
+        Some(reason)
+    }
+
+    /// Returns the refused replicas that still run.
+    pub(super) fn outdated(&self, now: Instant) -> Vec<OutdatedPeer> {
+        let peer = |entry: &Entry| {
+            let reason = entry.outdated.clone()?;
+            Some(OutdatedPeer { replica: entry.replica.clone(), address: entry.address, reason })
+        };
+        let runs = |entry: &&Entry| now.saturating_duration_since(entry.since) < OUTDATED_RUNS_FOR;
+        self.proved.values().filter(runs).filter_map(peer).collect()
     }
 
     /// Returns the replicas to dial: those that are alive, the newest run of their node, and not connected.
@@ -214,7 +254,7 @@ impl Entry {
 
     fn settle(&mut self, alive: bool, now: Instant) -> Option<Change> {
         let (phase, change) = match self.phase {
-            Phase::Nothing | Phase::Dead if alive && self.connected => {
+            Phase::Nothing | Phase::Dead if alive && self.connected && self.outdated.is_none() => {
                 (Phase::Up, Change::Up(self.replica.clone(), self.address))
             }
             Phase::Up if !alive => (Phase::Dead, Change::Dead(self.replica.clone())),
@@ -324,6 +364,26 @@ mod tests {
         assert!(roster.forget(now + REMEMBERED - Duration::from_nanos(1)).is_empty());
         assert_eq!(roster.forget(now + REMEMBERED), vec![b]);
         assert!(roster.members().is_empty());
+    }
+
+    #[test]
+    fn an_outdated_peer_stays_down_and_counts_as_running_while_it_shakes_hands() {
+        let (old, upgraded) = (replica("b", 1), replica("b", 2));
+        let (mut roster, now) = roster();
+        roster.set_alive(alive(&[(&old, 2)]), now);
+        roster.connected(&old, at(2), now);
+        assert_eq!(roster.refuse_again(&old, now), None);
+        let refuse = Change::Refuse(old.clone());
+        assert_eq!(roster.refuse(&old, "old".into(), now), vec![Change::Dead(old.clone()), refuse.clone()]);
+        assert_eq!(roster.set_alive(alive(&[(&old, 2), (&upgraded, 2)]), now), vec![]);
+        assert_eq!(roster.connected(&old, at(2), now), vec![refuse]);
+        let later = now + OUTDATED_RUNS_FOR;
+        assert_eq!((roster.outdated(now).len(), roster.outdated(later).len()), (1, 0));
+        assert_eq!(roster.refuse_again(&old, later).as_deref(), Some("old"));
+        assert_eq!(roster.outdated(later).len(), 1);
+        assert_eq!(roster.refuse_again(&upgraded, later), None);
+        assert!(roster.connected(&upgraded, at(2), later).contains(&Change::Up(upgraded, at(2))));
+        assert_eq!(roster.outdated(later), []);
     }
 
     #[test]

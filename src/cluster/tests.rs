@@ -44,24 +44,24 @@ fn three_nodes_meet_and_messages_name_their_sender() {
 }
 
 #[test]
-fn settings_come_to_one_peer_or_all_and_too_large_ones_harm_nothing() {
+fn records_come_to_one_peer_or_all_and_too_large_ones_harm_nothing() {
     let a = Setup::new("a").start();
     let b = Setup::new("b").seed(&a).start();
     let c = Setup::new("c").seed(&a).start();
     a.meets(&b);
     a.meets(&c);
     let largest = vec![7; 4 << 20];
-    a.cluster().send_settings(None, largest.clone());
-    a.cluster().send_settings(None, vec![7; (4 << 20) + 1]);
+    a.cluster().send_records(None, largest.clone());
+    a.cluster().send_records(None, vec![7; (4 << 20) + 1]);
     for node in [&b, &c] {
-        node.sees(&Event::Settings(a.id(), largest.clone()));
+        node.sees(&Event::Records(a.id(), largest.clone()));
         until("the larger one is refused", || node.inbox.too_long.load(Relaxed) == 1);
     }
-    a.cluster().send_settings(Some(&b.id()), vec![8]);
+    a.cluster().send_records(Some(&b.id()), vec![8]);
     a.send(&c, vec![9]);
-    b.sees(&Event::Settings(a.id(), vec![8]));
+    b.sees(&Event::Records(a.id(), vec![8]));
     c.sees(&Event::Message(a.id(), vec![9]));
-    assert!(!c.inbox.has(&Event::Settings(a.id(), vec![8])));
+    assert!(!c.inbox.has(&Event::Records(a.id(), vec![8])));
 }
 
 /// All messages share a stream. If a message isn't read to its end, those after it can't be read either, so the

@@ -1,6 +1,6 @@
-//! Reads the limit in a [`LimitChange`], and has the JSON form in which versions up to 0.2.0 send and store changes.
+//! Reads the limit in a [`LimitChange`], and the JSON form in which versions up to 0.2.0 have stored changes.
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Map, Value};
 use spillgate_core::limit::Limit;
 use spillgate_core::records::{LIMIT_BYTES_MAX, LimitChange, Record};
@@ -22,8 +22,8 @@ pub fn limit_of_change(change: &LimitChange) -> Result<Option<Limit>, String> {
     Ok(Some(limit_of_json(name, &members)?.with_secret_keys(*is_secret).with_changed_at(Nanos::from_millis(*at).0)))
 }
 
-/// A [`LimitChange`] as versions up to 0.2.0 have it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// A [`LimitChange`] as versions up to 0.2.0 have stored it in `spillgate.limits`.
+#[derive(Clone, Debug, Deserialize)]
 pub struct LegacyChange {
     name: String,
     version: u64,
@@ -42,11 +42,5 @@ impl LegacyChange {
         let Self { name, version, node, at, by, limit } = self;
         let change = LimitChange { name, version, node, limit, at, by, is_secret: false };
         limit_of_change(&change).map(|_| change.record())
-    }
-}
-
-impl From<LimitChange> for LegacyChange {
-    fn from(LimitChange { name, version, node, limit, at, by, .. }: LimitChange) -> Self {
-        Self { name, version, node, at, by, limit }
     }
 }

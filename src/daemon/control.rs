@@ -33,7 +33,7 @@ use crate::telemetry::metrics::{Metrics, Sample};
 use crate::telemetry::recent::RecentMistakes;
 use spillgate_core::time::Nanos;
 use spillgate_core::view::{PeerState, ReplicaId};
-use spillgate_core::wire::ITEM_KINDS;
+use spillgate_core::wire::Revision;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -380,7 +380,7 @@ impl Control for DaemonControl {
             .into_iter()
             .map(|p| Member {
                 differing_limits: differing.remove(&p.replica).unwrap_or_default(),
-                older: p.item_kinds.is_some_and(|kinds| kinds < ITEM_KINDS),
+                older: p.revision.is_some_and(|revision| revision < Revision::CURRENT),
                 round_trip_ms: p.round_trip.map(responses::millis),
                 news_age_ms: p.news_age.map(responses::millis),
                 clock_offset_ms: p.clock_offset.map(|seconds| seconds * 1e3),
@@ -400,6 +400,7 @@ impl Control for DaemonControl {
         }
         if let Some(cluster) = &self.cluster {
             health::add_reach(cluster, &mut views);
+            health::add_outdated(cluster, &mut views);
         }
         views.sort_by(|a, b| a.node.cmp(&b.node));
         views

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use spillgate_core::time::Nanos;
 use spillgate_core::view::{PeerState, ReplicaId};
-use tokio::sync::{mpsc, watch};
+use spillgate_core::wire::{DecodeError, Outdated};
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 
-use super::records::Received;
+use super::early_records::EarlyRecords;
 use super::traffic::Traffic;
 use crate::cluster::{Cluster, Inbox};
 use crate::driver::{Driver, Transport};
@@ -95,7 +96,15 @@ pub(super) struct Inbound {
     pub(super) driver: Driver,
     pub(super) traffic: Arc<Traffic>,
     pub(super) history: Arc<History>,
-    pub(super) records: mpsc::Sender<(ReplicaId, Received)>,
+    pub(super) records: EarlyRecords,
+}
+
+impl Inbound {
+    /// Drops what is kept for a peer that is no longer up.
+    fn forget(&self, peer: &ReplicaId) {
+        self.history.forget_peer(&peer.node);
+        self.records.discard(peer);
+    }
 }
 
 impl Inbox for Inbound {
@@ -106,27 +115,31 @@ impl Inbox for Inbound {
 
     fn peer_dead(&self, peer: &ReplicaId) {
         tracing::warn!(%peer, "peer is dead or unreachable");
-        self.history.forget_peer(&peer.node);
+        self.forget(peer);
         self.driver.peer_dead(peer);
     }
 
     fn peer_left(&self, peer: &ReplicaId) {
         tracing::info!(%peer, "peer has left");
-        self.history.forget_peer(&peer.node);
+        self.forget(peer);
         self.driver.peer_ended(peer);
     }
 
     fn peer_lost(&self, peer: &ReplicaId) {
         tracing::info!(%peer, "peer is gone: another run of its node takes its place");
-        self.history.forget_peer(&peer.node);
+        self.forget(peer);
         self.driver.peer_ended(peer);
     }
 
-    fn message(&self, peer: &ReplicaId, bytes: &[u8]) {
+    fn message(&self, peer: &ReplicaId, bytes: &[u8]) -> Result<(), Outdated> {
         self.traffic.received.fetch_add(bytes.len() as u64, Relaxed);
-        if let Err(error) = self.driver.receive(peer, bytes) {
-            self.traffic.refuse(peer, &error);
+        match self.driver.receive(peer, bytes) {
+            Ok(()) => {}
+            Err(DecodeError::Outdated(outdated)) => return Err(outdated),
+            Err(error) => self.traffic.refuse(peer, &error),
         }
+        self.records.release(peer);
+        Ok(())
     }
 
     fn notice(&self, peer: &ReplicaId, text: &str) {
@@ -135,13 +148,8 @@ impl Inbox for Inbound {
         }
     }
 
-    fn settings(&self, peer: &ReplicaId, bytes: Vec<u8>) {
-        // if the channel is full, the next comparison finds what is missing
-        let _ = self.records.try_send((peer.clone(), Received::LegacyLimits(bytes)));
-    }
-
     fn records(&self, peer: &ReplicaId, bytes: Vec<u8>) {
-        let _ = self.records.try_send((peer.clone(), Received::Records(bytes)));
+        self.records.add(peer, bytes);
     }
 
     fn too_long(&self, _: &ReplicaId) {

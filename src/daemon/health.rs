@@ -7,7 +7,7 @@ use rustix::process::{Resource, getrlimit};
 use spillgate_core::view::{PeerState, ReplicaId};
 
 use crate::api::{CertificateHealth, Health, Member, SeedHealth};
-use crate::cluster::{Cluster, DialFailure, Seed, Validity};
+use crate::cluster::{Cluster, DialFailure, OutdatedPeer, Seed, Validity};
 
 /// The health of the process, and of the node's part in the cluster.
 pub(super) fn of(cluster: Option<&Cluster>) -> Health {
@@ -40,6 +40,16 @@ pub(super) fn add_reach(cluster: &Cluster, peers: &mut [Member]) {
             None => continue,
         };
         (peer.reachable, peer.unreached) = (Some(failed.is_none()), failed);
+    }
+}
+
+/// Notes which peers this node refuses because they are too old, and adds those that are no members.
+pub(super) fn add_outdated(cluster: &Cluster, peers: &mut Vec<Member>) {
+    for OutdatedPeer { replica, address, reason } in cluster.outdated_peers() {
+        peers.retain(|peer| *peer.node != *replica.node);
+        let peer =
+            Member::new(replica.node.to_string(), replica.incarnation, Some(address.to_string()), PeerState::Joining);
+        peers.push(Member { older: true, reachable: Some(false), unreached: Some(reason), ..peer });
     }
 }
 

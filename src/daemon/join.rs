@@ -36,15 +36,17 @@ pub(super) struct Join {
 
 impl Join {
     pub(super) async fn run(self) {
-        self.control.began_alone.store(self.join().await, Relaxed);
+        let mut is_held = false;
+        self.control.began_alone.store(self.join(&mut is_held).await, Relaxed);
         self.control.become_ready();
-        // a table from version 0.2.0 has no texts of keys, but the settings have
+        // a table that stems from a snapshot of version 0.2.0 lacks the texts of keys, but the settings have
         let driver = self.driver.clone();
         let name_keys =
             move || driver.node().records().chunks().for_each(|some| driver.node().renew_rules(&some, driver.now()));
         drop(tokio::task::spawn_blocking(name_keys));
         let (mut refused, mut hash_key, mut is_out) = (false, self.restored_key, false);
         loop {
+            self.hold_beside_outdated(&mut is_held);
             self.log_staying_out(&mut is_out);
             self.follow_hash_key(&mut hash_key);
             sleep(LOOK_LATER).await;
@@ -57,6 +59,21 @@ impl Join {
                 self.control.set_refused(now);
                 self.driver.set_suspended(Suspension::Rejected, now);
             }
+        }
+    }
+
+    /// Keeps a node without a share from granting while a peer runs that is too old. That peer may have the whole limit.
+    /// A node with a share goes on, so that one old process can't stop a cluster.
+    fn hold_beside_outdated(&self, was_held: &mut bool) {
+        let is_held = !self.driver.node().summary().has_share && !self.cluster.outdated_peers().is_empty();
+        if std::mem::replace(was_held, is_held) == is_held {
+            return;
+        }
+        self.driver.set_suspended(Suspension::OutdatedPeer, is_held);
+        if is_held {
+            tracing::error!("this node is not ready while a peer runs that is too old to share limits with it");
+        } else {
+            tracing::info!("no peer of an old version runs any more");
         }
     }
 
@@ -89,16 +106,17 @@ impl Join {
     }
 
     /// Returns when the node can grant. Returns whether it began alone although its seeds name others.
-    async fn join(&self) -> bool {
+    async fn join(&self, is_held: &mut bool) -> bool {
         let start = Instant::now();
         let (mut waiting_since, mut has_warned, mut was_discovering) = (start, false, true);
         loop {
-            if self.cluster.is_refused() {
+            self.hold_beside_outdated(is_held);
+            if *is_held || self.cluster.is_refused() {
                 // a peer that accepts this node in the end still needs time to send it the table
                 waiting_since = Instant::now();
             }
             let (waited, others) = (waiting_since.elapsed(), self.cluster.others());
-            let is_discovering = waited < self.patience(others);
+            let is_discovering = *is_held || waited < self.patience(others);
             if std::mem::replace(&mut was_discovering, is_discovering) != is_discovering {
                 if !is_discovering && others != SeedReach::None && self.driver.node().summary().members <= 1 {
                     self.driver.node().metering().await_members(self.driver.now());

@@ -55,13 +55,13 @@ impl LiveLimits {
         set.filter(|name| last.find(name) != state.configured.find(name)).cloned().collect()
     }
 
-    /// Sets a limit, or deletes it if there are no `members`. Returns the change, or `None` if there was no limit to delete.
+    /// Sets a limit, or deletes it if there are no `members`. Returns false if there was no limit to delete.
     pub(super) fn change(
         &self,
         name: &str,
         members: Option<&Map<String, Value>>,
         by: Option<&str>,
-    ) -> Result<Option<LimitChange>, String> {
+    ) -> Result<bool, String> {
         let mut members = members.cloned();
         let is_secret = members.as_mut().is_some_and(take_secret);
         let (node, limit) = (self.driver.node(), members.map(|members| Value::Object(members).to_string()));
@@ -72,7 +72,7 @@ impl LiveLimits {
         // under the lock, so that concurrent changes get different versions
         let mut state = self.state.lock();
         if change.limit.is_none() && !state.changes.contains_key(name) {
-            return Ok(None);
+            return Ok(false);
         }
         let change = node.records().prepare_limit(change, self.driver.now()).map_err(|full| full.to_string())?;
         self.driver.merge(vec![change.record()], Source::Own).map_err(|error| error.to_string())?;
@@ -81,7 +81,7 @@ impl LiveLimits {
         tracing::info!(limit = change.name, set, by = change.by, "a caller has changed a limit");
         drop(state);
         self.orphans.look();
-        Ok(Some(change))
+        Ok(true)
     }
 
     /// Notes in the records of these limits that their keys are secrets, if callers have set them. Such a limit may outlive

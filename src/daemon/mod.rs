@@ -6,13 +6,13 @@ mod certificate;
 mod control;
 mod could_not_start;
 mod definitions;
+mod early_records;
 mod file_reader;
 mod file_watcher;
 mod from_config;
 mod gossip;
 mod health;
 mod join;
-mod legacy_peers;
 mod limits;
 mod live_config;
 mod orphans;
@@ -285,6 +285,7 @@ impl Daemon {
         let run = gossip::run(self.driver.clone(), section.gossip_interval, stopped.clone());
         tasks.spawn_on(run, gossip_thread.handle());
         let history = self.control.history();
+        let records = early_records::EarlyRecords::new(self.driver.clone(), records);
         cluster.start(Arc::new(gossip::Inbound { driver: self.driver.clone(), traffic, history, records }));
         let join = join::Join {
             driver: self.driver.clone(),

@@ -11,7 +11,6 @@ use spillgate_core::view::ReplicaId;
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
-use super::legacy_peers::LegacyPeers;
 use super::limits::LiveLimits;
 use super::traffic::Traffic;
 use crate::cluster::Cluster;
@@ -25,19 +24,10 @@ pub(super) const MESSAGES_MAX: usize = 256;
 /// How often a write that has failed is repeated.
 const RETRY_EVERY: Duration = Duration::from_secs(2);
 
-/// A message of a peer.
-pub(super) enum Received {
-    /// A message of the core's exchange.
-    Records(Vec<u8>),
-    /// A message for [`LegacyPeers`].
-    LegacyLimits(Vec<u8>),
-}
-
 /// The records of this node, with the limits that they put in force and their file.
 pub(super) struct LiveRecords {
     pub(super) limits: Arc<LiveLimits>,
     driver: Driver,
-    legacy_peers: Option<LegacyPeers>,
     /// Whether the last write has failed. Its repetitions are not logged.
     is_failing: AtomicBool,
     log: Option<Mutex<RecordLog>>,
@@ -50,7 +40,7 @@ impl LiveRecords {
         let name = config.cluster.as_ref().map(|cluster| cluster.name.as_str());
         let open = |directory: &Path| Mutex::new(RecordLog::open(directory, name, driver.node(), driver.now()));
         let log = config.node.data_dir.as_deref().map(open);
-        let limits = Arc::new(LiveLimits::new(driver.clone(), cluster.clone(), config.limits.clone()));
+        let limits = Arc::new(LiveLimits::new(driver.clone(), cluster, config.limits.clone()));
         limits.mark_secret(&config.gateways.secret_limits);
         let set: Vec<String> = limits.changes().into_keys().collect();
         if !set.is_empty() {
@@ -59,14 +49,7 @@ impl LiveRecords {
                 "callers have set these limits, which replace those of the configuration"
             );
         }
-        let records = Self {
-            limits,
-            driver,
-            legacy_peers: cluster.map(LegacyPeers::new),
-            log,
-            traffic,
-            is_failing: AtomicBool::new(false),
-        };
+        let records = Self { limits, driver, log, traffic, is_failing: AtomicBool::new(false) };
         records.save();
         records
     }
@@ -79,9 +62,7 @@ impl LiveRecords {
         members: Option<&Map<String, Value>>,
         by: Option<&str>,
     ) -> Result<Option<bool>, String> {
-        let Some(change) = self.limits.change(name, members, by)? else { return Ok(None) };
-        self.legacy_peers.iter().for_each(|peers| peers.tell(&change));
-        Ok(Some(self.save()))
+        Ok(self.limits.change(name, members, by)?.then(|| self.save()))
     }
 
     /// Writes all changes so far to disk, also those whose write has failed. Returns whether they are there.
@@ -100,15 +81,8 @@ impl LiveRecords {
         written.is_ok()
     }
 
-    fn receive(&self, peer: &ReplicaId, message: Received) {
-        let (has_limits, result) = match (message, &self.legacy_peers) {
-            (Received::Records(bytes), _) => {
-                let (has_limits, result) = self.driver.receive_records(peer, &bytes);
-                (has_limits, result.map_err(|error| error.to_string()))
-            }
-            (Received::LegacyLimits(bytes), Some(peers)) => (true, peers.receive(&self.driver, peer, &bytes)),
-            (Received::LegacyLimits(_), None) => return,
-        };
+    fn receive(&self, peer: &ReplicaId, message: &[u8]) {
+        let (has_limits, result) = self.driver.receive_records(peer, message);
         if let Err(error) = result {
             self.traffic.refuse(peer, &error);
         }
@@ -122,7 +96,7 @@ impl LiveRecords {
     /// Handles messages and saves changes, until stopped.
     pub(super) async fn run(
         self: Arc<Self>,
-        mut messages: mpsc::Receiver<(ReplicaId, Received)>,
+        mut messages: mpsc::Receiver<(ReplicaId, Vec<u8>)>,
         mut stopped: watch::Receiver<bool>,
     ) {
         let mut retry = tokio::time::interval(RETRY_EVERY);
@@ -136,7 +110,7 @@ impl LiveRecords {
             };
             let records = Arc::clone(&self);
             let work = move || {
-                message.into_iter().for_each(|(peer, message)| records.receive(&peer, message));
+                message.into_iter().for_each(|(peer, message)| records.receive(&peer, &message));
                 records.save();
                 records.limits.orphans.look_if_due();
             };

@@ -1,7 +1,7 @@
 //! Writes the table to disk, and restores it at the start.
 //!
 //! Metered keys are in the log of usage, and all others in the snapshot. The snapshot has the metered keys too if that log
-//! is incomplete, and when the node stops, because version 0.2.0 reads only the snapshot.
+//! is incomplete, and when the node stops. The snapshots of version 0.2.0 always have them.
 
 use std::fs::File;
 use std::sync::Arc;

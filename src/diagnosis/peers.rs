@@ -59,6 +59,12 @@ fn reach(facts: &Facts, health: &Health) -> Check {
         let (node, address) = (printable(&peer.node), printable_or_dash(peer.address.as_deref()));
         let reason = peer.unreached.as_ref().map(|why| format!(" ({})", one_line(why))).unwrap_or_default();
         let port = address.rsplit_once(':').map_or("-", |(_, port)| port);
+        if peer.older && peer.unreached.is_some() {
+            return Some(Finding::new(
+                format!("{node} at {address} runs an older version, and has no connection to this node{reason}"),
+                "Stop that node, or upgrade the cluster one release at a time, as the changelog describes.",
+            ));
+        }
         let is_cut_off = |link: &LinkHealth| link.node == facts.cluster.node && link.peer == peer.node;
         let is_long_silent = peer.is(PeerState::Silent) && peer.news_age_ms > Some(SILENT_MS);
         if is_long_silent && !health.broken_links.iter().any(is_cut_off) {

@@ -41,7 +41,7 @@ impl GatewayRule {
         if among_joined || !keys.iter().any(|key| key.contains('|')) || keys.iter().any(|key| is_known(key)) {
             return keys;
         }
-        // version 0.2.0 quotes every value with a bar, so a customer's plan or ban may be under that key
+        // version 0.2.0 quoted every value with a bar, so a customer's plan or ban may be stored under that key
         Some(counted.key.of(client, true)).filter(|quoted| quoted.iter().any(|key| is_known(key))).unwrap_or(keys)
     }
 }

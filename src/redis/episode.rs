@@ -12,7 +12,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use spillgate_core::store::Episode;
 use spillgate_core::time::{Instant, Nanos};
 use spillgate_core::view::{PeerState, PeerView};
-use spillgate_core::wire::ITEM_KINDS;
 
 use super::Central;
 use super::script::Presences;
@@ -106,9 +105,7 @@ impl Central {
         if has_counts && !(self.0.caller.is_fallback && self.limiter().store_decides()) {
             episode.heard = Some(self.limiter().heard_all().min(now).minus(REPORTED_WITHIN));
             is_back = std::mem::take(&mut episodes.was_alone);
-            // version 0.2.0 does not note when it has used a key in Redis
-            let is_current = |peer: &PeerView| peer.item_kinds.is_some_and(|kinds| kinds >= ITEM_KINDS);
-            episode.replaces = self.0.caller.is_fallback && peers.iter().all(is_current);
+            episode.replaces = self.0.caller.is_fallback;
         }
         if episodes.caught_up.take_if(|at| now >= *at).is_some() {
             (episode.is_catching_up, episode.restores, episode.round) = (false, false, episode.round + 1);

@@ -92,7 +92,8 @@ pub struct Member {
     pub frames_lost: u64,
     /// Limits for which the peer has a different rule than this node.
     pub differing_limits: Vec<String>,
-    /// Whether the peer runs an older version, which skips some kinds of data that this node sends.
+    /// Whether the peer runs an older version, which skips some kinds of data that this node sends. If the version is too
+    /// old, this node refuses the peer, and `unreached` says so.
     pub older: bool,
     /// Always false, because all members share their counts. Clients may rely on the member.
     pub counts_apart: bool,

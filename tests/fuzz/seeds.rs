@@ -119,7 +119,8 @@ fn messages() -> Vec<Vec<u8>> {
     let cluster = node().origin().expect("it has a table").lineage.cluster;
     let member = |stage| status(cluster, stage, RunState::Member);
     let rules = (0..).zip(LIMITS).map(|(n, (limit, algorithm))| Item::Rule(n, describe(limit, algorithm)));
-    let runs = [Item::Hello(wire::ITEM_KINDS), Item::Run(RunIndex(1), run("b")), Item::Run(RunIndex(2), run("c"))];
+    let runs =
+        [Item::Hello(wire::Revision::CURRENT), Item::Run(RunIndex(1), run("b")), Item::Run(RunIndex(2), run("c"))];
     let names: Vec<Item> = runs.into_iter().chain(rules).collect();
     let keys = (0..).zip(LIMITS).flat_map(|(rule, (limit, algorithm))| {
         abouts(algorithm).into_iter().map(move |about| Item::Key { key: key(limit), rule, about })

@@ -200,7 +200,7 @@ pub fn config(bytes: &[u8]) -> String {
     })
 }
 
-/// A change of a limit, as a peer sends it.
+/// A change of a limit, as `spillgate.limits` has it.
 pub fn change(bytes: &[u8]) -> String {
     let Ok(change) = serde_json::from_slice::<LegacyChange>(bytes) else { return "none".to_owned() };
     let record = match change.into_record() {

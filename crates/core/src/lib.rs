@@ -38,6 +38,7 @@ pub mod node;
 mod outbox;
 mod peers;
 pub mod pool;
+mod protocol;
 mod queues;
 pub mod records;
 mod replication;

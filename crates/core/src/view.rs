@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::decision::Reason;
 use crate::limit::rate::Rate;
 use crate::limit::{Algorithm, Rule};
+use crate::protocol::Revision;
 use crate::time::Nanos;
 
 /// One process of a node. After a restart, the node is another replica.
@@ -68,8 +69,8 @@ pub struct PeerView {
     pub frames_received: u64,
     /// Messages that had to be sent to the peer again.
     pub frames_lost: u64,
-    /// How many kinds of items the peer understands. `None` until the peer has sent this number.
-    pub item_kinds: Option<u32>,
+    /// The peer's revision of the protocol. `None` until the peer has sent it.
+    pub revision: Option<Revision>,
 }
 
 /// Two running nodes that can't hear each other, although a third hears both.

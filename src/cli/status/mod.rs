@@ -11,6 +11,7 @@ use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::cli::terminal_text::{format_millis, printable, printable_or_dash, table};
 use crate::responses::{Cluster, Limit, Member, TopKey};
+use crate::text::escaped;
 
 /// How many keys each list of `status` shows.
 const STATUS_KEYS: usize = 10;
@@ -87,10 +88,10 @@ fn differing_text(member: &Member) -> Option<String> {
     (!limits.is_empty()).then(|| format!("{} has other settings for {}", printable(&member.node), limits.join(", ")))
 }
 
-/// What `member` lacks, if it runs an older version.
+/// Says whether `member` runs an older version, and why this node has no connection to it.
 fn older_text(member: &Member) -> Option<String> {
-    let lacks = "runs an older version: it ignores calendar windows, the settings of keys, bans and leases";
-    member.older.then(|| format!("{} {lacks}", printable(&member.node)))
+    let effect = member.unreached.as_deref().unwrap_or("it skips some kinds of data that this node sends");
+    member.older.then(|| format!("{} runs an older version: {}", printable(&member.node), escaped(effect)))
 }
 
 fn keys_text<'a>(title: &str, keys: impl IntoIterator<Item = &'a TopKey>) -> String {

@@ -245,6 +245,9 @@ impl Mesh {
             connection.close(code, format!("{IN_USE}{address}").as_bytes());
             return Err(Refusal::Hello(format!("its node id is in use by the process at {address}")));
         }
+        if let Some(reason) = self.roster.lock().refuse_again(&hello.replica(), Instant::now()) {
+            return Err(Refusal::Outdated(reason));
+        }
         if hello.node != self.hello.node {
             return Ok(hello);
         }
@@ -370,6 +373,8 @@ impl Mesh {
             tracing::error!(%address, reason = %refusal, dialed,
                 "a node of another version of spillgate can't share limits with this one: while both run there are two \
                  clusters, each with the whole limit");
+        } else if matches!(refusal, Refusal::Outdated(_)) {
+            tracing::error!(%address, reason = %refusal, dialed, "a peer of an old version of spillgate was refused");
         } else {
             let advice = refusal.advice(matches!(self.tls.names, NameScheme::Plain));
             tracing::warn!(%address, reason = %refusal, dialed, "a peer was refused, or refused this node: {advice}");

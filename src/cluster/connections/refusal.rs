@@ -5,7 +5,7 @@ use std::time::Duration;
 use quinn::ConnectionError;
 
 use super::close_code;
-use crate::cluster::identity::tls::ALPN_SHOWN;
+use crate::cluster::identity::tls::alpn;
 
 /// The time limit from the first packet to the peer's hello.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -20,8 +20,11 @@ pub(crate) enum Refusal {
     Dial(#[from] quinn::ConnectError),
     #[error("{0}")]
     Connection(ConnectionError),
-    #[error("it has no version of the protocol in common with this node ({ALPN_SHOWN})")]
+    #[error("it has no version of the protocol in common with this node ({})", alpn())]
     Version,
+    /// The peer has this version of the protocol, but its first message has shown that it is too old.
+    #[error("{0}")]
+    Outdated(String),
     /// One end rejects the other's certificate.
     #[error("{0}")]
     Certificate(String),
@@ -114,7 +117,12 @@ impl Refusal {
     pub(crate) fn is_of_a_stranger(&self) -> bool {
         match self {
             Self::Connection(error) => tls_alert(error).is_some(),
-            Self::Version | Self::Certificate(_) | Self::Hello(_) | Self::DuplicateId | Self::Full => true,
+            Self::Version
+            | Self::Outdated(_)
+            | Self::Certificate(_)
+            | Self::Hello(_)
+            | Self::DuplicateId
+            | Self::Full => true,
             Self::Dial(_) | Self::Stream(_) | Self::Myself | Self::Late => false,
         }
     }

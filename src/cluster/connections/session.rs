@@ -20,14 +20,14 @@ use crate::cluster::Inbox;
 const UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Queued messages are written together until they have this many bytes.
 const BATCH_BYTES: usize = 64 << 10;
-/// How many messages, and how many settings messages, may wait to be sent. Further ones are dropped. Their senders
+/// How many messages, and how many messages about records, may wait to be sent. Further ones are dropped. Their senders
 /// notice that and repeat them.
 const QUEUED_MAX: usize = 2048;
-const SETTINGS_QUEUED_MAX: usize = 64;
+const RECORDS_QUEUED_MAX: usize = 64;
 /// The largest membership message. Chitchat makes its messages fit into a UDP datagram.
 const MEMBERSHIP_BYTES_MAX: usize = 65_536;
-/// The largest settings message.
-const SETTINGS_BYTES_MAX: usize = 4 << 20;
+/// The largest message about records.
+const RECORDS_BYTES_MAX: usize = 4 << 20;
 
 /// A connection whose peer has proved its identity.
 #[derive(Clone)]
@@ -40,8 +40,8 @@ pub(crate) struct Session {
     pub(crate) dialed: bool,
     /// The queue of messages for the peer, which are sent in order.
     pub(crate) outbox: mpsc::Sender<Vec<u8>>,
-    /// This semaphore has a permit for each further settings message that may be under way.
-    pub(crate) settings: Arc<Semaphore>,
+    /// This semaphore has a permit for each further message about records that may be under way.
+    pub(crate) records: Arc<Semaphore>,
 }
 
 impl Session {
@@ -55,7 +55,7 @@ impl Session {
             connection,
             dialed,
             outbox: sender,
-            settings: Arc::new(Semaphore::new(SETTINGS_QUEUED_MAX)),
+            records: Arc::new(Semaphore::new(RECORDS_QUEUED_MAX)),
         }
     }
 
@@ -72,6 +72,8 @@ pub(crate) enum SessionEvent {
     Disconnected(ReplicaId),
     /// The replica announced that it leaves.
     Goodbye(ReplicaId),
+    /// The inbox has found that the peer of this connection is too old, for this reason.
+    Outdated(Session, String),
 }
 
 /// A membership message, and the address for the answer.
@@ -86,14 +88,13 @@ pub(crate) struct Receivers {
     pub(crate) events: mpsc::Sender<SessionEvent>,
 }
 
-/// The type of a datagram (its last byte) or of a stream (its first byte).
+/// The type of a datagram (its last byte) or of a stream (its first byte). Version 0.2.0 has used the number 4.
 #[derive(Clone, Copy)]
 #[repr(u8)]
 pub(crate) enum Tag {
     Membership = 1,
     Message = 2,
     Goodbye = 3,
-    Settings = 4,
     /// A probe only makes QUIC send an acknowledgement.
     Probe = 5,
     /// The records of limits, settings and bans.
@@ -102,7 +103,7 @@ pub(crate) enum Tag {
 
 impl Tag {
     fn of(byte: u8) -> Option<Self> {
-        let all = [Self::Membership, Self::Message, Self::Goodbye, Self::Settings, Self::Probe, Self::Records];
+        let all = [Self::Membership, Self::Message, Self::Goodbye, Self::Probe, Self::Records];
         all.into_iter().find(|tag| *tag as u8 == byte)
     }
 }
@@ -156,15 +157,11 @@ impl Reader {
                     let _ = self.receivers.membership.try_send((self.session.address, bytes));
                 }
             }
-            Some(tag @ (Tag::Settings | Tag::Records)) => {
-                let hand = |inbox: &dyn Inbox, peer: &ReplicaId, bytes| match tag {
-                    Tag::Records => inbox.records(peer, bytes),
-                    _ => inbox.settings(peer, bytes),
-                };
-                if let Some(bytes) = self.to_end(&mut stream, SETTINGS_BYTES_MAX).await
-                    && !self.deliver(|inbox, peer| hand(inbox, peer, bytes)).await
+            Some(Tag::Records) => {
+                if let Some(bytes) = self.to_end(&mut stream, RECORDS_BYTES_MAX).await
+                    && self.deliver(|inbox, peer| inbox.records(peer, bytes)).await.is_none()
                 {
-                    tracing::debug!(peer = %self.session.peer, "settings of a peer that is not up dropped");
+                    tracing::debug!(peer = %self.session.peer, "records of a peer that is not up dropped");
                 }
             }
             Some(Tag::Goodbye) => {
@@ -195,27 +192,31 @@ impl Reader {
             if whole.is_err() || bytes.len() != length as usize {
                 return;
             }
-            if !self.deliver(|inbox, peer| inbox.message(peer, &bytes)).await {
+            let Some(outcome) = self.deliver(|inbox, peer| inbox.message(peer, &bytes)).await else {
                 tracing::debug!(peer = %self.session.peer, "messages of a peer that is not up refused");
                 self.session.connection.close(close_code::REFUSED, b"you are not up");
+                return;
+            };
+            if let Err(outdated) = outcome {
+                let reason = format!("node {} is refused, because {outdated}", self.session.peer.node);
+                let _ = self.receivers.events.send(SessionEvent::Outdated(self.session.clone(), reason)).await;
                 return;
             }
         }
     }
 
     /// Passes a message to the inbox as soon as the peer is up. Until then, this stream isn't read further, and flow
-    /// control holds later messages back at the sender. Returns false if the peer takes too long to come up.
-    async fn deliver(&mut self, hand: impl FnOnce(&dyn Inbox, &ReplicaId) + Send) -> bool {
+    /// control holds later messages back at the sender. Returns `None` if the peer takes too long to come up.
+    async fn deliver<T>(&mut self, hand: impl FnOnce(&dyn Inbox, &ReplicaId) -> T + Send) -> Option<T> {
         loop {
             {
                 let open = self.gate.borrow();
                 if *open {
-                    hand(&*self.receivers.inbox, &self.session.peer);
-                    return true;
+                    return Some(hand(&*self.receivers.inbox, &self.session.peer));
                 }
             }
             if !matches!(timeout(UP_TIMEOUT, self.gate.wait_for(|open| *open)).await, Ok(Ok(_))) {
-                return false;
+                return None;
             }
         }
     }
@@ -247,8 +248,8 @@ impl Reader {
 /// The connection broke, or the peer refused the stream. The text says which.
 pub(crate) async fn send(session: &Session, tag: Tag, bytes: &[u8]) -> Result<(), String> {
     let mut stream = session.connection.open_uni().await.map_err(|error| error.to_string())?;
-    // membership goes ahead of messages, because liveness depends on it; settings can be large, so they go behind them
-    let _ = stream.set_priority(if matches!(tag, Tag::Settings | Tag::Records) { -1 } else { 1 });
+    // membership goes ahead of messages, because liveness depends on it; records can be large, so they go behind them
+    let _ = stream.set_priority(if matches!(tag, Tag::Records) { -1 } else { 1 });
     let written = async {
         stream.write_all(&[tag as u8]).await?;
         stream.write_all(bytes).await

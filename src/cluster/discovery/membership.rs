@@ -22,6 +22,7 @@ use super::transport::MeshTransport;
 use crate::cluster::Inbox;
 use crate::cluster::connections::close_code;
 use crate::cluster::connections::mesh::Mesh;
+use crate::cluster::connections::refusal::Refusal;
 use crate::cluster::connections::session::{MembershipMessage, SessionEvent};
 use crate::cluster::connections::watchdog::{POLL_INTERVAL, Watchdog};
 use crate::cluster::error::ClusterError;
@@ -142,6 +143,10 @@ impl Membership {
                 Vec::new()
             }
             SessionEvent::Goodbye(replica) => self.roster.lock().goodbye(&replica, now),
+            SessionEvent::Outdated(session, reason) => {
+                self.mesh.report(session.address, &Refusal::Outdated(reason.clone()), session.dialed);
+                self.roster.lock().refuse(&session.peer, reason, now)
+            }
         };
         self.carry_out(changes);
     }
@@ -194,6 +199,11 @@ impl Membership {
         for (replica, address) in missing {
             self.mesh.dial(address, Some(&replica));
         }
+        // only a handshake shows whether an outdated peer still runs
+        let outdated = self.roster.lock().outdated(Instant::now());
+        for peer in outdated {
+            self.mesh.dial(peer.address, None);
+        }
     }
 
     /// Carries out the roster's decisions. The roster must not be locked here, because the inbox may ask for the
@@ -220,6 +230,7 @@ impl Membership {
                     registry.stop_delivery(&replica, || inbox.peer_lost(&replica));
                 }
                 Change::Close(replica) => registry.close(&replica, close_code::LEFT, b"you have left"),
+                Change::Refuse(replica) => registry.close(&replica, close_code::REFUSED, b"your version is too old"),
                 Change::Supersede(replica) => {
                     registry.close(&replica, close_code::SUPERSEDED, b"a newer run of your node is known");
                 }

@@ -24,9 +24,10 @@ use super::secret::{ClusterSecret, SecretKey};
 use crate::cluster::error::ClusterError;
 use crate::private_file::warn_if_public;
 
-/// The version of the protocol between nodes. A node with another version is refused in the handshake.
-const ALPN: &[u8] = ALPN_SHOWN.as_bytes();
-pub(crate) const ALPN_SHOWN: &str = "spillgate/3";
+/// The name and version of the protocol between nodes. A node with another version is refused in the handshake.
+pub(crate) fn alpn() -> String {
+    format!("spillgate/{}", spillgate_core::wire::VERSION)
+}
 
 /// The TLS configuration for handshakes, and what is needed to check a peer's name.
 pub(crate) struct Tls {
@@ -154,7 +155,7 @@ impl QuicCrypto {
             .with_client_cert_verifier(verifiers.of_clients)
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(|error| error.to_string())?;
-        server.alpn_protocols = vec![ALPN.to_vec()];
+        server.alpn_protocols = vec![alpn().into_bytes()];
         // Each connection has a full handshake. Handshakes are rare, and a resumed session would outlive a retired
         // secret.
         server.send_tls13_tickets = 0;
@@ -164,7 +165,7 @@ impl QuicCrypto {
             .with_webpki_verifier(verifiers.of_servers)
             .with_client_auth_cert(chain.clone(), key)
             .map_err(|error| error.to_string())?;
-        client.alpn_protocols = vec![ALPN.to_vec()];
+        client.alpn_protocols = vec![alpn().into_bytes()];
         client.resumption = rustls::client::Resumption::disabled();
         client.enable_sni = false;
         let server = QuicServerConfig::try_from(server).map_err(|error| error.to_string())?;

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use spillgate_core::view::ReplicaId;
+use spillgate_core::wire::Outdated;
 use tokio::runtime::Runtime;
 
 use crate::cluster::{Cluster, ClusterConfig, ClusterError, ClusterSecret, Credentials, Inbox};
@@ -38,13 +39,13 @@ pub(super) enum Event {
     Left(ReplicaId),
     Lost(ReplicaId),
     Message(ReplicaId, Vec<u8>),
-    Settings(ReplicaId, Vec<u8>),
+    Records(ReplicaId, Vec<u8>),
 }
 
 impl Event {
     fn replica(&self) -> &ReplicaId {
         match self {
-            Self::Up(id, _) | Self::Message(id, _) | Self::Settings(id, _) => id,
+            Self::Up(id, _) | Self::Message(id, _) | Self::Records(id, _) => id,
             Self::Dead(id) | Self::Left(id) | Self::Lost(id) => id,
         }
     }
@@ -85,7 +86,7 @@ impl Recorder {
         let (up, gone) = lives.entry(event.replica().clone()).or_default();
         let allowed = match &event {
             Event::Up(..) => !*up && !*gone,
-            Event::Dead(_) | Event::Message(..) | Event::Settings(..) => *up,
+            Event::Dead(_) | Event::Message(..) | Event::Records(..) => *up,
             Event::Left(_) | Event::Lost(_) => !*gone,
         };
         if !allowed {
@@ -103,7 +104,7 @@ impl Recorder {
 
 impl Event {
     fn is_heard(&self) -> bool {
-        matches!(self, Self::Message(..) | Self::Settings(..))
+        matches!(self, Self::Message(..) | Self::Records(..))
     }
 }
 
@@ -129,12 +130,13 @@ impl Inbox for Recorder {
         self.record(Event::Lost(peer.clone()));
     }
 
-    fn message(&self, peer: &ReplicaId, bytes: &[u8]) {
+    fn message(&self, peer: &ReplicaId, bytes: &[u8]) -> Result<(), Outdated> {
         self.record(Event::Message(peer.clone(), bytes.to_vec()));
+        Ok(())
     }
 
-    fn settings(&self, peer: &ReplicaId, bytes: Vec<u8>) {
-        self.record(Event::Settings(peer.clone(), bytes));
+    fn records(&self, peer: &ReplicaId, bytes: Vec<u8>) {
+        self.record(Event::Records(peer.clone(), bytes));
     }
 
     fn too_long(&self, _: &ReplicaId) {
@@ -307,7 +309,7 @@ impl Event {
     fn kind(&self) -> String {
         match self {
             Self::Message(id, bytes) => format!("a message of {} bytes of {id}", bytes.len()),
-            Self::Settings(id, bytes) => format!("settings of {} bytes of {id}", bytes.len()),
+            Self::Records(id, bytes) => format!("settings of {} bytes of {id}", bytes.len()),
             other => format!("{other:?}"),
         }
     }

@@ -78,8 +78,8 @@ local function compare(s, a, is_found, is_current)
   s.dirty = s.dirty or s.used ~= before
 end
 
--- Version 0.2.0 counts all plans of a key together, under the key `main`. A plan that has a count of its own now begins
--- with that count if it is of the plan's period.
+-- Version 0.2.0 has stored one count for all plans of a key, under the key `main`. A plan that has a count of its own
+-- begins with that count if it is of the plan's period.
 local function inherited(key, a)
   local text = a.main ~= key and a.merged == '' and redis.pcall('GET', a.main)
   if type(text) ~= 'string' then return false end
@@ -190,9 +190,7 @@ for key, s in pairs(states) do
   local a, n = s.args, s.notes
   local text, life = s.algorithm.write(s, a)
   if s.dirty then
-    -- version 0.2.0 would take a missing count for a lost one, and bring back what was refunded or reset
-    local kept = n.lowered > 0 and math.max(life, n.kept - NOTES_LIFE_LEAST - now) or life
-    redis.call('SET', key, text, 'PX', string.format('%.0f', math.min(LIFE_MAX, math.ceil(kept / 1000) + LINGER)))
+    redis.call('SET', key, text, 'PX', string.format('%.0f', math.min(LIFE_MAX, math.ceil(life / 1000) + LINGER)))
     n.written = a.is_fallback == 1 and now or n.written
   end
   if s.dirty and (a.is_fallback == 1 or n.has_receipt) or n.has_receipt and n.sum ~= n.sum_read then

@@ -16,7 +16,7 @@ previous = previous or '0'
 -- If Redis has lost messages, the old one stays until the node has learned of the loss. The reply may get lost too.
 local stored = (tonumber(previous) or 0) < tonumber(ARGV[3]) and previous or string.format('%.17g', now)
 if stored ~= previous then redis.call('HSET', KEYS[1], ARGV[1], ARGV[2] .. ' ' .. stored) end
--- this field has the form of a message, or version 0.2.0 would delete it
+-- this field has the form of a message, because the loop below deletes all other fields
 local made = string.match(redis.call('HGET', KEYS[1], MADE) or '', '^(%S+) ') or string.format('%.17g', now)
 redis.call('HSET', KEYS[1], MADE, made .. ' ' .. string.format('%.17g', now))
 local reply = { made, previous, stored }

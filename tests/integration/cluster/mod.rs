@@ -7,6 +7,7 @@ mod forming;
 mod joining;
 mod leaving;
 mod outages;
+pub mod outdated;
 pub mod overload;
 mod persistence;
 mod returning;

@@ -18,7 +18,7 @@ use spillgate_core::membership::{Listed, Listing, Run, Status, TableId, first_ru
 use spillgate_core::node::{Node, NodeConfig};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::ReplicaId;
-use spillgate_core::wire::{self, Header, Item, KeyItem, Piece, Reports, WireRule};
+use spillgate_core::wire::{self, Header, Item, KeyItem, Outdated, Piece, Reports, Revision, WireRule};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -167,7 +167,7 @@ impl Inbox for Tables {
 
     fn peer_lost(&self, _: &ReplicaId) {}
 
-    fn message(&self, peer: &ReplicaId, bytes: &[u8]) {
+    fn message(&self, peer: &ReplicaId, bytes: &[u8]) -> Result<(), Outdated> {
         for item in wire::decode(bytes).unwrap().1 {
             if let Item::Status(_, status) = item.unwrap()
                 && let Some(table) = status.table
@@ -175,6 +175,7 @@ impl Inbox for Tables {
                 let _ = self.0.send((peer.clone(), table));
             }
         }
+        Ok(())
     }
 }
 
@@ -206,11 +207,15 @@ impl Liar {
     }
 
     /// What makes it a member whose counts are taken.
-    fn introduction(&self) -> [Item; 2] {
+    fn introduction(&self) -> [Item; 3] {
         let (node, run) = (self.id.node.clone(), first_run(self.id.incarnation));
         let listing = Listing { nodes: vec![Listed { node: node.clone(), run: Run::member(run), age: 0 }], round: 0 };
         let status = Status { run, table: Some(self.table), ..Status::default() };
-        [Item::Status(Some(listing), Box::new(status)), Item::Run(RunIndex(1), RunId { node, number: run })]
+        [
+            Item::Hello(Revision::CURRENT),
+            Item::Status(Some(listing), Box::new(status)),
+            Item::Run(RunIndex(1), RunId { node, number: run }),
+        ]
     }
 
     fn peers(&self) -> Vec<ReplicaId> {
@@ -218,7 +223,7 @@ impl Liar {
     }
 
     /// Sends the same content to every peer in a new message.
-    fn tell(&mut self, words: &[Item]) {
+    pub fn tell(&mut self, words: &[Item]) {
         self.told += 1;
         let mut bytes = Vec::new();
         let introduction = self.introduction();

@@ -8,6 +8,7 @@ use spillgate::cli::client::Client;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
+use crate::cluster::outdated::set_limit;
 use crate::cluster::overload::Liar;
 use crate::harness::command::run;
 use crate::harness::daemon::{Daemon, Setup, meet, start_cluster, until, write_secret};
@@ -247,24 +248,22 @@ async fn commands_set_delete_and_show_limits() {
 async fn what_a_peer_says_and_nobody_can_use_is_counted_and_dropped() {
     let daemons = start_cluster(1, HUNDRED).await;
     let daemon = &daemons[0];
-    let peer = Liar::join(&daemons).await.cluster;
+    let mut liar = Liar::join(&daemons).await;
     let refused = async || sample(daemon, "spillgate_gossip_refused_frames_total").await;
-    let change = |limit: &str| json!({"name": "x", "version": 9, "node": "b", "at": 9, "by": "b", "limit": limit});
-    let good = change("{\"rate\":\"5/s\"}");
-    for bytes in [
-        b"\xff".to_vec(),
-        b"{\"changes\":5}".to_vec(),
-        json!({"changes": [change("{\"rate\":5}")]}).to_string().into_bytes(),
-        json!({"changes": [change("]\n[node]")]}).to_string().into_bytes(),
-        vec![b' '; (4 << 20) + 1],
-    ] {
-        let before = refused().await;
-        peer.send_settings(None, bytes);
-        until("it is counted", async || refused().await > before).await;
+    // this message overtakes the one that names the peer's version
+    liar.cluster.send_records(None, set_limit("early", "{\"rate\":\"7/s\"}"));
+    liar.cluster.send_records(None, vec![b' '; (4 << 20) + 1]);
+    until("the long one is counted", async || refused().await == 1.0).await;
+    assert!(limit(daemon, "early").await.is_null());
+    liar.tell(&[]);
+    until("the early one is taken", async || limit(daemon, "early").await["rate"] == "7/s").await;
+    liar.cluster.send_records(None, b"\xff".to_vec());
+    until("garbage is counted", async || refused().await == 2.0).await;
+    for (name, text) in [("x", "{\"rate\":5}"), ("y", "]\n[node]")] {
+        let before = daemon.logged("is not in force at this node");
+        liar.cluster.send_records(None, set_limit(name, text));
+        until("it is logged", async || daemon.logged("is not in force at this node") > before).await;
+        assert!(limit(daemon, name).await.is_null());
     }
-    assert!(limit(daemon, "x").await.is_null());
-    // accepts fields that a later version may add
-    peer.send_settings(None, json!({"changes": [good], "more": 1}).to_string().into_bytes());
-    until("it is taken", async || limit(daemon, "x").await["rate"] == "5/s").await;
-    peer.leave().await;
+    liar.cluster.leave().await;
 }

@@ -18,8 +18,6 @@ async fn a_reset_holds_after_redis_has_dropped_its_count() {
     let [a, b] = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
     check(&a, "api", "k", 60).await;
     assert_eq!(post(&b, "reset", "api", 0).await["refunded"], 60);
-    // version 0.2.0 would bring the used tokens back if the count were missing
-    assert!(redis.ask::<i64>(&["TTL", "spillgate:spillgate:{k}:api"]).await > 59 * 3600);
     redis.ask::<()>(&["DEL", "spillgate:spillgate:{k}:api"]).await;
     assert_eq!(check(&a, "api", "k", 0).await["remaining"], 100, "a remembers 60 used tokens");
     assert!(redis.ask::<i64>(&["TTL", "spillgate:spillgate:notes{k}:api"]).await > 0);

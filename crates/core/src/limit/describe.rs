@@ -69,7 +69,7 @@ impl<Context> Decode<Context> for WireRule {
 
 bincode::impl_borrow_decode!(WireRule);
 
-/// What a [`WireRule`] has no room for. Version 0.2.0 neither sends nor saves it.
+/// What a [`WireRule`] has no room for. The snapshots of version 0.2.0 lack it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct WireSource {
     /// The plan that the request has named.

@@ -31,7 +31,8 @@ pub struct Source {
     pub(crate) pattern: Option<u64>,
     /// The key's encoded settings.
     pub(crate) settings: Option<Arc<[u8]>>,
-    /// Whether the rule comes from version 0.2.0, which names no source, and is none of the limit's rules.
+    /// Whether the rule names no source, and is none of the limit's rules. Such a rule comes from a snapshot of version
+    /// 0.2.0. It lives on in later snapshots, and in the messages of the nodes that have restored it.
     pub(crate) is_unknown: bool,
 }
 

@@ -73,7 +73,7 @@ pub(crate) struct Peer {
     pub agrees: bool,
     /// When the member's run last sent a message, or became a member.
     heard: Instant,
-    /// Which members this member does not hear. `None` before its first status, and for a node of version 0.2.0.
+    /// Which members this member does not hear. `None` before its first status.
     hearing: Option<Arc<Hearing>>,
 }
 

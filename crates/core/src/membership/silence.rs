@@ -62,9 +62,9 @@ impl Peer {
 
 impl Membership {
     /// Records which members the run `run` of `node` says it does not hear.
-    pub fn set_hearing(&mut self, node: &str, run: u64, hearing: Option<&Arc<Hearing>>) {
+    pub fn set_hearing(&mut self, node: &str, run: u64, hearing: &Arc<Hearing>) {
         if let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.status.run == run) {
-            peer.hearing = hearing.cloned();
+            peer.hearing = Some(Arc::clone(hearing));
         }
     }
 
@@ -85,7 +85,7 @@ impl Membership {
     /// Whether a peer that this node hears still hears that member.
     pub fn is_heard_elsewhere(&self, node: &str, run: u64, now: Instant) -> bool {
         let mut others = self.peers.iter().filter(|(name, peer)| ***name != *node && self.is_heard(peer, now));
-        others.any(|(_, peer)| peer.hearing.is_some() && peer.list.has(node, run) && !peer.misses(node, run))
+        others.any(|(_, peer)| peer.list.has(node, run) && !peer.misses(node, run))
     }
 
     /// Ends the runs of members that have been silent for too long. Returns whether this node has to step out.
@@ -141,8 +141,8 @@ impl Membership {
         self.phase == Phase::Out
     }
 
-    /// Whether silent members have to be ended before `forget_after` has passed. A peer of version 0.2.0 does not say
-    /// whom it hears, so no member is ended early while this node hears such a peer.
+    /// Whether silent members have to be ended before `forget_after` has passed. A new member counts as heard
+    /// before its first status, although it may be unreachable. So no member is ended early until that status arrives.
     fn must_hurry(&self, now: Instant) -> bool {
         let heard = self.heard_peers(now).try_fold(1, |heard, peer| peer.hearing.as_ref().map(|_| heard + 1));
         let table = self.own.table.or_else(|| self.peers.values().find_map(|peer| peer.status.table));

@@ -20,6 +20,13 @@ impl Node {
         self.finish_call(cluster, now, outbox);
     }
 
+    /// Whether the peer has sent its revision of the protocol, and this node has accepted it. Until then, the caller must
+    /// hold back the peer's [messages about records](Self::receive_records).
+    #[must_use]
+    pub fn has_accepted(&self, peer: &ReplicaId) -> bool {
+        self.lock().peers.has_accepted(peer)
+    }
+
     /// Notes that the membership protocol considers a peer dead. The peer may come back.
     pub fn peer_dead(&self, peer: &ReplicaId, now: Now) {
         self.exchange.peer_down(peer);

@@ -19,7 +19,8 @@ impl Node {
     /// Processes a message from a peer.
     ///
     /// # Errors
-    /// [`DecodeError`]; the items before the invalid one have been processed.
+    /// [`DecodeError`]; the items before the invalid one have been processed. No item of an
+    /// [outdated](DecodeError::Outdated) peer is ever processed.
     pub fn receive(
         &self,
         from: &ReplicaId,
@@ -28,6 +29,10 @@ impl Node {
         outbox: &mut impl Outbox,
     ) -> Result<(), DecodeError> {
         let (header, mut items) = wire::decode(bytes)?;
+        // the link never takes this message, so it takes no later one either
+        if let Some(revision) = items.peek_hello() {
+            revision.check()?;
+        }
         let mut guard = self.lock();
         let (cluster, limiter) = (&mut *guard, &self.limiter);
         cluster.rejoin_after_pause(limiter, now);
@@ -65,7 +70,7 @@ impl Cluster {
     fn take_item(&mut self, limiter: &Limiter, peer: PeerIndex, item: Item, now: Now) -> Option<KeyId> {
         let (peers, replication, table) = (&mut self.peers, &mut self.replication, limiter.table());
         match item {
-            Item::Hello(kinds) => peers[peer].take_hello(kinds),
+            Item::Hello(revision) => peers[peer].take_hello(revision),
             Item::Hearing(hearing) => peers.take_hearing(peer, hearing, now.at),
             Item::ClockCorrection(millis) => peers[peer].take_correction(millis),
             Item::Source(source) => peers[peer].learn_source(source),

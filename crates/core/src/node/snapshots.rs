@@ -84,7 +84,7 @@ impl SavedParts<'_> {
         Some(part.with_leases(&leases))
     }
 
-    /// Unsent counts come last, because version 0.2.0 stops reading there.
+    /// Unsent counts follow the leases.
     fn next_unsent(&mut self, now: Now) -> Option<Vec<u8>> {
         let (node, (cursor, restored)) = (self.node, &mut self.unsent);
         while node.limiter.is_clustered() {

@@ -9,6 +9,8 @@ pub enum Suspension {
     AwaitingStore,
     /// The node has yet to receive the limits, settings and bans of its peers. The node sets this reason itself.
     AwaitingRecords,
+    /// The node has no share yet, and a peer runs that is too old to share limits with it.
+    OutdatedPeer,
 }
 
 /// The reasons that hold at present. The node grants only while there is none.

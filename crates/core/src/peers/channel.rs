@@ -275,7 +275,7 @@ impl Channel {
             frames_sent: self.messages.0,
             frames_received: self.messages.1,
             frames_lost: self.messages.2,
-            item_kinds: None,
+            revision: None,
         }
     }
 }
@@ -296,7 +296,7 @@ mod tests {
     }
 
     fn queue(channel: &mut Channel, n: u32) -> Vec<u8> {
-        channel.queue(&Item::Hello(n));
+        channel.queue(&Item::AskCopy(n));
         sent(channel, n.into()).remove(0)
     }
 
@@ -306,7 +306,7 @@ mod tests {
         for bytes in messages {
             let (header, items) = wire::decode(bytes).expect("a message");
             if channel.receive(&header, at(ms)) {
-                heard.extend(items.flatten().map(|item| if let Item::Hello(n) = item { n } else { 0 }));
+                heard.extend(items.flatten().map(|item| if let Item::AskCopy(n) = item { n } else { 0 }));
             }
         }
         heard

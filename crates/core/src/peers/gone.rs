@@ -11,7 +11,7 @@ use super::feed::Feed;
 use super::link::Link;
 use crate::counts::RunId;
 use crate::view::ReplicaId;
-use crate::wire::{ITEM_KINDS, Item, RUNS_MAX};
+use crate::wire::{Item, RUNS_MAX, Revision};
 
 /// The links on which nothing is sent any more, the oldest first. Each has the count of its unconfirmed messages.
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl GoneLinks {
         self.0.retain(|(link, _)| link.replica.node != replica.node || link.replica.incarnation >= replica.incarnation);
         let (mut link, unconfirmed) = self.0.remove(self.0.iter().position(|(link, _)| link.replica == *replica)?)?;
         link.channel.resume(unconfirmed);
-        link.channel.queue(&Item::Hello(ITEM_KINDS));
+        link.channel.queue(&Item::Hello(Revision::CURRENT));
         Some(link)
     }
 }

@@ -11,7 +11,7 @@ use crate::limit::{Catalog, Rule, WireRule, WireSource};
 use crate::membership::{Essentials, Hearing, List, Membership, Peer, Place, first_run};
 use crate::time::{Instant, Nanos};
 use crate::view::ReplicaId;
-use crate::wire::{ITEM_KINDS, Item, KINDS_WITHOUT_HEARING, KeyItem, append_item};
+use crate::wire::{Item, KeyItem, Revision, append_item};
 
 /// An item of a report as it was encoded for the last peer. Links usually have the same numbers for its rule and its run,
 /// so that all peers get the same bytes.
@@ -43,10 +43,10 @@ pub struct Link {
     pub(super) list: Arc<List>,
     /// Whether `run` has ended according to that list, because the peer has left or stepped out.
     pub(super) is_out: bool,
-    /// How many kinds of items the peer understands.
-    pub(super) item_kinds: Option<u32>,
-    /// Whom the peer does not hear. `None` for a node of version 0.2.0, which does not say.
-    pub(super) hearing: Option<Arc<Hearing>>,
+    /// The peer's revision of the protocol. `None` until the peer has sent it.
+    pub(super) revision: Option<Revision>,
+    /// Whom the peer does not hear.
+    pub(super) hearing: Arc<Hearing>,
     /// How many milliseconds the peer adds to its wall clock to get the cluster's time.
     pub(super) correction: i64,
     /// Whether the membership protocol considers the peer dead.
@@ -65,7 +65,7 @@ pub struct Link {
 impl Link {
     pub(super) fn new(replica: ReplicaId, now: Instant) -> Self {
         let mut channel = Channel::default();
-        channel.queue(&Item::Hello(ITEM_KINDS));
+        channel.queue(&Item::Hello(Revision::CURRENT));
         Self {
             run: first_run(replica.incarnation),
             replica,
@@ -73,8 +73,8 @@ impl Link {
             made: now,
             list: Arc::default(),
             is_out: false,
-            item_kinds: None,
-            hearing: None,
+            revision: None,
+            hearing: Arc::default(),
             correction: 0,
             is_dead: false,
             channel,
@@ -116,11 +116,6 @@ impl Link {
         self.channel.backlog()
     }
 
-    /// Whether the peer runs version 0.2.0, or has yet to say what it runs.
-    pub const fn is_of_older_version(&self) -> bool {
-        self.hearing.is_none()
-    }
-
     /// The rule to which the peer has assigned this number.
     pub fn rule(&self, number: u16) -> Option<Arc<Rule>> {
         self.names.rule(number)
@@ -140,10 +135,9 @@ impl Link {
         &mut self.feed
     }
 
-    /// Records how many kinds of items the peer understands.
-    pub fn take_hello(&mut self, kinds: u32) {
-        self.item_kinds = Some(kinds);
-        self.hearing = self.hearing.take().or_else(|| (kinds > KINDS_WITHOUT_HEARING).then(Arc::default));
+    /// Records the peer's revision of the protocol.
+    pub const fn take_hello(&mut self, revision: Revision) {
+        self.revision = Some(revision);
     }
 
     /// Records how many milliseconds the peer adds to its wall clock.

@@ -130,6 +130,11 @@ impl Peers {
         self.links.iter().position(|link| link.replica == *replica).map(PeerIndex)
     }
 
+    /// Whether that process has sent a revision that this node has accepted.
+    pub fn has_accepted(&self, replica: &ReplicaId) -> bool {
+        self.find(replica).is_some_and(|peer| self[peer].revision.is_some())
+    }
+
     /// The link to a process that has made contact. Makes the link if there is none, and removes the links to earlier
     /// processes of that node.
     pub fn meet(&mut self, replica: &ReplicaId, now: Instant) -> PeerIndex {
@@ -308,7 +313,7 @@ impl Peers {
                 || !list.has_ended(self[*peer].node(), self[*peer].run) && self.expects(*peer, now)
         };
         let view = |link: &Link| PeerView {
-            item_kinds: link.item_kinds,
+            revision: link.revision,
             clock_offset: link.channel.wall().zip(own).map(|(theirs, own)| theirs.ahead_of(own) as f64 / 1e9),
             ..link.channel.view(link.replica.clone(), now, self.pace.stale_after, self.probing())
         };

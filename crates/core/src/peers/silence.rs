@@ -68,7 +68,7 @@ impl Peers {
     fn outside(&self, now: Instant) -> Vec<(Arc<List>, Arc<Hearing>)> {
         let live = self.all().filter(|peer| self.is_live(*peer, now)).map(|peer| &self[peer]);
         let out = live.filter(|link| link.is_out);
-        out.filter_map(|link| Some((Arc::clone(&link.list), Arc::clone(link.hearing.as_ref()?)))).collect()
+        out.map(|link| (Arc::clone(&link.list), Arc::clone(&link.hearing))).collect()
     }
 
     /// Records which members a peer does not hear, and probes those members. Their links may be idle, so this node may
@@ -81,8 +81,8 @@ impl Peers {
             }
         }
         let link = &mut self.links[peer.0];
-        link.hearing = Some(Arc::new(hearing));
-        self.membership.set_hearing(&link.replica.node, link.run, link.hearing.as_ref());
+        link.hearing = Arc::new(hearing);
+        self.membership.set_hearing(&link.replica.node, link.run, &link.hearing);
     }
 
     /// The links that are broken although the nodes at both ends run, as far as this node knows.
@@ -93,7 +93,7 @@ impl Peers {
             own.map(|to| BrokenLink { node: Arc::clone(&self.me), peer: Arc::clone(&to.node), is_out }).collect();
         for peer in self.all().filter(|peer| self.is_live(*peer, now)) {
             let (node, is_out) = (&self[peer].replica.node, self.member(peer).is_none());
-            let unheard = self[peer].hearing.iter().flat_map(|hearing| &hearing.unheard);
+            let unheard = self[peer].hearing.unheard.iter();
             for to in unheard.filter(|to| self.responds(&to.node, to.number, now)) {
                 if !all.iter().any(|known| known.node == to.node && known.peer == *node) {
                     all.push(BrokenLink { node: Arc::clone(node), peer: Arc::clone(&to.node), is_out });

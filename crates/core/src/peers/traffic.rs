@@ -89,7 +89,7 @@ impl Peers {
         link.is_out = link.list.has_ended(link.node(), link.run);
         let verdict = self.membership.receive(&link.replica.node, status, &link.list, now);
         match verdict {
-            Verdict::Taken => self.membership.set_hearing(&link.replica.node, status.run, link.hearing.as_ref()),
+            Verdict::Taken => self.membership.set_hearing(&link.replica.node, status.run, &link.hearing),
             Verdict::Outdated => link.tell(&self.membership, now),
             Verdict::Rejoin | Verdict::StepOut => {}
         }

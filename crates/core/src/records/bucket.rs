@@ -189,7 +189,7 @@ fn first_after(millis: u64) -> (u64, Box<[u8]>) {
 }
 
 /// Of two records with the same name, the one with the higher rank wins. Two changes of a limit with the same version
-/// are ordered by their fields, because nodes of version 0.2.0 use that order.
+/// are ordered by their fields, and all releases must use the same order.
 fn rank<'r>(record: &'r Record, value: &Value) -> (u64, Option<LimitChange>, &'r [u8]) {
     (value.version, LimitChange::of(record), &record.value)
 }

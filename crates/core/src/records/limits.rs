@@ -28,8 +28,7 @@ pub struct LimitChange {
     pub at: u64,
     /// Who made the change, as far as it is known.
     pub by: String,
-    /// Whether the limit's keys are secrets. This flag is not part of the limit's text, because version 0.2.0 would
-    /// refuse such a text.
+    /// Whether the limit's keys are secrets. The stored record has this flag beside the limit's text.
     pub is_secret: bool,
 }
 

@@ -1,8 +1,7 @@
 //! The messages with which nodes exchange records. They may be lost, repeated or reordered.
 //!
-//! Nodes of version 0.2.0 read the same messages, but have no records of limits and must not get any. These nodes
-//! ignore the bytes after a message, so changed limits are appended there. They also send no digest for the last
-//! bucket, which has the limits.
+//! A message with changes has two lists. The changed limits follow the message, and all other records are in it. Nodes of
+//! version 0.3.0 send this form.
 
 use bincode::{Decode, Encode};
 

@@ -193,7 +193,7 @@ fn of_limits_with_the_same_version_the_same_one_wins_as_in_version_0_2_0() {
 }
 
 #[test]
-fn a_node_of_version_0_2_0_gets_no_limits() {
+fn changed_limits_follow_the_message_and_have_the_last_bucket() {
     let (records, now) = (Records::default(), at(DAY));
     let (limit, ban) =
         (limit(&records, "api", Some("text"), now).expect("room"), set(&records, of(Kind::Ban, "k"), None, now));

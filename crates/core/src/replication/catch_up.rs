@@ -98,7 +98,7 @@ impl Replication {
             Wanted::Own(after) => slot.run == self.own && slot.report > *after,
             Wanted::Ended(gaps) => gaps.iter().any(|gap| slot.run == gap.run && slot.report > gap.after),
         };
-        let mut counts = if link.is_of_older_version() { Vec::new() } else { entry.ended_counts(is_wanted, now) };
+        let mut counts = entry.ended_counts(is_wanted, now);
         let running = entry.slots().iter().filter(|slot| is_wanted(slot));
         counts.extend(running.map(|slot| (Arc::clone(&entry.rule), entry.count_of(slot, now))));
         if !counts.is_empty() {
@@ -117,8 +117,6 @@ impl Replication {
     /// Queues an entry as a part of a copy of the table.
     fn send_entry(&self, link: &mut Link, entry: &Entry, now: Now) {
         let mut copied = entry.copy(now);
-        // a node of version 0.2.0 would send the mark of an old reset again
-        copied.reset.take_if(|(_, left)| *left == 0 && link.is_of_older_version());
         for slots in in_items(std::mem::take(&mut copied.slots)) {
             link.queue_slots(entry.key, &entry.rule, KeyItem::Copy(Copied { slots, ..copied.clone() }), &self.runs);
         }
@@ -149,7 +147,7 @@ impl Replication {
 }
 
 fn send_name(link: &mut Link, entry: &Entry) {
-    if let Some(name) = entry.name().filter(|_| !link.is_of_older_version()) {
+    if let Some(name) = entry.name() {
         link.queue_for_key(entry.key, &entry.rule, KeyItem::Name(Box::new(name)));
     }
 }

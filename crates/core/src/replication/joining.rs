@@ -32,8 +32,6 @@ pub(super) struct Joining {
     is_rejoining: bool,
     /// Whether the snapshot has leases that the cluster may lack.
     has_unsent_leases: bool,
-    /// Whether the table was copied from a node of version 0.2.0.
-    has_older_donor: bool,
     /// The previous table, once a copy has begun to replace it.
     previous: Option<PreviousTable>,
 }
@@ -202,7 +200,6 @@ impl Replication {
     pub fn end_copy(&mut self, peers: &Peers, peer: PeerIndex, table: &Table) -> bool {
         let Some(joining) = &mut self.joining else { return false };
         let Some(id) = joining.copied_from(peers, peer) else { return false };
-        joining.has_older_donor = peers[peer].is_of_older_version();
         let previous = joining.previous.as_ref();
         let addition = previous.map(|previous| self.lineage.addition(&previous.lineage, joining.saved));
         joining.stage = Stage::Adding(id, addition.unwrap_or(Addition::Nothing));
@@ -230,7 +227,6 @@ impl Replication {
             began: previous.lineage.cluster,
             // a node with unsent counts may have been cut off, and then no other node has its usage
             is_usage_outdated: self.unsent.is_empty() && self.lineage.has_later_usage(&previous.lineage, joining.saved),
-            lacks_periods: joining.has_older_donor,
         };
         for _ in 0..ADDED_PER_CALL {
             let Some(shard) = previous.shards.last_mut() else { break };
@@ -302,10 +298,7 @@ impl Joining {
         {
             return;
         }
-        // a node of version 0.2.0 has neither the texts of keys nor their ended periods
-        let rank = |peer, table: TableId| (table.rank(), !peers[peer].is_of_older_version());
-        let ranked =
-            peers.live_members(now.at).filter_map(|(peer, member)| Some((rank(peer, member.status.table?), peer)));
+        let ranked = peers.live_members(now.at).filter_map(|(peer, member)| Some((member.status.table?.rank(), peer)));
         let ranked: Vec<_> = ranked.collect();
         let best = ranked.iter().map(|(rank, _)| *rank).max();
         let donors: Vec<_> = ranked.into_iter().filter(|(rank, _)| Some(*rank) == best).map(|(_, peer)| peer).collect();

@@ -89,13 +89,10 @@ impl Replication {
                 }
             }
             if let Some(name) = entry.name_to_report(self.own) {
-                sender.send((key, &entry.rule), &KeyItem::Name(Box::new(name)), true);
+                sender.send((key, &entry.rule), &KeyItem::Name(Box::new(name)));
             }
-            entry
-                .report_ended(&mut reporter, now, |rule, count| sender.send((key, rule), &KeyItem::Count(count), true));
-            entry.report(&mut reporter, now, |entry, count| {
-                sender.send((key, &entry.rule), &KeyItem::Count(count), false)
-            });
+            entry.report_ended(&mut reporter, now, |rule, count| sender.send((key, rule), &KeyItem::Count(count)));
+            entry.report(&mut reporter, now, |entry, count| sender.send((key, &entry.rule), &KeyItem::Count(count)));
         }
         if sender.has_sent {
             self.runs.note(self.own, report);
@@ -226,15 +223,13 @@ impl<'a> Sender<'a> {
         Self { peers, runs, encoded: Encoded::default(), has_sent: false }
     }
 
-    /// If the item `is_metering`, nodes of version 0.2.0 get none.
-    fn send(&mut self, (key, rule): (KeyId, &Arc<Rule>), item: &KeyItem, is_metering: bool) {
+    fn send(&mut self, (key, rule): (KeyId, &Arc<Rule>), item: &KeyItem) {
         self.has_sent = true;
         self.encoded.clear();
         for peer in self.peers.all() {
             let link = &mut self.peers[peer];
             match (link.feed().flow(), item) {
                 (Flow::Stopped, _) => {}
-                _ if is_metering && link.is_of_older_version() => {}
                 (Flow::CatchingUp, KeyItem::Count(count)) => {
                     link.queue_slots(key, rule, KeyItem::Count(Count { increase: None, ..*count }), self.runs);
                 }

@@ -23,8 +23,6 @@ pub(super) struct Previous {
     pub began: u64,
     /// Whether the cluster has a later state of the metered usage. That may be lower, after a refund or a settlement.
     pub is_usage_outdated: bool,
-    /// Whether the cluster's table was copied from version 0.2.0, which keeps no ended periods.
-    pub lacks_periods: bool,
 }
 
 /// The counts of one key that a joining node brings along, and that the cluster's table may lack.
@@ -46,7 +44,7 @@ struct Brought<'a> {
 impl Replication {
     /// Adds an entry of the previous table.
     pub(super) fn add_entry(&mut self, peers: &Peers, table: &Table, mut entry: Entry, of: Previous, now: Now) {
-        let Previous { addition, began, is_usage_outdated, lacks_periods } = of;
+        let Previous { addition, began, is_usage_outdated } = of;
         let (key, rule) = &table.localize(entry.key.of_count(entry.rule.count_tag()), Arc::clone(&entry.rule), now);
         if is_usage_outdated && table.lock(*key).entry(*key).is_some_and(|own| own.is_billed() && own.text.is_some()) {
             return;
@@ -54,11 +52,9 @@ impl Replication {
         entry.roll(now);
         if addition == Addition::Usage {
             entry.fold_all();
-        }
-        if addition == Addition::Usage || lacks_periods {
             entry.fold_ended();
         }
-        let raises_periods = addition != Addition::Slots || lacks_periods;
+        let raises_periods = addition != Addition::Slots;
         let is_new = |slot: &Slot| self.runs.id(slot.run).is_some() && slot.report > self.runs.complete(slot.run);
         let counts = all_counts(&entry, is_new, now);
         let bases = if addition == Addition::Slots { Vec::new() } else { entry.bases(now) };
@@ -86,7 +82,7 @@ impl Replication {
         let Brought { key, rule, reset, is_reset_unreported, began, bases, counts } = brought;
         let mut shard = table.lock(key);
         let entry = shard.entry_for(key, rule, now);
-        // a missing reset mark proves nothing, because the entry may have been evicted, or copied from version 0.2.0
+        // a missing reset mark proves nothing, because the entry may have been evicted
         let is_unheard =
             is_reset_unreported || reset.carrier.is_some_and(|(run, report)| report > self.runs.complete(run));
         let is_news = is_unheard && reset.matters(rule, now) || counts.iter().any(|(_, count)| count.reset > 0);

@@ -32,9 +32,8 @@ pub fn respond(
     if shard.entry_for(key, rule, now).unreported().granted > 0 {
         replication.report_key(peers, shard, key, now);
     }
-    // The tokens go to the oldest turn, unless they are reserved for a higher priority, which the peer may have. A node of
-    // version 0.2.0 has no turns under a rate.
-    let is_queued = has_turns && shard.queued().before(key, 0) > 0 && !peers[peer].is_of_older_version();
+    // The tokens go to the oldest turn, unless they are reserved for a higher priority, which the peer may have.
+    let is_queued = has_turns && shard.queued().before(key, 0) > 0;
     let entry = shard.entry_for(key, rule, now);
     // an inline rule may change with each request, and the peer has seen the latest request
     if rule.is_inline_counter() && entry.rule.is_inline_counter() {

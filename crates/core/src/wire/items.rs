@@ -2,7 +2,7 @@
 
 use bincode::{Decode, Encode};
 
-use super::{Copied, CopiedPeriod, Forgotten, Name};
+use super::{Copied, CopiedPeriod, Forgotten, Name, Revision};
 use crate::amount::Amount;
 use crate::counts::{Count, Lineage, Progress, RunId, RunIndex};
 use crate::lease::{Record, Want};
@@ -10,17 +10,11 @@ use crate::limit::{WireRule, WireSource};
 use crate::membership::{Hearing, Listing, Status};
 use crate::slice::share::Share;
 
-/// The total number of kinds of [`Item`], [`KeyItem`] and [`crate::records::Kind`] that this version understands. A new
-/// kind is added at the end of its enum, and a new field at the end of its item.
-pub const ITEM_KINDS: u32 = 30;
-/// The [`ITEM_KINDS`] of version 0.2.0, which sends no [`Item::Hearing`].
-pub(crate) const KINDS_WITHOUT_HEARING: u32 = 20;
-
 /// An item of a message.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Item {
-    /// The first item on a link: the sender's [`ITEM_KINDS`].
-    Hello(u32),
+    /// The first item on a link: the sender's revision of the protocol.
+    Hello(Revision),
     /// Assigns a number to a rule.
     Rule(u16, WireRule),
     /// Assigns a number to a run.
@@ -107,7 +101,7 @@ pub enum KeyItem {
     /// this time.
     Lease(Box<Record>, u64),
     /// The oldest requests that wait at the sender. The item replaces the sender's previous `Want` or `WantAbove` for
-    /// the key. Version 0.2.0 ignores it under a rate.
+    /// the key.
     Want(Want),
     /// The text of a metered key. The plan that was last named is that of the item's rule.
     Name(Box<Name>),

@@ -16,8 +16,7 @@ use bincode::config::{Configuration, Limit};
 use bincode::error::DecodeError as Bincode;
 use bincode::{Decode, Encode};
 
-pub(crate) use self::items::KINDS_WITHOUT_HEARING;
-pub use self::items::{CopyHead, ITEM_KINDS, Item, KeyItem, Piece, Refund};
+pub use self::items::{CopyHead, Item, KeyItem, Piece, Refund};
 pub use self::keys::{Copied, CopiedPeriod, Forgotten, LastReset, MOVES_MAX, Move, Name};
 use crate::algorithm::DEBT_MAX;
 pub use crate::algorithm::usage::{Reading, Used};
@@ -27,10 +26,9 @@ use crate::lease::{BOOKINGS_MAX, HOLDER_BYTES_MAX, KEPT_MAX, Record, Want};
 use crate::limit::{CAPACITY_MAX, COST_MAX, KEY_BYTES_MAX, LEASE_TTL_MAX, NAME_BYTES_MAX};
 pub use crate::limit::{WireRule, WireSource};
 use crate::membership::{Listing, Status};
+pub use crate::protocol::{Outdated, Revision, VERSION};
 use crate::slice::share::WHOLE;
 
-/// The version that this node speaks.
-pub const VERSION: u8 = 3;
 /// The longest message accepted, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// No more items are added to a message once it reaches this length, in bytes, because a long message delays the
@@ -92,6 +90,9 @@ pub enum DecodeError {
     /// Another version of the protocol.
     #[error("version {0} is not {VERSION}")]
     Version(u8),
+    /// The sender is too old to share limits with this node. The caller must disconnect it, and report it as dead.
+    #[error(transparent)]
+    Outdated(#[from] Outdated),
     /// Not what bincode expects.
     #[error("malformed: {0}")]
     Malformed(String),
@@ -165,6 +166,13 @@ fn read<T: Decode<()>>(bytes: &[u8]) -> Result<(T, usize), DecodeError> {
 pub struct Items<'a>(&'a [u8]);
 
 impl Items<'_> {
+    /// The sender's revision, if the next item is its [`Item::Hello`].
+    pub(crate) fn peek_hello(&self) -> Option<Revision> {
+        // a hello is so short that its length is one byte, and it is the first kind of item
+        let [..=250, 0, revision @ ..] = self.0 else { return None };
+        read(revision).ok().map(|(revision, _)| revision)
+    }
+
     /// Reads the next item. Returns `None` for an item of an unknown kind.
     fn read_item(&mut self) -> Result<Option<Item>, DecodeError> {
         let (length, used): (usize, usize) = read(self.0)?;
@@ -325,6 +333,14 @@ mod tests {
         items.extend([3, 0, 7, 9]);
         let bytes = encode(&Header::default(), &items);
         let read: Result<Vec<_>, _> = decode(&bytes).expect("a header").1.collect();
-        assert_eq!(read, Ok(vec![long, Item::Hello(7)]));
+        assert_eq!(read, Ok(vec![long, Item::Hello(Revision(7))]));
+    }
+
+    /// Version 0.3.0 reads the number in a hello, and takes a peer with less than 30 for an older one.
+    #[test]
+    fn version_0_3_0_does_not_take_this_node_for_an_older_one() {
+        let mut bytes = Vec::new();
+        append_item(&Item::Hello(Revision::CURRENT), &mut bytes);
+        assert!(matches!(bytes[..], [2, 0, revision] if revision >= 30), "{bytes:?}");
     }
 }

@@ -32,7 +32,7 @@ pub struct Part {
     /// [`Unsent`] follows the part, the list instead has the name and number of each run that the unsent slots refer
     /// to.
     ///
-    /// The [sources](super::WireSource) of the rules come last, because version 0.2.0 reads no further fields. Each is
+    /// The [sources](super::WireSource) of the rules come last. A snapshot of version 0.2.0 has none. Each is
     /// encoded as text, and has its rule's index in place of an incarnation.
     pub replicas: Vec<(String, u64)>,
     /// The rules of the part's keys.

@@ -1,0 +1,53 @@
+//! The version of the protocol between nodes, and which peers can share limits with this node.
+
+use bincode::{Decode, Encode};
+
+/// The version of the protocol. Nodes with different versions can't read each other's messages. The version is the first
+/// byte of each message, and a part of the protocol's name in the TLS handshake.
+pub const VERSION: u8 = 3;
+
+/// How far a node has extended this [`VERSION`] of the protocol. A node skips what a later revision has added.
+///
+/// | release | revision |
+/// | --- | --- |
+/// | 0.2.0 | 20 |
+/// | 0.3.0 | 30 |
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct Revision(pub u32);
+
+impl Revision {
+    /// The revision of this node. A release must raise it if it adds a kind of [`Item`](crate::wire::Item),
+    /// [`KeyItem`](crate::wire::KeyItem) or [record](crate::records::Kind). A new kind is added at the end of its enum, and a
+    /// new field at the end of its item.
+    ///
+    /// Code that needs an addition compares the peer's revision with the revision of that addition, never with this one.
+    pub const CURRENT: Self = Self(30);
+    /// The oldest revision with which this node shares limits. [`Outdated`] names its release.
+    const OLDEST: Self = Self(30);
+
+    /// Checks whether this node shares limits with a peer of this revision.
+    ///
+    /// # Errors
+    /// [`Outdated`].
+    pub const fn check(self) -> Result<(), Outdated> {
+        if self.0 < Self::OLDEST.0 { Err(Outdated) } else { Ok(()) }
+    }
+}
+
+/// A peer's revision is too old for this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "it runs version 0.2.0, and this node shares limits only with 0.3.0 and later: upgrade all nodes to 0.3.0 first"
+)]
+pub struct Outdated;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_revisions_before_that_of_0_3_0_are_outdated() {
+        assert_eq!([20, 29].map(|number| Revision(number).check()), [Err(Outdated); 2]);
+        assert_eq!([30, 31, u32::MAX].map(|number| Revision(number).check()), [Ok(()); 3]);
+    }
+}
