@@ -114,6 +114,8 @@ pub(super) fn run(args: &SimulateArgs, out: &mut impl Write) -> anyhow::Result<E
         outcomes.push(Outcome { scenario: &plan.scenario, results });
     }
     let mut text = report::terminal(&all);
+    let swarms = outcomes.iter().filter(|outcome| outcome.scenario.swarm.is_some());
+    text.extend(swarms.map(|swarm| report::coverage_table(swarm.results)));
     if let Some(baseline) = baseline {
         text.push_str(&report::compare(&baseline, &all));
     }

@@ -200,11 +200,12 @@ pub enum Fault {
 pub struct Reach {
     /// Whether the node says that it is ready.
     pub is_ready: bool,
-    /// Whether the node and the peers that it can talk to are a majority of its members.
+    /// Whether the node and the peers that it can talk to are a majority of its members. It is false while links are
+    /// degraded, because nobody knows whom the node hears then.
     pub has_majority: bool,
     /// Whether it can't reach some running node that one of its peers can reach.
     pub has_broken_link: bool,
-    /// The sum of the shares of the node and of those peers, from 0 to 1.
+    /// The sum of the shares of the node and of those peers, from 0 to 1. A degraded link counts as working.
     pub shares: f64,
     /// The largest such sum at the node or at one of those peers.
     pub shares_nearby: f64,
@@ -320,7 +321,7 @@ pub enum Observation<'a> {
         at: Nanos,
         /// The node.
         node: Endpoint,
-        /// `None` if the node does not serve, or if links are degraded, so that nobody knows whom it hears.
+        /// `None` if the node does not serve.
         reach: Option<Reach>,
     },
     /// Grants that have died with a node, because no survivor had their counts.

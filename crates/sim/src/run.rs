@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use spillgate_core::time::Nanos;
 
-use crate::checker::{self, Checker, Violation};
+use crate::checker::{self, Checker, Judged, Violation};
 use crate::cluster::Status;
 use crate::measure::Measures;
 use crate::names::DecidedBy;
@@ -43,6 +43,9 @@ pub struct RunResult {
     pub measures: Measures,
     /// What the checkers found.
     pub violations: Vec<Violation>,
+    /// How much the checkers have judged, by each of their rules.
+    #[serde(default)]
+    pub judged: Vec<Judged>,
 }
 
 /// What watches a run, besides its measures.
@@ -147,13 +150,20 @@ pub fn run_jobs(jobs: &[Job<'_>], threads: usize, done: &(dyn Fn(usize) + Sync))
 
 /// Runs the strategy `S` once.
 pub fn run_with<S: Strategy>(name: &'static str, scenario: &Scenario, seed: u64, options: Options<'_>) -> RunResult {
+    run_prepared(S::new(name, scenario), name, scenario, seed, options)
+}
+
+/// Runs a strategy that the caller has made for this scenario.
+pub(crate) fn run_prepared<S: Strategy>(
+    strategy: S,
+    name: &'static str,
+    scenario: &Scenario,
+    seed: u64,
+    options: Options<'_>,
+) -> RunResult {
     let recorder = Recorder::new(scenario, options.checkers, options.observers);
-    let mut run = Run {
-        strategy: S::new(name, scenario),
-        sources: Sources::new(scenario, seed),
-        world: World::new(scenario, seed, recorder),
-        events: 0,
-    };
+    let mut run =
+        Run { strategy, sources: Sources::new(scenario, seed), world: World::new(scenario, seed, recorder), events: 0 };
     run.begin();
     run.go(name, seed);
     let Run { world, events, .. } = run;
@@ -170,6 +180,7 @@ pub fn run_with<S: Strategy>(name: &'static str, scenario: &Scenario, seed: u64,
         events,
         measures: measure.finish(),
         violations,
+        judged: checkers.iter().flat_map(|c| c.tallies().into_iter().map(|tally| tally.result(c.name()))).collect(),
     }
 }
 

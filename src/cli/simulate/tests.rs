@@ -99,6 +99,16 @@ fn a_swarm_draws_the_same_scenario_with_a_trace() {
 }
 
 #[test]
+fn a_swarm_says_what_the_checkers_judged() {
+    let (_, out) = simulate("[swarm]\nnodes = [2, 3]\nrate_max = 300", &["--seed", "7"], |_| {});
+    let (_, table) = out.split_once("what the checkers judged in mine\n").unwrap();
+    let row = |checker: &str| table.lines().find(|line| line.trim_start().starts_with(checker)).unwrap();
+    assert!(row("memory").ends_with("100.0   100.0    100.0  0 %, 0 %"), "{table}");
+    assert!(row("holders").ends_with("0.0     0.0      0.0  nothing judged"), "{table}");
+    assert!(!simulate(PLAIN, &[], |_| {}).1.contains("judged"));
+}
+
+#[test]
 fn all_scenarios_of_a_directory_run_and_tables_are_filled_in() {
     let page = "# mine\n<!-- simulated: questions -->\n<!-- /simulated -->\nrest\n";
     let directory = tempfile::tempdir().unwrap();

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use spillgate_core::slice::policy::return_after;
 use spillgate_core::time::Nanos;
-use spillgate_core::view::Explanation;
 
 use super::cluster_state::{ClusterState, named};
+use super::tally::{Tally, Unit};
 use super::{Checker, Finding};
 use crate::observe::Observation;
 use crate::scenario::{Endpoint, KeyIndex, LimitIndex, Scenario};
@@ -21,40 +21,35 @@ const ROUNDING: f64 = 0.001;
 /// fill. A debt keeps its share until it is repaid. The share of a node that has crashed is back once the others have forgotten it.
 pub(super) struct Agreement<'s> {
     state: ClusterState<'s>,
-    settling: Option<Nanos>,
-    at: Nanos,
     /// When a node last had requests for tokens.
     asked: Nanos,
     /// When a node last knew each key to be in debt.
     in_debt: BTreeMap<(LimitIndex, KeyIndex), Nanos>,
+    tally: Tally,
     found: Option<Finding>,
 }
 
 impl<'s> Agreement<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
-        let state = ClusterState::new(scenario);
-        let settling = state.settling();
-        Self { state, settling, at: Nanos::ZERO, asked: Nanos::ZERO, in_debt: BTreeMap::new(), found: None }
+        let (state, tally) = (ClusterState::new(scenario), Tally::new(scenario, "lent shares return", Unit::Seconds));
+        Self { state, asked: Nanos::ZERO, in_debt: BTreeMap::new(), tally, found: None }
     }
 
-    fn settled(&self, at: Nanos) -> bool {
-        let since = self.state.quiet_since();
-        self.settling.is_some_and(|settling| at.since(since) >= settling) && self.state.whole()
-    }
-
-    fn known(&mut self, node: Endpoint, limit: LimitIndex, key: KeyIndex, explanation: &Explanation) {
+    /// Judges a node that has lent that many tokens of a key.
+    fn judge(&mut self, at: Nanos, node: Endpoint, (limit, key): (LimitIndex, KeyIndex), lent: f64) {
         // refused requests and debts also draw shares to their node
         let drawn = self.in_debt.get(&(limit, key)).map_or(self.asked, |in_debt| self.asked.max(*in_debt));
-        let (scenario, quiet) = (self.state.scenario, self.at.since(self.state.quiet_since().max(drawn)));
+        let (scenario, quiet) = (self.state.scenario, at.since(self.state.quiet_since().max(drawn)));
         // shares return from one node to the next
         let way = Nanos(self.state.way().0 / 8 * scenario.nodes.all.len() as u64);
         let kept = kept_for(scenario, limit, key).plus(way).max(self.state.restored_within());
-        let returned = self.settling.is_some_and(|settling| quiet >= settling.plus(kept));
-        if explanation.unacked > ROUNDING && returned && self.state.nobody_missing(self.at) {
-            let (name, lent) = (scenario.nodes.name(node), explanation.unacked);
+        let within = self.state.settling().unwrap_or(Nanos::MAX).plus(kept);
+        let is_due = quiet >= within && self.state.whole() && self.state.nobody_missing(at);
+        if self.tally.judges(at, is_due, within.as_secs_f64()) && lent > ROUNDING {
+            let name = scenario.nodes.name(node);
             let what = format!("{name} has not got back {lent} tokens that it lent, after {quiet} without activity");
             let key = Some(named(scenario, limit, key));
-            self.found.get_or_insert(Finding { at: self.at, key, what });
+            self.found.get_or_insert(Finding { at, key, what });
         }
     }
 }
@@ -73,17 +68,19 @@ impl Checker for Agreement<'_> {
 
     fn observe(&mut self, seen: &Observation<'_>) {
         self.state.note(seen);
-        let Observation::Known { at, node, limit, key, explanation: Some(explanation) } = *seen else { return };
-        if explanation.demand > 0.0 {
+        let Observation::Known { at, node, limit, key, explanation } = *seen else { return };
+        if explanation.is_some_and(|known| known.demand > 0.0) {
             self.asked = at;
         }
-        if explanation.level < 0.0 {
+        if explanation.is_some_and(|known| known.level < 0.0) {
             self.in_debt.insert((limit, key), at);
         }
-        self.at = at;
-        if self.settled(at) {
-            self.known(node, limit, key, explanation);
-        }
+        // a node without an entry for the key has lent nothing
+        self.judge(at, node, (limit, key), explanation.map_or(0.0, |known| known.unacked));
+    }
+
+    fn tallies(&self) -> Vec<&Tally> {
+        vec![&self.tally]
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {

@@ -3,6 +3,7 @@
 use spillgate_core::time::Nanos;
 
 use super::cluster_state::ClusterState;
+use super::tally::{Tally, Unit};
 use super::{Checker, Finding};
 use crate::observe::{Fault, Observation, Reach};
 use crate::scenario::{Endpoint, Scenario};
@@ -13,12 +14,28 @@ const ACTED_WITHIN: Nanos = Nanos::from_secs(5);
 /// The rounding error of a sum of shares.
 const ROUNDING: f64 = 1e-6;
 
-/// Since when each part of the promise has been waiting at one node.
+/// One part of the promise at one node.
 #[derive(Clone, Copy, Debug, Default)]
-struct Waits {
-    for_any: Option<Nanos>,
-    for_half: Option<Nanos>,
-    for_all: Option<Nanos>,
+struct Wait {
+    /// Since when the part has applied to the node.
+    applies: Option<Nanos>,
+    /// Since when it has not been kept.
+    fails: Option<Nanos>,
+}
+
+impl Wait {
+    fn update(&mut self, at: Nanos, applies: bool, fails: bool) {
+        self.applies = applies.then(|| self.applies.unwrap_or(at));
+        self.fails = (applies && fails).then(|| self.fails.unwrap_or(at));
+    }
+}
+
+/// What is remembered of one node's process.
+#[derive(Clone, Copy, Debug, Default)]
+struct Watch {
+    any: Wait,
+    half: Wait,
+    all: Wait,
     division: Option<u64>,
     has_broken_link: bool,
 }
@@ -29,55 +46,75 @@ struct Waits {
 /// - Nodes that hear each other, and are a majority, hold at least half of the shares within a few seconds.
 /// - Within about `forget_after`, such nodes reach all shares again, or recount.
 ///
-/// The nodes can't tell a new silence from a delay at once. So they have a few seconds after each crash, pause or change
-/// of links, and after a process starts at one end of a broken link. They get no such time when other nodes join or leave.
+/// The nodes can't tell a new silence from a delay at once, and each new silence can stop a recount. So the last two
+/// parts pause for a few seconds after each crash, pause or change of links, and after a process starts at one end of a
+/// broken link. They do not pause when other nodes join or leave. The first part never pauses, because a node needs no
+/// peer to say that it is not ready.
+///
+/// Once all faults are over and the nodes have settled, there is no silence to wait for. A node that is ready must then
+/// keep all three parts at once.
 pub(super) struct Available<'s> {
-    scenario: &'s Scenario,
-    /// How long "a few seconds" are on this network. `None` if links lose too many messages to tell.
-    few: Option<Nanos>,
+    state: ClusterState<'s>,
     /// When a node last crashed or paused, or links last changed.
     silenced: Nanos,
-    waits: Vec<Waits>,
+    watches: Vec<Watch>,
+    /// The three parts, in the order above.
+    tallies: [Tally; 3],
     found: Option<Finding>,
-}
-
-/// Updates `since`, and returns for how long the condition has held.
-fn held_for(since: &mut Option<Nanos>, holds: bool, at: Nanos) -> Nanos {
-    *since = holds.then(|| since.unwrap_or(at));
-    at.since(since.unwrap_or(at))
 }
 
 impl<'s> Available<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
-        let few = ClusterState::new(scenario).settling().map(|settling| settling.plus(ACTED_WITHIN));
-        let waits = vec![Waits::default(); scenario.nodes.all.len()];
-        Self { scenario, few, silenced: Nanos::ZERO, waits, found: None }
+        let rules = ["a ready node has a share", "a majority holds half", "all shares come back"];
+        Self {
+            state: ClusterState::new(scenario),
+            silenced: Nanos::ZERO,
+            watches: vec![Watch::default(); scenario.nodes.all.len()],
+            tallies: rules.map(|rule| Tally::new(scenario, rule, Unit::Seconds)),
+            found: None,
+        }
     }
 
-    fn judge(&mut self, at: Nanos, node: Endpoint, reach: Reach, few: Nanos) {
-        let waits = &mut self.waits[node];
-        if reach.division.is_some() && std::mem::replace(&mut waits.division, reach.division) != reach.division {
-            waits.for_all = None;
+    fn update(&mut self, at: Nanos, node: Endpoint, reach: Reach) {
+        let watch = &mut self.watches[node];
+        if reach.division.is_some() && std::mem::replace(&mut watch.division, reach.division) != reach.division {
+            watch.all = Wait::default();
         }
-        if !std::mem::replace(&mut waits.has_broken_link, reach.has_broken_link) && reach.has_broken_link {
+        if !std::mem::replace(&mut watch.has_broken_link, reach.has_broken_link) && reach.has_broken_link {
             self.silenced = at;
         }
-        let any = held_for(&mut waits.for_any, reach.is_ready && reach.shares == 0.0, at);
-        let half = held_for(&mut waits.for_half, reach.has_majority && reach.shares_nearby < 0.5 - ROUNDING, at);
-        let all = held_for(&mut waits.for_all, reach.has_majority && reach.shares < 1.0 - ROUNDING, at);
-        let (name, percent) = (self.scenario.nodes.name(node), 100.0 * reach.shares);
-        let what = if self.found.is_some() || at.since(self.silenced) < few {
-            return;
-        } else if any >= few {
-            format!("{name} has been ready for {any} without a share in its reach")
-        } else if half >= few {
-            format!("{name} hears a majority, which has held less than half of the shares for {half}")
-        } else if all >= self.scenario.nodes.forget_after.plus(few) {
-            format!("{name} reaches {percent:.0} % of the shares, and has not reached all for {all}")
-        } else {
-            return;
+        watch.any.update(at, reach.is_ready, reach.shares == 0.0);
+        watch.half.update(at, reach.has_majority, reach.shares_nearby < 0.5 - ROUNDING);
+        watch.all.update(at, reach.has_majority, reach.shares < 1.0 - ROUNDING);
+    }
+
+    fn judge(&mut self, at: Nanos, node: Endpoint, reach: Reach) {
+        let (nodes, settling) = (&self.state.scenario.nodes, self.state.settling().unwrap_or(Nanos::MAX));
+        let few = settling.plus(ACTED_WITHIN);
+        let (has_settled, is_paused) = (reach.is_ready && self.state.has_divided(at), at.since(self.silenced) < few);
+        // returns for how long the part has not been kept, if that is too long
+        let overdue = |tally: &mut Tally, wait: Wait, within: Nanos, is_paused: bool| {
+            let is_long = |since: &Nanos| has_settled || !is_paused && at.since(*since) >= within;
+            let tolerance = if has_settled { settling } else { within };
+            let is_judged = tally.judges(at, wait.applies.as_ref().is_some_and(is_long), tolerance.as_secs_f64());
+            wait.fails.filter(|since| is_judged && is_long(since)).map(|since| at.since(since))
         };
-        self.found = Some(Finding { at, key: None, what });
+        let (watch, [any, half, all]) = (self.watches[node], &mut self.tallies);
+        let any = overdue(any, watch.any, few, false);
+        let half = overdue(half, watch.half, few, is_paused);
+        let all = overdue(all, watch.all, nodes.forget_after.plus(few), is_paused);
+        let (name, percent) = (nodes.name(node), 100.0 * reach.shares);
+        let what = match (any, half, all) {
+            (Some(any), ..) => format!("{name} has been ready for {any} without a share in its reach"),
+            (_, Some(half), _) => {
+                format!("{name} hears a majority, which has held less than half of the shares for {half}")
+            }
+            (.., Some(all)) => {
+                format!("{name} reaches {percent:.0} % of the shares, and has not reached all for {all}")
+            }
+            (None, None, None) => return,
+        };
+        self.found.get_or_insert(Finding { at, key: None, what });
     }
 }
 
@@ -87,13 +124,24 @@ impl Checker for Available<'_> {
     }
 
     fn observe(&mut self, seen: &Observation<'_>) {
-        match (*seen, self.few) {
-            (Observation::Fault { at, fault: Fault::Crashed(_) | Fault::Paused(_) }, _)
-            | (Observation::Links { at, .. }, _) => self.silenced = at,
-            (Observation::Fault { fault: Fault::Up(node), .. }, _) => self.waits[node] = Waits::default(),
-            (Observation::Reach { at, node, reach }, Some(few)) => self.judge(at, node, reach.unwrap_or_default(), few),
+        self.state.note(seen);
+        match *seen {
+            Observation::Fault { at, fault: Fault::Crashed(_) | Fault::Paused(_) } | Observation::Links { at, .. } => {
+                self.silenced = at;
+            }
+            Observation::Fault { fault: Fault::Up(node), .. } => self.watches[node] = Watch::default(),
+            Observation::Reach { at, node, reach } => {
+                self.update(at, node, reach.unwrap_or_default());
+                if let Some(reach) = reach {
+                    self.judge(at, node, reach);
+                }
+            }
             _ => {}
         }
+    }
+
+    fn tallies(&self) -> Vec<&Tally> {
+        self.tallies.iter().collect()
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {
@@ -105,11 +153,19 @@ impl Checker for Available<'_> {
 mod tests {
     use super::*;
 
-    /// What the checker finds if a node reports `reach` in each of that many seconds, and `forget_after` is 20 s.
+    const CUT: Observation<'static> = Observation::Links { at: Nanos::ZERO, label: "partition", over: false };
+
+    /// What the checker finds if a node reports `reach` in each of that many seconds of a partition.
     fn found(seconds: u64, reach: impl Fn(u64) -> Reach) -> String {
+        found_after(&[CUT], seconds, reach)
+    }
+
+    /// The same after these `faults`. `forget_after` is 20 s.
+    fn found_after(faults: &[Observation<'_>], seconds: u64, reach: impl Fn(u64) -> Reach) -> String {
         let text = "duration = '1s'\n[nodes]\nforget_after = '20s'\n[[limit]]\nrate = '9/s'\n[[workload]]\nload = 1";
         let scenario = Scenario::parse("test", text, &|_| Err(String::new())).unwrap();
         let mut checker = Available::new(&scenario);
+        faults.iter().for_each(|fault| checker.observe(fault));
         for second in 0..=seconds {
             checker.observe(&Observation::Reach { at: Nanos::from_secs(second), node: 0, reach: Some(reach(second)) });
         }
@@ -132,6 +188,13 @@ mod tests {
         assert_eq!(found(5, |_| majority(0.4)), "");
         assert!(found(10, |_| majority(0.4)).contains("less than half"));
         assert_eq!(found(60, |_| Reach { has_majority: false, ..majority(0.4) }), "");
+    }
+
+    #[test]
+    fn nodes_that_have_settled_after_all_faults_must_reach_all_shares() {
+        let healed = [CUT, Observation::Links { at: Nanos::ZERO, label: "partition", over: true }];
+        assert_eq!(found_after(&healed, 2, |_| majority(0.9)), "");
+        assert!(found_after(&healed, 3, |_| majority(0.9)).contains("reaches 90 %"));
     }
 
     #[test]

@@ -272,10 +272,15 @@ impl<'s> ClusterState<'s> {
         self.whole() && self.settling.is_some_and(|settling| at.since(self.troubled) >= settling)
     }
 
+    /// Whether all nodes must have divided by the present members.
+    pub fn has_divided(&self, at: Nanos) -> bool {
+        self.has_settled(at) && self.nobody_missing(at)
+    }
+
     /// Whether all nodes must have all counts, and must have divided by the present members.
     pub fn has_all_counts(&self, at: Nanos) -> bool {
         let is_reported = at.since(self.disturbed) >= REPORTED_WITHIN.plus(self.way);
-        is_reported && self.has_settled(at) && self.nobody_missing(at)
+        is_reported && self.has_divided(at)
     }
 
     /// How long tokens can be in no slice: as a piece in transit, or from an eviction until its recount.

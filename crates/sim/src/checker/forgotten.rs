@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use spillgate_core::time::Nanos;
 
 use super::cluster_state::{ClusterState, named};
+use super::tally::{Tally, Unit};
 use super::{Checker, Finding};
 use crate::observe::{Decided, Observation};
 use crate::scenario::{Endpoint, KeyIndex, LimitIndex, Scenario};
@@ -25,12 +26,14 @@ pub(super) struct Forgotten<'s> {
     recent: BTreeMap<(LimitIndex, KeyIndex), Vec<Grant>>,
     /// When each node's last process ended.
     ended: BTreeMap<Endpoint, Nanos>,
+    tally: Tally,
     found: Option<Finding>,
 }
 
 impl<'s> Forgotten<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
-        Self { state: ClusterState::new(scenario), recent: BTreeMap::new(), ended: BTreeMap::new(), found: None }
+        let tally = Tally::new(scenario, "only the last grants die", Unit::Seconds);
+        Self { state: ClusterState::new(scenario), recent: BTreeMap::new(), ended: BTreeMap::new(), tally, found: None }
     }
 
     fn granted(&mut self, Decided { at, request, .. }: &Decided) {
@@ -47,13 +50,14 @@ impl<'s> Forgotten<'s> {
         let rule = scenario.rule(limit, key);
         let safe = self.state.reported_until(rule);
         // a survivor drops the slots of a bucket that has refilled, and then seems never to have had their counts
-        if !rule.is_slow() && self.state.troubled_for(at) >= rule.window() {
+        let may_be_dropped = !rule.is_slow() && self.state.troubled_for(at) >= rule.window();
+        if !self.tally.judges(at, !may_be_dropped && self.state.with_share() > 0, at.since(safe).as_secs_f64()) {
             return;
         }
         let recent = self.recent.get(&(limit, key)).into_iter().flatten();
         let has_ended = |by, at| self.ended.get(by).is_some_and(|ended| at <= ended);
         let allowed: u64 = recent.filter(|(at, by, _)| *at >= safe && has_ended(by, at)).map(|(.., cost)| cost).sum();
-        if tokens > allowed && self.state.with_share() > 0 {
+        if tokens > allowed {
             let name = scenario.nodes.name(node);
             let what = format!("{tokens} tokens died with {name}, but only {allowed} were granted since {safe}");
             self.found.get_or_insert(Finding { at, key: Some(named(scenario, limit, key)), what });
@@ -77,6 +81,10 @@ impl Checker for Forgotten<'_> {
             Observation::Forgotten { at, node, limit, key, tokens } => self.forgotten(at, node, (limit, key), tokens),
             _ => {}
         }
+    }
+
+    fn tallies(&self) -> Vec<&Tally> {
+        vec![&self.tally]
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {

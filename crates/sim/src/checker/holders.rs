@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use spillgate_core::limit::OnPartition;
 use spillgate_core::slice::policy::overshoot_max;
 
+use super::tally::{Tally, Unit, percent};
 use super::{Checker, Finding};
 use crate::measure::Holders;
 use crate::observe::{Decided, Observation};
@@ -20,13 +21,15 @@ pub(super) struct NeverMore<'s> {
     forgotten: BTreeMap<(LimitIndex, KeyIndex), u64>,
     /// The most sides that there have been.
     sides: u64,
+    tally: Tally,
     found: Option<Finding>,
 }
 
 impl<'s> NeverMore<'s> {
     pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
         let (holders, forgotten) = Default::default();
-        Self { scenario, is_strict: strategy == "strict", holders, forgotten, sides: 1, found: None }
+        let tally = Tally::new(scenario, "a concurrency holds", Unit::Percent);
+        Self { scenario, is_strict: strategy == "strict", holders, forgotten, sides: 1, tally, found: None }
     }
 
     fn begin(&mut self, Decided { at, request, .. }: &Decided) {
@@ -34,7 +37,11 @@ impl<'s> NeverMore<'s> {
         let overdrafts = if self.is_strict { 0 } else { overshoot_max(rule, nodes as u16).ceil() };
         let sides = if rule.spec().on_partition == OnPartition::Continue { nodes as u64 } else { self.sides };
         let forgotten = self.forgotten.get(&(request.limit, request.key)).copied().unwrap_or(0);
-        let (held, most) = (self.holders.begin(request), sides * (rule.capacity() + overdrafts) + forgotten);
+        let most = sides * (rule.capacity() + overdrafts) + forgotten;
+        if !self.tally.judges(*at, rule.is_concurrency(), percent((most - rule.capacity()) as f64, rule.capacity())) {
+            return;
+        }
+        let held = self.holders.begin(request);
         if held > most && self.found.is_none() {
             let key = format!("{}/{}", rule.limit(), self.scenario.keys.text(request.key));
             self.found =
@@ -58,6 +65,10 @@ impl Checker for NeverMore<'_> {
             Observation::Sides { sides, apart, .. } => self.sides = self.sides.max(sides.max(1 + apart.min(1)) as u64),
             _ => {}
         }
+    }
+
+    fn tallies(&self) -> Vec<&Tally> {
+        vec![&self.tally]
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {

@@ -8,6 +8,7 @@ use spillgate_core::slice::share::{Share, WHOLE};
 use spillgate_core::time::Nanos;
 
 use super::cluster_state::{ClusterState, named};
+use super::tally::{Tally, Unit};
 use super::{Checker, Finding};
 use crate::observe::{Fault, Observation};
 use crate::scenario::{Endpoint, KeyIndex, LimitIndex, Scenario};
@@ -46,12 +47,20 @@ pub(super) struct Ledger<'s> {
     shares: BTreeMap<(LimitIndex, KeyIndex), Shares>,
     /// Nodes that have crashed or were told to leave. They grant nothing, so their shares don't count.
     stopped: BTreeSet<Endpoint>,
+    tally: Tally,
     found: Option<Finding>,
 }
 
 impl<'s> Ledger<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
-        Self { state: ClusterState::new(scenario), shares: BTreeMap::new(), stopped: BTreeSet::new(), found: None }
+        let tally = Tally::new(scenario, "shares fit into the whole", Unit::Percent);
+        Self {
+            state: ClusterState::new(scenario),
+            shares: BTreeMap::new(),
+            stopped: BTreeSet::new(),
+            tally,
+            found: None,
+        }
     }
 
     fn find(&mut self, at: Nanos, key: Option<(LimitIndex, KeyIndex)>, what: impl FnOnce(&Scenario) -> String) {
@@ -72,7 +81,7 @@ impl<'s> Ledger<'s> {
                 format!("{} holds {level} millionths of a token, but has room for {capacity}", s.nodes.name(node))
             });
         }
-        if sum > u64::from(WHOLE) && self.state.apart() == 0 {
+        if self.tally.judges(at, self.state.apart() == 0, 0.0) && sum > u64::from(WHOLE) {
             let parts = self.shares[&of].by_node.clone();
             self.find(at, Some(of), |_| {
                 let part = |share: u64| share as f64 / f64::from(WHOLE);
@@ -109,6 +118,10 @@ impl Checker for Ledger<'_> {
             }
             _ => {}
         }
+    }
+
+    fn tallies(&self) -> Vec<&Tally> {
+        vec![&self.tally]
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {

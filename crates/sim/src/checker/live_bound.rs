@@ -3,6 +3,7 @@
 use spillgate_core::time::Nanos;
 
 use super::cluster_state::{ByKey, ClusterState, named};
+use super::tally::{Tally, Unit, percent};
 use super::{Checker, Finding};
 use crate::measure::{Excess, Stated, Uncovered};
 use crate::observe::{Decided, Observation};
@@ -23,6 +24,7 @@ pub(super) struct LiveBound<'s> {
     excess: ByKey<Excess>,
     faster: f64,
     stated: Vec<Stated>,
+    tally: Tally,
     found: Option<Finding>,
 }
 
@@ -33,6 +35,7 @@ impl<'s> LiveBound<'s> {
             excess: ByKey::new(scenario),
             faster: super::cluster_state::fastest(scenario),
             stated: vec![Stated::default(); scenario.limits.len()],
+            tally: Tally::new(scenario, "a stated bound holds", Unit::Percent),
             found: None,
         }
     }
@@ -41,13 +44,12 @@ impl<'s> LiveBound<'s> {
         let rule = self.state.scenario.rule(request.limit, request.key);
         let excess = self.excess.at(request.limit, request.key, &Excess::EMPTY);
         let over = excess.admit_faster(rule, *at, request.cost, self.faster);
-        let over = over - self.state.forgotten(request.limit, request.key);
-        if over <= 0.0 {
-            return;
-        }
+        let (forgotten, stated) = (self.state.forgotten(request.limit, request.key), &mut self.stated[request.limit]);
         let own = rule == self.state.scenario.limits[request.limit].own_rule();
-        if own && self.state.further_limits(rule) == 0 && !self.state.scenario.is_crowded() {
-            self.stated[request.limit].admitted(*at, request.key, over);
+        let applies =
+            stated.has_bound() && own && self.state.further_limits(rule) == 0 && !self.state.scenario.is_crowded();
+        if self.tally.judges(*at, applies, percent(forgotten, rule.capacity()) + 100.0 * ROUNDING) {
+            stated.admitted(*at, request.key, over - forgotten);
         }
     }
 
@@ -81,6 +83,10 @@ impl Checker for LiveBound<'_> {
             Observation::Bound { at, limit, tokens, .. } => self.bound(*at, *limit, *tokens),
             _ => {}
         }
+    }
+
+    fn tallies(&self) -> Vec<&Tally> {
+        vec![&self.tally]
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {

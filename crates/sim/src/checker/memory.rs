@@ -1,5 +1,6 @@
 //! `memory`: no node keeps more than `max_keys` keys.
 
+use super::tally::{Tally, Unit};
 use super::{Checker, Finding};
 use crate::observe::Observation;
 use crate::scenario::Scenario;
@@ -9,12 +10,13 @@ use crate::stage::Stage;
 /// evicts a key before it takes another. So the table never holds more than `max_keys`.
 pub(super) struct Memory<'s> {
     scenario: &'s Scenario,
+    tally: Tally,
     found: Option<Finding>,
 }
 
 impl<'s> Memory<'s> {
-    pub const fn new(scenario: &'s Scenario) -> Self {
-        Self { scenario, found: None }
+    pub fn new(scenario: &'s Scenario) -> Self {
+        Self { scenario, tally: Tally::new(scenario, "keys fit into the table", Unit::Percent), found: None }
     }
 }
 
@@ -26,10 +28,14 @@ impl Checker for Memory<'_> {
     fn observe(&mut self, seen: &Observation<'_>) {
         let Observation::Table { at, node, keys, .. } = *seen else { return };
         let most = self.scenario.nodes.max_keys;
-        if keys > most && self.found.is_none() {
+        if self.tally.judges(at, true, 0.0) && keys > most && self.found.is_none() {
             let what = format!("{} keeps {keys} keys, {most} are allowed", self.scenario.nodes.name(node));
             self.found = Some(Finding { at, key: None, what });
         }
+    }
+
+    fn tallies(&self) -> Vec<&Tally> {
+        vec![&self.tally]
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {

@@ -12,10 +12,12 @@ mod not_for_good;
 mod nothing_lost;
 mod promise;
 mod same_records;
+mod tally;
 
 use serde::{Deserialize, Serialize};
 use spillgate_core::time::Nanos;
 
+pub use self::tally::{Judged, Part, Tally, Unit};
 use crate::observe::Observation;
 use crate::scenario::Scenario;
 use crate::stage::Stage;
@@ -78,6 +80,9 @@ pub trait Checker {
     /// Receives all observations except messages, arriving requests and refusals. Refused probes are included.
     fn observe(&mut self, seen: &Observation<'_>);
 
+    /// How much it has judged by each of its rules. They are complete after [`Checker::at_end`].
+    fn tallies(&self) -> Vec<&Tally>;
+
     /// Returns what it found, once the run is over.
     fn at_end(&mut self, stage: &Stage<'_>) -> Option<Finding>;
 }
@@ -106,6 +111,8 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         Box::new(nothing_lost::NothingLost::new(scenario)),
         Box::new(agreement::Agreement::new(scenario)),
         Box::new(not_for_good::NotForGood::new(scenario, strategy)),
+        // it judges no rate, and the report should show that
+        Box::new(holders::NeverMore::new(scenario, strategy)),
         Box::new(available::Available::new(scenario)),
         Box::new(memory::Memory::new(scenario)),
         Box::new(same_records::SameRecords::new(scenario)),

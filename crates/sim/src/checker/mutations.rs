@@ -1,152 +1,14 @@
-//! Tests that the checkers catch a core that lacks one of its rules. The core can't switch its rules off. So each test
-//! changes the messages that reach the core, to make it act as if the rule were missing.
+//! Tests that each checker catches a fault in the nodes of a real run.
 
-use spillgate_core::counts::Counted;
-use spillgate_core::decision::Decision;
-use spillgate_core::membership::Stage;
-use spillgate_core::node::Outbox;
-use spillgate_core::records::{decode, encode};
-use spillgate_core::view::ReplicaId;
-use spillgate_core::wire::{self, Item, KeyItem};
+mod broken;
 
+use std::collections::BTreeSet;
+
+use self::broken::Broken;
+use self::broken::Mutation::{self, *};
 use super::{Violation, all};
-use crate::observe::{Fault, Request};
-use crate::run::{Options, run_with};
-use crate::scenario::{Endpoint, Scenario};
-use crate::strategy::Strategy;
-use crate::strategy::spillgate::{PeerMessage, Spillgate, Topic};
-use crate::world::World;
-
-/// Nothing is broken, for comparison.
-const SOUND: u8 = 0;
-/// A node divides before its peers have closed their slices.
-const DIVIDES_EARLY: u8 = 1;
-/// A node accepts each piece twice.
-const TWICE: u8 = 2;
-/// A piece arrives without its tokens.
-const EMPTY_PIECES: u8 = 3;
-/// A node founds a cluster before it has met the others.
-const UNMET: u8 = 4;
-/// A node takes each count twice.
-const DOUBLES: u8 = 5;
-/// A node confirms reports, but does not take their counts.
-const DEAF: u8 = 6;
-/// A node sends no reports.
-const MUTE: u8 = 7;
-/// A node takes the records that peers send when they change them, but fetches none that it has missed.
-const NEVER_PULLS: u8 = 8;
-/// A node fetches the records of keys, but no limits.
-const PULLS_NO_LIMITS: u8 = 9;
-
-/// The first byte of a request for records.
-const PULL: u8 = 2;
-
-/// Spillgate without one of its rules.
-struct Broken<const HOW: u8> {
-    sound: Spillgate,
-}
-
-/// What arrives instead of an item.
-fn tamper(how: u8, mut item: Item) -> Vec<Item> {
-    let double = |counted: Counted| counted.plus(counted);
-    match (how, &mut item) {
-        (DIVIDES_EARLY, Item::Status(_, status)) if status.stage >= Stage::Prepared => {
-            status.stage = status.stage.max(Stage::Ready);
-        }
-        (TWICE, Item::Key { about: KeyItem::Piece(_), .. }) => return vec![item.clone(), item],
-        (EMPTY_PIECES, Item::Key { about: KeyItem::Piece(piece), .. }) => piece.amount = piece.amount.scaled(0, 1),
-        (DOUBLES, Item::Key { about: KeyItem::Count(count), .. }) => {
-            (count.slot.counted, count.increase) = (double(count.slot.counted), count.increase.map(double));
-        }
-        (DEAF | MUTE, Item::Key { about: KeyItem::Count(_), .. }) | (MUTE, Item::Reported { .. }) => return Vec::new(),
-        _ => {}
-    }
-    vec![item]
-}
-
-/// What arrives instead of a message about records. A pull gets only the buckets whose digests it has.
-fn tamper_with_pull(how: u8, bytes: &[u8]) -> Vec<u8> {
-    let Ok((PULL, cursor, mut digests)) = decode::<(u8, (u32, Vec<u8>), Vec<u64>)>(bytes) else {
-        return bytes.to_vec();
-    };
-    match how {
-        NEVER_PULLS => digests.clear(),
-        PULLS_NO_LIMITS => _ = digests.pop(),
-        _ => {}
-    }
-    encode(&(PULL, cursor, digests))
-}
-
-/// The outbox of a node that has met nobody.
-struct Nobody;
-
-impl Outbox for Nobody {
-    fn send(&mut self, to: &ReplicaId, _: Vec<u8>) {
-        panic!("it has met {to}");
-    }
-
-    fn answer(&mut self, _: u64, _: Vec<Decision>) {}
-}
-
-impl<const HOW: u8> Strategy for Broken<HOW> {
-    type Message = PeerMessage;
-
-    fn new(name: &'static str, scenario: &Scenario) -> Self {
-        Self { sound: Spillgate::new(name, scenario) }
-    }
-
-    fn arrival(&mut self, world: &mut World<'_, PeerMessage>, request: &Request) {
-        self.sound.arrival(world, request);
-    }
-
-    fn deliver(
-        &mut self,
-        world: &mut World<'_, PeerMessage>,
-        from: Endpoint,
-        to: Endpoint,
-        (run, topic, bytes): &PeerMessage,
-    ) {
-        if *topic == Topic::Records {
-            return self.sound.deliver(world, from, to, &(*run, *topic, tamper_with_pull(HOW, bytes).into()));
-        }
-        let (header, items) = wire::decode(bytes).expect("the core's own messages are well-formed");
-        let items = items.flat_map(|item| tamper(HOW, item.expect("and so are its items")));
-        let mut encoded = Vec::new();
-        items.for_each(|item| wire::append_item(&item, &mut encoded));
-        self.sound.deliver(world, from, to, &(*run, *topic, wire::encode(&header, &encoded).into()));
-    }
-
-    fn timer(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint, token: u64) {
-        self.sound.timer(world, node, token);
-    }
-
-    fn fault(&mut self, world: &mut World<'_, PeerMessage>, fault: Fault) {
-        self.sound.fault(world, fault);
-        if let (Fault::Up(node), UNMET) = (fault, HOW) {
-            self.sound.node(node).expect("it runs").set_discovering(false, world.clock(node), &mut Nobody);
-        }
-    }
-
-    fn sample(&mut self, world: &mut World<'_, PeerMessage>) {
-        self.sound.sample(world);
-    }
-}
-
-fn violations<const HOW: u8>(text: &str, strategy: &'static str) -> Vec<Violation> {
-    let scenario = Scenario::parse("mutation", text, &|_| Err("no such file".into())).expect("a scenario");
-    let options = Options { checkers: all(&scenario, strategy), observers: Vec::new() };
-    run_with::<Broken<HOW>>(strategy, &scenario, 1, options).violations
-}
-
-/// Checks that `checker` catches the broken core, and that no checker complains about the sound one.
-fn caught<const HOW: u8>(text: &str, strategy: &'static str, checker: &str) {
-    let sound = violations::<SOUND>(text, strategy);
-    assert_eq!(sound, [], "the sound core is blamed");
-    let found = violations::<HOW>(text, strategy);
-    let found = found.iter().find(|v| v.checker == checker).unwrap_or_else(|| panic!("not caught: {found:?}"));
-    assert_eq!(found.seed, 1);
-    assert_eq!(found.replay, format!("spillgate simulate simulations/mutation.toml --strategy {strategy} --seed 1"));
-}
+use crate::run::{Options, run_prepared};
+use crate::scenario::Scenario;
 
 /// A node joins. Requests move from node to node, and messages are slow.
 const JOIN: &str = "
@@ -188,48 +50,129 @@ node = 'n2'
 for = '200ms'
 ";
 
-#[test]
-fn dividing_before_all_have_closed_is_caught() {
+/// Five nodes share four tokens, so some nodes have none of their own.
+const SMALL: &str = "
+duration = '1s'
+settle = '4s'
+[nodes]
+count = 5
+[[limit]]
+rate = '4/s'
+[[workload]]
+load = 1
+";
+
+/// Clients ask for more leases than there are, most of them at one node.
+const LEASES: &str = "
+duration = '1s'
+[[limit]]
+concurrency = 9
+[[workload]]
+load = 3
+lasts = '50ms'
+nodes = 'zipf'
+";
+
+/// One of five nodes dies. Two others restart, so that only two still have a share.
+const OUTAGE: &str = "
+duration = '9s'
+[nodes]
+count = 5
+[[limit]]
+rate = '100/s'
+[[workload]]
+load = 0.5
+[[event]]
+at = '500ms'
+kind = 'crash'
+node = 'n5'
+[[event]]
+at = '1s'
+kind = 'restart'
+node = ['n3', 'n4']
+for = '100ms'
+";
+
+/// A mutation, a run that shows it, and the checker that must catch it.
+struct Case {
+    mutation: Mutation,
+    text: String,
+    strategy: &'static str,
+    checker: &'static str,
+    /// A part of the checker's finding.
+    says: &'static str,
+}
+
+fn case(mutation: Mutation, text: &str, checker: &'static str, says: &'static str) -> Case {
+    Case { mutation, text: text.to_owned(), strategy: "strict", checker, says }
+}
+
+fn cases() -> Vec<Case> {
     let slow = "[[event]]\nat = '1s'\nkind = 'network'\nfrom = 'n4'\nto = 'n3'\nlatency = '400ms'\nfor = '2s'\n";
-    caught::<DIVIDES_EARLY>(&format!("{JOIN}{slow}"), "strict", "ledger");
-}
-
-#[test]
-fn pieces_taken_twice_are_caught() {
-    caught::<TWICE>(JOIN, "bounded", "ledger");
-}
-
-#[test]
-fn a_first_share_before_all_were_met_is_caught() {
-    caught::<UNMET>(JOIN, "strict", "ledger");
-}
-
-#[test]
-fn tokens_that_vanish_from_a_piece_are_caught() {
     let (calm, _) = QUOTA.split_once("[[event]]").expect("it has an event");
-    caught::<EMPTY_PIECES>(calm, "strict", "nothing-lost");
-}
-
-#[test]
-fn counts_taken_twice_are_caught() {
-    caught::<DOUBLES>(QUOTA, "strict", "nothing-lost");
-}
-
-#[test]
-fn counts_that_are_confirmed_but_not_taken_are_caught() {
-    caught::<DEAF>(QUOTA, "strict", "nothing-lost");
-    caught::<DEAF>(&QUOTA.replace("100/s", "400/s"), "strict", "promise");
-}
-
-#[test]
-fn a_node_that_takes_old_grants_along_is_caught() {
-    caught::<MUTE>(QUOTA, "strict", "forgotten");
-}
-
-#[test]
-fn records_that_are_not_fetched_are_caught() {
+    let used_up = QUOTA.replace("100/s", "400/s");
     // the node that comes back has missed the last changes
     let changing = QUOTA.replace("settle = '6s'", "settle = '14s'\nchange_every = '50ms'").replace("200ms", "1s");
-    caught::<NEVER_PULLS>(&changing, "strict", "same-records");
-    caught::<PULLS_NO_LIMITS>(&changing, "strict", "same-records");
+    let borrowing = SMALL.replace("4/s", "100/s").replace("load = 1", "load = 1\nnodes = 'n1'");
+    let crowded = calm.replace("count = 3", "max_keys = 16").replace("nodes = 'zipf'", "keys = 50");
+    // the two nodes without a share are cut off together, and another node is paused every three seconds
+    let cut = "[[event]]\nat = '2s'\nkind = 'partition'\nsides = [['n3', 'n4']]\n";
+    let pauses = [3, 6, 9, 12].map(|at| format!("[[event]]\nat = '{at}s'\nkind = 'pause'\nnode = 'n1'\nfor = '1s'\n"));
+    let restless = format!("{OUTAGE}{cut}{}", pauses.concat());
+    let (dead, _) = OUTAGE.split_once("[[event]]\nat = '1s'").expect("it has the restart");
+    let forgetting = dead.replace("count = 5", "count = 5\nforget_after = '2s'");
+    vec![
+        case(DividesEarly, &format!("{JOIN}{slow}"), "ledger", "add up to"),
+        Case { strategy: "bounded", ..case(Twice, JOIN, "ledger", "add up to") },
+        case(Unmet, JOIN, "ledger", ""),
+        case(EmptyPieces, calm, "nothing-lost", "the slices hold"),
+        case(Doubles, QUOTA, "nothing-lost", "a node's level is"),
+        case(Deaf, QUOTA, "nothing-lost", "the levels are"),
+        case(Deaf, &used_up, "promise", "exceeded"),
+        case(Deaf, &used_up, "live-bound", "the nodes state at most"),
+        case(Mute, QUOTA, "forgotten", "died with n2"),
+        case(NeverPulls, &changing, "same-records", "differ"),
+        case(PullsNoLimits, &changing, "same-records", "differ"),
+        case(DropsReturns, &borrowing, "agreement", "has not got back"),
+        case(Stingy, SMALL, "not-for-good", "refuses a request"),
+        case(Hoards, &crowded, "memory", "16 are allowed"),
+        case(Twice, LEASES, "holders", "9 may be"),
+        case(TrustsGuests, &restless, "available", "without a share in its reach"),
+        case(TrustsGuests, OUTAGE, "available", "less than half"),
+        case(NeverForgets, &forgetting, "available", "reaches 80 %"),
+    ]
+}
+
+fn scenario(text: &str) -> Scenario {
+    Scenario::parse("mutation", text, &|_| Err("no such file".into())).expect("a scenario")
+}
+
+fn violations(mutation: Mutation, text: &str, strategy: &'static str) -> Vec<Violation> {
+    let scenario = scenario(text);
+    let options = Options { checkers: all(&scenario, strategy), observers: Vec::new() };
+    run_prepared(Broken::with(mutation, strategy, &scenario), strategy, &scenario, 1, options).violations
+}
+
+#[test]
+fn each_mutation_is_caught_and_sound_nodes_are_not_blamed() {
+    let mut wrong = Vec::new();
+    for Case { mutation, text, strategy, checker, says } in cases() {
+        let (sound, found) = (violations(Sound, &text, strategy), violations(mutation, &text, strategy));
+        wrong.extend(
+            sound.iter().map(|violation| format!("sound nodes are blamed in the run for {mutation:?}: {violation}")),
+        );
+        let replay = format!("spillgate simulate simulations/mutation.toml --strategy {strategy} --seed 1");
+        if !found.iter().any(|v| v.checker == checker && v.what.contains(says) && v.seed == 1 && v.replay == replay) {
+            wrong.push(format!("{checker} does not say {says:?} of {mutation:?}: {found:?}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn each_checker_has_a_mutation() {
+    let scenarios = [QUOTA, LEASES].map(scenario);
+    let checkers = scenarios.iter().flat_map(|scenario| all(scenario, "strict")).map(|checker| checker.name());
+    let with_mutation: BTreeSet<_> = cases().iter().map(|case| case.checker).collect();
+    assert_eq!(checkers.collect::<BTreeSet<_>>(), with_mutation);
 }

@@ -3,6 +3,7 @@
 use spillgate_core::time::Nanos;
 
 use super::cluster_state::{ByKey, ClusterState, named};
+use super::tally::{Tally, Unit};
 use super::{Checker, Finding};
 use crate::measure::Excess;
 use crate::observe::{Decided, Observation, Reason};
@@ -32,6 +33,7 @@ pub(super) struct NotForGood<'s> {
     excess: ByKey<Excess>,
     /// Tokens granted to probes. Refill in the meantime does not count, because a full slice gains none.
     granted: ByKey<u64>,
+    tally: Tally,
     found: Option<Finding>,
 }
 
@@ -49,11 +51,12 @@ impl<'s> NotForGood<'s> {
             probing: false,
             excess,
             granted,
+            tally: Tally::new(scenario, "tokens left are granted", Unit::Seconds),
             found: None,
         }
     }
 
-    fn refused(&mut self, decided: &Decided) {
+    fn probed(&mut self, decided: &Decided) {
         let Decided { at, request, verdict } = decided;
         let scenario = self.state.scenario;
         let rule = scenario.rule(request.limit, request.key);
@@ -67,14 +70,15 @@ impl<'s> NotForGood<'s> {
         } else {
             quiet.as_secs_f64() * rule.rate().per_second() >= rule.capacity() as f64 + worst
         };
-        let settled = self.settling.is_some_and(|settling| quiet >= settling.max(self.state.restored_within()));
+        let within = self.settling.unwrap_or(Nanos::MAX).max(self.state.restored_within());
         let excused = !self.state.whole() || !self.state.nobody_missing(*at) || self.gossip && self.troubled;
         let answered = match verdict.reason {
-            Reason::OverLimit => true,
+            Reason::Granted | Reason::OverLimit => true,
             Reason::Unconfirmed => self.state.asked_within().is_some_and(|time| time <= rule.spec().confirm_wait),
             _ => false,
         };
-        if level > 0 && refilled && settled && !excused && answered {
+        let is_due = level > 0 && refilled && quiet >= within && !excused && answered;
+        if self.tally.judges(*at, is_due, within.as_secs_f64()) && !verdict.allowed {
             let (name, reason) = (scenario.nodes.name(request.node), verdict.reason.as_str());
             let what = format!(
                 "{name} refuses a request ({reason}) after {quiet} without activity, although {level} tokens are left"
@@ -98,6 +102,9 @@ impl Checker for NotForGood<'_> {
             self.quiet_since = self.state.quiet_since();
         }
         let (Observation::Decided(decided) | Observation::Probed(decided)) = seen else { return };
+        if matches!(seen, Observation::Probed(_)) {
+            self.probed(decided);
+        }
         if decided.verdict.allowed {
             let Decided { at, request, .. } = decided;
             let rule = self.state.scenario.rule(request.limit, request.key);
@@ -105,9 +112,11 @@ impl Checker for NotForGood<'_> {
             if matches!(seen, Observation::Probed(_)) {
                 *self.granted.at(request.limit, request.key, &0) += request.cost;
             }
-        } else if matches!(seen, Observation::Probed(_)) {
-            self.refused(decided);
         }
+    }
+
+    fn tallies(&self) -> Vec<&Tally> {
+        vec![&self.tally]
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {

@@ -6,6 +6,7 @@ use spillgate_core::limit::Rule;
 use spillgate_core::time::{Instant, Nanos, Now};
 
 use super::cluster_state::{ClusterState, fastest, named};
+use super::tally::{Tally, Unit, percent};
 use super::{Checker, Finding};
 use crate::bucket::Bucket;
 use crate::cluster::WALL_AT_START;
@@ -46,6 +47,8 @@ pub(super) struct NothingLost<'s> {
     accounts: BTreeMap<Key, Account>,
     /// The time of the present sample.
     at: Nanos,
+    /// The three rules, in the order above.
+    tallies: [Tally; 3],
     found: Option<Finding>,
 }
 
@@ -60,13 +63,15 @@ impl<'s> NothingLost<'s> {
             ((limit, key), Account { central, levels: Vec::new(), slices: BTreeMap::new(), short_since: None })
         };
         let accounts = scenario.watched().into_iter().map(account).collect();
-        Self { state: ClusterState::new(scenario), accounts, at: Nanos::ZERO, found: None }
+        let rules = ["no level is too low", "levels agree", "slices hold the level"];
+        let tallies = rules.map(|rule| Tally::new(scenario, rule, Unit::Percent));
+        Self { state: ClusterState::new(scenario), accounts, at: Nanos::ZERO, tallies, found: None }
     }
 
     /// Judges the last sample, unless that is done.
     fn judge(&mut self) {
         for (&(limit, key), account) in self.accounts.iter_mut().filter(|(_, account)| !account.levels.is_empty()) {
-            if let Some(what) = account.judge(&self.state, (limit, key), self.at) {
+            if let Some(what) = account.judge(&self.state, (limit, key), self.at, &mut self.tallies) {
                 let key = Some(named(self.state.scenario, limit, key));
                 self.found.get_or_insert(Finding { at: self.at, key, what });
             }
@@ -81,30 +86,34 @@ fn tolerance(scenario: &Scenario, rule: &Rule, at: Nanos) -> f64 {
 }
 
 impl Account {
-    fn judge(&mut self, state: &ClusterState<'_>, (limit, key): Key, at: Nanos) -> Option<String> {
+    fn judge(
+        &mut self,
+        state: &ClusterState<'_>,
+        (limit, key): Key,
+        at: Nanos,
+        tallies: &mut [Tally; 3],
+    ) -> Option<String> {
         let rule = state.scenario.rule(limit, key);
         let (central, tolerance) = (self.central.level(rule, central_time(at)), tolerance(state.scenario, rule, at));
         let levels = std::mem::take(&mut self.levels);
         let (low, high) = levels.iter().fold((f64::MAX, f64::MIN), |(low, high), l| (low.min(*l), high.max(*l)));
-        if state.may_shift(rule) || state.windows_differ(rule) {
-            return None;
-        }
-        if low < central - tolerance {
+        let is_comparable = !state.may_shift(rule) && !state.windows_differ(rule);
+        let (has_all_counts, forgotten) = (is_comparable && state.has_all_counts(at), state.forgotten(limit, key));
+        let ([too_low, agree, slices], part) = (tallies, |tokens| percent(tokens, rule.capacity()));
+        if too_low.judges(at, is_comparable, part(tolerance)) && low < central - tolerance {
             return Some(format!("a node's level is {low:.3}, but a central limiter has {central:.3} left"));
         }
-        if !state.has_all_counts(at) {
-            self.short_since = None;
-            return None;
-        }
-        let forgotten = state.forgotten(limit, key);
-        if state.evictions() == 0 && (high > low + tolerance || high > central + forgotten + tolerance) {
+        if agree.judges(at, has_all_counts && state.evictions() == 0, part(tolerance + forgotten))
+            && (high > low + tolerance || high > central + forgotten + tolerance)
+        {
             return Some(format!(
                 "the levels are {levels:.3?}, a central limiter has {central:.3} left, and {forgotten} are forgotten"
             ));
         }
         let held: f64 = self.slices.values().sum();
         // under `gossip` there are no slices
-        let is_short = !self.slices.is_empty() && held < central - tolerance;
+        let is_short =
+            slices.judges(at, has_all_counts && !self.slices.is_empty(), part(tolerance)) && held < central - tolerance;
         self.short_since = is_short.then(|| self.short_since.unwrap_or(at));
         let is_lasting = self.short_since.is_some_and(|since| at.since(since) > state.restored_within());
         is_lasting.then(|| format!("the slices hold {held:.3} tokens, but a central limiter has {central:.3} left"))
@@ -155,6 +164,10 @@ impl Checker for NothingLost<'_> {
             }
             _ => {}
         }
+    }
+
+    fn tallies(&self) -> Vec<&Tally> {
+        self.tallies.iter().collect()
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {

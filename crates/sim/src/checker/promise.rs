@@ -3,6 +3,7 @@
 use spillgate_core::limit::Rule;
 
 use super::cluster_state::{ByKey, ClusterState, fastest, named};
+use super::tally::{Tally, Unit, percent};
 use super::{Checker, Finding};
 use crate::measure::Excess;
 use crate::observe::{Decided, Observation};
@@ -29,6 +30,7 @@ pub(super) struct Promise<'s> {
     promises: bool,
     faster: f64,
     excess: ByKey<Excess>,
+    tally: Tally,
     /// The worst excess beyond all that is allowed without evictions, in capacities.
     worst: Option<(f64, Finding)>,
 }
@@ -41,6 +43,7 @@ impl<'s> Promise<'s> {
             promises: strategy != "gossip",
             faster: fastest(scenario),
             excess: ByKey::new(scenario),
+            tally: Tally::new(scenario, "a limit holds", Unit::Percent),
             worst: None,
         }
     }
@@ -49,14 +52,14 @@ impl<'s> Promise<'s> {
         let scenario = self.state.scenario;
         let rule = scenario.rule(request.limit, request.key);
         let further = self.state.further_limits(rule) as f64;
+        let promised = self.allowed(rule, scenario.limits[request.limit].max_overshoot());
+        let allowed = promised + self.state.forgotten(request.limit, request.key);
+        if !self.tally.judges(*at, self.promises, percent(allowed, rule.capacity()) + 100.0 * (further + ROUNDING)) {
+            return;
+        }
         let excess = self.excess.at(request.limit, request.key, &Excess::EMPTY);
         let over = excess.admit_faster(rule, *at, request.cost, self.faster + further);
         let over = (over - further * rule.capacity() as f64).max(0.0);
-        if over == 0.0 {
-            return;
-        }
-        let promised = self.allowed(rule, scenario.limits[request.limit].max_overshoot());
-        let allowed = promised + self.state.forgotten(request.limit, request.key);
         let beyond = (over - allowed) / rule.capacity() as f64 - ROUNDING;
         if beyond > self.worst.as_ref().map_or(0.0, |(worst, _)| *worst) {
             let what = format!("the limit was exceeded by {over:.3} tokens, and at most {allowed:.3} are allowed");
@@ -79,9 +82,6 @@ impl Checker for Promise<'_> {
     }
 
     fn observe(&mut self, seen: &Observation<'_>) {
-        if !self.promises {
-            return;
-        }
         self.state.note(seen);
         if let Observation::Decided(decided) | Observation::Probed(decided) = seen
             && decided.verdict.allowed
@@ -90,9 +90,14 @@ impl Checker for Promise<'_> {
         }
     }
 
+    fn tallies(&self) -> Vec<&Tally> {
+        vec![&self.tally]
+    }
+
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {
         // evictions are only known from the next sample
         let evictions = self.state.evictions() as f64;
+        self.tally.widen(100.0 * evictions);
         self.worst.take().filter(|(beyond, _)| *beyond > evictions).map(|(_, finding)| finding)
     }
 }

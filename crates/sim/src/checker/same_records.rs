@@ -4,6 +4,7 @@ use spillgate_core::records::{COMPARE_EVERY, PULL_TIMEOUT};
 use spillgate_core::time::Nanos;
 
 use super::cluster_state::ClusterState;
+use super::tally::{Tally, Unit};
 use super::{Checker, Finding};
 use crate::observe::Observation;
 use crate::scenario::{Endpoint, EventKind, Scenario};
@@ -22,6 +23,7 @@ pub(super) struct SameRecords<'s> {
     troubled: Nanos,
     /// The time of the last sample, and a node with the number and the hash of its records at that time.
     last: Option<(Nanos, Endpoint, usize, u64)>,
+    tally: Tally,
     found: Option<Finding>,
 }
 
@@ -37,7 +39,8 @@ impl<'s> SameRecords<'s> {
             .settling()
             .filter(|_| error <= CLOCK_ERROR_MAX)
             .map(|settling| settling.plus(PULL_TIMEOUT).plus(turns));
-        Self { state, within, troubled: Nanos::ZERO, last: None, found: None }
+        let tally = Tally::new(scenario, "all have the same records", Unit::Seconds);
+        Self { state, within, troubled: Nanos::ZERO, last: None, tally, found: None }
     }
 }
 
@@ -54,16 +57,19 @@ impl Checker for SameRecords<'_> {
         let Observation::Records { at, node, count, hash } = *seen else { return };
         let (scenario, last) = (self.state.scenario, self.last.replace((at, node, count, hash)));
         let quiet = at.since(self.troubled.max(scenario.duration));
-        if let Some((_, other, theirs, _)) = last.filter(|(then, _, _, theirs)| *then == at && *theirs != hash)
-            && self.state.whole()
-            && self.within.is_some_and(|within| quiet >= within)
-        {
+        let Some((_, other, theirs, their_hash)) = last.filter(|(then, ..)| *then == at) else { return };
+        let within = self.within.unwrap_or(Nanos::MAX);
+        if self.tally.judges(at, self.state.whole() && quiet >= within, within.as_secs_f64()) && their_hash != hash {
             let (name, other) = (scenario.nodes.name(node), scenario.nodes.name(other));
             let what = format!(
                 "the {count} records of {name} differ from the {theirs} of {other}, {quiet} after the last change or fault"
             );
             self.found.get_or_insert(Finding { at, key: None, what });
         }
+    }
+
+    fn tallies(&self) -> Vec<&Tally> {
+        vec![&self.tally]
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {

@@ -285,6 +285,10 @@ impl Checker for Halved<'_> {
         }
     }
 
+    fn tallies(&self) -> Vec<&Tally> {
+        self.0.tallies()
+    }
+
     fn at_end(&mut self, stage: &Stage<'_>) -> Option<Finding> {
         self.0.at_end(stage)
     }

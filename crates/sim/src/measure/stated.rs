@@ -55,6 +55,12 @@ impl Stated {
         uncovered
     }
 
+    /// Whether any node has stated a bound.
+    #[must_use]
+    pub const fn has_bound(&self) -> bool {
+        self.present.is_some()
+    }
+
     /// A key has exceeded its limit by `over` tokens.
     pub fn admitted(&mut self, at: Nanos, key: KeyIndex, over: f64) {
         let Some(Sample { tokens: stated, .. }) = self.present else { return };

@@ -2,6 +2,7 @@
 //! HTML page.
 
 mod compare;
+mod coverage;
 mod html;
 mod over_time;
 mod plot;
@@ -16,6 +17,7 @@ use crate::names::MEASURES;
 use crate::run::RunResult;
 
 pub use compare::compare;
+pub use coverage::{Coverage, coverage, coverage_table};
 pub use html::html;
 pub use rivals::{Rival, SPILLGATE_STRATEGIES, rivals};
 

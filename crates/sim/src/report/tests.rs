@@ -85,6 +85,26 @@ fn json_is_read_back_as_it_was_and_csv_has_every_measure() {
 }
 
 #[test]
+fn results_that_do_not_say_what_was_judged_are_read() {
+    let mut old = serde_json::to_value(&results()[2]).expect("plain data");
+    assert!(old.as_object_mut().expect("an object").remove("judged").is_some());
+    let old: RunResult = serde_json::from_value(old).expect("the member is optional");
+    assert_eq!(coverage_table(&[old]), "");
+}
+
+#[test]
+fn coverage_counts_only_what_was_judged() {
+    let all = results();
+    let coverage = coverage(&all);
+    let of = |checker| coverage.iter().find(|one| one.checker == checker).expect("it has run");
+    // the oracle has no checkers, and gossip promises nothing
+    let [gossip, strict] = [1, 2].map(|run| all[run].judged[0].cases);
+    assert!(gossip.judged == 0 && strict.judged >= all[2].measures.admitted.count, "{gossip:?} {strict:?}");
+    assert_eq!((of("promise").runs.percent(), of("promise").cases.all), (50.0, gossip.all + strict.all));
+    assert_eq!((of("memory").time.percent(), of("holders").tolerance), (100.0, None));
+}
+
+#[test]
 fn a_comparison_says_what_changed_in_words() {
     let old = results();
     assert!(compare(&old, &old).lines().all(|l| l.ends_with("the same, decision for decision")));

@@ -18,7 +18,7 @@ impl Spillgate {
         let equal = scenario.limits.iter().find(|limit| limit.own_rule().capacity() >= nodes as u64);
         let Some(limit) = equal.filter(|_| self.sliced) else { return };
         let serving = |node: Endpoint| {
-            let is_awake = !stage.cluster.nodes[node].paused && !stage.links.are_degraded();
+            let is_awake = !stage.cluster.nodes[node].paused;
             self.processes[node].as_ref().filter(|process| is_awake && !process.leaving)
         };
         let share = |node: Endpoint| {
@@ -41,7 +41,9 @@ impl Spillgate {
             let Process { node: core, .. } = serving(node)?;
             Some(Reach {
                 is_ready: core.summary().is_ready(),
-                has_majority: is_member(node) && 2 * near(node).count() > core.audit().members().0.members().count(),
+                has_majority: !stage.links.are_degraded()
+                    && is_member(node)
+                    && 2 * near(node).count() > core.audit().members().0.members().count(),
                 has_broken_link: running.iter().any(|peer| !stage.links.talk(node, *peer) && is_bridged(node, *peer)),
                 shares: sums[node],
                 shares_nearby: near(node).map(|peer| sums[peer]).fold(0.0, f64::max),

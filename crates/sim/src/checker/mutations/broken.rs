@@ -1,0 +1,163 @@
+//! Spillgate without one of its rules. The core can't switch its rules off. So a mutation changes the messages or the
+//! settings that reach the core, to make it act as if the rule were missing.
+
+use spillgate_core::amount::Amount;
+use spillgate_core::counts::Counted;
+use spillgate_core::decision::Decision;
+use spillgate_core::membership::Stage;
+use spillgate_core::node::Outbox;
+use spillgate_core::records::{decode, encode};
+use spillgate_core::view::ReplicaId;
+use spillgate_core::wire::{self, Item, KeyItem, Piece};
+
+use self::Mutation::*;
+use crate::observe::{Fault, Request};
+use crate::scenario::{Endpoint, Scenario};
+use crate::strategy::Strategy;
+use crate::strategy::spillgate::{PeerMessage, Spillgate, Topic};
+use crate::world::World;
+
+/// A fault in the nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mutation {
+    /// Nothing is broken, for comparison.
+    Sound,
+    /// A node divides before its peers have closed their slices.
+    DividesEarly,
+    /// A node accepts each piece twice.
+    Twice,
+    /// A piece arrives without its tokens.
+    EmptyPieces,
+    /// A node founds a cluster before it has met the others.
+    Unmet,
+    /// A node takes each count twice.
+    Doubles,
+    /// A node confirms reports, but does not take their counts.
+    Deaf,
+    /// A node sends no reports.
+    Mute,
+    /// A node takes the records that peers send when they change them, but fetches none that it has missed.
+    NeverPulls,
+    /// A node fetches the records of keys, but no limits.
+    PullsNoLimits,
+    /// A node drops the shares that a peer gives back.
+    DropsReturns,
+    /// A node gives nothing to a peer that asks for tokens.
+    Stingy,
+    /// A node believes that a peer which only borrows has a share.
+    TrustsGuests,
+    /// A node waits a hundred times as long as `forget_after` says.
+    NeverForgets,
+    /// A node's table has room for twice as many keys as `max_keys` says.
+    Hoards,
+}
+
+/// The first byte of a request for records.
+const PULL: u8 = 2;
+
+/// Spillgate without one of its rules.
+pub(super) struct Broken {
+    sound: Spillgate,
+    how: Mutation,
+}
+
+impl Broken {
+    pub fn with(how: Mutation, name: &'static str, scenario: &Scenario) -> Self {
+        let mut scenario = scenario.clone();
+        match how {
+            NeverForgets => scenario.nodes.forget_after = scenario.nodes.forget_after.times(100),
+            Hoards => scenario.nodes.max_keys *= 2,
+            _ => {}
+        }
+        Self { sound: Spillgate::new(name, &scenario), how }
+    }
+}
+
+/// What arrives instead of an item.
+fn tamper(how: Mutation, mut item: Item) -> Vec<Item> {
+    let double = |counted: Counted| counted.plus(counted);
+    match (how, &mut item) {
+        (DividesEarly, Item::Status(_, status)) if status.stage >= Stage::Prepared => {
+            status.stage = status.stage.max(Stage::Ready);
+        }
+        (Twice, Item::Key { about: KeyItem::Piece(_), .. }) => return vec![item.clone(), item],
+        (EmptyPieces, Item::Key { about: KeyItem::Piece(piece), .. }) => piece.amount = piece.amount.scaled(0, 1),
+        (Doubles, Item::Key { about: KeyItem::Count(count), .. }) => {
+            (count.slot.counted, count.increase) = (double(count.slot.counted), count.increase.map(double));
+        }
+        (Deaf | Mute, Item::Key { about: KeyItem::Count(_), .. }) | (Mute, Item::Reported { .. }) => return Vec::new(),
+        (DropsReturns, Item::Key { about: KeyItem::Piece(Piece { left: None, .. }), .. }) => return Vec::new(),
+        (Stingy, Item::Key { about: KeyItem::Ask { demand, need, .. }, .. }) => (*demand, *need) = (0.0, Amount::ZERO),
+        (TrustsGuests, Item::Hearing(hearing)) => hearing.is_guest = false,
+        _ => {}
+    }
+    vec![item]
+}
+
+/// What arrives instead of a message about records. A pull gets only the buckets whose digests it has.
+fn tamper_with_pull(how: Mutation, bytes: &[u8]) -> Vec<u8> {
+    let Ok((PULL, cursor, mut digests)) = decode::<(u8, (u32, Vec<u8>), Vec<u64>)>(bytes) else {
+        return bytes.to_vec();
+    };
+    match how {
+        NeverPulls => digests.clear(),
+        PullsNoLimits => _ = digests.pop(),
+        _ => {}
+    }
+    encode(&(PULL, cursor, digests))
+}
+
+/// The outbox of a node that has met nobody.
+struct Nobody;
+
+impl Outbox for Nobody {
+    fn send(&mut self, to: &ReplicaId, _: Vec<u8>) {
+        panic!("it has met {to}");
+    }
+
+    fn answer(&mut self, _: u64, _: Vec<Decision>) {}
+}
+
+impl Strategy for Broken {
+    type Message = PeerMessage;
+
+    fn new(name: &'static str, scenario: &Scenario) -> Self {
+        Self::with(Sound, name, scenario)
+    }
+
+    fn arrival(&mut self, world: &mut World<'_, PeerMessage>, request: &Request) {
+        self.sound.arrival(world, request);
+    }
+
+    fn deliver(
+        &mut self,
+        world: &mut World<'_, PeerMessage>,
+        from: Endpoint,
+        to: Endpoint,
+        (run, topic, bytes): &PeerMessage,
+    ) {
+        if *topic == Topic::Records {
+            return self.sound.deliver(world, from, to, &(*run, *topic, tamper_with_pull(self.how, bytes).into()));
+        }
+        let (header, items) = wire::decode(bytes).expect("the core's own messages are well-formed");
+        let items = items.flat_map(|item| tamper(self.how, item.expect("and so are its items")));
+        let mut encoded = Vec::new();
+        items.for_each(|item| wire::append_item(&item, &mut encoded));
+        self.sound.deliver(world, from, to, &(*run, *topic, wire::encode(&header, &encoded).into()));
+    }
+
+    fn timer(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint, token: u64) {
+        self.sound.timer(world, node, token);
+    }
+
+    fn fault(&mut self, world: &mut World<'_, PeerMessage>, fault: Fault) {
+        self.sound.fault(world, fault);
+        if let (Fault::Up(node), Unmet) = (fault, self.how) {
+            self.sound.node(node).expect("it runs").set_discovering(false, world.clock(node), &mut Nobody);
+        }
+    }
+
+    fn sample(&mut self, world: &mut World<'_, PeerMessage>) {
+        self.sound.sample(world);
+    }
+}

@@ -1,0 +1,79 @@
+//! Adds up how much the checkers have judged in many runs.
+
+use std::fmt::Write as _;
+
+use super::words::short;
+use crate::checker::{Judged, Part, Unit};
+use crate::run::RunResult;
+
+/// How much of many runs a checker has judged by one of its rules.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Coverage<'r> {
+    /// The checker.
+    pub checker: &'r str,
+    /// The rule.
+    pub rule: &'r str,
+    /// The runs that had checkers. A run counts as judged if one of its cases was.
+    pub runs: Part,
+    /// The intervals of those runs, see [`Judged::intervals`].
+    pub time: Part,
+    /// The cases of those runs.
+    pub cases: Part,
+    /// The median and the maximum of [`Judged::tolerance`] over the judged runs. `None` if there are none.
+    pub tolerance: Option<(f64, f64)>,
+    /// The unit of the tolerance.
+    pub unit: Unit,
+}
+
+/// The coverage of each rule, in the order of the checkers.
+#[must_use]
+pub fn coverage(results: &[RunResult]) -> Vec<Coverage<'_>> {
+    let mut rules: Vec<Vec<&Judged>> = Vec::new();
+    for judged in results.iter().flat_map(|result| &result.judged) {
+        match rules.iter_mut().find(|runs| runs[0].checker == judged.checker && runs[0].rule == judged.rule) {
+            Some(runs) => runs.push(judged),
+            None => rules.push(vec![judged]),
+        }
+    }
+    rules.iter().map(|runs| add_up(runs)).collect()
+}
+
+fn add_up<'r>(runs: &[&'r Judged]) -> Coverage<'r> {
+    let sum = |of: fn(&Judged) -> Part| Part {
+        judged: runs.iter().map(|run| of(run).judged).sum(),
+        all: runs.iter().map(|run| of(run).all).sum(),
+    };
+    let mut tolerances: Vec<f64> = runs.iter().filter(|run| run.cases.judged > 0).map(|run| run.tolerance).collect();
+    tolerances.sort_by(f64::total_cmp);
+    Coverage {
+        checker: &runs[0].checker,
+        rule: &runs[0].rule,
+        runs: Part { judged: tolerances.len() as u64, all: runs.len() as u64 },
+        time: sum(|run| run.intervals),
+        cases: sum(|run| run.cases),
+        tolerance: tolerances.last().map(|largest| (tolerances[tolerances.len() / 2], *largest)),
+        unit: runs[0].unit,
+    }
+}
+
+/// The coverage as a table for the terminal. It is empty if no run had checkers.
+#[must_use]
+pub fn coverage_table(results: &[RunResult]) -> String {
+    let all = coverage(results);
+    let Some(width) = all.iter().map(|one| one.rule.len()).max() else { return String::new() };
+    let mut out = format!("what the checkers judged in {}\n", results[0].scenario);
+    let _ = writeln!(out, "  checker       {:width$}  runs %  time %  cases %  tolerance: median, largest", "rule");
+    for Coverage { checker, rule, runs, time, cases, tolerance, unit } in all {
+        let unit = match unit {
+            Unit::Percent => "%",
+            Unit::Seconds => "s",
+        };
+        let tolerance = match tolerance {
+            Some((median, largest)) => format!("{} {unit}, {} {unit}", short(median), short(largest)),
+            None => "nothing judged".to_owned(),
+        };
+        let [runs, time, cases] = [runs, time, cases].map(Part::percent);
+        let _ = writeln!(out, "  {checker:12}  {rule:width$}  {runs:6.1}  {time:6.1}  {cases:7.1}  {tolerance}");
+    }
+    out
+}

@@ -1,0 +1,52 @@
+//! Runs seeds of `simulations/swarm.toml`.
+
+use std::path::Path;
+
+use spillgate_sim::report::{coverage, coverage_table};
+use spillgate_sim::run::{RunResult, run_all};
+use spillgate_sim::scenario::Scenario;
+
+/// For each checker and rule, the least percentages of the runs, the time and the cases that it judges in the first
+/// seeds. A floor is a little below what was measured. Raise it when a checker judges more.
+const FLOORS: [(&str, &str, [f64; 3]); 15] = [
+    ("promise", "a limit holds", [100.0, 40.0, 100.0]),
+    ("live-bound", "a stated bound holds", [93.0, 32.0, 92.0]),
+    ("ledger", "shares fit into the whole", [100.0, 95.0, 96.0]),
+    ("forgotten", "only the last grants die", [14.0, 0.05, 41.0]),
+    ("nothing-lost", "no level is too low", [100.0, 97.0, 98.0]),
+    ("nothing-lost", "levels agree", [82.0, 27.0, 25.0]),
+    ("nothing-lost", "slices hold the level", [87.0, 28.0, 26.0]),
+    ("agreement", "lent shares return", [24.0, 10.0, 9.0]),
+    ("not-for-good", "tokens left are granted", [48.0, 1.0, 41.0]),
+    // a swarm draws no concurrency
+    ("holders", "a concurrency holds", [0.0, 0.0, 0.0]),
+    ("available", "a ready node has a share", [84.0, 51.0, 58.0]),
+    ("available", "a majority holds half", [84.0, 42.0, 51.0]),
+    ("available", "all shares come back", [82.0, 38.0, 47.0]),
+    ("memory", "keys fit into the table", [100.0, 98.0, 100.0]),
+    ("same-records", "all have the same records", [24.0, 6.0, 20.0]),
+];
+
+/// Runs these seeds with the swarm's strategies, and fails if a checker finds a violation.
+fn run_without_violations(seeds: &[u64]) -> Vec<RunResult> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../simulations/swarm.toml");
+    let swarm = Scenario::load(&path).expect("what is shipped can be read");
+    let results = run_all(&swarm, &swarm.strategies, seeds, 2, &|_| {});
+    let violations: Vec<String> = results.iter().flat_map(|run| &run.violations).map(ToString::to_string).collect();
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+    results
+}
+
+#[test]
+fn the_first_seeds_break_no_promise_and_the_checkers_judge_enough_of_them() {
+    let results = run_without_violations(&Vec::from_iter(0..120));
+    let (coverage, table) = (coverage(&results), coverage_table(&results));
+    println!("{table}");
+    let rules: Vec<_> = coverage.iter().map(|one| (one.checker, one.rule)).collect();
+    assert_eq!(rules, FLOORS.map(|(checker, rule, _)| (checker, rule)), "each rule needs a floor");
+    for (one, (checker, rule, floors)) in coverage.iter().zip(FLOORS) {
+        let judged = [one.runs, one.time, one.cases].map(|part| part.percent());
+        let is_enough = judged.iter().zip(floors).all(|(judged, floor)| *judged >= floor);
+        assert!(is_enough, "{checker} judges less than {floors:?} by the rule \"{rule}\"");
+    }
+}
