@@ -1,14 +1,47 @@
 //! `not-for-good`: after a quiet time, no node refuses a request while tokens are left.
 
+use std::collections::BTreeMap;
+
+use spillgate_core::slice::share::Share;
 use spillgate_core::time::Nanos;
 
 use super::cluster_state::{ByKey, ClusterState, named};
 use super::tally::{Tally, Unit};
 use super::{Checker, Finding};
 use crate::measure::Excess;
-use crate::observe::{Decided, Observation, Reason};
-use crate::scenario::Scenario;
+use crate::observe::{Decided, Observation, Reason, Request};
+use crate::scenario::{Endpoint, Scenario};
 use crate::stage::Stage;
+
+/// Where the shares of one key are.
+#[derive(Clone, Debug, Default)]
+struct Shares {
+    /// Each node's share, and when it last grew.
+    by_node: BTreeMap<Endpoint, (Share, Nanos)>,
+    sum: u64,
+    /// The sum before the first probe. What was missing then is not in transit.
+    at_rest: u64,
+}
+
+impl Shares {
+    fn set(&mut self, at: Nanos, node: Endpoint, share: Share, is_at_rest: bool) {
+        let (before, grown) = self.by_node.entry(node).or_default();
+        self.sum = self.sum + u64::from(share) - u64::from(*before);
+        if std::mem::replace(before, share) < share {
+            *grown = at;
+        }
+        if is_at_rest {
+            self.at_rest = self.sum;
+        }
+    }
+
+    /// Whether a piece is in transit, or one has reached another node than that of the request since it arrived.
+    fn have_moved_past(&self, request: &Request) -> bool {
+        let has_reached_another =
+            self.by_node.iter().any(|(node, (_, grown))| *node != request.node && *grown >= request.at);
+        has_reached_another || self.sum < self.at_rest
+    }
+}
 
 /// After the workload and `settle`, every node gets a probe: a request for one token of each watched key. If `settle`
 /// was long enough to refill the whole bucket from its deepest debt, and for all nodes to settle
@@ -19,6 +52,8 @@ use crate::stage::Stage;
 /// These refusals are excused:
 /// - Links or nodes are still broken.
 /// - A node has crashed, and the others have not forgotten it yet.
+/// - An earlier probe has set a piece in motion, which was in no slice while the node asked its peers. Only under a slow
+///   limit does a node ask again.
 /// - Under `gossip`, a link or node has ever been in trouble. Nodes assume nothing about silent peers. When they hear a
 ///   peer again, they charge all its grants at once, to a bucket that was full and gained no refill in the meantime.
 pub(super) struct NotForGood<'s> {
@@ -33,6 +68,7 @@ pub(super) struct NotForGood<'s> {
     excess: ByKey<Excess>,
     /// Tokens granted to probes. Refill in the meantime does not count, because a full slice gains none.
     granted: ByKey<u64>,
+    shares: ByKey<Shares>,
     tally: Tally,
     found: Option<Finding>,
 }
@@ -51,6 +87,7 @@ impl<'s> NotForGood<'s> {
             probing: false,
             excess,
             granted,
+            shares: ByKey::new(scenario),
             tally: Tally::new(scenario, "tokens left are granted", Unit::Seconds),
             found: None,
         }
@@ -72,12 +109,17 @@ impl<'s> NotForGood<'s> {
         };
         let within = self.settling.unwrap_or(Nanos::MAX).max(self.state.restored_within());
         let excused = !self.state.whole() || !self.state.nobody_missing(*at) || self.gossip && self.troubled;
+        let shares = self.shares.at(request.limit, request.key, &Shares::default());
+        let may_have_missed = !verdict.allowed
+            && request.at > first_probe(scenario)
+            && !rule.is_slow()
+            && shares.have_moved_past(request);
         let answered = match verdict.reason {
             Reason::Granted | Reason::OverLimit => true,
             Reason::Unconfirmed => self.state.asked_within().is_some_and(|time| time <= rule.spec().confirm_wait),
             _ => false,
         };
-        let is_due = level > 0 && refilled && quiet >= within && !excused && answered;
+        let is_due = level > 0 && refilled && quiet >= within && !excused && answered && !may_have_missed;
         if self.tally.judges(*at, is_due, within.as_secs_f64()) && !verdict.allowed {
             let (name, reason) = (scenario.nodes.name(request.node), verdict.reason.as_str());
             let what = format!(
@@ -87,6 +129,11 @@ impl<'s> NotForGood<'s> {
             self.found.get_or_insert(Finding { at: *at, key, what });
         }
     }
+}
+
+/// When the first node is probed.
+fn first_probe(scenario: &Scenario) -> Nanos {
+    scenario.probe_at(0).since(scenario.start())
 }
 
 impl Checker for NotForGood<'_> {
@@ -100,6 +147,10 @@ impl Checker for NotForGood<'_> {
         self.probing |= matches!(seen, Observation::Probed(_));
         if !self.probing {
             self.quiet_since = self.state.quiet_since();
+        }
+        if let Observation::Slice { at, node, limit, key, slice } = *seen {
+            let is_at_rest = at < first_probe(self.state.scenario);
+            self.shares.at(limit, key, &Shares::default()).set(at, node, slice.share, is_at_rest);
         }
         let (Observation::Decided(decided) | Observation::Probed(decided)) = seen else { return };
         if matches!(seen, Observation::Probed(_)) {

@@ -218,6 +218,27 @@ fn a_full_bucket_that_refuses_after_quiet_is_found() {
 }
 
 #[test]
+fn a_refused_probe_is_excused_only_by_a_piece_that_it_may_have_missed() {
+    let scenario = scenario(&format!("settle = '58s'\n{PLAIN}"));
+    let slice = |ms, node, share| {
+        let slice = Slice { share, level: Amount::ZERO, capacity: Amount::ZERO, total: Amount::ZERO };
+        Observation::Slice { at: Nanos::from_millis(ms), node, limit: 0, key: 0, slice }
+    };
+    let verdict = Verdict::denied(Reason::OverLimit);
+    let refused = Decided { at: Nanos::from_millis(60_300), request: request(60_250, 1, 1), verdict };
+    let is_found = |moves: &[Observation<'_>]| {
+        let seen = [&[slice(0, 0, WHOLE / 2)], moves, &[Observation::Probed(&refused)]].concat();
+        names(&find(&scenario, "strict", &seen)) == ["not-for-good"]
+    };
+    let cut = slice(60_100, 0, 0);
+    assert!(!is_found(&[cut]), "in transit");
+    assert!(!is_found(&[cut, slice(60_280, 2, WHOLE / 2)]), "it has arrived after the question");
+    assert!(is_found(&[cut, slice(60_200, 2, WHOLE / 2)]), "it has arrived before the question");
+    assert!(is_found(&[cut, slice(60_280, 1, WHOLE / 2)]), "it has arrived at the node that asked");
+    assert!(is_found(&[slice(50_000, 0, 0)]), "lost before the probes");
+}
+
+#[test]
 fn too_many_keys_are_found() {
     let scenario = scenario(&format!("{PLAIN}[nodes]\nmax_keys = 10\n"));
     let table = |keys| Observation::Table { at: Nanos::ZERO, node: 1, keys, evictions: 0 };

@@ -368,8 +368,11 @@ impl Spillgate {
         let Some(process) = &self.processes[at] else { return };
         let mut out = Out { carries_records: world.scenario().change_every.is_some(), ..Out::default() };
         call(&process.node, time(world, at, &process.node), &mut out);
-        // first, because the responses may come from slices of the new side
+        // first, because the responses may come from slices of the new side, or from a piece that has just arrived
         self.tell_side(world, at);
+        if !out.answers.is_empty() {
+            self.tell_slices(world, at);
+        }
         self.carry(world, at, out);
         self.tell_slices(world, at);
     }
