@@ -38,6 +38,7 @@ struct Watch {
     all: Wait,
     division: Option<u64>,
     has_broken_link: bool,
+    is_leaving: bool,
 }
 
 /// Checks the promise of `docs/internals/accuracy.md` with the shares of a key that nobody has borrowed:
@@ -52,7 +53,7 @@ struct Watch {
 /// peer to say that it is not ready.
 ///
 /// Once all faults are over and the nodes have settled, there is no silence to wait for. A node that is ready must then
-/// keep all three parts at once.
+/// keep all three parts at once. A node that leaves may take seconds, and that is not over until its process has ended.
 pub(super) struct Available<'s> {
     state: ClusterState<'s>,
     /// When a node last crashed or paused, or links last changed.
@@ -91,7 +92,8 @@ impl<'s> Available<'s> {
     fn judge(&mut self, at: Nanos, node: Endpoint, reach: Reach) {
         let (nodes, settling) = (&self.state.scenario.nodes, self.state.settling().unwrap_or(Nanos::MAX));
         let few = settling.plus(ACTED_WITHIN);
-        let (has_settled, is_paused) = (reach.is_ready && self.state.has_divided(at), at.since(self.silenced) < few);
+        let is_over = self.state.has_divided(at) && !self.watches.iter().any(|watch| watch.is_leaving);
+        let (has_settled, is_paused) = (reach.is_ready && is_over, at.since(self.silenced) < few);
         // returns for how long the part has not been kept, if that is too long
         let overdue = |tally: &mut Tally, wait: Wait, within: Nanos, is_paused: bool| {
             let is_long = |since: &Nanos| has_settled || !is_paused && at.since(*since) >= within;
@@ -126,10 +128,14 @@ impl Checker for Available<'_> {
     fn observe(&mut self, seen: &Observation<'_>) {
         self.state.note(seen);
         match *seen {
-            Observation::Fault { at, fault: Fault::Crashed(_) | Fault::Paused(_) } | Observation::Links { at, .. } => {
-                self.silenced = at;
+            Observation::Fault { at, fault: Fault::Paused(_) } | Observation::Links { at, .. } => self.silenced = at,
+            Observation::Fault { at, fault: Fault::Crashed(node) } => {
+                (self.silenced, self.watches[node]) = (at, Watch::default());
             }
-            Observation::Fault { fault: Fault::Up(node), .. } => self.watches[node] = Watch::default(),
+            Observation::Fault { fault: Fault::Leaving(node), .. } => self.watches[node].is_leaving = true,
+            Observation::Fault { fault: Fault::Up(node) | Fault::Gone(node), .. } => {
+                self.watches[node] = Watch::default()
+            }
             Observation::Reach { at, node, reach } => {
                 self.update(at, node, reach.unwrap_or_default());
                 if let Some(reach) = reach {
