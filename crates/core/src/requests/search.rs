@@ -119,6 +119,7 @@ impl<'a> Searcher<'a> {
         // the peers have sent their counts, so any tokens that are still left were in transit between other nodes
         let has_missed = entry.rule.is_slow() && are_all && need > level.max(Amount::ZERO) && total.covers(need);
         let (search, trip) = (entry.search_mut(), self.peers.longest_trip(partners.iter().copied()));
+        search.note_available(partners.len(), are_all);
         search.repeat_if_due(partners.len(), has_missed);
         let each = whole.as_f64() / (partners.len() + 1) as f64;
         let batch = search.batch(partners.len(), trip, ((need - level).as_f64() / each) as usize);

@@ -30,6 +30,8 @@ pub struct Search {
     asked: u16,
     /// Responses that are still missing.
     open: u16,
+    /// How many peers could be asked when the last ones were chosen.
+    available: u16,
     /// How many peers earlier searches have asked. The next search begins with the following peer.
     turn: u16,
     /// Whether a search has been requested and has not begun.
@@ -42,7 +44,7 @@ pub struct Search {
     need: Amount,
     /// Whether `need` has grown since some peers were asked, so that these peers have to be asked again.
     has_grown: bool,
-    /// How often the search has asked all peers again because tokens were in transit.
+    /// How often the search has asked all peers again, because tokens were in transit or a peer came back.
     repeats: u8,
     /// The tokens that the asked peers still hold, according to their responses.
     left: Amount,
@@ -131,6 +133,15 @@ impl Search {
     /// were in transit.
     pub fn repeat_if_due(&mut self, peers: usize, has_missed: bool) {
         if usize::from(self.asked) >= peers && (std::mem::take(&mut self.has_grown) || has_missed && self.repeat()) {
+            (self.asked, self.left) = (0, Amount::ZERO);
+        }
+    }
+
+    /// Notes that `peers` can be asked now. If they `are_all` members and were fewer before, the search begins with
+    /// the first peer again. It remembers only how many it has asked, so it could skip a peer that was silent.
+    pub fn note_available(&mut self, peers: usize, are_all: bool) {
+        let before = std::mem::replace(&mut self.available, u16::try_from(peers).unwrap_or(u16::MAX));
+        if are_all && self.asked > 0 && self.available > before && self.repeat() {
             (self.asked, self.left) = (0, Amount::ZERO);
         }
     }
