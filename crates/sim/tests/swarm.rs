@@ -18,7 +18,7 @@ const FLOORS: [(&str, &str, [f64; 3]); 15] = [
     ("nothing-lost", "slices hold the level", [87.0, 28.0, 26.0]),
     ("agreement", "lent shares return", [24.0, 10.0, 9.0]),
     ("not-for-good", "tokens left are granted", [48.0, 1.0, 41.0]),
-    // a swarm draws no concurrency
+    // a swarm draws no concurrency, so this checker has a test of its own
     ("holders", "a concurrency holds", [0.0, 0.0, 0.0]),
     ("available", "a ready node has a share", [84.0, 51.0, 58.0]),
     ("available", "a majority holds half", [84.0, 42.0, 51.0]),
@@ -27,11 +27,11 @@ const FLOORS: [(&str, &str, [f64; 3]); 15] = [
     ("same-records", "all have the same records", [24.0, 6.0, 20.0]),
 ];
 
-/// Runs these seeds with the swarm's strategies, and fails if a checker finds a violation.
-fn run_without_violations(seeds: &[u64]) -> Vec<RunResult> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../simulations/swarm.toml");
-    let swarm = Scenario::load(&path).expect("what is shipped can be read");
-    let results = run_all(&swarm, &swarm.strategies, seeds, 2, &|_| {});
+/// Runs these seeds of a shipped scenario with its strategies, and fails if a checker finds a violation.
+fn run_without_violations(name: &str, seeds: &[u64], threads: usize) -> Vec<RunResult> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../simulations/{name}.toml"));
+    let scenario = Scenario::load(&path).expect("what is shipped can be read");
+    let results = run_all(&scenario, &scenario.strategies, seeds, threads, &|_| {});
     let violations: Vec<String> = results.iter().flat_map(|run| &run.violations).map(ToString::to_string).collect();
     assert!(violations.is_empty(), "{}", violations.join("\n"));
     results
@@ -39,7 +39,7 @@ fn run_without_violations(seeds: &[u64]) -> Vec<RunResult> {
 
 #[test]
 fn the_first_seeds_break_no_promise_and_the_checkers_judge_enough_of_them() {
-    let results = run_without_violations(&Vec::from_iter(0..120));
+    let results = run_without_violations("swarm", &Vec::from_iter(0..120), 2);
     let (coverage, table) = (coverage(&results), coverage_table(&results));
     println!("{table}");
     let rules: Vec<_> = coverage.iter().map(|one| (one.checker, one.rule)).collect();
@@ -49,4 +49,18 @@ fn the_first_seeds_break_no_promise_and_the_checkers_judge_enough_of_them() {
         let is_enough = judged.iter().zip(floors).all(|(judged, floor)| *judged >= floor);
         assert!(is_enough, "{checker} judges less than {floors:?} by the rule \"{rule}\"");
     }
+}
+
+#[test]
+fn every_grant_of_a_concurrency_is_judged_during_faults() {
+    let results = run_without_violations("jobs-faults", &[1], 2);
+    let coverage = coverage(&results);
+    let holders = coverage.iter().find(|one| one.checker == "holders").expect("the scenario has leases");
+    assert_eq!(holders.cases.percent(), 100.0, "{}", coverage_table(&results));
+}
+
+/// The first 120 seeds run in the test of the floors.
+#[test]
+fn random_scenarios_break_no_promise() {
+    spillgate_seeds::run(120..130, |seed| _ = run_without_violations("swarm", &[seed], 1));
 }
