@@ -111,10 +111,12 @@ impl Entry {
     }
 
     /// Whether the entry is a bucket with unreported grants, and has nothing else to report. Under the accuracy `gossip`,
-    /// each node refills at the whole rate, so a full bucket does not show that its grants can be dropped.
+    /// each node refills at the whole rate, so a full bucket does not show that its grants can be dropped. Nor does a
+    /// bucket that a refund has filled, because the peers would count the refund without the grants.
     fn has_only_grants(&self) -> bool {
         let has_more = self.has_history() || self.cold().is_some_and(|cold| !cold.pending.is_empty());
-        self.unreported > 0 && self.rule.is_sliced() && !self.rule.algorithm().windowed() && !has_more
+        let has_refunds = || self.slots().iter().any(|slot| slot.counted.refunded > 0);
+        self.unreported > 0 && self.rule.is_sliced() && !self.rule.algorithm().windowed() && !has_more && !has_refunds()
     }
 
     /// Moves this node's new counts into its slots, and passes each changed slot to `send`.
