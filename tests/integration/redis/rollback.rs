@@ -35,6 +35,13 @@ pub async fn all_have(daemons: &[Daemon], expected: &[(&str, u64)]) {
     }
 }
 
+/// Like [`all_have`], but the first response must be right. A node reports to Redis before it lets Redis decide again.
+async fn all_have_at_once(daemons: &[Daemon], expected: &[(&str, u64)]) {
+    for (daemon, (key, left)) in daemons.iter().flat_map(|daemon| expected.iter().map(move |one| (daemon, one))) {
+        assert_eq!(check(daemon, QUOTA, key, 0).await["remaining"], *left, "the key {key} at {}", daemon.name);
+    }
+}
+
 async fn restart_from_file(is_cluster: bool) {
     let mut redis = Redis::start().await;
     let daemons = match is_cluster {
@@ -47,6 +54,7 @@ async fn restart_from_file(is_cluster: bool) {
     }
     redis.ask::<()>(&["SAVE"]).await;
     make_changes(&daemons).await;
+    daemons[1].client().put(&format!("/v1/usage/{QUOTA}/new"), &json!({"used": 30})).await.unwrap();
     // the nodes repeat their last second in any case, so the changes must be older
     let seconds = async || redis.ask::<(u64, u64)>(&["TIME"]).await.0;
     let changed = seconds().await;
@@ -57,7 +65,8 @@ async fn restart_from_file(is_cluster: bool) {
         all_decide(&daemons, "degraded").await;
         redis.start_again().await;
         all_decide(&daemons, "redis").await;
-        all_have(&daemons, &CHANGES).await;
+        all_have_at_once(&daemons, &CHANGES).await;
+        all_have_at_once(&daemons, &[("new", 30)]).await;
         redis.ask::<()>(&["SAVE"]).await;
     }
 }
@@ -70,6 +79,24 @@ async fn a_cluster_repeats_the_changes_that_the_file_of_redis_lacks() {
 #[tokio::test]
 async fn nodes_that_share_only_redis_repeat_the_changes_that_its_file_lacks() {
     restart_from_file(false).await;
+}
+
+/// The second node has the newer total, and reports it after the first node has reported its import.
+#[tokio::test]
+async fn an_import_without_redis_is_not_replaced_by_the_total_of_another_node() {
+    let mut redis = Redis::start().await;
+    let daemons = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
+    check(&daemons[0], QUOTA, "k", 40).await;
+    post(&daemons[1], "charge", json!({"limit": QUOTA, "key": "k", "cost": 0})).await;
+    redis.kill().await;
+    all_decide(&daemons, "degraded").await;
+    daemons[0].client().put(&format!("/v1/usage/{QUOTA}/k"), &json!({"used": 58})).await.unwrap();
+    daemons[1].signal("STOP");
+    redis.start_again().await;
+    all_decide(&daemons[..1], "redis").await;
+    daemons[1].signal("CONT");
+    all_decide(&daemons, "redis").await;
+    all_have_at_once(&daemons, &[("k", 2)]).await;
 }
 
 #[tokio::test]

@@ -130,7 +130,7 @@ pub struct StoreQuery {
     pub cost: u64,
     /// The tokens that must remain after a grant.
     pub reserved: u64,
-    /// The usage that this node knows of, without [`Self::owed`].
+    /// The usage that this node knows of, without [`Self::owed`] and without the imports in [`Self::least`].
     pub known: StoreUsage,
     /// What to do with [`Self::known`].
     pub compare: Compare,
@@ -234,6 +234,8 @@ pub struct Account {
     pub(crate) least: u64,
     /// This node's grants at the last import or refund.
     pub(crate) least_granted: i64,
+    /// The tokens that the imports in [`Self::least`] have added to this node's count.
+    pub(crate) raised: i64,
     /// See [`StoreQuery::merged`].
     pub(crate) merged: Vec<u64>,
     /// Whether this node has refunded tokens or reset the key.

@@ -59,16 +59,19 @@ pub fn limits(algorithm: Algorithm, tokens: u64) -> Limits {
     Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap()
 }
 
-pub fn node(i: usize, limits: &Limits) -> Node {
-    let config = NodeConfig {
+pub fn config(i: usize) -> NodeConfig {
+    NodeConfig {
         replica: replica(i),
         hash_key: [7; 16],
         max_keys: 1000,
         shards_max: 4,
         clustered: true,
         pace: Pace { interval: TICK, stale_after: Nanos::from_millis(200), forget_after: FORGET },
-    };
-    Node::new(config, limits.clone())
+    }
+}
+
+pub fn node(i: usize, limits: &Limits) -> Node {
+    Node::new(config(i), limits.clone())
 }
 
 impl Cluster {

@@ -2,12 +2,13 @@
 
 use spillgate_core::decision::{Check, LimitRef};
 use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
-use spillgate_core::node::{Attempt, Node};
+use spillgate_core::metering::Import;
+use spillgate_core::node::{Attempt, Node, NodeConfig};
 use spillgate_core::requests::Answer;
 use spillgate_core::store::{Episode, StoreOp, StoreQuery, StoreReply, StoreUsage};
 use spillgate_core::time::{Nanos, Now};
 
-use crate::nodes::{Cluster, limits};
+use crate::nodes::{Cluster, config, limits};
 
 fn query(node: &Node, check: &Check<'_>, number: u32, now: Now) -> StoreQuery {
     node.limiter().store_query(check, StoreOp::Check, Episode { number, ..Episode::default() }, now).unwrap().unwrap()
@@ -124,4 +125,21 @@ fn a_node_begins_another_receipt_before_the_store_drops_the_last_one() {
     cluster.pass(Nanos::from_secs(40));
     let third = ask(&mut cluster);
     assert!(third.id != first.id && third.sum == Some(0), "{third:?}");
+}
+
+/// A node without peers adopts each count that the store tells it. The store has not heard of the import at that time.
+#[test]
+fn an_import_outlives_the_response_to_an_earlier_query() {
+    let limits = limits(Algorithm::CalendarWindow, 100);
+    let node = Node::new(NodeConfig { clustered: false, ..config(0) }, limits.clone());
+    let now = Cluster::new(1, &limits).present();
+    let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 10, priority: "normal" };
+    let earlier = &query(&node, &check, 1, now);
+    node.metering().import("api", &[Import { key: "k", plan: None, used: 58 }], now, &mut 0).unwrap();
+    let answer = Answer { key: "k", query: earlier, reply: &reply(earlier, 10, now), is_alone: true };
+    node.limiter().apply_check(answer, Attempt::First, true, now).unwrap();
+    node.limiter().owe_import((check.limit, "k"), 58, &earlier.episode, now).unwrap();
+    let next = query(&node, &check, 1, now);
+    assert_eq!(next.least, 68);
+    assert!(matches!(next.known, StoreUsage::Window { current: 10, .. }), "{:?}", next.known);
 }

@@ -82,6 +82,7 @@ impl Entry {
         }
         let (base, rule) = (self.base(part, now) + lacking, std::sync::Arc::clone(&self.rule));
         self.raise_base(&rule, part, base.ceil(), now);
+        self.note_raised(used, lacking);
         true
     }
 

@@ -210,6 +210,6 @@ impl Entry {
         self.granted = self.granted.saturating_add(other.granted);
         self.add_refunded_alone(other.counted_alone().refunded);
         self.text = self.text.take().or(other.text.take());
-        self.note_merged((tag, other.granted), other.take_account(), now)
+        self.note_merged((tag, other.granted, used), other.take_account(), now)
     }
 }

@@ -52,7 +52,7 @@ impl Entry {
     /// Adds to `query` what this node knows and owes. The owed tokens count as reported to the store from now on.
     pub fn complete_query(&mut self, query: &mut StoreQuery, heard: Instant, now: Now) {
         let (episode, granted) = (query.episode, self.granted.cast_signed());
-        let known = StoreUsage::of(self.known(), &self.rule, now);
+        let (known, is_stored) = (StoreUsage::of(self.known(), &self.rule, now), self.stored().is_some());
         let has_periods = matches!(self.rule.algorithm(), Algorithm::FixedWindow | Algorithm::CalendarWindow);
         let part = if has_periods { self.part() } else { 0 };
         let (has_receipt, mark) = (episode.server > 0 && self.rule.is_slow(), self.last_reset().mark);
@@ -70,7 +70,10 @@ impl Entry {
         query.receipt = has_receipt.then(|| receipt(account, &episode, part, now.at));
         query.owed = uncounted.wrapping_sub(std::mem::replace(&mut account.under_way, uncounted));
         (account.questions, account.server) = (account.questions + 1, episode.server);
-        (query.account, query.known) = (Some(account.id), known.less(uncounted));
+        // An import must reach the store as a change of its own. As a part of the total, it would be in no receipt, and
+        // another node's newer total could replace it.
+        let raised = if is_stored { 0 } else { account.raised };
+        (query.account, query.known) = (Some(account.id), known.less(uncounted.wrapping_add(raised)));
         // the period of an import may have ended meanwhile
         (query.least, query.merged) = (account.least_at(granted).min(missing), account.merged.clone());
         query.compare = compare(account, &episode, has_receipt);
@@ -129,7 +132,9 @@ impl Entry {
         if reply.mark >= account.reset || account.reset == query.reset {
             account.reset = 0;
         }
-        account.least = if query.imported == account.least { 0 } else { account.least };
+        if query.imported == account.least {
+            (account.least, account.raised) = (0, 0);
+        }
         account.merged.retain(|tag| !query.merged.contains(tag));
         let has_news = account.reset > 0 || account.least > 0 || !account.merged.is_empty();
         account.is_urgent &= has_news || granted.wrapping_sub(account.counted) < 0;
@@ -157,7 +162,8 @@ impl Entry {
     pub fn note_reset(&mut self, mark: u64) {
         let granted = self.granted.cast_signed();
         if let Some(account) = self.account_mut() {
-            (account.counted, account.reset, account.least) = (granted.wrapping_sub(account.under_way), mark, 0);
+            (account.counted, account.reset) = (granted.wrapping_sub(account.under_way), mark);
+            (account.least, account.raised) = (0, 0);
         }
     }
 
@@ -173,17 +179,28 @@ impl Entry {
 
     /// Records that an import has raised the usage to `used`.
     pub fn note_import(&mut self, used: u64) {
+        self.note_raised(used, Amount::ZERO);
+        self.account_mut().into_iter().for_each(|account| account.is_urgent = true);
+    }
+
+    /// Records that `added` tokens, which no node has granted under this count, have raised it to `used`.
+    pub(super) fn note_raised(&mut self, used: u64, added: Amount) {
         let granted = self.granted.cast_signed();
         if let Some(account) = self.account_mut() {
             (account.least, account.least_granted) = (account.least_at(granted).max(used), granted);
-            account.is_urgent = true;
+            account.raised = account.raised.saturating_add_unsigned(added.ceil());
         }
     }
 
-    /// Records that the key's count with the tag `tag` has been added to this one. `account` is that count's account, and
-    /// `granted` is what this node has granted under it. As after an import, the store gets the new total. Returns whether a
-    /// store has to hear of it.
-    pub(super) fn note_merged(&mut self, (tag, granted): (u64, u64), account: Option<Account>, now: Now) -> bool {
+    /// Records that the key's count with the tag `tag` has been added to this one. `account` is that count's account,
+    /// `granted` is what this node has granted under it, and `added` is its usage. As after an import, the store gets the new
+    /// total. Returns whether a store has to hear of it.
+    pub(super) fn note_merged(
+        &mut self,
+        (tag, granted, added): (u64, u64, Amount),
+        account: Option<Account>,
+        now: Now,
+    ) -> bool {
         let (used, own_tag, all) = (self.missing(now).ceil(), self.rule.count_tag(), self.granted.cast_signed());
         if let Some(own) = self.account_mut() {
             own.counted = own.counted.wrapping_add_unsigned(granted);
@@ -196,7 +213,8 @@ impl Entry {
         own.merged.retain(|merged| *merged != own_tag);
         own.merged.sort_unstable();
         own.merged.dedup();
-        self.note_import(used);
+        own.is_urgent = true;
+        self.note_raised(used, added);
         true
     }
 
@@ -235,7 +253,11 @@ impl Entry {
 
     /// The usage in `reply` as a meter, with what this node still owes the store.
     pub fn meter_of(&self, used: StoreUsage, wall: u64, now: Now) -> Meter {
-        let owed = self.account().map_or(0, |account| self.granted.cast_signed().wrapping_sub(account.counted));
+        let owed = self.account().map_or(0, |account| {
+            // a node without peers replaces its count with this meter, which must not undo an import
+            let raised = if self.has(Flag::Clustered) { 0 } else { account.raised };
+            self.granted.cast_signed().wrapping_sub(account.counted).wrapping_add(raised)
+        });
         // an expiring counter tells the time that is left, so it does not depend on the store's clock
         let wall = if self.level.span().is_some() { now.wall } else { wall };
         used.less(-owed).meter(&self.rule, Now { wall, ..now })
