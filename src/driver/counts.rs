@@ -1,16 +1,22 @@
 //! The requests other than checks that read or change a count. While another decider is active, they go there first.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason, Refunded};
 use spillgate_core::metering::Import;
 use spillgate_core::store::{Settlement, StoreOp, StoreResult};
+use tokio::time::{Instant, sleep};
 
 use super::{CentralStore, Driver};
 
 /// The most imported keys that wait for the other decider at once, so that checks still get their turn.
 const IMPORTED_AT_ONCE: usize = 32;
+/// How long an import waits for the peers' reports, and how often it looks. The reports of a crashed node never come.
+const REPORTS_AWAITED: Duration = Duration::from_secs(2);
+const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// Carries a request out at the node if its caller goes before the store has responded. Without a store, the request
 /// would have been done by then.
@@ -113,10 +119,26 @@ impl Driver {
         self.0.node.limiter().store_decides() && self.0.node.reset_stage().is_none()
     }
 
-    /// Must precede an import of usage. A node without peers gets the keys' counts from the other decider.
+    /// Must precede an import of usage. A node without peers gets the keys' counts from the other decider. A node with
+    /// peers waits until they have reported what that decider has counted.
+    ///
+    /// An import adds what the node's count lacks. So a grant that the node heard of only afterwards would come on top of
+    /// the import, although the other decider has it below.
     pub async fn before_import(&self, limit: &str, keys: &[Import<'_>]) {
-        if self.shares_only_store() {
-            self.for_imports(limit, keys, StoreOp::ChargeLease, |_, _| {}).await;
+        let stored = self.for_imports(limit, keys, StoreOp::ChargeLease, |_, _| {}).await;
+        if self.0.node.summary().members <= 1 {
+            return;
+        }
+        let compare = |(import, stored): &(&Import<'_>, u64)| {
+            let own = self.0.node.metering().running(limit, import.key, import.plan, self.now());
+            own.map_or(Ordering::Equal, |own| own.used.min(import.used).cmp(stored.min(&import.used)))
+        };
+        let mut apart: Vec<_> = stored.iter().map(|one| (one, compare(one))).filter(|(_, side)| side.is_ne()).collect();
+        let deadline = Instant::now() + REPORTS_AWAITED;
+        while !apart.is_empty() && Instant::now() < deadline {
+            sleep(LOOK_EVERY).await;
+            // under traffic, the node's count passes the stored one without ever being equal to it
+            apart.retain(|(one, side)| compare(one) == *side);
         }
     }
 
@@ -126,14 +148,16 @@ impl Driver {
     }
 
     /// Passes each key with its imported usage to `first`, and then lets the other decider carry out `op` at no cost.
-    async fn for_imports(
+    /// Returns the keys for which that decider has responded, each with its usage there.
+    async fn for_imports<'a>(
         &self,
         limit: &str,
-        keys: &[Import<'_>],
+        keys: &'a [Import<'a>],
         op: StoreOp,
         first: fn(&(dyn CentralStore + 'static), &Check<'_>),
-    ) {
-        let Some(store) = self.active_store() else { return };
+    ) -> Vec<(&'a Import<'a>, u64)> {
+        let mut stored = Vec::new();
+        let Some(store) = self.active_store() else { return stored };
         for some in keys.chunks(IMPORTED_AT_ONCE) {
             let mut asked = Vec::new();
             for import in some.iter().filter(|import| import.used > 0) {
@@ -143,11 +167,13 @@ impl Driver {
                     let check = request(limit.or_plan(plan.as_deref()), import.key, import.used);
                     first(&**store, &check);
                     // the import itself reports an invalid key, and the store hears later of what it misses now
-                    let _ = store.carry_out(&Check { cost: 0, ..check }, op).await;
+                    let result = store.carry_out(&Check { cost: 0, ..check }, op).await.ok()??;
+                    Some((import, result.used))
                 });
             }
-            join_all(asked).await;
+            stored.extend(join_all(asked).await.into_iter().flatten());
         }
+        stored
     }
 
     /// The plan of the key's last check, if the other decider needs it.

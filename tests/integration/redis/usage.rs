@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::harness::daemon::{Daemon, meet, start_cluster, until};
 use crate::harness::nodes::meet_behind;
-use crate::harness::redis_node::{ALWAYS, check, mode, start_with};
+use crate::harness::redis_node::{ALWAYS, check, mode, outcome, start_with};
 use crate::harness::redis_server::Redis;
 use crate::harness::relay::Relay;
 
@@ -83,6 +83,33 @@ async fn a_cluster_that_always_asks_redis_lists_what_redis_has_counted() {
     let rows = json!([["acme", "gold", 600, 0], ["big", "open", 10_000, 0], ["new", null, 150, 50]]);
     all_list(&daemons, "quota", rows).await;
     all_list(&daemons, "trial", json!([["k", null, 16, 0]])).await;
+}
+
+/// The importing node hears of its peer's last change only after the import has asked Redis.
+#[tokio::test]
+async fn an_import_in_a_cluster_follows_all_that_redis_has_counted_before() {
+    let (redis, mut relay) = (Redis::start().await, Relay::new(1));
+    let daemons = meet_behind(&mut relay, &["a", "b"], &format!("{LIMITS}{}", redis.section(ALWAYS))).await;
+    all_decide(&daemons, "redis").await;
+    let ([a, b], mut rows) = ([&daemons[0], &daemons[1]], Vec::new());
+    for route in ["charge", "refund", "reset"] {
+        ask(a, route, None, 30).await;
+        all_list(&daemons, "quota", json!([&rows[..], &[json!([route, null, 30, 0])]].concat())).await;
+        relay.cut("a", "b");
+        let mut change = json!({"limit": "quota", "key": route, "cost": 10});
+        change.as_object_mut().unwrap().retain(|name, _| name != "cost" || route != "reset");
+        a.post(&format!("/v1/{route}"), change).await.unwrap();
+        let asked = outcome(b, "allowed").await;
+        let heal = async {
+            until("the import has asked Redis", async || outcome(b, "allowed").await > asked).await;
+            relay.heal();
+        };
+        let import = async { b.client().put(&format!("/v1/usage/quota/{route}"), &json!({"used": 58})).await };
+        assert_eq!(tokio::join!(import, heal).0.unwrap()["used"], 58);
+        rows.push(json!([route, null, 58, 0]));
+        all_list(&daemons, "quota", json!(rows)).await;
+        assert_eq!(ask(a, route, None, 0).await["remaining"], 42, "{route}");
+    }
 }
 
 #[tokio::test]
