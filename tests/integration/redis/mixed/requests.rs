@@ -48,8 +48,9 @@ impl Trial {
         let cost = if is_passed_on { cost.min(account.used) } else { cost };
         let (daemon, mut body, is_apart) = (&self.daemons[node], account.body(cost), self.phase == Phase::Apart);
         if matches!(kind, Kind::Check | Kind::Lease | Kind::Drain) && self.phase == Phase::Peers {
-            // a search at the peers may be slow on a busy machine
-            body["wait_ms"] = json!(5000);
+            // A search at the peers may be slow on a busy machine. A refusal comes only when its whole wait is over, and
+            // `confirm_wait` still gives its search a second.
+            body["wait_ms"] = json!(if cost <= account.left() { 5000 } else { 50 });
         }
         account.history.push(format!("{kind:?} {cost} at {}", daemon.name));
         match kind {
