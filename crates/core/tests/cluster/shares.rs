@@ -1,5 +1,5 @@
 //! Tests that shares never add up to more than the whole, and that all nodes together grant no more than one central
-//! meter, whatever happens to nodes and links.
+//! meter, whatever happens to nodes and links. The last grants of a node that crashes are excepted.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use spillgate_core::limit::{Accuracy, Algorithm, Rule};
 
 use crate::central::Grants;
 use crate::draw_and_test;
-use crate::network::{Cluster, FORGET, MS, limit, limits};
+use crate::network::{Cluster, EPOCH, FORGET, MS, limit, limits};
 
 /// An event in a cluster.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +65,10 @@ pub struct History {
     grants: Grants,
     /// When the first link was cut or held since all links worked.
     apart_since: Option<u64>,
+    /// The grants that their nodes may not have sent yet: node, wall-clock time and cost.
+    unsent: Vec<(usize, u64, u64)>,
+    /// When the last fault of a link or pause has ended, or will end.
+    calm_since: u64,
 }
 
 impl History {
@@ -74,7 +78,7 @@ impl History {
         let mut cluster = Cluster::formed(nodes, limits);
         cluster.random.0 = seed;
         cluster.delay = [(MS / 10, 0), (MS, 3 * MS), (20 * MS, 5 * MS)][(seed % 3) as usize];
-        Self { cluster, rule, grants: Grants::default(), apart_since: None }
+        Self { cluster, rule, grants: Grants::default(), apart_since: None, unsent: Vec::new(), calm_since: 0 }
     }
 
     fn runs(&self, i: usize) -> bool {
@@ -83,7 +87,19 @@ impl History {
 
     fn ask(&mut self, i: usize, cost: u64) {
         if self.runs(i) && self.cluster.check(i, KEY, cost).allowed {
-            self.grants.0.push((self.cluster.present(i).wall, cost));
+            let wall = self.cluster.present(i).wall;
+            self.grants.0.push((wall, cost));
+            self.unsent.push((i, wall, cost));
+        }
+    }
+
+    /// The cluster forgets the grants that a node has not sent when it dies.
+    fn crash(&mut self, i: usize) {
+        self.cluster.crash(i);
+        for (_, wall, cost) in self.unsent.extract_if(.., |(node, ..)| *node == i) {
+            if let Some(position) = self.grants.0.iter().position(|grant| *grant == (wall, cost)) {
+                self.grants.0.remove(position);
+            }
         }
     }
 
@@ -92,11 +108,17 @@ impl History {
             self.heal();
         }
         self.cluster.run(nanos);
+        if self.apart_since.is_none() {
+            let (now, within) = (EPOCH + self.cluster.now, if self.rule.is_slow() { 100 * MS } else { 550 * MS });
+            self.unsent.retain(|(_, wall, _)| now < (*wall).max(EPOCH + self.calm_since) + within);
+        }
     }
 
     fn heal(&mut self) {
         self.cluster.heal();
-        self.apart_since = None;
+        if self.apart_since.take().is_some() {
+            self.calm_since = self.calm_since.max(self.cluster.now);
+        }
     }
 
     pub fn happen(&mut self, event: Event) {
@@ -111,9 +133,12 @@ impl History {
                 }
             }
             Event::Start(i) if !self.runs(i) => self.cluster.start(i),
-            Event::Crash(i) if self.runs(i) => self.cluster.crash(i),
+            Event::Crash(i) if self.runs(i) => self.crash(i),
             Event::Leave(i) if self.runs(i) => self.cluster.leave(i),
-            Event::Pause(i, ms) => self.cluster.pause(i, ms * MS),
+            Event::Pause(i, ms) => {
+                self.cluster.pause(i, ms * MS);
+                self.calm_since = self.calm_since.max(now + ms * MS);
+            }
             Event::Cut(a, b) | Event::Hold(a, b) => {
                 if matches!(event, Event::Cut(..)) {
                     self.cluster.cut(a, b)
@@ -122,7 +147,10 @@ impl History {
                 }
                 self.apart_since.get_or_insert(now);
             }
-            Event::Lose(a, b) => self.cluster.lose(a, b),
+            Event::Lose(a, b) => {
+                self.cluster.lose(a, b);
+                self.calm_since = self.calm_since.max(now);
+            }
             Event::Heal => self.heal(),
             Event::Forget => {
                 self.heal();
