@@ -35,7 +35,8 @@ impl Node {
         cluster.publish(&self.limiter, now.at);
     }
 
-    /// Notes that a peer's process has ended: it has left, or another process has replaced it.
+    /// Notes that a peer's process has ended: it has left, or another process has replaced it. If the new process has a
+    /// lower incarnation, no message of the old one may be passed in afterwards. The node would take it for the newer one.
     pub fn peer_ended(&self, peer: &ReplicaId, now: Now, outbox: &mut impl Outbox) {
         self.exchange.peer_down(peer);
         let mut cluster = self.lock();

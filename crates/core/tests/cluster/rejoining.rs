@@ -28,6 +28,8 @@ fn assert_complete(cluster: &mut Cluster) {
 /// Replaces the process of node 2 by one with an earlier incarnation.
 fn restart_in_the_past(cluster: &mut Cluster) {
     cluster.crash(2);
+    // as in the daemon, no message of a process arrives once its successor is up
+    [0, 1, 3].into_iter().for_each(|other| cluster.lose(2, other));
     cluster.incarnations -= 100;
     cluster.start(2);
 }
