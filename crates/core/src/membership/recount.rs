@@ -155,9 +155,7 @@ impl Membership {
         let mut names: Vec<Arc<str>> = self.peers.iter().map(|(node, _)| Arc::clone(node)).collect();
         let own = names.partition_point(|name| *name < self.me);
         names.insert(own, Arc::clone(&self.me));
-        // a node of version 0.2.0 gives every small limit three holders
-        let has_whole_tokens = self.peers.values().all(|peer| peer.hearing.is_some());
-        Arc::new(Portion::new(names, own, largest, has_whole_tokens))
+        Arc::new(Portion::new(names, own, largest))
     }
 
     fn widen(&mut self, now: Now) -> Option<Action> {

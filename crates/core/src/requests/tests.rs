@@ -63,7 +63,7 @@ fn a_limit_that_comes_with_a_request_is_announced_once_it_is_found_to_be_small()
     let (limiter, mut peers, mut small) = (limiter("100/s", true), alone(), SmallLimits::default());
     let spec = RuleSpec::new(Algorithm::TokenBucket, "2/m".parse().unwrap());
     let rule = Rule::new("login", crate::limit::Origin::Inline, spec).unwrap();
-    let portion = Portion::new(["a", "b", "c"].map(Arc::from).into(), 0, Default::default(), true);
+    let portion = Portion::new(["a", "b", "c"].map(Arc::from).into(), 0, Default::default());
     assert_eq!(small.announced(&limiter.table.catalog(), 3), []);
     small.notice(&rule, &portion, &limiter.table.catalog(), peers.membership_mut());
     assert_eq!(small.announced(&limiter.table.catalog(), 3), [(rule.limit_id(), 2)]);

@@ -33,8 +33,6 @@ pub struct Portion {
     own: usize,
     /// The small limits, sorted, each with its number of holders.
     small: Vec<(LimitId, usize)>,
-    /// Whether a limit of one or two tokens has one holder for each token.
-    has_whole_tokens: bool,
 }
 
 impl Portion {
@@ -45,20 +43,19 @@ impl Portion {
 
     /// The portion of the member with the index `own`. `capacities` has the largest capacity of each limit that may be
     /// small.
-    pub fn new(members: Vec<Arc<str>>, own: usize, capacities: BTreeMap<LimitId, u64>, has_whole_tokens: bool) -> Self {
+    pub fn new(members: Vec<Arc<str>>, own: usize, capacities: BTreeMap<LimitId, u64>) -> Self {
         debug_assert!(own < members.len());
-        let portion =
-            Self { equal: equal_share(own, members.len()), members, own, small: Vec::new(), has_whole_tokens };
+        let portion = Self { equal: equal_share(own, members.len()), members, own, small: Vec::new() };
         let holders = capacities.into_iter().map(|(limit, capacity)| (limit, portion.owners_for(capacity)));
         Self { small: holders.filter(|(_, holders)| *holders < portion.members.len()).collect(), ..portion }
     }
 
     /// Among how many members a limit with the given capacity should be divided.
     pub fn owners_for(&self, capacity: u64) -> usize {
-        match (is_small(capacity, self.members.len()), self.has_whole_tokens) {
-            (false, _) => self.members.len(),
-            (true, true) => (capacity as usize).clamp(1, HOLDERS_MAX),
-            (true, false) => HOLDERS_MAX.min(self.members.len()),
+        if is_small(capacity, self.members.len()) {
+            (capacity as usize).clamp(1, HOLDERS_MAX)
+        } else {
+            self.members.len()
         }
     }
 
@@ -122,16 +119,16 @@ mod tests {
     proptest! {
         #[test]
         fn the_shares_of_all_members_add_up_to_the_whole(
-            members in 1..40usize, capacity in 1..6u64, key: u128, has_whole_tokens: bool,
+            members in 1..40usize, capacity in 1..6u64, key: u128,
         ) {
             let spec = RuleSpec::new(Algorithm::TokenBucket, "2/s".parse().expect("a rate"));
             let rule = Rule::new("login", Origin::Inline, spec).expect("a rule");
             let names: Vec<Arc<str>> = (0..members).map(|n| format!("n{n:02}").into()).collect();
-            let portion = |own| Portion::new(names.clone(), own, [(rule.limit_id(), capacity)].into(), has_whole_tokens);
+            let portion = |own| Portion::new(names.clone(), own, [(rule.limit_id(), capacity)].into());
             let share = |own| portion(own).share(KeyId(key), &rule);
             let shares: Vec<u64> = (0..members).map(share).map(u64::from).filter(|share| *share > 0).collect();
             prop_assert_eq!(shares.iter().sum::<u64>(), u64::from(WHOLE));
-            let holders = if has_whole_tokens { capacity.min(3) as usize } else { 3.min(members) };
+            let holders = capacity.min(3) as usize;
             prop_assert_eq!(shares.len(), if capacity < members as u64 { holders } else { members });
         }
     }
