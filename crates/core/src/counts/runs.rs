@@ -149,6 +149,13 @@ impl Runs {
         slot.report <= self.stable(slot.run)
     }
 
+    /// Whether a slot from another table may have counts that this node's table lacks. The slots of a folded run can't be
+    /// compared, so each report that has arrived at least in part counts as complete.
+    pub fn may_lack(&self, slot: &Slot) -> bool {
+        let known = if self.is_folded(slot.run) { self.highest(slot.run) } else { self.complete(slot.run) };
+        self.id(slot.run).is_some() && slot.report > known
+    }
+
     /// Whether the run has ended, but may be alive and come back with higher counts in its slots.
     pub fn may_return(&self, run: RunIndex) -> bool {
         self.known.get(&run).is_some_and(|known| matches!(known.state, State::Settled { .. }))

@@ -55,7 +55,7 @@ impl Replication {
             entry.fold_ended();
         }
         let raises_periods = addition != Addition::Slots;
-        let is_new = |slot: &Slot| self.runs.id(slot.run).is_some() && slot.report > self.runs.complete(slot.run);
+        let is_new = |slot: &Slot| self.runs.may_lack(slot);
         let counts = all_counts(&entry, is_new, now);
         let bases = if addition == Addition::Slots { Vec::new() } else { entry.bases(now) };
         let has_unreported = entry.has_announcement() || entry.unreported() != Default::default();

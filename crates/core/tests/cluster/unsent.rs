@@ -148,3 +148,19 @@ fn a_reset_that_both_sides_know_cancels_nothing_when_they_meet() {
         assert_eq!(left(&mut cluster), 800, "{began_alone}");
     }
 }
+
+/// The paused node still has the slots of the restarted node's last run, which the others have folded meanwhile.
+#[test]
+fn grants_that_a_snapshot_has_brought_do_not_count_again_when_a_paused_node_rejoins() {
+    for algorithm in Algorithm::ALL {
+        let mut cluster = cut_off(algorithm);
+        take(&mut cluster, 2, 200);
+        let saved = cluster.stop(2);
+        cluster.heal();
+        cluster.start_from(2, &saved);
+        cluster.run_until(|cluster| cluster.node(2).summary().has_share && !cluster.node(1).summary().is_recounting);
+        cluster.pause(1, FORGET + SECOND);
+        cluster.run(FORGET + 2 * SECOND);
+        assert_eq!(left(&mut cluster), 500, "{algorithm:?}");
+    }
+}
