@@ -8,9 +8,9 @@ use super::Leases;
 use super::context::Context;
 use super::registry::Lease;
 use crate::amount::Amount;
-use crate::counts::Counted;
+use crate::counts::{Counted, RunId};
 use crate::key::{KeyId, fnv};
-use crate::lease::LeaseId;
+use crate::lease::{LeaseId, Record};
 use crate::limit::{Origin, Rule};
 use crate::requests::PendingRefund;
 use crate::store::{Settlement, StoreOp, StoreResult};
@@ -26,7 +26,8 @@ impl Leases {
     pub(super) fn book(&mut self, cx: &mut Context<'_>, id: LeaseId, now: Now) {
         let Some(lease) = self.registry.get(id).filter(|_| !self.at_store.contains_key(&id)) else { return };
         let (unbooked, record) = (lease.unbooked(now.at), &lease.record);
-        if record.run != cx.peers.membership().run_id() && precedes_its_grant(cx, lease, unbooked.refunded, now) {
+        let is_substitute = record.run != cx.peers.membership().run_id();
+        if is_substitute && (leaves_correction(cx, lease) || precedes_its_grant(cx, lease, unbooked.refunded, now)) {
             return;
         }
         let (rule, due) = due(cx, lease, unbooked, now);
@@ -85,7 +86,7 @@ impl Leases {
     fn count_booking(&mut self, cx: &mut Context<'_>, id: LeaseId, unbooked: Counted, due: Counted, now: Now) {
         let run = cx.peers.membership().run_id();
         let Some(lease) = self.registry.get_mut(id) else { return };
-        if !lease.record.book(fnv(run.number, run.node.bytes()), unbooked) {
+        if !lease.record.book(booker(&run), unbooked) {
             return;
         }
         let lease = lease.clone();
@@ -113,6 +114,18 @@ impl Leases {
             cx.replication.report_key(cx.peers, &mut shard, key, now);
         }
     }
+}
+
+/// What stands for a run in the bookings of a lease.
+fn booker(run: &RunId) -> u64 {
+    fnv(run.number, run.node.bytes())
+}
+
+/// Whether the granting node has booked the lease too, and is still a member. It then takes back what was booked twice. If
+/// both nodes did, they would correct each other for as long as their link is broken.
+fn leaves_correction(cx: &Context<'_>, lease: &Lease) -> bool {
+    let Record { run, bookings, .. } = &lease.record;
+    bookings.iter().any(|booking| booking.run == booker(run)) && cx.peers.membership().list().has(&run.node, run.number)
 }
 
 /// Finds or makes the entry of a lease's count. Also returns the lease's rule with the tag of that count.

@@ -160,3 +160,24 @@ fn of_a_hundred_requests_at_once_for_a_tenth_of_a_quota_ten_pass() {
         }
     }
 }
+
+/// Node 1 does not hear the granting node, so both book the settlement. Node 2 passes their bookings on.
+#[test]
+fn two_keepers_with_a_broken_link_do_not_correct_each_other_without_end() {
+    let mut cluster = cluster(3, Algorithm::TokenBucket, "1000/365d");
+    let id = cluster.lease(0, wanted("api", "k", 300, SECOND)).unwrap();
+    cluster.run(200 * MS);
+    cluster.cut_link(0, 1);
+    let messages_in_a_second = |cluster: &mut Cluster| {
+        cluster.run(500 * MS);
+        let before = cluster.sent.0;
+        cluster.run(SECOND);
+        cluster.sent.0 - before
+    };
+    let idle = messages_in_a_second(&mut cluster);
+    cluster.change(2, id, Change::Settle(400)).unwrap();
+    let settled = messages_in_a_second(&mut cluster);
+    assert!(settled < 2 * idle, "{settled} messages in a second, and {idle} without the settlement");
+    cluster.heal();
+    has_exactly(&mut cluster, 600);
+}
