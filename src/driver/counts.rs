@@ -97,7 +97,11 @@ impl Driver {
             let refunded = self.0.node.reset(limit, key, self.now());
             refunded.inspect(|_| self.note_done(&check, StoreOp::Reset)).map(finish)
         };
-        self.change(&check, StoreOp::Reset, |result| Ok(finish(refunded(&result))), here).await
+        let stored = |result: StoreResult| {
+            self.0.node.note_reset(limit, key, self.now());
+            Ok(finish(refunded(&result)))
+        };
+        self.change(&check, StoreOp::Reset, stored, here).await
     }
 
     /// The state of a key in the other decider. `None` if the node's own counts apply.

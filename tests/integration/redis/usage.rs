@@ -238,3 +238,29 @@ async fn settings_at_one_node_keep_what_another_has_counted_in_redis() {
         assert_eq!(ask(daemon, "k", Some("gold"), 0).await["remaining"], 400);
     }
 }
+
+#[tokio::test]
+async fn a_lease_that_a_reset_has_cancelled_does_not_lower_its_ended_period() {
+    let redis = Redis::start().await;
+    let limit = "[[limit]]\nname = 'short'\nalgorithm = 'fixed-window'\nrate = '1000/4s'\nhistory = 36\n";
+    let daemons = start_cluster(2, &format!("{limit}{}", redis.section(ALWAYS))).await;
+    all_decide(&daemons, "redis").await;
+    let post = async |route: &str, body: Value| daemons[0].post(&format!("/v1/{route}"), body).await.unwrap();
+    let rows = async |key: &str| daemons[1].get(&format!("/v1/usage/short/{key}")).await["usage"].take();
+    let (key, cost) =
+        (json!({"limit": "short", "key": "k"}), |cost| json!({"limit": "short", "key": "k", "cost": cost}));
+    let is_new_period = async || post("check", cost(0)).await["remaining"] == 1000;
+    // the next three requests must be in one period
+    post("check", json!({"limit": "short", "key": "clock"})).await;
+    until("a period begins", async || check(&daemons[0], "short", "clock", 0).await["remaining"] == 1000).await;
+    let lease = post("leases", cost(100)).await["lease"].take();
+    post("reset", key.clone()).await;
+    post("check", cost(300)).await;
+    until("the period has ended", is_new_period).await;
+    post("check", cost(1)).await;
+    post("reset", key).await;
+    post(&format!("leases/{}/settle", lease.as_str().unwrap()), json!({"cost": 0})).await;
+    let oldest = async || rows("k").await.as_array().unwrap().last().cloned().unwrap_or_default();
+    until("the row is final", async || oldest().await["final"] == true).await;
+    assert_eq!(oldest().await["used"], 300);
+}

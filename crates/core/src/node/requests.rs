@@ -87,11 +87,21 @@ impl Node {
             let slots = self.key_id(limit, key).of_slots();
             return Ok(self.lock().with_leases(&self.limiter, |leases, cx| leases.release_all(cx, slots, &rule, now)));
         }
-        let (refunded, count) = self.limiter.reset(limit, key, self.reset_stage(), now)?;
-        if rule.is_metered() {
+        let refunded = self.limiter.reset(limit, key, self.reset_stage(), now)?;
+        self.note_reset(limit, key, now);
+        Ok(refunded)
+    }
+
+    /// Notes in the leases of a metered key that the key has just been reset. [`Self::reset`] does that itself, but this
+    /// call must follow a reset that a central store has made.
+    pub fn note_reset(&self, limit: LimitRef<'_>, key: &str, now: Now) {
+        let last_plan = self.table().last_plan(limit, key, true, now);
+        let limit = limit.or_plan(last_plan.as_deref());
+        let rule = self.table().catalog().rule(limit, key, now).map(|rule| rule.into_owned());
+        if let Some(rule) = rule.ok().filter(|rule| rule.is_metered()) {
+            let count = self.key_id(limit, key);
             self.lock().with_leases(&self.limiter, |leases, cx| leases.note_reset(cx, (rule.limit(), key), count, now));
         }
-        Ok(refunded)
     }
 
     /// The length of the stages in which the node forgets a reset. `None` for a node without peers, which need not

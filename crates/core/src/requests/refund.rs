@@ -161,14 +161,14 @@ impl Limiter {
     }
 
     /// Fills a key under a rate to its whole capacity. `stage` is the length of the stages in which a node forgets a
-    /// reset, or `None` for a node without peers. Also returns the id of the count that was reset.
+    /// reset, or `None` for a node without peers.
     pub(crate) fn reset(
         &self,
         limit: LimitRef<'_>,
         key: &str,
         stage: Option<Nanos>,
         now: Now,
-    ) -> Result<(Refunded, KeyId), CheckError> {
+    ) -> Result<Refunded, CheckError> {
         let last_plan = self.table.last_plan(limit, key, true, now);
         let limit = limit.or_plan(last_plan.as_deref());
         let id = self.table.key_id(limit, key);
@@ -179,7 +179,7 @@ impl Limiter {
         // An unknown key gets an entry, because peers may have grants that they have not reported. It gets none without
         // peers or in a full shard, so that a flood of mistaken resets can't evict other keys.
         if !rule.has_counts() || shard.index_of(id).is_none() && (stage.is_none() || shard.is_full()) {
-            return Ok((Refunded { refunded: 0, capacity, remaining: capacity }, id));
+            return Ok(Refunded { refunded: 0, capacity, remaining: capacity });
         }
         let index = shard.locate(id, limit, key, now)?;
         let entry = shard.at(index, now);
@@ -189,7 +189,7 @@ impl Limiter {
             None => entry.reset_alone(now),
         }
         shard.note_urgent(id);
-        Ok((Refunded { refunded, capacity, remaining: capacity }, id))
+        Ok(Refunded { refunded, capacity, remaining: capacity })
     }
 }
 
