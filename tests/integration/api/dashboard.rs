@@ -132,13 +132,13 @@ async fn usage_is_listed_exactly_and_sorted_and_a_key_has_its_earlier_periods() 
     let choose = "document.querySelector('#usage-limit').value = 'brief'; const period = document.querySelector('#usage-period'); \
         period.value = 'previous'; period.dispatchEvent(new Event('change', { bubbles: true }))";
     browser.evaluate(choose).await;
-    until("the previous period is listed", async || {
+    until("the key is listed in the previous period, and is clicked", async || {
         // a key has a previous period only for a second after its last request
         daemon.post("/v1/charge", json!({"limit": "brief", "key": "k", "cost": 1000})).await.unwrap();
-        browser.evaluate(&keys_are("k")).await == true
+        let click = format!("{} && (document.querySelector('#usage-list a').click(), true)", keys_are("k"));
+        browser.evaluate(&click).await == true
     })
     .await;
-    browser.evaluate("document.querySelector('#usage-list a').click()").await;
     wait(&mut browser, "/\\t\\d+,000\\t9\\t.*, final/.test(document.querySelector('#key-periods').innerText)").await;
     assert!(browser.console().is_empty(), "{:?}", browser.console());
     browser.close().await;
