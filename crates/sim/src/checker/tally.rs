@@ -49,7 +49,7 @@ pub struct Judged {
     pub unit: Unit,
 }
 
-/// Counts the cases of one rule. A checker applies the rule only if [`Tally::judges`] says so. So it can't excuse a case
+/// Counts the cases of one rule. A checker applies the rule only if `judges` says so. So it can't excuse a case
 /// that counts as judged.
 #[derive(Clone, Debug)]
 pub struct Tally {
