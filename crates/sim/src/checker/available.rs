@@ -54,6 +54,7 @@ struct Watch {
 ///
 /// Once all faults are over and the nodes have settled, there is no silence to wait for. A node that is ready must then
 /// keep all three parts at once. A node that leaves may take seconds, and that is not over until its process has ended.
+/// A full table causes recounts without any fault, so it gives the nodes the time that one takes.
 pub(super) struct Available<'s> {
     state: ClusterState<'s>,
     /// When a node last crashed or paused, or links last changed.
@@ -94,12 +95,15 @@ impl<'s> Available<'s> {
         let few = settling.plus(ACTED_WITHIN);
         let is_over = self.state.has_divided(at) && !self.watches.iter().any(|watch| watch.is_leaving);
         let (has_settled, is_paused) = (reach.is_ready && is_over, at.since(self.silenced) < few);
+        let recount = if self.state.scenario.is_crowded() { settling } else { Nanos::ZERO };
         // returns for how long the part has not been kept, if that is too long
         let overdue = |tally: &mut Tally, wait: Wait, within: Nanos, is_paused: bool| {
             let is_long = |since: &Nanos| has_settled || !is_paused && at.since(*since) >= within;
             let tolerance = if has_settled { settling } else { within };
             let is_judged = tally.judges(at, wait.applies.as_ref().is_some_and(is_long), tolerance.as_secs_f64());
-            wait.fails.filter(|since| is_judged && is_long(since)).map(|since| at.since(since))
+            wait.fails
+                .filter(|since| is_judged && is_long(since) && at.since(*since) >= recount)
+                .map(|since| at.since(since))
         };
         let (watch, [any, half, all]) = (self.watches[node], &mut self.tallies);
         let any = overdue(any, watch.any, few, false);
