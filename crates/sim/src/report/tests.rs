@@ -57,7 +57,7 @@ fn who_goes_over_by_no_more_and_admits_more_is_named() {
     assert_eq!(who(&all), []);
     let mut other = all[0].clone();
     other.strategy = "central".into();
-    other.measures.admitted = all[2].measures.admitted + 100;
+    other.measures.admitted.sum = all[2].measures.admitted.sum + 100;
     all.push(other);
     assert_eq!(who(&all), [("central".to_owned(), false)]);
     assert!(terminal(&all).contains("as little over and more admitted: central\n"));
