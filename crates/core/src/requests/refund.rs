@@ -47,11 +47,17 @@ impl PendingRefund {
 
     /// Drops the refund although its tokens are in no slice. Under a slow limit, requests a recount to bring them back.
     pub fn give_up(self, peers: &mut Peers) {
-        // a part of a token is left over whenever a bucket has been refilled since the grant
-        let ignored = if self.rule.algorithm().windowed() { 0.0 } else { 0.99 };
-        if self.rule.is_slow() && self.refund.unplaced.as_f64() > ignored {
+        if self.rule.is_slow() && self.refund.unplaced > Amount::ZERO {
             peers.membership_mut().request_recount();
         }
+    }
+
+    /// Whether the rest of the refund is a part of a token that the bucket has refilled since the grant. If the bucket is
+    /// not full, that part belongs in a slice instead, for example in a piece that was in transit.
+    fn is_refilled(&self, shard: &mut Shard, now: Now) -> bool {
+        !self.rule.algorithm().windowed()
+            && self.refund.unplaced < Amount::TOKEN
+            && shard.find(self.key, now).is_none_or(|entry| entry.missing(now) <= Amount::SLACK)
     }
 }
 
@@ -117,6 +123,7 @@ impl Refunds {
                     }
                     peers[next].queue_for_key(*key, rule, KeyItem::Refund(Refund { hops: refund.hops - 1, ..*refund }))
                 }
+                None if pending.is_refilled(&mut limiter.table.lock(*key), now) => {}
                 None => pending.give_up(peers),
             }
         }
