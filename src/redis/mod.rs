@@ -284,8 +284,9 @@ impl CentralStore for Central {
     }
 
     fn note_import(&self, check: &Check<'_>) {
+        let (of, is_down, now) = ((check.limit, check.key), !self.0.health.is_up(), self.0.driver.now());
         // if the limit has been removed meanwhile, nothing is owed
-        let _ = self.limiter().owe_import((check.limit, check.key), check.cost, &self.episode(), self.0.driver.now());
+        let _ = self.limiter().owe_import(of, check.cost, is_down, &self.episode(), now);
     }
 
     fn note_settlements(&self) {

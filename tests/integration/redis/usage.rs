@@ -170,6 +170,38 @@ async fn what_a_node_counts_after_an_import_without_redis_comes_on_top_of_the_im
         .await;
 }
 
+/// The nodes report in any order. Each node imports three of the keys, so both orders occur.
+#[tokio::test]
+async fn what_a_peer_counts_around_an_import_without_redis_reaches_redis_once() {
+    let redis = Redis::start().await;
+    let daemons = start_cluster(2, &format!("{LIMITS}{}", redis.section(ALWAYS))).await;
+    all_decide(&daemons, "redis").await;
+    let keys = ["k0", "k1", "k2", "k3", "k4", "k5"];
+    let all_have =
+        async |used: u64| all_list(&daemons, "quota", json!(keys.map(|key| json!([key, null, used, 0])))).await;
+    let change = async |route: &str, cost: u64| {
+        for (key, daemon) in keys.iter().zip(daemons.iter().cycle()) {
+            daemon.post(route, json!({"limit": "quota", "key": key, "cost": cost})).await.unwrap();
+        }
+    };
+    change("/v1/charge", 20).await;
+    redis.ask::<()>(&["ACL", "SETUSER", "default", "-eval", "-evalsha"]).await;
+    all_decide(&daemons, "degraded").await;
+    change("/v1/refund", 4).await;
+    all_have(16).await;
+    for (key, other) in keys.iter().zip(daemons.iter().cycle().skip(1)) {
+        other.client().put(&format!("/v1/usage/quota/{key}"), &json!({"used": 60})).await.unwrap();
+    }
+    all_have(60).await;
+    change("/v1/charge", 10).await;
+    all_have(70).await;
+    redis.ask::<()>(&["ACL", "SETUSER", "default", "+eval", "+evalsha"]).await;
+    all_decide(&daemons, "redis").await;
+    for key in keys {
+        assert_eq!(ask(&daemons[0], key, None, 0).await["remaining"], 30, "{key}");
+    }
+}
+
 #[tokio::test]
 async fn a_plan_takes_over_the_count_that_an_earlier_version_has_kept_for_all_plans() {
     let redis = Redis::start().await;

@@ -107,7 +107,8 @@ impl Limiter {
         })
     }
 
-    /// Notes that an import has raised a key's usage to `used` at this node.
+    /// Notes that an import has raised a key's usage to `used` at this node. `is_store_down` says whether the store will
+    /// hear of it only after an outage.
     ///
     /// # Errors
     /// [`CheckError`].
@@ -115,10 +116,18 @@ impl Limiter {
         &self,
         of: (LimitRef<'_>, &str),
         used: u64,
+        is_store_down: bool,
         episode: &Episode,
         now: Now,
     ) -> Result<(), CheckError> {
-        self.with_account(of, episode, now, |entry| entry.note_import(used))
+        let summary = self.summary.get();
+        let knows_total = summary.members > 1 && summary.silent == 0;
+        self.with_account(of, episode, now, |entry| {
+            entry.note_import(used);
+            if is_store_down && knows_total {
+                entry.owe_imported_tokens();
+            }
+        })
     }
 
     /// The plan that applies to a request other than a check, if `limit` names none. A request that `changes` a count

@@ -183,6 +183,17 @@ impl Entry {
         self.account_mut().into_iter().for_each(|account| account.is_urgent = true);
     }
 
+    /// Makes the node report what its imports have added, instead of the usage that they have set. After an outage, the
+    /// nodes report in any order. A usage would swallow the later grants of the peers that report first, and the earlier
+    /// refunds of the others would be taken from it again.
+    pub fn owe_imported_tokens(&mut self) {
+        // every node has merged the counts, so the tokens that a merge has added must not be reported by each
+        if let Some(account) = self.account_mut().filter(|account| account.merged.is_empty()) {
+            account.counted = account.counted.wrapping_sub(account.raised);
+            (account.least, account.raised) = (0, 0);
+        }
+    }
+
     /// Records that `added` tokens, which no node has granted under this count, have raised it to `used`.
     pub(super) fn note_raised(&mut self, used: u64, added: Amount) {
         let granted = self.granted.cast_signed();
