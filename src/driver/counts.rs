@@ -186,9 +186,11 @@ impl Driver {
     }
 
     /// Books a settlement that has waited for the other decider, see [`spillgate_core::node::Node::book_settlement`].
-    pub fn book_settlement(&self, settlement: &Settlement, stored: Option<&StoreResult>) {
-        self.0.node.book_settlement(settlement, stored, self.now(), &mut &*self.0);
+    #[must_use]
+    pub fn book_settlement(&self, settlement: &Settlement, stored: Option<&StoreResult>) -> u64 {
+        let refunded = self.0.node.book_settlement(settlement, stored, self.now(), &mut &*self.0);
         self.hurry();
+        refunded
     }
 
     /// Lets the other decider carry out a request, and passes its result to `stored`. Calls `here` instead if there is

@@ -104,9 +104,9 @@ impl Central {
         let check = Check { limit: limit_of(rule), key, cost: *cost, priority: "normal" };
         let decides = self.limiter().store_decides();
         let stored = if decides { self.change(&check, *op).await.ok().flatten() } else { None };
-        driver.book_settlement(&settlement, stored.as_ref());
+        let refunded = driver.book_settlement(&settlement, stored.as_ref());
         if decides && stored.is_none() {
-            self.note_missed(&check, *op);
+            self.note_missed(&Check { cost: refunded, ..check }, *op);
         }
     }
 

@@ -105,6 +105,21 @@ async fn what_was_granted_without_redis_in_an_earlier_window_does_not_count_in_t
 }
 
 #[tokio::test]
+async fn a_settlement_without_redis_gives_back_no_more_than_the_key_had_used() {
+    let redis = Redis::start().await;
+    let daemons = [start("a", &redis.section(ALWAYS)).await];
+    let lease = post(&daemons[0], "leases", "api", 40).await["lease"].take();
+    post(&daemons[0], "refund", "api", 30).await;
+    redis.ask::<()>(&["ACL", "SETUSER", "default", "-eval", "-evalsha"]).await;
+    all_decide(&daemons, "degraded").await;
+    daemons[0].post(&format!("/v1/leases/{}/settle", lease.as_str().unwrap()), json!({"cost": 1})).await.unwrap();
+    check(&daemons[0], "api", "k", 50).await;
+    redis.ask::<()>(&["ACL", "SETUSER", "default", "+eval", "+evalsha"]).await;
+    all_decide(&daemons, "redis").await;
+    assert_eq!(check(&daemons[0], "api", "k", 0).await["remaining"], 50);
+}
+
+#[tokio::test]
 async fn an_expired_lease_is_refunded_in_redis() {
     let redis = Redis::start().await;
     let [a, b] = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];

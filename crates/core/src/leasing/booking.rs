@@ -32,7 +32,8 @@ impl Leases {
         }
         let (rule, due) = due(cx, lease, unbooked, now);
         if !cx.limiter.store_decides() || due == Counted::default() {
-            return self.count_booking(cx, id, unbooked, due, now);
+            self.count_booking(cx, id, unbooked, due, now);
+            return;
         }
         let part = if rule.has_same_parts(&lease.rule) { record.part } else { u64::MAX };
         let refund = StoreOp::RefundLease { part, granted: record.granted / 1_000_000 };
@@ -70,24 +71,32 @@ impl Leases {
     }
 
     /// Books a settlement that has waited for a central store. A charge that the store has counted is in this node's
-    /// counts already.
-    pub fn book_settlement(&mut self, cx: &mut Context<'_>, of: &Settlement, stored: Option<&StoreResult>, now: Now) {
+    /// counts already. Returns the tokens that the key's running count has got back.
+    pub fn book_settlement(
+        &mut self,
+        cx: &mut Context<'_>,
+        of: &Settlement,
+        stored: Option<&StoreResult>,
+        now: Now,
+    ) -> u64 {
         let due = match stored {
             Some(stored) => Counted { granted: 0, refunded: stored.refunded },
             None if of.op.takes() => Counted::grant(of.cost),
             None => Counted { granted: 0, refunded: of.cost },
         };
         self.at_store.remove(&of.lease);
-        self.count_booking(cx, of.lease, of.unbooked, due, now);
+        let refunded = self.count_booking(cx, of.lease, of.unbooked, due, now);
         self.review(cx, of.lease, now);
+        refunded
     }
 
-    /// Notes `unbooked` as booked in the lease's record, and adds `due` to the key's running counts.
-    fn count_booking(&mut self, cx: &mut Context<'_>, id: LeaseId, unbooked: Counted, due: Counted, now: Now) {
+    /// Notes `unbooked` as booked in the lease's record, and adds `due` to the key's running counts. Returns the tokens
+    /// that it has refunded to them, which are no more than the key had used.
+    fn count_booking(&mut self, cx: &mut Context<'_>, id: LeaseId, unbooked: Counted, due: Counted, now: Now) -> u64 {
         let run = cx.peers.membership().run_id();
-        let Some(lease) = self.registry.get_mut(id) else { return };
+        let Some(lease) = self.registry.get_mut(id) else { return 0 };
         if !lease.record.book(booker(&run), unbooked) {
-            return;
+            return 0;
         }
         let lease = lease.clone();
         self.registry.log(id);
@@ -95,6 +104,7 @@ impl Leases {
         let entry = shard.at(index, now);
         let (key, is_cancelled) = (entry.key, lease.record.is_cancelled(entry.cancelled_until(&of, lease.record.part)));
         self.outcomes.booked.push(key);
+        let mut refunded = 0;
         if due.granted > 0 {
             let levels = entry.levels(now);
             shard.grant(index, due.granted, Amount::tokens(due.granted), levels, now);
@@ -107,12 +117,13 @@ impl Leases {
                 entry.refund_ended((&rule, part), unbooked.refunded);
             }
         } else if due.refunded > 0 {
-            refund_lease(cx, &mut shard, index, &lease, due, now);
+            refunded = refund_lease(cx, &mut shard, index, &lease, due, now);
         }
         if cx.limiter.is_clustered() {
             // send the counts together with the record that shows them as booked
             cx.replication.report_key(cx.peers, &mut shard, key, now);
         }
+        refunded
     }
 }
 
@@ -188,15 +199,16 @@ fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) ->
     (missing + refilled).ceil() < refund
 }
 
-/// Refunds tokens of a lease to the entry at `index`.
-fn refund_lease(cx: &mut Context<'_>, shard: &mut Shard, index: EntryIndex, of: &Lease, unbooked: Counted, now: Now) {
+/// Refunds tokens of a lease to the entry at `index`, and returns how many.
+fn refund_lease(cx: &mut Context<'_>, shard: &mut Shard, index: EntryIndex, of: &Lease, due: Counted, now: Now) -> u64 {
     let timing = shard.timing(index);
     let entry = shard.at(index, now);
     let newest = if entry.rule.has_same_parts(&of.rule) { of.record.part } else { u64::MAX };
-    let mut unplaced = Amount::tokens(entry.count_refund_up_to(newest, unbooked.refunded, timing, now));
+    let refunded = entry.count_refund_up_to(newest, due.refunded, timing, now);
+    let mut unplaced = Amount::tokens(refunded);
     if !cx.limiter.is_clustered() {
         entry.slice.give_back(&entry.rule, now, unplaced);
-        return;
+        return refunded;
     }
     // A node that this node does not hear may be refunding the same tokens. In that case the tokens are counted at
     // once, but only a recount puts them into slices.
@@ -211,4 +223,5 @@ fn refund_lease(cx: &mut Context<'_>, shard: &mut Shard, index: EntryIndex, of: 
     } else if unplaced > Amount::SLACK {
         cx.refunds.add(pending, cx.peers);
     }
+    refunded
 }

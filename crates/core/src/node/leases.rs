@@ -75,8 +75,15 @@ impl Node {
     }
 
     /// Books a settlement. `stored` is the store's result, or `None` if the store has not counted the settlement.
-    pub fn book_settlement(&self, of: &Settlement, stored: Option<&StoreResult>, now: Now, outbox: &mut impl Outbox) {
-        self.call_leases(now, outbox, |leases, cx| leases.book_settlement(cx, of, stored, now));
+    /// Returns the tokens that the key's running count has got back.
+    pub fn book_settlement(
+        &self,
+        of: &Settlement,
+        stored: Option<&StoreResult>,
+        now: Now,
+        outbox: &mut impl Outbox,
+    ) -> u64 {
+        self.call_leases(now, outbox, |leases, cx| leases.book_settlement(cx, of, stored, now))
     }
 
     /// The lease with that id, held or ended.
