@@ -94,8 +94,9 @@ impl Entry {
     /// Whether the store has to hear of the key although no request may come for it. It has to if this node owes it
     /// something. It also has to if it may have lost a response that it has given since `lost`.
     pub fn must_report(&self, episode: &Episode, heard: Instant, lost: Option<Instant>, now: Now) -> bool {
-        let answered = self.account().and_then(|account| account.answered);
-        let may_be_lost = lost.zip(answered).is_some_and(|(lost, (at, _))| at >= lost) && self.rule.is_slow();
+        // a store that has lost all its data also lacks the keys that were first used while it was down
+        let answered = self.account().map(|account| account.answered.map_or(Instant::START, |(at, _)| at));
+        let may_be_lost = lost.zip(answered).is_some_and(|(lost, at)| at >= lost) && self.rule.is_slow();
         let account = self.account_in(episode, heard, now);
         let owed = self.granted.cast_signed().wrapping_sub(account.counted).wrapping_sub(account.under_way);
         account.is_urgent || may_be_lost || owed < 0 || owed > 0 && (!self.is_full(now) || self.has_refunds())
