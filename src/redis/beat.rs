@@ -234,9 +234,11 @@ impl Central {
         if matches!(shared.when, When::Always { .. }) {
             return shared.alone.store(alone, Relaxed);
         }
-        let said = |node: &str| {
-            let (word, _) = presences.others.get(node).filter(|(_, before)| *before < PRESENCE_BELIEVED)?;
-            Some(if word == BY_REDIS { Decider::Redis } else { Decider::Nodes })
+        // a peer that has yet to reconnect must not be taken for crashed
+        let unheard = self.has_just_returned(now).then_some(Decider::Nodes);
+        let said = |node: &str| match presences.others.get(node).filter(|(_, before)| *before < PRESENCE_BELIEVED) {
+            Some((word, _)) => Some(if word == BY_REDIS { Decider::Redis } else { Decider::Nodes }),
+            None => unheard,
         };
         let shares = peers.iter().any(|p| goes_on_without_store(p.state, said(&p.replica.node)));
         // Redis knows all that is used only if nobody grants without it

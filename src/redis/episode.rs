@@ -19,6 +19,8 @@ use super::script::Presences;
 /// For this long after Redis is back, other nodes may still be reporting what they did without it. A node's total
 /// includes these tokens, so they would count twice if it were compared.
 const CATCHING_UP: Nanos = Nanos::from_secs(3);
+/// A running peer has sent a heartbeat within this time after Redis is back.
+const RECONNECTED_WITHIN: Nanos = Nanos::from_secs(2);
 /// A peer reports a refund or a reset within this time.
 const REPORTED_WITHIN: Nanos = Nanos::from_millis(250);
 /// A request that Redis has carried out after a heartbeat may get its reply this long before the heartbeat does.
@@ -36,6 +38,8 @@ pub(super) struct Episodes {
     made: String,
     /// The time of the last heartbeat, by the clock of Redis.
     beat_at: Nanos,
+    /// When Redis last came back, or turned out to have lost data.
+    returned: Option<Instant>,
 }
 
 impl Episodes {
@@ -52,6 +56,11 @@ impl Central {
     /// The time of the last heartbeat that Redis is known to have stored, by its own clock.
     pub(super) fn last_beat(&self) -> Nanos {
         self.0.episodes.lock().beat_at
+    }
+
+    /// Whether Redis has come back so recently that a running peer may have sent it no heartbeat yet.
+    pub(super) fn has_just_returned(&self, now: Instant) -> bool {
+        self.0.episodes.lock().returned.is_some_and(|at| now.since(at) < RECONNECTED_WITHIN)
     }
 
     /// Notes that Redis may have lost what it has answered since that instant.
@@ -73,6 +82,7 @@ impl Central {
             return;
         }
         episode.server += 1;
+        episodes.returned = Some(now);
         match answered {
             Some(answered) if is_remembered => {
                 episode.is_catching_up = !shared.caller.is_fallback;

@@ -220,6 +220,21 @@ async fn a_redis_that_stood_still_gives_nobody_the_share_of_others() {
     tokio::join!(goes_on, spends);
 }
 
+#[tokio::test]
+async fn a_peer_that_returns_to_an_empty_redis_a_little_later_is_not_taken_for_crashed() {
+    let (mut redis, mut relay) = (Redis::start().await, Relay::new(4));
+    let daemons = meet_behind(&mut relay, &["a", "b"], &limits(&redis)).await;
+    relay.split(&["a"], &["b"]);
+    all_ask(&daemons).await;
+    redis.kill().await;
+    all_decide(&daemons, "degraded").await;
+    daemons[1].signal("STOP");
+    redis.start_again().await;
+    all_decide(&daemons[..1], "redis").await;
+    assert_eq!(redis_of(&daemons[0]).await["shares"], true);
+    until("b counts as gone", async || redis_of(&daemons[0]).await["shares"] == false).await;
+}
+
 /// Redis answers b, but does not let it decide anything.
 #[tokio::test]
 async fn who_is_cut_off_and_can_not_ask_redis_says_so_and_the_others_leave_it_its_share() {
