@@ -36,7 +36,10 @@ const ROUNDS: u64 = 5;
 /// even on a busy machine.
 const CALLERS: usize = 3;
 const PAUSE: Duration = Duration::from_millis(2);
-/// The longest time for an answer: the daemon waits 20 ms for Redis, and the machine may be busy.
+/// Only the test's faults may make Redis late, because they hit all nodes at once. A node that alone has lost Redis and its
+/// peers exceeds the limit by its share, and on a busy machine that happens with the default of 20 ms.
+const TIMEOUT: &str = "timeout = \"200ms\"";
+/// The longest time for an answer: the daemon waits for Redis, and the machine may be busy.
 const PROMPT: Duration = Duration::from_secs(5);
 
 /// What callers were granted.
@@ -186,7 +189,7 @@ async fn chaos(
         "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = {ROOMY}\n[[limit]]\nname = \"tight\"\nrate = \
          \"{TIGHT}/s\"\nburst = {TIGHT}\n[[limit]]\nname = \"quota\"\nalgorithm = \"{algorithm}\"\n\
          rate = \"{ROOMY}/365d\"\naccuracy = \"strict\"\n{}",
-        redis.section("")
+        redis.section(TIMEOUT)
     );
     let mut daemons = meet_behind(&mut relay, &NAMES, &limits).await;
     let granted = Arc::new(Granted::default());
