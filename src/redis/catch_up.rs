@@ -106,7 +106,12 @@ impl Central {
         let stored = if decides { self.change(&check, *op).await.ok().flatten() } else { None };
         let refunded = driver.book_settlement(&settlement, stored.as_ref());
         if decides && stored.is_none() {
-            self.note_missed(&Check { cost: refunded, ..check }, *op);
+            if !op.takes() {
+                // if the limit has been removed meanwhile, nothing is owed
+                let _ =
+                    self.limiter().owe_settlement((check.limit, key), *cost, refunded, &self.episode(), driver.now());
+            }
+            self.fall_behind();
         }
     }
 
@@ -115,9 +120,7 @@ impl Central {
         let (of, episode, now) = ((check.limit, check.key), self.episode(), self.0.driver.now());
         // if the limit has been removed meanwhile, nothing is owed
         let _ = match op {
-            StoreOp::Refund | StoreOp::RefundLease { .. } if check.cost > 0 => {
-                self.limiter().owe_refund(of, check.cost, &episode, now)
-            }
+            StoreOp::Refund if check.cost > 0 => self.limiter().owe_refund(of, check.cost, &episode, now),
             StoreOp::Reset => self.limiter().owe_reset(of, &episode, now),
             _ => Ok(()),
         };

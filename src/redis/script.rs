@@ -208,7 +208,7 @@ fn request_arguments(query: &StoreQuery) -> [String; 6] {
     [op.to_owned(), cost, reserved, mark, part, granted]
 }
 
-fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 15] {
+fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 16] {
     let compare = match query.compare {
         Compare::Never => "never",
         Compare::IfMissing => "if_missing",
@@ -231,6 +231,7 @@ fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 15] {
         query.owed.to_string(),
         query.reset.to_string(),
         query.least.to_string(),
+        query.most_added.map_or_else(|| "any".to_owned(), |most| most.to_string()),
         flag(caller.is_fallback),
         flag(query.episode.is_catching_up),
         receipt.map_or_else(String::new, |_| caller.replica.clone()),

@@ -7,8 +7,8 @@
 local FIELDS = {
   'algorithm', 'tokens', 'period', 'capacity', 'delay_max', 'enforced', 'counts_all', 'begins', 'ends', 'next_ends',
   'op', 'cost', 'reserved', 'mark', 'lease_part', 'lease_granted',
-  'compare', 'age', 'answered', 'window', 'used', 'parts', 'owed', 'reset', 'least', 'is_fallback',
-  'is_catching_up', 'node', 'account', 'server', 'sum', 'merged', 'main', 'notes',
+  'compare', 'age', 'answered', 'window', 'used', 'parts', 'owed', 'reset', 'least', 'most_added',
+  'is_fallback', 'is_catching_up', 'node', 'account', 'server', 'sum', 'merged', 'main', 'notes',
 }
 -- how much longer than necessary a key is kept, in milliseconds, so that small differences between clocks lose nothing
 local LINGER = 1000
@@ -168,7 +168,7 @@ for i = 1, #ARGV / #FIELDS do
   states[key], s.args = s, a
   delete_merged(a)
   owe(s, a, a.owed)
-  local imported = math.max(0, a.least - s.used)
+  local imported = math.max(0, math.min(a.least - s.used, a.most_added == 'any' and math.huge or a.most_added))
   owe(s, a, imported)
   s.notes.sum = s.notes.sum + a.owed + math.ceil(imported - HAIR)
   local granted, taken = run(s, a)

@@ -120,6 +120,21 @@ async fn a_settlement_without_redis_gives_back_no_more_than_the_key_had_used() {
 }
 
 #[tokio::test]
+async fn a_settlement_without_redis_gives_back_tokens_that_only_redis_knew_to_be_used() {
+    let redis = Redis::start().await;
+    let daemons = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
+    let lease = post(&daemons[0], "leases", "api", 40).await["lease"].take();
+    post(&daemons[0], "refund", "api", 30).await;
+    post(&daemons[1], "charge", "api", 50).await;
+    redis.ask::<()>(&["ACL", "SETUSER", "default", "-eval", "-evalsha"]).await;
+    all_decide(&daemons, "degraded").await;
+    daemons[0].post(&format!("/v1/leases/{}/settle", lease.as_str().unwrap()), json!({"cost": 1})).await.unwrap();
+    redis.ask::<()>(&["ACL", "SETUSER", "default", "+eval", "+evalsha"]).await;
+    all_decide(&daemons, "redis").await;
+    assert_eq!(check(&daemons[1], "api", "k", 0).await["remaining"], 79);
+}
+
+#[tokio::test]
 async fn an_expired_lease_is_refunded_in_redis() {
     let redis = Redis::start().await;
     let [a, b] = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];

@@ -203,6 +203,24 @@ async fn what_a_peer_counts_around_an_import_without_redis_reaches_redis_once() 
 }
 
 #[tokio::test]
+async fn the_same_import_at_two_nodes_without_redis_reaches_redis_once() {
+    let redis = Redis::start().await;
+    let daemons = start_cluster(2, &format!("{LIMITS}{}", redis.section(ALWAYS))).await;
+    all_decide(&daemons, "redis").await;
+    redis.ask::<()>(&["ACL", "SETUSER", "default", "-eval", "-evalsha"]).await;
+    all_decide(&daemons, "degraded").await;
+    let keys: Vec<String> = (0..100).map(|n| format!("k{n}")).collect();
+    let rows = json!({"usage": keys.iter().map(|key| json!({"key": key, "used": 40})).collect::<Vec<_>>()});
+    let imports = daemons.iter().map(|daemon| daemon.post("/v1/usage/quota", rows.clone()));
+    futures_util::future::try_join_all(imports).await.unwrap();
+    redis.ask::<()>(&["ACL", "SETUSER", "default", "+eval", "+evalsha"]).await;
+    all_decide(&daemons, "redis").await;
+    for key in &keys {
+        assert_eq!(ask(&daemons[0], key, None, 0).await["remaining"], 60, "{key}");
+    }
+}
+
+#[tokio::test]
 async fn a_plan_takes_over_the_count_that_an_earlier_version_has_kept_for_all_plans() {
     let redis = Redis::start().await;
     let daemon = start_with("a", &format!("{LIMITS}{}", redis.section(ALWAYS))).await;

@@ -92,6 +92,29 @@ impl Limiter {
         self.with_account((limit, key), episode, now, |entry| entry.note_given_back(tokens))
     }
 
+    /// Notes that this node has settled a lease without the store. The lease had `unused` tokens, of which the node's count
+    /// has taken `refunded` back.
+    ///
+    /// # Errors
+    /// [`CheckError`].
+    pub fn owe_settlement(
+        &self,
+        of: (LimitRef<'_>, &str),
+        unused: u64,
+        refunded: u64,
+        episode: &Episode,
+        now: Now,
+    ) -> Result<(), CheckError> {
+        // without peers, the node's count lacks what other nodes have told the store
+        let owed = if self.clustered { refunded } else { unused };
+        self.with_account(of, episode, now, |entry| {
+            entry.note_given_back(owed);
+            if owed > refunded {
+                entry.note_emptied();
+            }
+        })
+    }
+
     /// Notes that this node has reset a key without the store.
     ///
     /// # Errors

@@ -147,8 +147,10 @@ pub struct StoreQuery {
     /// The usage to which an import has raised the key, plus what this node has counted since. It includes [`Self::owed`].
     /// 0 if the store has heard of all imports.
     pub least: u64,
+    /// The most tokens that the store adds to reach [`Self::least`], if there is such a bound.
+    pub most_added: Option<u64>,
     /// The [`Account::least`] that the query settles.
-    pub(crate) imported: u64,
+    pub(crate) imported: Option<u64>,
     /// The [`Rule::count_tag`] of each count that the node has merged into this one. The store deletes these counts.
     pub merged: Vec<u64>,
     /// For [`StoreOp::Reset`], the lowest mark that the reset may get. Otherwise the last mark that the store has told.
@@ -231,11 +233,13 @@ pub struct Account {
     /// See [`StoreQuery::reset`].
     pub(crate) reset: u64,
     /// The [`StoreQuery::least`] as it was when this node's grants were [`Self::least_granted`].
-    pub(crate) least: u64,
+    pub(crate) least: Option<u64>,
     /// This node's grants at the last import or refund.
     pub(crate) least_granted: i64,
     /// The tokens that the imports in [`Self::least`] have added to this node's count.
     pub(crate) raised: i64,
+    /// Whether the store is to add these tokens, instead of raising its count to the imported usage.
+    pub(crate) adds_raised: bool,
     /// See [`StoreQuery::merged`].
     pub(crate) merged: Vec<u64>,
     /// Whether this node has refunded tokens or reset the key.
@@ -265,7 +269,12 @@ pub struct Account {
 impl Account {
     /// The [`StoreQuery::least`], now that this node's grants are `granted`.
     pub(crate) fn least_at(&self, granted: i64) -> u64 {
-        if self.least == 0 { 0 } else { self.least.saturating_add_signed(granted.wrapping_sub(self.least_granted)) }
+        self.least.map_or(0, |least| least.saturating_add_signed(granted.wrapping_sub(self.least_granted)))
+    }
+
+    /// Forgets the imports, because the store has them or a reset has cancelled them.
+    pub(crate) const fn forget_imports(&mut self) {
+        (self.least, self.raised, self.adds_raised) = (None, 0, false);
     }
 }
 

@@ -57,7 +57,7 @@ impl Entry {
         let part = if has_periods { self.part() } else { 0 };
         let (has_receipt, mark) = (episode.server > 0 && self.rule.is_slow(), self.last_reset().mark);
         let is_shared_reset = episode.reset_stage.is_some() && self.last_reset().matters(&self.rule, now);
-        let missing = self.missing(now).ceil();
+        let (missing, before_refunds) = (self.missing(now).ceil(), self.missing_before_refunds(now).ceil());
         let used = (self.rule.whole() - self.levels(now).total).ceil().cast_signed();
         let is_capped = self.rule.algorithm().windowed() && !self.has_refunds();
         let account = self.open_account(&episode, heard, now);
@@ -76,6 +76,10 @@ impl Entry {
         (query.account, query.known) = (Some(account.id), known.less(uncounted.wrapping_add(raised)));
         // the period of an import may have ended meanwhile
         (query.least, query.merged) = (account.least_at(granted).min(missing), account.merged.clone());
+        if account.adds_raised && account.merged.is_empty() {
+            // Peers may have yet to report their refunds. A count above the total without these has the import already.
+            (query.least, query.most_added) = (before_refunds, Some(account.raised.unsigned_abs()));
+        }
         query.compare = compare(account, &episode, has_receipt);
         query.answered = account.answered.filter(|_| account.is_adopted).map_or(0, |(_, wall)| wall);
         query.imported = account.least;
@@ -134,10 +138,10 @@ impl Entry {
             account.reset = 0;
         }
         if query.imported == account.least {
-            (account.least, account.raised) = (0, 0);
+            account.forget_imports();
         }
         account.merged.retain(|tag| !query.merged.contains(tag));
-        let has_news = account.reset > 0 || account.least > 0 || !account.merged.is_empty();
+        let has_news = account.reset > 0 || account.least.is_some() || !account.merged.is_empty();
         account.is_urgent &= has_news || granted.wrapping_sub(account.counted) < 0;
         account.round = if is_catching_up { account.round } else { Some(round) };
         let is_later = |(_, wall): (Instant, u64)| (1..CLOCK_TOLERANCE.0).contains(&wall.saturating_sub(reply.wall));
@@ -164,7 +168,7 @@ impl Entry {
         let granted = self.granted.cast_signed();
         if let Some(account) = self.account_mut() {
             (account.counted, account.reset) = (granted.wrapping_sub(account.under_way), mark);
-            (account.least, account.raised) = (0, 0);
+            account.forget_imports();
         }
     }
 
@@ -172,7 +176,8 @@ impl Entry {
     pub fn note_given_back(&mut self, tokens: u64) {
         let granted = self.granted.cast_signed();
         if let Some(account) = self.account_mut() {
-            (account.least, account.least_granted) = (account.least_at(granted).saturating_sub(tokens), granted);
+            let least = account.least.map(|_| account.least_at(granted).saturating_sub(tokens));
+            (account.least, account.least_granted) = (least, granted);
             (account.counted, account.is_urgent) = (account.counted.wrapping_add_unsigned(tokens), true);
             account.has_lowered = true;
         }
@@ -188,18 +193,22 @@ impl Entry {
     /// nodes report in any order. A usage would swallow the later grants of the peers that report first, and the earlier
     /// refunds of the others would be taken from it again.
     pub fn owe_imported_tokens(&mut self) {
-        // every node has merged the counts, so the tokens that a merge has added must not be reported by each
-        if let Some(account) = self.account_mut().filter(|account| account.merged.is_empty()) {
-            account.counted = account.counted.wrapping_sub(account.raised);
-            (account.least, account.raised) = (0, 0);
+        if let Some(account) = self.account_mut() {
+            account.adds_raised = true;
         }
+    }
+
+    /// Records that a refund has found fewer used tokens here than it tells the store of. The store may have more, but
+    /// must not take the rest from this node's later grants.
+    pub fn note_emptied(&mut self) {
+        self.note_raised(0, Amount::ZERO);
     }
 
     /// Records that `added` tokens, which no node has granted under this count, have raised it to `used`.
     pub(super) fn note_raised(&mut self, used: u64, added: Amount) {
         let granted = self.granted.cast_signed();
         if let Some(account) = self.account_mut() {
-            (account.least, account.least_granted) = (account.least_at(granted).max(used), granted);
+            (account.least, account.least_granted) = (Some(account.least_at(granted).max(used)), granted);
             account.raised = account.raised.saturating_add_unsigned(added.ceil());
         }
     }
