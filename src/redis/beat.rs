@@ -1,5 +1,6 @@
 //! Runs beside the checks: connects to Redis, sends heartbeats, and switches between Redis and the nodes.
 
+use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -194,9 +195,10 @@ impl Central {
         let looking = async {
             let mut ticks = interval(LOOK_EVERY);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            let mut running = HashSet::new();
             loop {
                 ticks.tick().await;
-                self.look_once(&hearing.borrow());
+                self.look_once(&hearing.borrow(), &mut running);
             }
         };
         tokio::join!(first_answer, looking);
@@ -225,7 +227,8 @@ impl Central {
         }
     }
 
-    fn look_once(&self, presences: &Presences) {
+    /// `running` has the peers whose heartbeats were recent before Redis last went away.
+    fn look_once(&self, presences: &Presences, running: &mut HashSet<String>) {
         let shared = &self.0;
         let now = shared.driver.now().at;
         let peers = shared.driver.peers();
@@ -234,11 +237,15 @@ impl Central {
         if matches!(shared.when, When::Always { .. }) {
             return shared.alone.store(alone, Relaxed);
         }
-        // a peer that has yet to reconnect must not be taken for crashed
-        let unheard = self.has_just_returned(now).then_some(Decider::Nodes);
-        let said = |node: &str| match presences.others.get(node).filter(|(_, before)| *before < PRESENCE_BELIEVED) {
+        let recent = |node: &str| presences.others.get(node).filter(|(_, before)| *before < PRESENCE_BELIEVED);
+        if !self.has_just_returned(now) {
+            running.clear();
+        }
+        running.extend(presences.others.keys().filter(|node| recent(node).is_some()).cloned());
+        let said = |node: &str| match recent(node) {
             Some((word, _)) => Some(if word == BY_REDIS { Decider::Redis } else { Decider::Nodes }),
-            None => unheard,
+            // a peer that has yet to reconnect must not be taken for crashed
+            None => running.contains(node).then_some(Decider::Nodes),
         };
         let shares = peers.iter().any(|p| goes_on_without_store(p.state, said(&p.replica.node)));
         // Redis knows all that is used only if nobody grants without it

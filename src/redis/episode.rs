@@ -20,7 +20,7 @@ use super::script::Presences;
 /// includes these tokens, so they would count twice if it were compared.
 const CATCHING_UP: Nanos = Nanos::from_secs(3);
 /// A running peer has sent a heartbeat within this time after Redis is back.
-const RECONNECTED_WITHIN: Nanos = Nanos::from_secs(2);
+const RECONNECTED_WITHIN: Nanos = Nanos::from_secs(3);
 /// A peer reports a refund or a reset within this time.
 const REPORTED_WITHIN: Nanos = Nanos::from_millis(250);
 /// A request that Redis has carried out after a heartbeat may get its reply this long before the heartbeat does.

@@ -38,7 +38,7 @@ const CALLERS: usize = 3;
 const PAUSE: Duration = Duration::from_millis(2);
 /// Only the test's faults may make Redis late, because they hit all nodes at once. A node that alone has lost Redis and its
 /// peers exceeds the limit by its share, and on a busy machine that happens with the default of 20 ms.
-const TIMEOUT: &str = "timeout = \"200ms\"";
+const TIMEOUT: Duration = Duration::from_millis(200);
 /// The longest time for an answer: the daemon waits for Redis, and the machine may be busy.
 const PROMPT: Duration = Duration::from_secs(5);
 
@@ -97,7 +97,7 @@ async fn round(chance: &mut StdRng, relay: &Relay, redis: &mut Redis) -> String 
     }
     sleep(Duration::from_millis(chance.random_range(500..3000))).await;
     let fault = chance.random_range(0..5);
-    let lasts = Duration::from_millis(chance.random_range(100..1500));
+    let lasts = TIMEOUT + Duration::from_millis(chance.random_range(100..1500));
     let named = match fault {
         0 => {
             redis.kill().await;
@@ -189,7 +189,7 @@ async fn chaos(
         "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = {ROOMY}\n[[limit]]\nname = \"tight\"\nrate = \
          \"{TIGHT}/s\"\nburst = {TIGHT}\n[[limit]]\nname = \"quota\"\nalgorithm = \"{algorithm}\"\n\
          rate = \"{ROOMY}/365d\"\naccuracy = \"strict\"\n{}",
-        redis.section(TIMEOUT)
+        redis.section(&format!("timeout = \"{}ms\"", TIMEOUT.as_millis()))
     );
     let mut daemons = meet_behind(&mut relay, &NAMES, &limits).await;
     let granted = Arc::new(Granted::default());
