@@ -221,7 +221,9 @@ fn put_into_slice(shard: &mut Shard, key: KeyId, refund: &mut Refund, now: Now) 
     let entry = shard.at(index, now);
     // room beyond the counted tokens comes from grants that the refund's earlier nodes did not know of
     let room = entry.slice.capacity(&entry.rule) - entry.slice.level(&entry.rule, now);
-    count(shard, index, refund, (room - refund.unplaced).ceil(), now);
+    // at the end of the refund's way, used tokens that no slice had room for belong to a piece in transit
+    let most = if refund.hops == 0 { u64::MAX } else { (room - refund.unplaced).ceil() };
+    count(shard, index, refund, most, now);
     let entry = shard.at(index, now);
     let given = entry.slice.give_back(&entry.rule, now, refund.unplaced);
     refund.unplaced -= given;
