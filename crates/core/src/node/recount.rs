@@ -126,11 +126,12 @@ impl Cluster {
         Replication::has_sent_all(&self.peers, peer) && self.leases.has_sent_all(&self.peers, peer)
     }
 
-    /// Whether all members that can be reached have the counts and leases of this node.
+    /// Whether all members that can be reached have the counts and leases of this node. A peer that has just come up
+    /// is about to become a member, and may be the only one.
     fn may_leave(&self, now: Instant) -> bool {
         let peers = &self.peers;
         let mut awaited = peers.all().filter(|peer| peers.member(*peer).is_some() && peers.expects(*peer, now));
         peers.membership().table().is_none()
-            || awaited.all(|peer| self.has_sent_all(peer) && peers[peer].backlog() == 0)
+            || !peers.awaits_a_list(now) && awaited.all(|peer| self.has_sent_all(peer) && peers[peer].backlog() == 0)
     }
 }
