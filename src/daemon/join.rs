@@ -14,6 +14,8 @@ use crate::driver::Driver;
 
 /// How long a node without seeds waits for others to find it.
 const ALONE_MAX: Duration = Duration::from_secs(1);
+/// How long a majority of the last members waits for seeds that don't answer. One that runs answers within this time.
+const MAJORITY_WAIT: Duration = Duration::from_secs(3);
 /// How often to check whether the node may grant. A look costs more in a larger cluster, and is rarer there.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// How often to check whether peers refuse this node.
@@ -150,6 +152,9 @@ impl Join {
     fn patience(&self, others: SeedReach) -> Duration {
         let is_alone = self.driver.node().summary().members < 2;
         match others {
+            SeedReach::Missing if self.driver.node().has_met_enough(self.driver.now().at) => {
+                self.seeds_timeout.min(MAJORITY_WAIT)
+            }
             SeedReach::Missing => self.seeds_timeout,
             // a seed that has just been connected is not a member yet, and one that refuses may be repaired
             SeedReach::Connected | SeedReach::Refusing if is_alone => self.seeds_timeout,

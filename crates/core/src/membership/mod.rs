@@ -149,6 +149,11 @@ impl Membership {
         self.peers.len() + 1
     }
 
+    /// The node ids of the members, this node's first.
+    pub fn names(&self) -> Vec<Arc<str>> {
+        std::iter::once(&self.me).chain(self.peers.iter().map(|(node, _)| node)).cloned().collect()
+    }
+
     /// The other member with that node id and run number, if there is one.
     pub fn peer(&self, node: &str, place: &Place, run: u64) -> Option<&Peer> {
         self.peers.get_at(node, place).filter(|peer| peer.status.run == run)

@@ -1,5 +1,7 @@
 //! The parts of a node that deal with peers. They are behind one lock, which checks never take.
 
+use std::sync::Arc;
+
 use super::NodeConfig;
 use super::suspension::Suspensions;
 use crate::clock::Clock;
@@ -32,6 +34,8 @@ pub(super) struct Cluster {
     pub last_tick: Option<Now>,
     /// When the node last looked for borrowed shares to return.
     pub last_return: Instant,
+    /// The names of the members in the last snapshot, whether this process has restored it or written it.
+    pub saved_members: Vec<Arc<str>>,
 }
 
 impl Cluster {
@@ -52,6 +56,7 @@ impl Cluster {
             must_retry: false,
             last_tick: None,
             last_return: Instant::START,
+            saved_members: Vec::new(),
         }
     }
 

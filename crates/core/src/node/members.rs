@@ -51,6 +51,19 @@ impl Node {
         self.finish_call(cluster, now, outbox);
     }
 
+    /// Whether a starting node may stop waiting for nodes that don't answer. It may if the nodes that it hears are a
+    /// majority of the members in its snapshot. It also may if one of them has a newer snapshot, because that node then
+    /// waits for its majority.
+    #[must_use]
+    pub fn has_met_enough(&self, now: Instant) -> bool {
+        let cluster = self.lock();
+        let (peers, last) = (&cluster.peers, &cluster.saved_members);
+        let heard = peers.live_members(now).map(|(peer, _)| peers[peer].node()).chain([peers.me()]);
+        let returned = heard.filter(|node| last.iter().any(|name| **name == **node)).count();
+        let saved = peers.membership().status().saved;
+        2 * returned > last.len() || peers.live_members(now).any(|(_, member)| member.status.saved > saved)
+    }
+
     /// Sets whether `reason` holds. The node grants nothing while any reason does.
     pub fn set_suspended(&self, reason: Suspension, holds: bool, now: Now) {
         let mut cluster = self.lock();

@@ -1,6 +1,6 @@
 //! Saves the table to snapshots and restores it.
 //!
-//! A snapshot has the level of each key, the leases, and the [`Origin`] of the table. A single node continues from there.
+//! A snapshot has the level of each key, the leases, the members, and the [`Origin`] of the table. A single node continues from there.
 //! So does a node that begins a cluster. A node that joins one adds what the cluster lacks, see [`crate::replication`].
 
 use std::sync::Arc;
@@ -50,6 +50,8 @@ pub struct SavedParts<'a> {
     lease: Option<LeaseId>,
     /// How far the table has been searched for unsent counts, and how many restored parts with such counts were saved.
     unsent: (Cursor, usize),
+    /// Whether the part with the members has yet to come.
+    lacks_members: bool,
 }
 
 impl SavedParts<'_> {
@@ -66,7 +68,7 @@ impl SavedParts<'_> {
             if !self.node.table().save(&mut self.cursor, (KEYS_MAX, self.with_metered), now, |key, rule, used| {
                 part.add_key(key, rule, used)
             }) {
-                return self.next_leases(now).or_else(|| self.next_unsent(now));
+                return self.next_leases(now).or_else(|| self.next_unsent(now)).or_else(|| self.next_members(now));
             }
             if let Some(bytes) = part.with_keys(&self.node.replica) {
                 return Some(bytes);
@@ -99,6 +101,15 @@ impl SavedParts<'_> {
         *restored += 1;
         node.lock().replication.restored_unsent(*restored - 1)
     }
+
+    /// The members come last.
+    fn next_members(&mut self, now: Now) -> Option<Vec<u8>> {
+        std::mem::take(&mut self.lacks_members).then(|| {
+            let cluster = &mut *self.node.lock();
+            cluster.saved_members = cluster.peers.membership().names();
+            PartBuilder::new(now.wall).with_members(&cluster.saved_members)
+        })
+    }
 }
 
 impl Node {
@@ -122,13 +133,16 @@ impl Node {
         let mut cluster = self.lock();
         // a snapshot contains the slots that peers lack
         let may_be_unheard = self.summary().silent > 0 || Replication::may_be_outnumbered(&cluster.peers, now);
-        cluster.leases.take_changed() | self.table().take_changed(may_be_unheard)
+        let has_new_members =
+            self.limiter.is_clustered() && cluster.saved_members != cluster.peers.membership().names();
+        cluster.leases.take_changed() | self.table().take_changed(may_be_unheard) | has_new_members
     }
 
     /// Encodes the table for a snapshot.
     #[must_use]
     pub const fn saved_parts(&self) -> SavedParts<'_> {
-        SavedParts { node: self, cursor: Cursor::START, with_metered: true, lease: None, unsent: (Cursor::START, 0) }
+        let (cursor, lacks_members) = (Cursor::START, self.limiter.is_clustered());
+        SavedParts { node: self, cursor, with_metered: true, lease: None, unsent: (cursor, 0), lacks_members }
     }
 
     /// Restores the lineage of a snapshot that was begun when the wall clock showed `saved`. Must be called before the
@@ -152,6 +166,9 @@ impl Node {
             return Ok(restored);
         }
         cluster.replication.note_saved(&mut cluster.peers, part.wall);
+        if let Some(members) = part.members() {
+            cluster.saved_members = members;
+        }
         let catalog = Arc::clone(&self.table().catalog());
         let rules: Vec<_> =
             (0..part.rules.len().min(KEYS_MAX) as u16).map(|index| part.rule(index, &catalog)).collect();

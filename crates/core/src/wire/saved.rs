@@ -1,5 +1,5 @@
-//! The binary format of snapshots. A part of a snapshot holds some keys with their usage, some leases, or some counts
-//! that were not sent.
+//! The binary format of snapshots. A part of a snapshot holds some keys with their usage, some leases, some counts
+//! that were not sent, or the names of the cluster's members.
 
 use std::sync::Arc;
 
@@ -48,6 +48,12 @@ impl Part {
     /// The names and numbers in [`Self::replicas`], without the sources of rules.
     pub(crate) fn runs(&self) -> &[(String, u64)] {
         &self.replicas[..self.replicas.iter().take_while(|(text, _)| !text.starts_with(SOURCE_MARK)).count()]
+    }
+
+    /// The names of the cluster's members, if the part has nothing else. Older versions skip such a part.
+    pub(crate) fn members(&self) -> Option<Vec<Arc<str>>> {
+        let has_only_names = self.keys.is_empty() && self.rules.is_empty();
+        has_only_names.then(|| self.runs().iter().map(|(name, _)| name.as_str().into()).collect())
     }
 
     /// The rule with that index. `None` if there is none, or if it is invalid.
@@ -173,6 +179,12 @@ impl PartBuilder {
     pub fn with_keys(mut self, of: &ReplicaId) -> Option<Vec<u8>> {
         self.part.replicas.push((of.node.to_string(), of.incarnation));
         (!self.part.keys.is_empty()).then(|| encode_part(&self.finish()))
+    }
+
+    /// Encodes the names of the cluster's members, see [`Part::members`].
+    pub fn with_members(mut self, names: &[Arc<str>]) -> Vec<u8> {
+        self.part.replicas = names.iter().map(|name| (name.to_string(), 0)).collect();
+        encode_part(&self.part)
     }
 
     fn finish(mut self) -> Part {
