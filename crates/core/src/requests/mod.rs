@@ -132,12 +132,13 @@ impl Limiter {
     fn request_search(&self, entry: &mut Entry, need: Amount, now: Instant) {
         // A request may join a search that has asked for fewer tokens. A second round asks for the rest, unless a bucket
         // refills so fast that the refused request can retry sooner.
-        let may_repeat = entry.rule.is_slow() || entry.rule.algorithm().windowed();
+        let may_repeat =
+            entry.rule.is_slow() || entry.rule.algorithm().windowed() || policy::is_large(&entry.rule, need);
         let (key, search) = (entry.key, entry.search_mut());
         if search.is_incomplete() && !self.summary.get().is_recounting {
             search.forget_results();
         }
-        if !search.is_over(now) && search.request(need, may_repeat) {
+        if !search.is_over(now) && (search.request(need, may_repeat) || search.take_overdue(now)) {
             self.wanted.lock().push(key);
             self.has_wanted.store(true, Relaxed);
         }

@@ -31,13 +31,17 @@ impl<'a> Searcher<'a> {
         Self { peers, replication }
     }
 
-    /// Begins the searches that requests have asked for. Returns the keys for which there is no peer to ask.
+    /// Begins the searches that requests have asked for, or lets them go on without overdue responses. Returns the keys for which there is no peer to ask.
     pub fn begin_all(&mut self, limiter: &Limiter, small: &mut SmallLimits, now: Now) -> Vec<KeyId> {
         let (mut keys, partners) = (limiter.take_wanted(), self.peers.partners(now.at));
         keys.retain(|key| {
             let mut shard = limiter.table.lock(*key);
             let (portion, catalog) = (Arc::clone(shard.portion()), Arc::clone(shard.catalog()));
             let Some(entry) = shard.find(*key, now) else { return false };
+            if entry.search_mut().skip_responses() {
+                self.go_on(entry, now);
+                return entry.search().is_idle();
+            }
             small.notice(&entry.rule, &portion, &catalog, self.peers.membership_mut());
             entry.search_mut().begin(now.at);
             !self.ask_likely(entry, &portion, &partners, now) && !self.ask_some(entry, &partners, now)
@@ -76,9 +80,14 @@ impl<'a> Searcher<'a> {
     /// more peers.
     pub fn take_response(&mut self, entry: &mut Entry, is_useful: bool, left: Amount, now: Now) {
         let level = entry.levels(now).own;
-        if !entry.search_mut().take_response(is_useful, left) {
-            return;
+        if entry.search_mut().take_response(is_useful, left, level) {
+            self.go_on(entry, now);
         }
+    }
+
+    /// Ends a search that has found enough, or else asks more peers.
+    fn go_on(&mut self, entry: &mut Entry, now: Now) {
+        let level = entry.levels(now).own;
         if entry.search_mut().has_succeeded(level) {
             self.end(entry, self.peers.longest_trip(self.peers.all()), now.at);
         } else {
@@ -89,6 +98,7 @@ impl<'a> Searcher<'a> {
     /// Ends the entry's search if a peer has left it without a response for `stale_after`.
     pub fn time_out(&self, entry: &mut Entry, now: Instant) {
         if entry.search().waited(now).is_some_and(|waited| waited >= self.peers.pace().stale_after) {
+            entry.search_mut().abandon_responses();
             self.end(entry, Nanos::ZERO, now);
         }
     }
@@ -117,14 +127,19 @@ impl<'a> Searcher<'a> {
         // a silent member may hold tokens, and during a recount some tokens are in no slice
         let are_all = partners.len() + 1 == membership.members() && membership.is_settled();
         // the peers have sent their counts, so any tokens that are still left were in transit between other nodes
-        let has_missed = entry.rule.is_slow() && are_all && need > level.max(Amount::ZERO) && total.covers(need);
+        let has_missed =
+            is_level_reliable(entry, now.at) && are_all && need > level.max(Amount::ZERO) && total.covers(need);
         let (search, trip) = (entry.search_mut(), self.peers.longest_trip(partners.iter().copied()));
         search.note_available(partners.len(), are_all);
-        search.repeat_if_due(partners.len(), has_missed);
+        search.repeat_if_due(partners.len(), has_missed && !search.has_late_responses());
         let each = whole.as_f64() / (partners.len() + 1) as f64;
         let batch = search.batch(partners.len(), trip, ((need - level).as_f64() / each) as usize);
+        if batch == 0 && search.has_late_responses() && !partners.is_empty() {
+            search.await_late_responses();
+            return true;
+        }
         if batch == 0 {
-            search.note_failure(are_all.then_some(level));
+            search.note_failure(are_all.then_some(level), now.at);
             self.end(entry, trip, now.at);
             return false;
         }
@@ -143,7 +158,9 @@ impl<'a> Searcher<'a> {
         // the need includes a debt, unless refill covers it soon
         let held =
             if level < Amount::ZERO { (level + policy::soon(&entry.rule, share)).min(Amount::ZERO) } else { level };
-        let need = (entry.search().need() - held).max(Amount::ZERO);
+        // a peer keeps no tokens from a large request, so it must see the whole size of one that it has not helped
+        let insists = entry.search().has_repeated() && policy::is_large(&entry.rule, entry.search().need());
+        let need = (entry.search().need() - if insists { held.min(Amount::ZERO) } else { held }).max(Amount::ZERO);
         for peer in peers {
             // the peer must give under the plan that a request has just named
             if let Some(name) = entry.has(Flag::Renamed).then(|| entry.name()).flatten() {
@@ -151,7 +168,10 @@ impl<'a> Searcher<'a> {
             }
             self.peers[*peer].queue_for_key(entry.key, &entry.rule, KeyItem::Ask { demand, share, need });
         }
-        entry.search_mut().note_asked(peers.len(), are_likely);
+        // a waiting request is retried after that time from its arrival, which was a moment ago
+        let overdue =
+            policy::overdue_after(self.peers.longest_trip(peers.iter().copied())).since(Nanos::from_millis(1));
+        entry.search_mut().note_asked(peers.len(), are_likely, now.at.plus(overdue));
     }
 
     fn end(&self, entry: &mut Entry, trip: Nanos, now: Instant) {
@@ -159,4 +179,13 @@ impl<'a> Searcher<'a> {
         let longest = policy::longest_pause(&entry.rule, membership.members());
         entry.search_mut().end(now, trip, longest, !membership.is_settled());
     }
+}
+
+/// Whether a search should go on while the key's level has the tokens for it. Under a fast limit, the level of an
+/// overloaded key drifts above what the slices hold, because pieces in transit are not refilled. So only a large request
+/// relies on it there, and only if no search has failed lately.
+fn is_level_reliable(entry: &Entry, now: Instant) -> bool {
+    let (rule, search) = (&entry.rule, entry.search());
+    let is_calm = search.failed().is_none_or(|at| now.since(at) >= rule.window().max(Nanos::SECOND));
+    rule.is_slow() || is_calm && policy::is_large(rule, search.need())
 }

@@ -39,7 +39,7 @@ fn a_request_in_a_window_that_joins_a_prefetch_gets_a_second_round() {
             (limiter("1/s", true), &Arc::new(Rule::new("login", crate::limit::Origin::Inline, spec).unwrap()));
         let mut shard = limiter.table.lock(KeyId(1));
         let entry = shard.entry_for(KeyId(1), rule, at(0));
-        entry.search_mut().note_asked(1, false);
+        entry.search_mut().note_asked(1, false, crate::time::Instant::NEVER);
         limiter.request_search(entry, Amount::TOKEN, at(0).at);
         entry.search_mut().repeat_if_due(1, false);
         assert_eq!(entry.search().batch(1, Nanos::ZERO, 0), peers_left, "{algorithm:?}");

@@ -41,9 +41,22 @@ pub fn longest_pause(rule: &Rule, members: usize) -> Nanos {
     if is_small(rule, members) && !rule.algorithm().windowed() { next.min(PAUSE_MAX) } else { PAUSE_MAX }
 }
 
+/// The time after which a response is overdue, if its usual round trip is `trip`.
+#[must_use]
+pub fn overdue_after(trip: Nanos) -> Nanos {
+    trip.max(Nanos::from_millis(1)).times(4)
+}
+
 /// Whether the limit has fewer than two tokens for each node.
 fn is_small(rule: &Rule, members: usize) -> bool {
     rule.capacity() < 2 * members as u64
+}
+
+/// Whether a request needs so much of the limit that a few such requests use it up. A single one then looks like a high
+/// demand, and refill does not soon make up for tokens that a search has missed.
+#[must_use]
+pub fn is_large(rule: &Rule, need: Amount) -> bool {
+    need >= rule.whole().scaled(1, 4)
 }
 
 /// Whether a slice that holds `level` of `capacity` is about to be empty.
@@ -167,10 +180,10 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     // the demand has moved to the peer if it is beginning at the peer and has ended at this node
     let has_moved = ask.demand < own.ended / 4.0;
     let (demand, own_demand) = if has_moved { (own.ended, 0.0) } else { (demand, own.demand) };
-    // under a slow limit, keeping a token for an expected request would deny the request that the peer has now
+    // under a slow limit or for a large request, keeping a token for an expected request would deny the one that the peer has now
     // in a window, a fraction of a token never grows, so it is of no use to this node
     let is_fraction = rule.algorithm().windowed() && !level.covers(Amount::TOKEN);
-    let expected = if rule.is_slow() || is_fraction { 0.0 } else { own_demand };
+    let expected = if rule.is_slow() || is_fraction || is_large(rule, ask.need) { 0.0 } else { own_demand };
     // a small slice keeps its last token if a request is expected here before the next token arrives
     let capacity = part_of(rule.whole(), own.share);
     let next = rule.fill().time_for(capacity, Amount::TOKEN).min(own.trip.times(8));

@@ -28,13 +28,17 @@ pub struct Search {
     began: Instant,
     /// Peers asked so far; 0 if no search is running.
     asked: u16,
-    /// Responses that are still missing.
+    /// Responses that the search waits for before it asks further peers.
     open: u16,
+    /// When these responses are overdue.
+    overdue: Instant,
+    /// Other responses that are still missing, also from earlier searches. A search does not fail without them.
+    late: u16,
     /// How many peers could be asked when the last ones were chosen.
     available: u16,
     /// How many peers earlier searches have asked. The next search begins with the following peer.
     turn: u16,
-    /// Whether a search has been requested and has not begun.
+    /// Whether a search has been requested and has not begun, or has to go on without overdue responses.
     is_due: bool,
     /// Whether the search has so far asked only the likely holders of a small limit's tokens.
     is_narrow: bool,
@@ -53,6 +57,8 @@ pub struct Search {
     /// The larger result of the last two failed searches. Tokens that were in transit during one search have arrived by
     /// the next.
     held: Amount,
+    /// When a search for a request last failed.
+    failed: Option<Instant>,
     /// The earliest time of the next search.
     next: Instant,
     /// Whether the last search ended during a recount, when some tokens were in no slice.
@@ -82,6 +88,18 @@ impl Search {
         self.next
     }
 
+    /// When a search for a request last failed.
+    #[must_use]
+    pub const fn failed(&self) -> Option<Instant> {
+        self.failed
+    }
+
+    /// Whether the search has asked all peers more than once.
+    #[must_use]
+    pub const fn has_repeated(&self) -> bool {
+        self.repeats > 0
+    }
+
     /// Whether the last search ended during a recount, when some tokens were in no slice.
     #[must_use]
     pub const fn is_incomplete(&self) -> bool {
@@ -102,19 +120,57 @@ impl Search {
         self.asked == 0 && !std::mem::replace(&mut self.is_due, true)
     }
 
-    /// Notes that `peers` more peers have been asked. `is_narrow` says that only the likely holders of the tokens were
-    /// asked.
-    pub fn note_asked(&mut self, peers: usize, is_narrow: bool) {
+    /// Returns whether the search has to go on because responses are overdue. It says so only once for these responses.
+    pub fn take_overdue(&mut self, now: Instant) -> bool {
+        let is_overdue = self.open > 0 && now >= self.overdue && !self.is_due;
+        if is_overdue {
+            (self.overdue, self.is_due) = (Instant::NEVER, true);
+        }
+        is_overdue
+    }
+
+    /// Stops waiting for the missing responses. Returns false if the search waits for none.
+    pub const fn skip_responses(&mut self) -> bool {
+        let open = std::mem::replace(&mut self.open, 0);
+        (self.late, self.is_due) = (self.late.saturating_add(open), false);
+        open > 0
+    }
+
+    /// Whether responses are missing that the search has stopped waiting for.
+    #[must_use]
+    pub const fn has_late_responses(&self) -> bool {
+        self.late > 0
+    }
+
+    /// Waits for these responses after all, because no other peer is left.
+    pub const fn await_late_responses(&mut self) {
+        (self.open, self.late, self.overdue) = (self.late, 0, Instant::NEVER);
+    }
+
+    /// Gives up all missing responses, because they may never come.
+    pub const fn abandon_responses(&mut self) {
+        (self.open, self.late) = (0, 0);
+    }
+
+    /// Notes that `peers` more peers have been asked, whose responses are `overdue` at that instant. `is_narrow` says
+    /// that only the likely holders of the tokens were asked.
+    pub fn note_asked(&mut self, peers: usize, is_narrow: bool, overdue: Instant) {
         let batch = u16::try_from(peers).unwrap_or(u16::MAX);
+        self.overdue = overdue;
         (self.asked, self.open, self.is_narrow) = (self.asked.saturating_add(batch), batch, is_narrow && batch > 0);
     }
 
-    /// Takes in a response of a peer that still holds `left`. Returns whether all peers that were asked have responded.
-    pub fn take_response(&mut self, is_useful: bool, left: Amount) -> bool {
-        self.open = self.open.saturating_sub(1);
+    /// Takes in a response of a peer that still holds `left`. Returns whether the search has to wait no longer,
+    /// because all peers have responded, or because this node's `level` is enough for the waiting requests.
+    pub fn take_response(&mut self, is_useful: bool, left: Amount, level: Amount) -> bool {
+        if self.open == 0 {
+            self.late = self.late.saturating_sub(1);
+            return false;
+        }
+        self.open -= 1;
         self.found |= is_useful;
         self.left += left;
-        self.open == 0 && self.asked > 0
+        self.open == 0 || self.found && self.need > Amount::ZERO && level.covers(self.need)
     }
 
     /// Returns whether the responses have brought enough, now that this node holds `level`. If not, and only the likely
@@ -154,7 +210,8 @@ impl Search {
 
     /// Notes what all nodes hold, after the last peer has responded. `level` is what this node holds, or `None` if some
     /// members could not be asked.
-    pub fn note_failure(&mut self, level: Option<Amount>) {
+    pub fn note_failure(&mut self, level: Option<Amount>, now: Instant) {
+        self.failed = (self.need > Amount::ZERO).then_some(now).or(self.failed);
         let seen = level.map_or(Amount::MAX, |level| level + self.left);
         self.held = self.seen.replace(seen).map_or(Amount::MAX, |before| before.max(seen));
     }
@@ -225,7 +282,7 @@ impl Search {
     /// Forgets what earlier searches have found, so that the next one may begin at once.
     pub fn forget_results(&mut self) {
         (self.next, self.pause, self.seen) = (Instant::START, Nanos::ZERO, None);
-        (self.lacked, self.is_incomplete) = (false, false);
+        (self.lacked, self.is_incomplete, self.late) = (false, false, 0);
     }
 
     /// Ends the search. The pause until the next one grows with each failure, up to `longest`.
@@ -240,7 +297,7 @@ impl Search {
         };
         // `next` must lie after `now`, or a node without peers to ask would search forever
         self.next = now.plus(if self.found { trip.max(TRIP_MIN) } else { self.pause });
-        self.turn = self.turn.wrapping_add(self.asked);
+        (self.turn, self.late) = (self.turn.wrapping_add(self.asked), self.late.saturating_add(self.open));
         (self.asked, self.open, self.need, self.found) = (0, 0, Amount::ZERO, false);
     }
 }
@@ -256,8 +313,8 @@ mod tests {
         search.begin(Instant::START);
         for expected in [1, 2, 4, 2] {
             assert_eq!(search.batch(9, trip, 0), expected);
-            search.note_asked(expected, false);
-            let last = (0..expected).position(|_| search.take_response(false, Amount::ZERO));
+            search.note_asked(expected, false, Instant::NEVER);
+            let last = (0..expected).position(|_| search.take_response(false, Amount::ZERO, Amount::ZERO));
             assert!(last == Some(expected - 1) && !search.has_succeeded(Amount::ZERO));
         }
         assert_eq!(search.batch(9, trip, 0), 0);
