@@ -10,6 +10,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::problem::{Kind, Problem};
 use super::request::{CheckRequest, Mode};
 use super::server::cork::Eof;
+use super::unavailable::require_decision;
 use super::{Api, Readiness};
 use crate::driver::{BatchError, Held, worth_holding};
 
@@ -47,7 +48,7 @@ impl Api {
             }
             FirstResult::Open(_slot, decided) => self.check_open(check, wait, decided, eof).await,
         };
-        outcome.map(|decision| self.driver.conclude(&check, decision)).map_err(|e| self.problem(&e))
+        require_decision(self.driver.conclude(&check, outcome.map_err(|e| self.problem(&e))?))
     }
 
     /// Like [`Self::check`], but counts no refusal toward a ban. `decided` is this node's decision, if it has made one.
@@ -150,14 +151,15 @@ impl Api {
     pub(super) fn begin(&self, wanted: &CheckRequest<'_>) -> Result<FirstResult, Problem> {
         self.refuse_if_draining()?;
         let decided = if self.driver.decides_alone() { Some(self.decide(wanted)?) } else { None };
-        let conclude = |decision| FirstResult::Decided(self.driver.conclude(&wanted.check(), decision));
+        let conclude =
+            |decision| require_decision(self.driver.conclude(&wanted.check(), decision)).map(FirstResult::Decided);
         match decided {
-            Some(decision) if !worth_holding(&decision, wanted.wait) => Ok(conclude(decision)),
+            Some(decision) if !worth_holding(&decision, wanted.wait) => conclude(decision),
             // the driver bounds the requests that wait for tokens
             _ if decided.is_some() || wanted.wait > Nanos::ZERO => Ok(FirstResult::Open(None, decided)),
             _ => match self.slot() {
                 Some(slot) => Ok(FirstResult::Open(Some(slot), None)),
-                None => self.decide(wanted).map(conclude),
+                None => self.decide(wanted).and_then(conclude),
             },
         }
     }

@@ -9,6 +9,7 @@ mod request;
 mod resp;
 mod secret_keys;
 mod server;
+mod unavailable;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -87,7 +87,11 @@ impl Seat<'_> {
     /// Names the bound as the reason of a refusal, if the request was to wait longer than it might.
     pub fn explain(&self, decision: Decision) -> Decision {
         let is_cut = (self.wait < self.asked || !self.may_wait()) && hold_time(&decision, self.asked) > Nanos::ZERO;
-        if is_cut && !decision.allowed { Decision { reason: Some(Reason::QueueFull), ..decision } } else { decision }
+        if is_cut && !decision.allowed && !decision.is_unavailable() {
+            Decision { reason: Some(Reason::QueueFull), ..decision }
+        } else {
+            decision
+        }
     }
 }
 

@@ -157,6 +157,10 @@ fn limits(sample: &Sample<'_>) {
         "spillgate_checks_total",
         "Checks by outcome: allowed, would_deny (a dry run), or the refusal reason"
     );
+    describe_counter!(
+        "spillgate_unavailable_total",
+        "Checks and leases that the node could not decide, for lack of a share"
+    );
     describe_counter!("spillgate_unconfirmed_denials_total", "Checks denied only because peers did not answer in time");
     describe_gauge!(
         "spillgate_overshoot_tokens",
@@ -183,6 +187,7 @@ fn limits(sample: &Sample<'_>) {
         let labels = || vec![Label::new("limit", limit.clone())];
         let unconfirmed = tally.denied[Reason::Unconfirmed as usize];
         counter!("spillgate_unconfirmed_denials_total", labels()).absolute(unconfirmed);
+        counter!("spillgate_unavailable_total", labels()).absolute(tally.unavailable);
         gauge!("spillgate_overshoot_tokens", labels()).set(tally.overshoot);
         // NaN: limits that callers define have no common bound
         if !bound.is_nan() {

@@ -182,10 +182,13 @@ pub enum Reason {
     /// The request could not wait, because too many requests wait already. Only a node's driver gives this reason.
     /// The tallies have the reason for which the request would have waited.
     QueueFull,
+    /// The node can't decide, because it has no share and could not borrow. This is no denial: the caller's choice for
+    /// outages applies.
+    Unavailable,
 }
 
 impl Reason {
-    /// Every reason that the tallies count, in the order of its discriminant.
+    /// Every reason for which the tallies count denials, in the order of its discriminant.
     pub const ALL: [Self; 5] = [Self::OverLimit, Self::Unconfirmed, Self::Partition, Self::TooLarge, Self::Banned];
 
     /// The name in answers and metrics.
@@ -198,7 +201,15 @@ impl Reason {
             Self::TooLarge => "too_large",
             Self::Banned => "banned",
             Self::QueueFull => "queue_full",
+            Self::Unavailable => "unavailable",
         }
+    }
+
+    /// Whether the next message from a peer may change the decision, so that the request waits for `confirm_wait`.
+    #[must_use]
+    #[inline]
+    pub const fn awaits_peers(self) -> bool {
+        matches!(self, Self::Unconfirmed | Self::Unavailable)
     }
 }
 
@@ -229,6 +240,21 @@ pub struct Decision {
     pub delay: Nanos,
     /// How long the request may wait for tokens from peers. Zero unless waiting can help.
     pub confirm_wait: Nanos,
+}
+
+impl Decision {
+    /// Whether the request is neither allowed nor denied, see [`Reason::Unavailable`].
+    #[must_use]
+    #[inline]
+    pub const fn is_unavailable(&self) -> bool {
+        !self.allowed && matches!(self.reason, Some(Reason::Unavailable))
+    }
+
+    /// See [`Reason::awaits_peers`].
+    #[inline]
+    pub(crate) fn awaits_peers(&self) -> bool {
+        self.reason.is_some_and(Reason::awaits_peers)
+    }
 }
 
 /// The result of a refund.

@@ -1,11 +1,13 @@
 //! How long a refused request may wait, and when it is tried again.
 
 use crate::decision::{Decision, Reason};
+use crate::slice::policy::overdue_after;
 use crate::time::{Instant, Nanos};
 
 /// The shortest time until a retry, unless tokens arrive.
 pub(crate) const SOONEST: Nanos = Nanos(100_000);
-/// A request that waits for peers is retried after a round trip, clamped to these bounds.
+/// A request that waits for peers is retried after a round trip, clamped to these bounds. If round trips are much
+/// shorter, it is retried when a response is overdue, so that its search asks the next peer.
 const LOOK_AGAIN: (Nanos, Nanos) = (Nanos::from_millis(20), Nanos::from_millis(200));
 
 /// How long a refused request may wait in total, if its caller is willing to wait for `wait`.
@@ -14,8 +16,8 @@ pub fn hold_time(decision: &Decision, wait: Nanos) -> Nanos {
     match decision.reason {
         Some(Reason::TooLarge | Reason::Banned | Reason::QueueFull) | None => Nanos::ZERO,
         // a dry run reports what an enforced limit would do, so it also waits for peers
-        Some(Reason::Unconfirmed) if decision.allowed => decision.confirm_wait,
-        Some(Reason::Unconfirmed) => wait.max(decision.confirm_wait),
+        Some(Reason::Unconfirmed | Reason::Unavailable) if decision.allowed => decision.confirm_wait,
+        Some(Reason::Unconfirmed | Reason::Unavailable) => wait.max(decision.confirm_wait),
         Some(Reason::OverLimit | Reason::Partition) if decision.allowed => Nanos::ZERO,
         Some(Reason::OverLimit | Reason::Partition) => wait,
     }
@@ -26,7 +28,7 @@ pub fn hold_time(decision: &Decision, wait: Nanos) -> Nanos {
 pub(crate) fn awaited(decisions: &[Decision]) -> impl Iterator<Item = &Decision> {
     let is_granted = decisions.iter().all(|d| d.allowed);
     decisions.iter().filter(move |d| match is_granted {
-        true => d.reason == Some(Reason::Unconfirmed),
+        true => d.awaits_peers(),
         false => !d.allowed && d.reason.is_some(),
     })
 }
@@ -39,7 +41,8 @@ pub fn next(refused: &[Decision], start: Instant, wait: Nanos, now: Instant) -> 
     let again = awaited(refused).map(|d| match d.reason {
         Some(Reason::OverLimit) => now.plus(d.retry_after.max(SOONEST)),
         // a response from a peer triggers a retry at once
-        _ => now.plus(d.retry_after.clamp(LOOK_AGAIN.0, LOOK_AGAIN.1)),
+        Some(Reason::Partition) => now.plus(d.retry_after.clamp(LOOK_AGAIN.0, LOOK_AGAIN.1)),
+        _ => now.plus(d.retry_after.clamp(LOOK_AGAIN.0, LOOK_AGAIN.1).min(overdue_after(d.retry_after))),
     });
     let again = again.max();
     (until > now).then(|| again.map_or(until, |again| again.min(until)))

@@ -48,11 +48,13 @@ pub enum Reason {
     Unreachable,
     /// The client got no answer: no node accepted the request, or the node ended or was paused for too long.
     Unanswered,
+    /// The node has said that it can't decide. That is no denial: the client's choice for outages applies.
+    Unavailable,
 }
 
 impl Reason {
     /// Every reason.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Granted,
         Self::OverLimit,
         Self::Unconfirmed,
@@ -60,6 +62,7 @@ impl Reason {
         Self::TooLarge,
         Self::Unreachable,
         Self::Unanswered,
+        Self::Unavailable,
     ];
 
     /// The name in reports and traces.
@@ -73,6 +76,7 @@ impl Reason {
             Self::TooLarge => "too_large",
             Self::Unreachable => "unreachable",
             Self::Unanswered => "unanswered",
+            Self::Unavailable => "unavailable",
         }
     }
 }
@@ -323,6 +327,13 @@ pub enum Observation<'a> {
         node: Endpoint,
         /// `None` if the node does not serve.
         reach: Option<Reach>,
+    },
+    /// A node has refused a request, and has had no share of its own since the request arrived.
+    RefusedWithoutShare {
+        /// The refusal.
+        decided: &'a Decided,
+        /// Whether the node has been ready at some time since the request arrived.
+        was_ready: bool,
     },
     /// Grants that have died with a node, because no survivor had their counts.
     Forgotten {

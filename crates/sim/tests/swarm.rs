@@ -8,7 +8,7 @@ use spillgate_sim::scenario::Scenario;
 
 /// For each checker and rule, the least percentages of the runs, the time and the cases that it judges in the first
 /// seeds. A floor is a little below what was measured. Raise it when a checker judges more.
-const FLOORS: [(&str, &str, [f64; 3]); 15] = [
+const FLOORS: [(&str, &str, [f64; 3]); 16] = [
     ("promise", "a limit holds", [100.0, 40.0, 100.0]),
     ("live-bound", "a stated bound holds", [93.0, 32.0, 92.0]),
     ("ledger", "shares fit into the whole", [100.0, 95.0, 96.0]),
@@ -23,6 +23,7 @@ const FLOORS: [(&str, &str, [f64; 3]); 15] = [
     ("available", "a ready node has a share", [84.0, 51.0, 58.0]),
     ("available", "a majority holds half", [84.0, 42.0, 51.0]),
     ("available", "all shares come back", [82.0, 38.0, 47.0]),
+    ("own-trouble", "a denial has a cause", [0.0, 0.0, 100.0]),
     ("memory", "keys fit into the table", [100.0, 98.0, 100.0]),
     ("same-records", "all have the same records", [24.0, 6.0, 20.0]),
 ];

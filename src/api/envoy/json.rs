@@ -60,7 +60,7 @@ struct OverrideJson {
 /// Answers `POST /json`, with status 429 if the request is over its limit.
 ///
 /// # Errors
-/// The body is not a valid request, or the node is draining.
+/// The body is not a valid request, or the node is unavailable.
 pub async fn answer(api: &Api, body: &[u8]) -> Result<Response<Body>, Problem> {
     api.refuse_if_draining()?;
     let request = serde_json::from_slice(body).map_err(|error| error.to_string()).and_then(request);

@@ -20,6 +20,7 @@ use self::message::{
 };
 use super::Api;
 use super::request::{CHECKS_MAX, Mode};
+use super::unavailable::unavailable;
 use crate::gateways::EnvoyHeaders;
 
 /// Decides a request with all its descriptors. If one of them refuses it, the others are not charged.
@@ -35,12 +36,16 @@ pub async fn should_rate_limit(api: &Api, request: RateLimitRequest) -> Result<R
     let gateways = api.control.gateways();
     let asked = find(api, &gateways.domains, &request)?;
     let mut decisions = decide(api, &asked).await?;
+    let is_undecided = allow_undecided(&mut decisions);
     let finish = |(asked, decision): (_, &mut Option<Decision>)| {
         let period = decision.as_mut().map(|decision| end_with_window(api, asked, decision));
         status(asked, decision.as_ref().zip(period))
     };
     let statuses: Vec<_> = asked.iter().zip(&mut decisions).map(finish).collect();
     let is_over = is_over(&asked, &statuses) && !gateways.shadow_mode;
+    if is_undecided && !is_over && !gateways.shadow_mode {
+        return Err(of_problem(unavailable()));
+    }
     let headers = match gateways.headers {
         EnvoyHeaders::Policy if !gateways.shadow_mode => headers::policy(api, &asked, &decisions, is_over),
         EnvoyHeaders::Numbers => headers::numbers(&statuses, is_over),
@@ -51,6 +56,15 @@ pub async fn should_rate_limit(api: &Api, request: RateLimitRequest) -> Result<R
         response_headers_to_add: headers,
         statuses,
     })
+}
+
+/// Keeps the descriptors that the node could not decide from being over their limits. Returns whether there are any.
+fn allow_undecided(decisions: &mut [Option<Decision>]) -> bool {
+    let mut has_any = false;
+    for decision in decisions.iter_mut().flatten().filter(|decision| decision.is_unavailable()) {
+        (decision.allowed, decision.reason, has_any) = (true, None, true);
+    }
+    has_any
 }
 
 /// Lets what can never be granted be repeated when the window ends, as envoyproxy/ratelimit does. Envoy has no way to

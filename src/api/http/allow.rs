@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use axum::http::header::RETRY_AFTER;
 use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use bytes::Bytes;
-use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
+use spillgate_core::decision::{Check, LimitRef};
 use spillgate_core::records::{self, Subject};
 use spillgate_core::time::Nanos;
 
@@ -17,6 +17,7 @@ use crate::api::problem::Problem;
 use crate::api::request::{CheckRequest, Limit, Mode};
 use crate::api::server::listen::Remote;
 use crate::api::server::rights::Need;
+use crate::api::unavailable::require_decisions;
 use crate::api::{Api, Readiness};
 use crate::gateways::{Forwarded, GatewayRule, Listed, RuleLimit, UNKNOWN_ADDRESS, Unavailable};
 
@@ -114,8 +115,7 @@ fn limit_of<'r>(api: &Api, counted: &'r RuleLimit, client: &Forwarded<'_>) -> Li
 
 async fn decide(api: &Api, rule: &GatewayRule, wanted: &[CheckRequest<'_>]) -> Response<Bytes> {
     let readiness = api.control.readiness();
-    // a joining node knows only its own counts; that is enough to allow a request, unless the rule denies it when in
-    // doubt
+    // a node that waits for Redis can grant, but knows only its own counts
     if readiness == Readiness::Draining || readiness == Readiness::Joining && rule.unavailable == Unavailable::Deny {
         return undecided(rule);
     }
@@ -125,23 +125,18 @@ async fn decide(api: &Api, rule: &GatewayRule, wanted: &[CheckRequest<'_>]) -> R
         [one] => api.check(one, None).await.ok().map(|decision| vec![decision]),
         _ => api.checks(&checks, Mode::All, |_| Nanos::ZERO, None).await.ok(),
     };
-    // the limit has been deleted, or the node has begun to drain
-    let Some(decisions) = decisions else { return undecided(rule) };
-    let allowed = decisions.iter().all(|decision| decision.allowed);
-    if !allowed && readiness == Readiness::Joining && !decisions.iter().any(is_over_limit) {
+    // the limit has been deleted, or the node is unavailable
+    let Some(mut decisions) = decisions else { return undecided(rule) };
+    if require_decisions(&mut decisions, Mode::All).is_err() {
         return undecided(rule);
     }
+    let allowed = decisions.iter().all(|decision| decision.allowed);
     let mut response = with_status(if allowed { StatusCode::OK } else { denied(rule) });
     let answers = checks.iter().zip(&decisions);
     let answers: Vec<_> =
         answers.map(|(check, decision)| Answer { limit: check.limit, key: check.key, decision }).collect();
     answer::describe_all(response.headers_mut(), &answers, Mode::All, |limit: LimitRef<'_>| api.is_windowed(limit));
     response
-}
-
-/// Whether this node's own counts are enough for a denial, whatever other nodes have counted.
-fn is_over_limit(decision: &Decision) -> bool {
-    matches!(decision.reason, Some(Reason::OverLimit | Reason::TooLarge | Reason::Banned))
 }
 
 fn denied(rule: &GatewayRule) -> StatusCode {

@@ -16,6 +16,7 @@ use crate::api::problem::Problem;
 use crate::api::request::{self, CheckRequest, Target};
 use crate::api::server::body;
 use crate::api::server::cork::Eof;
+use crate::api::unavailable::require_decisions;
 use crate::responses::{self, Refunded};
 
 /// The decisions of a batch, in the order of its checks.
@@ -59,7 +60,8 @@ pub async fn many(api: &Api, body: &[u8], eof: Option<&Eof>) -> Result<Response<
     api.refuse_if_draining()?;
     let wait = |i: usize| batch.checks[i].wait;
     let asked: Vec<_> = batch.checks.iter().map(CheckRequest::check).collect();
-    let decisions = api.checks(&asked, batch.mode, wait, eof).await.map_err(|e| api.problem_of_item(&e))?;
+    let mut decisions = api.checks(&asked, batch.mode, wait, eof).await.map_err(|e| api.problem_of_item(&e))?;
+    require_decisions(&mut decisions, batch.mode)?;
     let answers = asked.iter().zip(&decisions);
     let answers: Vec<_> =
         answers.map(|(asked, decision)| Answer { limit: asked.limit, key: asked.key, decision }).collect();

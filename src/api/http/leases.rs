@@ -18,6 +18,7 @@ use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, checked_key, shorten};
 use crate::api::server::body;
 use crate::api::server::cork::Eof;
+use crate::api::unavailable::require_decision;
 use crate::responses::{Decision, Lease, Leases};
 use crate::schemas;
 
@@ -87,6 +88,7 @@ pub async fn take(api: &Api, body: &[u8], eof: Option<&Eof>) -> Answered {
     if is_patient {
         api.driver.count_if_banned(&request.check, &decision);
     }
+    let decision = require_decision(decision)?;
     api.refuse_too_large(request.check.limit, &decision)?;
     let lease = api.driver.node().lease(request.terms.id, api.driver.now()).filter(|_| decision.allowed);
     let answer = Answer { limit: request.check.limit, key: &wanted.key, decision: &decision };

@@ -19,6 +19,7 @@ use crate::api::Api;
 use crate::api::decide::retry_after;
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{CheckRequest, Limit, WAIT_MS_MAX};
+use crate::api::unavailable::unavailable;
 
 /// The most rules of callers that are kept for all connections. A program usually has a handful.
 const RULES_MAX: usize = 1024;
@@ -252,6 +253,7 @@ pub fn answer(
 ) {
     match (form, decided) {
         (_, Err(problem)) => error(problem, reply),
+        (_, Ok(decision)) if decision.is_unavailable() => error(&unavailable(), reply),
         (Form::Cell, Ok(decision)) => cell(decision, reply),
         (Form::Crab, Ok(decision)) => crab(decision, reply),
         (Form::Increx, Ok(decision)) => increx::answer(decision, reply),
@@ -290,6 +292,7 @@ pub async fn charge(api: &Api, [limit, key, cost]: [&[u8]; 3], options: &[&[u8]]
 pub fn error(problem: &Problem, reply: &mut Reply<'_>) {
     let code = match problem.kind {
         Kind::Draining => "DRAINING",
+        Kind::Unavailable => "UNAVAILABLE",
         _ => "ERR",
     };
     reply.error(code, &problem.detail);

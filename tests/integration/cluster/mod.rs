@@ -11,3 +11,4 @@ pub mod outdated;
 pub mod overload;
 mod persistence;
 mod returning;
+mod unavailable;

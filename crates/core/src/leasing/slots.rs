@@ -125,12 +125,15 @@ pub fn rounding(summary: ClusterSummary) -> Amount {
 /// Whether a request for `cost` tokens is granted.
 fn verdict(rule: &Rule, levels: Levels, cost: u64, ahead: Ahead, summary: ClusterSummary) -> Result<(), Reason> {
     let (need, on_partition) = (Amount::tokens(cost), rule.spec().on_partition);
-    if !summary.may_grant() || summary.silent > 0 && on_partition == OnPartition::Deny {
-        return Err(if summary.silent > 0 { Reason::Partition } else { Reason::Unconfirmed });
+    if summary.silent > 0 && on_partition == OnPartition::Deny {
+        return Err(Reason::Partition);
     }
     let left = levels.own + rounding(summary) - need;
-    if ahead.here == 0 && levels.total.covers(need) && left >= Amount::ZERO {
+    if summary.may_grant() && ahead.here == 0 && levels.total.covers(need) && left >= Amount::ZERO {
         return Ok(());
+    }
+    if !summary.is_ready() && levels.total.covers(need) {
+        return Err(Reason::Unavailable);
     }
     if !levels.total.covers(need + Amount::tokens(ahead.here + ahead.elsewhere)) {
         return Err(Reason::OverLimit);
@@ -138,7 +141,7 @@ fn verdict(rule: &Rule, levels: Levels, cost: u64, ahead: Ahead, summary: Cluste
     // after this time, the responding peers have given what they can, so the missing tokens are at silent peers
     let patience = CONFIRM_WAIT_DEFAULT.plus(Nanos::from_millis(2 * u64::from(summary.trip_ms)));
     if summary.silent == 0 || ahead.here > 0 || ahead.waited < patience.min(rule.spec().confirm_wait) {
-        return Err(Reason::Unconfirmed);
+        return Err(if summary.has_share { Reason::Unconfirmed } else { Reason::Unavailable });
     }
     let may_overdraw = summary.has_share && left >= -overdraft(rule, summary.members);
     let continues = summary.has_dead && on_partition == OnPartition::Continue;

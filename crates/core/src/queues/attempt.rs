@@ -109,7 +109,7 @@ impl Queues {
 /// Whether a request that waits aside may wait no longer and its last decision still holds, because no tokens can have
 /// arrived since.
 fn is_settled(waiter: &Waiter, now: Instant) -> bool {
-    let is_over = |d: &Decision| d.reason != Some(Reason::Unconfirmed) && waiter.tried.plus(d.retry_after) > now;
+    let is_over = |d: &Decision| !d.awaits_peers() && waiter.tried.plus(d.retry_after) > now;
     waiter.places.is_empty()
         && waiter.terms.is_none()
         && waiter.next(now).is_none()

@@ -34,7 +34,8 @@ impl Planned {
 
     /// Whether the check is refused, and no tokens from peers can change that.
     const fn is_ruled_out(&self) -> bool {
-        !self.is_allowed() && !matches!(self, Self::Entry { plan: Plan { result: Err(Reason::Unconfirmed), .. }, .. })
+        !self.is_allowed()
+            && !matches!(self, Self::Entry { plan: Plan { result: Err(reason), .. }, .. } if reason.awaits_peers())
     }
 }
 
@@ -67,7 +68,7 @@ impl Limiter {
         self.validate(checks)?;
         if !before.is_empty() && before.iter().all(|decision| decision.allowed) {
             let again = |(i, (check, decision)): (usize, (_, &Decision))| match decision.reason {
-                Some(Reason::Unconfirmed) => {
+                Some(reason) if reason.awaits_peers() => {
                     self.check(check, now, Attempt::Again(decision.reason)).map_err(|e| (i, e))
                 }
                 _ => Ok(*decision),

@@ -176,7 +176,7 @@ impl Limiter {
         let entry = shard.preview(id, rule, check.key, now).or_else(|| absent(shard))?;
         let levels = entry.levels(now);
         let reason = decide(&entry, levels, cost, reserved, now, summary).err();
-        if cost > 0 && matches!(reason, None | Some(Reason::Unconfirmed)) {
+        if cost > 0 && reason.is_none_or(Reason::awaits_peers) {
             return None;
         }
         let decision = self.decided(&entry, levels, Outcome { cost, reserved, reason }, now, summary);
@@ -201,7 +201,7 @@ impl Limiter {
             entry.slice.demand.add(now.at, cost);
         }
         let delay = if reason.is_none() && cost > 0 { delay(entry, before) } else { Nanos::ZERO };
-        if reason == Some(Reason::Unconfirmed) && plan.ahead == 0 && summary.may_grant() && !summary.is_closed {
+        if reason.is_some_and(Reason::awaits_peers) && plan.ahead == 0 && summary.may_grant() && !summary.is_closed {
             self.request_search(entry, entry.needed(Amount::tokens(cost + plan.earlier), reserved), now.at);
         } else if reason.is_none() && cost > 0 && summary.members > 1 && entry.rule.is_sliced() {
             let demand = || entry.slice.demand.rate(now.at);

@@ -39,13 +39,16 @@ pub(super) fn decide(
     if rule.can_never_grant(cost, reserved) {
         return Err(Reason::TooLarge);
     }
-    if !summary.may_grant() || summary.silent > 0 && rule.spec().on_partition == OnPartition::Deny {
-        return Err(if summary.silent > 0 { Reason::Partition } else { Reason::Unconfirmed });
+    if summary.silent > 0 && rule.spec().on_partition == OnPartition::Deny {
+        return Err(Reason::Partition);
     }
     // the slice holds back only its own part of the reserve, and other priorities may have taken the rest at other
     // nodes
     if entry.is_used_up(levels, need, now) || reserved > 0 && !levels.total.covers(need + Amount::tokens(reserved)) {
         return Err(Reason::OverLimit);
+    }
+    if !summary.may_grant() {
+        return Err(Reason::Unavailable);
     }
     let amount = entry.needed(need, reserved);
     let own = match entry.stored() {
@@ -100,13 +103,18 @@ fn decide_beyond_slice(
     let waited = search.waited(now.at).is_some_and(|waited| waited >= rule.spec().confirm_wait);
     // a peer that may have tokens does not respond
     let is_unanswered = waited || is_over && summary.silent > 0;
-    if is_unanswered && summary.has_share && levels.own - amount >= -overdraft(rule, levels, summary) {
+    // A guest would have to ask its peers even for a key's first request. It overdraws instead, if tokens are left.
+    let is_left = levels.total.covers(amount);
+    let may_overdraw = if summary.has_share { is_unanswered } else { is_left && summary.has_lender && !is_over };
+    if may_overdraw && levels.own - amount >= -overdraft(rule, levels, summary) {
         return Ok(need);
     }
     Err(match is_over {
+        _ if !summary.is_ready() => Reason::Unavailable,
         true if summary.silent > 0 => Reason::Partition,
         // during a recount, tokens may be in no slice
         true if !summary.is_recounting || !levels.total.covers(need) => Reason::OverLimit,
+        _ if is_left && !summary.has_share => Reason::Unavailable,
         _ => Reason::Unconfirmed,
     })
 }
@@ -122,7 +130,7 @@ pub(super) fn decide_behind(
     result: Result<Amount, Reason>,
 ) -> Result<Amount, Reason> {
     let (rule, all) = (&entry.rule, Amount::tokens(cost.saturating_add(ahead)));
-    let is_final = cost == 0 || matches!(result, Err(Reason::TooLarge | Reason::Partition));
+    let is_final = cost == 0 || matches!(result, Err(Reason::TooLarge | Reason::Partition | Reason::Unavailable));
     if is_final || levels.own.covers(entry.needed(all, reserved)) {
         return result;
     }

@@ -100,7 +100,7 @@ impl Limiter {
             retry_after,
             reset_after,
             delay: Nanos::ZERO,
-            confirm_wait: if reason == Some(Reason::Unconfirmed) { rule.spec().confirm_wait } else { Nanos::ZERO },
+            confirm_wait: if reason.is_some_and(Reason::awaits_peers) { rule.spec().confirm_wait } else { Nanos::ZERO },
         }
     }
 
@@ -109,7 +109,7 @@ impl Limiter {
     fn retry_after(&self, entry: &Entry, outcome: Outcome, now: Now, summary: ClusterSummary) -> Nanos {
         match outcome.reason {
             Some(Reason::TooLarge) => Nanos::MAX,
-            Some(Reason::Unconfirmed) => {
+            Some(Reason::Unconfirmed | Reason::Unavailable) => {
                 // a peer that has been silent for some time is expected to stay silent for as long again
                 let waited = entry.search().waited(now.at).unwrap_or_default();
                 Nanos::from_millis(summary.trip_ms.max(1).into()).max(waited)

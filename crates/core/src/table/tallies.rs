@@ -14,6 +14,8 @@ pub struct Tally {
     pub denied: [u64; Reason::ALL.len()],
     /// Requests that a dry run would have denied.
     pub would_deny: u64,
+    /// Requests that the node could not decide, see [`Reason::Unavailable`].
+    pub unavailable: u64,
     /// The deepest debt observed, in tokens beyond the limit.
     pub overshoot: f64,
     /// Keys in the table; only filled in by `Node::tallies`.
@@ -26,6 +28,7 @@ impl Tally {
         self.allowed += other.allowed;
         self.granted = self.granted.saturating_add(other.granted);
         self.would_deny += other.would_deny;
+        self.unavailable += other.unavailable;
         self.overshoot = self.overshoot.max(other.overshoot);
         self.denied.iter_mut().zip(other.denied).for_each(|(sum, denied)| *sum += denied);
     }
@@ -85,7 +88,11 @@ impl Tallies {
 
     fn denied(&mut self, of: u16, reason: Reason, enforced: bool) -> Option<&mut u64> {
         let tally = self.all.get_mut(usize::from(of))?;
-        Some(if enforced { &mut tally.denied[reason as usize] } else { &mut tally.would_deny })
+        match reason {
+            Reason::Unavailable => Some(&mut tally.unavailable),
+            _ if enforced => tally.denied.get_mut(reason as usize),
+            _ => Some(&mut tally.would_deny),
+        }
     }
 
     /// The tallies of all limits, in the catalog's order.

@@ -24,6 +24,7 @@ mod mixed;
 mod network;
 mod options;
 mod outages;
+mod own_trouble;
 mod plans;
 mod quota;
 mod recount;

@@ -10,6 +10,7 @@ mod live_bound;
 mod memory;
 mod not_for_good;
 mod nothing_lost;
+mod own_trouble;
 mod promise;
 mod same_records;
 mod tally;
@@ -99,6 +100,7 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         return vec![
             Box::new(holders::NeverMore::new(scenario, strategy)),
             Box::new(available::Available::new(scenario)),
+            Box::new(own_trouble::OwnTrouble::new(scenario)),
             Box::new(memory::Memory::new(scenario)),
             Box::new(same_records::SameRecords::new(scenario)),
         ];
@@ -114,6 +116,7 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         // it judges no rate, and the report should show that
         Box::new(holders::NeverMore::new(scenario, strategy)),
         Box::new(available::Available::new(scenario)),
+        Box::new(own_trouble::OwnTrouble::new(scenario)),
         Box::new(memory::Memory::new(scenario)),
         Box::new(same_records::SameRecords::new(scenario)),
     ]

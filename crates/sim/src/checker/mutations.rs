@@ -139,6 +139,7 @@ fn cases() -> Vec<Case> {
         case(Twice, LEASES, "holders", "9 may be"),
         case(TrustsGuests, &restless, "available", "without a share in its reach"),
         case(TrustsGuests, OUTAGE, "available", "less than half"),
+        case(SaysNo, &JOIN.replace("count = 3", "count = 3\ntraffic = 'running'"), "own-trouble", "n4 has no share"),
         case(NeverForgets, &forgetting, "available", "reaches 80 %"),
     ]
 }

@@ -197,7 +197,7 @@ impl<'s> Measure<'s> {
         let free = held.map(|held| rule.capacity() as f64 - held as f64);
         let account = self.account(request.limit, request.key);
         if !verdict.allowed {
-            let blamed = !matches!(verdict.reason, Reason::TooLarge | Reason::Unanswered);
+            let blamed = !matches!(verdict.reason, Reason::TooLarge | Reason::Unanswered | Reason::Unavailable);
             if blamed && free.unwrap_or_else(|| account.excess.level(rule, *at)) >= request.cost as f64 {
                 account.false_refusals += 1;
                 self.measures.false_refusals.add(request.cost);

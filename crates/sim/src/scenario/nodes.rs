@@ -31,6 +31,9 @@ pub struct Nodes {
     pub max_keys: usize,
     /// How long a client waits for the answer of a node that stands still.
     pub client_timeout: Nanos,
+    /// Whether a node gets requests even while it is not ready, as from an application beside it. Otherwise they go to
+    /// other nodes, as behind a load balancer.
+    pub asks_unready: bool,
 }
 
 /// One node.
@@ -144,6 +147,7 @@ pub(super) fn read_nodes(root: &Table<'_>) -> Nodes {
         join_timeout: table.duration("join_timeout").unwrap_or(Nanos::from_secs(5)),
         max_keys: table.count("max_keys", 1, 1_000_000_000).unwrap_or(1_000_000) as usize,
         client_timeout: table.duration("client_timeout").unwrap_or(Nanos::SECOND),
+        asks_unready: table.choice("traffic", &["ready", "running"]) == Some(1),
     };
     table.close();
     add_joiners(root, &mut nodes);

@@ -24,6 +24,11 @@ impl Denial {
     }
 }
 
+/// Whether a refusal says something about the key's load. A cost above the capacity is the caller's mistake.
+const fn is_denial(reason: Reason) -> bool {
+    !matches!(reason, Reason::TooLarge | Reason::Unavailable)
+}
+
 impl Entry {
     /// Counts a decision if it is a denial. `before` is the reason why the request's previous attempt was refused. The
     /// previous refusal is removed from the count.
@@ -32,9 +37,8 @@ impl Entry {
         if decision.allowed && before.is_none() {
             return;
         }
-        let undone = u32::from(self.rule.spec().enforce && before.is_some());
-        // a cost above the capacity is a caller's mistake and no sign of load
-        let denied = !decision.allowed && decision.reason.is_some_and(|reason| reason != Reason::TooLarge);
+        let undone = u32::from(self.rule.spec().enforce && before.is_some_and(is_denial));
+        let denied = !decision.allowed && decision.reason.is_some_and(is_denial);
         self.denied = self.denied.saturating_sub(undone).saturating_add(denied.into());
         // a request that waits for peers may still be granted, so it does not replace an earlier denial yet
         if denied && (decision.confirm_wait == Nanos::ZERO || self.last_denial.is_none()) {

@@ -50,6 +50,8 @@ pub(super) enum Mutation {
     NeverForgets,
     /// A node's table has room for twice as many keys as `max_keys` says.
     Hoards,
+    /// A node denies a request when it should say that it is unavailable.
+    SaysNo,
 }
 
 /// The first byte of a request for records.
@@ -69,7 +71,9 @@ impl Broken {
             Hoards => scenario.nodes.max_keys *= 2,
             _ => {}
         }
-        Self { sound: Spillgate::new(name, &scenario), how }
+        let mut sound = Spillgate::new(name, &scenario);
+        sound.denies_when_unavailable = how == SaysNo;
+        Self { sound, how }
     }
 }
 

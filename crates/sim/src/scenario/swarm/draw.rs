@@ -121,7 +121,7 @@ impl Draw {
 
     fn cluster(&mut self) {
         let nodes = self.nodes;
-        self.line(format_args!("\n[nodes]\ncount = {nodes}"));
+        self.line(format_args!("\n[nodes]\ncount = {nodes}\ntraffic = \"running\""));
         let interval = self.one_of(&[5, 10, 10, 10, 20]);
         self.line(format_args!("gossip_interval = \"{interval}ms\""));
         if self.until == OUTAGES_UNTIL {

@@ -1,6 +1,7 @@
 //! `bounded`, `strict` and `gossip`: spillgate itself. The core's node decides, joins, leaves and waits as it does in
 //! the daemon. This module only gives it a clock, a network and callers.
 
+mod answers;
 mod holders;
 mod reach;
 mod records;
@@ -15,6 +16,7 @@ use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 
+use self::answers::Standing;
 use self::holders::Holder;
 use super::Strategy;
 use super::forgotten::forgotten;
@@ -68,6 +70,7 @@ struct Process {
     /// Until when it waits for its peers, while it joins or leaves.
     patience: Instant,
     leaving: bool,
+    standing: Standing,
 }
 
 /// All nodes.
@@ -86,6 +89,8 @@ pub(crate) struct Spillgate {
     pace: Pace,
     max_keys: usize,
     join_timeout: Nanos,
+    /// Whether a node that can't decide denies the request. Only a test of the checkers sets this.
+    pub(crate) denies_when_unavailable: bool,
 }
 
 /// What the core wants to send and to answer after a call.
@@ -138,6 +143,7 @@ impl Strategy for Spillgate {
             },
             max_keys: nodes.max_keys,
             join_timeout: nodes.join_timeout,
+            denies_when_unavailable: false,
         }
     }
 
@@ -160,9 +166,10 @@ impl Strategy for Spillgate {
         if decision.reason.is_some() && process.node.wait(request.id, &[check], &[decision], wait, now) {
             process.waiting.insert(request.id, *request);
         } else {
-            world.decide(request, verdict(&decision));
+            self.answer(world, request, &decision);
         }
-        if process.node.needs_peers() || !process.waiting.is_empty() {
+        let is_busy = |process: &Process| process.node.needs_peers() || !process.waiting.is_empty();
+        if self.processes[request.node].as_ref().is_some_and(is_busy) {
             self.carry(world, request.node, Out::default());
         }
     }
@@ -305,9 +312,10 @@ impl Spillgate {
             ready: !clustered,
             patience: world.clock(node).at.plus(patience),
             leaving: false,
+            standing: Standing::default(),
         });
         if clustered {
-            world.hold_traffic(node);
+            self.route_traffic(world, node);
             world.timer(node, LOOK_EVERY, LOOK);
         }
         let phase = Nanos(world.random().below(self.pace.interval.0));
@@ -357,16 +365,18 @@ impl Spillgate {
         if process.ready { self.route_traffic(world, node) } else { world.timer(node, LOOK_EVERY, LOOK) }
     }
 
-    /// Sends requests to a node only while it says that it is ready, as a load balancer does.
+    /// Sends requests to a node only while it says that it is ready, unless the scenario has them sent all the time.
     fn route_traffic(&self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
-        let Some(process) = self.processes[node].as_ref().filter(|process| process.ready) else { return };
-        if process.node.summary().is_ready() { world.admit_traffic(node) } else { world.hold_traffic(node) }
+        let Some(process) = &self.processes[node] else { return };
+        let is_asked = world.scenario().nodes.asks_unready || process.ready && process.node.summary().is_ready();
+        if is_asked { world.admit_traffic(node) } else { world.hold_traffic(node) }
     }
 
     /// Calls the node, then sends its messages and answers.
     fn call(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, call: impl FnOnce(&Node, Now, &mut Out)) {
-        let Some(process) = &self.processes[at] else { return };
+        let Some(process) = &mut self.processes[at] else { return };
         let mut out = Out { carries_records: world.scenario().change_every.is_some(), ..Out::default() };
+        process.standing.note(process.node.summary(), world.stage().scenario_time());
         call(&process.node, time(world, at, &process.node), &mut out);
         // first, because the responses may come from slices of the new side, or from a piece that has just arrived
         self.tell_side(world, at);
@@ -415,19 +425,21 @@ impl Spillgate {
         while process.node.needs_peers() {
             process.node.ask_peers(now, &mut out);
         }
-        let mut allowed = Vec::new();
-        for (ticket, decisions) in out.answers {
-            if let (Some(request), [decision]) = (process.waiting.remove(&ticket), decisions.as_slice()) {
-                world.decide(&request, verdict(decision));
-                allowed.extend(decision.allowed.then_some(request));
-            }
+        let answered =
+            |(ticket, decisions): &(u64, Vec<Decision>)| process.waiting.remove(ticket).zip(decisions.first().copied());
+        let answers: Vec<(Request, Decision)> = out.answers.iter().filter_map(answered).collect();
+        let sooner = process.node.next_due().filter(|next| process.due.is_none_or(|due| *next < due));
+        process.due = sooner.or(process.due);
+        for (request, decision) in &answers {
+            self.answer(world, request, decision);
         }
-        if let Some(next) = process.node.next_due().filter(|next| process.due.is_none_or(|due| *next < due)) {
-            process.due = Some(next);
+        if let Some(next) = sooner {
             // no timer is finer than this, and on a fast clock a shorter one could seem not to have passed
             world.timer(from, next.since(now.at).max(Nanos(1000)), DUE);
         }
-        allowed.iter().for_each(|request| self.begin_work(world, request));
+        for (request, _) in answers.iter().filter(|(_, decision)| decision.allowed) {
+            self.begin_work(world, request);
+        }
         let own = world.incarnation(from);
         for (to, topic, bytes) in out.messages {
             let message = Message::stream(bytes.len(), (own, topic, bytes.into()));
@@ -447,18 +459,4 @@ impl Spillgate {
 /// The cluster's time at a node. As in the daemon, it follows the machine's wall clock with each tick.
 fn time(world: &World<'_, PeerMessage>, at: Endpoint, node: &Node) -> Now {
     node.now(world.clock(at).at)
-}
-
-/// Converts a decision of the core.
-fn verdict(decision: &Decision) -> Verdict {
-    use spillgate_core::decision::Reason as Core;
-    let reason = match decision.reason {
-        None => Reason::Granted,
-        Some(Core::OverLimit | Core::Banned | Core::QueueFull) => Reason::OverLimit,
-        Some(Core::Unconfirmed) => Reason::Unconfirmed,
-        Some(Core::Partition) => Reason::Partition,
-        Some(Core::TooLarge) => Reason::TooLarge,
-    };
-    let Decision { allowed, delay, retry_after, .. } = *decision;
-    Verdict { allowed, reason, delay, retry_after }
 }

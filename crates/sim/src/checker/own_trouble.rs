@@ -1,0 +1,73 @@
+//! `own-trouble`: a node denies a request only for what it knows of the key.
+
+use spillgate_core::limit::OnPartition;
+
+use super::cluster_state::{ByKey, named};
+use super::tally::{Tally, Unit};
+use super::{Checker, Finding};
+use crate::observe::{Decided, Observation, Reason};
+use crate::scenario::Scenario;
+use crate::stage::Stage;
+
+/// Judges what an application is told by a node that has no share, because the node joins, stays out or only borrows.
+/// Such a node may always say that it is unavailable. It may deny a request in these cases:
+///
+/// - The request can never be granted, or its limit has `on_partition = "deny"`.
+/// - The key may be used up: the tokens that all nodes have granted for it in the whole run leave too few. A node that is
+///   not ready must then give that as its reason, because it has asked no peer.
+/// - The node is ready, and has asked its peers. Those that answer lack the tokens, and another is silent.
+pub(super) struct OwnTrouble<'s> {
+    scenario: &'s Scenario,
+    granted: ByKey<u64>,
+    tally: Tally,
+    found: Option<Finding>,
+}
+
+impl<'s> OwnTrouble<'s> {
+    pub fn new(scenario: &'s Scenario) -> Self {
+        let tally = Tally::new(scenario, "a denial has a cause", Unit::Percent);
+        Self { scenario, granted: ByKey::new(scenario), tally, found: None }
+    }
+
+    fn judge(&mut self, Decided { at, request, verdict }: &Decided, was_ready: bool) {
+        let rule = self.scenario.rule(request.limit, request.key);
+        let may_be_used_up = *self.granted.at(request.limit, request.key, &0) + request.cost > rule.capacity();
+        let has_cause = match verdict.reason {
+            Reason::OverLimit => may_be_used_up,
+            Reason::Unconfirmed => may_be_used_up && was_ready,
+            Reason::Partition => was_ready || rule.spec().on_partition == OnPartition::Deny,
+            _ => true,
+        };
+        if self.tally.judges(*at, true, 0.0) && !has_cause {
+            let (name, reason) = (self.scenario.nodes.name(request.node), verdict.reason.as_str());
+            let what =
+                format!("{name} has no share, and denies a request ({reason}) although it should be unavailable");
+            let key = Some(named(self.scenario, request.limit, request.key));
+            self.found.get_or_insert(Finding { at: *at, key, what });
+        }
+    }
+}
+
+impl Checker for OwnTrouble<'_> {
+    fn name(&self) -> &'static str {
+        "own-trouble"
+    }
+
+    fn observe(&mut self, seen: &Observation<'_>) {
+        match *seen {
+            Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {
+                *self.granted.at(decided.request.limit, decided.request.key, &0) += decided.request.cost;
+            }
+            Observation::RefusedWithoutShare { decided, was_ready } => self.judge(decided, was_ready),
+            _ => {}
+        }
+    }
+
+    fn tallies(&self) -> Vec<&Tally> {
+        vec![&self.tally]
+    }
+
+    fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {
+        self.found.take()
+    }
+}

@@ -1,0 +1,57 @@
+//! Gives a node's decisions to its clients, and reports what nodes without a share refuse.
+
+use spillgate_core::decision::{self, Decision};
+use spillgate_core::node::ClusterSummary;
+use spillgate_core::time::Nanos;
+
+use super::{PeerMessage, Spillgate};
+use crate::observe::{Decided, Observation, Reason, Request, Verdict};
+use crate::world::World;
+
+/// When a process last had a share, and when it was last ready.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Standing {
+    had_share: Option<Nanos>,
+    was_ready: Option<Nanos>,
+}
+
+impl Standing {
+    pub fn note(&mut self, summary: ClusterSummary, at: Nanos) {
+        self.had_share = summary.has_share.then_some(at).or(self.had_share);
+        self.was_ready = summary.is_ready().then_some(at).or(self.was_ready);
+    }
+}
+
+impl Spillgate {
+    /// Answers a request with the decision of its node.
+    pub(super) fn answer(&mut self, world: &mut World<'_, PeerMessage>, request: &Request, decision: &Decision) {
+        let (mut verdict, at) = (verdict(decision), world.stage().scenario_time());
+        if self.denies_when_unavailable && verdict.reason == Reason::Unavailable {
+            verdict.reason = Reason::Unconfirmed;
+        }
+        world.decide(request, verdict);
+        let Some(process) = self.processes[request.node].as_mut().filter(|_| !verdict.allowed) else { return };
+        process.standing.note(process.node.summary(), at);
+        let is_since_arrival = |time: Option<Nanos>| time.is_some_and(|time| time >= request.at);
+        if !is_since_arrival(process.standing.had_share) {
+            let decided = &Decided { at, request: *request, verdict };
+            let was_ready = is_since_arrival(process.standing.was_ready);
+            world.observe(&Observation::RefusedWithoutShare { decided, was_ready });
+        }
+    }
+}
+
+/// Converts a decision of the core.
+fn verdict(decision: &Decision) -> Verdict {
+    use decision::Reason as Core;
+    let reason = match decision.reason {
+        None => Reason::Granted,
+        Some(Core::OverLimit | Core::Banned | Core::QueueFull) => Reason::OverLimit,
+        Some(Core::Unconfirmed) => Reason::Unconfirmed,
+        Some(Core::Partition) => Reason::Partition,
+        Some(Core::TooLarge) => Reason::TooLarge,
+        Some(Core::Unavailable) => Reason::Unavailable,
+    };
+    let Decision { allowed, delay, retry_after, .. } = *decision;
+    Verdict { allowed, reason, delay, retry_after }
+}

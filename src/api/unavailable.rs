@@ -1,0 +1,33 @@
+//! Turns the decisions of a node that can't decide into status 503, and its like in the other protocols. A client then
+//! applies its choice for outages, as if the node were down.
+
+use spillgate_core::decision::Decision;
+
+use super::problem::{Kind, Problem};
+use super::request::Mode;
+
+pub(super) fn unavailable() -> Problem {
+    let detail = "this node has no share of the limit at present, because it joins the cluster or can't reach its peers; \
+                  try again, or ask another node";
+    Problem::new(Kind::Unavailable, detail)
+}
+
+/// Returns the decision, unless the node could not make one.
+#[inline]
+pub(super) fn require_decision(decision: Decision) -> Result<Decision, Problem> {
+    if decision.is_unavailable() { Err(unavailable()) } else { Ok(decision) }
+}
+
+/// Returns an error if the node could not decide a batch. One denial decides a batch of all or none, and the checks
+/// without a decision then count as not at fault.
+pub(super) fn require_decisions(decisions: &mut [Decision], mode: Mode) -> Result<(), Problem> {
+    let is_denial = |decision: &Decision| !decision.allowed && decision.reason.is_some() && !decision.is_unavailable();
+    let is_decided = mode == Mode::All && decisions.iter().any(is_denial);
+    for undecided in decisions.iter_mut().filter(|decision| decision.is_unavailable()) {
+        if !is_decided {
+            return Err(unavailable());
+        }
+        undecided.reason = None;
+    }
+    Ok(())
+}

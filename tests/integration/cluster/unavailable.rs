@@ -1,0 +1,145 @@
+//! A node without a share says so at every door, and a majority of the last members begins without the others.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::harness::daemon::{Daemon, Setup, meet, until};
+use crate::harness::http1::Http1;
+use crate::harness::metrics::sample;
+use crate::harness::nodes::{all_see, behind, spend, start_behind};
+use crate::harness::relay::Relay;
+
+const LIMITS: &str = "
+[resp]
+listen = '127.0.0.1:0'
+[[limit]]
+name = 'api'
+rate = '1/h'
+burst = 100
+[[limit]]
+name = 'trial'
+rate = '1/h'
+enforce = false
+[[limit]]
+name = 'closed'
+rate = '0/s'
+[[limit]]
+name = 'jobs'
+concurrency = 4
+[[rule]]
+name = 'lenient'
+limits = [{ limit = 'api', key = ['address'] }]
+[[rule]]
+name = 'both'
+limits = [{ limit = 'api', key = ['address'] }, { limit = 'closed', key = ['address'] }]
+[[rule]]
+name = 'wary'
+limits = [{ limit = 'api', key = ['address'] }]
+unavailable = 'deny'
+";
+
+/// A node that waits for a seed which never answers. The relay must be kept.
+async fn joining() -> (Daemon, Relay) {
+    let (mut relay, directory) = (Relay::new(1), Arc::new(TempDir::new().unwrap()));
+    let mut setups = behind(&mut relay, &directory, &["a", "b"], LIMITS).await;
+    setups.truncate(1);
+    (start_behind(&relay, &directory, setups).await.remove(0), relay)
+}
+
+fn check(limit: &str) -> Value {
+    json!({"limit": limit, "key": "k"})
+}
+
+#[tokio::test]
+async fn a_joining_node_responds_with_503_to_all_that_it_cannot_decide() {
+    let (daemon, _relay) = joining().await;
+    let batch = |mode: &str, other: &str| json!({"mode": mode, "checks": [check("api"), check(other)]});
+    let descriptors = json!({"domain": "api", "descriptors": [{"entries": [{"key": "user", "value": "k"}]}]});
+    for (path, body) in [
+        ("/v1/check", check("api")),
+        ("/v1/check", json!({"limit": "api", "key": "k", "wait_ms": 50})),
+        ("/v1/count", check("api")),
+        ("/v1/checks", batch("all", "trial")),
+        ("/v1/checks", batch("each", "closed")),
+        ("/v1/leases", check("api")),
+        ("/v1/leases", check("jobs")),
+        ("/json", descriptors),
+    ] {
+        daemon.post_raw(path, body.to_string()).await.assert_problem(503, "unavailable", &["no share"]);
+    }
+    assert_eq!(sample(&daemon, "spillgate_unavailable_total{limit=\"jobs\"}").await, 1.0);
+    assert_eq!(sample(&daemon, "spillgate_unavailable_total{limit=\"api\"}").await, 7.0);
+    assert_eq!(sample(&daemon, "spillgate_unconfirmed_denials_total{limit=\"api\"}").await, 0.0);
+}
+
+#[tokio::test]
+async fn a_joining_node_still_decides_what_needs_no_share() {
+    let (daemon, _relay) = joining().await;
+    let trial = daemon.post("/v1/check", check("trial")).await.unwrap();
+    assert_eq!((&trial["allowed"], &trial["reason"]), (&json!(true), &json!("unavailable")));
+    let batch =
+        daemon.post("/v1/checks", json!({"mode": "all", "checks": [check("api"), check("closed")]})).await.unwrap();
+    let reasons = [0, 1].map(|i| batch["results"][i]["reason"].clone());
+    assert_eq!((&batch["allowed"], reasons), (&json!(false), [Value::Null, json!("over_limit")]));
+}
+
+#[tokio::test]
+async fn a_joining_node_leaves_a_gateway_to_the_choice_of_its_rule() {
+    let (daemon, _relay) = joining().await;
+    for (rule, status) in [("lenient", 200), ("both", 429), ("wary", 429)] {
+        let (path, client) = (format!("/v1/allow/{rule}"), [("X-Forwarded-For", "192.0.2.1")]);
+        let answer = Http1::tcp(daemon.http).await.ask("GET", &path, &client, b"").await;
+        assert_eq!(answer.status, status, "{rule}");
+    }
+}
+
+#[tokio::test]
+async fn a_joining_node_replies_with_an_error_in_the_redis_protocol() {
+    let (daemon, _relay) = joining().await;
+    let client = redis::Client::open(format!("redis://{}", daemon.resp.unwrap())).unwrap();
+    let config = redis::AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(None);
+    let mut connection = client.get_multiplexed_async_connection_with_config(&config).await.unwrap();
+    for words in [&["SPILLGATE.CHECK", "api", "k"][..], &["CL.THROTTLE", "k", "9", "9", "60"]] {
+        let reply = redis::cmd(words[0]).arg(&words[1..]).query_async::<redis::Value>(&mut connection).await;
+        assert_eq!(reply.unwrap_err().code(), Some("UNAVAILABLE"), "{words:?}");
+    }
+}
+
+/// The nodes would wait ten minutes for the third, which is longer than the test waits.
+#[tokio::test]
+async fn two_of_three_nodes_begin_after_a_power_cut_and_one_alone_does_not() {
+    let (mut relay, directory) = (Relay::new(1), Arc::new(TempDir::new().unwrap()));
+    let with_disk = |setup: Setup| Setup {
+        node: format!("data_dir = {:?}\nsnapshot_interval = '100ms'", directory.path().join(&setup.name)),
+        cluster: "join_timeout = '10m'".to_owned(),
+        ..setup
+    };
+    let setups = behind(&mut relay, &directory, &["a", "b", "c"], LIMITS).await.into_iter().map(with_disk).collect();
+    let mut daemons = start_behind(&relay, &directory, setups).await;
+    meet(&daemons).await;
+    spend(&daemons[0], "k", 30).await;
+    all_see(&daemons, "k", 70.0).await;
+    for daemon in &daemons {
+        let written = async || sample(daemon, "spillgate_snapshots_total{outcome=\"written\"}").await;
+        // a snapshot may be under way, and the next is written only after a change
+        let before = written().await;
+        until("two more snapshots are written", async || {
+            daemon.check("other", 1).await;
+            written().await >= before + 2.0
+        })
+        .await;
+    }
+    daemons.iter().for_each(|daemon| daemon.signal("KILL"));
+    daemons.pop();
+    let a = daemons.remove(0).restart().await;
+    until("a has waited for longer than a majority does", async || {
+        a.get("/v1/cluster").await["uptime_ms"].as_u64().unwrap() > 4000
+    })
+    .await;
+    assert!(!a.ready().await);
+    let back = [a, daemons.remove(0).restart().await];
+    meet(&back).await;
+    all_see(&back, "k", 70.0).await;
+}
