@@ -168,6 +168,12 @@ impl Driver {
         self.active_store().is_none()
     }
 
+    /// Whether the other decider has as many requests as it can answer in time. Requests that can wait should do so.
+    #[must_use]
+    pub fn is_store_busy(&self) -> bool {
+        self.active_store().is_some_and(|store| !store.has_room())
+    }
+
     /// The node itself, for calls that need no time.
     #[must_use]
     pub fn node(&self) -> &Node {

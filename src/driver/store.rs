@@ -38,6 +38,11 @@ pub trait CentralStore: Send + Sync {
         Box::pin(async { Ok(None) })
     }
 
+    /// Whether it can answer more requests in time than it has already.
+    fn has_room(&self) -> bool {
+        true
+    }
+
     /// Whether its counts are complete. They are not while other nodes decide by themselves.
     fn has_all_counts(&self) -> bool {
         true

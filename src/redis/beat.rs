@@ -126,6 +126,9 @@ impl Central {
             // when Redis has just come back, the next heartbeat follows soon and tells the others that this node asks
             // Redis
             let was_up = shared.health.is_up();
+            if !was_up {
+                shared.scripts.forget_stored();
+            }
             match self.beat_once(connection).await {
                 // the node is connecting to another server
                 Ok(_) if self.connection().is_none() => {}

@@ -26,6 +26,9 @@ const PATIENCE_LEAST: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUTS: u32 = 4;
 /// The most requests that wait for replies at once.
 const UNDER_WAY_MAX: usize = 4096;
+/// The part of the timeout for each query under way. Redis runs one script after another, each in about 100 µs, and
+/// the rest is for the network and for other nodes.
+const TIME_PER_QUERY: Duration = Duration::from_micros(500);
 /// The most redirections to follow for one request. A slot may move more than once.
 const REDIRECTIONS_MAX: u32 = 3;
 
@@ -105,13 +108,20 @@ impl Connection {
     /// # Errors
     /// [`RedisError`]. Redis may have run the script all the same, unless the error says otherwise.
     pub(super) async fn run(&self, script: &Script, call: &Call) -> Result<Value, RedisError> {
-        let reply = match self.send(&script.by_hash(call, self.is_cluster())).await {
+        match self.send(&script.by_hash(call, self.is_cluster())).await {
             Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoScript) => {
-                self.send(&script.in_full(call, self.is_cluster())).await
+                self.run_in_full(script, call).await
             }
-            other => other,
-        };
-        reply.map_err(RedisError::from)
+            reply => Ok(reply?),
+        }
+    }
+
+    /// Runs a script by its text.
+    ///
+    /// # Errors
+    /// As for [`Self::run`].
+    pub(super) async fn run_in_full(&self, script: &Script, call: &Call) -> Result<Value, RedisError> {
+        Ok(self.send(&script.in_full(call, self.is_cluster())).await?)
     }
 
     async fn send(&self, command: &Cmd) -> RedisResult<Value> {
@@ -132,6 +142,11 @@ impl Target {
     /// How long a report waits for its reply. No request waits for a report.
     pub(super) fn patience(&self) -> Duration {
         self.timeout.max(PATIENCE_LEAST)
+    }
+
+    /// How many queries may be under way before pipelines send no more. The others' requests need room too.
+    pub(super) fn queries_in_time(&self) -> usize {
+        (self.timeout.div_duration_f64(TIME_PER_QUERY) as usize).min(UNDER_WAY_MAX / 2)
     }
 
     fn client(&self, node: &ConnectionInfo) -> RedisResult<Client> {

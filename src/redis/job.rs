@@ -1,8 +1,12 @@
 //! Requests to Redis. Each runs in its own task, so that its reply counts even if the caller no longer waits for it.
 
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use spillgate_core::store::{StoreQuery, StoreReply};
 use tokio::sync::oneshot;
+use tokio::task::unconstrained;
 
 use super::connection::Connection;
 use super::script::{self, Call};
@@ -25,18 +29,29 @@ impl Job {
         waiting
     }
 
-    /// Sends the requests from one task, so that Redis gets them in this order.
+    /// Sends the requests. Redis gets them in this order, and before those of a later call.
     pub(super) fn start_all(jobs: Vec<Self>, connection: &Connection) -> Vec<Waiting> {
         let (waiting, work): (Vec<_>, Vec<_>) = jobs.into_iter().map(|job| job.prepare(connection.clone())).unzip();
-        tokio::spawn(join_all(work));
+        let mut work = Box::pin(join_all(work));
+        // the first poll puts the requests into the connection's queue, and tasks may begin in any order
+        if unconstrained(&mut work).now_or_never().is_none() {
+            tokio::spawn(work);
+        }
         waiting
     }
 
     fn prepare(self, connection: Connection) -> (Waiting, impl Future<Output = ()> + Send + 'static) {
         let (sender, receiver) = oneshot::channel();
         let work = async move {
+            self.central.0.under_way.fetch_add(self.queries.len(), Relaxed);
             let script = self.central.0.scripts.of(&self.queries);
-            let reply = connection.run(script, &self.call).await;
+            // requests that are sent again with the script's text would lose their order
+            let reply = if script.is_stored.load(Relaxed) {
+                connection.run(script, &self.call).await
+            } else {
+                connection.run_in_full(script, &self.call).await.inspect(|_| script.is_stored.store(true, Relaxed))
+            };
+            self.central.0.under_way.fetch_sub(self.queries.len(), Relaxed);
             let reply = reply.and_then(|reply| script::replies(&self.queries, reply).ok_or(RedisError::Reply));
             // the caller has another answer already, or has disconnected
             if let Err((job, reply)) = sender.send((self, reply)) {

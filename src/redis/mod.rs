@@ -16,7 +16,7 @@ mod switch;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -156,6 +156,8 @@ struct Shared {
     /// Signals a new connection.
     is_connected: Notify,
     health: Health,
+    /// The number of queries that have no reply yet.
+    under_way: AtomicUsize,
     /// Who decides. Every request reads the result from the node instead, which needs no lock.
     switch: Mutex<Switch>,
     /// Whether other nodes decide without Redis. This node then grants only what its own share allows, too.
@@ -201,6 +203,7 @@ impl Central {
             connection: Mutex::new(None),
             is_connected: Notify::new(),
             health: Health::default(),
+            under_way: AtomicUsize::new(0),
             switch: Mutex::new(Switch::new(decider)),
             shares: AtomicBool::new(false),
             alone: AtomicBool::new(holds_back),
@@ -273,6 +276,10 @@ impl CentralStore for Central {
         op: StoreOp,
     ) -> StoreFuture<'a, Result<Option<StoreResult>, CheckError>> {
         Box::pin(self.change(check, op))
+    }
+
+    fn has_room(&self) -> bool {
+        !self.0.health.is_up() || self.0.under_way.load(Relaxed) < self.0.target.queries_in_time()
     }
 
     fn has_all_counts(&self) -> bool {

@@ -1,6 +1,7 @@
 //! The scripts that run in Redis, with their arguments and replies.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use redis::{Cmd, RedisError, Value};
 use spillgate_core::limit::{Algorithm, Origin};
@@ -11,11 +12,13 @@ use spillgate_core::time::Nanos;
 pub(super) struct Script {
     text: &'static str,
     hash: String,
+    /// Whether Redis has run the script for a request since it was last down.
+    pub(super) is_stored: AtomicBool,
 }
 
 impl Script {
     fn new(text: &'static str) -> Self {
-        Self { text, hash: redis::Script::new(text).get_hash().to_owned() }
+        Self { text, hash: redis::Script::new(text).get_hash().to_owned(), is_stored: AtomicBool::new(false) }
     }
 
     /// The command that runs the script by its hash.
@@ -102,6 +105,17 @@ impl Scripts {
                 "calendar_window"
             ),
             presence: Script::new(include_str!("scripts/presence.lua")),
+        }
+    }
+
+    /// Notes that Redis may have lost the scripts.
+    pub(super) fn forget_stored(&self) {
+        let Self {
+            token_bucket, leaky_bucket, fixed_window, sliding_window, expiring_counter, calendar_window, ..
+        } = self;
+        let single = [token_bucket, leaky_bucket, fixed_window, sliding_window, expiring_counter, calendar_window];
+        for script in single.into_iter().chain([&self.several]) {
+            script.is_stored.store(false, Relaxed);
         }
     }
 
