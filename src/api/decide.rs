@@ -15,6 +15,7 @@ use super::{Api, Readiness};
 use crate::driver::{BatchError, Held, worth_holding};
 
 /// The first result of a check.
+#[derive(Debug)]
 pub(super) enum FirstResult {
     /// The final decision.
     Decided(Decision),

@@ -139,9 +139,9 @@ impl Protocol for Arc<Http> {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let api = self.api.clone();
-        let answer = move |request| self.clone().answer(request, remote);
-        connection::serve(answer, Some((&api, remote)), stream, shutdown, timeouts).await;
+        let handlers = connection::Handlers { api: &self.api, router: &self.router, remote };
+        let answer = |request| self.clone().answer(request, remote);
+        connection::serve(answer, Some(&handlers), stream, shutdown, timeouts).await;
     }
 }
 

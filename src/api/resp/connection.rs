@@ -1,39 +1,34 @@
 //! Serves one connection of the Redis protocol. The commands that one read brings are a batch: they run one after
-//! another, and one write sends all their replies in order. Checks that wait for tokens, or for Redis to decide, wait
-//! together. The next batch runs after that write, so a client that doesn't read its replies can't pile up more of
-//! them.
+//! another, and one write sends all their replies in order. A command that has to wait is [held](super::held), and the
+//! later ones go on meanwhile. The next batch runs after that write, so a client that doesn't read its replies can't
+//! pile up more of them.
 
+use std::io;
 use std::ops::Range;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use std::{io, mem};
 
-use spillgate_core::time::Nanos;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tracing::debug;
 
 use super::Resp;
-use super::check;
+use super::held::{HeldReplies, Phase};
 use super::reply::Reply;
-use super::session::{Session, Then, Waiting};
+use super::session::{Session, Then};
 use super::wire::{Args, COMMAND_BYTES_MAX};
-use crate::api::decide::draining;
 use crate::api::server::listen::Remote;
 use crate::api::server::timeouts::Timeouts;
-use crate::driver::Held;
 use crate::shutdown::wait_for_shutdown;
 
 /// The size of the input buffer at first. It grows until the largest command fits.
 const INPUT_BYTES: usize = 4 << 10;
 /// Replies are sent as soon as they have this many bytes, even if the batch has more commands.
 const OUTPUT_BYTES: usize = 64 << 10;
-/// The most replies that one connection holds at once.
-const WAITING_MAX: usize = 1000;
 /// Bytes that arrive after the last reply are read and discarded, for at most this time and this number of reads.
 const PARTING: Duration = Duration::from_secs(2);
 const PARTING_READS_MAX: usize = 1000;
@@ -51,20 +46,22 @@ pub async fn serve<S>(
     let _open = Open::new(&resp);
     let mut connection = Connection {
         stream,
+        held: HeldReplies::new(Arc::clone(&resp)),
         session: Session::new(resp, remote),
         timeouts,
         input: vec![0; INPUT_BYTES],
         read: 0..0,
         args: Args::default(),
         output: Vec::new(),
-        waiting: Vec::new(),
         owed_since: None,
         asked: false,
-        stopping: false,
+        stops_at: None,
     };
     let stop = pin!(wait_for_shutdown(&mut shutdown));
     if let Err(e) = connection.run(stop).await {
         debug!("closing a connection of the Redis protocol: {e}");
+        connection.held.enter(Phase::Stopped);
+        connection.held.pipeline.finish().await;
     }
 }
 
@@ -92,14 +89,15 @@ struct Connection<S> {
     /// The part of `input` that was read but has not run yet.
     read: Range<usize>,
     args: Args,
+    /// The replies before the first held one.
     output: Vec<u8>,
-    waiting: Vec<Waiting>,
+    held: HeldReplies,
     /// Since when the connection has waited for the rest of a command, or for its first command.
     owed_since: Option<Instant>,
     /// Whether the client has sent a whole command.
     asked: bool,
-    /// Whether the daemon is stopping.
-    stopping: bool,
+    /// Once the daemon is stopping, the time until which replies may be held.
+    stops_at: Option<Instant>,
 }
 
 /// How a batch ended.
@@ -115,57 +113,57 @@ enum Batch {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     async fn run(&mut self, mut stop: Pin<&mut impl Future<Output = ()>>) -> io::Result<()> {
+        let mut batch = Batch::Done;
         loop {
-            let batch = match self.run_batch().await {
-                // more commands may have come while replies were held
-                Batch::Done if !self.waiting.is_empty() => Batch::More,
-                batch => batch,
-            };
-            let stopped = self.hold(stop.as_mut()).await?;
+            let is_stopped = self.held.phase() == Phase::Stopped;
+            if batch != Batch::Last && !is_stopped {
+                batch = self.run_batch();
+            }
+            self.held.take(&mut self.output);
             self.send().await?;
-            if batch == Batch::Last {
+            if batch == Batch::More && !is_stopped && !self.held.is_full() {
+                // a connection with more pipelined commands than fit in one pass yields to the others
+                yield_now().await;
+            } else if !self.held.is_empty() {
+                self.hold(stop.as_mut()).await;
+            } else if batch == Batch::Last {
                 return self.part().await;
-            }
-            if stopped || (batch == Batch::Done && !self.read_more(stop.as_mut()).await?) {
+            } else if !self.read_more(stop.as_mut()).await? {
                 return Ok(());
-            }
-            // a connection with more pipelined commands than fit in one pass yields to the others
-            if batch == Batch::More || self.read.end == self.input.len() {
+            } else if self.read.end == self.input.len() {
                 yield_now().await;
             }
         }
     }
 
     /// Runs the commands that were read, until there are too many bytes of replies or too many held replies.
-    async fn run_batch(&mut self) -> Batch {
+    fn run_batch(&mut self) -> Batch {
         self.session.renew_rights();
         let batch = loop {
-            if self.output.len() >= OUTPUT_BYTES || self.waiting.len() >= WAITING_MAX {
+            self.session.is_behind = !self.held.is_empty();
+            if self.output.len() >= OUTPUT_BYTES || self.session.is_behind && self.held.is_full() {
                 break Batch::More;
             }
+            let output = if self.session.is_behind { &mut self.held.later } else { &mut self.output };
             let bytes = &self.input[self.read.clone()];
             let length = match self.args.read(bytes) {
                 Ok(None) => break Batch::Done,
                 Ok(Some(length)) => length,
                 Err(error) => {
-                    Reply::new(&mut self.output, false).error("ERR", error);
+                    Reply::new(output, false).error("ERR", error);
                     self.session.counts.errors += 1;
                     break Batch::Last;
                 }
             };
-            let mut then = match self.args.len() {
+            let then = match self.args.len() {
                 0 => Then::Next,
-                _ => self.session.run(&self.args, bytes, &mut self.output),
+                _ => self.session.run(&self.args, bytes, output),
             };
-            if let Then::Change(change) = then {
-                decide_first(&self.session.resp, &mut self.waiting).await;
-                then = self.session.change(change, &self.args, bytes, &mut self.output).await;
-            }
             self.read.start += length;
             (self.owed_since, self.asked) = (None, true);
             match then {
-                Then::Next | Then::Change(_) => {}
-                Then::Hold(waiting) => self.waiting.push(waiting),
+                Then::Next => {}
+                Then::Hold(command) => self.held.add(*command, length, &mut self.output),
                 Then::Run(commands) => {
                     self.read.end += commands.len();
                     self.input.splice(self.read.start..self.read.start, commands);
@@ -178,53 +176,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         batch
     }
 
-    /// Waits for the held replies and inserts them in their places. Returns true if the daemon is stopping and could
-    /// not wait any longer. The last decisions count then.
-    async fn hold(&mut self, stop: Pin<&mut impl Future<Output = ()>>) -> io::Result<bool> {
-        if self.waiting.is_empty() {
-            return Ok(false);
-        }
-        let waiting = mem::take(&mut self.waiting);
-        let resp = Arc::clone(&self.session.resp);
-        let mut held: Vec<_> = (waiting.iter())
-            .map(|w| Held { check: w.wanted.check(), wait: w.wanted.wait, outcome: w.decision.map(Ok) })
-            .collect();
-        let (stopping, grace) = (&mut self.stopping, self.timeouts.grace);
-        let stopped = async move {
-            if !*stopping {
-                stop.await;
-                *stopping = true;
-            }
-            sleep(grace).await;
-        };
-        let mut end = None;
-        let eof = async { end = Some(read_to_end(&mut self.stream, &mut self.input, &mut self.read).await) };
-        let stopped = tokio::select! {
+    /// Waits until the first held reply is ready, more input has come, or the time for held replies has changed.
+    async fn hold(&mut self, stop: Pin<&mut impl Future<Output = ()>>) {
+        make_room(&mut self.input, &mut self.read);
+        let (phase, stops_at) = (self.held.phase(), self.stops_at);
+        let may_read = phase == Phase::Open && self.read.end < self.input.len();
+        let grace_is_over = async { sleep_until(stops_at.unwrap_or_else(Instant::now)).await };
+        tokio::select! {
             biased;
-            () = resp.api.hold(&mut held, eof) => false,
-            () = stopped => true,
-        };
-        end.transpose()?;
-        let answered = mem::take(&mut self.output);
-        let mut done = 0;
-        for (waiting, held) in waiting.iter().zip(held) {
-            self.output.extend_from_slice(&answered[done..waiting.at]);
-            done = waiting.at;
-            let decided = match held.outcome {
-                Some(outcome) => outcome.map_err(|e| resp.api.problem(&e)),
-                // the daemon is stopping, and there is no decision on this check yet
-                None => Err(draining()),
-            };
-            check::answer(
-                &resp.api,
-                waiting.form,
-                &waiting.wanted,
-                &decided,
-                &mut Reply::new(&mut self.output, waiting.resp3),
-            );
+            () = stop, if stops_at.is_none() => self.stops_at = Some(Instant::now() + self.timeouts.grace),
+            () = grace_is_over, if stops_at.is_some() && phase != Phase::Stopped => self.held.enter(Phase::Stopped),
+            read = self.stream.read(&mut self.input[self.read.end..]), if may_read => match read {
+                Ok(0) | Err(_) => self.held.enter(Phase::Ended),
+                Ok(n) => self.read.end += n,
+            },
+            () = self.held.pipeline.answered() => {}
         }
-        self.output.extend_from_slice(&answered[done..]);
-        Ok(stopped)
     }
 
     /// Sends all replies with one write.
@@ -237,7 +204,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             // TLS keeps what the socket did not take
             self.stream.flush().await
         };
-        let sent = timeout(self.timeouts.stalled, sending).await;
+        let sent = self.held.pipeline.beside(timeout(self.timeouts.stalled, sending)).await;
         sent.map_err(|_| late("it does not take its answers"))??;
         self.output.clear();
         // free the memory of a large batch, the connection may live long
@@ -251,7 +218,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// when a connection ends. TCP keep-alive finds clients that have vanished. But a client that has sent only a part
     /// of a command must send the rest in time.
     async fn read_more(&mut self, stop: Pin<&mut impl Future<Output = ()>>) -> io::Result<bool> {
-        if self.stopping {
+        if self.stops_at.is_some() {
             return Ok(false);
         }
         make_room(&mut self.input, &mut self.read);
@@ -272,10 +239,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         };
         let n = tokio::select! {
             biased;
-            () = stop => {
-                self.stopping = true;
-                return Ok(false);
-            }
+            () = stop => return Ok(false),
             n = reading => n?,
         };
         self.read.end += n;
@@ -299,40 +263,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 }
 
-/// Gives the held checks that wait for Redis their first decisions, so that a later command does not overtake them.
-async fn decide_first(resp: &Resp, waiting: &mut [Waiting]) {
-    let (mut held, mut decisions) = (Vec::new(), Vec::new());
-    for Waiting { wanted, decision, .. } in waiting {
-        if decision.is_none() {
-            held.push(Held { check: wanted.check(), wait: Nanos::ZERO, outcome: None });
-            decisions.push(decision);
-        }
-    }
-    if !held.is_empty() {
-        resp.api.driver.hold_all(&mut held).await;
-    }
-    decisions.into_iter().zip(held).for_each(|(decision, held)| *decision = held.outcome.and_then(Result::ok));
-}
-
 fn late(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, what)
-}
-
-/// Reads while replies are held, as long as the buffer has space. Returns when the client has closed its side.
-async fn read_to_end<S>(stream: &mut S, input: &mut Vec<u8>, read: &mut Range<usize>) -> io::Result<()>
-where
-    S: AsyncRead + Unpin,
-{
-    loop {
-        make_room(input, read);
-        if read.end == input.len() {
-            return std::future::pending().await;
-        }
-        match stream.read(&mut input[read.end..]).await? {
-            0 => return Ok(()),
-            n => read.end += n,
-        }
-    }
 }
 
 /// Makes space for more input, up to the size of the largest command.

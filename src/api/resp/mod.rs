@@ -5,6 +5,7 @@ mod check;
 mod connection;
 mod counts;
 mod data_commands;
+mod held;
 mod quotes;
 mod reply;
 mod session;

@@ -3,16 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use spillgate_core::decision::Decision;
-use tokio::sync::OwnedSemaphorePermit;
-
 use super::check::{self, Form, RecentRule};
 use super::counts::{BatchCounts, COMMANDS};
+use super::held::{Command, Waiting};
 use super::reply::Reply;
 use super::transaction::Transaction;
 use super::wire::Args;
 use super::{Resp, about, data_commands};
-use crate::api::Api;
 use crate::api::decide::FirstResult;
 use crate::api::problem::Problem;
 use crate::api::request::CheckRequest;
@@ -32,41 +29,12 @@ const HARMLESS: [&[u8]; 10] =
 pub enum Then {
     /// Continue with the next command. This one has its reply.
     Next,
-    /// Hold the reply. The check was denied but may still be granted, or another decider than this node must decide it.
-    Hold(Waiting),
-    /// The command changes a count, and may have to wait for Redis. Call [`Session::change`] with it, once the earlier
-    /// commands have their first decisions.
-    Change(Change),
+    /// Hold the reply. The command may have to wait: for Redis, a peer or tokens, or for an earlier command.
+    Hold(Box<Command>),
     /// Run these commands before all later ones. Their replies belong to an array that has already begun.
     Run(Vec<u8>),
     /// Send the replies and close the connection.
     Close,
-}
-
-/// A command that changes a count.
-#[derive(Debug)]
-pub enum Change {
-    /// `SPILLGATE.CHARGE`.
-    Charge,
-    /// A check that first gives this many tokens back.
-    Refund(u64, Form, CheckRequest<'static>),
-}
-
-/// A check whose reply is held.
-#[derive(Debug)]
-pub struct Waiting {
-    /// What the command asks for.
-    pub wanted: CheckRequest<'static>,
-    /// The command.
-    pub form: Form,
-    /// The last decision, or `None` before the first.
-    pub decision: Option<Decision>,
-    /// Whether the reply is written in RESP3.
-    pub resp3: bool,
-    /// The reply's place in the output, in bytes.
-    pub at: usize,
-    /// One of the slots that limit how many checks wait for Redis.
-    pub _slot: Option<OwnedSemaphorePermit>,
 }
 
 /// One client's session.
@@ -74,6 +42,8 @@ pub struct Waiting {
 pub struct Session {
     pub resp: Arc<Resp>,
     pub counts: BatchCounts,
+    /// Whether an earlier reply is held. A check then does not begin here, because it could overtake that command.
+    pub is_behind: bool,
     /// The connection's number since the start.
     id: u64,
     rules: RecentRule,
@@ -95,6 +65,7 @@ impl Session {
         let rights = resp.api.access.rights(remote, None);
         Self {
             counts: BatchCounts::default(),
+            is_behind: false,
             id,
             rules,
             resp3: false,
@@ -151,32 +122,17 @@ impl Session {
         then
     }
 
-    /// Finishes the command for which [`Self::run`] has returned `change`.
-    pub async fn change(&mut self, change: Change, args: &Args, bytes: &[u8], out: &mut Vec<u8>) -> Then {
-        let (api, start) = (&self.resp.api, out.len());
-        let then = match change {
-            Change::Charge => {
-                let rest: Vec<&[u8]> = (1..args.len()).map(|i| args.of(bytes, i)).collect();
-                if let [limit, key, cost, ref options @ ..] = rest[..] {
-                    check::charge(api, [limit, key, cost], options, &mut Reply::new(out, self.resp3)).await;
-                }
-                Then::Next
-            }
-            Change::Refund(tokens, form, wanted) => match give_back(api, &wanted, tokens).await {
-                Ok(()) => self.decide(form, wanted, out),
-                Err(problem) => self.fail(&problem, out),
-            },
-        };
-        self.counts.errors += u64::from(out.get(start) == Some(&b'-'));
-        then
-    }
-
     fn check(&mut self, form: Form, args: &Args, bytes: &[u8], out: &mut Vec<u8>) -> Then {
         match check::wanted(form, args, bytes, &mut self.rules) {
+            Ok((wanted, 0)) if self.is_behind => Then::Hold(Box::new(Command::Check(self.waiting(form, wanted, None)))),
             Ok((wanted, 0)) => self.decide(form, wanted, out),
-            Ok((wanted, refund)) => Then::Change(Change::Refund(refund, form, wanted.into_owned())),
+            Ok((wanted, refund)) => Then::Hold(Box::new(Command::Refund(refund, self.waiting(form, wanted, None)))),
             Err(problem) => self.fail(&problem, out),
         }
+    }
+
+    fn waiting(&self, form: Form, wanted: CheckRequest<'_>, first: Option<FirstResult>) -> Waiting {
+        Waiting { wanted: wanted.into_owned(), form, first, resp3: self.resp3 }
     }
 
     fn fail(&self, problem: &Problem, out: &mut Vec<u8>) -> Then {
@@ -187,10 +143,7 @@ impl Session {
     fn decide(&self, form: Form, wanted: CheckRequest<'_>, out: &mut Vec<u8>) -> Then {
         let decided = match self.resp.api.begin(&wanted) {
             Ok(FirstResult::Decided(decision)) => Ok(decision),
-            Ok(FirstResult::Open(slot, decision)) => {
-                let (wanted, resp3, at) = (wanted.into_owned(), self.resp3, out.len());
-                return Then::Hold(Waiting { wanted, form, decision, resp3, at, _slot: slot });
-            }
+            Ok(open) => return Then::Hold(Box::new(Command::Check(self.waiting(form, wanted, Some(open))))),
             Err(problem) => Err(problem),
         };
         check::answer(&self.resp.api, form, &wanted, &decided, &mut Reply::new(out, self.resp3));
@@ -225,8 +178,10 @@ impl Session {
             _ if !self.rights.allow(Need::Application) && !HARMLESS.contains(&name) => {
                 reply.error("NOPERM", "this access token may only read; send AUTH with one of token_file")
             }
-            (b"SPILLGATE.CHARGE", [_, _, _, options @ ..]) if options.len() % 2 == 0 => {
-                return Then::Change(Change::Charge);
+            (b"SPILLGATE.CHARGE", [limit, key, cost, options @ ..]) if options.len() % 2 == 0 => {
+                let args = [limit, key, cost].map(|arg| arg.to_vec());
+                let options = options.iter().map(|option| option.to_vec()).collect();
+                return Then::Hold(Box::new(Command::Charge { args, options, resp3: self.resp3 }));
             }
             (b"PING", []) => reply.simple("PONG"),
             (b"PING" | b"ECHO", [message]) => reply.bulk(message),
@@ -372,12 +327,6 @@ impl Session {
             _ => reply.error("ERR", "unknown subcommand or wrong number of arguments for CLIENT"),
         }
     }
-}
-
-async fn give_back(api: &Api, wanted: &CheckRequest<'_>, tokens: u64) -> Result<(), Problem> {
-    // a client that is sent to another node must not have given the tokens back here already
-    api.refuse_if_draining()?;
-    api.driver.refund(wanted.limit.as_ref(), &wanted.key, tokens).await.map(drop).map_err(|e| api.problem(&e))
 }
 
 const NAME_ALLOWED: &str = "a client's name is of visible ASCII, without spaces";

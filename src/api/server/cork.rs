@@ -5,17 +5,18 @@
 //! connection's task is about to wait, whatever it waits for. So a pipeline of 16 requests costs one write instead of 16,
 //! and a write is most of what a check costs.
 //!
-//! The stream also takes input back, for a connection that hyper takes over, and notices a client that leaves while its
-//! response is held.
+//! The stream also takes input back, for a connection that hyper takes over. It can end for hyper after one request.
+//! And it notices a client that leaves while its response is held.
 
 use std::future::poll_fn;
-use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::{io, mem};
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::watch;
 
 /// At this size the buffer is sent, even if more writes may follow.
 const GATHERED_BYTES: usize = 64 << 10;
@@ -39,17 +40,43 @@ struct Gathering<S> {
     /// Input that has been read ahead or put back. The next read begins at `read_again`.
     unread: Vec<u8>,
     read_again: usize,
+    pause: Pause,
+}
+
+/// Whether the stream pretends to end, see [`Corked::pause_after`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pause {
+    Never,
+    /// After this many bytes.
+    After(usize),
+    /// The reader has been told of the end.
+    Reached,
 }
 
 /// Detects that the peer has closed the connection, or only its sending half, while nothing reads from the stream.
 #[derive(Clone)]
-pub struct Eof(Arc<dyn ReadAhead>);
+pub struct Eof(EofSource);
+
+#[derive(Clone)]
+enum EofSource {
+    Stream(Arc<dyn ReadAhead>),
+    Told(watch::Receiver<bool>),
+}
 
 impl Eof {
+    /// An end that is reached when the sender is set. A stream wakes only one waiter, and this wakes any number.
+    pub fn told() -> (watch::Sender<bool>, Self) {
+        let (sender, receiver) = watch::channel(false);
+        (sender, Self(EofSource::Told(receiver)))
+    }
+
     /// Resolves at the end of the stream. Input before the end is kept for the next read. Once there is too much of it,
     /// this stops reading and doesn't detect the end.
     pub async fn reached(&self) {
-        poll_fn(|cx| self.0.poll_eof(cx)).await;
+        match &self.0 {
+            EofSource::Stream(stream) => poll_fn(|cx| stream.poll_eof(cx)).await,
+            EofSource::Told(has_ended) => _ = has_ended.clone().wait_for(|has_ended| *has_ended).await,
+        }
     }
 }
 
@@ -60,7 +87,8 @@ trait ReadAhead: Send + Sync {
 impl<S: AsyncRead + Unpin + Send> ReadAhead for Mutex<Gathering<S>> {
     fn poll_eof(&self, cx: &mut Context<'_>) -> Poll<()> {
         let gathering = &mut *self.lock();
-        while gathering.unread.len() - gathering.read_again < AHEAD_BYTES {
+        gathering.unread.drain(..mem::take(&mut gathering.read_again));
+        while gathering.unread.len() < AHEAD_BYTES {
             let mut bytes = [0; 512];
             let mut read = ReadBuf::new(&mut bytes);
             // an error counts as the end: the next read or write reports it
@@ -76,8 +104,14 @@ impl<S: AsyncRead + Unpin + Send> ReadAhead for Mutex<Gathering<S>> {
 /// Buffers what is written to `stream`.
 pub fn cork<S>(stream: S) -> (Corked<S>, Cork<S>) {
     // uncontended: only one task uses both halves
-    let gathering =
-        Arc::new(Mutex::new(Gathering { stream, bytes: Vec::new(), sent: 0, unread: Vec::new(), read_again: 0 }));
+    let gathering = Arc::new(Mutex::new(Gathering {
+        stream,
+        bytes: Vec::new(),
+        sent: 0,
+        unread: Vec::new(),
+        read_again: 0,
+        pause: Pause::Never,
+    }));
     (Corked(Arc::clone(&gathering)), Cork(gathering))
 }
 
@@ -88,12 +122,28 @@ impl<S> Corked<S> {
         bytes.extend_from_slice(&gathering.unread[gathering.read_again..]);
         (gathering.unread, gathering.read_again) = (bytes, 0);
     }
+
+    /// Lets the stream seem to end after that many more bytes. A reader that sees this end can't shut the stream down.
+    pub fn pause_after(&self, bytes: usize) {
+        self.0.lock().pause = Pause::After(bytes);
+    }
+
+    /// Undoes [`Self::pause_after`]. Returns whether the reader has seen the end, and so has left the stream open.
+    pub fn resume(&self) -> bool {
+        mem::replace(&mut self.0.lock().pause, Pause::Never) == Pause::Reached
+    }
+}
+
+impl<S> Clone for Corked<S> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
 }
 
 impl<S: AsyncRead + Unpin + Send + 'static> Corked<S> {
     /// Detects when the peer closes the connection.
     pub fn eof(&self) -> Eof {
-        Eof(Arc::clone(&self.0) as Arc<dyn ReadAhead>)
+        Eof(EofSource::Stream(Arc::clone(&self.0) as Arc<dyn ReadAhead>))
     }
 }
 
@@ -130,18 +180,35 @@ impl<S: AsyncWrite + Unpin> Cork<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Corked<S> {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let gathering = &mut *self.0.lock();
-        let rest = &gathering.unread[gathering.read_again..];
+impl<S: AsyncRead + Unpin> Gathering<S> {
+    fn read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let rest = &self.unread[self.read_again..];
         if rest.is_empty() {
-            return Pin::new(&mut gathering.stream).poll_read(cx, buf);
+            return Pin::new(&mut self.stream).poll_read(cx, buf);
         }
         let taken = rest.len().min(buf.remaining());
         buf.put_slice(&rest[..taken]);
-        gathering.read_again += taken;
-        if gathering.read_again == gathering.unread.len() {
-            (gathering.unread, gathering.read_again) = (Vec::new(), 0);
+        self.read_again += taken;
+        if self.read_again == self.unread.len() {
+            (self.unread, self.read_again) = (Vec::new(), 0);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Corked<S> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let gathering = &mut *self.0.lock();
+        match gathering.pause {
+            Pause::Never => return gathering.read(cx, buf),
+            Pause::After(0) | Pause::Reached => gathering.pause = Pause::Reached,
+            Pause::After(left) => {
+                let mut part = ReadBuf::new(buf.initialize_unfilled_to(left.min(buf.remaining())));
+                ready!(gathering.read(cx, &mut part))?;
+                let n = part.filled().len();
+                buf.advance(n);
+                gathering.pause = Pause::After(left - n);
+            }
         }
         Poll::Ready(Ok(()))
     }
@@ -164,6 +231,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut gathering = self.0.lock();
+        if gathering.pause == Pause::Reached {
+            return Poll::Ready(Ok(()));
+        }
         ready!(gathering.send(cx))?;
         Pin::new(&mut gathering.stream).poll_shutdown(cx)
     }
@@ -207,7 +277,7 @@ mod tests {
         let (mut corked, _cork) = cork(far);
         let eof = corked.eof();
         near.write_all(b"two three").await.unwrap();
-        let seen = poll_fn(|cx| Poll::Ready(eof.0.poll_eof(cx))).await;
+        let seen = poll_fn(|cx| Poll::Ready(pin!(eof.reached()).poll(cx))).await;
         assert!(seen.is_pending(), "there may be more");
         corked.unread(b"one ".to_vec());
         near.shutdown().await.unwrap();

@@ -9,6 +9,7 @@ pub mod metrics;
 pub mod mount;
 pub mod nodes;
 pub mod overshoot;
+pub mod pipeline;
 pub mod redis_node;
 pub mod redis_server;
 pub mod relay;

@@ -6,6 +6,7 @@ mod chaos;
 mod fallback;
 mod faults;
 mod mixed;
+mod pipelines;
 mod resp;
 mod rollback;
 mod sentinel;

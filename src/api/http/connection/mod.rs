@@ -1,5 +1,6 @@
 //! Serves one HTTP connection, from its first byte to its end.
 
+mod bodies;
 mod gateway;
 mod plain;
 mod wire;
@@ -24,20 +25,28 @@ use tokio::time::{sleep, timeout};
 use tower::ServiceExt;
 use tracing::debug;
 
-use self::plain::Stopping;
+use self::bodies::{Bodies, Counted};
+use self::plain::{Stopping, length_of_request};
 use crate::api::Api;
 use crate::api::server::cork::{Cork, Corked, cork};
 use crate::api::server::listen::{Protocol, Remote};
 use crate::api::server::timeouts::{Activity, ResponseInProgress, Timeouts, Watched};
+use crate::driver::WAITING_MAX;
 use crate::shutdown::wait_for_shutdown;
 
-pub use self::plain::Reader;
+pub use self::plain::{Handlers, Reader};
 
 /// The most bytes in a request's head: enough for a key of 1024 escaped bytes, and few enough for 20,000 connections at
 /// once.
 const HEAD_BYTES_MAX: usize = 32 << 10;
-/// The most requests that one HTTP/2 connection may have open at once.
-const STREAMS_MAX: u32 = 256;
+/// The most requests that one HTTP/2 connection may have open at once. It is above the number of requests that may wait
+/// for tokens at a node, so that those leave room for others. As many again may be cancelled before hyper has seen
+/// them, which happens when the node stalls. One more ends the connection.
+const STREAMS_MAX: u32 = 10_000;
+const _: () = assert!(STREAMS_MAX as usize > WAITING_MAX);
+/// The most unread bytes of bodies on an HTTP/2 connection. The crate h2 counts a small frame as up to 256 bytes, and
+/// ends a connection whose unread small frames exceed half of this. Each open or cancelled request may have one.
+const WINDOW_BYTES: u32 = 2 * 256 * (2 * STREAMS_MAX);
 /// How often the server pings an HTTP/2 client.
 const PING_EVERY: Duration = Duration::from_secs(20);
 
@@ -46,7 +55,7 @@ impl Protocol for Router {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let answer = move |request: Request<Incoming>| {
+        let answer = move |request: Request<Counted<Incoming>>| {
             let answer = self.clone().oneshot(request.map(Body::new));
             async move { answer.await.unwrap_or_else(|never| match never {}) }
         };
@@ -54,42 +63,68 @@ impl Protocol for Router {
     }
 }
 
-/// Serves one connection. If `api` and the other end are given, it answers [plain] requests and then those of a [gateway], up
-/// to the first one of another kind. `answer` answers all others.
+/// Serves one connection. With `handlers`, it answers [plain] requests and those of a [gateway] by itself. `answer`
+/// answers all others, through hyper. hyper decides pipelined requests one after another. So it gets only one request
+/// if the length of that is known, and otherwise keeps the connection.
 pub async fn serve<S, A, F, B>(
     answer: A,
-    api: Option<(&Api, Remote)>,
+    handlers: Option<&Handlers<'_>>,
     stream: S,
     mut shutdown: watch::Receiver<bool>,
     timeouts: Timeouts,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    A: Fn(Request<Incoming>) -> F,
+    A: Fn(Request<Counted<Incoming>>) -> F,
     F: Future<Output = Response<B>> + Send + 'static,
     B: hyper::body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
 {
     let activity = Arc::new(Activity::default());
     let (mut corked, cork) = cork(Watched::new(stream, activity.clone()));
+    let api = handlers.map(|handlers| handlers.api);
     // boxed separately: a task is as large as everything that it may hold at once, and 20,000 connections may be idle
-    if let Some(api) = api
-        && !Box::pin(serve_plain(api, &mut corked, &cork, &activity, &mut shutdown, timeouts)).await
-    {
-        return;
+    loop {
+        if let Some(handlers) = handlers
+            && !Box::pin(serve_plain(handlers, &mut corked, &cork, &activity, &mut shutdown, timeouts)).await
+        {
+            return;
+        }
+        let served = Box::pin(serve_by_hyper(&answer, api, &corked, &cork, &activity, &mut shutdown, timeouts));
+        if !(served.await && corked.resume()) {
+            return;
+        }
     }
-    let (counted, eof) = (activity.clone(), corked.eof());
-    let (control, go_away) = (api.map(|(api, _)| api.control.clone()), &Notify::new());
+}
+
+/// Lets hyper read requests until `corked` ends. Returns whether it has answered them without an error.
+async fn serve_by_hyper<S, A, F, B>(
+    answer: &A,
+    api: Option<&Api>,
+    corked: &Corked<Watched<S>>,
+    cork: &Cork<Watched<S>>,
+    activity: &Arc<Activity>,
+    shutdown: &mut watch::Receiver<bool>,
+    timeouts: Timeouts,
+) -> bool
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    A: Fn(Request<Counted<Incoming>>) -> F,
+    F: Future<Output = Response<B>> + Send + 'static,
+    B: hyper::body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
+    let (eof, bodies, go_away) = (corked.eof(), Bodies::default(), &Notify::new());
     let service = service_fn(move |mut request: Request<Incoming>| {
-        let answering = ResponseInProgress::new(counted.clone(), request.version());
-        let mut closes = control.as_ref().is_some_and(|control| control.is_leaving());
+        let answering = ResponseInProgress::new(activity.clone(), request.version());
+        let mut closes = api.is_some_and(|api| api.control.is_leaving());
         // with HTTP/2, hyper reads meanwhile, and drops the response future if the client cancels the request
         if request.version() < Version::HTTP_2 {
             request.extensions_mut().insert(eof.clone());
         } else if std::mem::take(&mut closes) {
             go_away.notify_one();
         }
-        let answer = answer(request);
+        let received = (request.version() == Version::HTTP_2).then(|| bodies.open());
+        let answer = answer(request.map(|body| Counted { body, received: received.clone() }));
         async move {
-            let _answering = answering;
+            let _open = (answering, received);
             let mut response = answer.await;
             if closes {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -98,16 +133,16 @@ pub async fn serve<S, A, F, B>(
         }
     });
     let builder = builder();
-    let mut served = Box::pin(builder.serve_connection(TokioIo::new(corked), service));
+    let mut served = Box::pin(builder.serve_connection(TokioIo::new(corked.clone()), service));
     let ended = tokio::select! {
         // if the whole process was paused, it reads what has arrived meanwhile before it closes a connection as idle
         biased;
-        () = wait_for_shutdown(&mut shutdown) => None,
+        () = wait_for_shutdown(shutdown) => None,
         () = go_away.notified() => None,
         ended = cork.run(served.as_mut()) => Some(ended),
         why = activity.watch(timeouts) => {
             debug!("closing a connection: {why}");
-            return;
+            return false;
         }
     };
     let ended = match ended {
@@ -117,15 +152,16 @@ pub async fn serve<S, A, F, B>(
             timeout(timeouts.grace, cork.run(served)).await.unwrap_or(Ok(()))
         }
     };
-    if let Err(e) = ended {
+    if let Err(e) = &ended {
         debug!("a connection ended with an error: {e}");
     }
+    ended.is_ok()
 }
 
 /// Answers plain requests, then those of gateways. Returns whether the connection goes on with other requests, which are then read from
 /// `corked`.
 async fn serve_plain<S>(
-    (api, remote): (&Api, Remote),
+    handlers: &Handlers<'_>,
     corked: &mut Corked<Watched<S>>,
     cork: &Cork<Watched<S>>,
     activity: &Activity,
@@ -142,8 +178,10 @@ where
         sleep(timeouts.grace).await;
     };
     let served = async {
-        match plain::serve(api, remote, corked, activity, &stopping).await? {
-            Some(bytes) => Box::pin(gateway::serve(api, remote, corked, bytes, activity, &stopping)).await,
+        match plain::serve(handlers, corked, activity, &stopping).await? {
+            Some(bytes) => {
+                Box::pin(gateway::serve(handlers.api, handlers.remote, corked, bytes, activity, &stopping)).await
+            }
             None => Ok(None),
         }
     };
@@ -159,6 +197,9 @@ where
     };
     match ended {
         Ok(Some(bytes)) => {
+            if let Some(length) = length_of_request(&bytes) {
+                corked.pause_after(length);
+            }
             corked.unread(bytes);
             true
         }
@@ -180,6 +221,8 @@ fn builder() -> Builder<TokioExecutor> {
         .keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(Duration::from_secs(10))
         .max_concurrent_streams(STREAMS_MAX)
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+        .initial_connection_window_size(WINDOW_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX as u32);
     builder
 }

@@ -1,37 +1,36 @@
-//! Answers plain requests for checks and leases directly from the read buffer.
+//! Answers plain requests that take or return tokens directly from the read buffer.
 //!
 //! hyper supports any method, header and body, and needs several times as long as a check to parse a request and build
 //! a response. Clients that send many checks use plain requests: HTTP/1.1 with keep-alive, a `Content-Length` and JSON.
-//! The responses to pipelined requests are sent with one write.
+//! The responses to pipelined requests are sent with one write. While one of them waits, the later ones are decided
+//! [`together`] with it.
 
+mod handlers;
 mod reader;
+mod together;
 
 use std::future::poll_fn;
-use std::io;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::Poll;
 use std::time::Duration;
+use std::{io, mem};
 
 use axum::http::Version;
-use spillgate_core::lease::Change;
+use futures_util::future::poll_immediate;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::task::yield_now;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use super::wire::Writer;
-use crate::api::Api;
-use crate::api::answer::Answer;
-use crate::api::http::{checks, leases};
-use crate::api::problem::Problem;
-use crate::api::request::settlement;
 use crate::api::server::cork::{Corked, Eof};
-use crate::api::server::listen::Remote;
-use crate::api::server::rights::Need;
 use crate::api::server::timeouts::{Activity, ResponseInProgress};
 
-pub use reader::Reader;
-use reader::{Kind, Parsed, Plain};
+pub use handlers::Handlers;
+use reader::Parsed;
+pub use reader::{Reader, length_of_request};
+use together::Together;
 
 /// The initial and the largest size of the read buffer. A larger request is not plain.
 const INPUT_BYTES: usize = 4 << 10;
@@ -63,8 +62,7 @@ impl Stopping {
 /// # Errors
 /// The errors of the stream.
 pub async fn serve<S>(
-    api: &Api,
-    remote: Remote,
+    handlers: &Handlers<'_>,
     stream: &mut Corked<S>,
     activity: &Activity,
     stopping: &Stopping,
@@ -72,24 +70,29 @@ pub async fn serve<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let eof = stream.eof();
+    let (has_ended, eof) = &Eof::told();
     let (mut input, mut read) = (vec![0; INPUT_BYTES], 0..0);
     let (mut reader, mut writer, mut output) = (Reader::default(), Writer::default(), Vec::new());
     loop {
         let plain = loop {
             match reader.parse(&input[read.clone()]) {
-                // hyper's response closes the connection
-                Parsed::Request(_) if api.control.is_leaving() => break false,
-                Parsed::Request(request)
-                    if api.access.of_header(remote, request.authorization).allow(Need::Application) =>
-                {
+                Parsed::Request(request) if handlers.take(&request) => {
+                    read.start += request.bytes;
                     output.clear();
                     let answering = ResponseInProgress::new(activity, Version::HTTP_11);
-                    answer(api, &request, &eof, &mut writer, &mut output).await;
+                    let mut answer = pin!(handlers.answer(&request, eof, &mut writer, mem::take(&mut output)));
+                    let at_once = poll_immediate(&mut answer).await;
                     // a client that doesn't read its response counts as idle
                     drop(answering);
-                    stream.write_all(&output).await?;
-                    read.start += request.bytes;
+                    if let Some(response) = at_once {
+                        output = response;
+                        stream.write_all(&output).await?;
+                    } else {
+                        let input = input[mem::take(&mut read)].to_vec();
+                        let together =
+                            Together { handlers, stream, activity, reader: &mut reader, input, eof, has_ended };
+                        Box::pin(together.serve(&request, answer)).await?;
+                    }
                 }
                 Parsed::Partial => break reserve_space(&mut input, &mut read),
                 Parsed::Request(_) | Parsed::Other => break false,
@@ -98,17 +101,19 @@ where
         if !plain {
             return Ok(Some(input[read].to_vec()));
         }
-        let reading = stream.read(&mut input[read.end..]);
         let n = if read.is_empty() {
             tokio::select! {
                 biased;
-                n = reading => n?,
+                n = stream.read(&mut input[read.end..]) => n?,
                 () = stopping.seen() => 0,
             }
-        } else if let Ok(n) = timeout(REST_TIMEOUT, reading).await {
-            n?
         } else {
-            return Ok(Some(input[read].to_vec()));
+            let (partial, space) = input.split_at_mut(read.end);
+            tokio::select! {
+                biased;
+                n = stream.read(space) => n?,
+                () = is_slow(&partial[read.start..], stopping) => return Ok(Some(partial[read].to_vec())),
+            }
         };
         if n == 0 {
             stream.shutdown().await?;
@@ -122,25 +127,13 @@ where
     }
 }
 
-async fn answer(api: &Api, request: &Plain<'_>, eof: &Eof, writer: &mut Writer, output: &mut Vec<u8>) {
-    let answered = match request.kind {
-        Kind::One => match checks::decide(api, request.body, Some(eof)).await {
-            Ok((wanted, decision)) => {
-                let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
-                return writer.one(answer, |limit| api.is_windowed(limit), output);
-            }
-            Err(problem) => Err(problem),
-        },
-        Kind::Many => checks::many(api, request.body, Some(eof)).await,
-        // boxed, because a connection's task is as large as the largest of these
-        Kind::Lease => Box::pin(leases::take(api, request.body, Some(eof))).await,
-        Kind::Change(id, change) => Box::pin(leases::change(api, id, change)).await,
-        Kind::Settle(id) => match settlement(request.body) {
-            Ok(cost) => Box::pin(leases::change(api, id, Change::Settle(cost))).await,
-            Err(problem) => Err(problem),
-        },
-    };
-    writer.whole(&answered.unwrap_or_else(Problem::whole), output);
+/// Resolves when a `partial` request is too slow to be plain. hyper would keep the connection if it began in the middle
+/// of a head. So a head has only the timeout of [`Activity`], until the daemon shuts down.
+async fn is_slow(partial: &[u8], stopping: &Stopping) {
+    if length_of_request(partial).is_none() {
+        stopping.seen().await;
+    }
+    sleep(REST_TIMEOUT).await;
 }
 
 /// Makes space for more input. Returns `false` if the buffer is full and can't grow.
@@ -164,10 +157,11 @@ fn reserve_space(input: &mut Vec<u8>, read: &mut Range<usize>) -> bool {
 mod tests {
     use tokio::io::duplex;
     use tokio::sync::watch;
+    use tokio::time::timeout;
 
     use super::*;
     use crate::api::resp::tests::api;
-    use crate::api::server::listen::Protocol as _;
+    use crate::api::server::listen::{Protocol as _, Remote};
     use crate::api::{HELD_MAX, Http, Readiness, Timeouts};
 
     #[tokio::test(start_paused = true)]

@@ -10,7 +10,18 @@ use super::INPUT_BYTES_MAX;
 use crate::api::server::host;
 
 /// Every plain request begins with one of these.
-const BEGINS: [&[u8]; 3] = [b"POST /v1/check", b"POST /v1/leases", b"DELETE /v1/leases/"];
+const BEGINS: [&[u8]; 7] = [
+    b"POST /v1/check",
+    b"POST /v1/leases",
+    b"DELETE /v1/leases/",
+    b"POST /v1/count",
+    b"POST /v1/charge",
+    b"POST /v1/refund",
+    b"POST /v1/reset",
+];
+/// The paths of the plain requests that the router answers.
+const ROUTED: [&str; 4] = ["/v1/count", "/v1/charge", "/v1/refund", RESET];
+pub(super) const RESET: &str = "/v1/reset";
 /// The longest head that a connection keeps to recognize the next one. Up to 20,000 connections may each keep one.
 const HEAD_BYTES_KEPT: usize = 1 << 10;
 /// A request with more headers is not plain.
@@ -36,7 +47,7 @@ impl Reader {
         let parsed = parse(bytes);
         // the id of a lease is in no later head
         if let Parsed::Request(Plain { kind, authorization, body, bytes: whole, length }) = &parsed
-            && matches!(kind, Kind::One | Kind::Many | Kind::Lease)
+            && matches!(kind, Kind::One | Kind::Many | Kind::Lease | Kind::Routed(_))
         {
             let head = &bytes[..whole - body.len()];
             self.head.clear();
@@ -81,7 +92,7 @@ pub(super) enum Parsed<'b> {
     Other,
 }
 
-/// What a request asks for: one check, a batch of checks, a lease, or a change of one.
+/// What a request asks for: one check, a batch of checks, a lease, a change of one, or one of [`ROUTED`].
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) enum Kind {
     #[default]
@@ -90,6 +101,7 @@ pub(super) enum Kind {
     Lease,
     Change(LeaseId, Change),
     Settle(LeaseId),
+    Routed(&'static str),
 }
 
 impl Kind {
@@ -99,6 +111,9 @@ impl Kind {
             ("POST", "/v1/checks") => return Some(Self::Many),
             ("POST", "/v1/leases") => return Some(Self::Lease),
             _ => {}
+        }
+        if let Some(path) = ROUTED.into_iter().find(|routed| (method, path) == ("POST", routed)) {
+            return Some(Self::Routed(path));
         }
         let rest = path.strip_prefix("/v1/leases/")?;
         let (id, action) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -119,7 +134,7 @@ pub(super) struct Plain<'b> {
     /// The length of head and body together.
     pub(super) bytes: usize,
     /// The position of the body's length.
-    length: Range<usize>,
+    pub(super) length: Range<usize>,
 }
 
 fn parse(bytes: &[u8]) -> Parsed<'_> {
@@ -144,6 +159,19 @@ fn parse(bytes: &[u8]) -> Parsed<'_> {
     with_body(kind, authorization, bytes, (length, at..at + digits.len()), body)
 }
 
+/// The length of the request that `bytes` begin with, if it is one for `/v1/` whose head is complete and like that of a
+/// plain request. Its method, its route and the length of its body may be any.
+pub fn length_of_request(bytes: &[u8]) -> Option<usize> {
+    let mut headers = [const { MaybeUninit::<Header<'_>>::uninit() }; HEADERS_MAX];
+    let mut head = httparse::Request::new(&mut []);
+    let Ok(Status::Complete(length)) = head.parse_with_uninit_headers(bytes, &mut headers) else { return None };
+    if head.version != Some(1) || !head.path?.starts_with("/v1/") {
+        return None;
+    }
+    let [digits, _] = read_headers(head.headers)?;
+    Some(length + digits.map_or(Some(0), number)?)
+}
+
 /// Returns the request if its whole body has arrived. `head` is the length of the head, and `length` the position of
 /// the body's length in it.
 fn with_body<'b>(
@@ -161,11 +189,14 @@ fn with_body<'b>(
 
 /// Parses the length of a body. Returns `None` if it is no number, or too large for a plain request.
 fn body_length(digits: &[u8]) -> Option<usize> {
+    number(digits).filter(|length| *length <= INPUT_BYTES_MAX)
+}
+
+fn number(digits: &[u8]) -> Option<usize> {
     if digits.is_empty() || digits.len() > 9 || !digits.iter().all(u8::is_ascii_digit) {
         return None;
     }
-    let length = digits.iter().fold(0, |n, digit| n * 10 + usize::from(digit - b'0'));
-    (length <= INPUT_BYTES_MAX).then_some(length)
+    Some(digits.iter().fold(0, |n, digit| n * 10 + usize::from(digit - b'0')))
 }
 
 /// Returns the digits of the body's length and the `Authorization` header. Returns `None` if a header is missing or
@@ -253,9 +284,16 @@ mod tests {
         for host in ["", "Host: a b\r\n"] {
             assert_eq!(parse(with("", "{}").replacen("Host: x\r\n", host, 1).as_bytes()), Parsed::Other, "{host}");
         }
-        for other in
-            ["GET /v1/check", "POST /v1/refund", "POST /v1/check/", "POST /v1/check?x", "PRI * HTTP/2.0", "\r\n", "x"]
-        {
+        for other in [
+            "GET /v1/check",
+            "POST /v1/refunds",
+            "POST /v1/ban",
+            "POST /v1/check/",
+            "POST /v1/check?x",
+            "PRI * HTTP/2.0",
+            "\r\n",
+            "x",
+        ] {
             let whole = with("", "{}").replacen("POST /v1/check", other, 1);
             assert_eq!(parse(whole.as_bytes()), Parsed::Other, "{other}");
         }

@@ -1,0 +1,107 @@
+//! Answers one plain request, and knows which keys it uses.
+
+use std::mem;
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::header::{AUTHORIZATION, CONTENT_LENGTH};
+use axum::http::{HeaderValue, Method, Request, Response, Uri};
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use spillgate_core::lease::{Change, LeaseId};
+use tower::ServiceExt as _;
+
+use super::reader::{Kind, Plain, RESET};
+use crate::api::Api;
+use crate::api::answer::Answer;
+use crate::api::http::connection::wire::Writer;
+use crate::api::http::{checks, leases};
+use crate::api::pipeline::KeyUse;
+use crate::api::problem::Problem;
+use crate::api::request::{self, Limit};
+use crate::api::server::cork::Eof;
+use crate::api::server::listen::Remote;
+use crate::api::server::rights::Need;
+
+/// What answers the plain requests of one connection.
+#[derive(Clone, Copy)]
+pub struct Handlers<'a> {
+    pub api: &'a Api,
+    pub router: &'a Router,
+    /// The other end of the connection.
+    pub remote: Remote,
+}
+
+impl Handlers<'_> {
+    /// Whether the request is answered here. hyper refuses a wrong token, and closes the connection of a node that
+    /// leaves.
+    pub(super) fn take(&self, request: &Plain<'_>) -> bool {
+        !self.api.control.is_leaving()
+            && self.api.access.of_header(self.remote, request.authorization).allow(Need::Application)
+    }
+
+    /// The keys that the request uses, or `None` if it does not name them. An invalid request uses none.
+    pub(super) fn key_uses(&self, request: &Plain<'_>) -> Option<Vec<KeyUse>> {
+        let alone = |limit: &Limit<'_>, key: &str| vec![KeyUse::alone(limit.as_ref().name(), key)];
+        let uses = match request.kind {
+            Kind::One => request::check(request.body).map(|wanted| vec![KeyUse::of_check(self.api, &wanted)]),
+            Kind::Many => request::batch(request.body).map(|batch| KeyUse::of_batch(self.api, &batch)),
+            Kind::Lease => {
+                request::lease(request.body, LeaseId(0)).map(|(wanted, _)| alone(&wanted.limit, &wanted.key))
+            }
+            Kind::Routed(RESET) => request::reset(request.body).map(|target| alone(&target.limit, &target.key)),
+            Kind::Routed(_) => request::tokens(request.body).map(|target| alone(&target.limit, &target.key)),
+            Kind::Change(..) | Kind::Settle(_) => return None,
+        };
+        Some(uses.unwrap_or_default())
+    }
+
+    /// Appends the response to `output`, and returns that.
+    pub(super) async fn answer(
+        &self,
+        request: &Plain<'_>,
+        eof: &Eof,
+        writer: &mut Writer,
+        mut output: Vec<u8>,
+    ) -> Vec<u8> {
+        let api = self.api;
+        let answered = match request.kind {
+            Kind::One => match checks::decide(api, request.body, Some(eof)).await {
+                Ok((wanted, decision)) => {
+                    let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
+                    writer.one(answer, |limit| api.is_windowed(limit), &mut output);
+                    return output;
+                }
+                Err(problem) => Err(problem),
+            },
+            Kind::Many => checks::many(api, request.body, Some(eof)).await,
+            // boxed, because a connection's task is as large as the largest of these
+            Kind::Lease => Box::pin(leases::take(api, request.body, Some(eof))).await,
+            Kind::Change(id, change) => Box::pin(leases::change(api, id, change)).await,
+            Kind::Settle(id) => match request::settlement(request.body) {
+                Ok(cost) => Box::pin(leases::change(api, id, Change::Settle(cost))).await,
+                Err(problem) => Err(problem),
+            },
+            Kind::Routed(path) => Ok(Box::pin(self.route(path, request)).await),
+        };
+        writer.whole(&answered.unwrap_or_else(Problem::whole), &mut output);
+        output
+    }
+
+    /// Lets the router answer, which also logs the request if it has to be logged.
+    async fn route(&self, path: &'static str, plain: &Plain<'_>) -> Response<Bytes> {
+        let mut request = Request::new(Body::from(plain.body.to_vec()));
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = Uri::from_static(path);
+        request.extensions_mut().insert(self.remote);
+        if let Some(token) = plain.authorization.and_then(|token| HeaderValue::from_bytes(token).ok()) {
+            request.headers_mut().insert(AUTHORIZATION, token);
+        }
+        let mut response = self.router.clone().oneshot(request).await.unwrap_or_else(|never| match never {});
+        // the writer adds it
+        response.headers_mut().remove(CONTENT_LENGTH);
+        // the body is in memory, so reading it can't fail
+        let body = mem::take(response.body_mut()).collect().await.unwrap_or_default();
+        response.map(|_| body.to_bytes())
+    }
+}
