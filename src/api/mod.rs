@@ -127,7 +127,7 @@ pub trait Control: Send + Sync + 'static {
     /// The other nodes of the cluster.
     fn members(&self) -> Vec<Member>;
 
-    /// Findings that may need an operator's attention.
+    /// Findings that may need an operator's attention. May wait for the disk for a moment.
     fn health(&self) -> Health {
         Health::default()
     }
@@ -164,7 +164,8 @@ pub trait Control: Send + Sync + 'static {
         Err("this node's limits are fixed".to_owned())
     }
 
-    /// Waits until all changes to limits, settings and bans are on this node's disk. Returns whether they are.
+    /// Waits until all changes to limits, settings and bans are on this node's disk, unless the disk hangs. Returns whether
+    /// they are.
     fn save_records(&self) -> bool {
         false
     }

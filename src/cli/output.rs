@@ -49,6 +49,8 @@ pub(super) fn warn(warnings: &[Warning]) {
 /// Warns if the response to a change says that the node has not saved it.
 pub(super) fn warn_if_in_memory(persistent: Option<bool>) {
     if persistent == Some(false) {
-        note("this is kept in memory only: set data_dir to have it survive a restart of all nodes");
+        note(
+            "this is kept in memory only: set data_dir, or repair its disk, to have it survive a restart of all nodes",
+        );
     }
 }

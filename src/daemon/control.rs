@@ -13,6 +13,7 @@ use serde_json::{Map, Value};
 
 use super::LoadConfig;
 use super::absences::{Absences, Sighting};
+use super::disk::Disk;
 use super::file_reader::FileReader;
 use super::health;
 use super::live_config::{LiveConfig, Unused};
@@ -26,8 +27,6 @@ use crate::driver::Driver;
 use crate::gateways::{Gateways, Listed, ListedCounts};
 use crate::redis::{Central, Mode};
 use crate::responses;
-use crate::storage::files_set_aside;
-use crate::storage::snapshot::SnapshotFile;
 use crate::telemetry::history::History;
 use crate::telemetry::metrics::{Metrics, Sample};
 use crate::telemetry::recent::RecentMistakes;
@@ -61,7 +60,6 @@ pub(super) struct DaemonControl {
     driver: Driver,
     metrics: Arc<Metrics>,
     cluster: Option<Cluster>,
-    snapshots: Option<Arc<SnapshotFile>>,
     cluster_name: Option<String>,
     central: Option<Central>,
     /// When Redis decides, as the configuration names it.
@@ -82,9 +80,7 @@ pub(super) struct Parts {
     pub(super) metrics: Arc<Metrics>,
     pub(super) cluster: Option<Cluster>,
     pub(super) central: Option<Central>,
-    pub(super) snapshots: Option<Arc<SnapshotFile>>,
     pub(super) records: Arc<LiveRecords>,
-    pub(super) traffic: Arc<Traffic>,
     pub(super) access: Arc<Access>,
 }
 
@@ -93,18 +89,18 @@ impl DaemonControl {
         self.driver.node().table().forgotten(self.driver.now()).into_iter().map(|of| (of.limit, of.tokens)).collect()
     }
 
-    fn files_set_aside(&self) -> Vec<String> {
-        self.snapshots.as_ref().map(|file| files_set_aside(file.directory())).unwrap_or_default()
+    fn disk(&self) -> Option<&Disk> {
+        self.records.disk.as_deref()
     }
 
     pub(super) fn new(parts: Parts, config: &Config, file: Option<PathBuf>, load: LoadConfig) -> Self {
-        let Parts { driver, metrics, cluster, central, snapshots, records, traffic, access } = parts;
+        let Parts { driver, metrics, cluster, central, records, access } = parts;
         let certificate_files = match config.cluster.as_ref().map(|c| &c.credentials) {
             Some(CredentialFiles::Tls { ca, cert, key }) => vec![ca.clone(), cert.clone(), key.clone()],
             _ => Vec::new(),
         };
         Self {
-            traffic,
+            traffic: records.traffic.clone(),
             resp: Arc::default(),
             began_alone: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
@@ -119,7 +115,6 @@ impl DaemonControl {
             driver,
             metrics,
             cluster,
-            snapshots,
             cluster_name: config.cluster.as_ref().map(|c| c.name.clone()),
             central,
             redis_mode: config.redis.as_ref().map_or("", |r| r.mode.as_str()),
@@ -255,13 +250,12 @@ impl Control for DaemonControl {
             peers: self.driver.peers(),
             evictions: self.driver.node().table().evictions(),
             forgotten: self.forgotten_tokens(),
-            files_set_aside: self.files_set_aside().len(),
             records: self.driver.node().records().counts(),
             bytes: (self.traffic.sent.load(Relaxed), self.traffic.received.load(Relaxed)),
             frames_refused: self.traffic.refused.load(Relaxed),
             mode: self.central.as_ref().map_or(Mode::Local, |c| c.view().mode),
             redis: self.central.as_ref().map(Central::view),
-            snapshots: self.snapshots.as_ref().map(|s| s.written()),
+            disk: self.disk().map(Disk::sample),
             resp: (self.resp.open(), self.resp.commands().collect(), self.resp.errors()),
             limits_differing: self.cluster.as_ref().map(|c| {
                 let differing = c.differing_limits();
@@ -323,8 +317,9 @@ impl Control for DaemonControl {
             members_changed_ms: changed_at.map(|at| millis(at.elapsed())),
             keys_evicted: self.driver.node().table().evictions(),
             forgotten_tokens: self.forgotten_tokens(),
-            files_set_aside: self.files_set_aside(),
-            snapshots_fail: self.snapshots.as_ref().is_some_and(|file| file.is_failing()),
+            files_set_aside: self.disk().map(Disk::files_set_aside).unwrap_or_default(),
+            snapshots_fail: self.disk().is_some_and(Disk::are_counts_unsaved),
+            disk_error: self.disk().and_then(|disk| disk.directory.trouble()),
             configuration_error: error.or_else(|| self.access_error.lock().clone()),
             restart_needed,
             rules_without_address: Some(self.unknown_addresses.names(Instant::now())),

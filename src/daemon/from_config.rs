@@ -1,10 +1,9 @@
 //! Creates the parts of the daemon as the configuration describes them.
 
-use std::fs::File;
 use std::net::SocketAddr;
 use std::num::NonZero;
-use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::thread::available_parallelism;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -17,8 +16,10 @@ use spillgate_core::node::NodeConfig;
 use spillgate_core::view::ReplicaId;
 
 use super::CouldNotStart;
+use super::disk::Opened;
+use super::limits::LiveLimits;
 use super::runtime_thread::RuntimeThread;
-use super::snapshots::Snapshots;
+use super::snapshots::{LastSnapshot, Snapshots};
 use super::usage::UsageWriter;
 use crate::api::{Access, AccessError, AccessSettings, TlsFiles};
 use crate::cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials};
@@ -28,8 +29,9 @@ use crate::config::{
 };
 use crate::driver::Driver;
 use crate::redis::{self, Central, When};
-use crate::storage::snapshot::{self, Identity, Keyring, SnapshotFile};
-use crate::storage::usage::{self, UsageLog};
+use crate::storage::records::RecordLog;
+use crate::storage::snapshot::{Identity, Keyring, SnapshotFile};
+use crate::storage::usage::UsageLog;
 
 /// The number of shards of the table for each core, and the most in all. With this many, two threads seldom need the
 /// same shard, and what a check reads of a shard stays in the core's cache. 256 shards on two cores made a check about
@@ -79,37 +81,57 @@ pub(super) fn incarnation() -> u64 {
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// The head of the log of usage or of the last snapshot, see [`snapshot::peek`]. The two have different keys of the hash
-/// only after a crash during a join. The usage is then worth more.
-pub(super) fn last_run(config: &Config) -> Option<Identity> {
-    let directory = config.node.data_dir.as_deref()?;
-    let cluster = config.cluster.as_ref().map(|c| c.name.as_str());
-    let of_snapshot = snapshot::peek(directory, cluster);
-    let Some(mut head) = usage::peek(directory, cluster) else { return of_snapshot };
-    head.incarnation = head.incarnation.max(of_snapshot.map_or(0, |head| head.incarnation));
-    Some(head)
+/// Gives `driver` the records in the data directory, if that can be read.
+pub(super) fn open_records(config: &Config, opened: &Opened, driver: &Driver) -> RecordLog {
+    let (directory, cluster) = (opened.directory.path(), config.cluster.as_ref().map(|c| c.name.as_str()));
+    if opened.is_readable {
+        RecordLog::open(directory, cluster, driver.node(), driver.now())
+    } else {
+        RecordLog::new(directory, cluster)
+    }
 }
 
+/// Puts the limits of the configuration and of the records in force.
+pub(super) fn live_limits(config: &Config, driver: &Driver, cluster: Option<Cluster>) -> Arc<LiveLimits> {
+    let limits = Arc::new(LiveLimits::new(driver.clone(), cluster, config.limits.clone()));
+    limits.mark_secret(&config.gateways.secret_limits);
+    let set: Vec<String> = limits.changes().into_keys().collect();
+    if !set.is_empty() {
+        tracing::info!(
+            limits = set.join(", "),
+            "callers have set these limits, which replace those of the configuration"
+        );
+    }
+    limits
+}
+
+/// Gives `driver` the counts in the data directory, if that can be read.
 pub(super) fn open_snapshots(
     config: &Config,
-    incarnation: u64,
+    opened: &Opened,
     hash_key: &[u8; 16],
     keyring: Keyring,
     driver: &Driver,
-    claim: File,
 ) -> Snapshots {
+    let (node, directory) = (driver.node(), opened.directory.path());
     let cluster = config.cluster.as_ref().map(|c| c.name.as_str());
-    let identity = Identity::new(&config.node.id, cluster, incarnation, hash_key);
-    let directory = config.node.data_dir.as_deref().unwrap_or(Path::new("."));
-    Snapshots {
-        file: Arc::new(SnapshotFile::new(directory, identity, config.node.max_keys + LEASES_MAX + ENDED_MAX)),
-        usage: parking_lot::Mutex::new(UsageWriter::new(UsageLog::new(directory))),
+    let identity = Identity::new(&config.node.id, cluster, node.replica().incarnation, hash_key);
+    let every = config.node.snapshot_interval.into();
+    let snapshots = Snapshots {
+        directory: Arc::clone(&opened.directory),
+        file: SnapshotFile::new(directory, identity, config.node.max_keys + LEASES_MAX + ENDED_MAX),
+        usage: UsageWriter::new(UsageLog::new(directory), driver).into(),
         driver: driver.clone(),
         keyring,
-        every: config.node.snapshot_interval.into(),
-        written: parking_lot::Mutex::default(),
-        _claim: claim,
+        every,
+        last: LastSnapshot::due_in(every).into(),
+        is_stopping: AtomicBool::new(false),
+    };
+    if opened.is_readable {
+        snapshots.restore();
+        node.records().chunks().for_each(|some| node.renew_rules(&some, driver.now()));
     }
+    snapshots
 }
 
 /// Who may use the API, from the files that `[http]` names.

@@ -6,6 +6,7 @@ mod certificate;
 mod control;
 mod could_not_start;
 mod definitions;
+mod disk;
 mod early_records;
 mod file_reader;
 mod file_watcher;
@@ -45,20 +46,23 @@ use crate::config::{Config, ConfigError};
 use crate::driver::Driver;
 use crate::redis::Central;
 use crate::shutdown::wait_for_shutdown;
-use crate::storage::snapshot;
 use crate::telemetry::metrics::Metrics;
 
 use control::{DaemonControl, Parts};
-use from_config::{bind_cluster, central, first_hash_key, incarnation, last_run, node_config, open_snapshots};
+use disk::{Disk, Opened};
+use from_config::{
+    bind_cluster, central, first_hash_key, incarnation, live_limits, node_config, open_records, open_snapshots,
+};
 use records::LiveRecords;
 use runtime_thread::RuntimeThread;
-use snapshots::Snapshots;
 
 pub use could_not_start::CouldNotStart;
 pub use from_config::{access, credentials};
 
 /// How long a leaving node waits for its peers to confirm its last messages.
 const SETTLE_MAX: Duration = Duration::from_secs(3);
+/// How long a leaving node waits for its disk before it turns to its peers.
+const SAVE_FIRST_MAX: Duration = Duration::from_secs(3);
 
 /// Reads the configuration again.
 pub type LoadConfig = Arc<dyn Fn() -> Result<Config, ConfigError> + Send + Sync>;
@@ -76,7 +80,6 @@ pub struct Daemon {
     tcp: Option<TcpListener>,
     unix: Option<UnixListener>,
     resp: Option<TcpListener>,
-    snapshots: Option<Arc<Snapshots>>,
     /// The key of the hash in the restored snapshot, if that has counts.
     restored_key: Option<[u8; 16]>,
     hangup: Option<Signal>,
@@ -104,43 +107,38 @@ impl Daemon {
             Some(path) => Some(bind_unix(path).await?),
             None => None,
         };
-        let claim = match &config.node.data_dir {
-            Some(directory) => Some(snapshot::lock_directory(directory).await.context(CouldNotStart)?),
+        let opened = match &config.node.data_dir {
+            Some(path) => Some(Opened::new(path, &config).await.context(CouldNotStart)?),
             None => None,
         };
-        let last = last_run(&config);
+        let last = opened.as_ref().and_then(|opened| opened.last_run.as_ref());
         // if the clock was put back, this run must not look older than the last
-        let incarnation = incarnation().max(last.as_ref().map_or(0, |last| last.incarnation.saturating_add(1)));
+        let incarnation = incarnation().max(last.map_or(0, |last| last.incarnation.saturating_add(1)));
         let (credentials, keyring) = config.cluster.as_ref().map(|c| credentials(&c.credentials)).transpose()?.unzip();
         let keyring = keyring.unwrap_or_default();
-        let hash_key = first_hash_key(last.as_ref(), &keyring)?;
+        let hash_key = first_hash_key(last, &keyring)?;
         let (cluster, gossip_thread) = bind_cluster(&config, incarnation, credentials).await?.unzip();
         let metrics = Arc::new(Metrics::default());
-        let node = node_config(&config, incarnation, hash_key);
-        let driver = Driver::new(node, config.limits.clone());
-        let traffic = Arc::default();
+        let driver = Driver::new(node_config(&config, incarnation, hash_key), config.limits.clone());
         // before the snapshot, whose keys need their limits
-        let records = Arc::new(LiveRecords::open(&config, driver.clone(), cluster.clone(), Arc::clone(&traffic)));
+        let log = opened.as_ref().map(|opened| open_records(&config, opened, &driver));
+        let limits = live_limits(&config, &driver, cluster.clone());
         let advertised = cluster.as_ref().map(Cluster::advertised_addr);
         let central = match &config.redis {
             Some(section) => Some(central(&config, section, advertised, &driver)?),
             None => None,
         };
-        let snapshots =
-            claim.map(|claim| Arc::new(open_snapshots(&config, incarnation, &hash_key, keyring, &driver, claim)));
-        if let Some(snapshots) = &snapshots {
-            snapshots.restore();
-            driver.node().records().chunks().for_each(|some| driver.node().renew_rules(&some, driver.now()));
-        }
+        let snapshots = opened.map(|opened| open_snapshots(&config, &opened, &hash_key, keyring, &driver));
+        let disk = log.zip(snapshots).map(|(log, snapshots)| Disk::start(log, limits.clone(), snapshots).map(Arc::new));
+        let disk = disk.transpose().context("cannot start a thread").context(CouldNotStart)?;
+        let records = Arc::new(LiveRecords { limits, driver: driver.clone(), disk, traffic: Arc::default() });
         records.limits.orphans.look();
         let parts = Parts {
             driver: driver.clone(),
             metrics: metrics.clone(),
             cluster: cluster.clone(),
             central: central.clone(),
-            snapshots: snapshots.as_ref().map(|s| s.file.clone()),
             records,
-            traffic,
             access,
         };
         let control = Arc::new(DaemonControl::new(parts, &config, file, load));
@@ -156,7 +154,6 @@ impl Daemon {
             tcp,
             unix,
             resp,
-            snapshots,
             restored_key,
             hangup,
         })
@@ -196,10 +193,6 @@ impl Daemon {
         tasks.spawn(upkeep(self.metrics.clone(), self.driver.clone(), self.control.clone(), stopped.clone()));
         let history = self.control.history();
         tasks.spawn(sampling::run(self.driver.clone(), self.cluster.clone(), history, stopped.clone()));
-        if let Some(snapshots) = &self.snapshots {
-            tasks.spawn(snapshots.clone().run(stopped.clone()));
-            tasks.spawn(snapshots.clone().run_usage(stopped.clone()));
-        }
         self.start_gossip(&mut tasks, &stopped);
         if let Some(central) = self.central.take() {
             self.driver.set_central_store(Arc::new(central.clone()));
@@ -213,25 +206,31 @@ impl Daemon {
         }
         self.control.begin_draining();
         self.driver.answer_waiting();
-        self.control.records.save();
         if let Some(cluster) = &self.cluster {
             // first, because the process may be killed while it waits for its peers
-            if let Some(snapshots) = &self.snapshots {
-                snapshots.write().await;
-            }
+            let _ = tokio::time::timeout(SAVE_FIRST_MAX, self.save_all()).await;
             self.driver.leave();
             gossip::settle(&self.driver, SETTLE_MAX).await;
             cluster.leave().await;
         }
         stop.send_replace(true);
+        // connections may take a while to end, and the process may be killed before they have
+        self.save_all().await;
         while tasks.join_next().await.is_some() {}
         // again, because nothing more is charged or changed from here on
-        self.control.records.save();
-        if let Some(snapshots) = &self.snapshots {
-            snapshots.write().await;
+        if !self.save_all().await {
+            tracing::error!("the node stops although some of its data is not in data_dir");
         }
         tracing::info!("stopped");
         ended
+    }
+
+    /// See [`Disk::save_all`]. Returns true if the node has no data directory.
+    async fn save_all(&self) -> bool {
+        match self.control.records.disk.clone() {
+            Some(disk) => disk.save_all().await,
+            None => true,
+        }
     }
 
     /// Returns after `delay`, or at a second signal. Load balancers need that time to learn that the node stops.
@@ -351,7 +350,7 @@ fn stop_signal() -> std::io::Result<impl Future<Output = &'static str>> {
     })
 }
 
-/// Updates the histograms, and notes which peers are away, every second until stopped.
+/// Updates the histograms, and notes which peers are away and whether the disk hangs, every second until stopped.
 async fn upkeep(
     metrics: Arc<Metrics>,
     driver: Driver,
@@ -369,5 +368,8 @@ async fn upkeep(
         }
         metrics.upkeep();
         control.look_at_members();
+        if let Some(disk) = &control.records.disk {
+            disk.directory.log_hanging();
+        }
     }
 }

@@ -3,35 +3,49 @@
 //! Metered keys are in the log of usage, and all others in the snapshot. The snapshot has the metered keys too if that log
 //! is incomplete, and when the node stops. The snapshots of version 0.2.0 always have them.
 
-use std::fs::File;
+use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use spillgate_core::node::Origin;
-use tokio::sync::watch;
 
-use super::usage::{SAVE_EVERY, UsageWriter};
+use super::usage::UsageWriter;
 use crate::driver::Driver;
-use crate::shutdown::wait_for_shutdown;
+use crate::storage::directory::{DataDir, Part};
 use crate::storage::snapshot::{Keyring, SnapshotFile};
 
-/// The node's snapshots and usage on disk. No other process can use their directory meanwhile.
+/// The node's snapshots and usage on disk.
 pub(super) struct Snapshots {
-    pub(super) file: Arc<SnapshotFile>,
+    pub(super) directory: Arc<DataDir>,
+    pub(super) file: SnapshotFile,
     pub(super) usage: Mutex<UsageWriter>,
     pub(super) driver: Driver,
     pub(super) keyring: Keyring,
     pub(super) every: Duration,
-    /// The origin of the table in the last snapshot, and the [version](UsageWriter::version) of its metered keys if it has
-    /// any. `None` if that snapshot is out of date.
-    pub(super) written: Mutex<Option<(Origin, Option<u64>)>>,
-    /// Reserves the directory while it is open.
-    pub(super) _claim: File,
+    pub(super) last: Mutex<LastSnapshot>,
+    /// Whether the node stops. Each round then writes all that has changed.
+    pub(super) is_stopping: AtomicBool,
+}
+
+/// What the snapshot on disk has, and when the next one is due.
+pub(super) struct LastSnapshot {
+    /// The origin of its table, and the [version](UsageWriter::version) of its metered keys if it has any. `None` if the
+    /// snapshot is out of date.
+    content: Option<(Origin, Option<u64>)>,
+    due: Instant,
+}
+
+impl LastSnapshot {
+    /// No snapshot has been written yet, and the first is due after `time`.
+    pub(super) fn due_in(time: Duration) -> Self {
+        Self { content: None, due: Instant::now() + time }
+    }
 }
 
 impl Snapshots {
-    /// Restores the metered usage and the last snapshot.
+    /// Restores the metered usage and the last snapshot. Waits for the disk.
     pub(super) fn restore(&self) {
         let mut usage = self.usage.lock();
         let of_usage = usage.restore(&self.driver, self.file.identity());
@@ -46,74 +60,56 @@ impl Snapshots {
         usage.note_restored(&self.driver);
     }
 
-    /// Writes a snapshot at regular intervals if the table has changed, and as soon as the node is stopped. Connections
-    /// may take a while to end, and the process may be killed before they have.
-    pub(super) async fn run(self: Arc<Self>, mut stopped: watch::Receiver<bool>) {
+    /// Writes the changes of metered usage, or the whole log if that is due.
+    pub(super) fn write_usage(&self, is_new_directory: bool) -> io::Result<()> {
+        if is_new_directory {
+            self.usage.lock().note_new_directory();
+        }
         loop {
-            tokio::select! {
-                () = tokio::time::sleep(self.every) => self.on_thread(|snapshots| snapshots.write_table(false)).await,
-                () = wait_for_shutdown(&mut stopped) => return self.write().await,
-            }
-        }
-    }
-
-    /// Writes the changes of metered usage, until stopped.
-    pub(super) async fn run_usage(self: Arc<Self>, mut stopped: watch::Receiver<bool>) {
-        loop {
-            tokio::select! {
-                () = tokio::time::sleep(SAVE_EVERY) => self.on_thread(|snapshots| snapshots.write_usage(false)).await,
-                () = wait_for_shutdown(&mut stopped) => return,
-            }
-        }
-    }
-
-    /// Writes everything now, because the node stops.
-    pub(super) async fn write(self: &Arc<Self>) {
-        let write = |snapshots: &Self| {
-            snapshots.write_usage(true);
-            snapshots.write_table(true);
-        };
-        self.on_thread(write).await;
-    }
-
-    /// Runs `write` on a thread for blocking work, because a slow disk must not delay the node's tasks.
-    async fn on_thread(self: &Arc<Self>, write: fn(&Self)) {
-        let snapshots = self.clone();
-        if let Err(error) = tokio::task::spawn_blocking(move || write(&snapshots)).await {
-            tracing::error!(%error, "writing to data_dir failed");
-        }
-    }
-
-    fn write_usage(&self, is_last: bool) {
-        let mut usage = self.usage.lock();
-        while let Some(result) = usage.write(&self.driver, self.file.identity(), &self.keyring, is_last) {
-            match (self.file.note_usage_written(result.is_ok()), result) {
-                (false, Err(error)) => {
-                    tracing::error!(%error, "metered usage can't be written; the node goes on, and tries again")
-                }
-                (true, Ok(())) => tracing::info!("metered usage is written again"),
-                _ => {}
-            }
+            let mut usage = self.usage.lock();
+            usage.write(&self.driver, self.file.identity(), &self.keyring)?;
             if !usage.is_rewriting() {
-                return;
+                return Ok(());
             }
+            self.directory.note_progress(Part::Usage);
         }
     }
 
-    /// The table of a node that is joining is incomplete, so the last snapshot stays then.
-    fn write_table(&self, is_last: bool) {
-        let node = self.driver.node();
-        let Some(origin) = node.origin() else { return };
+    /// Writes a snapshot if one is due and the table has changed. A snapshot that has failed or is gone is due at once. The
+    /// table of a node that is joining is incomplete, so the last snapshot stays then.
+    pub(super) fn write_table(&self, is_new_directory: bool) -> io::Result<()> {
+        let (node, mut last, is_last) = (self.driver.node(), self.last.lock(), self.is_stopping.load(Relaxed));
+        if is_new_directory {
+            self.file.note_new_directory();
+        }
+        if is_new_directory || last.content.is_some() && !self.file.exists() {
+            *last = LastSnapshot::due_in(Duration::ZERO);
+        }
+        let began = Instant::now();
+        let Some(origin) = node.origin().filter(|_| is_last || began >= last.due) else { return Ok(()) };
         let metered =
             Some(self.usage.lock()).filter(|usage| is_last || !usage.is_complete()).map(|usage| usage.version);
-        let (mut written, content) = (self.written.lock(), (origin.clone(), metered));
-        if !node.take_changed(self.driver.now()) && written.as_ref() == Some(&content) && self.file.exists() {
-            return;
+        let content = Some((origin.clone(), metered));
+        if node.take_changed(self.driver.now()) || last.content != content {
+            last.content = None;
+            if !self.replace(&origin, metered.is_some())? {
+                return Ok(());
+            }
         }
-        let head = self.file.identity().with_origin(&origin, self.driver.now().wall, &self.keyring);
-        let mut parts = if metered.is_some() { node.saved_parts() } else { node.saved_parts().without_metered() };
+        *last = LastSnapshot { content, due: began + self.every };
+        Ok(())
+    }
+
+    /// Replaces the snapshot. Returns false if the node has got another table meanwhile.
+    fn replace(&self, origin: &Origin, with_metered: bool) -> io::Result<bool> {
+        let node = self.driver.node();
+        let head = self.file.identity().with_origin(origin, self.driver.now().wall, &self.keyring);
+        let mut parts = if with_metered { node.saved_parts() } else { node.saved_parts().without_metered() };
+        let next_part = || {
+            self.directory.note_progress(Part::Snapshot);
+            parts.next(self.driver.now())
+        };
         let is_same_table = || node.origin().is_some_and(|after| after.run == origin.run);
-        let is_written = self.file.write(&head, std::iter::from_fn(|| parts.next(self.driver.now())), is_same_table);
-        *written = is_written.then_some(content);
+        self.file.write(&head, std::iter::from_fn(next_part), is_same_table)
     }
 }

@@ -11,8 +11,8 @@ use crate::storage::usage::UsageLog;
 
 /// How often changes are written. A crash forgets this time, and the time that a write takes.
 pub(super) const SAVE_EVERY: Duration = Duration::from_millis(250);
-/// How long to wait after a write has failed.
-const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// The node remembers only so many changes. If none were taken for this long, the log is written anew.
+const CHANGES_KEPT_FOR: Duration = Duration::from_secs(60);
 
 /// Keeps the log of usage up to date with the node's table.
 pub(super) struct UsageWriter {
@@ -21,7 +21,8 @@ pub(super) struct UsageWriter {
     table: Option<(Origin, Vec<String>)>,
     /// How far the new file has come, while the log is written anew.
     cursor: UsageCursor,
-    failed_at: Option<Instant>,
+    /// When the changes were last taken from the node.
+    taken_at: Instant,
     /// The number of writes that had changes.
     pub(super) version: u64,
 }
@@ -33,21 +34,27 @@ fn table_of(driver: &Driver) -> Option<(Origin, Vec<String>)> {
 }
 
 impl UsageWriter {
-    pub(super) fn new(log: UsageLog) -> Self {
-        Self { log, table: None, cursor: UsageCursor::default(), failed_at: None, version: 0 }
+    /// Must be called before anything is restored.
+    pub(super) fn new(log: UsageLog, driver: &Driver) -> Self {
+        driver.node().metering().track_changes();
+        Self { log, table: None, cursor: UsageCursor::default(), taken_at: Instant::now(), version: 0 }
     }
 
     /// Restores the usage that the node `own` can use, and returns the head of its file.
     pub(super) fn restore(&mut self, driver: &Driver, own: &Identity) -> Option<Identity> {
         let metering = driver.node().metering();
-        metering.track_changes();
         self.log.restore(own, |part| metering.restore(part, driver.now()).map_err(|error| error.to_string()))
     }
 
     /// Notes that everything has been restored. A single node goes on with its log. A node that joins writes a new one.
     pub(super) fn note_restored(&mut self, driver: &Driver) {
         self.log.note_keys(driver.node().table().len());
-        self.table = table_of(driver);
+        (self.table, self.taken_at) = (table_of(driver), Instant::now());
+    }
+
+    /// See [`UsageLog::note_new_directory`].
+    pub(super) fn note_new_directory(&mut self) {
+        self.log.note_new_directory();
     }
 
     /// Whether the log has all metered usage up to the last write.
@@ -60,28 +67,18 @@ impl UsageWriter {
         self.log.is_rewriting()
     }
 
-    /// Writes the changes since the last call, and continues to write the log anew if that is due. `None` if there is
-    /// nothing to write, or if it is too early to try again. A joining node's table is incomplete, so its log stays as it is.
-    pub(super) fn write(
-        &mut self,
-        driver: &Driver,
-        own: &Identity,
-        keyring: &Keyring,
-        is_last: bool,
-    ) -> Option<io::Result<()>> {
+    /// Writes the changes since the last call, and continues to write the log anew if that is due. A joining node's table is
+    /// incomplete, so its log stays as it is.
+    pub(super) fn write(&mut self, driver: &Driver, own: &Identity, keyring: &Keyring) -> io::Result<()> {
         let table = table_of(driver);
-        if self.table != table {
+        if self.table != table || self.taken_at.elapsed() > CHANGES_KEPT_FOR {
             self.log.abandon();
             self.table = table;
         }
-        let (origin, _) = self.table.clone().filter(|(_, metered)| !metered.is_empty() || self.log.exists())?;
-        if !is_last && self.failed_at.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
-            return None;
-        }
+        let table = self.table.clone().filter(|(_, metered)| !metered.is_empty() || self.log.exists());
+        let Some((origin, _)) = table else { return Ok(()) };
         let head = || own.with_origin(&origin, driver.now().wall, keyring);
-        let result = self.write_table(driver, origin.run, head).inspect_err(|_| self.log.abandon());
-        self.failed_at = result.is_err().then(Instant::now);
-        Some(result)
+        self.write_table(driver, origin.run, head).inspect_err(|_| self.log.abandon())
     }
 
     fn write_table(&mut self, driver: &Driver, run: u64, head: impl Fn() -> Identity) -> io::Result<()> {
@@ -89,6 +86,7 @@ impl UsageWriter {
         let is_same_table = || driver.node().origin().is_some_and(|origin| origin.run == run);
         let is_wanted = self.log.is_complete() || self.log.is_rewriting();
         metering.take_changes(driver.now(), |part| parts.extend(is_wanted.then_some(part)));
+        self.taken_at = Instant::now();
         self.version += u64::from(!parts.is_empty() || !is_wanted);
         if !is_same_table() {
             return Ok(());

@@ -199,7 +199,15 @@ fn tokens() -> Check {
 }
 
 fn snapshots(health: &Health) -> Check {
-    let finding = health.snapshots_fail.then(|| {
+    let disk = health.disk_error.as_ref().map(|error| {
+        Finding::new(
+            format!("{}; if all nodes stop, what this node could not save is lost", one_line(error)),
+            "Make room on the disk of `data_dir`, repair it, or give the directory to the node's user. The node then writes \
+             all its files, without a restart.",
+        )
+    });
+    // a node of an earlier version reports only this
+    let snapshot = health.snapshots_fail.then(|| {
         Finding::new(
             "the last snapshot could not be written: if all nodes stop, the counts since the one before are lost",
             "The node's log says why. Usually the disk is full, or `data_dir` belongs to another user.",
@@ -212,5 +220,5 @@ fn snapshots(health: &Health) -> Check {
              earlier name. Otherwise remove the file from `data_dir`.",
         )
     });
-    Check::new("snapshots", "none failed", finding.into_iter().chain(set_aside))
+    Check::new("snapshots", "none failed", disk.or(snapshot).into_iter().chain(set_aside))
 }

@@ -8,11 +8,42 @@ use tokio::sync::Notify;
 
 use super::Driver;
 
+/// The most records that wait for the disk, beside those of the last change.
+const UNSAVED_MAX: usize = 100_000;
+
 /// The changes that the daemon has not taken yet.
 #[derive(Default)]
 pub(super) struct Unsaved {
-    changes: Mutex<Vec<Vec<Record>>>,
+    changes: Mutex<Changes>,
     ban_added: Notify,
+}
+
+#[derive(Default)]
+struct Changes {
+    list: Vec<Vec<Record>>,
+    /// How many records have been put into the list.
+    records: usize,
+    /// Whether the list was too long, and has been dropped.
+    is_incomplete: bool,
+}
+
+impl Changes {
+    fn add(&mut self, change: Vec<Record>) {
+        if change.is_empty() {
+            return;
+        }
+        if self.records > UNSAVED_MAX {
+            (self.list, self.is_incomplete) = (Vec::new(), true);
+        } else {
+            self.records += change.len();
+            self.list.push(change);
+        }
+    }
+
+    fn take(&mut self) -> Option<Vec<Vec<Record>>> {
+        let Self { list, is_incomplete, .. } = std::mem::take(self);
+        (!is_incomplete).then_some(list)
+    }
 }
 
 impl Driver {
@@ -45,7 +76,7 @@ impl Driver {
                 self.wake_if_urgent();
             }
         }
-        self.0.unsaved.changes.lock().extend(Some(news).filter(|news| !news.is_empty()));
+        self.0.unsaved.changes.lock().add(news);
         refused.map_or(Ok(()), Err)
     }
 
@@ -68,7 +99,7 @@ impl Driver {
     }
 
     fn keep_ban(&self, record: Record) {
-        self.0.unsaved.changes.lock().push(vec![record]);
+        self.0.unsaved.changes.lock().add(vec![record]);
         self.0.unsaved.ban_added.notify_one();
     }
 
@@ -77,9 +108,28 @@ impl Driver {
         self.0.unsaved.ban_added.notified().await;
     }
 
-    /// The changes since the last call, each with all its records.
+    /// The changes since the last call, each with all its records. `None` if they were too many to keep, so that all records
+    /// must be saved.
     #[must_use]
-    pub fn take_unsaved(&self) -> Vec<Vec<Record>> {
-        std::mem::take(&mut self.0.unsaved.changes.lock())
+    pub fn take_unsaved(&self) -> Option<Vec<Vec<Record>>> {
+        self.0.unsaved.changes.lock().take()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use spillgate_core::records::LimitChange;
+
+    use super::*;
+
+    #[test]
+    fn changes_that_nobody_takes_are_dropped_and_that_is_told() {
+        let (mut changes, change) = (Changes::default(), vec![LimitChange::default().record(); 1000]);
+        for _ in 0..2 * UNSAVED_MAX / change.len() {
+            changes.add(change.clone());
+        }
+        assert!(changes.list.is_empty() && changes.take().is_none());
+        changes.add(change);
+        assert_eq!(changes.take().map(|list| list.len()), Some(1));
     }
 }

@@ -45,6 +45,8 @@ pub struct Health {
     pub depleted_limits: Vec<String>,
     /// Whether the last snapshot could not be written.
     pub snapshots_fail: bool,
+    /// Why the node can't keep its data in `data_dir` at the moment.
+    pub disk_error: Option<String>,
     /// What is wrong with the present configuration, while an earlier one stays in force.
     pub configuration_error: Option<String>,
     /// Whether the configuration has changes that need a restart.

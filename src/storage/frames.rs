@@ -1,5 +1,6 @@
 //! The frames of a log file. A frame has a length of 4 bytes, a checksum of 8, and the content.
 
+use std::fs::File;
 use std::io::{self, Read, Write};
 
 use ring::digest::{SHA256, digest};
@@ -16,6 +17,26 @@ fn checksum(content: &[u8]) -> Vec<u8> {
 pub(super) fn write_frame(file: &mut impl Write, content: &[u8]) -> io::Result<()> {
     let length = u32::try_from(content.len()).map_err(io::Error::other)?;
     file.write_all(&[&length.to_le_bytes()[..], &checksum(content), content].concat())
+}
+
+/// Adds frames to a file that is open for appending, and waits until they are on disk. After an error, the file is cut to
+/// its earlier length, so that the next start doesn't take it for damaged.
+pub(super) fn append_frames(file: &File, contents: impl IntoIterator<Item = impl AsRef<[u8]>>) -> io::Result<()> {
+    let length = file.metadata()?.len();
+    let append = || {
+        let mut writer = io::BufWriter::new(file);
+        for content in contents {
+            write_frame(&mut writer, content.as_ref())?;
+        }
+        writer.flush()?;
+        file.sync_data()
+    };
+    let appended = append();
+    if appended.is_err() {
+        // the first error is the one to report
+        let _ = file.set_len(length);
+    }
+    appended
 }
 
 pub(super) fn read_up_to(file: &mut impl Read, most: usize) -> io::Result<Vec<u8>> {

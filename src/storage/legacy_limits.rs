@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use spillgate_core::records::Record;
 
-use super::{UNUSABLE, check_owner, path_aside};
+use super::aside::{UNUSABLE, path_aside};
+use super::check_owner;
 use crate::config::LegacyChange;
 
 /// The file's name in the data directory.

@@ -4,7 +4,7 @@
 //! frame has the cluster's name, and each further one a list of records. A change appends one frame, so it is kept
 //! completely or not at all. The file is written anew when most of its records are outdated.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -12,10 +12,11 @@ use spillgate_core::node::Node;
 use spillgate_core::records::{Record, Records, Source, batches, decode, encode};
 use spillgate_core::time::Now;
 
-use super::frames::{read_frame, read_up_to, write_frame};
+use super::aside::{UNUSABLE, copy_aside};
+use super::frames::{append_frames, read_frame, read_up_to, write_frame};
 use super::legacy_limits::LegacyFile;
 use super::snapshot::replace_file;
-use super::{UNUSABLE, check_owner, path_aside};
+use super::{check_owner, open_file};
 
 /// The file's name in the data directory.
 const NAME: &str = "spillgate.keys";
@@ -33,47 +34,110 @@ pub struct RecordLog {
     written: Option<usize>,
     /// The file of an earlier version, while its limits are not yet in this one.
     legacy: Option<LegacyFile>,
-    /// Whether the file could be neither read nor copied. It is then the only place of its records, and is never replaced.
-    is_unread: bool,
+    /// Why the file must not be replaced yet. It is then the only place of some records.
+    unkept: Option<Unkept>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Unkept {
+    /// The file has not been read. A later attempt may succeed.
+    Unread,
+    /// A part of the file can't be used, and there is no copy of it yet.
+    Uncopied,
+}
+
+fn merge(node: &Node, records: Vec<Record>, now: Now) -> Result<(), String> {
+    node.merge(records, Source::Copy, now).refused.map_or(Ok(()), |error| Err(error.to_string()))
 }
 
 impl RecordLog {
+    /// The file in `directory` for a node of `cluster`. Nothing is written before [`Self::read`] has succeeded.
+    #[must_use]
+    pub fn new(directory: &Path, cluster: Option<&str>) -> Self {
+        let (directory, cluster) = (directory.to_owned(), cluster.map(str::to_owned));
+        Self { directory, cluster, written: None, legacy: None, unkept: Some(Unkept::Unread) }
+    }
+
     /// Opens the file in `directory` for a node of `cluster`, and gives `node` the records of earlier runs.
     #[must_use]
     pub fn open(directory: &Path, cluster: Option<&str>, node: &Node, now: Now) -> Self {
-        let mut log = Self {
-            directory: directory.to_owned(),
-            cluster: cluster.map(str::to_owned),
-            written: None,
-            legacy: None,
-            is_unread: false,
-        };
-        let merge =
-            |records| node.merge(records, Source::Copy, now).refused.map_or(Ok(()), |error| Err(error.to_string()));
-        log.read(|records| {
-            if let Err(error) = merge(records) {
-                tracing::error!(error, "a record in the data directory is ignored");
-            }
-        });
-        log.legacy = LegacyFile::read(directory, cluster, |record| merge(vec![record]));
+        let mut log = Self::new(directory, cluster);
+        if let Err(error) = log.read_file(node, now) {
+            tracing::error!(%error, path = %log.path().display(), "some limits, settings or bans can't be read");
+        }
+        log.read_legacy(node, now);
         log
     }
 
-    /// Passes the records of an earlier run to `take`. If a part of the file can't be used, a copy of the file is kept,
-    /// and the error is logged.
-    fn read(&mut self, take: impl FnMut(Vec<Record>)) {
-        let path = self.directory.join(NAME);
-        match File::open(&path).and_then(|file| self.read_frames(BufReader::new(file), take)) {
-            Ok(records) => self.written = records,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+    fn path(&self) -> PathBuf {
+        self.directory.join(NAME)
+    }
+
+    /// Notes that the directory is not the one that was read.
+    pub fn note_new_directory(&mut self) {
+        (self.written, self.legacy, self.unkept) = (None, None, Some(Unkept::Unread));
+    }
+
+    /// Whether [`Self::read`] is due.
+    #[must_use]
+    pub fn is_unread(&self) -> bool {
+        self.unkept == Some(Unkept::Unread)
+    }
+
+    /// Gives a running `node` the records of a file that could not be read so far. Of two records about the same thing, the
+    /// later one wins. The next [`Self::append`] writes all records.
+    ///
+    /// # Errors
+    /// The file can be neither read nor copied.
+    pub fn read(&mut self, node: &Node, now: Now) -> io::Result<()> {
+        let read = self.read_file(node, now);
+        self.written = None;
+        if !self.is_unread() {
+            self.read_legacy(node, now);
+        }
+        read
+    }
+
+    fn read_legacy(&mut self, node: &Node, now: Now) {
+        let take = |record| merge(node, vec![record], now);
+        self.legacy = LegacyFile::read(&self.directory, self.cluster.as_deref(), take);
+    }
+
+    /// Gives `node` the records in the file. If a part of the file can't be used, a copy of the file is kept, and the error
+    /// is logged. If the copy fails too, the error is returned.
+    fn read_file(&mut self, node: &Node, now: Now) -> io::Result<()> {
+        let take = |records| {
+            if let Err(error) = merge(node, records, now) {
+                tracing::error!(error, "a record in the data directory is ignored");
+            }
+        };
+        match open_file(&self.path()).and_then(|file| self.read_frames(BufReader::new(file), take)) {
+            Ok(records) => (self.written, self.unkept) = (records, None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.unkept = None,
             Err(error) => {
-                let aside = path_aside(&path, UNUSABLE);
-                let copied = fs::copy(&path, &aside);
-                self.is_unread = copied.is_err();
-                let kept_as = copied.map_or_else(|e| e.to_string(), |_| aside.display().to_string());
-                tracing::error!(%error, path = %path.display(), kept_as, "some limits, settings or bans can't be read");
+                let is_unread = error.raw_os_error().is_some() || !self.path().is_file();
+                self.unkept = Some(if is_unread { Unkept::Unread } else { Unkept::Uncopied });
+                if self.keep_copy(&error.to_string()).is_err() {
+                    return Err(io::Error::new(error.kind(), format!("{NAME} can't be read: {error}")));
+                }
             }
         }
+        Ok(())
+    }
+
+    /// Copies the file, so that it may be replaced.
+    fn keep_copy(&mut self, why: &str) -> io::Result<()> {
+        let path = self.path();
+        match open_file(&path).and_then(|_| copy_aside(&path, UNUSABLE)) {
+            Ok(aside) => {
+                let (path, kept_as) = (path.display(), aside.display());
+                tracing::error!(error = why, %path, %kept_as, "some limits, settings or bans can't be read");
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(io::Error::new(error.kind(), format!("{NAME} can't be set aside: {error}"))),
+        }
+        self.unkept = None;
+        Ok(())
     }
 
     /// Returns the number of records, or `None` if the file must be written anew because it is a single node's. Goes on
@@ -99,25 +163,31 @@ impl RecordLog {
         }
     }
 
+    /// Makes the next [`Self::append`] write all records, because some changes are not known any more.
+    pub const fn abandon(&mut self) {
+        self.written = None;
+    }
+
     /// Adds `changes`, which are among `all`, and waits until all records are on disk.
     ///
     /// # Errors
     /// The system's error. The next call writes all records, even if it has no changes.
     pub fn append(&mut self, changes: &[Vec<Record>], all: &Records) -> io::Result<()> {
-        if changes.is_empty() && self.legacy.is_none() && (self.written.is_some() || all.counts().records == 0) {
-            return Ok(());
+        match self.unkept {
+            Some(Unkept::Unread) => return Err(io::Error::other(format!("{NAME} has not been read yet"))),
+            Some(Unkept::Uncopied) => self.keep_copy("it could not be copied when it was read")?,
+            None => {}
         }
-        if self.is_unread {
-            return Err(io::Error::other(format!("{NAME} could not be read at the start; repair that, and restart")));
+        let is_complete = || self.written.is_some() && self.path().exists() || all.counts().records == 0;
+        if changes.is_empty() && self.legacy.is_none() && is_complete() {
+            return Ok(());
         }
         let written = self.written.take().filter(|_| self.legacy.is_none());
         let written = written.map(|written| written + changes.iter().map(Vec::len).sum::<usize>());
-        let file = OpenOptions::new().append(true).open(self.directory.join(NAME));
+        let file = OpenOptions::new().append(true).open(self.path());
         self.written = Some(match (written, file) {
             (Some(written), Ok(file)) if written <= 2 * all.counts().records + OUTDATED_MAX => {
-                let mut file = BufWriter::new(file);
-                changes.iter().try_for_each(|change| write_frame(&mut file, &encode(change)))?;
-                file.into_inner()?.sync_data()?;
+                append_frames(&file, changes.iter().map(encode))?;
                 written
             }
             _ => replace_file(&self.directory, NAME, |file| self.write_all(BufWriter::new(file), all))?,
@@ -141,6 +211,8 @@ impl RecordLog {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use serde_json::json;
     use spillgate_core::bans;
     use spillgate_core::decision::LimitRef;

@@ -8,9 +8,10 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
-use super::frames::{HEAD_BYTES, has_whole_frame, read_frame, read_up_to, write_frame};
+use super::aside::{UNUSABLE, Unread, copy_aside, path_aside};
+use super::frames::{HEAD_BYTES, append_frames, has_whole_frame, read_frame, read_up_to, write_frame};
+use super::open_file;
 use super::snapshot::{Identity, Replacement};
-use super::{UNUSABLE, path_aside};
 
 /// The file's name in the data directory.
 const NAME: &str = "spillgate.usage";
@@ -32,8 +33,7 @@ pub struct UsageLog {
     needed_bytes: u64,
     /// The file that will replace the present one.
     next: Option<Replacement>,
-    /// Whether the file could be neither read nor set aside. It is then the only place of its usage, and is never replaced.
-    is_unread: bool,
+    unread: Unread,
 }
 
 /// What reading the frames has found.
@@ -53,11 +53,7 @@ pub fn peek(directory: &Path, cluster: Option<&str>) -> Option<Identity> {
 
 /// Reads the first line and the head. Also returns their size.
 fn begin(path: &Path) -> io::Result<(BufReader<File>, Identity, u64)> {
-    // reading from a pipe could wait forever
-    if !fs::metadata(path)?.is_file() {
-        return Err(io::Error::other("it is not a file"));
-    }
-    let mut file = BufReader::new(File::open(path)?);
+    let mut file = BufReader::new(open_file(path)?);
     if read_up_to(&mut file, FIRST_LINE.len())? != FIRST_LINE {
         return Err(io::Error::other("the file has an unknown format"));
     }
@@ -69,7 +65,7 @@ impl UsageLog {
     /// The log in `directory`. Nothing can be appended before [`Self::restore`] or [`Self::finish_rewrite`].
     #[must_use]
     pub fn new(directory: &Path) -> Self {
-        Self { directory: directory.to_owned(), bytes: None, needed_bytes: 0, next: None, is_unread: false }
+        Self { directory: directory.to_owned(), bytes: None, needed_bytes: 0, next: None, unread: Unread::default() }
     }
 
     fn path(&self) -> PathBuf {
@@ -81,34 +77,48 @@ impl UsageLog {
     pub fn restore(&mut self, own: &Identity, take: impl FnMut(&[u8]) -> Result<usize, String>) -> Option<Identity> {
         let (file, head, bytes) = match begin(&self.path()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
-            begun => begun.map_err(|error| self.set_aside(UNUSABLE, &error.to_string(), false)).ok()?,
+            begun => begun.map_err(|error| self.set_aside(UNUSABLE, &error.to_string())).ok()?,
         };
-        head.check_usable_by(own)
-            .map_err(|whose| self.set_aside("foreign", &format!("it is of {whose}"), false))
-            .ok()?;
+        head.check_usable_by(own).map_err(|whose| self.set_aside("foreign", &format!("it is of {whose}"))).ok()?;
         let size = file.get_ref().metadata().map_or(u64::MAX, |metadata| metadata.len());
         match read_parts(file, bytes, size, take) {
-            Found { damage: Some(why), .. } => self.set_aside(UNUSABLE, &why, true),
+            // the file stays in place until it is replaced, because a part of it is used
+            Found { damage: Some(why), .. } => {
+                let copied = copy_aside(&self.path(), UNUSABLE);
+                if copied.is_ok() {
+                    self.unread.note_known(head.incarnation);
+                }
+                self.note_kept(&why, copied);
+            }
             Found { bytes, keys, .. } => {
                 tracing::info!(path = %self.path().display(), changes = keys, "restored the metered usage");
-                self.bytes = OpenOptions::new()
-                    .write(true)
-                    .open(self.path())
-                    .and_then(|file| file.set_len(bytes))
-                    .ok()
-                    .map(|()| bytes);
+                self.unread.note_known(head.incarnation);
+                let cut = || OpenOptions::new().write(true).open(self.path())?.set_len(bytes);
+                self.bytes = (bytes == size || cut().is_ok()).then_some(bytes);
             }
         }
         Some(head)
     }
 
-    /// Keeps the file under another name. If it `is_partly_used`, it also stays in place until it is replaced.
-    fn set_aside(&mut self, reason: &str, why: &str, is_partly_used: bool) {
-        let (path, aside) = (self.path(), path_aside(&self.path(), reason));
-        let kept = if is_partly_used { fs::copy(&path, &aside).map(drop) } else { fs::rename(&path, &aside) };
-        self.is_unread = kept.is_err();
-        let kept_as = kept.map_or_else(|error| error.to_string(), |()| aside.display().to_string());
-        tracing::error!(why, path = %path.display(), kept_as, "metered usage can't be read and was set aside");
+    /// Gives the file another name.
+    fn set_aside(&mut self, reason: &str, why: &str) {
+        let aside = path_aside(&self.path(), reason);
+        self.note_kept(why, fs::rename(self.path(), &aside).map(|()| aside));
+    }
+
+    /// Logs where the file is kept. If that has failed, it is set aside before it is replaced.
+    fn note_kept(&mut self, why: &str, kept: io::Result<PathBuf>) {
+        if kept.is_err() {
+            self.unread.expect_file();
+        }
+        let kept_as = kept.map_or_else(|error| error.to_string(), |aside| aside.display().to_string());
+        tracing::error!(why, path = %self.path().display(), kept_as, "metered usage can't be read and was set aside");
+    }
+
+    /// Notes that the directory is not the one that was restored from, and may have a file that the node has not read.
+    pub fn note_new_directory(&mut self) {
+        self.abandon();
+        self.unread.expect_file();
     }
 
     /// Notes how many keys the node has after a restore, which tells how much of the file is outdated.
@@ -139,9 +149,7 @@ impl UsageLog {
     /// The system's error. [`Self::abandon`] must follow.
     pub fn append(&mut self, parts: &[Vec<u8>]) -> io::Result<()> {
         if let Some(bytes) = self.bytes.filter(|_| !parts.is_empty()) {
-            let mut file = OpenOptions::new().append(true).open(self.path())?;
-            parts.iter().try_for_each(|part| write_frame(&mut file, part))?;
-            file.sync_data()?;
+            append_frames(&OpenOptions::new().append(true).open(self.path())?, parts)?;
             self.bytes = Some(bytes + parts.iter().map(|part| (HEAD_BYTES + part.len()) as u64).sum::<u64>());
         }
         parts.iter().try_for_each(|part| self.add_to_rewrite(part))
@@ -165,9 +173,7 @@ impl UsageLog {
     /// # Errors
     /// As for [`Self::append`].
     pub fn begin_rewrite(&mut self, head: &Identity) -> io::Result<()> {
-        if self.is_unread {
-            return Err(io::Error::other(format!("{NAME} could not be read at the start; repair that, and restart")));
-        }
+        self.unread.note_known(head.incarnation);
         let next = self.next.insert(Replacement::begin(&self.directory, NAME)?);
         next.file.write_all(FIRST_LINE)?;
         write_frame(&mut next.file, &serde_json::to_vec(head)?)
@@ -188,6 +194,8 @@ impl UsageLog {
     pub fn finish_rewrite(&mut self) -> io::Result<()> {
         let Some(next) = self.next.take() else { return Ok(()) };
         let bytes = next.file.metadata()?.len();
+        let path = self.path();
+        self.unread.set_aside(&path, || begin(&path).ok().map(|(_, head, _)| head.incarnation))?;
         next.finish()?;
         (self.bytes, self.needed_bytes) = (Some(bytes), bytes);
         Ok(())
@@ -228,7 +236,7 @@ fn is_cut(file: &mut (impl Read + Seek), at: u64, size: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::files_set_aside;
+    use crate::storage::aside::files_set_aside;
 
     fn head(cluster: &str) -> Identity {
         Identity::new("a", Some(cluster), 1, &[1; 16])

@@ -47,8 +47,6 @@ pub struct Sample<'a> {
     pub evictions: u64,
     /// For each limit, the metered tokens that a full table has dropped.
     pub forgotten: BTreeMap<String, u64>,
-    /// How many files in `data_dir` were set aside because their data can't be used.
-    pub files_set_aside: usize,
     /// The keys that have settings or are banned.
     pub records: Counts,
     /// Bytes of frames sent and received.
@@ -59,8 +57,8 @@ pub struct Sample<'a> {
     pub redis: Option<redis::View>,
     /// Frames dropped because they could not be decoded or did not come from a peer.
     pub frames_refused: u64,
-    /// The snapshots written to `data_dir`; `None` if it is not set.
-    pub snapshots: Option<Written>,
+    /// The state of `data_dir`; `None` if it is not set.
+    pub disk: Option<DiskSample>,
     /// For the Redis protocol: open connections, commands by name, and errors.
     pub resp: (u64, Vec<(&'static str, u64)>, u64),
     /// How many limits a peer has as well but does not enforce together with this node; `None` without a cluster.
@@ -81,6 +79,19 @@ pub struct Sample<'a> {
     pub seeds_refusing: usize,
     /// The version that `build_info` shows.
     pub version: &'static str,
+}
+
+/// The values about `data_dir`.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskSample {
+    /// The snapshots that were written.
+    pub snapshots: Written,
+    /// How often a snapshot or metered usage could not be written.
+    pub snapshots_failed: u64,
+    /// How many files were set aside because their data can't be used.
+    pub files_set_aside: usize,
+    /// Whether some file can't be written, or the disk hangs.
+    pub is_failing: bool,
 }
 
 /// The daemon's metrics.
@@ -126,7 +137,7 @@ impl Metrics {
             listed(sample);
             gossip(sample);
             deciding(sample);
-            snapshots(sample);
+            disk(sample);
             resp(sample);
             certificate(sample);
             troubles(sample);
@@ -299,16 +310,22 @@ fn deciding(sample: &Sample<'_>) {
     gauge!("spillgate_redis_up").set(f64::from(u8::from(redis.is_up)));
 }
 
-fn snapshots(sample: &Sample<'_>) {
-    let Some(Written { written, failed, bytes }) = sample.snapshots else { return };
+fn disk(sample: &Sample<'_>) {
+    let Some(disk) = sample.disk else { return };
+    let Written { written, bytes } = disk.snapshots;
     describe_counter!("spillgate_snapshots_total", "Snapshots of the table by outcome: written, failed");
     describe_gauge!("spillgate_snapshot_bytes", "Size of the last snapshot written");
-    for (outcome, n) in [("written", written), ("failed", failed)] {
+    for (outcome, n) in [("written", written), ("failed", disk.snapshots_failed)] {
         counter!("spillgate_snapshots_total", "outcome" => outcome).absolute(n);
     }
     gauge!("spillgate_snapshot_bytes").set(bytes as f64);
     describe_gauge!("spillgate_files_set_aside", "Files in data_dir whose data the node could not use");
-    gauge!("spillgate_files_set_aside").set(sample.files_set_aside as f64);
+    gauge!("spillgate_files_set_aside").set(disk.files_set_aside as f64);
+    describe_gauge!(
+        "spillgate_disk_failing",
+        "1 while a file in data_dir can't be written, or the disk does not answer"
+    );
+    gauge!("spillgate_disk_failing").set(f64::from(disk.is_failing));
 }
 
 fn resp(sample: &Sample<'_>) {

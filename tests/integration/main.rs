@@ -8,6 +8,7 @@ mod api;
 mod chaos;
 mod cluster;
 mod commands;
+mod disks;
 mod docs;
 mod gateways;
 mod leases;

@@ -139,6 +139,20 @@ tests:
           - exp_labels: { severity: warning, job: spillgate, instance: a, outcome: failed }
             exp_annotations: { summary: a cannot write its snapshots }
 
+  - name: a disk fails for minutes, or for a moment
+    interval: 1m
+    input_series:
+      - { series: 'spillgate_disk_failing{job="spillgate", instance="a"}', values: 0 1x5 0x5 }
+      - { series: 'spillgate_disk_failing{job="spillgate", instance="b"}', values: 0 0 0 0 1 0x5 }
+    alert_rule_test:
+      - { alertname: SpillgateDiskFails, eval_time: 2m }
+      - alertname: SpillgateDiskFails
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: spillgate, instance: a }
+            exp_annotations: { summary: "the disk of a cannot be written, or hangs" }
+      - { alertname: SpillgateDiskFails, eval_time: 8m }
+
   - name: a file is set aside until somebody removes it, and usage is forgotten
     interval: 1m
     input_series:

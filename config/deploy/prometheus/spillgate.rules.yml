@@ -114,6 +114,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write its snapshots"
 
+      - alert: SpillgateDiskFails
+        expr: spillgate_disk_failing == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "the disk of {{ $labels.instance }} cannot be written, or hangs"
+
       - alert: SpillgateDataSetAside
         expr: spillgate_files_set_aside > 0
         labels: { severity: warning }

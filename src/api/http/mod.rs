@@ -112,6 +112,30 @@ impl Http {
         answered.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)))
     }
 
+    /// Serves a connection that the node has no room to keep. Over HTTP/1, it ends with the first response.
+    async fn serve_spare<S>(
+        self: Arc<Self>,
+        stream: S,
+        remote: Remote,
+        shutdown: watch::Receiver<bool>,
+        timeouts: Timeouts,
+    ) where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let answer = move |request: Request<_>| {
+            let closes = request.version() < Version::HTTP_2;
+            let answer = self.clone().answer(request, remote);
+            async move {
+                let mut response = answer.await;
+                if closes {
+                    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                response
+            }
+        };
+        connection::serve(answer, None, stream, shutdown, timeouts).await;
+    }
+
     fn check_host<B>(&self, request: &Request<B>) -> Result<(), Problem> {
         host::check(request.version(), request.headers())?;
         let access = &self.api.access;
@@ -135,10 +159,16 @@ where
 }
 
 impl Protocol for Arc<Http> {
+    const HAS_PROBES: bool = true;
+
     async fn serve<S>(self, stream: S, remote: Remote, shutdown: watch::Receiver<bool>, timeouts: Timeouts)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
+        if remote.is_spare {
+            // boxed, because a task is as large as everything that it may hold at once
+            return Box::pin(self.serve_spare(stream, remote, shutdown, timeouts)).await;
+        }
         let handlers = connection::Handlers { api: &self.api, router: &self.router, remote };
         let answer = |request| self.clone().answer(request, remote);
         connection::serve(answer, Some(&handlers), stream, shutdown, timeouts).await;

@@ -19,9 +19,10 @@ use crate::responses::{Cluster, History};
 use crate::telemetry::history::INTERVALS_MAX;
 
 /// Returns this node and its peers.
-#[utoipa::path(get, path = "/v1/cluster", operation_id = "get_cluster", responses((status = 200, body = Cluster)))]
-pub async fn cluster(State(api): Shared) -> Response<Body> {
-    answer::json(&cluster_of(&api))
+#[utoipa::path(get, path = "/v1/cluster", operation_id = "get_cluster",
+    responses((status = 200, body = Cluster), (status = 503)))]
+pub async fn cluster(State(api): Shared) -> Answered {
+    run_blocking(move || answer::json(&cluster_of(&api))).await
 }
 
 /// Returns what the limits granted and denied in the last minutes.

@@ -178,6 +178,8 @@ impl<P> WithTls<P> {
 }
 
 impl<P: Protocol> Protocol for WithTls<P> {
+    const HAS_PROBES: bool = P::HAS_PROBES;
+
     async fn serve<S>(self, stream: S, remote: Remote, mut shutdown: watch::Receiver<bool>, timeouts: Timeouts)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,

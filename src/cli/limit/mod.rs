@@ -141,7 +141,7 @@ fn set_text(answer: &SetLimit, is_new: bool) -> String {
     let kept = if answer.persistent {
         ""
     } else {
-        "\nit is kept in memory only: set data_dir to have it survive a restart of all nodes"
+        "\nit is kept in memory only: set data_dir, or repair its disk, to have it survive a restart of all nodes"
     };
     let limit = answer.limit.clone().unwrap_or_default();
     format!("{} {is} {}{kept}", printable(&limit.name), limit_text(&limit))

@@ -9,6 +9,8 @@ use ring::digest::{Context, Digest, SHA256, SHA256_OUTPUT_LEN};
 use spillgate_core::wire::saved::PART_BYTES_MAX;
 
 use super::head::Identity;
+use crate::storage::aside::UNREADABLE;
+use crate::storage::open_file;
 
 /// The format version of new snapshots.
 pub const VERSION: u32 = 1;
@@ -35,7 +37,7 @@ impl Unusable {
     /// Returns the suffix for the name of a file that is set aside for this reason.
     pub(super) const fn name(&self) -> &'static str {
         match self {
-            Self::Absent | Self::Unreadable(_) => "unreadable",
+            Self::Absent | Self::Unreadable(_) => UNREADABLE,
             Self::Torn(_) => "torn",
             Self::Newer(_) => "newer",
             Self::Foreign(_) => "foreign",
@@ -150,11 +152,7 @@ pub(super) fn peek(path: &Path, cluster: Option<&str>) -> Option<Identity> {
 
 /// Reads the first two lines.
 fn begin(path: &Path) -> Result<(Reader, Identity), Unusable> {
-    // reading from a pipe could wait forever
-    if !fs::metadata(path)?.is_file() {
-        return Err(Unusable::Unreadable(io::Error::other("it is not a file")));
-    }
-    let mut reader = Checksummed::new(BufReader::new(File::open(path)?));
+    let mut reader = Checksummed::new(BufReader::new(open_file(path)?));
     let line = line(&mut reader)?;
     let no_snapshot = || Unusable::Torn("it does not begin like a snapshot".to_owned());
     let version: u32 =

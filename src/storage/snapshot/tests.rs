@@ -14,7 +14,7 @@ fn snapshots(directory: &Path) -> SnapshotFile {
 }
 
 fn write(snapshots: &SnapshotFile, slices: impl Iterator<Item = Vec<u8>>) {
-    snapshots.write(snapshots.identity(), slices, || true);
+    snapshots.write(snapshots.identity(), slices, || true).unwrap();
 }
 
 fn slices() -> Vec<Vec<u8>> {
@@ -49,7 +49,7 @@ fn what_was_written_is_found_and_nobody_else_may_read_it() {
     }
     let metadata = fs::metadata(directory.path().join(FILE)).unwrap();
     assert_eq!(metadata.permissions().mode() & 0o777, 0o600);
-    assert_eq!(snapshots.written(), Written { written: 2, failed: 0, bytes: metadata.len() });
+    assert_eq!(snapshots.written(), Written { written: 2, bytes: metadata.len() });
 }
 
 /// Damages the snapshot at many places.
@@ -142,10 +142,10 @@ fn a_full_disk_costs_the_snapshot_and_leaves_the_last_one() {
     let snapshots = snapshots(directory.path());
     write(&snapshots, slices().into_iter());
     std::os::unix::fs::symlink("/dev/full", directory.path().join(format!("{FILE}.tmp"))).unwrap();
-    write(&snapshots, slices().into_iter().chain(slices()));
+    let failed = snapshots.write(snapshots.identity(), slices().into_iter().chain(slices()), || true);
+    assert_eq!(failed.unwrap_err().kind(), io::ErrorKind::StorageFull);
     assert_eq!(found(&snapshots), slices());
-    let Written { written, failed, .. } = snapshots.written();
-    assert_eq!((written, failed), (1, 1));
+    assert_eq!(snapshots.written().written, 1);
     // the failed write has removed the link
     assert_eq!(names(directory.path()), [FILE]);
     write(&snapshots, slices().into_iter());
@@ -186,7 +186,7 @@ fn the_longest_origin_comes_back() {
     let name = "n".repeat(255);
     let node = |key| SnapshotFile::new(directory.path(), Identity::new(&name, Some(&name), u64::MAX, key), 1000);
     let first = node(&[1; 16]);
-    first.write(&first.identity().with_origin(&origin, u64::MAX, &keyring), slices().into_iter(), || true);
+    first.write(&first.identity().with_origin(&origin, u64::MAX, &keyring), slices().into_iter(), || true).unwrap();
     assert_eq!(peek(directory.path(), Some(&name)).unwrap().hash_key(&keyring), Some([2; 16]));
     assert_eq!(node(&[2; 16]).restore(|_| Ok((1, 0))).unwrap().lineage(), Some((lineage, u64::MAX)));
 }
@@ -196,33 +196,25 @@ fn a_snapshot_of_a_table_that_was_replaced_meanwhile_leaves_the_last_one() {
     let directory = tempfile::tempdir().unwrap();
     let snapshots = snapshots(directory.path());
     write(&snapshots, slices().into_iter());
-    snapshots.write(&identity(), std::iter::empty(), || false);
+    assert!(!snapshots.write(&identity(), std::iter::empty(), || false).unwrap());
     assert_eq!((found(&snapshots), names(directory.path())), (slices(), vec![FILE.to_owned()]));
-    assert_eq!((snapshots.written().written, snapshots.is_failing()), (1, false));
+    assert_eq!(snapshots.written().written, 1);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_directory_is_one_process_s() {
-    let parent = tempfile::tempdir().unwrap();
-    let directory = parent.path().join("data/a");
-    let first = lock_directory(&directory).await.unwrap();
-    assert_eq!(fs::metadata(&directory).unwrap().permissions().mode() & 0o777, 0o700);
-    let second = lock_directory(&directory).await.unwrap_err().to_string();
-    assert!(second.contains("in use by another process"), "{second}");
-    drop(first);
-    lock_directory(&directory).await.unwrap();
-    let file = parent.path().join("file");
-    fs::write(&file, "").unwrap();
-    assert!(lock_directory(&file).await.unwrap_err().to_string().contains("can't be used"));
-}
-
-/// A node may start while the previous process writes its last snapshot. That process must find its file unchanged.
-#[tokio::test(start_paused = true)]
-async fn waiting_for_a_directory_leaves_an_unfinished_snapshot_alone() {
+#[test]
+fn in_a_new_directory_only_a_snapshot_that_the_node_does_not_know_is_set_aside() {
     let directory = tempfile::tempdir().unwrap();
-    let _first = lock_directory(directory.path()).await.unwrap();
-    let under_way = directory.path().join(format!("{FILE}.tmp"));
-    fs::write(&under_way, b"begun").unwrap();
-    lock_directory(directory.path()).await.unwrap_err();
-    assert_eq!(fs::read(&under_way).unwrap(), b"begun");
+    let run = |incarnation| SnapshotFile::new(directory.path(), Identity::new("a", None, incarnation, &[1; 16]), 1000);
+    write(&run(1), slices().into_iter());
+    let (second, third) = (run(2), run(3));
+    assert_eq!(found(&second), slices());
+    for _ in 0..2 {
+        second.note_new_directory();
+        write(&second, slices().into_iter());
+        assert_eq!(names(directory.path()), [FILE]);
+    }
+    let unread = fs::read(directory.path().join(FILE)).unwrap();
+    third.note_new_directory();
+    write(&third, std::iter::empty());
+    assert_eq!(fs::read(directory.path().join(format!("{FILE}.unreadable"))).unwrap(), unread);
 }

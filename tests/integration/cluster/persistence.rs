@@ -156,7 +156,7 @@ fn write_format_1(directory: &TempDir, name: &str, cluster: Option<&str>, hash_k
     let identity = Identity::new(name, cluster, 1, &hash_key);
     let limits = [("api", 0, bucket), ("leaky", 1, bucket), ("window", 2, window), ("sliding", 3, window)];
     let file = SnapshotFile::new(&data_dir(directory, name), identity, 1000);
-    file.write(file.identity(), limits.into_iter().map(part), || true);
+    file.write(file.identity(), limits.into_iter().map(part), || true).unwrap();
 }
 
 async fn seven_hundred_are_left(daemon: &Daemon) {

@@ -1,6 +1,9 @@
 //! Listeners on TCP and Unix sockets: accept connections, limit their number, and end them at shutdown.
 //!
-//! A listener survives all errors of its connections, and a lack of file descriptors.
+//! A listener survives all errors of its connections, and a lack of file descriptors. If it has no room for another
+//! connection, it still serves a few spare ones for a moment each, so that the node answers its probes.
+
+mod descriptors;
 
 use std::fmt;
 use std::fs;
@@ -12,23 +15,26 @@ use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-use tokio::sync::{Semaphore, watch};
-use tokio::time::sleep;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
+use self::descriptors::{Descriptors, file_limit};
 use super::timeouts::Timeouts;
 use crate::shutdown::wait_for_shutdown;
+use crate::telemetry::recent::RecentMistakes;
 
-/// The most connections that one listener serves at once. Further ones wait in the system's queue.
+pub use self::descriptors::raise_file_limit;
+
+/// The most regular connections that one listener serves at once.
 pub const CONNECTIONS_MAX: u32 = 20_000;
-/// File descriptors that are reserved for everything except a listener's connections.
-const DESCRIPTORS_KEPT: u64 = 512;
+/// How long a spare connection may take to send its request. The request may then take as long again.
+const SPARE_FOR: Duration = Duration::from_secs(1);
 /// TCP keep-alive: the silence after which the system probes a client, the time between probes, and their number. These
 /// are the defaults of Redis. A client that vanishes without closing its connection occupies it for ten minutes.
 const PROBE_AFTER: Duration = Duration::from_secs(300);
@@ -44,6 +50,8 @@ pub struct Remote {
     pub address: Option<SocketAddr>,
     /// Whether it has shown a client certificate that the node accepts.
     pub is_certified: bool,
+    /// Whether the node has no room to keep the connection, so that it should end after the first response.
+    pub is_spare: bool,
 }
 
 impl fmt::Display for Remote {
@@ -57,6 +65,9 @@ impl fmt::Display for Remote {
 
 /// A protocol for a listener's connections.
 pub trait Protocol: Clone + Send + Sync + 'static {
+    /// Whether probes use the protocol. If not, its connections always wait for room, and are never spare.
+    const HAS_PROBES: bool = false;
+
     /// Serves one connection until it ends. Once `shutdown` is true, finishes the requests in progress and returns.
     fn serve<S>(
         self,
@@ -67,16 +78,6 @@ pub trait Protocol: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = ()> + Send
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static;
-}
-
-/// Raises this process's limit of open files to the highest value that the system allows, and returns that value.
-///
-/// # Errors
-/// The error of the system call.
-pub fn raise_file_limit() -> io::Result<u64> {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
-    Ok(maximum.unwrap_or(u64::MAX))
 }
 
 /// Binds a Unix socket at `path` that its owner and group may use. Replaces a socket that no process listens on.
@@ -98,19 +99,12 @@ async fn is_abandoned(socket: &Path) -> bool {
 
 /// Serves on TCP until `shutdown` is true or its sender is dropped, then finishes the requests in progress.
 pub async fn serve_tcp(listener: TcpListener, protocol: impl Protocol, shutdown: watch::Receiver<bool>) {
-    Server::new(protocol, shutdown, Timeouts::default(), connections_max()).tcp(listener).await;
+    Server::new(protocol, shutdown, Timeouts::default(), CONNECTIONS_MAX).tcp(listener).await;
 }
 
 /// Serves on a Unix socket like [`serve_tcp`], and removes the socket file at the end.
 pub async fn serve_unix(listener: UnixListener, protocol: impl Protocol, shutdown: watch::Receiver<bool>) {
-    Server::new(protocol, shutdown, Timeouts::default(), connections_max()).unix(listener).await;
-}
-
-/// [`CONNECTIONS_MAX`], or fewer if the limit of open files is lower.
-fn connections_max() -> u32 {
-    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let free = files.saturating_sub(DESCRIPTORS_KEPT).max(16);
-    u32::try_from(free).map_or(CONNECTIONS_MAX, |free| free.min(CONNECTIONS_MAX))
+    Server::new(protocol, shutdown, Timeouts::default(), CONNECTIONS_MAX).unix(listener).await;
 }
 
 fn remove_socket(listener: &UnixListener) {
@@ -128,12 +122,23 @@ struct Server<H> {
     timeouts: Timeouts,
     connections_max: u32,
     connections: Arc<Semaphore>,
+    descriptors: Descriptors,
+    /// The warnings that the log has had lately.
+    warnings: RecentMistakes,
+}
+
+/// The permits of one connection.
+enum Room {
+    /// One of the listener's connections, and a descriptor.
+    Regular([OwnedSemaphorePermit; 2]),
+    Spare(OwnedSemaphorePermit),
 }
 
 impl<H: Protocol> Server<H> {
     fn new(protocol: H, shutdown: watch::Receiver<bool>, timeouts: Timeouts, connections_max: u32) -> Self {
         let connections = Arc::new(Semaphore::new(connections_max as usize));
-        Self { protocol, shutdown, timeouts, connections_max, connections }
+        let (descriptors, warnings) = (Descriptors::of_process(), RecentMistakes::default());
+        Self { protocol, shutdown, timeouts, connections_max, connections, descriptors, warnings }
     }
 
     async fn tcp(self, listener: TcpListener) {
@@ -142,7 +147,7 @@ impl<H: Protocol> Server<H> {
             if let Err(e) = set_options(&stream) {
                 debug!("can't set socket options, the client has probably disconnected: {e}");
             }
-            Poll::Ready(Ok((stream, Remote { address: Some(address), is_certified: false })))
+            Poll::Ready(Ok((stream, Remote { address: Some(address), ..Remote::default() })))
         };
         self.accept_all(accept).await;
         drop(listener);
@@ -167,32 +172,29 @@ impl<H: Protocol> Server<H> {
     {
         let mut shutdown = self.shutdown.clone();
         let mut ended = pin!(wait_for_shutdown(&mut shutdown));
-        let mut warned = false;
         loop {
             let next = async {
-                let permit = self.connections.clone().acquire_owned().await;
-                (permit, poll_fn(&mut accept).await)
+                let (stream, remote) = poll_fn(&mut accept).await?;
+                io::Result::Ok((stream, remote, self.find_room().await?))
             };
-            let (permit, accepted) = tokio::select! {
+            let accepted = tokio::select! {
                 biased;
                 () = &mut ended => return,
                 next = next => next,
             };
             match accepted {
-                Ok((stream, remote)) => {
-                    warned = false;
-                    let (protocol, shutdown) = (self.protocol.clone(), self.shutdown.clone());
-                    let served = protocol.serve(stream, remote, shutdown, self.timeouts);
+                Ok((stream, remote, Room::Regular(permits))) => {
+                    let served = self.protocol.clone().serve(stream, remote, self.shutdown.clone(), self.timeouts);
                     tokio::spawn(async move {
-                        let _permit = permit;
+                        let _permits = permits;
                         served.await;
                     });
                 }
+                Ok((stream, remote, Room::Spare(permit))) => self.serve_spare(stream, remote, permit),
                 Err(e) if concerns_one_connection(&e) => debug!("a connection ended before it was accepted: {e}"),
                 Err(e) => {
-                    if !warned {
+                    if self.warnings.note("accept", Instant::now()) {
                         warn!("cannot accept connections for the moment: {e}");
-                        warned = true;
                     }
                     sleep(ACCEPT_PAUSE).await;
                 }
@@ -200,7 +202,56 @@ impl<H: Protocol> Server<H> {
         }
     }
 
-    /// Waits until all connections have ended. Each one notices the shutdown itself, and ends within its grace period.
+    /// Waits until there is room for a connection. Further ones wait in the system's queue meanwhile.
+    async fn find_room(&self) -> io::Result<Room> {
+        let (connections, descriptors) = (&self.connections, &self.descriptors);
+        let lacks_descriptors = descriptors.regular.available_permits() == 0;
+        if lacks_descriptors && self.warnings.note("descriptors", Instant::now()) {
+            warn!(
+                open_files_max = file_limit(),
+                "the node has run out of file descriptors: new connections are closed after one request, or wait; raise \
+                 the hard limit of open files"
+            );
+        }
+        let is_full = connections.available_permits() == 0;
+        if is_full && self.warnings.note("connections", Instant::now()) {
+            warn!(
+                connections = self.connections_max,
+                "a listener is full: new connections are closed after one request, or wait"
+            );
+        }
+        let regular = async {
+            let connection = Arc::clone(connections).acquire_owned().await?;
+            Arc::clone(&descriptors.regular).acquire_owned().await.map(|file| Room::Regular([connection, file]))
+        };
+        let room = tokio::select! {
+            biased;
+            room = regular => room,
+            permit = Arc::clone(&descriptors.spare).acquire_owned(), if H::HAS_PROBES => permit.map(Room::Spare),
+        };
+        // fails only if a semaphore is closed, and nothing closes them
+        room.map_err(io::Error::other)
+    }
+
+    /// Serves a connection that is told to shut down after [`SPARE_FOR`]. The listener does not wait for it at its end.
+    fn serve_spare<S>(&self, stream: S, remote: Remote, permit: OwnedSemaphorePermit)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let (end, ended) = watch::channel(false);
+        let timeouts = Timeouts { grace: SPARE_FOR, ..self.timeouts };
+        let mut served =
+            Box::pin(self.protocol.clone().serve(stream, Remote { is_spare: true, ..remote }, ended, timeouts));
+        tokio::spawn(async move {
+            let _permit = permit;
+            if timeout(SPARE_FOR, &mut served).await.is_err() {
+                end.send_replace(true);
+                served.await;
+            }
+        });
+    }
+
+    /// Waits until all regular connections have ended. Each one notices the shutdown itself, and ends within its grace period.
     async fn finish(&self) {
         // fails only if the semaphore is closed, and nothing closes it
         let _ = self.connections.acquire_many(self.connections_max).await;

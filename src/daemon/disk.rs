@@ -1,0 +1,169 @@
+//! Starts the threads that write to the data directory, and lets the rest of the daemon wait for them, but never for long.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use super::limits::LiveLimits;
+use super::snapshots::Snapshots;
+use super::usage::SAVE_EVERY;
+use crate::config::Config;
+use crate::storage::directory::{DataDir, HANGS_AFTER, InUse, Part, Pauses, Writer};
+use crate::storage::records::RecordLog;
+use crate::storage::snapshot::{self, Identity};
+use crate::storage::usage;
+use crate::telemetry::metrics::DiskSample;
+
+/// How often a write that has failed is repeated, and how often the node looks whether its files are still there.
+const RETRY_EVERY: Duration = Duration::from_secs(2);
+/// The same for the snapshot, which costs more, unless `snapshot_interval` is shorter.
+const RETRY_SNAPSHOT_EVERY: Duration = Duration::from_secs(10);
+/// After the disk has not answered for this long, reports name the files that were found before.
+const LIST_PATIENCE: Duration = Duration::from_millis(500);
+/// After the disk has not answered for this long, a node that stops gives up a file.
+const STOP_PATIENCE: Duration = Duration::from_secs(10);
+
+/// The data directory of a node that starts.
+pub(super) struct Opened {
+    pub(super) directory: Arc<DataDir>,
+    /// Whether the node has the directory's lock, and may read the files.
+    pub(super) is_readable: bool,
+    /// See [`last_run`].
+    pub(super) last_run: Option<Identity>,
+}
+
+impl Opened {
+    /// Opens the directory at `path`. A member of a cluster goes on if it is unusable, because its peers have all data.
+    pub(super) async fn new(path: &Path, config: &Config) -> Result<Self, InUse> {
+        let directory = Arc::new(DataDir::new(path));
+        let cluster = config.cluster.as_ref().map(|cluster| cluster.name.clone());
+        let look = move |directory: &DataDir| {
+            if cluster.is_none() {
+                directory.check_writable()?;
+            }
+            Ok(last_run(directory.path(), cluster.as_deref()))
+        };
+        match directory.open(look).await {
+            Ok(last_run) => Ok(Self { directory, is_readable: true, last_run }),
+            Err(error @ InUse::Unusable { .. }) if config.cluster.is_some() => {
+                tracing::error!(%error, "this node starts without its files, and relies on its peers");
+                Ok(Self { directory, is_readable: false, last_run: None })
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// The head of the log of usage or of the last snapshot, see [`snapshot::peek`]. The two have different keys of the hash
+/// only after a crash during a join. The usage is then worth more.
+fn last_run(directory: &Path, cluster: Option<&str>) -> Option<Identity> {
+    let of_snapshot = snapshot::peek(directory, cluster);
+    let Some(mut head) = usage::peek(directory, cluster) else { return of_snapshot };
+    head.incarnation = head.incarnation.max(of_snapshot.map_or(0, |head| head.incarnation));
+    Some(head)
+}
+
+/// The writers of a node's data directory. Each file has its own, so that a large snapshot delays no other write.
+pub(super) struct Disk {
+    pub(super) directory: Arc<DataDir>,
+    snapshots: Arc<Snapshots>,
+    listing: Writer,
+    records: Writer,
+    usage: Writer,
+    table: Writer,
+}
+
+impl Disk {
+    /// Starts the writers. All that can be restored must have been restored.
+    pub(super) fn start(mut log: RecordLog, limits: Arc<LiveLimits>, snapshots: Snapshots) -> io::Result<Self> {
+        let (directory, snapshots) = (Arc::clone(&snapshots.directory), Arc::new(snapshots));
+        let regular = Pauses { usual: RETRY_EVERY, after_failure: RETRY_EVERY };
+        let listing = Writer::start(&directory, Part::Directory, regular, list_files(Arc::clone(&directory)))?;
+        listing.write_soon();
+
+        let (driver, is_read) = (snapshots.driver.clone(), !log.is_unread());
+        let write_records = move |is_new| {
+            if is_new {
+                log.note_new_directory();
+            }
+            if log.is_unread() {
+                let read = log.read(driver.node(), driver.now());
+                limits.follow_records();
+                read?;
+            }
+            let changes = driver.take_unsaved();
+            if changes.is_none() {
+                log.abandon();
+            }
+            log.append(&changes.unwrap_or_default(), driver.node().records())
+        };
+        let records = Writer::start(&directory, Part::Records, regular, write_records)?;
+        if is_read {
+            // takes over the file of an earlier version
+            records.write(HANGS_AFTER);
+        }
+
+        let (shared, pauses) = (Arc::clone(&snapshots), Pauses { usual: SAVE_EVERY, ..regular });
+        let usage = Writer::start(&directory, Part::Usage, pauses, move |is_new| shared.write_usage(is_new))?;
+
+        // a whole number of pauses makes up `snapshot_interval`
+        let pause = snapshots.every.div_f64(snapshots.every.div_duration_f64(RETRY_SNAPSHOT_EVERY).ceil());
+        let (shared, pauses) = (Arc::clone(&snapshots), Pauses { usual: pause, after_failure: pause });
+        let table = Writer::start(&directory, Part::Snapshot, pauses, move |is_new| shared.write_table(is_new))?;
+        Ok(Self { directory, snapshots, listing, records, usage, table })
+    }
+
+    /// Waits until all changes to limits, settings and bans are on disk, unless the disk hangs. Returns whether they are.
+    pub(super) fn save_records(&self) -> bool {
+        self.records.write(HANGS_AFTER)
+    }
+
+    /// Has these changes written, and does not wait for that.
+    pub(super) fn save_records_soon(&self) {
+        self.records.write_soon();
+    }
+
+    /// Writes everything now, because the node stops. Returns whether all of it is on disk.
+    pub(super) async fn save_all(self: Arc<Self>) -> bool {
+        self.snapshots.is_stopping.store(true, Relaxed);
+        // the snapshot comes last, because it depends on what the log of usage has
+        let save = move || [&self.records, &self.usage, &self.table].map(|writer| writer.write(STOP_PATIENCE));
+        tokio::task::spawn_blocking(save).await.is_ok_and(|saved| !saved.contains(&false))
+    }
+
+    /// The names of the files that were set aside. May wait for a moment.
+    pub(super) fn files_set_aside(&self) -> Vec<String> {
+        self.listing.write(LIST_PATIENCE);
+        self.directory.files_set_aside()
+    }
+
+    /// Whether the snapshot or the metered usage can't be written.
+    pub(super) fn are_counts_unsaved(&self) -> bool {
+        self.directory.is_failing(Part::Snapshot) || self.directory.is_failing(Part::Usage)
+    }
+
+    /// The values for the metrics. May wait for a moment.
+    pub(super) fn sample(&self) -> DiskSample {
+        DiskSample {
+            files_set_aside: self.files_set_aside().len(),
+            snapshots: self.snapshots.file.written(),
+            snapshots_failed: self.directory.failures(Part::Snapshot) + self.directory.failures(Part::Usage),
+            is_failing: self.directory.trouble().is_some(),
+        }
+    }
+}
+
+/// The job for the directory itself. It also reports a directory that has never been writable, before any file is due.
+fn list_files(directory: Arc<DataDir>) -> impl FnMut(bool) -> io::Result<()> {
+    let mut was_writable = false;
+    move |_| {
+        directory.list_files();
+        if !was_writable {
+            directory.check_writable()?;
+            was_writable = true;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,88 @@
+//! Keeps the files whose data the node has not used, under other names.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+/// The suffix of a log that is kept because a part of it can't be used.
+pub(super) const UNUSABLE: &str = "unusable";
+/// The suffix of a file that the node has not read.
+pub(super) const UNREADABLE: &str = "unreadable";
+/// The suffixes of all files that are set aside with data in them.
+const SET_ASIDE: [&str; 5] = [UNUSABLE, "foreign", "newer", "torn", UNREADABLE];
+
+/// The names of the files in `directory` that a node has set aside because it could not use their data, in order.
+pub(super) fn files_set_aside(directory: &Path) -> Vec<String> {
+    let names =
+        fs::read_dir(directory).into_iter().flatten().filter_map(|file| file.ok()?.file_name().into_string().ok());
+    let is_aside = |name: &String| {
+        name.starts_with("spillgate.") && name.split('.').nth(2).is_some_and(|suffix| SET_ASIDE.contains(&suffix))
+    };
+    let mut names: Vec<String> = names.filter(is_aside).collect();
+    names.sort_unstable();
+    names
+}
+
+/// The path under which a file that can't be used is kept: `NAME.REASON`, or `NAME.REASON.2` and so on if another file has
+/// been kept under that name.
+pub(super) fn path_aside(file: &Path, reason: &str) -> PathBuf {
+    let content = file.is_file().then(|| fs::read(file).ok()).flatten();
+    let numbered = |number: u32| {
+        let suffix = if number == 1 { String::new() } else { format!(".{number}") };
+        let mut name = file.as_os_str().to_owned();
+        name.push(format!(".{reason}{suffix}"));
+        PathBuf::from(name)
+    };
+    let is_free = |aside: &PathBuf| !aside.exists() || content.is_some() && fs::read(aside).ok() == content;
+    (1..).map(numbered).find(is_free).unwrap_or_default()
+}
+
+/// Copies `file` to its [`path_aside`], and returns that path. A copy that fails leaves nothing behind.
+pub(super) fn copy_aside(file: &Path, reason: &str) -> io::Result<PathBuf> {
+    let aside = path_aside(file, reason);
+    if !aside.exists()
+        && let Err(error) = fs::copy(file, &aside)
+    {
+        let _ = fs::remove_file(&aside);
+        return Err(error);
+    }
+    Ok(aside)
+}
+
+/// Keeps a file of counts from being replaced before the node has read it. Counts can be restored only at the start, so
+/// such a file is set aside.
+#[derive(Debug, Default)]
+pub(super) struct Unread {
+    /// Whether such a file may be in the directory.
+    is_possible: bool,
+    /// The incarnations in the heads of the files that the node has read or written.
+    known: BTreeSet<u64>,
+}
+
+impl Unread {
+    /// Notes that the file could be neither read nor set aside, or that the node has another directory.
+    pub(super) const fn expect_file(&mut self) {
+        self.is_possible = true;
+    }
+
+    /// Notes that the node has all data of the files with this incarnation.
+    pub(super) fn note_known(&mut self, incarnation: u64) {
+        self.known.insert(incarnation);
+    }
+
+    /// Must precede each replacement of `file`. `incarnation` reads the file's head.
+    pub(super) fn set_aside(&mut self, file: &Path, incarnation: impl FnOnce() -> Option<u64>) -> io::Result<()> {
+        if self.is_possible && !incarnation().is_some_and(|found| self.known.contains(&found)) {
+            let aside = path_aside(file, UNREADABLE);
+            match fs::rename(file, &aside) {
+                Ok(()) => {
+                    tracing::warn!(kept_as = %aside.display(), "a file that was not used at the start was set aside")
+                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.is_possible = false;
+        Ok(())
+    }
+}
