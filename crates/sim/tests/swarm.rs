@@ -23,7 +23,7 @@ const FLOORS: [(&str, &str, [f64; 3]); 16] = [
     ("available", "a ready node has a share", [84.0, 51.0, 58.0]),
     ("available", "a majority holds half", [84.0, 42.0, 51.0]),
     ("available", "all shares come back", [82.0, 38.0, 47.0]),
-    ("own-trouble", "a denial has a cause", [0.0, 0.0, 100.0]),
+    ("own-trouble", "a denial has a cause", [58.0, 8.0, 100.0]),
     ("memory", "keys fit into the table", [100.0, 98.0, 100.0]),
     ("same-records", "all have the same records", [24.0, 6.0, 20.0]),
 ];

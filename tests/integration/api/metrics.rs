@@ -55,9 +55,10 @@ async fn every_documented_metric_is_there_and_none_grows_with_keys() {
     })
     .await;
     let scraped = Scraped::of(&daemons[0]).await;
-    let documented: [(&str, &str, &[&str]); 23] = [
+    let documented: [(&str, &str, &[&str]); 24] = [
         ("checks_total", "counter", &["limit", "outcome"]),
         ("check_duration_seconds", "histogram", &["le"]),
+        ("unavailable_total", "counter", &["limit"]),
         ("unconfirmed_denials_total", "counter", &["limit"]),
         ("overshoot_tokens", "gauge", &["limit"]),
         ("overshoot_bound_tokens", "gauge", &["limit"]),

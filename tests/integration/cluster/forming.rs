@@ -192,7 +192,7 @@ async fn a_node_whose_seeds_lead_nowhere_is_ready_in_the_end_and_says_so() {
     let start = Instant::now();
     let daemon = Daemon::start(&directory, setup).await;
     assert!(!daemon.ready().await);
-    assert_eq!(take_one(&daemon, "k").await["allowed"], false, "it does not know yet what is left");
+    assert!(daemon.is_unavailable().await, "it does not know yet what is left");
     until("it is ready", async || daemon.ready().await).await;
     assert!(start.elapsed() >= Duration::from_millis(1500));
     assert_eq!(daemon.logged("no other node answered"), 1, "{}", daemon.log());

@@ -19,7 +19,7 @@ const WAITS: &str = "waits for seeds that don't answer";
 async fn assert_waits(daemon: &Daemon) {
     until("it says that it waits", async || daemon.logged(WAITS) == 1).await;
     assert!(!daemon.ready().await, "{}", daemon.log());
-    assert_eq!(take_one(daemon, "k").await["allowed"], false);
+    assert!(daemon.is_unavailable().await);
 }
 
 async fn began_alone(daemon: &Daemon) -> bool {

@@ -125,7 +125,7 @@ async fn a_node_that_dials_an_outdated_seed_is_not_ready_until_the_seed_is_upgra
     };
     until("later dials are refused, and `join_timeout` has passed", is_overdue).await;
     assert!(!a.ready().await);
-    assert_eq!(a.check("k", 1).await["allowed"], false);
+    assert!(a.is_unavailable().await);
     assert_eq!((a.logged(REFUSED), a.logged("peer is up")), (1, 1), "{}", a.log());
 
     old.leave().await;

@@ -22,7 +22,7 @@ async fn back(daemon: &Daemon) -> (f64, u64) {
     let first = async {
         loop {
             // requests tokens from the start, whether the node is ready or not
-            let answer = daemon.check("k", 1).await;
+            let answer = daemon.try_check(serde_json::json!({"limit": "api", "key": "k"})).await;
             if answer["allowed"] == true {
                 return answer["remaining"].as_u64().unwrap();
             }
@@ -127,7 +127,7 @@ async fn a_node_that_comes_back_knows_what_is_left_of_each_key_from_its_first_gr
     for i in 0.. {
         let key = key(i * 7919 % 15_000);
         let body = serde_json::json!({"limit": "api", "key": key, "wait_ms": 1000});
-        let answer = a.post("/v1/check", body).await.unwrap();
+        let answer = a.try_check(body).await;
         if answer["allowed"] == true {
             assert_eq!(answer["remaining"], 79, "{key}, after {granted} others: {}", a.log());
             granted += 1;

@@ -82,7 +82,7 @@ async fn a_joining_node_still_decides_what_needs_no_share() {
     let batch =
         daemon.post("/v1/checks", json!({"mode": "all", "checks": [check("api"), check("closed")]})).await.unwrap();
     let reasons = [0, 1].map(|i| batch["results"][i]["reason"].clone());
-    assert_eq!((&batch["allowed"], reasons), (&json!(false), [Value::Null, json!("over_limit")]));
+    assert_eq!((&batch["allowed"], reasons), (&json!(false), [Value::Null, json!("too_large")]));
 }
 
 #[tokio::test]

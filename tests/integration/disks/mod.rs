@@ -81,6 +81,7 @@ impl Disk {
     /// files is read by another process, because a node that stops writes them in any case.
     async fn until_it_has(&self, daemon: &Daemon, key: &str) {
         let copy = Arc::new(TempDir::new().unwrap());
+        until("all files are there", async || FILES.iter().all(|file| self.directory().join(file).is_file())).await;
         until("the files have everything", async || {
             let _ = fs::remove_dir_all(data_dir(&copy, "a"));
             fs::create_dir(data_dir(&copy, "a")).unwrap();

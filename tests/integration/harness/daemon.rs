@@ -240,6 +240,19 @@ impl Daemon {
         self.client().post(path, &body, Duration::from_secs(60)).await
     }
 
+    /// Sends a check to a node that may be starting. Returns `null` if the node says that it is unavailable.
+    pub async fn try_check(&self, body: Value) -> Value {
+        match self.post("/v1/check", body).await {
+            Err(ClientError::Refused { kind, .. }) if kind.ends_with(":unavailable") => Value::Null,
+            answer => answer.unwrap_or_else(|e| panic!("check at {}: {e}", self.name)),
+        }
+    }
+
+    /// Whether the node says that it is unavailable for a check under the limit `api`, which waits a moment.
+    pub async fn is_unavailable(&self) -> bool {
+        self.try_check(json!({"limit": "api", "key": "k", "wait_ms": 300})).await.is_null()
+    }
+
     /// Checks `key` once under the limit `api`.
     pub async fn check(&self, key: &str, cost: u64) -> Value {
         let body = json!({"limit": "api", "key": key, "cost": cost});

@@ -64,10 +64,9 @@ pub async fn meet_behind(relay: &mut Relay, names: &[&str], limits: &str) -> Vec
     daemons
 }
 
-/// Requests one token under `api`. Waits a moment for tokens from peers.
+/// Requests one token under `api`. Waits a moment for tokens from peers. See [`Daemon::try_check`] for the result.
 pub async fn take_one(daemon: &Daemon, key: &str) -> Value {
-    let body = json!({"limit": "api", "key": key, "wait_ms": WAIT_MS});
-    daemon.post("/v1/check", body).await.unwrap_or_else(|e| panic!("check at {}: {e}", daemon.name))
+    daemon.try_check(json!({"limit": "api", "key": key, "wait_ms": WAIT_MS})).await
 }
 
 /// Takes tokens one by one until it has this many.

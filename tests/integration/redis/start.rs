@@ -30,7 +30,8 @@ async fn two_that_start_at_once_grant_one_limit_from_the_first_moment() {
                 *ready = true;
                 assert_eq!(mode(daemon).await, "redis", "{}", daemon.log());
             }
-            granted += 20 * u64::from(daemon.check("k", 20).await["allowed"] == true);
+            let answer = daemon.try_check(json!({"limit": "api", "key": "k", "cost": 20})).await;
+            granted += 20 * u64::from(answer["allowed"] == true);
         }
     }
     for daemon in daemons.iter().cycle().take(10) {
