@@ -182,7 +182,7 @@ pub enum Reason {
     /// The request could not wait, because too many requests wait already. Only a node's driver gives this reason.
     /// The tallies have the reason for which the request would have waited.
     QueueFull,
-    /// The node can't decide, because it has no share and could not borrow. This is no denial: the caller's choice for
+    /// The node can't decide, because it has no share and nobody to borrow from. This is no denial: the caller's choice for
     /// outages applies.
     Unavailable,
 }

@@ -43,6 +43,13 @@ impl ClusterSummary {
         self.has_share || self.has_lender
     }
 
+    /// How long a request waits for peers, if its limit says `configured`. A guest has to borrow even for a key's first
+    /// request, so it waits for a few round trips, unless the limit does not wait at all.
+    pub(crate) fn confirm_wait(self, configured: Nanos) -> Nanos {
+        let borrowing = Nanos::from_millis(3 * u64::from(self.trip_ms));
+        if self.has_lender && configured > Nanos::ZERO { configured.max(borrowing) } else { configured }
+    }
+
     /// Whether the node hears no majority of the members, or is the only one.
     pub(crate) const fn is_cut_off(self) -> bool {
         self.members <= 1 || self.silent >= self.members.div_ceil(2)

@@ -23,9 +23,8 @@ pub(super) enum Manner {
     Alone,
     /// The request is one query, and Redis gets the queries in the order in which they begin.
     Query,
-    /// The node decides. The checks with this hash wait in the key's queue, or are equal. Equal checks that wait for a
-    /// peer have no queue, but it changes no count which of them gets a token.
-    Alike(u64),
+    /// The node decides, and the checks with this hash wait in the key's queue.
+    Queued(u64),
 }
 
 impl Manner {
@@ -44,20 +43,20 @@ impl KeyUse {
     /// The use by a check.
     pub fn of_check(api: &Api, wanted: &CheckRequest<'_>) -> Self {
         let (limit, waits) = (wanted.limit.as_ref(), wanted.wait > Nanos::ZERO);
-        let manner = if api.driver.decides_alone() {
-            let rule = match limit {
-                LimitRef::Named(_) => (None, None),
-                LimitRef::Plan(_, plan) => (Some(plan), None),
-                LimitRef::Inline(rule) => (None, Some(rule.capacity())),
-            };
-            // the key's queue keeps waiting checks in order whatever they cost, but a peek does not join it
-            let cost = if waits { wanted.cost.min(1) } else { wanted.cost };
-            Manner::Alike(hash((rule, &wanted.priority, waits, cost)))
-        } else if waits {
-            // Redis has no queue, and is asked again and again
-            Manner::Alone
-        } else {
-            Manner::Query
+        let manner = match (api.driver.decides_alone(), waits) {
+            (true, true) => {
+                let rule = match limit {
+                    LimitRef::Named(_) => (None, None),
+                    LimitRef::Plan(_, plan) => (Some(plan), None),
+                    LimitRef::Inline(rule) => (None, Some(rule.capacity())),
+                };
+                // the key's queue keeps waiting checks in order whatever they cost, but a peek does not join it
+                Manner::Queued(hash((rule, &wanted.priority, wanted.cost == 0)))
+            }
+            // Checks that wait for a peer have no queue, and together they would use up their `confirm_wait` before the first
+            // tokens arrive. Redis has no queue either, and is asked again and again.
+            (true, false) | (false, true) => Manner::Alone,
+            (false, false) => Manner::Query,
         };
         Self { manner, ..Self::alone(limit.name(), &*wanted.key) }
     }

@@ -69,10 +69,10 @@ fn queries_for_one_key_begin_together_but_not_beside_a_change() {
 fn a_request_follows_the_earlier_ones_for_each_of_its_keys() {
     let steps = Steps::default();
     let mut pipeline = Pipeline::default();
-    let a = steps.push(&mut pipeline, 'a', &[(1, Manner::Alike(1))]);
-    let b = steps.push(&mut pipeline, 'b', &[(1, Manner::Alike(1)), (2, Manner::Query), (1, Manner::Alike(2))]);
+    let a = steps.push(&mut pipeline, 'a', &[(1, Manner::Queued(1))]);
+    let b = steps.push(&mut pipeline, 'b', &[(1, Manner::Queued(1)), (2, Manner::Query), (1, Manner::Queued(2))]);
     drop(steps.push(&mut pipeline, 'c', &[(2, Manner::Query)]));
-    drop(steps.push(&mut pipeline, 'd', &[(1, Manner::Alike(1))]));
+    drop(steps.push(&mut pipeline, 'd', &[(1, Manner::Queued(1))]));
     assert_eq!(steps.run(&mut pipeline), ["a", ""]);
     drop(a);
     assert_eq!(steps.run(&mut pipeline), ["AbcC", "a"]);

@@ -104,8 +104,10 @@ fn decide_beyond_slice(
     // a peer that may have tokens does not respond
     let is_unanswered = waited || is_over && summary.silent > 0;
     // A guest would have to ask its peers even for a key's first request. It overdraws instead, if tokens are left.
-    let is_left = levels.total.covers(amount);
-    let may_overdraw = if summary.has_share { is_unanswered } else { is_left && summary.has_lender && !is_over };
+    let may_overdraw = match summary.has_share {
+        true => is_unanswered,
+        false => levels.total.covers(amount) && summary.has_lender && !is_over,
+    };
     if may_overdraw && levels.own - amount >= -overdraft(rule, levels, summary) {
         return Ok(need);
     }
@@ -114,7 +116,6 @@ fn decide_beyond_slice(
         true if summary.silent > 0 => Reason::Partition,
         // during a recount, tokens may be in no slice
         true if !summary.is_recounting || !levels.total.covers(need) => Reason::OverLimit,
-        _ if is_left && !summary.has_share => Reason::Unavailable,
         _ => Reason::Unconfirmed,
     })
 }

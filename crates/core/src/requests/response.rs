@@ -100,7 +100,11 @@ impl Limiter {
             retry_after,
             reset_after,
             delay: Nanos::ZERO,
-            confirm_wait: if reason.is_some_and(Reason::awaits_peers) { rule.spec().confirm_wait } else { Nanos::ZERO },
+            confirm_wait: if reason.is_some_and(Reason::awaits_peers) {
+                summary.confirm_wait(rule.spec().confirm_wait)
+            } else {
+                Nanos::ZERO
+            },
         }
     }
 

@@ -73,10 +73,16 @@ fn a_replacement_grants_the_first_request_of_a_key_at_once_and_then_borrows_for_
 }
 
 #[test]
-fn a_replacement_that_may_not_overdraw_is_unavailable_until_its_piece_arrives() {
+fn a_replacement_that_may_not_overdraw_waits_for_its_first_piece_and_denies_when_its_lenders_are_empty() {
     let mut cluster = with_replacement(quota());
-    assert!(cluster.request(3, "new", 1, 0).is_unavailable());
-    assert!(cluster.request(3, "new", 1, SECOND).allowed);
+    let reasons: Vec<_> = (0..20).map(|_| cluster.request(3, "new", 10, 0).reason).collect();
+    assert_eq!(reasons[..6], [None; 6]);
+    assert!(
+        reasons[6..].iter().all(|reason| matches!(reason, Some(Reason::Partition | Reason::Unconfirmed))),
+        "{reasons:?}"
+    );
+    let mut cluster = with_replacement(limit(Algorithm::FixedWindow, "90 at once", Accuracy::Strict));
+    cluster.take(3, 1).unwrap();
 }
 
 #[test]

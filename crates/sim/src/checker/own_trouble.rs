@@ -13,9 +13,8 @@ use crate::stage::Stage;
 /// Such a node may always say that it is unavailable. It may deny a request in these cases:
 ///
 /// - The request can never be granted, or its limit has `on_partition = "deny"`.
-/// - The key may be used up: the tokens that all nodes have granted for it in the whole run leave too few. A node that is
-///   not ready must then give that as its reason, because it has asked no peer.
-/// - The node is ready, and has asked its peers. Those that answer lack the tokens, and another is silent.
+/// - The key may be used up: the tokens that all nodes have granted for it in the whole run leave too few.
+/// - The node is ready, so it has asked its peers. One that may have the tokens has not answered.
 pub(super) struct OwnTrouble<'s> {
     scenario: &'s Scenario,
     granted: ByKey<u64>,
@@ -34,7 +33,7 @@ impl<'s> OwnTrouble<'s> {
         let may_be_used_up = *self.granted.at(request.limit, request.key, &0) + request.cost > rule.capacity();
         let has_cause = match verdict.reason {
             Reason::OverLimit => may_be_used_up,
-            Reason::Unconfirmed => may_be_used_up && was_ready,
+            Reason::Unconfirmed => was_ready,
             Reason::Partition => was_ready || rule.spec().on_partition == OnPartition::Deny,
             _ => true,
         };
