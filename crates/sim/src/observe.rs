@@ -334,6 +334,8 @@ pub enum Observation<'a> {
         decided: &'a Decided,
         /// Whether the node has been ready at some time since the request arrived.
         was_ready: bool,
+        /// The tokens of the key that other requests wait for, at all nodes.
+        awaited: u64,
     },
     /// Grants that have died with a node, because no survivor had their counts.
     Forgotten {

@@ -13,7 +13,8 @@ use crate::stage::Stage;
 /// Such a node may always say that it is unavailable. It may deny a request in these cases:
 ///
 /// - The request can never be granted, or its limit has `on_partition = "deny"`.
-/// - The key may be used up: the tokens that all nodes have granted for it in the whole run leave too few.
+/// - The key may be used up: the tokens that all nodes have granted for it in the whole run, and those that other requests
+///   wait for, leave too few.
 /// - The node is ready, so it has asked its peers. One that may have the tokens has not answered.
 pub(super) struct OwnTrouble<'s> {
     scenario: &'s Scenario,
@@ -28,9 +29,10 @@ impl<'s> OwnTrouble<'s> {
         Self { scenario, granted: ByKey::new(scenario), tally, found: None }
     }
 
-    fn judge(&mut self, Decided { at, request, verdict }: &Decided, was_ready: bool) {
+    fn judge(&mut self, Decided { at, request, verdict }: &Decided, was_ready: bool, awaited: u64) {
         let rule = self.scenario.rule(request.limit, request.key);
-        let may_be_used_up = *self.granted.at(request.limit, request.key, &0) + request.cost > rule.capacity();
+        let may_be_used_up =
+            *self.granted.at(request.limit, request.key, &0) + awaited + request.cost > rule.capacity();
         let has_cause = match verdict.reason {
             Reason::OverLimit => may_be_used_up,
             Reason::Unconfirmed => was_ready,
@@ -57,7 +59,7 @@ impl Checker for OwnTrouble<'_> {
             Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {
                 *self.granted.at(decided.request.limit, decided.request.key, &0) += decided.request.cost;
             }
-            Observation::RefusedWithoutShare { decided, was_ready } => self.judge(decided, was_ready),
+            Observation::RefusedWithoutShare { decided, was_ready, awaited } => self.judge(decided, was_ready, awaited),
             _ => {}
         }
     }

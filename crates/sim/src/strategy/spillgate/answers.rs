@@ -36,7 +36,10 @@ impl Spillgate {
         if !is_since_arrival(process.standing.had_share) {
             let decided = &Decided { at, request: *request, verdict };
             let was_ready = is_since_arrival(process.standing.was_ready);
-            world.observe(&Observation::RefusedWithoutShare { decided, was_ready });
+            let waiting = self.processes.iter().flatten().flat_map(|process| process.waiting.values());
+            let of_key = waiting.filter(|other| (other.limit, other.key) == (request.limit, request.key));
+            let awaited = of_key.map(|other| other.cost).sum();
+            world.observe(&Observation::RefusedWithoutShare { decided, was_ready, awaited });
         }
     }
 }
