@@ -76,7 +76,9 @@ members! {
     /// How exactly the nodes enforce the limit. The default is `bounded`.
     optional_accuracy = optional_word(&ACCURACIES);
     /// Why the request was denied, or why a dry run would have denied it.
-    reason = optional_word(&[&Reason::ALL.map(Reason::as_str)[..], &[Reason::QueueFull, Reason::Unavailable].map(Reason::as_str)].concat());
+    reason = optional_word(
+        &[&Reason::ALL.map(Reason::as_str)[..], &[Reason::QueueFull, Reason::Unavailable].map(Reason::as_str)].concat()
+    );
     /// Why this node last denied a request.
     last_reason = reason();
     /// The lease's id.

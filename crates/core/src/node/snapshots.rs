@@ -1,7 +1,8 @@
 //! Saves the table to snapshots and restores it.
 //!
-//! A snapshot has the level of each key, the leases, the members, and the [`Origin`] of the table. A single node continues from there.
-//! So does a node that begins a cluster. A node that joins one adds what the cluster lacks, see [`crate::replication`].
+//! A snapshot has the level of each key, the leases, the members, and the [`Origin`] of the table. A single node continues
+//! from there. So does a node that begins a cluster. A node that joins one adds what the cluster lacks, see
+//! [`crate::replication`].
 
 use std::sync::Arc;
 

@@ -31,7 +31,8 @@ impl<'a> Searcher<'a> {
         Self { peers, replication }
     }
 
-    /// Begins the searches that requests have asked for, or lets them go on without overdue responses. Returns the keys for which there is no peer to ask.
+    /// Begins the searches that requests have asked for, or lets them go on without overdue responses. Returns the keys for
+    /// which there is no peer to ask.
     pub fn begin_all(&mut self, limiter: &Limiter, small: &mut SmallLimits, now: Now) -> Vec<KeyId> {
         let (mut keys, partners) = (limiter.take_wanted(), self.peers.partners(now.at));
         keys.retain(|key| {

@@ -180,7 +180,8 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     // the demand has moved to the peer if it is beginning at the peer and has ended at this node
     let has_moved = ask.demand < own.ended / 4.0;
     let (demand, own_demand) = if has_moved { (own.ended, 0.0) } else { (demand, own.demand) };
-    // under a slow limit or for a large request, keeping a token for an expected request would deny the one that the peer has now
+    // under a slow limit or for a large request, keeping a token for an expected request would deny the one that the
+    // peer has now
     // in a window, a fraction of a token never grows, so it is of no use to this node
     let is_fraction = rule.algorithm().windowed() && !level.covers(Amount::TOKEN);
     let expected = if rule.is_slow() || is_fraction || is_large(rule, ask.need) { 0.0 } else { own_demand };
