@@ -315,7 +315,7 @@ pub(super) fn plan(
     let ahead = request.ahead.unwrap_or_else(|| queued.before(request.id, reserved));
     let result = match ahead {
         0 => result,
-        _ => decide_behind(entry, levels, (check.cost + earlier, reserved), ahead, result),
+        _ => decide_behind(entry, levels, (check.cost + earlier, reserved), ahead, result, summary),
     };
     let counts_refusal = result.is_err() && entry.rule.counts_all();
     Ok(Plan { index, levels, reserved, earlier, ahead, result, counts_refusal })

@@ -129,6 +129,7 @@ pub(super) fn decide_behind(
     (cost, reserved): (u64, u64),
     ahead: u64,
     result: Result<Amount, Reason>,
+    summary: ClusterSummary,
 ) -> Result<Amount, Reason> {
     let (rule, all) = (&entry.rule, Amount::tokens(cost.saturating_add(ahead)));
     let is_final = cost == 0 || matches!(result, Err(Reason::TooLarge | Reason::Partition | Reason::Unavailable));
@@ -138,7 +139,11 @@ pub(super) fn decide_behind(
     // under a fast limit, the level lacks the grants that peers have not reported yet
     let unreported = if rule.is_slow() { Amount::ZERO } else { rule.whole().scaled(1, 10) };
     let peers_have_all = levels.total > levels.own && levels.total.covers(all + Amount::tokens(reserved) + unreported);
-    Err(if peers_have_all { Reason::Unconfirmed } else { Reason::OverLimit })
+    Err(match peers_have_all {
+        true if summary.is_ready() => Reason::Unconfirmed,
+        true => Reason::Unavailable,
+        false => Reason::OverLimit,
+    })
 }
 
 /// How far this node's slice may go into debt now.
