@@ -265,6 +265,7 @@ impl Central {
                 tracing::warn!(address = shared.address, up, "cut off from the cluster: Redis decides from now on");
             }
             Some(Decider::Nodes) => {
+                self.limiter().drop_spent_tokens(shared.driver.now());
                 self.limiter().set_store_decides(false);
                 shared.switches[1].fetch_add(1, Relaxed);
                 tracing::info!("the cluster is back: the nodes decide by themselves again");

@@ -55,6 +55,14 @@ impl Limiter {
         self.visit_all(Entry::forget_stored);
     }
 
+    /// Must precede the return from a central store to the nodes. The store has granted without regard to the slices, so a
+    /// node that has got less than its share holds tokens that the others have spent.
+    pub fn drop_spent_tokens(&self, now: Now) {
+        for mut shard in self.table.each_shard() {
+            shard.indices().for_each(|index| shard.at(index, now).drop_spent_tokens(now));
+        }
+    }
+
     fn visit_all(&self, visit: impl Fn(&mut Entry)) {
         for mut shard in self.table.each_shard() {
             shard.indices().for_each(|index| visit(shard.at_touched(index)));

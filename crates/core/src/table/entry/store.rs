@@ -305,6 +305,17 @@ impl Entry {
         self.set(Flag::MoreMeters, true);
     }
 
+    /// Lowers the slice of a fast bucket to its share of the key's level. Other rules deny a request when the level is used
+    /// up, whatever the slice holds, and would lose the tokens that a peer's debt needs.
+    pub fn drop_spent_tokens(&mut self, now: Now) {
+        let rule = &self.rule;
+        if rule.is_sliced() && !rule.is_slow() && !rule.algorithm().windowed() && !rule.is_concurrency() {
+            let levels = self.levels(now);
+            let left = self.slice_part(levels.total.max(Amount::ZERO));
+            self.slice.set_level(rule, now, levels.own.min(left));
+        }
+    }
+
     /// Prepares a refund of tokens that silent peers may have granted. A bucket that has not counted them keeps a credit
     /// for the time when their counts arrive.
     pub(super) fn expect_refund(&mut self, tokens: u64, now: Now) {
