@@ -167,9 +167,11 @@ for i = 1, #ARGV / #FIELDS do
   end
   states[key], s.args = s, a
   delete_merged(a)
-  owe(s, a, a.owed)
-  local imported = math.max(0, math.min(a.least - s.used, a.most_added == 'any' and math.huge or a.most_added))
+  local lacking = a.least > 0 and a.least - a.owed - s.used or 0
+  local imported = math.max(0, math.min(lacking, a.most_added == 'any' and math.huge or a.most_added))
+  -- in this order, because a refund that finds too few tokens leaves a credit, which would pay for the import
   owe(s, a, imported)
+  owe(s, a, a.owed)
   s.notes.sum = s.notes.sum + a.owed + math.ceil(imported - HAIR)
   local granted, taken = run(s, a)
   refused = refused or a.op == 'try' or not granted and a.enforced == 1

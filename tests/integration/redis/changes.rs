@@ -106,17 +106,30 @@ async fn what_was_granted_without_redis_in_an_earlier_window_does_not_count_in_t
 
 #[tokio::test]
 async fn a_settlement_without_redis_gives_back_no_more_than_the_key_had_used() {
-    let redis = Redis::start().await;
-    let daemons = [start("a", &redis.section(ALWAYS)).await];
-    let lease = post(&daemons[0], "leases", "api", 40).await["lease"].take();
-    post(&daemons[0], "refund", "api", 30).await;
-    redis.ask::<()>(&["ACL", "SETUSER", "default", "-eval", "-evalsha"]).await;
-    all_decide(&daemons, "degraded").await;
-    daemons[0].post(&format!("/v1/leases/{}/settle", lease.as_str().unwrap()), json!({"cost": 1})).await.unwrap();
-    check(&daemons[0], "api", "k", 50).await;
-    redis.ask::<()>(&["ACL", "SETUSER", "default", "+eval", "+evalsha"]).await;
-    all_decide(&daemons, "redis").await;
-    assert_eq!(check(&daemons[0], "api", "k", 0).await["remaining"], 50);
+    for (crashes, later) in [(false, 50), (false, 5), (true, 50), (true, 5)] {
+        let mut redis = Redis::start().await;
+        let daemons = [start("a", &redis.section(ALWAYS)).await, start("b", &redis.section(ALWAYS)).await];
+        let lease = post(&daemons[0], "leases", "api", 40).await["lease"].take();
+        post(&daemons[0], "refund", "api", 30).await;
+        post(&daemons[1], "charge", "api", 0).await;
+        if crashes {
+            redis.kill().await;
+        } else {
+            redis.ask::<()>(&["ACL", "SETUSER", "default", "-eval", "-evalsha"]).await;
+        }
+        all_decide(&daemons, "degraded").await;
+        daemons[0].post(&format!("/v1/leases/{}/settle", lease.as_str().unwrap()), json!({"cost": 1})).await.unwrap();
+        check(&daemons[0], "api", "k", later).await;
+        if crashes {
+            redis.start_again().await;
+        } else {
+            redis.ask::<()>(&["ACL", "SETUSER", "default", "+eval", "+evalsha"]).await;
+        }
+        all_decide(&daemons, "redis").await;
+        for daemon in &daemons {
+            assert_eq!(check(daemon, "api", "k", 0).await["remaining"], 100 - later, "crashes: {crashes}");
+        }
+    }
 }
 
 #[tokio::test]

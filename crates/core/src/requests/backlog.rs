@@ -118,7 +118,7 @@ impl Limiter {
         self.with_account(of, episode, now, |entry| {
             entry.note_given_back(owed);
             if owed > refunded {
-                entry.note_emptied();
+                entry.note_over_refund(owed - refunded);
             }
         })
     }

@@ -240,6 +240,8 @@ pub struct Account {
     pub(crate) raised: i64,
     /// Whether the store is to add these tokens, instead of raising its count to the imported usage.
     pub(crate) adds_raised: bool,
+    /// The tokens that this node owes the store as a refund, although its own count did not have them.
+    pub(crate) over_refunded: i64,
     /// See [`StoreQuery::merged`].
     pub(crate) merged: Vec<u64>,
     /// Whether this node has refunded tokens or reset the key.
@@ -274,7 +276,7 @@ impl Account {
 
     /// Forgets the imports, because the store has them or a reset has cancelled them.
     pub(crate) const fn forget_imports(&mut self) {
-        (self.least, self.raised, self.adds_raised) = (None, 0, false);
+        (self.least, self.raised, self.adds_raised, self.over_refunded) = (None, 0, false, 0);
     }
 }
 

@@ -73,7 +73,8 @@ impl Entry {
         // An import must reach the store as a change of its own. As a part of the total, it would be in no receipt, and
         // another node's newer total could replace it.
         let raised = if is_stored { 0 } else { account.raised };
-        (query.account, query.known) = (Some(account.id), known.less(uncounted.wrapping_add(raised)));
+        let unreported = uncounted.wrapping_add(raised).wrapping_add(account.over_refunded);
+        (query.account, query.known) = (Some(account.id), known.less(unreported));
         // the period of an import may have ended meanwhile
         (query.least, query.merged) = (account.least_at(granted).min(missing), account.merged.clone());
         if account.adds_raised && account.merged.is_empty() {
@@ -198,10 +199,13 @@ impl Entry {
         }
     }
 
-    /// Records that a refund has found fewer used tokens here than it tells the store of. The store may have more, but
-    /// must not take the rest from this node's later grants.
-    pub fn note_emptied(&mut self) {
+    /// Records that a refund tells the store of `tokens` more than it has found here. The store may have them, but must
+    /// not take them from this node's later grants.
+    pub fn note_over_refund(&mut self, tokens: u64) {
         self.note_raised(0, Amount::ZERO);
+        if let Some(account) = self.account_mut() {
+            account.over_refunded = account.over_refunded.saturating_add_unsigned(tokens);
+        }
     }
 
     /// Records that `added` tokens, which no node has granted under this count, have raised it to `used`.
