@@ -64,13 +64,15 @@ pub async fn meet_behind(relay: &mut Relay, names: &[&str], limits: &str) -> Vec
     daemons
 }
 
-/// Requests one token under `api`. Waits a moment for tokens from peers. See [`Daemon::try_check`] for the result.
+/// Requests one token under `api` from a node that is ready. Waits a moment for tokens from peers.
 pub async fn take_one(daemon: &Daemon, key: &str) -> Value {
-    daemon.try_check(json!({"limit": "api", "key": key, "wait_ms": WAIT_MS})).await
+    let answer = daemon.post("/v1/check", json!({"limit": "api", "key": key, "wait_ms": WAIT_MS})).await;
+    answer.unwrap_or_else(|e| panic!("check at {}: {e}", daemon.name))
 }
 
-/// Takes tokens one by one until it has this many.
+/// Waits until the node is ready, and then takes tokens one by one until it has this many.
 pub async fn spend(daemon: &Daemon, key: &str, tokens: u64) {
+    until("it is ready", async || daemon.ready().await).await;
     let deadline = Instant::now() + DEADLINE;
     let mut granted = 0;
     while granted < tokens {
