@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic)] // clippy allows these in test functions, but not in their helpers
 
 mod batches;
+mod callers;
 mod central;
 mod charges;
 mod clocks;

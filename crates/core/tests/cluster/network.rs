@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use spillgate_core::decision::{Check, Decision, LimitRef};
+use spillgate_core::decision::Decision;
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
-use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
+use spillgate_core::node::{Node, NodeConfig, Outbox};
 use spillgate_core::records::{Record, Source};
 use spillgate_core::time::{Instant, Nanos, Now};
-use spillgate_core::view::{Explanation, ReplicaId};
+use spillgate_core::view::ReplicaId;
 
 pub use crate::disk::Snapshot;
 
@@ -406,30 +406,6 @@ impl Cluster {
         }
     }
 
-    pub fn check(&mut self, i: usize, key: &str, cost: u64) -> Decision {
-        self.ask(i, &Check { limit: LimitRef::Named("api"), key, cost, priority: "normal" })
-    }
-
-    pub fn ask(&mut self, i: usize, check: &Check<'_>) -> Decision {
-        self.call(i, |node, now, _| node.check(check, now, Attempt::First)).expect("a decision")
-    }
-
-    /// Sends a request. If peers may have the missing tokens, the request waits for them, as in the daemon. Returns the
-    /// final decision.
-    pub fn request(&mut self, i: usize, key: &str, cost: u64, wait: u64) -> Decision {
-        let check = Check { limit: LimitRef::Named("api"), key, cost, priority: "normal" };
-        let first = self.ask(i, &check);
-        let Some(ticket) = self.wait(i, &[check], &[first], wait) else { return first };
-        self.answer(ticket)[0]
-    }
-
-    /// Lets a refused request wait at the node. Returns its ticket, or `None` if waiting is useless.
-    pub fn wait(&mut self, i: usize, checks: &[Check<'_>], refused: &[Decision], wait: u64) -> Option<u64> {
-        refused.iter().find(|decision| decision.reason.is_some())?;
-        let ticket = self.ticket();
-        self.call(i, |node, now, _| node.wait(ticket, checks, refused, Nanos(wait), now)).then_some(ticket)
-    }
-
     /// A ticket that no request has had.
     pub const fn ticket(&mut self) -> u64 {
         self.tickets += 1;
@@ -446,19 +422,5 @@ impl Cluster {
             self.run(at - self.now);
         }
         panic!("request {ticket} has no response");
-    }
-
-    pub fn explain(&self, i: usize, key: &str) -> Option<Explanation> {
-        self.node(i).explain(LimitRef::Named("api"), key, self.present(i)).expect("a limit")
-    }
-
-    /// The remaining tokens that the node reports.
-    pub fn remaining(&mut self, i: usize, key: &str) -> u64 {
-        self.check(i, key, 0).remaining
-    }
-
-    /// The sum of all nodes' shares. 1 is the whole limit.
-    pub fn shares(&self, key: &str) -> f64 {
-        self.up().into_iter().filter_map(|i| self.explain(i, key)).map(|explained| explained.weight).sum()
     }
 }

@@ -3,6 +3,7 @@
 
 mod answers;
 mod holders;
+mod processes;
 mod reach;
 mod records;
 
@@ -12,14 +13,13 @@ use std::sync::Arc;
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Accuracy, Limits};
-use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox};
+use spillgate_core::node::{Attempt, Node, Outbox};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 
 use self::answers::Standing;
 use self::holders::Holder;
 use super::Strategy;
-use super::forgotten::forgotten;
 use super::sides::{Side, Sides};
 use crate::observe::{Fault, Observation, Reason, Request, Verdict};
 use crate::scenario::{Endpoint, KeyIndex, LimitIndex, Scenario, limits_with};
@@ -34,10 +34,6 @@ const DUE: u64 = 2;
 /// The timer for a caller's next change of records.
 const CHANGE: u64 = 3;
 
-/// How often a joining or leaving node checks whether it still has to wait.
-const LOOK_EVERY: Nanos = Nanos::from_millis(5);
-/// A node without seeds waits at most this long for others to find it.
-const ALONE_MAX: Nanos = Nanos::SECOND;
 /// A leaving node waits at most this long until its peers have its counts.
 const LAST_WORD_MAX: Nanos = Nanos::from_secs(3);
 /// How many keys a shard should have. As in the daemon, nodes sweep their tables one shard at a time.
@@ -286,90 +282,6 @@ impl Spillgate {
 
     fn id(&self, node: Endpoint, incarnation: u64) -> ReplicaId {
         ReplicaId { node: Arc::clone(&self.names[node]), incarnation }
-    }
-
-    /// Starts a process, which knows nothing yet.
-    fn start(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
-        let clustered = world.nodes() > 1;
-        let config = NodeConfig {
-            replica: self.id(node, world.incarnation(node)),
-            hash_key: [7; 16],
-            max_keys: self.max_keys,
-            shards_max: self.shards,
-            clustered,
-            pace: self.pace,
-        };
-        // every node has all others as seeds, except a node that begins a cluster alone
-        let nodes = &world.scenario().nodes;
-        let alone = nodes.initial() <= 1 && nodes.all[node].initial;
-        let patience = if alone { self.join_timeout.min(ALONE_MAX) } else { self.join_timeout };
-        let core = Node::new(config, self.limits.clone());
-        core.set_clock(world.clock(node));
-        self.processes[node] = Some(Process {
-            node: core,
-            waiting: BTreeMap::new(),
-            due: None,
-            ready: !clustered,
-            patience: world.clock(node).at.plus(patience),
-            leaving: false,
-            standing: Standing::default(),
-        });
-        if clustered {
-            self.route_traffic(world, node);
-            world.timer(node, LOOK_EVERY, LOOK);
-        }
-        let phase = Nanos(world.random().below(self.pace.interval.0));
-        world.timer(node, phase, TICK);
-        records::plan_change(world, node);
-    }
-
-    /// Ends a process, and reports what dies with it.
-    fn end(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
-        let Some(Process { node: dying, .. }) = self.processes[node].take() else { return };
-        self.sides.set(node, None);
-        self.tell_sides(world);
-        let at = world.stage().scenario_time();
-        world.observe(&Observation::Table {
-            at,
-            node,
-            keys: dying.table().len(),
-            evictions: dying.table().evictions(),
-        });
-        if world.scenario().has_leases() {
-            return self.tell_lost_leases(world, node);
-        }
-        let survivors: Vec<&Node> = self.processes.iter().flatten().map(|process| &process.node).collect();
-        for (limit, key, tokens) in forgotten(world.scenario(), &dying, &survivors, time(world, node, &dying)) {
-            world.observe(&Observation::Forgotten { at, node, limit, key, tokens });
-        }
-    }
-
-    /// Lets a joining node accept requests once it is ready, and ends a leaving node's process once its peers have
-    /// its counts. Both stop waiting when `patience` is over.
-    fn look(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
-        let Some(process) = &self.processes[node] else { return };
-        let is_over = world.clock(node).at >= process.patience;
-        if process.leaving {
-            if is_over || process.node.has_left(world.clock(node).at) {
-                return world.end_leaving(node);
-            }
-            return world.timer(node, LOOK_EVERY, LOOK);
-        }
-        if process.ready {
-            return;
-        }
-        let meeting = !is_over && (world.is_discovering(node) || process.node.summary().members < 2);
-        self.call(world, node, |node, now, out| node.set_discovering(meeting, now, out));
-        let Some(process) = &mut self.processes[node] else { return };
-        process.ready = is_over || process.node.summary().is_ready();
-        if process.ready { self.route_traffic(world, node) } else { world.timer(node, LOOK_EVERY, LOOK) }
-    }
-
-    /// Sends requests to a node only while it says that it is ready, unless the scenario has them sent all the time.
-    fn route_traffic(&self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
-        let Some(process) = &self.processes[node] else { return };
-        let is_asked = world.scenario().nodes.asks_unready || process.ready && process.node.summary().is_ready();
-        if is_asked { world.admit_traffic(node) } else { world.hold_traffic(node) }
     }
 
     /// Calls the node, then sends its messages and answers.
