@@ -114,8 +114,9 @@ fn decide_beyond_slice(
     Err(match is_over {
         _ if !summary.is_ready() => Reason::Unavailable,
         true if summary.silent > 0 => Reason::Partition,
+        true if !levels.total.covers(need) => Reason::OverLimit,
         // during a recount, tokens may be in no slice
-        true if !summary.is_recounting || !levels.total.covers(need) => Reason::OverLimit,
+        true if !summary.is_recounting && !search.is_unanswered() => Reason::OverLimit,
         _ => Reason::Unconfirmed,
     })
 }

@@ -101,6 +101,7 @@ impl<'a> Searcher<'a> {
         if entry.search().waited(now).is_some_and(|waited| waited >= self.peers.pace().stale_after) {
             entry.search_mut().abandon_responses();
             self.end(entry, Nanos::ZERO, now);
+            entry.search_mut().note_unanswered();
         }
     }
 
@@ -142,6 +143,10 @@ impl<'a> Searcher<'a> {
         if batch == 0 {
             search.note_failure(are_all.then_some(level), now.at);
             self.end(entry, trip, now.at);
+            // after a pause of this process, all peers seem silent until their messages have been read
+            if self.peers.live_members(now.at).count() + 1 < membership.members() {
+                entry.search_mut().note_unanswered();
+            }
             return false;
         }
         // searches for different keys begin with different peers

@@ -63,6 +63,8 @@ pub struct Search {
     next: Instant,
     /// Whether the last search ended during a recount, when some tokens were in no slice.
     is_incomplete: bool,
+    /// Whether the last search ended without the response of some member.
+    is_unanswered: bool,
     /// Whether the last search was for a request that lacked tokens. If so, requests that lack tokens are refused at
     /// once until `next`.
     lacked: bool,
@@ -104,6 +106,17 @@ impl Search {
     #[must_use]
     pub const fn is_incomplete(&self) -> bool {
         self.is_incomplete
+    }
+
+    /// Whether the last search ended without the response of some member. That member may have the tokens.
+    #[must_use]
+    pub const fn is_unanswered(&self) -> bool {
+        self.is_unanswered
+    }
+
+    /// Notes that the search which has just ended lacks the response of some member.
+    pub const fn note_unanswered(&mut self) {
+        self.is_unanswered = true;
     }
 
     /// For how long the search has run. `None` unless it waits for a response.
@@ -287,7 +300,7 @@ impl Search {
 
     /// Ends the search. The pause until the next one grows with each failure, up to `longest`.
     pub fn end(&mut self, now: Instant, trip: Nanos, longest: Nanos, is_recounting: bool) {
-        self.is_incomplete = is_recounting;
+        (self.is_incomplete, self.is_unanswered) = (is_recounting, false);
         (self.left, self.has_grown, self.is_narrow, self.repeats) = (Amount::ZERO, false, false, 0);
         self.lacked = self.need > Amount::ZERO;
         self.pause = match (self.found, self.lacked) {

@@ -1,6 +1,6 @@
 //! Tests that a node denies a request only for what it knows of the key, and that a slow peer holds up no search.
 
-use spillgate_core::decision::{Decision, Reason};
+use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
 use spillgate_core::lease::{Change, LeaseError};
 use spillgate_core::limit::{Accuracy, Algorithm, OnPartition, RuleSpec};
 use spillgate_core::time::Nanos;
@@ -142,6 +142,39 @@ fn a_search_does_not_wait_for_a_peer_that_stands_still_while_another_has_the_tok
             assert_eq!(cluster.request(0, key, 1, 0).reason, Some(Reason::OverLimit), "{algorithm:?}, {key}");
         }
     }
+}
+
+/// A node that stands still for about `stale_after` may be silent only during a search. And when a node goes on after a pause,
+/// a request may come before the responses that its peers have sent meanwhile.
+#[test]
+fn random_pauses_never_make_a_key_with_tokens_over_its_limit() {
+    spillgate_seeds::run(0..200, |seed| {
+        let mut random = Random(seed);
+        let spec = limit(Algorithm::ALL[seed as usize % 4], "1000/365d", Accuracy::Strict);
+        let (nodes, delay) = (2 + random.below(3), [MS / 10, 2 * MS, 20 * MS][random.below(3) as usize]);
+        let mut cluster = Cluster::new(nodes as usize, limits(RuleSpec { confirm_wait: Nanos::SECOND, ..spec }));
+        (cluster.delay, cluster.random) = ((delay, delay), Random(seed));
+        cluster.start_all(&vec![Snapshot::default(); nodes as usize]);
+        for key in ["a", "b", "c", "d", "e", "f"] {
+            let mut pause_some = |cluster: &mut Cluster| {
+                cluster.run(random.below(3 * delay));
+                for _ in 0..random.below(nodes) {
+                    cluster.pause(random.below(nodes) as usize, 150 * MS + random.below(150 * MS));
+                }
+                cluster.run(random.below(300 * MS));
+            };
+            // the peers have yet to respond to this search when the pauses begin
+            cluster.check(0, &format!("before-{key}"), 900);
+            pause_some(&mut cluster);
+            let check = Check { limit: LimitRef::Named("api"), key, cost: 900, priority: "normal" };
+            let first = cluster.ask(0, &check);
+            let ticket = cluster.wait(0, &[check], &[first], 0);
+            pause_some(&mut cluster);
+            let reason = ticket.map_or(first, |ticket| cluster.answer(ticket)[0]).reason;
+            assert_ne!(reason, Some(Reason::OverLimit), "{key}, {nodes} nodes, {delay} ns");
+            cluster.run(SECOND + random.below(SECOND));
+        }
+    });
 }
 
 #[test]
