@@ -204,6 +204,9 @@ impl Limiter {
         if reason.is_some_and(Reason::awaits_peers) && plan.ahead == 0 && summary.may_grant() && !summary.is_closed {
             self.request_search(entry, entry.needed(Amount::tokens(cost + plan.earlier), reserved), now.at);
         } else if reason.is_none() && cost > 0 && summary.members > 1 && entry.rule.is_sliced() {
+            if attempt != Attempt::First {
+                end_need(entry, entry.needed(Amount::tokens(cost + plan.earlier), reserved));
+            }
             let demand = || entry.slice.demand.rate(now.at);
             // don't prefetch the tokens of a small limit, because the next request may arrive at another node
             let is_low = policy::is_low(levels.own, entry.capacity(), summary.trip_ms, demand)
@@ -337,5 +340,15 @@ pub(crate) fn count(shard: &mut Shard, tally: u16, decision: &Decision, attempt:
     match decision.reason {
         None => shard.tallies().allow(tally, decision.cost),
         Some(reason) => shard.tallies().deny(tally, reason, enforced),
+    }
+}
+
+/// Notes that a request which has waited for `need` tokens is granted. Its tokens may have come without the search, in a share
+/// that a peer has returned. A search for a large request is repeated, so it would take the tokens of the next such request
+/// at another node.
+#[inline(never)]
+fn end_need(entry: &mut Entry, need: Amount) {
+    if !entry.search().is_idle() && policy::is_large(&entry.rule, need) {
+        entry.search_mut().note_granted(need);
     }
 }

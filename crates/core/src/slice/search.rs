@@ -133,6 +133,13 @@ impl Search {
         self.asked == 0 && !std::mem::replace(&mut self.is_due, true)
     }
 
+    /// Notes that a request for `need` tokens waits no more. Smaller requests that still wait add their need again.
+    pub fn note_granted(&mut self, need: Amount) {
+        if need >= self.need {
+            self.need = Amount::ZERO;
+        }
+    }
+
     /// Returns whether the search has to go on because responses are overdue. It says so only once for these responses.
     pub fn take_overdue(&mut self, now: Instant) -> bool {
         let is_overdue = self.open > 0 && now >= self.overdue && !self.is_due;
