@@ -223,6 +223,11 @@ impl<'s> ClusterState<'s> {
         self.sides.1
     }
 
+    /// The most sides that there have been at the same time.
+    pub const fn most_sides(&self) -> usize {
+        self.most_sides
+    }
+
     /// How many nodes have a share at this time.
     pub const fn with_share(&self) -> usize {
         self.sides.0
@@ -404,6 +409,11 @@ pub(super) struct ByKey<T>(Vec<Vec<T>>);
 impl<T: Clone> ByKey<T> {
     pub fn new(scenario: &Scenario) -> Self {
         Self(vec![Vec::new(); scenario.limits.len()])
+    }
+
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = (LimitIndex, KeyIndex, &mut T)> {
+        let limits = self.0.iter_mut().enumerate();
+        limits.flat_map(|(limit, keys)| (0..).zip(keys).map(move |(key, value)| (limit, key, value)))
     }
 
     pub fn at(&mut self, limit: LimitIndex, key: KeyIndex, empty: &T) -> &mut T {

@@ -1,6 +1,7 @@
 //! `promise`: no limit is exceeded by more than its accuracy allows.
 
 use spillgate_core::limit::Rule;
+use spillgate_core::time::Nanos;
 
 use super::cluster_state::{ByKey, ClusterState, fastest, named};
 use super::tally::{Tally, Unit, percent};
@@ -21,7 +22,8 @@ const ROUNDING: f64 = 1e-4;
 /// The checker allows for these things:
 /// - Nodes refill by their own clocks, so the limit refills as fast as the fastest clock runs.
 /// - Grants that have died with their node can be made again. The checker `forgotten` limits them.
-/// - Nodes that are apart have one limit for each side (see [`ClusterState::further_limits`]).
+/// - Nodes that are apart have one limit for each side (see [`ClusterState::further_limits`]). A side has not heard of the
+///   other's grants since the fault began, so its bucket has had the whole refill since then.
 /// - An evicted key begins anew, so each eviction allows one more capacity.
 pub(super) struct Promise<'s> {
     state: ClusterState<'s>,
@@ -68,6 +70,13 @@ impl<'s> Promise<'s> {
         }
     }
 
+    /// Gives each bucket the refill of that time once more.
+    fn refill(&mut self, time: Nanos) {
+        for (limit, key, excess) in self.excess.iter_mut() {
+            excess.refill(self.state.scenario.rule(limit, key), time);
+        }
+    }
+
     fn allowed(&self, rule: &Rule, max_overshoot: f64) -> f64 {
         if self.strict {
             return 0.0;
@@ -82,7 +91,13 @@ impl Checker for Promise<'_> {
     }
 
     fn observe(&mut self, seen: &Observation<'_>) {
+        let before = self.state.most_sides();
         self.state.note(seen);
+        if let Observation::Sides { at, .. } = *seen
+            && self.state.most_sides() > before
+        {
+            self.refill(self.state.troubled_for(at).times((self.state.most_sides() - before) as u64));
+        }
         if let Observation::Decided(decided) | Observation::Probed(decided) = seen
             && decided.verdict.allowed
         {
