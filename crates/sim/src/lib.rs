@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod billing;
 pub mod bucket;
 pub mod checker;
 pub mod cluster;

@@ -6,6 +6,7 @@ use spillgate_core::node::Slice;
 use spillgate_core::time::Nanos;
 use spillgate_core::view::Explanation;
 
+use crate::billing::BillingEvent;
 use crate::scenario::{Endpoint, KeyIndex, LimitIndex, Scenario};
 
 /// One request of a client to a node.
@@ -372,6 +373,17 @@ pub enum Observation<'a> {
         count: usize,
         /// A hash of all records.
         hash: u64,
+    },
+    /// Something happened under the metered limit of [`Scenario::billing`].
+    Billing {
+        /// When it happened.
+        at: Nanos,
+        /// Where it happened.
+        node: Endpoint,
+        /// The node's wall clock, in nanoseconds since the Unix epoch.
+        wall: u64,
+        /// What happened.
+        event: BillingEvent<'a>,
     },
     /// Something happened to a node, or membership told it about a peer.
     Fault {

@@ -269,7 +269,17 @@ impl<'s> ClusterState<'s> {
 
     /// All grants before this time have reached all nodes.
     pub fn reported_until(&self, rule: &Rule) -> Nanos {
-        self.calm.since(if rule.is_slow() { SLOW_REPORTED_WITHIN } else { REPORTED_WITHIN }).since(self.way)
+        self.reported_before(rule.is_slow())
+    }
+
+    /// Like [`Self::reported_until`], for a limit that does or does not take a minute or more to refill.
+    pub fn reported_before(&self, is_slow: bool) -> Nanos {
+        self.calm.since(if is_slow { SLOW_REPORTED_WITHIN } else { REPORTED_WITHIN }).since(self.way)
+    }
+
+    /// The last sample at which the cluster had settled after all faults.
+    pub const fn calm(&self) -> Nanos {
+        self.calm
     }
 
     /// Whether the last fault is over, and the nodes have had time to catch up.
@@ -355,7 +365,7 @@ fn wrong_clocks(scenario: &Scenario) -> usize {
 }
 
 /// How often a wall clock jumps. Each jump may begin a window.
-fn wall_jumps(scenario: &Scenario) -> usize {
+pub(super) fn wall_jumps(scenario: &Scenario) -> usize {
     scenario.events.iter().filter(|e| matches!(e.what, EventKind::Clock { jump, .. } if jump != 0)).count()
 }
 

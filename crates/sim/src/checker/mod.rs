@@ -2,6 +2,7 @@
 
 mod agreement;
 mod available;
+mod bills;
 mod cluster_state;
 mod forgotten;
 mod holders;
@@ -95,6 +96,14 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
     let ours = ["strict", "bounded", "gossip"].contains(&strategy);
     if !ours {
         return Vec::new();
+    }
+    if let Some(billing) = &scenario.billing {
+        // the checkers of the limits assume that a process starts without any counts
+        return vec![
+            Box::new(bills::Bills::new(scenario, billing)),
+            Box::new(memory::Memory::new(scenario)),
+            Box::new(same_records::SameRecords::new(scenario)),
+        ];
     }
     if scenario.has_leases() {
         return vec![

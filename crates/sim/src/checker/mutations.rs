@@ -93,6 +93,22 @@ node = ['n3', 'n4']
 for = '100ms'
 ";
 
+/// Customers use a metered limit whose periods end during the run. A node joins after some have ended.
+const BILLS: &str = "
+duration = '8s'
+settle = '5s'
+[[limit]]
+rate = '10/s'
+[[workload]]
+load = 1
+[billing]
+actions = ['check', 'charge', 'refund', 'lease', 'name-plan']
+[[event]]
+at = '4s'
+kind = 'join'
+node = 'n4'
+";
+
 /// A mutation, a run that shows it, and the checker that must catch it.
 struct Case {
     mutation: Mutation,
@@ -140,6 +156,11 @@ fn cases() -> Vec<Case> {
         case(TrustsGuests, &restless, "available", "without a share in its reach"),
         case(TrustsGuests, OUTAGE, "available", "less than half"),
         case(SaysNo, &JOIN.replace("count = 3", "count = 3\ntraffic = 'running'"), "own-trouble", "n4 has no share"),
+        case(Doubles, BILLS, "bills", "no sum of grants"),
+        case(Deaf, BILLS, "bills", "in no row"),
+        case(CopiesNoEndedPeriods, BILLS, "bills", "n4 lists grant"),
+        case(Nameless, BILLS, "bills", "in no row"),
+        case(CountsNoRefunds, BILLS, "bills", "although it was refunded"),
         case(NeverForgets, &forgetting, "available", "reaches 80 %"),
     ]
 }
@@ -172,7 +193,7 @@ fn each_mutation_is_caught_and_sound_nodes_are_not_blamed() {
 
 #[test]
 fn each_checker_has_a_mutation() {
-    let scenarios = [QUOTA, LEASES].map(scenario);
+    let scenarios = [QUOTA, LEASES, BILLS].map(scenario);
     let checkers = scenarios.iter().flat_map(|scenario| all(scenario, "strict")).map(|checker| checker.name());
     let with_mutation: BTreeSet<_> = cases().iter().map(|case| case.checker).collect();
     assert_eq!(checkers.collect::<BTreeSet<_>>(), with_mutation);

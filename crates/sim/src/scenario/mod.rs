@@ -12,6 +12,7 @@
 //! load = 1.5          # times the limit's rate
 //! ```
 
+mod billing;
 mod events;
 mod expect;
 mod keys;
@@ -30,6 +31,7 @@ use spillgate_core::limit::Rule;
 use spillgate_core::time::Nanos;
 use spillgate_toml::{Document, Table, decode, shorten, suggestion};
 
+pub use billing::{Action, BILLED_LIMIT, Billing};
 pub use events::{EventKind, LinkChange, LinkState, TimedEvent};
 pub use expect::Expect;
 pub use keys::{KeyIndex, Keys};
@@ -82,6 +84,8 @@ pub struct Scenario {
     /// How often a caller changes a limit, the settings of a key or a ban at some node, while requests come. Without it,
     /// the nodes exchange no records.
     pub change_every: Option<Nanos>,
+    /// The customers of a metered limit. With them, the nodes have disks and exchange records.
+    pub billing: Option<Billing>,
     /// The cluster.
     pub nodes: Nodes,
     /// The limits; at least one.
@@ -246,6 +250,7 @@ fn read_scenario(name: &str, root: &Table<'_>, read: &ReadFile<'_>) -> Option<Sc
     let change_every = lasting(root, "change_every").map(|every| every.max(Nanos::from_millis(1)));
     let nodes = nodes::read_nodes(root);
     let limits = limits::read_limits(root);
+    let billing = billing::read_billing(root, &limits);
     let mut keys = Keys::default();
     let workloads = requests::read_workloads(root, &nodes, &limits, &mut keys, duration, read);
     let network = links::read_network(root, &nodes);
@@ -269,6 +274,7 @@ fn read_scenario(name: &str, root: &Table<'_>, read: &ReadFile<'_>) -> Option<Sc
         settle,
         sample_every,
         change_every,
+        billing,
         nodes,
         limits,
         keys,

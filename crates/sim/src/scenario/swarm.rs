@@ -10,7 +10,7 @@ use std::path::Path;
 use spillgate_core::limit::Algorithm;
 use spillgate_toml::{Problems, Table};
 
-use super::{Scenario, expect, read_strategies};
+use super::{Action, Scenario, billing, expect, read_strategies};
 use crate::names;
 
 /// The most nodes. A larger cluster would take most of the time and find nothing more than a small one.
@@ -27,6 +27,8 @@ pub struct Swarm {
     pub rate_max: u64,
     /// The algorithm of all limits. `None` means that each draws a bucket, a fixed window or a sliding one.
     pub algorithm: Option<Algorithm>,
+    /// What the customers of a metered limit and their administrator may do. If it is empty, there is no such limit.
+    pub billing: Vec<Action>,
     /// The names of the strategies to run.
     pub strategies: Vec<&'static str>,
 }
@@ -61,6 +63,7 @@ pub(super) fn read_swarm(name: &str, root: &Table<'_>) -> Option<Scenario> {
         faults: table.counts("faults", 0, 50).unwrap_or((0, 5)),
         rate_max: table.count("rate_max", 10, 1_000_000).unwrap_or(2000),
         algorithm: table.choice("algorithm", &Algorithm::ALL.map(Algorithm::as_str)).map(|i| Algorithm::ALL[i]),
+        billing: billing::read_actions(&table, "billing").unwrap_or_default(),
         strategies: strategies.iter().map(|s| s.name).collect(),
     };
     table.close();

@@ -52,6 +52,12 @@ pub(super) enum Mutation {
     Hoards,
     /// A node denies a request when it should say that it is unavailable.
     SaysNo,
+    /// A joining node gets only the running period of each metered key.
+    CopiesNoEndedPeriods,
+    /// A node does not learn the texts of metered keys from its peers.
+    Nameless,
+    /// A node takes the grants in a count, but not the refunds.
+    CountsNoRefunds,
 }
 
 /// The first byte of a request for records.
@@ -92,6 +98,12 @@ fn tamper(how: Mutation, mut item: Item) -> Vec<Item> {
         (Deaf | Mute, Item::Key { about: KeyItem::Count(_), .. }) | (Mute, Item::Reported { .. }) => return Vec::new(),
         (DropsReturns, Item::Key { about: KeyItem::Piece(Piece { left: None, .. }), .. }) => return Vec::new(),
         (Stingy, Item::Key { about: KeyItem::Ask { demand, need, .. }, .. }) => (*demand, *need) = (0.0, Amount::ZERO),
+        (CopiesNoEndedPeriods, Item::Key { about: KeyItem::Ended(_), .. })
+        | (Nameless, Item::Key { about: KeyItem::Name(_), .. }) => return Vec::new(),
+        (CountsNoRefunds, Item::Key { about: KeyItem::Count(count), .. }) => {
+            let granted = |counted: Counted| Counted { refunded: 0, ..counted };
+            (count.slot.counted, count.increase) = (granted(count.slot.counted), count.increase.map(granted));
+        }
         (TrustsGuests, Item::Hearing(hearing)) => hearing.is_guest = false,
         _ => {}
     }

@@ -1,5 +1,6 @@
 //! Draws a scenario's text from a seed.
 
+mod billing;
 mod outages;
 
 use std::fmt::Write as _;
@@ -53,7 +54,7 @@ pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
     draw.line(format_args!("question = \"what does the swarm find under seed {seed}?\"\nseed = {seed}"));
     draw.line(format_args!("strategies = [\"{strategies}\"]"));
     draw.line(format_args!("duration = \"{duration}ms\"\nwarmup = \"2s\""));
-    draw.changes(seed % CHANGES_EVERY == 1);
+    draw.changes(seed % CHANGES_EVERY == 1 || !swarm.billing.is_empty());
     draw.cluster();
     draw.network();
     let limits = draw.limits();
@@ -64,6 +65,9 @@ pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
         if has_outages && n % 2 == 0 { draw.outage() } else { draw.fault(windowed) }
     }
     draw.line(format_args!("\n[[event]]\nat = \"{healed}ms\"\nkind = \"heal\""));
+    if !swarm.billing.is_empty() {
+        draw.billing(&swarm.billing);
+    }
     draw.text
 }
 

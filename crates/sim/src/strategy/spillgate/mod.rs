@@ -2,6 +2,8 @@
 //! the daemon. This module only gives it a clock, a network and callers.
 
 mod answers;
+mod billing;
+mod disk;
 mod holders;
 mod processes;
 mod reach;
@@ -18,6 +20,8 @@ use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 
 use self::answers::Standing;
+use self::billing::Callers;
+use self::disk::Disk;
 use self::holders::Holder;
 use super::Strategy;
 use super::sides::{Side, Sides};
@@ -33,6 +37,8 @@ const LOOK: u64 = 1;
 const DUE: u64 = 2;
 /// The timer for a caller's next change of records.
 const CHANGE: u64 = 3;
+/// The timer for the next write to the disk.
+const SAVE: u64 = 4;
 
 /// A leaving node waits at most this long until its peers have its counts.
 const LAST_WORD_MAX: Nanos = Nanos::from_secs(3);
@@ -77,6 +83,9 @@ pub(crate) struct Spillgate {
     processes: Vec<Option<Process>>,
     /// The clients that hold leases, by the numbers of their requests.
     holders: BTreeMap<u64, Holder>,
+    callers: Callers,
+    /// The disk of each node. Empty if the nodes have none.
+    disks: Vec<Disk>,
     sides: Sides,
     watched: Vec<(LimitIndex, KeyIndex)>,
     /// Whether limits are cut into slices. Under `gossip` they are not.
@@ -124,10 +133,16 @@ impl Strategy for Spillgate {
         });
         let nodes = &scenario.nodes;
         Self {
-            limits,
+            limits: scenario
+                .billing
+                .as_ref()
+                .map(|billing| billing::with_billed_limit(&limits, billing))
+                .unwrap_or(limits),
             names: nodes.all.iter().map(|n| n.name.as_str().into()).collect(),
             processes: nodes.all.iter().map(|_| None).collect(),
             holders: BTreeMap::new(),
+            callers: Callers::default(),
+            disks: nodes.all.iter().filter(|_| scenario.billing.is_some()).map(|_| Disk::default()).collect(),
             sides: Sides::new(nodes.all.len()),
             sliced: name != "gossip",
             watched: scenario.watched(),
@@ -177,18 +192,24 @@ impl Strategy for Spillgate {
         to: Endpoint,
         (run, topic, bytes): &PeerMessage,
     ) {
-        let peer = self.id(from, *run);
+        let (peer, scenario) = (self.id(from, *run), world.scenario());
         self.call(world, to, |node, now, out| {
             // a message that the node can't accept is dropped, as in the daemon
             match topic {
                 Topic::Link => _ = node.receive(&peer, bytes, now, out),
-                Topic::Records => _ = node.receive_records(&peer, bytes, now, out),
+                Topic::Records => {
+                    let merged = node.receive_records(&peer, bytes, now, out);
+                    if let Some(billing) = scenario.billing.as_ref().filter(|_| !merged.news.is_empty()) {
+                        billing::follow_records(node, billing, now);
+                    }
+                }
             }
         });
     }
 
     fn timer(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint, token: u64) {
         match token {
+            billing::ACT => self.act(world),
             _ if node == world.store() => self.work(world, token),
             TICK => {
                 self.processes[node].iter().for_each(|process| process.node.set_clock(world.clock(node)));
@@ -197,6 +218,10 @@ impl Strategy for Spillgate {
                 world.timer(node, self.pace.interval, TICK);
             }
             LOOK => self.look(world, node),
+            SAVE => {
+                self.save(world, node, false);
+                world.timer(node, disk::SAVE_EVERY, SAVE);
+            }
             CHANGE => self.change_records(world, node),
             _ => {
                 let now = world.clock(node).at.plus(Nanos(1000));
@@ -217,6 +242,7 @@ impl Strategy for Spillgate {
             Fault::Up(node) => self.start(world, node),
             Fault::Crashed(node) | Fault::Gone(node) => self.end(world, node),
             Fault::Leaving(node) => {
+                self.save(world, node, true);
                 let now = world.clock(node).at;
                 let Some(process) = &mut self.processes[node] else { return };
                 (process.leaving, process.patience) = (true, now.plus(LAST_WORD_MAX));
@@ -246,6 +272,7 @@ impl Strategy for Spillgate {
         self.tell_sides(world);
         self.tell_reach(world);
         self.tell_records(world);
+        self.tell_rows(world);
         (0..self.processes.len()).for_each(|node| self.tell_slices(world, node));
         let at = world.stage().scenario_time();
         let scenario = world.scenario();
@@ -287,7 +314,8 @@ impl Spillgate {
     /// Calls the node, then sends its messages and answers.
     fn call(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, call: impl FnOnce(&Node, Now, &mut Out)) {
         let Some(process) = &mut self.processes[at] else { return };
-        let mut out = Out { carries_records: world.scenario().change_every.is_some(), ..Out::default() };
+        let carries_records = world.scenario().change_every.is_some() || world.scenario().billing.is_some();
+        let mut out = Out { carries_records, ..Out::default() };
         process.standing.note(process.node.summary(), world.stage().scenario_time());
         call(&process.node, time(world, at, &process.node), &mut out);
         // first, because the responses may come from slices of the new side, or from a piece that has just arrived

@@ -6,7 +6,7 @@ use spillgate_core::node::{Node, NodeConfig};
 use spillgate_core::time::Nanos;
 
 use super::answers::Standing;
-use super::{LOOK, PeerMessage, Process, Spillgate, TICK, records, time};
+use super::{LOOK, PeerMessage, Process, SAVE, Spillgate, TICK, disk, records, time};
 use crate::observe::Observation;
 use crate::scenario::Endpoint;
 use crate::strategy::forgotten::forgotten;
@@ -18,7 +18,7 @@ const LOOK_EVERY: Nanos = Nanos::from_millis(5);
 const ALONE_MAX: Nanos = Nanos::SECOND;
 
 impl Spillgate {
-    /// Starts a process, which knows nothing yet.
+    /// Starts a process. It knows only what its disk has.
     pub(super) fn start(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let clustered = world.nodes() > 1;
         let config = NodeConfig {
@@ -35,6 +35,11 @@ impl Spillgate {
         let patience = if alone { self.join_timeout.min(ALONE_MAX) } else { self.join_timeout };
         let core = Node::new(config, self.limits.clone());
         core.set_clock(world.clock(node));
+        if let Some(billing) = &world.scenario().billing {
+            self.disks[node].restore(&core, billing, time(world, node, &core));
+            world.timer(node, disk::SAVE_EVERY, SAVE);
+            self.callers.begin(world);
+        }
         self.processes[node] = Some(Process {
             node: core,
             waiting: BTreeMap::new(),
@@ -56,6 +61,9 @@ impl Spillgate {
     /// Ends a process, and reports what dies with it.
     pub(super) fn end(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let Some(Process { node: dying, .. }) = self.processes[node].take() else { return };
+        if let Some(disk) = self.disks.get_mut(node) {
+            disk.save_records(&dying);
+        }
         self.sides.set(node, None);
         self.tell_sides(world);
         let at = world.stage().scenario_time();
@@ -81,6 +89,7 @@ impl Spillgate {
         let is_over = world.clock(node).at >= process.patience;
         if process.leaving {
             if is_over || process.node.has_left(world.clock(node).at) {
+                self.save(world, node, true);
                 return world.end_leaving(node);
             }
             return world.timer(node, LOOK_EVERY, LOOK);
@@ -89,7 +98,12 @@ impl Spillgate {
             return;
         }
         let meeting = !is_over && (world.is_discovering(node) || process.node.summary().members < 2);
-        self.call(world, node, |node, now, out| node.set_discovering(meeting, now, out));
+        self.call(world, node, |node, now, out| {
+            if is_over && node.summary().members < 2 {
+                node.metering().await_members(now);
+            }
+            node.set_discovering(meeting, now, out);
+        });
         let Some(process) = &mut self.processes[node] else { return };
         process.ready = is_over || process.node.summary().is_ready();
         if process.ready { self.route_traffic(world, node) } else { world.timer(node, LOOK_EVERY, LOOK) }

@@ -1,0 +1,67 @@
+//! Compares the rows of different nodes, and the final rows of different times.
+
+use std::collections::BTreeMap;
+
+use spillgate_core::time::Nanos;
+
+use super::knowledge::Knowledge;
+use super::{List, describe};
+use crate::billing::UsageRow;
+use crate::checker::tally::{Tally, Unit};
+use crate::scenario::{Endpoint, Scenario};
+
+pub(super) struct Agreement {
+    /// The last rows of each customer that had to be complete, with their time and their node.
+    last: BTreeMap<u32, (Nanos, Endpoint, Vec<UsageRow>)>,
+    /// The usage that a node has called final, by customer and period.
+    finals: BTreeMap<(u32, u64, u64), u64>,
+    pub same: Tally,
+    pub finality: Tally,
+}
+
+impl Agreement {
+    pub fn new(scenario: &Scenario) -> Self {
+        Self {
+            last: BTreeMap::new(),
+            finals: BTreeMap::new(),
+            same: Tally::new(scenario, "all list the same rows", Unit::Seconds),
+            finality: Tally::new(scenario, "a final row stays", Unit::Seconds),
+        }
+    }
+
+    /// Judges the rows of one customer. `is_complete` says whether the node must have heard of all that the customer has
+    /// done.
+    pub fn judge(
+        &mut self,
+        knowledge: &Knowledge<'_>,
+        list: List<'_>,
+        (customer, rows): (u32, &[&UsageRow]),
+        is_complete: bool,
+    ) -> Result<(), String> {
+        let is_reliable = !knowledge.has_evicted && !knowledge.has_clock_jumps;
+        for row in rows.iter().filter(|row| row.is_final) {
+            // the counts of a node that the others have ended for its silence are added even to final rows
+            if self.finality.judges(list.at, is_reliable && !knowledge.state.may_part(list.at), 0.0) {
+                let billed = *self.finals.entry((customer, row.starts, row.ends)).or_insert(row.used);
+                if billed != row.used {
+                    return Err(format!("{} tokens as final, where {billed} were final before", row.used));
+                }
+            }
+        }
+        let is_calm = knowledge.state.has_divided(list.at) && knowledge.has_same_records(list.at);
+        if !self.same.judges(list.at, is_reliable && is_complete && is_calm, 0.0) {
+            return Ok(());
+        }
+        // a row does not become final at all nodes in the same instant
+        let own: Vec<UsageRow> = rows.iter().map(|row| UsageRow { is_final: false, ..(*row).clone() }).collect();
+        match self.last.insert(customer, (list.at, list.node, own.clone())) {
+            Some((at, node, theirs)) if at == list.at && theirs != own => {
+                let name = knowledge.state.scenario.nodes.name(node);
+                let counts = |row: &UsageRow| (row.starts, row.ends, row.used);
+                let what = if own.iter().map(counts).eq(theirs.iter().map(counts)) { "plans" } else { "rows" };
+                Err(format!("other {what} than {name} ({})", describe(&Vec::from_iter(&theirs))))
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Says which grants and refunds a node must have heard of, and which may have died with a process.
+
+use std::collections::BTreeMap;
+
+use spillgate_core::records::{COMPARE_EVERY, PULL_TIMEOUT};
+use spillgate_core::time::Nanos;
+
+use super::List;
+use super::ledger::{Grant, Posting};
+use crate::billing::BillingEvent;
+use crate::checker::cluster_state::{ClusterState, wall_jumps};
+use crate::observe::{Fault, Observation};
+use crate::scenario::{Action, Billing, Endpoint, Scenario};
+
+/// A settlement goes to the lease's keeper, and its booking then goes to all nodes. That takes up to this much longer than
+/// a grant does.
+const SETTLED_WITHIN: Nanos = Nanos::SECOND;
+
+pub(super) struct Knowledge<'s> {
+    pub state: ClusterState<'s>,
+    /// Whether each rule of the limit has a period of a minute or more.
+    is_slow: bool,
+    /// When each running process has started.
+    started: BTreeMap<Endpoint, Nanos>,
+    /// When each node has last written to its disk.
+    saved: BTreeMap<Endpoint, Nanos>,
+    /// When the administrator has last changed something.
+    changed: Option<Nanos>,
+    /// When a node or a link has last failed or recovered.
+    troubled: Nanos,
+    pub has_evicted: bool,
+    pub has_clock_jumps: bool,
+}
+
+impl<'s> Knowledge<'s> {
+    pub fn new(scenario: &'s Scenario, billing: &Billing) -> Self {
+        Self {
+            state: ClusterState::new(scenario),
+            is_slow: billing.period >= 60 && !billing.actions.contains(&Action::Mistake),
+            started: BTreeMap::new(),
+            saved: BTreeMap::new(),
+            changed: None,
+            troubled: Nanos::ZERO,
+            has_evicted: false,
+            has_clock_jumps: wall_jumps(scenario) > 0,
+        }
+    }
+
+    pub fn note(&mut self, seen: &Observation<'_>) {
+        self.state.note(seen);
+        match *seen {
+            Observation::Fault { at, fault } => {
+                self.troubled = at;
+                match fault {
+                    Fault::Up(node) => _ = self.started.insert(node, at),
+                    Fault::Crashed(node) | Fault::Gone(node) => _ = self.started.remove(&node),
+                    _ => {}
+                }
+            }
+            Observation::Links { at, .. } => self.troubled = at,
+            _ => {}
+        }
+    }
+
+    pub fn note_billing(&mut self, at: Nanos, node: Endpoint, event: BillingEvent<'_>) {
+        match event {
+            BillingEvent::Saved => _ = self.saved.insert(node, at),
+            BillingEvent::Changed => self.changed = Some(at),
+            BillingEvent::Evicted => self.has_evicted = true,
+            _ => {}
+        }
+    }
+
+    /// Whether the process of `node` has run in a calm cluster, and so has got all that the others had.
+    fn has_caught_up(&self, node: Endpoint) -> bool {
+        self.started.get(&node).is_some_and(|started| *started < self.state.calm())
+    }
+
+    /// Whether the posting has had time to reach all nodes in a calm cluster.
+    fn has_spread(&self, posting: &Posting) -> bool {
+        let counted =
+            if posting.is_settlement { posting.at.plus(SETTLED_WITHIN).plus(self.state.way()) } else { posting.at };
+        counted < self.state.reported_before(self.is_slow)
+    }
+
+    /// Notes what the end of the process of `node` means for a posting. Must precede [`Self::note`].
+    pub fn note_end(&self, node: Endpoint, posting: &mut Posting) {
+        let is_own = posting.node == node && !posting.is_settlement;
+        let has_witness = self.started.keys().any(|other| *other != node && self.has_caught_up(*other));
+        let is_at_risk = if self.has_spread(posting) { !has_witness } else { is_own || posting.is_settlement };
+        if !is_at_risk {
+            return;
+        }
+        let saved = self.saved.get(&node).copied().unwrap_or_default();
+        if is_own && posting.at < saved
+            || self.has_caught_up(node) && self.has_spread(posting) && self.state.calm() <= saved
+        {
+            posting.on_disks.push(node);
+        } else {
+            posting.may_be_lost = true;
+        }
+    }
+
+    /// Whether the node of `list` must have counted the posting.
+    pub fn must_have(&self, posting: &Posting, list: List<'_>) -> bool {
+        let has_made_it = posting.node == list.node && self.started.get(&list.node).is_some_and(|at| *at <= posting.at);
+        if has_made_it && !posting.is_settlement {
+            return true;
+        }
+        let is_booked = !posting.is_settlement || self.state.has_divided(list.at);
+        let has_survived = !posting.may_be_lost && posting.on_disks.iter().all(|node| self.has_caught_up(*node));
+        has_survived && is_booked && self.has_spread(posting) && self.has_caught_up(list.node)
+    }
+
+    /// Whether the node of `list` may have counted the refund of a grant without that grant.
+    pub fn may_lack_refunded(&self, grant: &Grant, list: List<'_>) -> bool {
+        grant.refunded.is_some() && !self.must_have(&grant.granted, list)
+    }
+
+    /// Whether all nodes that have caught up must have counted the grant and its refund.
+    pub fn is_everywhere(&self, grant: &Grant, list: List<'_>) -> bool {
+        self.has_caught_up(list.node) && grant.postings().all(|posting| self.has_spread(posting))
+    }
+
+    /// Whether a change may have taken effect at some node after this time.
+    pub fn may_have_moved(&self, at: Nanos) -> bool {
+        self.changed.is_some_and(|changed| at <= self.same_records_from(changed))
+    }
+
+    /// Whether all nodes must have the same limit and settings.
+    pub fn has_same_records(&self, at: Nanos) -> bool {
+        self.changed.is_none_or(|changed| at > self.same_records_from(changed))
+    }
+
+    /// When a change has reached all nodes, if no further fault happens. See the checker `same-records`.
+    fn same_records_from(&self, changed: Nanos) -> Nanos {
+        let turns = COMPARE_EVERY.max(self.state.way()).times(self.state.scenario.nodes.all.len() as u64 - 1);
+        let within = self.state.settling().filter(|_| self.state.whole()).unwrap_or(Nanos::MAX);
+        changed.max(self.troubled).plus(within).plus(PULL_TIMEOUT).plus(turns)
+    }
+}

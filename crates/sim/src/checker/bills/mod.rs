@@ -1,0 +1,205 @@
+//! `bills`: each token of a metered limit is in exactly one row, at every node, until that row's time is up.
+//!
+//! A row tells which grants it contains, see [`crate::billing`]. So the checker follows each grant, and needs to know
+//! neither the rules of the keys nor when a change reaches a node.
+
+mod agreement;
+mod knowledge;
+mod ledger;
+
+use std::collections::BTreeMap;
+
+use spillgate_core::time::Nanos;
+
+use self::agreement::Agreement;
+use self::knowledge::Knowledge;
+use self::ledger::{Grant, GrantId, Posting, rows_by_grant};
+use super::tally::{Tally, Unit};
+use super::{Checker, Finding};
+use crate::billing::{BillingEvent, UsageRow};
+use crate::observe::{Fault, Observation};
+use crate::scenario::{BILLED_LIMIT, Billing, Endpoint, Scenario};
+use crate::stage::Stage;
+
+/// How far the clocks of two nodes may differ, unless one of them has jumped.
+const CLOCKS_DIFFER: u64 = Nanos::from_millis(250).0;
+
+/// What a node lists at one time.
+#[derive(Clone, Copy, Debug)]
+struct List<'a> {
+    at: Nanos,
+    node: Endpoint,
+    rows: &'a [UsageRow],
+}
+
+pub(super) struct Bills<'s> {
+    scenario: &'s Scenario,
+    billing: &'s Billing,
+    knowledge: Knowledge<'s>,
+    agreement: Agreement,
+    grants: BTreeMap<GrantId, Grant>,
+    /// The latest time that any node's wall clock has shown.
+    latest_wall: u64,
+    once: Tally,
+    kept: Tally,
+    found: Option<Finding>,
+}
+
+impl<'s> Bills<'s> {
+    pub fn new(scenario: &'s Scenario, billing: &'s Billing) -> Self {
+        Self {
+            scenario,
+            billing,
+            knowledge: Knowledge::new(scenario, billing),
+            agreement: Agreement::new(scenario),
+            grants: BTreeMap::new(),
+            latest_wall: 0,
+            once: Tally::new(scenario, "no token counts twice", Unit::Seconds),
+            kept: Tally::new(scenario, "no token is lost", Unit::Seconds),
+            found: None,
+        }
+    }
+
+    fn note(&mut self, at: Nanos, node: Endpoint, wall: u64, event: BillingEvent<'_>) {
+        self.latest_wall = self.latest_wall.max(wall);
+        self.knowledge.note_billing(at, node, event);
+        let posting =
+            |is_settlement| Posting { at, wall, node, is_settlement, may_be_lost: false, on_disks: Vec::new() };
+        match event {
+            BillingEvent::Granted { customer, grant, is_settlement } => {
+                self.grants.insert((customer, grant), Grant::new(posting(is_settlement)));
+            }
+            BillingEvent::Refunded { customer, grant, is_settlement } => {
+                self.grants.entry((customer, grant)).and_modify(|grant| grant.refunded = Some(posting(is_settlement)));
+            }
+            BillingEvent::Listed(rows) => self.judge(List { at, node, rows }),
+            BillingEvent::Changed | BillingEvent::Evicted | BillingEvent::Saved => {}
+        }
+    }
+
+    fn judge(&mut self, list: List<'_>) {
+        let customers = self.grants.keys().next_back().map_or(0, |(customer, _)| customer + 1);
+        for customer in 0..customers {
+            let rows: Vec<&UsageRow> = list.rows.iter().filter(|row| row.customer == customer).collect();
+            let is_complete = self.of(customer).all(|grant| self.knowledge.is_everywhere(grant, list));
+            let judged = self.judge_grants(list, customer, &rows).and_then(|()| {
+                let is_kept = |row: &&UsageRow| self.kept_until(row) > self.latest_wall + Nanos::SECOND.0;
+                let rows: Vec<&UsageRow> = rows.iter().copied().filter(is_kept).collect();
+                self.agreement.judge(&self.knowledge, list, (customer, &rows), is_complete)
+            });
+            if let Err(what) = judged {
+                let what = format!("{} lists {what}: {}", self.scenario.nodes.name(list.node), describe(&rows));
+                self.found.get_or_insert(Finding {
+                    at: list.at,
+                    key: Some(format!("{BILLED_LIMIT}/{customer}")),
+                    what,
+                });
+            }
+        }
+    }
+
+    fn of(&self, customer: u32) -> impl Iterator<Item = &Grant> {
+        self.grants.range((customer, 0)..(customer + 1, 0)).map(|(_, grant)| grant)
+    }
+
+    /// When a row's time is up.
+    fn kept_until(&self, row: &UsageRow) -> u64 {
+        row.ends + u64::from(self.billing.history) * (row.ends - row.starts)
+    }
+
+    fn judge_grants(&mut self, list: List<'_>, customer: u32, rows: &[&UsageRow]) -> Result<(), String> {
+        // a refund that arrives without its grant takes tokens from the customer's other grants
+        let is_readable = self.of(customer).all(|grant| !self.knowledge.may_lack_refunded(grant, list));
+        if !self.once.judges(list.at, is_readable, 0.0) {
+            return Ok(());
+        }
+        let grants = self.of(customer).count() as u32;
+        let found = rows_by_grant(rows, grants)?;
+        for number in 0..grants {
+            let is_due = self.is_due(list, (customer, number));
+            let judged = match found.get(&number) {
+                Some(row) => self.judge_listed(list, (customer, number), row),
+                None if is_due => Err("in no row".to_owned()),
+                None => Ok(()),
+            };
+            let Posting { at, node, .. } = self.grants[&(customer, number)].granted;
+            judged.map_err(|what| format!("grant {number} (of {} at {at}) {what}", self.scenario.nodes.name(node)))?;
+        }
+        Ok(())
+    }
+
+    fn judge_listed(&mut self, list: List<'_>, id: GrantId, row: &UsageRow) -> Result<(), String> {
+        let kept_until = self.kept_until(row);
+        let grant = self.grants.get_mut(&id).expect("the customer has had it");
+        grant.kept_until = Some(grant.kept_until.map_or(kept_until, |until| until.min(kept_until)));
+        let before = grant.listed_in.insert(list.node, (row.starts, row.ends));
+        if grant.refunded.as_ref().is_some_and(|refund| self.knowledge.must_have(refund, list)) {
+            return Err("although it was refunded".to_owned());
+        }
+        if before.is_some_and(|(starts, ends)| row.ends - row.starts < ends - starts) {
+            return Err("in a shorter period than before".to_owned());
+        }
+        if self.knowledge.has_clock_jumps {
+            return Ok(());
+        }
+        let Posting { at, wall, is_settlement, .. } = grant.granted;
+        // only a change moves tokens, and a settlement may be counted late
+        let may_be_later = is_settlement || self.knowledge.may_have_moved(at);
+        match (row.starts..row.ends).contains(&wall) {
+            false if row.ends + CLOCKS_DIFFER <= wall => Err("in a period that had ended".to_owned()),
+            false if row.starts > wall + CLOCKS_DIFFER && !may_be_later => Err("in a later period".to_owned()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the node of `list` must have the grant in some row. Each call is a case of the rule that no token is lost.
+    fn is_due(&mut self, list: List<'_>, id: GrantId) -> bool {
+        let grant = &self.grants[&id];
+        // no row can be dropped sooner than one of the limit's period that has ended at the grant
+        let soonest = grant.granted.wall + u64::from(self.billing.history) * Nanos::from_secs(self.billing.period).0;
+        let may_have_moved = self.knowledge.may_have_moved(grant.granted.at);
+        let kept_until = grant.kept_until.filter(|_| !may_have_moved).unwrap_or(soonest);
+        if grant.refunded.is_some() || kept_until <= self.latest_wall + CLOCKS_DIFFER {
+            return false;
+        }
+        let has_had_it = grant.listed_in.contains_key(&list.node) && !grant.granted.may_be_lost;
+        let is_due = !self.knowledge.has_evicted && (has_had_it || self.knowledge.must_have(&grant.granted, list));
+        self.kept.judges(list.at, is_due, 0.0)
+    }
+}
+
+/// The periods of these rows in seconds since the start of the workload, and their usage in base four.
+fn describe(rows: &[&UsageRow]) -> String {
+    let second = |wall: u64| (i128::from(wall) - i128::from(crate::cluster::WALL_AT_START)) / 1_000_000_000;
+    let digits =
+        |used: u64| (0..=used.max(1).ilog(4)).rev().map(|n| (used >> (2 * n) & 3).to_string()).collect::<String>();
+    let one = |row: &&UsageRow| format!("{} from {} s to {} s", digits(row.used), second(row.starts), second(row.ends));
+    if rows.is_empty() { "no rows".to_owned() } else { rows.iter().map(one).collect::<Vec<_>>().join(", ") }
+}
+
+impl Checker for Bills<'_> {
+    fn name(&self) -> &'static str {
+        "bills"
+    }
+
+    fn observe(&mut self, seen: &Observation<'_>) {
+        if let Observation::Fault { fault: Fault::Crashed(node) | Fault::Gone(node), .. } = *seen {
+            for grant in self.grants.values_mut() {
+                grant.listed_in.remove(&node);
+                grant.postings_mut().for_each(|posting| self.knowledge.note_end(node, posting));
+            }
+        }
+        self.knowledge.note(seen);
+        if let Observation::Billing { at, node, wall, event } = *seen {
+            self.note(at, node, wall, event);
+        }
+    }
+
+    fn tallies(&self) -> Vec<&Tally> {
+        vec![&self.once, &self.kept, &self.agreement.same, &self.agreement.finality]
+    }
+
+    fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {
+        self.found.take()
+    }
+}

@@ -1,0 +1,95 @@
+//! The data directory of a node. Only the nodes of a scenario with `[billing]` have one.
+
+use spillgate_core::node::{Node, Origin, UsageCursor};
+use spillgate_core::records::{Record, Source};
+use spillgate_core::time::{Nanos, Now};
+
+use super::billing::{follow_records, tell};
+use super::{PeerMessage, Spillgate, time};
+use crate::billing::BillingEvent;
+use crate::scenario::{Billing, Endpoint};
+use crate::world::World;
+
+/// How often a node writes the changes of its usage, as in the daemon.
+pub(super) const SAVE_EVERY: Nanos = Nanos::from_millis(250);
+/// A snapshot follows this many of these writes. That is sooner than the daemon's default, because runs are short.
+const WRITES_PER_SNAPSHOT: u64 = 12;
+
+#[derive(Debug, Default)]
+pub(super) struct Disk {
+    records: Vec<Record>,
+    usage: File,
+    snapshot: File,
+    /// The table that the log of usage belongs to, and whether a limit was metered. The log is written anew if they change.
+    logged: Option<(Origin, bool)>,
+    writes: u64,
+}
+
+#[derive(Debug, Default)]
+struct File {
+    /// The table that it comes from, and the wall-clock time at which the file was begun.
+    head: Option<(Origin, u64)>,
+    parts: Vec<Vec<u8>>,
+}
+
+/// `None` while the node is joining. Its table is incomplete then, so its files stay as they are.
+fn table_of(node: &Node) -> Option<(Origin, bool)> {
+    Some((node.origin()?, node.limits().iter().any(|(_, limit)| limit.rule().is_metered())))
+}
+
+impl Disk {
+    /// Gives a new process all that the disk has, in the daemon's order.
+    pub fn restore(&mut self, node: &Node, billing: &Billing, now: Now) {
+        node.merge(self.records.clone(), Source::Copy, now);
+        follow_records(node, billing, now);
+        node.metering().track_changes();
+        for part in &self.usage.parts {
+            node.metering().restore(part, now).expect("the core has written it");
+        }
+        for part in &self.snapshot.parts {
+            node.restore(part, now).expect("the core has written it");
+        }
+        let heads = [&self.usage, &self.snapshot].into_iter().filter_map(|file| file.head.as_ref());
+        if let Some((origin, saved)) = heads.max_by_key(|(_, saved)| *saved) {
+            node.restore_origin(origin.lineage.clone(), *saved);
+        }
+        node.renew_rules(&self.records, now);
+        self.logged = table_of(node);
+    }
+
+    /// Takes the records of a process that ends. The daemon writes each record at once.
+    pub fn save_records(&mut self, node: &Node) {
+        self.records = node.records().chunks().flatten().collect();
+    }
+
+    /// Writes the changes of usage, and a snapshot if one is due. Returns false if the node has no table to write.
+    fn save(&mut self, node: &Node, is_stopping: bool, now: Now) -> bool {
+        let table = table_of(node);
+        let is_same_table = std::mem::replace(&mut self.logged, table.clone()) == table;
+        let Some((origin, _)) = table else { return false };
+        let head = Some((origin, now.wall));
+        node.metering().take_changes(now, |part| self.usage.parts.push(part));
+        if !is_same_table || self.usage.head.is_none() {
+            let mut cursor = UsageCursor::default();
+            let parts = std::iter::from_fn(|| node.metering().save(&mut cursor, now)).collect();
+            self.usage = File { head: head.clone(), parts };
+        }
+        self.writes += 1;
+        if is_stopping || self.writes.is_multiple_of(WRITES_PER_SNAPSHOT) {
+            let mut parts = if is_stopping { node.saved_parts() } else { node.saved_parts().without_metered() };
+            self.snapshot = File { head, parts: std::iter::from_fn(|| parts.next(now)).collect() };
+        }
+        true
+    }
+}
+
+impl Spillgate {
+    /// Writes to the node's disk, if it has one. A node that `is_stopping` writes everything.
+    pub(super) fn save(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, is_stopping: bool) {
+        let (Some(process), Some(disk)) = (&self.processes[at], self.disks.get_mut(at)) else { return };
+        let now = time(world, at, &process.node);
+        if disk.save(&process.node, is_stopping, now) {
+            tell(world, at, now, BillingEvent::Saved);
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Runs swarms with a metered limit, which the checker `bills` judges.
+
+use spillgate_sim::report::{coverage, coverage_table};
+use spillgate_sim::run::{RunResult, run_all};
+use spillgate_sim::scenario::Scenario;
+
+/// The actions of the customers.
+const REQUESTS: &str = "'charge', 'refund', 'lease', 'name-plan'";
+
+/// For each rule of the checker, the least percentages of the runs and of the cases that it judges in the first seeds.
+const FLOORS: [(&str, [f64; 2]); 4] = [
+    ("no token counts twice", [100.0, 97.0]),
+    ("no token is lost", [100.0, 99.0]),
+    ("all list the same rows", [100.0, 92.0]),
+    ("a final row stays", [96.0, 83.0]),
+];
+
+/// A run in which the nodes are known to break the promise of usage.
+struct KnownFault {
+    actions: &'static str,
+    most_faults: u64,
+    seed: u64,
+    /// A part of the checker's finding.
+    says: &'static str,
+    /// What the nodes do wrong.
+    what: &'static str,
+}
+
+const fn known(
+    actions: &'static str,
+    most_faults: u64,
+    seed: u64,
+    says: &'static str,
+    what: &'static str,
+) -> KnownFault {
+    KnownFault { actions, most_faults, seed, says, what }
+}
+
+const KNOWN_FAULTS: [KnownFault; 8] = [
+    known("'upgrade', 'downgrade'", 0, 9, "in a shorter period", "settings move the usage into a shorter period"),
+    known("'mistake'", 0, 9, "in no row", "a limit that is not metered for a moment lists no running period"),
+    known("'billing-day'", 0, 8, "in no row", "a short period after a new billing day pushes the last one out"),
+    known(
+        "'check'",
+        5,
+        9,
+        "in no row",
+        "a node crashes while no peer hears it, and the usage on its disk is not added",
+    ),
+    known("'lease'", 5, 21, "no sum of grants", "a settlement counts twice if a node restarts beside a broken link"),
+    known("'name-plan'", 5, 5, "other plans", "a count that arrives after its period gets the key's present plan"),
+    known("'upgrade'", 5, 30, "had ended", "a node that has missed new settings grants into a period that has ended"),
+    known("'upgrade'", 5, 4, "other rows", "nodes that hear of new settings at different times end different periods"),
+];
+
+/// Runs these seeds of a swarm with these `actions`.
+fn run_swarm(actions: &str, most_faults: u64, seeds: &[u64]) -> Vec<RunResult> {
+    let swarm = format!("nodes = [2, 5]\nfaults = [0, {most_faults}]\nrate_max = 10\nbilling = [{actions}]");
+    let text = format!("strategies = ['strict']\n[swarm]\n{swarm}");
+    let scenario = Scenario::parse("bills", &text, &|_| Err(String::new())).expect("a swarm");
+    run_all(&scenario, &scenario.strategies, seeds, seeds.len().min(2), &|_| {})
+}
+
+fn violations(results: &[RunResult]) -> Vec<String> {
+    results.iter().flat_map(|run| &run.violations).map(ToString::to_string).collect()
+}
+
+#[test]
+fn the_first_seeds_lose_no_token_and_the_checker_judges_enough_of_them() {
+    let results = run_swarm(REQUESTS, 0, &Vec::from_iter(0..30));
+    assert_eq!(violations(&results), [""; 0]);
+    let judged: Vec<_> = coverage(&results).into_iter().filter(|one| one.checker == "bills").collect();
+    println!("{}", coverage_table(&results));
+    assert_eq!(Vec::from_iter(judged.iter().map(|one| one.rule)), FLOORS.map(|(rule, _)| rule));
+    for (one, (rule, [runs, cases])) in judged.iter().zip(FLOORS) {
+        assert!(one.runs.percent() >= runs && one.cases.percent() >= cases, "too little is judged by \"{rule}\"");
+    }
+}
+
+/// The first 30 seeds run in the test of the floors.
+#[test]
+fn random_requests_in_a_healthy_cluster_are_each_in_one_row() {
+    spillgate_seeds::run(30..40, |seed| assert_eq!(violations(&run_swarm(REQUESTS, 0, &[seed])), [""; 0]));
+}
+
+/// Once a fault is fixed, its actions and faults belong in the random test.
+#[test]
+fn the_known_faults_are_found() {
+    for KnownFault { actions, most_faults, seed, says, what } in KNOWN_FAULTS {
+        let found = violations(&run_swarm(actions, most_faults, &[seed]));
+        assert!(found.iter().any(|violation| violation.contains(says)), "{what}, but the checker says {found:?}");
+    }
+}
