@@ -143,7 +143,7 @@ impl Slot {
         Instant::after_start(TENTH.times(self.changed as u64))
     }
 
-    fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
         (self.run, self.serial) == (other.run, other.serial)
     }
 }

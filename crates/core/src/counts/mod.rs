@@ -5,11 +5,13 @@
 
 mod counter;
 mod lineage;
+mod report;
 mod runs;
 
 pub(crate) use self::counter::Counter;
 pub use self::counter::{Count, Counted, RunIndex, Slot};
 pub(crate) use self::lineage::Addition;
 pub use self::lineage::{ANCESTORS_MAX, Lineage};
+pub(crate) use self::report::{Pending, Reporter};
 pub(crate) use self::runs::Runs;
 pub use self::runs::{AWAY_MAX, Progress, RUNS_KEPT, RunId};

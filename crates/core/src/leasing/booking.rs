@@ -14,7 +14,7 @@ use crate::lease::{LeaseId, Record};
 use crate::limit::{Origin, Rule};
 use crate::requests::PendingRefund;
 use crate::store::{Settlement, StoreOp, StoreResult};
-use crate::table::{Entry, EntryIndex, Shard, Table};
+use crate::table::{Entry, EntryIndex, Flag, Shard, Table};
 use crate::time::{Nanos, Now};
 
 /// A refund for another node's lease waits for the counts of the lease's grant, until the lease is this old.
@@ -114,7 +114,8 @@ impl Leases {
             cx.limiter.cover_debt(shard.at(index, now), now);
         } else if let Some((rule, part)) = entry.ended_for(&of, lease.record.part, now) {
             if unbooked.refunded > 0 && !is_cancelled {
-                entry.refund_ended((&rule, part), unbooked.refunded);
+                let has_peers = entry.has(Flag::Clustered);
+                entry.edit_periods(|periods, _| periods.refund(rule.period(part), unbooked.refunded, has_peers));
             }
         } else if due.refunded > 0 {
             refunded = refund_lease(cx, &mut shard, index, &lease, due, now);
@@ -158,7 +159,7 @@ fn locate<'a>(
 /// merged the count in which the lease was granted into another. A charge goes to the count that is running.
 fn count_of(shard: &mut Shard, lease: &Lease, is_charge: bool, now: Now) -> (KeyId, Arc<Rule>) {
     let (rule, part) = (Arc::clone(&lease.rule), lease.record.part);
-    let has_usage = |entry: &mut Entry| !is_charge && entry.has_usage_of(rule.period(part));
+    let has_usage = |entry: &mut Entry| !is_charge && entry.periods().has_usage_of(entry.running(), rule.period(part));
     if rule.origin() == Origin::Inline || rule.has_periods() && shard.find(lease.key, now).is_some_and(has_usage) {
         return (lease.key, rule);
     }

@@ -145,7 +145,7 @@ impl Metering<'_> {
         let rule = self.rule(limit, key, plan, now)?;
         let id = self.0.key_id(limit_of(&rule), key);
         let read =
-            |entry: &Entry| Row::new(&entry.rule, entry.running_period(), entry.missing(now).ceil(), Age::Current);
+            |entry: &Entry| Row::new(&entry.rule, entry.running().period(), entry.missing(now).ceil(), Age::Current);
         let row = self.0.table().lock(id).read(id, &rule, key, now, read);
         Ok(row.unwrap_or_else(|| Row::new(&rule, rule.period(rule.part_at(now.wall)), 0, Age::Current)))
     }

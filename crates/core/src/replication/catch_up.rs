@@ -121,12 +121,12 @@ impl Replication {
             link.queue_slots(entry.key, &entry.rule, KeyItem::Copy(Copied { slots, ..copied.clone() }), &self.runs);
         }
         send_name(link, entry);
-        for ended in entry.ended() {
+        for ended in entry.periods().ended() {
             let CopiedPeriod { part, used, slots } = ended.copy();
             for slots in in_items(slots) {
                 link.queue_slots(
                     entry.key,
-                    &ended.rule,
+                    ended.rule(),
                     KeyItem::Ended(CopiedPeriod { part, used, slots }),
                     &self.runs,
                 );

@@ -26,7 +26,14 @@ pub(super) struct Finality {
 impl Replication {
     /// The end of the last period that `entry` has ended by `now`. 0 if there is none.
     pub fn last_end(entry: &Entry, now: Now) -> u64 {
-        entry.ended().iter().rev().map(|ended| ended.period().ends).find(|ends| *ends <= now.wall).unwrap_or(0)
+        entry
+            .periods()
+            .ended()
+            .iter()
+            .rev()
+            .map(|ended| ended.period().ends)
+            .find(|ends| *ends <= now.wall)
+            .unwrap_or(0)
     }
 
     /// Notes that a metered period has ended at the wall-clock time `ends`.

@@ -189,7 +189,9 @@ impl Replication {
             }
             KeyItem::Ended(mut period) => {
                 period.slots.retain_mut(is_known);
-                shard.entry_for(key, rule, now).install_ended(rule, &period);
+                shard
+                    .entry_for(key, rule, now)
+                    .edit_periods(|periods, running| periods.install(running, rule, &period));
             }
             KeyItem::Name(name) => shard.install_name(key, rule, &name),
             _ => {}

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use crdts::Dot;
 
 use super::{Replication, reset_stage};
-use crate::counts::{Count, RunIndex, Runs};
+use crate::amount::Amount;
+use crate::counts::{Count, Reporter, RunIndex, Runs, Slot};
 use crate::key::KeyId;
 use crate::limit::Rule;
 use crate::peers::{Encoded, Flow, Gap, PeerIndex, Peers};
-use crate::table::{Entry, Reporter, Shard, Table, Timing, Urgency};
+use crate::table::{Entry, Shard, Table, Timing, Urgency};
 use crate::time::{Instant, Nanos, Now};
 use crate::wire::{KeyItem, Reports};
 
@@ -91,7 +92,14 @@ impl Replication {
             if let Some(name) = entry.name_to_report(self.own) {
                 sender.send((key, &entry.rule), &KeyItem::Name(Box::new(name)));
             }
-            entry.report_ended(&mut reporter, now, |rule, count| sender.send((key, rule), &KeyItem::Count(count)));
+            if entry.has_history() {
+                let reset = entry.reset_mark(now);
+                let mut send = |rule: &Arc<Rule>, slot: Slot| {
+                    let count = Count { slot, increase: Some(slot.counted), missing: Amount::ZERO, reset };
+                    sender.send((key, rule), &KeyItem::Count(count));
+                };
+                entry.edit_periods(|periods, _| periods.report(&mut reporter, &mut send));
+            }
             entry.report(&mut reporter, now, |entry, count| sender.send((key, &entry.rule), &KeyItem::Count(count)));
         }
         if sender.has_sent {

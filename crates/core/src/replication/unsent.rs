@@ -52,14 +52,14 @@ impl Replication {
         entry.roll(now);
         if addition == Addition::Usage {
             entry.fold_all();
-            entry.fold_ended();
+            entry.edit_periods(|periods, _| periods.retain_slots(|_, _| false));
         }
         let raises_periods = addition != Addition::Slots;
         let is_new = |slot: &Slot| self.runs.may_lack(slot);
         let counts = all_counts(&entry, is_new, now);
         let bases = if addition == Addition::Slots { Vec::new() } else { entry.bases(now) };
         let has_unreported = entry.has_announcement() || entry.unreported() != Default::default();
-        let has_periods = entry.ended().iter().any(|ended| raises_periods || ended.has_unreported());
+        let has_periods = entry.periods().ended().iter().any(|ended| raises_periods || !ended.pending().is_empty());
         let has_news = !counts.is_empty() || !bases.is_empty() || has_unreported || has_periods;
         if let Some(name) = entry.name() {
             table.lock(*key).bring_name(*key, rule, &name, has_news || !self.unsent.is_empty(), now);
@@ -73,7 +73,7 @@ impl Replication {
         let mut shard = table.lock(key);
         let own = shard.entry_for(key, rule, now);
         own.take_unreported(&entry, now);
-        entry.ended().iter().for_each(|ended| own.take_own_ended(ended, raises_periods, now));
+        entry.periods().ended().iter().for_each(|ended| own.take_own_ended(ended, raises_periods, now));
     }
 
     /// Adds the brought counts to the cluster's table, except those that a reset has cancelled. If the node brings a

@@ -9,7 +9,7 @@ use crate::amount::Amount;
 use crate::decision::LimitRef;
 use crate::key::KeyId;
 use crate::limit::{Origin, Rule};
-use crate::metering::{Age, Row, TopUp};
+use crate::metering::{Row, TopUp};
 use crate::records::{Kind, Subject};
 use crate::time::{Nanos, Now};
 use crate::wire::{Forgotten, Name};
@@ -18,24 +18,6 @@ use crate::wire::{Forgotten, Name};
 const COUNT_AWAITED: Nanos = Nanos::from_secs(60);
 /// A walk through the table locks a shard for this many entries at a time.
 const WALKED_PER_LOCK: usize = 2048;
-
-impl Entry {
-    /// The rows of a metered key, the newest first. None of them is marked as final.
-    pub fn rows(&self, now: Now) -> Vec<Row> {
-        let used = self.missing(now).ceil();
-        let is_running = self.rule.is_metered() && (used > 0 || self.rule.extra() > 0);
-        let running = is_running.then(|| Row::new(&self.rule, self.running_period(), used, Age::Current));
-        let ended = self.kept_periods(now).map(|ended| {
-            Row::new(
-                &ended.rule,
-                ended.period(),
-                ended.used.ceil(),
-                if self.is_previous(ended) { Age::Previous } else { Age::Earlier },
-            )
-        });
-        running.into_iter().chain(ended).collect()
-    }
-}
 
 impl Shard {
     /// Takes in the name of a metered key from a peer, which has the key under the rule `of`.
@@ -79,7 +61,7 @@ impl Shard {
         if let Some(entry) = self.find_untouched(key).filter(|_| is_named) {
             entry.text = Some(name.text.as_str().into());
             entry.set_named_at(name.named_at);
-            entry.set_moves(&name.moves);
+            entry.edit_periods(|periods, _| periods.set_moves(&name.moves));
         }
     }
 
@@ -121,10 +103,8 @@ impl Shard {
     pub(super) fn note_forgotten(&mut self, index: EntryIndex, now: Now) {
         let entry = &self.entries[index];
         let tokens = entry.rows(now).iter().fold(0, |sum: u64, row| sum.saturating_add(row.used));
-        let running = entry.rule.part_start(entry.part().saturating_add(1 + u64::from(entry.rule.history())));
-        let until = entry.ended().iter().map(|ended| entry.kept_until(ended)).fold(running, u64::max);
         if tokens > 0 {
-            let limit = entry.rule.limit().to_owned();
+            let (limit, until) = (entry.rule.limit().to_owned(), entry.periods().all_kept_until(entry.running()));
             add(&mut self.forgotten, &Forgotten { limit, tokens, until });
         }
     }

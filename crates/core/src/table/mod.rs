@@ -5,6 +5,7 @@
 //! entry counts as full. So a periodic sweep drops the entries that are full again. A shard without room evicts entries
 //! that are nearly full.
 
+mod clock_jumps;
 mod cursor;
 mod dirty;
 mod entries;
@@ -13,7 +14,6 @@ mod eviction;
 mod hasher;
 mod index;
 mod metering;
-mod periods;
 mod plans;
 mod queued;
 mod rules;
@@ -27,15 +27,15 @@ mod usage;
 
 use std::sync::Arc;
 
+use self::clock_jumps::LeftPeriods;
 pub use self::cursor::{Cursor, ShardIndex};
 use self::dirty::DirtyKeys;
 pub use self::dirty::Urgency;
 use self::entries::Entries;
 pub use self::entries::EntryIndex;
-pub use self::entry::{Denial, Ended, Entry, Flag, Levels, Reporter, Timing};
+pub use self::entry::{Denial, Entry, Flag, Levels, Timing};
 use self::eviction::Eviction;
 use self::hasher::Hasher;
-use self::periods::LeftPeriods;
 use self::plans::Peeks;
 pub use self::queued::QueuedTokens;
 pub use self::shards::Table;
@@ -74,7 +74,7 @@ pub struct Shard {
     /// The keys of which this node has borrowed a share.
     surplus: Vec<KeyId>,
     eviction: Eviction,
-    periods: LeftPeriods,
+    left_periods: LeftPeriods,
     peeks: Peeks,
     unsaved: Unsaved,
     /// The metered usage that evictions have dropped, by limit.
@@ -113,7 +113,7 @@ impl Shard {
             entries_max: entries_max.max(1),
             surplus: Vec::new(),
             eviction: Eviction::default(),
-            periods: LeftPeriods::default(),
+            left_periods: LeftPeriods::default(),
             peeks: Peeks::default(),
             unsaved: Unsaved::default(),
             forgotten: Vec::new(),

@@ -47,7 +47,7 @@ impl Shard {
     ) -> Result<Cow<'a, Arc<Rule>>, CheckError> {
         match self.index_of(id).map(|index| (&self.entries[index], self.has_rule(index, limit))) {
             Some((entry, true)) => Ok(Cow::Borrowed(&entry.rule)),
-            Some((entry, false)) if entry.rule.extra() > 0 && entry.running_period().includes(now.wall) => {
+            Some((entry, false)) if entry.rule.extra() > 0 && entry.running().period().includes(now.wall) => {
                 Ok(Cow::Owned(self.catalog.rule(limit, key, now)?.with_extra(entry.rule.extra())))
             }
             _ => self.catalog.rule(limit, key, now),
@@ -192,13 +192,13 @@ impl Shard {
     /// The id of the count that has the tokens which were counted in `part` under the rule `of`. That is `id`, whose rule
     /// has the tag of `of`, unless the period has ended and a change has taken it to another of the key's counts.
     pub fn holder_of(&mut self, id: KeyId, of: &Rule, part: u64, now: Now) -> KeyId {
-        self.first_count(id, of, now, |entry| entry.has_ended(of.period(part)))
+        self.first_count(id, of, now, |entry| entry.periods().has_ended(of.period(part)))
     }
 
     /// Like [`Self::holder_of`], for tokens that this node has counted already. A change may have taken them to another
     /// count while their period was running, and may have moved them into another period.
     pub fn count_with_usage(&mut self, id: KeyId, of: &Rule, part: u64, now: Now) -> KeyId {
-        self.first_count(id, of, now, |entry| entry.has_usage_of(of.period(part)))
+        self.first_count(id, of, now, |entry| entry.periods().has_usage_of(entry.running(), of.period(part)))
     }
 
     /// The first of a metered key's counts that `is_wanted`, beginning with `id`. If there is none, that is `id`.

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Cursor, Ended, Entry, Flag, Shard, ShardIndex, Table};
+use super::{Cursor, Entry, Flag, Shard, ShardIndex, Table};
 use crate::algorithm::usage::{self, Reading, Used};
 use crate::amount::Amount;
 use crate::key::KeyId;
 use crate::limit::Rule;
+use crate::metering::Ended;
 use crate::time::{Nanos, Now};
 use crate::wire::saved::{KEYS_MAX, PERIODS_MAX};
 use crate::wire::usage::{SavedPeriod, SavedUsage, UsageBuilder, UsagePart};
@@ -146,13 +147,13 @@ impl Shard {
         self.forget_periods(key);
         if let Some(level) = level.as_ref().filter(|level| !level.is_current(rule, now)) {
             // the clock may be wrong at the start, and be set right later
-            self.periods.distrust(now.at);
+            self.left_periods.distrust(now.at);
             self.keep_period(key, rule, level, (then, now));
         }
         let is_tracked = std::mem::take(&mut self.unsaved.is_tracked);
         let entry = self.entry_under(key, rule, now);
         level.into_iter().for_each(|level| entry.restore(level, now));
-        entry.restore_ended(ended);
+        entry.edit_periods(|periods, running| periods.restore(running, ended));
         entry.restore_reset(saved.reset, now);
         saved.name.iter().for_each(|name| self.install_name(key, rule, name));
         self.unsaved.is_tracked = is_tracked;
@@ -171,8 +172,8 @@ fn make_room(builder: &mut UsageBuilder, keys: usize, save: impl FnMut(Vec<u8>))
 fn add(builder: &mut UsageBuilder, entry: &Entry, now: Now) {
     let mut period = |rule, part, used| SavedPeriod { rule: builder.number_rule(rule), part, used };
     let running = period(&entry.rule, entry.part(), entry.rule.whole() - entry.levels(now).total);
-    let newest = entry.ended().iter().rev().take(PERIODS_MAX);
-    let ended = newest.map(|ended| period(&ended.rule, ended.part, ended.used)).collect();
+    let newest = entry.periods().ended().iter().rev().take(PERIODS_MAX);
+    let ended = newest.map(|ended| period(ended.rule(), ended.part(), ended.used())).collect();
     let (key, reset) = (entry.key.of_count(entry.rule.count_tag()).to_bytes(), entry.last_reset().mark);
     builder.part.keys.push(SavedUsage { key, name: entry.name(), reset, running, ended });
 }

@@ -75,7 +75,7 @@ impl Sweeper {
 impl Shard {
     /// Begins a sweep. Returns the number of entries that the sweep has to look at, which is 0 if no entry is due.
     fn begin_sweep(&mut self, sweep: Sweep<'_>) -> usize {
-        self.periods.expire(sweep.now.at);
+        self.left_periods.expire(sweep.now.at);
         self.peeks.expire(sweep.now.at);
         self.must_fold = std::mem::replace(&mut self.folds, sweep.runs.folds()) != sweep.runs.folds();
         if self.must_fold {
@@ -102,7 +102,12 @@ impl Shard {
         if self.must_fold {
             entry.fold(sweep.runs);
         }
-        entry.prune(sweep.runs, sweep.closed_until, self.periods.is_trusted(sweep.now.at), sweep.now);
+        if entry.has_history() {
+            let may_expire = self.left_periods.is_trusted(sweep.now.at);
+            entry.edit_periods(|periods, running| {
+                periods.prune(running, sweep.runs, sweep.closed_until, may_expire, sweep.now);
+            });
+        }
         entry.shrink();
         let (entry, now) = (&self.entries[entry_index], sweep.now);
         let usual = self.usual_share(key, &entry.rule);
@@ -138,7 +143,7 @@ impl Shard {
         }
         match entry.full_in(now) {
             Nanos::ZERO if entry.has_history() && entry.rule.has_periods() => {
-                Nanos(entry.running_period().ends).since(Nanos(now.wall))
+                Nanos(entry.running().period().ends).since(Nanos(now.wall))
             }
             Nanos::ZERO if entry.has_history() => REST_MAX,
             Nanos::ZERO if !self.clustered && entry.was_reset(now) || entry.holds_receipt(now) => VISIBLE_FOR,
@@ -154,7 +159,7 @@ impl Shard {
 /// How long the sweep can wait before it tries again to drop the slots of ended periods. The longer a period has been
 /// over, the less often it is tried.
 fn rest_of_open_periods(entry: &Entry, now: Now) -> Nanos {
-    let open = entry.ended().iter().rfind(|ended| ended.is_open());
+    let open = entry.periods().ended().iter().rfind(|ended| ended.is_open());
     open.map_or(Nanos::MAX, |ended| Nanos(now.wall.saturating_sub(ended.period().ends)))
 }
 

@@ -5,36 +5,16 @@ use std::sync::Arc;
 use crdts::CmRDT as _;
 
 use super::level::{Use, error_max};
-use super::{Entry, Flag, Pending, Timing};
+use super::{Entry, Flag, Timing};
 use crate::amount::Amount;
-use crate::counts::{Count, Counted, RunIndex, Runs, Slot};
+use crate::counts::{Count, Counted, Pending, Reporter, Runs, Slot};
 use crate::limit::Rule;
+use crate::metering::Numbered;
 use crate::slice::policy::overshoot_max;
 use crate::time::{Instant, Nanos, Now};
 
 /// A count is ignored if it lies more than this many parts of a window ahead, because the sender's clock is wrong.
 const PARTS_AHEAD_MAX: u64 = 32;
-
-/// What an entry needs to report its counts.
-#[derive(Debug)]
-pub struct Reporter<'a> {
-    /// This node's run.
-    pub run: RunIndex,
-    /// The number of the report that this node is building.
-    pub report: u64,
-    /// The serial number of the last slot that this run has created.
-    pub serial: &'a mut u32,
-    /// When the member that has been silent the longest sent its last message.
-    pub heard: Instant,
-}
-
-impl Reporter<'_> {
-    /// Begins a slot of this node's run.
-    pub(super) fn new_slot(&mut self, part: u64, is_restored: bool) -> Slot {
-        *self.serial = self.serial.wrapping_add(1);
-        Slot { run: self.run, serial: *self.serial, part, is_restored, ..Slot::default() }
-    }
-}
 
 impl Entry {
     pub fn slots(&self) -> &[Slot] {
@@ -164,7 +144,8 @@ impl Entry {
         self.note_carrier(count);
         let increase = count.increase.filter(|_| count.slot.report == complete + 1);
         if let Some((rule, part)) = self.ended_for_slot(of, &count.slot, now) {
-            return self.count_ended((&rule, part), count.slot, increase);
+            let of = Numbered { rule: &rule, part };
+            return self.edit_periods(|periods, running| periods.count(running, of, count.slot, increase));
         }
         let Some(part) = self.part_for(count.slot.part, of, count.slot.counted, now) else { return };
         let (present, is_bucket) = (self.part(), !self.rule.algorithm().windowed());
@@ -308,7 +289,7 @@ impl Entry {
     pub fn fold(&mut self, runs: &Runs) {
         if let Some(shared) = &mut self.shared {
             shared.counter.retain(|slot| !runs.is_folded(slot.run));
-            self.retain_ended_slots(|_, slot| !runs.is_folded(slot.run));
+            self.edit_periods(|periods, _| periods.retain_slots(|_, slot| !runs.is_folded(slot.run)));
         }
     }
 

@@ -4,6 +4,7 @@ use super::{Entry, Flag};
 use crate::amount::Amount;
 use crate::counts::{Counted, RunIndex};
 use crate::limit::Period;
+use crate::metering::{Ended, Row};
 use crate::slice::share::part_of;
 use crate::time::Now;
 use crate::wire::Name;
@@ -11,19 +12,24 @@ use crate::wire::Name;
 impl Entry {
     /// Whether the entry has usage that is kept for billing.
     pub fn is_billed(&self) -> bool {
-        self.rule.is_metered() || !self.ended().is_empty()
+        self.rule.is_metered() || !self.periods().ended().is_empty()
     }
 
     /// The tokens of the running period and of all ended ones, if the entry [is billed](Self::is_billed).
     pub fn billed_tokens(&self) -> Amount {
         let running = self.level.uses().1.iter().filter(|_| self.rule.is_metered());
-        running.chain(self.ended().iter().map(|ended| &ended.used)).copied().sum()
+        running.copied().chain(self.periods().ended().iter().map(Ended::used)).sum()
+    }
+
+    /// The rows of a metered key, the newest first. None of them is marked as final.
+    pub fn rows(&self, now: Now) -> Vec<Row> {
+        self.periods().rows(self.running(), self.missing(now).ceil(), now)
     }
 
     /// The name of a metered key. `None` for any other key, or if the text is unknown.
     pub fn name(&self) -> Option<Name> {
         let text = self.text.as_ref().filter(|_| self.is_billed())?.to_string();
-        Some(Name { text, named_at: self.named_at(), moves: self.moves().to_vec() })
+        Some(Name { text, named_at: self.named_at(), moves: self.periods().moves().to_vec() })
     }
 
     /// The name if the peers may lack it. `own` is this node's run. A key's text goes with each run's first count of a
@@ -54,17 +60,17 @@ impl Entry {
     /// Gives a top-up of `tokens` to `period`, or to the period into which that has moved. Returns whether that
     /// changes anything.
     pub fn top_up(&mut self, tokens: u64, period: Period, now: Now) -> bool {
-        let period = self.moved(period);
-        let ended = self.ended().iter().position(|ended| ended.period() == period);
-        let rule = match ended {
-            Some(position) => &self.ended()[position].rule,
-            None if self.rule.is_metered() && self.running_period() == period => &self.rule,
-            None => return false,
-        };
-        let Some(rule) = Some(rule.with_extra(tokens)).filter(|new| new.extra() != rule.extra()) else { return false };
-        match ended {
-            Some(position) => self.ended_mut()[position].rule = rule,
-            None => self.convert(rule, now),
+        let period = self.periods().moved(period);
+        if self.periods().has_ended(period) {
+            if !self.edit_periods(|periods, _| periods.top_up(period, tokens)) {
+                return false;
+            }
+        } else {
+            let rule = self.rule.with_extra(tokens);
+            if !self.rule.is_metered() || self.running().period() != period || rule.extra() == self.rule.extra() {
+                return false;
+            }
+            self.convert(rule, now);
         }
         // peers that had nothing to give have more tokens now
         self.shared.iter_mut().flat_map(|shared| &mut shared.search).for_each(|search| search.forget_results());

@@ -1,12 +1,12 @@
 //! A node's state for one key: the level that the counts leave, and the node's slice of it.
 
+mod calendar;
 mod counts;
 mod denial;
-mod ended;
 mod flags;
 mod level;
 mod metering;
-mod moves;
+mod periods;
 mod recount;
 mod reset;
 mod store;
@@ -17,18 +17,16 @@ use std::sync::{Arc, LazyLock};
 
 use arcstr::ArcStr;
 
-pub use self::counts::Reporter;
 pub use self::denial::Denial;
-pub use self::ended::Ended;
 pub use self::flags::Flag;
 pub use self::level::Timing;
-use self::moves::History;
 use self::reset::Reset;
 use crate::algorithm::Meter;
 use crate::amount::Amount;
-use crate::counts::{Counted, Counter, Slot};
+use crate::counts::{Counter, Pending, Slot};
 use crate::key::KeyId;
 use crate::limit::{Rule, TallyId};
+use crate::metering::Periods;
 use crate::slice::share::{Share, part_of};
 use crate::slice::{Search, Slice, Steps};
 use crate::store::Account;
@@ -78,7 +76,7 @@ struct Shared {
     has_surplus: bool,
     search: Option<Box<Search>>,
     cold: Option<Box<ColdState>>,
-    history: Option<Box<History>>,
+    periods: Option<Box<Periods>>,
 }
 
 /// State that few keys need.
@@ -109,14 +107,6 @@ struct ColdState {
     stored: Option<Meter>,
     /// At a node without peers, the tokens refunded since the entry was made. Other nodes have them in their slots.
     refunded: u64,
-}
-
-/// An increase of one of this node's slots.
-#[derive(Clone, Copy, Debug)]
-struct Pending {
-    part: u64,
-    counted: Counted,
-    is_restored: bool,
 }
 
 /// The tokens left under a key.

@@ -1,12 +1,11 @@
 //! Brings an entry up to date when it is touched: with the steps of recounts, and with the wall clock.
 
-use std::sync::Arc;
-
 use super::level::Use;
 use super::{Entry, Flag};
 use crate::algorithm::Meter;
 use crate::amount::Amount;
 use crate::limit::Rule;
+use crate::metering::Numbered;
 use crate::slice::share::Share;
 use crate::slice::{Change, Step, Steps};
 use crate::time::Now;
@@ -78,8 +77,7 @@ impl Entry {
             self.move_back(now);
             self.restore(level, now);
             // the wrong clock has ended this period
-            let running = self.running_period();
-            self.edit_ended(|all| all.retain(|ended| ended.period() != running));
+            self.edit_periods(|periods, running| periods.resume(running.period()));
             self.set(Flag::MovedBack, false);
             self.forget_stored();
             self.share_window();
@@ -113,7 +111,9 @@ impl Entry {
         let due: Vec<_> = self.slots().iter().filter(|slot| has_begun(slot.part)).copied().collect();
         for slot in due {
             if slot.part < present {
-                self.count_ended((&Arc::clone(&self.rule), slot.part), slot, None);
+                self.edit_periods(|periods, running| {
+                    periods.count(running, Numbered { part: slot.part, ..running }, slot, None);
+                });
             }
             let amount = if slot.is_restored { self.beyond_base(&slot, now) } else { slot.counted.net() };
             self.take(Use { part: slot.part, amount, floor: None }, super::Timing::Open, now);

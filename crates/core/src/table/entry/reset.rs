@@ -110,8 +110,8 @@ impl Entry {
     /// `of`. 0 if it has cancelled none. A reset of a metered key only concerns the period in which it was made.
     pub fn cancelled_until(&self, of: &Arc<Rule>, part: u64) -> u64 {
         let last = self.last_reset();
-        let period = (self.rule.is_metered() && of.has_periods()).then(|| self.moved(of.period(part)));
-        let is_spared = period.is_some_and(|period| !(self.began(period)..period.ends).contains(&last.made()));
+        let period = (self.rule.is_metered() && of.has_periods()).then(|| self.periods().moved(of.period(part)));
+        let is_spared = period.is_some_and(|period| !self.periods().has_counted_at(period, last.made()));
         if is_spared { 0 } else { Nanos::from_millis(last.mark).0 }
     }
 
@@ -135,19 +135,17 @@ impl Entry {
 
     /// Fills the key as of the wall-clock time `made`. A metered key loses only the usage of the period at that time.
     fn fill_period_at(&mut self, made: u64, now: Now) {
-        let running = self.running_period();
+        let running = self.running().period();
         if !self.rule.is_metered() {
             self.fill(now);
         } else if (running.ends..running.ends.saturating_add(CLOCK_TOLERANCE.0)).contains(&made) {
             // this node's clock is behind, and the period of the reset has yet to begin
             let part = self.part();
             self.shared.iter_mut().for_each(|shared| shared.counter.retain(|slot| slot.part <= part));
-        } else if made >= self.began(running).min(now.wall) {
+        } else if made >= self.periods().began(running).min(now.wall) {
             self.fill(now);
-        } else if let Some(position) =
-            self.ended().iter().position(|ended| (self.began(ended.period())..ended.period().ends).contains(&made))
-        {
-            self.ended_mut()[position].clear();
+        } else {
+            self.edit_periods(|periods, _| periods.reset(made));
         }
     }
 

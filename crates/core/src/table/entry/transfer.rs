@@ -7,11 +7,11 @@ use crdts::CvRDT as _;
 
 use super::level::Use;
 use super::reset::Reset;
-use super::{Entry, Flag, Pending, Timing};
+use super::{Entry, Flag, Timing};
 use crate::algorithm::Meter;
 use crate::algorithm::usage::Reading;
 use crate::amount::Amount;
-use crate::counts::{Count, Counted, Slot};
+use crate::counts::{Count, Counted, Pending, Slot};
 use crate::limit::Rule;
 use crate::time::{Nanos, Now};
 use crate::wire::{Copied, LastReset};
@@ -72,11 +72,6 @@ impl Entry {
         if let Some(shared) = &mut self.shared {
             shared.counter.retain(|_| false);
         }
-    }
-
-    /// Like [`Self::fold_all`], for the ended periods.
-    pub fn fold_ended(&mut self) {
-        self.retain_ended_slots(|_, _| false);
     }
 
     /// The usage that is in no slot: the number of each part with such usage, and its tokens.

@@ -1,12 +1,18 @@
-//! The types in which a node lists and changes metered usage. [`crate::node::Metering`] has the calls.
+//! Metered usage: the periods of a key, and the types in which a node lists and changes them. [`crate::node::Metering`] has
+//! the calls.
 //!
 //! A configured limit is *metered* if it keeps ended periods, see [`crate::limit::RuleSpec::history`]. Every node knows the
 //! text of each metered key, and the usage of its running and its ended periods.
+
+mod ended;
+mod periods;
 
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
+pub(crate) use self::ended::Ended;
+pub(crate) use self::periods::{Numbered, Periods};
 use crate::decision::CheckError;
 use crate::limit::{CAPACITY_MAX, Period, Rule};
 

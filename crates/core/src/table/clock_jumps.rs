@@ -82,10 +82,11 @@ impl Shard {
     pub fn keep_period(&mut self, key: KeyId, rule: &Arc<Rule>, level: &Meter, (before, after): (Now, Now)) {
         let (whole, is_left) = (rule.whole(), level.is_current(rule, before) && !level.is_current(rule, after));
         let until = after.at.plus(level.wait_for(rule, whole, before, whole));
-        if !is_left || rule.is_concurrency() || until == after.at || self.periods.by_key.len() >= self.entries_max {
+        if !is_left || rule.is_concurrency() || until == after.at || self.left_periods.by_key.len() >= self.entries_max
+        {
             return;
         }
-        let periods = self.periods.by_key.entry(key).or_default();
+        let periods = self.left_periods.by_key.entry(key).or_default();
         periods.drain(..periods.len().saturating_sub(PERIODS_MAX - 1));
         let included = whole - level.level(rule, whole, after);
         periods.push(Period { rule: Arc::clone(rule), level: level.clone(), included, until });
@@ -93,18 +94,18 @@ impl Shard {
 
     /// Forgets the periods of a key, because it is reset.
     pub fn forget_periods(&mut self, key: KeyId) {
-        self.periods.by_key.remove(&key);
+        self.left_periods.by_key.remove(&key);
     }
 
     /// Keeps the periods that the clock leaves by a jump. Must be called before any entry is touched with the time
     /// `after`.
     pub fn leave_periods(&mut self, jump: Jump, before: Now, after: Now) {
-        self.periods.distrust(after.at);
+        self.left_periods.distrust(after.at);
         self.filled_at = self.filled_at.min(after.wall);
         for index in self.indices() {
             let entry = self.at(index, before);
             let (key, rule, level) = (entry.key, Arc::clone(&entry.rule), entry.level().clone());
-            for period in self.periods.by_key.get_mut(&key).into_iter().flatten() {
+            for period in self.left_periods.by_key.get_mut(&key).into_iter().flatten() {
                 period.catch_up(rule.whole() - level.level(&rule, rule.whole(), before));
                 period.included = rule.whole() - level.level(&rule, rule.whole(), after);
             }
@@ -122,10 +123,10 @@ impl Shard {
         if jump.moves_back {
             self.indices().for_each(|index| self.at(index, now).move_back(now));
         }
-        for (key, mut periods) in std::mem::take(&mut self.periods.by_key) {
+        for (key, mut periods) in std::mem::take(&mut self.left_periods.by_key) {
             let counts = |period: &Period| now.at < period.until && period.level.counts_at(&period.rule, now);
             let Some(found) = periods.iter().position(counts) else {
-                self.periods.by_key.insert(key, periods);
+                self.left_periods.by_key.insert(key, periods);
                 continue;
             };
             let mut period = periods.swap_remove(found);

@@ -1,0 +1,189 @@
+//! One ended period of a metered key.
+//!
+//! When a period ends, its usage and its slots leave the key's level for an [`Ended`]. A count that arrives late is added
+//! there. A run's slots of a period don't change once the period has ended at that run: each later count begins a new
+//! slot. So the slots can be dropped when all members have reported beyond the period's end. A run that was ended for its
+//! silence has not, so its slots stay. Without them, the counts that it brings back would be added twice.
+
+use std::sync::Arc;
+
+use crdts::{CmRDT as _, CvRDT as _};
+
+use crate::amount::Amount;
+use crate::counts::{Counted, Counter, Pending, Reporter, Slot};
+use crate::limit::{Period, Rule};
+use crate::wire::CopiedPeriod;
+
+/// A period that has ended, with its usage.
+#[derive(Clone, Debug)]
+pub struct Ended {
+    rule: Arc<Rule>,
+    part: u64,
+    used: Amount,
+    open: Option<Box<Open>>,
+}
+
+/// The counts of an ended period that peers may still need or send.
+#[derive(Clone, Debug, Default)]
+struct Open {
+    counter: Counter,
+    pending: Vec<Pending>,
+}
+
+impl Ended {
+    pub const fn new(rule: Arc<Rule>, part: u64, used: Amount) -> Self {
+        Self { rule, part, used, open: None }
+    }
+
+    /// Returns this period with slots and unreported counts, whose tokens are in its usage already.
+    pub fn with_counts(
+        mut self,
+        slots: impl IntoIterator<Item = Slot>,
+        pending: impl IntoIterator<Item = Pending>,
+    ) -> Self {
+        self.keep(slots, pending);
+        self
+    }
+
+    /// Returns the same usage and counts as the period with the number `part`.
+    pub fn renumbered(self, part: u64) -> Self {
+        Self::new(Arc::clone(&self.rule), part, self.used)
+            .with_counts(self.slots().iter().copied(), self.pending().iter().copied())
+    }
+
+    /// Returns this period with another usage.
+    pub fn with_used(self, used: Amount) -> Self {
+        Self { used, ..self }
+    }
+
+    /// The rule that the key had at the end of the period.
+    pub const fn rule(&self) -> &Arc<Rule> {
+        &self.rule
+    }
+
+    /// The number of the period under [`Self::rule`].
+    pub const fn part(&self) -> u64 {
+        self.part
+    }
+
+    pub const fn used(&self) -> Amount {
+        self.used
+    }
+
+    pub fn period(&self) -> Period {
+        self.rule.period(self.part)
+    }
+
+    pub fn slots(&self) -> &[Slot] {
+        self.open.as_ref().map_or(&[], |open| open.counter.slots())
+    }
+
+    /// This node's counts of the period that it has not reported.
+    pub fn pending(&self) -> &[Pending] {
+        self.open.as_ref().map_or(&[], |open| &open.pending)
+    }
+
+    /// Whether peers may still need or send counts of this period.
+    pub const fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Whether the period has anything to bill.
+    pub fn is_used(&self) -> bool {
+        self.used > Amount::ZERO || self.rule.extra() > 0
+    }
+
+    /// The usage that is in no slot, because it comes from a disk, from an import or from slots that were dropped.
+    pub fn base(&self) -> Amount {
+        let slots = self.slots().iter().filter(|slot| !slot.is_restored).map(|slot| slot.counted.net());
+        let own = self.pending().iter().filter(|pending| !pending.is_restored).map(|pending| pending.counted.net());
+        (self.used - slots.chain(own).sum()).max(Amount::ZERO)
+    }
+
+    /// The copy for a joining node.
+    pub fn copy(&self) -> CopiedPeriod {
+        let slots = self.slots().iter().map(|slot| Slot { changed: 0, ..*slot }).collect();
+        CopiedPeriod { part: self.part, used: self.used, slots }
+    }
+
+    pub(super) fn has_length_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.rule, &other.rule) || self.rule.period_tag() == other.rule.period_tag()
+    }
+
+    /// Replaces the rule by one with the same periods.
+    pub(super) fn set_rule(&mut self, rule: Arc<Rule>) {
+        debug_assert!(rule.period(self.part) == self.period(), "a new rule must not move an ended period");
+        self.rule = rule;
+    }
+
+    fn keep(&mut self, slots: impl IntoIterator<Item = Slot>, pending: impl IntoIterator<Item = Pending>) {
+        let part = self.part;
+        let counter: Counter = slots.into_iter().map(|slot| Slot { part, ..slot }).collect();
+        let pending: Vec<_> = pending.into_iter().map(|pending| Pending { part, ..pending }).collect();
+        if !counter.slots().is_empty() || !pending.is_empty() {
+            let open = self.open.get_or_insert_default();
+            open.counter.merge(counter);
+            open.pending.extend(pending);
+        }
+    }
+
+    /// Adds the usage of another count of the same period.
+    pub(super) fn add(&mut self, other: &Self) {
+        self.used += other.used;
+        self.keep(other.slots().iter().copied(), other.pending().iter().copied());
+        if other.rule.extra() > self.rule.extra() {
+            self.rule = self.rule.with_extra(other.rule.extra());
+        }
+    }
+
+    /// Applies another run's count. `increase` is what the count adds if its slot is unknown.
+    pub(super) fn count(&mut self, slot: Slot, increase: Option<Counted>) {
+        let known = self.open.as_ref().and_then(|open| open.counter.find(&slot)).map(|known| known.counted);
+        self.used += match known {
+            Some(_) if slot.is_restored => Amount::ZERO,
+            None if slot.is_restored => (slot.counted.net() - self.base()).max(Amount::ZERO),
+            Some(known) => slot.counted.since(known).net(),
+            None => increase.unwrap_or(slot.counted).net(),
+        };
+        self.keep([slot], []);
+    }
+
+    /// Applies a count of this node. A restored count only raises the [base](Self::base). A node that `has_peers` keeps the
+    /// count for its next report.
+    pub(super) fn count_own(&mut self, own: Pending, has_peers: bool) {
+        let amount = own.counted.net() - if own.is_restored { self.base() } else { Amount::ZERO };
+        if !own.is_restored || amount > Amount::ZERO {
+            self.used += amount;
+            self.keep([], has_peers.then_some(own));
+        }
+    }
+
+    /// Takes over a member's copy of this period. What this node has counted meanwhile is added.
+    pub(super) fn install(&mut self, copied: &CopiedPeriod) {
+        self.used = copied.used + self.pending().iter().map(|pending| pending.counted.net()).sum();
+        self.keep(copied.slots.iter().copied(), []);
+    }
+
+    /// Moves each unreported count into a new slot, and passes that slot to `send`.
+    pub(super) fn report(&mut self, reporter: &mut Reporter<'_>, mut send: impl FnMut(&Arc<Rule>, Slot)) {
+        let Some(open) = &mut self.open else { return };
+        for Pending { part, counted, is_restored } in std::mem::take(&mut open.pending) {
+            let slot = Slot { counted, report: reporter.report, ..reporter.new_slot(part, is_restored) };
+            open.counter.apply(slot);
+            send(&self.rule, slot);
+        }
+    }
+
+    /// Drops the slots for which `keep` returns false. Their counts stay in the usage.
+    pub(super) fn retain_slots(&mut self, keep: impl Fn(u64, &Slot) -> bool) {
+        let Some(open) = &mut self.open else { return };
+        let ends = self.rule.period(self.part).ends;
+        open.counter.retain(|slot| keep(ends, slot));
+        self.open.take_if(|open| open.counter.slots().is_empty() && open.pending.is_empty());
+    }
+
+    /// Forgets the usage, because the key was reset during the period.
+    pub(super) fn clear(&mut self) {
+        (self.used, self.open) = (Amount::ZERO, None);
+    }
+}
