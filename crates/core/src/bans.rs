@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::amount::Amount;
 use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
-use crate::key::KeyId;
+use crate::key::{KeyHash, KeyId};
 use crate::limit::{Accuracy, Algorithm, Ban, Limits, Origin, Rule, RuleSpec};
 use crate::pool::has_room;
 use crate::rate::Rate;
@@ -71,9 +71,9 @@ pub(crate) fn lifting(all: &Records, limit: LimitRef<'_>, key: &str, now: Now) -
     all.get(limit.ban_of(key), now).map(|_| all.make(limit.ban_of(key), Vec::new(), Some(0), now))
 }
 
-/// The key under which the refusals of `key` are counted.
-pub(crate) const fn refusals_of(key: KeyId) -> KeyId {
-    KeyId(!key.0)
+/// The id under which the refusals of `key` are counted.
+pub(crate) const fn refusals_of(key: KeyHash) -> KeyId {
+    KeyId(!key.main_count().0)
 }
 
 /// Whether a final decision counts toward a ban.
@@ -90,13 +90,13 @@ pub(crate) struct RefusalCounter {
 }
 
 impl RefusalCounter {
-    /// The counter of the key `id`, whose rule is `rule`. `None` if the rule bans no keys, or if the key is banned.
-    pub fn new(id: KeyId, rule: &Rule) -> Option<Self> {
+    /// The counter of `key`, whose rule is `rule`. `None` if the rule bans no keys, or if the key is banned.
+    pub fn new(key: KeyHash, rule: &Rule) -> Option<Self> {
         let ban = rule.spec().ban.filter(|_| rule.banned_until().is_none())?;
         let period = if rule.is_concurrency() { rule.spec().lease_ttl } else { rule.rate().period() };
         let rate = Rate::new(ban.after, period).ok()?;
         let spec = RuleSpec { accuracy: Accuracy::Gossip, ..RuleSpec::new(Algorithm::ExpiringCounter, rate) };
-        Some(Self { id: refusals_of(id), ban, rule: Arc::new(Rule::new(rule.limit(), Origin::Inline, spec).ok()?) })
+        Some(Self { id: refusals_of(key), ban, rule: Arc::new(Rule::new(rule.limit(), Origin::Inline, spec).ok()?) })
     }
 
     /// Counts a refusal in `shard`, which is that of [`refusals_of`] the key. Returns whether that is enough for a ban.

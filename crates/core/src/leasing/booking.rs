@@ -163,7 +163,7 @@ fn count_of(shard: &mut Shard, lease: &Lease, is_charge: bool, now: Now) -> (Key
     if rule.origin() == Origin::Inline || rule.has_periods() && shard.find(lease.key, now).is_some_and(has_usage) {
         return (lease.key, rule);
     }
-    let (key, of) = shard.localize(lease.key.of_count(rule.count_tag()), rule, now);
+    let (key, of) = shard.localize(lease.key.key_hash(rule.count_tag()), rule, now);
     (if is_charge { key } else { shard.count_with_usage(key, &of, part, now) }, of)
 }
 

@@ -186,7 +186,7 @@ impl Rule {
         self.plan.as_ref()
     }
 
-    /// Tells the counts of one key apart, see `KeyId::of_count`. It is 0 for the key's main count. A plan
+    /// Tells the counts of one key apart, see `KeyHash::count`. It is 0 for the key's main count. A plan
     /// that a request names has a count of its own if its windows have another period than the key's main count.
     #[inline]
     #[must_use]

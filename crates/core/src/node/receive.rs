@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::cluster::Cluster;
 use super::{Node, Outbox};
 use crate::amount::Amount;
-use crate::key::KeyId;
+use crate::key::{KeyHash, KeyId};
 use crate::limit::Rule;
 use crate::membership::{Listing, Status, Verdict};
 use crate::peers::{Gap, PeerIndex};
@@ -78,10 +78,10 @@ impl Cluster {
             Item::Run(number, id) => peers[peer].learn_run(number, replication.learn_run(&id)),
             Item::Status(listing, status) => self.take_status(limiter, peer, listing, &status, now),
             Item::Key { key, rule, about } => {
-                let (key, rule) = (KeyId::from_bytes(key), peers[peer].rule(rule)?);
+                let (key, rule) = (KeyHash::from_bytes(key), peers[peer].rule(rule)?);
                 let is_copied = matches!(about, KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Name(_));
                 if is_copied && replication.is_copying_from(peers, peer) {
-                    replication.copy_key((peers, peer), table, (key.of_count(rule.count_tag()), &rule), about, now);
+                    replication.copy_key((peers, peer), table, (key.count(rule.count_tag()), &rule), about, now);
                     return None;
                 }
                 let (key, rule) = table.localize(key, rule, now);

@@ -55,12 +55,12 @@ impl Node {
             let origin = if kind == Kind::InlineBan { Origin::Inline } else { Origin::Configured };
             let changed_at = (are_news && kind == Kind::Settings).then(|| value.changed_at(now.wall_millis()));
             let since = changed_at.map_or(now.wall, |millis| Nanos::from_millis(millis).0);
-            let id = self.table().hash(limit, origin, key);
-            let mut shard = self.table().lock(id);
+            let hash = self.table().hash(limit, origin, key);
+            let mut shard = self.table().lock(hash.main_count());
             if let Some(top_up) = (are_news && kind == Kind::TopUp).then(|| TopUp::decode(&value.content)).flatten() {
-                shard.add_for_top_up(id, (limit, key), &top_up, now);
+                shard.add_for_top_up(hash, (limit, key), &top_up, now);
             }
-            shard.renew_key(id, (limit, key), since, now, |entry| self.limiter.cover_debt(entry, now));
+            shard.renew_key(hash, (limit, key), since, now, |entry| self.limiter.cover_debt(entry, now));
         }
     }
 
@@ -77,11 +77,11 @@ impl Node {
     pub fn note_refusal(&self, check: &Check<'_>, decision: &mut Decision, now: Now) -> Option<Record> {
         let count = bans::is_refusal(decision).then(|| self.key_id(check.limit, check.key))?;
         let rule = self.table().lock(count).rule(count, check.limit, check.key, now).ok()?.into_owned();
-        let id = count.of_count(rule.count_tag());
-        let counter = RefusalCounter::new(id, &rule)?;
-        counter.count(&mut self.table().lock(refusals_of(id)), now).then_some(())?;
+        let hash = count.key_hash(rule.count_tag());
+        let counter = RefusalCounter::new(hash, &rule)?;
+        counter.count(&mut self.table().lock(refusals_of(hash)), now).then_some(())?;
         let ban = counter.ban(&self.records, check, decision, now)?;
-        let (id, stage) = (refusals_of(id), self.reset_stage());
+        let (id, stage) = (refusals_of(hash), self.reset_stage());
         bans::forget_refusals(&mut self.table().lock(id), id, stage, now);
         self.merge(vec![ban], Source::Own, now).news.pop()
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::Node;
 use super::cluster::Cluster;
 use crate::counts::Lineage;
-use crate::key::KeyId;
+use crate::key::KeyHash;
 use crate::lease::{LeaseId, REMEMBERED};
 use crate::leasing::Lease;
 use crate::limit::Rule;
@@ -175,7 +175,7 @@ impl Node {
             (0..part.rules.len().min(KEYS_MAX) as u16).map(|index| part.rule(index, &catalog)).collect();
         let rule_at = |number: u16| rules.get(usize::from(number)).and_then(Option::as_ref);
         for saved in &part.keys {
-            let key = |rule: &Rule| KeyId::from_bytes(saved.key).of_count(rule.count_tag());
+            let key = |rule: &Rule| KeyHash::from_bytes(saved.key).count(rule.count_tag());
             let restore = |rule: &Arc<Rule>| self.table().restore(key(rule), rule, saved.used, part.wall, now);
             if rule_at(saved.rule).is_some_and(restore) {
                 restored.keys += 1;
@@ -202,7 +202,7 @@ impl Node {
             // a lease that has expired during a long stop may still have to be refunded
             let kept = if record.awaits_refund() { kept.max(REMEMBERED) } else { kept };
             if let Some(rule) = rules.get(usize::from(rule)).and_then(Option::as_ref).filter(|_| kept > Nanos::ZERO) {
-                let key = KeyId::from_bytes(key).of_count(rule.count_tag());
+                let key = KeyHash::from_bytes(key).count(rule.count_tag());
                 cluster
                     .with_leases(&self.limiter, |leases, cx| leases.merge(cx, None, (key, rule), (record, kept), now));
                 restored += 1;
@@ -214,6 +214,6 @@ impl Node {
 
 /// A lease for a part in which its rule has the index `rule`.
 pub(super) fn saved_lease(lease: &Lease, rule: u16, now: Now) -> SavedLease {
-    let key = lease.key.of_count(lease.rule.count_tag()).to_bytes();
+    let key = lease.key.key_hash(lease.rule.count_tag()).to_bytes();
     SavedLease { key, rule, record: lease.record.clone(), kept: lease.until.since(now.at).0 }
 }

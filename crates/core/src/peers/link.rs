@@ -220,7 +220,7 @@ impl Link {
         if !matches!(about, KeyItem::Count(_) | KeyItem::Name(_)) {
             self.channel.flush_soon();
         }
-        let (key, rule) = (key.of_count(rule.count_tag()), self.names.name_rule(rule, &mut self.channel));
+        let (key, rule) = (key.key_hash(rule.count_tag()), self.names.name_rule(rule, &mut self.channel));
         self.channel.queue(&Item::Key { key: key.to_bytes(), rule, about });
     }
 
@@ -249,7 +249,7 @@ impl Link {
             }
             encoded.bytes.clear();
             append_item(
-                &Item::Key { key: of.0.of_count(of.1.count_tag()).to_bytes(), rule, about },
+                &Item::Key { key: of.0.key_hash(of.1.count_tag()).to_bytes(), rule, about },
                 &mut encoded.bytes,
             );
         }

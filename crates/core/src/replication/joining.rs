@@ -239,7 +239,7 @@ impl Replication {
             if previous.hash_key != table.hash_key() {
                 // only a metered key is sure to have the text from which its id in this table follows
                 let Some(text) = entry.text.as_deref().filter(|_| entry.is_billed()) else { continue };
-                entry.key = table.hash(entry.rule.limit(), entry.rule.origin(), text).of_count(entry.rule.count_tag());
+                entry.key = table.hash(entry.rule.limit(), entry.rule.origin(), text).count(entry.rule.count_tag());
             }
             if !entry.rule.is_concurrency() {
                 self.add_entry(peers, table, entry, of, now);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::{Replication, reset_stage};
 use crate::counts::{AWAY_MAX, Addition, Count, RunId, RunIndex, Slot};
-use crate::key::KeyId;
+use crate::key::{KeyHash, KeyId};
 use crate::limit::Rule;
 use crate::peers::Peers;
 use crate::table::{Cursor, Entry, Table, Timing};
@@ -45,7 +45,7 @@ impl Replication {
     /// Adds an entry of the previous table.
     pub(super) fn add_entry(&mut self, peers: &Peers, table: &Table, mut entry: Entry, of: Previous, now: Now) {
         let Previous { addition, began, is_usage_outdated } = of;
-        let (key, rule) = &table.localize(entry.key.of_count(entry.rule.count_tag()), Arc::clone(&entry.rule), now);
+        let (key, rule) = &table.localize(entry.key.key_hash(entry.rule.count_tag()), Arc::clone(&entry.rule), now);
         if is_usage_outdated && table.lock(*key).entry(*key).is_some_and(|own| own.is_billed() && own.text.is_some()) {
             return;
         }
@@ -118,7 +118,7 @@ impl Replication {
         let run = |saved: RunIndex| runs.get(saved.0 as usize).copied().flatten();
         for SavedSlots { key, rule, reset, mut counts } in keys {
             let Some(rule) = part.rule(rule, &table.catalog()) else { continue };
-            let (key, rule) = table.localize(KeyId::from_bytes(key), rule, now);
+            let (key, rule) = table.localize(KeyHash::from_bytes(key), rule, now);
             let key = table.lock(key).holder_of(key, &rule, counts.first().map_or(0, |count| count.slot.part), now);
             let is_refilled = !rule.algorithm().windowed() && Nanos(now.wall).since(Nanos(part.wall)) >= rule.window();
             counts.retain_mut(|Count { slot, reset, .. }| {
@@ -184,7 +184,7 @@ impl Replication {
                 let counts = some.iter().filter_map(numbered).collect();
                 let LastReset { mark, carrier } = entry.last_reset();
                 let reset = LastReset { mark, carrier: carrier.and_then(|(run, report)| Some((number(run)?, report))) };
-                let key = entry.key.of_count(entry.rule.count_tag()).to_bytes();
+                let key = entry.key.key_hash(entry.rule.count_tag()).to_bytes();
                 keys.push(SavedSlots { key, rule: part.number_rule(&some[0].0), reset, counts });
             }
         }

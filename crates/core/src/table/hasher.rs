@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
-use crate::key::KeyId;
+use crate::key::KeyHash;
 use crate::limit::Origin;
 
 /// Most pairs of limit name and key are at most this long, in bytes.
@@ -40,7 +40,7 @@ impl Hasher {
     }
 
     #[inline(always)]
-    pub fn hash(&self, limit: &str, origin: Origin, key: &str) -> KeyId {
+    pub fn hash(&self, limit: &str, origin: Origin, key: &str) -> KeyHash {
         let (name, key, mut hasher) = (limit.as_bytes(), key.as_bytes(), self.sip());
         // a tag and the name's length come first, so that no two pairs of limit and key have the same bytes
         let tag = u8::from(origin == Origin::Inline);
@@ -59,6 +59,6 @@ impl Hasher {
                 hasher.finish128()
             }
         };
-        KeyId(hash.as_u128())
+        KeyHash::new(hash.as_u128())
     }
 }

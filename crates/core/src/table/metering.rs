@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::{Cursor, Entry, EntryIndex, Flag, Shard, Table};
 use crate::amount::Amount;
 use crate::decision::LimitRef;
-use crate::key::KeyId;
+use crate::key::{KeyHash, KeyId};
 use crate::limit::{Origin, Rule};
 use crate::metering::{Row, TopUp};
 use crate::records::{Kind, Subject};
@@ -67,8 +67,8 @@ impl Shard {
 
     /// Whether `name` is that of the count `key`, which has the rule `of`.
     fn is_named(&self, key: KeyId, of: &Rule, name: &Name) -> bool {
-        let main = self.hasher.hash(of.limit(), Origin::Configured, &name.text);
-        of.origin() == Origin::Configured && main.of_count(of.count_tag()) == key
+        let hash = self.hasher.hash(of.limit(), Origin::Configured, &name.text);
+        of.origin() == Origin::Configured && hash.count(of.count_tag()) == key
     }
 
     /// Gives the entry at `index` the top-up that its key has, if there is one.
@@ -84,10 +84,10 @@ impl Shard {
     }
 
     /// Makes an entry for a key that has got a top-up, so that the top-up is listed even if the key uses nothing.
-    pub fn add_for_top_up(&mut self, main: KeyId, (limit, key): (&str, &str), top_up: &TopUp, now: Now) {
+    pub fn add_for_top_up(&mut self, hash: KeyHash, (limit, key): (&str, &str), top_up: &TopUp, now: Now) {
         let limit = LimitRef::Named(limit).or_plan(top_up.plan.as_deref());
         let Ok(rule) = self.catalog.rule(limit, key, now).map(Cow::into_owned) else { return };
-        let id = main.of_count(rule.count_tag());
+        let id = hash.count(rule.count_tag());
         if rule.is_metered() && rule.has_counts() && top_up.tokens > 0 && self.index_of(id).is_none() {
             self.insert(id, rule, now);
         }
@@ -190,11 +190,11 @@ impl Table {
 
     /// The rows of all counts of a key.
     pub(crate) fn rows_of(&self, limit: &str, key: &str, now: Now) -> Vec<Row> {
-        let main = self.hash(limit, Origin::Configured, key);
-        let mut shard = self.lock(main);
-        shard.renew_key(main, (limit, key), now.wall, now, |_| {});
+        let hash = self.hash(limit, Origin::Configured, key);
+        let mut shard = self.lock(hash.main_count());
+        shard.renew_key(hash, (limit, key), now.wall, now, |_| {});
         let mut rows = Vec::new();
-        for count in shard.counts_of(main, limit) {
+        for count in shard.counts_of(hash, limit) {
             rows.extend(shard.current(count, now).into_iter().flat_map(|entry| entry.rows(now)));
         }
         rows

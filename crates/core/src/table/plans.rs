@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{EntryIndex, Flag, Shard, Table};
 use crate::amount::Amount;
 use crate::decision::LimitRef;
-use crate::key::KeyId;
+use crate::key::{KeyHash, KeyId};
 use crate::limit::{Origin, Rule};
 use crate::time::{Instant, Nanos, Now};
 
@@ -15,10 +15,10 @@ const PEEK_REMEMBERED: Nanos = Nanos::from_secs(3600);
 /// How often the plans of old peeks are dropped.
 const EXPIRE_EVERY: Nanos = Nanos::from_secs(60);
 
-/// The plans that peeks have named, by the key's id. A peek changes no entry, so its plan is kept here.
+/// The plans that peeks have named, by key. A peek changes no entry, so its plan is kept here.
 #[derive(Debug, Default)]
 pub(super) struct Peeks {
-    plans: BTreeMap<KeyId, (Arc<str>, Instant)>,
+    plans: BTreeMap<KeyHash, (Arc<str>, Instant)>,
     expired: Instant,
 }
 
@@ -38,7 +38,7 @@ impl Shard {
         if self.peeks.plans.len() >= self.entries_max {
             self.peeks.plans.pop_first();
         }
-        self.peeks.plans.insert(id.of_count(rule.count_tag()), (Arc::clone(plan), now.at));
+        self.peeks.plans.insert(id.key_hash(rule.count_tag()), (Arc::clone(plan), now.at));
     }
 
     /// Notes that the entry at `index` is the one of its key's counts that has had the last check.
@@ -49,7 +49,7 @@ impl Shard {
             return;
         }
         let (id, rule) = (entry.key, Arc::clone(&entry.rule));
-        for other in self.counts_of(id.of_count(rule.count_tag()), rule.limit()).filter(|count| *count != id) {
+        for other in self.counts_of(id.key_hash(rule.count_tag()), rule.limit()).filter(|count| *count != id) {
             self.find_untouched(other).into_iter().for_each(|other| _ = other.set(Flag::Superseded, true));
         }
     }
@@ -60,16 +60,17 @@ impl Table {
     /// `counts_peeks`, the last check may be a peek at this node.
     pub(crate) fn last_plan(&self, limit: LimitRef<'_>, key: &str, counts_peeks: bool, now: Now) -> Option<Arc<str>> {
         let LimitRef::Named(name) = limit else { return None };
-        let main = self.key_id(limit, key);
-        let shard = self.lock(main);
+        let hash = self.hash(name, Origin::Configured, key);
+        let shard = self.lock(hash.main_count());
         let configured = shard.catalog.limits.find(name).filter(|limit| limit.plans().next().is_some())?;
-        let entries = shard.counts_of(main, name).chain([main.of_slots()]).filter_map(|count| shard.entry(count));
+        let entries =
+            shard.counts_of(hash, name).chain([hash.main_count().of_slots()]).filter_map(|count| shard.entry(count));
         let latest = entries.max_by_key(|entry| {
             let is_rate = !entry.rule.is_concurrency();
             (is_rate, !entry.has(Flag::Superseded), entry.missing(now) > Amount::ZERO, entry.rule.count_tag())
         });
         let is_later = |at: Instant| latest.is_none_or(|entry| entry.slice.demand.is_quiet_since(at, now.at));
-        let peeked = shard.peeks.plans.get(&main).filter(|(_, at)| counts_peeks && is_later(*at));
+        let peeked = shard.peeks.plans.get(&hash).filter(|(_, at)| counts_peeks && is_later(*at));
         let plan = peeked.map(|(plan, _)| plan).or_else(|| latest?.rule.asked_plan())?;
         configured.find_plan(plan).map(|_| Arc::clone(plan))
     }

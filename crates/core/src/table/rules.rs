@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::{Entry, EntryIndex, Flag, Shard, Urgency};
 use crate::decision::{CheckError, LimitRef};
-use crate::key::KeyId;
+use crate::key::{KeyHash, KeyId};
 use crate::limit::{Catalog, Limit, Origin, Rule};
 use crate::time::{Nanos, Now};
 
@@ -154,9 +154,11 @@ impl Shard {
         if rule.origin() == Origin::Inline || rule.is_concurrency() {
             return id;
         }
-        let main =
-            if self.catalog.has_own_counts() { self.hasher.hash(rule.limit(), Origin::Configured, key) } else { id };
-        for count in self.counts_of(main, rule.limit()) {
+        let hash = match self.catalog.has_own_counts() {
+            true => self.hasher.hash(rule.limit(), Origin::Configured, key),
+            false => id.key_hash(0),
+        };
+        for count in self.counts_of(hash, rule.limit()) {
             let Some(index) = self.index_of(count) else { continue };
             let entry = self.at(index, now);
             if entry.text.is_none() {
@@ -169,24 +171,23 @@ impl Shard {
             }
             self.renew_if_stale(index, now);
         }
-        main.of_count(rule.count_tag())
+        hash.count(rule.count_tag())
     }
 
-    /// The ids of all counts that the key with the id `main` can have under `limit`.
-    pub(super) fn counts_of(&self, main: KeyId, limit: &str) -> impl Iterator<Item = KeyId> + use<> {
+    /// The ids of all counts that the key with that `hash` can have under `limit`.
+    pub(super) fn counts_of(&self, hash: KeyHash, limit: &str) -> impl Iterator<Item = KeyId> + use<> {
         let limit = self.catalog.has_own_counts().then(|| self.catalog.limits.find(limit)).flatten();
         let tags = limit.map(Limit::count_tags).unwrap_or_default().to_vec();
-        std::iter::once(0).chain(tags).map(move |tag| main.of_count(tag))
+        std::iter::once(0).chain(tags).map(move |tag| hash.count(tag))
     }
 
-    /// This node's id for the count that a peer has under the rule `of`, and `of` with that count's tag. `main` is the
-    /// key's id.
-    pub fn localize(&self, main: KeyId, of: Arc<Rule>, now: Now) -> (KeyId, Arc<Rule>) {
-        let mut counts = self.counts_of(main, of.limit()).chain([main.of_count(of.count_tag())]);
+    /// This node's id for the count that a peer has under the rule `of`, and `of` with that count's tag.
+    pub fn localize(&self, hash: KeyHash, of: Arc<Rule>, now: Now) -> (KeyId, Arc<Rule>) {
+        let mut counts = self.counts_of(hash, of.limit()).chain([hash.count(of.count_tag())]);
         let text = counts.find_map(|count| self.entry(count)?.text.as_deref());
         let own = self.catalog.renewed(&of, text, now).filter(|own| own.has_counts());
         let tag = own.map_or(of.count_tag(), |own| own.count_tag());
-        (main.of_count(tag), if tag == of.count_tag() { of } else { Arc::new(of.with_count_tag(tag)) })
+        (hash.count(tag), if tag == of.count_tag() { of } else { Arc::new(of.with_count_tag(tag)) })
     }
 
     /// The id of the count that has the tokens which were counted in `part` under the rule `of`. That is `id`, whose rule
@@ -206,7 +207,7 @@ impl Shard {
         if !self.catalog.has_own_counts() || !of.is_metered() {
             return id;
         }
-        let mut counts = [id].into_iter().chain(self.counts_of(id.of_count(of.count_tag()), of.limit()));
+        let mut counts = [id].into_iter().chain(self.counts_of(id.key_hash(of.count_tag()), of.limit()));
         counts.find(|count| self.find(*count, now).is_some_and(|entry| is_wanted(entry))).unwrap_or(id)
     }
 
@@ -271,8 +272,8 @@ impl Shard {
         self.force_rule(index, rule, now);
         self.note_changed(index);
         // nothing tells which of the key's counts has had the last check
-        let has_other_counts =
-            rule.origin() == Origin::Configured && self.counts_of(key, rule.limit()).nth(1).is_some();
+        let has_other_counts = rule.origin() == Origin::Configured
+            && self.counts_of(key.key_hash(rule.count_tag()), rule.limit()).nth(1).is_some();
         let entry = &mut self.entries[index];
         entry.set(Flag::Superseded, has_other_counts);
         entry
@@ -309,13 +310,13 @@ impl Shard {
     /// Used tokens stay used.
     pub fn renew_key(
         &mut self,
-        main: KeyId,
+        hash: KeyHash,
         (limit, key): (&str, &str),
         since: u64,
         now: Now,
         mut visit: impl FnMut(&mut Entry),
     ) {
-        for count in self.counts_of(main, limit) {
+        for count in self.counts_of(hash, limit) {
             let Some(mut index) = self.index_of(count) else { continue };
             let entry = self.at(index, now);
             if entry.rule.origin() == Origin::Inline {
@@ -381,7 +382,7 @@ impl Shard {
     /// Merges the entry at `index`, which had the count tag `before`, into the count of its new rule.
     fn merge_into_count(&mut self, index: EntryIndex, before: u64, since: u64, now: Now) -> EntryIndex {
         let other = self.entries[index].clone();
-        let (id, rule) = (other.key.of_count(before ^ other.rule.count_tag()), other.rule.without_extra());
+        let (id, rule) = (other.key.key_hash(before).count(other.rule.count_tag()), other.rule.without_extra());
         // the shares that have moved under the old id are gone
         self.needs_recount |= other.slice.share() != self.usual_share(other.key, rule);
         self.remove_for_good(index);

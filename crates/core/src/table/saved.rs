@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::{Cursor, Entry, Flag, Shard, ShardIndex, Table};
 use crate::algorithm::usage::{self, Reading, Used};
 use crate::amount::Amount;
-use crate::key::KeyId;
+use crate::key::{KeyHash, KeyId};
 use crate::limit::Rule;
 use crate::metering::Ended;
 use crate::time::{Nanos, Now};
@@ -115,7 +115,7 @@ impl Table {
                 .ended
                 .iter()
                 .filter_map(|period| Some(Ended::new(Arc::clone(rule_of(period)?), period.part, period.used)));
-            let key = KeyId::from_bytes(saved.key).of_count(rule.count_tag());
+            let key = KeyHash::from_bytes(saved.key).count(rule.count_tag());
             self.lock(key).restore_usage(
                 (key, rule),
                 saved,
@@ -174,6 +174,6 @@ fn add(builder: &mut UsageBuilder, entry: &Entry, now: Now) {
     let running = period(&entry.rule, entry.part(), entry.rule.whole() - entry.levels(now).total);
     let newest = entry.periods().ended().iter().rev().take(PERIODS_MAX);
     let ended = newest.map(|ended| period(ended.rule(), ended.part(), ended.used())).collect();
-    let (key, reset) = (entry.key.of_count(entry.rule.count_tag()).to_bytes(), entry.last_reset().mark);
+    let (key, reset) = (entry.key.key_hash(entry.rule.count_tag()).to_bytes(), entry.last_reset().mark);
     builder.part.keys.push(SavedUsage { key, name: entry.name(), reset, running, ended });
 }

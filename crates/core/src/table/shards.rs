@@ -8,7 +8,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use super::hasher::Hasher;
 use super::{Entry, Shard, ShardIndex, Tally};
 use crate::decision::LimitRef;
-use crate::key::KeyId;
+use crate::key::{KeyHash, KeyId};
 use crate::limit::{Catalog, Limits, Origin, Rule};
 use crate::time::{Instant, Now};
 use crate::view::{TopBy, TopKey};
@@ -57,25 +57,25 @@ impl Table {
     #[must_use]
     #[inline(always)]
     pub fn key_id(&self, limit: LimitRef<'_>, key: &str) -> KeyId {
-        let id = self.hash(limit.name(), limit.origin(), key);
+        let hash = self.hash(limit.name(), limit.origin(), key);
         match limit {
             LimitRef::Plan(name, plan) if self.has_own_counts.load(Relaxed) => {
-                id.of_count(self.catalog().count_tag(name, plan, key))
+                hash.count(self.catalog().count_tag(name, plan, key))
             }
-            _ => id,
+            _ => hash.main_count(),
         }
     }
 
     /// See [`Shard::localize`].
-    pub(crate) fn localize(&self, main: KeyId, of: Arc<Rule>, now: Now) -> (KeyId, Arc<Rule>) {
+    pub(crate) fn localize(&self, hash: KeyHash, of: Arc<Rule>, now: Now) -> (KeyId, Arc<Rule>) {
         let may_differ =
             of.origin() == Origin::Configured && (self.has_own_counts.load(Relaxed) || of.count_tag() != 0);
-        if may_differ { self.lock(main).localize(main, of, now) } else { (main, of) }
+        if may_differ { self.lock(hash.main_count()).localize(hash, of, now) } else { (hash.main_count(), of) }
     }
 
-    /// The id of a key's main count, whatever plan a request names.
+    /// The hash of a key, whatever plan a request names.
     #[inline(always)]
-    pub(crate) fn hash(&self, limit: &str, origin: Origin, key: &str) -> KeyId {
+    pub(crate) fn hash(&self, limit: &str, origin: Origin, key: &str) -> KeyHash {
         self.hasher.hash(limit, origin, key)
     }
 

@@ -187,7 +187,7 @@ mod tests {
         let limit = Limit::new("api", spec, &[]).expect("a limit");
         let (rule, table) =
             (Arc::clone(limit.rule()), Table::new(Limits::new([limit]).expect("limits"), [1; 16], 99, 1, true));
-        let id = table.hash("api", Origin::Configured, "k");
+        let id = table.hash("api", Origin::Configured, "k").main_count();
         let (mut shard, name) = (table.lock(id), Name { text: "k".into(), named_at: 0, moves: Vec::new() });
         shard.take_name(id, &rule, &name, Now::at(Nanos::ZERO));
         visits(&mut shard, 1);

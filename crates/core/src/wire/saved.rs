@@ -171,7 +171,7 @@ impl PartBuilder {
     }
 
     pub fn add_key(&mut self, key: KeyId, rule: &Arc<Rule>, used: Used) {
-        let (key, rule) = (key.of_count(rule.count_tag()), self.number_rule(rule));
+        let (key, rule) = (key.key_hash(rule.count_tag()), self.number_rule(rule));
         self.part.keys.push(SavedKey { key: key.to_bytes(), rule, used, counts: Vec::new(), unheard: 0 });
     }
 
