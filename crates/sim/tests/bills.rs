@@ -36,10 +36,9 @@ const fn known(
     KnownFault { actions, most_faults, seed, says, what }
 }
 
-const KNOWN_FAULTS: [KnownFault; 8] = [
+const KNOWN_FAULTS: [KnownFault; 7] = [
     known("'upgrade', 'downgrade'", 0, 9, "in a shorter period", "settings move the usage into a shorter period"),
     known("'mistake'", 0, 9, "in no row", "a limit that is not metered for a moment lists no running period"),
-    known("'billing-day'", 0, 8, "in no row", "a short period after a new billing day pushes the last one out"),
     known(
         "'check'",
         5,

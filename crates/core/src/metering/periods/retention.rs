@@ -14,16 +14,11 @@ impl Periods {
         if is_moved_back && self.has_ended(period) || !ended.is_used() && !ended.is_open() {
             return;
         }
-        // with the new period, that is one more than the limit keeps, because the clock may have jumped and may come back
-        let most = self.ended.iter().map(|known| known.rule().history()).fold(ended.rule().history(), u8::max);
         self.edit_ended(|all| {
             // only a wrong clock can have ended this period or a later one
             all.retain(|known| is_moved_back || known.period() != period && known.period().ends <= now.wall);
-            let mut left = all.iter().filter(|known| known.has_length_of(&ended)).count();
-            all.retain(|known| {
-                left -= usize::from(known.has_length_of(&ended));
-                !known.has_length_of(&ended) || left < usize::from(most)
-            });
+            // `prune` drops nothing while the clock may be wrong, but the time of this period has really come
+            all.retain(|known| is_moved_back || period.starts < expiry(ended.numbered(), known));
             all.push(ended);
         });
     }
@@ -64,34 +59,32 @@ impl Periods {
     /// The ended periods that the key's limit keeps and that have something to bill, the newest first.
     fn kept(&self, running: Numbered<'_>, now: Now) -> impl Iterator<Item = &Ended> {
         self.ended.iter().rev().filter(move |ended| {
-            ended.is_used()
-                && ended.period().ends <= now.wall
-                && self.newer_than(ended, now) < history_of(running, ended)
-                && !self.is_old(running, ended, now)
+            ended.is_used() && ended.period().ends <= now.wall && !self.is_old(running, ended, now)
         })
     }
 
-    /// How many periods of the same length have ended after `ended`. So days don't push a month out after a change of plan.
-    fn newer_than(&self, ended: &Ended, now: Now) -> u64 {
-        let ends = ended.period().ends;
-        let later = self.ended.iter().rev().take_while(|other| other.period().ends > ends);
-        later.filter(|other| other.period().ends <= now.wall && other.is_used() && other.has_length_of(ended)).count()
-            as u64
-    }
-
-    /// When so many later periods will have ended that `ended` is no longer kept.
+    /// When `ended` is dropped. The last period before the running one stays for as long as that runs.
     fn kept_until(&self, running: Numbered<'_>, ended: &Ended) -> u64 {
-        let until = ended.rule().part_start(ended.part().saturating_add(1 + history_of(running, ended)));
-        if self.is_previous(running, ended) { until.max(running.period().ends) } else { until }
+        let until = expiry(running, ended);
+        if self.is_last(running, ended) { until.max(running.period().ends) } else { until }
     }
 
     fn is_old(&self, running: Numbered<'_>, ended: &Ended, now: Now) -> bool {
         self.kept_until(running, ended) <= now.wall
     }
 
+    /// Whether `ended` overlaps the period before the running one, or is the [last](Self::is_last) before it.
+    fn is_previous(&self, running: Numbered<'_>, ended: &Ended) -> bool {
+        let overlaps = |part| {
+            let (before, own) = (running.rule.period(part), ended.period());
+            own.starts < before.ends && before.starts < own.ends
+        };
+        running.rule.has_periods() && running.part.checked_sub(1).is_some_and(overlaps) || self.is_last(running, ended)
+    }
+
     /// Whether no other period lies between `ended` and the running one. A key whose counts were merged has one such period
     /// of each length.
-    fn is_previous(&self, running: Numbered<'_>, ended: &Ended) -> bool {
+    fn is_last(&self, running: Numbered<'_>, ended: &Ended) -> bool {
         let (current, ends) = (running.period(), ended.period().ends);
         let is_between = |other: &Ended| {
             (ends.saturating_add(1)..current.ends).contains(&other.period().ends) && other.has_length_of(ended)
@@ -100,7 +93,9 @@ impl Periods {
     }
 }
 
-/// How many periods are kept. A limit that keeps fewer than before does not erase those that have ended.
-fn history_of(running: Numbered<'_>, ended: &Ended) -> u64 {
-    running.rule.history().max(ended.rule().history()).into()
+/// When as many periods of its own length have passed after `ended` as the limit keeps. A limit that keeps fewer than
+/// before does not erase those that have ended.
+fn expiry(running: Numbered<'_>, ended: &Ended) -> u64 {
+    let history = running.rule.history().max(ended.rule().history());
+    ended.rule().part_start(ended.part().saturating_add(1 + u64::from(history)))
 }

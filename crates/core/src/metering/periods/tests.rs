@@ -1,6 +1,6 @@
 use super::*;
 use crate::counts::{RunIndex, Runs};
-use crate::limit::{Algorithm, Origin, RuleSpec};
+use crate::limit::{Algorithm, Anchor, Origin, RuleSpec};
 use crate::metering::Age;
 use crate::time::{Instant, Nanos, Now};
 
@@ -69,6 +69,22 @@ fn short_periods_push_no_long_one_out() {
         listed(&periods, &short, 110),
         [(109, 1, Age::Previous), (108, 1, Age::Earlier), (0, 900, Age::Earlier)]
     );
+}
+
+#[test]
+fn a_period_that_a_new_billing_day_cuts_short_pushes_no_other_out() {
+    let monthly = |day: u64| {
+        let anchor = Anchor { starts: format!("1970-01-{day:02}").parse().expect("a date"), ..Anchor::default() };
+        let spec =
+            RuleSpec { anchor, ..RuleSpec::new(Algorithm::CalendarWindow, "1000/month".parse().expect("a rate")) };
+        Arc::new(Rule::new("api", Origin::Configured, spec).expect("a rule"))
+    };
+    let (old, new, day) = (monthly(1), monthly(3), 86_400);
+    let mut periods = having_used(&old, &[(period_at(&old, 40 * day).part, 900)]);
+    // on March 2, the billing day becomes the 3rd
+    periods.end(Ended::new(Arc::clone(&new), period_at(&new, 60 * day).part, Amount::TOKEN), false, at(61 * day));
+    assert_eq!(listed(&periods, &new, 89 * day), [(33 * day, 1, Age::Previous), (31 * day, 900, Age::Previous)]);
+    assert_eq!(listed(&periods, &new, 90 * day), [(33 * day, 1, Age::Previous)]);
 }
 
 #[test]
