@@ -17,8 +17,16 @@ impl Periods {
         self.edit_ended(|all| {
             // only a wrong clock can have ended this period or a later one
             all.retain(|known| is_moved_back || known.period() != period && known.period().ends <= now.wall);
-            // `prune` drops nothing while the clock may be wrong, but the time of this period has really come
-            all.retain(|known| is_moved_back || period.starts < expiry(ended.numbered(), known));
+            // `prune` drops nothing while the clock may be wrong. This period may then be one that only the wrong clock has
+            // seen, so it replaces at most one old period.
+            let alike = || all.iter().enumerate().filter(|(_, known)| known.has_length_of(&ended));
+            let oldest = alike().next().filter(|(_, oldest)| {
+                alike().count() as u64 > history_of(ended.numbered(), oldest)
+                    && expiry(ended.numbered(), oldest) <= period.starts
+            });
+            if let Some((position, _)) = oldest {
+                all.remove(position);
+            }
             all.push(ended);
         });
     }
@@ -93,9 +101,13 @@ impl Periods {
     }
 }
 
-/// When as many periods of its own length have passed after `ended` as the limit keeps. A limit that keeps fewer than
-/// before does not erase those that have ended.
+/// For how many periods of its own length `ended` is kept. A limit that keeps fewer than before does not erase those that
+/// have ended.
+fn history_of(running: Numbered<'_>, ended: &Ended) -> u64 {
+    running.rule.history().max(ended.rule().history()).into()
+}
+
+/// When that many periods have passed after `ended`.
 fn expiry(running: Numbered<'_>, ended: &Ended) -> u64 {
-    let history = running.rule.history().max(ended.rule().history());
-    ended.rule().part_start(ended.part().saturating_add(1 + u64::from(history)))
+    ended.rule().part_start(ended.part().saturating_add(1 + history_of(running, ended)))
 }
