@@ -1,5 +1,7 @@
 //! `promise`: no limit is exceeded by more than its accuracy allows.
 
+use std::collections::VecDeque;
+
 use spillgate_core::limit::Rule;
 use spillgate_core::time::Nanos;
 
@@ -31,10 +33,31 @@ pub(super) struct Promise<'s> {
     /// Whether the strategy promises anything. Gossip does not.
     promises: bool,
     faster: f64,
-    excess: ByKey<Excess>,
+    grants: ByKey<Grants>,
     tally: Tally,
     /// The worst excess beyond all that is allowed without evictions, in capacities.
     worst: Option<(f64, Finding)>,
+}
+
+/// What all nodes have granted under one key.
+#[derive(Clone, Debug)]
+struct Grants {
+    excess: Excess,
+    /// For a bucket, the excess of the grants before the cluster was last calm, and the time and the cost of each later one.
+    settled: Excess,
+    recent: VecDeque<(Nanos, u64)>,
+}
+
+impl Grants {
+    const NONE: Self = Self { excess: Excess::EMPTY, settled: Excess::EMPTY, recent: VecDeque::new() };
+
+    /// Adds the grants before `calm` to the settled ones.
+    fn settle(&mut self, rule: &Rule, calm: Nanos, faster: f64) {
+        while let Some((at, cost)) = self.recent.front().copied().filter(|(at, _)| *at < calm) {
+            self.settled.admit_faster(rule, at, cost, faster);
+            self.recent.pop_front();
+        }
+    }
 }
 
 impl<'s> Promise<'s> {
@@ -44,7 +67,7 @@ impl<'s> Promise<'s> {
             strict: strategy == "strict",
             promises: strategy != "gossip",
             faster: fastest(scenario),
-            excess: ByKey::new(scenario),
+            grants: ByKey::new(scenario),
             tally: Tally::new(scenario, "a limit holds", Unit::Percent),
             worst: None,
         }
@@ -59,8 +82,12 @@ impl<'s> Promise<'s> {
         if !self.tally.judges(*at, self.promises, percent(allowed, rule.capacity()) + 100.0 * (further + ROUNDING)) {
             return;
         }
-        let excess = self.excess.at(request.limit, request.key, &Excess::EMPTY);
-        let over = excess.admit_faster(rule, *at, request.cost, self.faster + further);
+        let grants = self.grants.at(request.limit, request.key, &Grants::NONE);
+        if !rule.algorithm().windowed() {
+            grants.settle(rule, self.state.calm(), self.faster + further);
+            grants.recent.push_back((*at, request.cost));
+        }
+        let over = grants.excess.admit_faster(rule, *at, request.cost, self.faster + further);
         let over = (over - further * rule.capacity() as f64).max(0.0);
         let beyond = (over - allowed) / rule.capacity() as f64 - ROUNDING;
         if beyond > self.worst.as_ref().map_or(0.0, |(worst, _)| *worst) {
@@ -70,10 +97,19 @@ impl<'s> Promise<'s> {
         }
     }
 
-    /// Gives each bucket the refill of that time once more.
-    fn refill(&mut self, time: Nanos) {
-        for (limit, key, excess) in self.excess.iter_mut() {
-            excess.refill(self.state.scenario.rule(limit, key), time);
+    /// Counts the grants of each bucket since the fault began anew, with the refill of all sides. There were `before` sides.
+    fn split(&mut self, before: usize) {
+        let faster = |sides: usize| self.faster + (sides - 1) as f64;
+        for (limit, key, grants) in self.grants.iter_mut() {
+            let rule = self.state.scenario.rule(limit, key);
+            if !rule.algorithm().windowed() {
+                grants.settle(rule, self.state.calm(), faster(before));
+                grants.excess = grants.settled.clone();
+                grants.excess.admit_faster(rule, self.state.calm(), 0, faster(before));
+                for (at, cost) in &grants.recent {
+                    grants.excess.admit_faster(rule, *at, *cost, faster(self.state.most_sides()));
+                }
+            }
         }
     }
 
@@ -93,10 +129,8 @@ impl Checker for Promise<'_> {
     fn observe(&mut self, seen: &Observation<'_>) {
         let before = self.state.most_sides();
         self.state.note(seen);
-        if let Observation::Sides { at, .. } = *seen
-            && self.state.most_sides() > before
-        {
-            self.refill(self.state.troubled_for(at).times((self.state.most_sides() - before) as u64));
+        if self.state.most_sides() > before {
+            self.split(before);
         }
         if let Observation::Decided(decided) | Observation::Probed(decided) = seen
             && decided.verdict.allowed

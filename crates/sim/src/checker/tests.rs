@@ -92,12 +92,13 @@ fn nodes_that_are_apart_have_one_limit_for_each_side_and_need_a_reason() {
 fn each_side_has_had_the_refill_of_a_bucket_since_the_fault_began() {
     let scenario = scenario(&format!("{PLAIN}[nodes]\nforget_after = '5s'\n"));
     let cut = Observation::Links { at: Nanos::ZERO, label: "partition", over: false };
-    let found = |tokens| {
-        let (before, after) = (granted(8000, 100), granted(8000, tokens));
+    let found = |emptied_ms, tokens| {
+        let (before, after) = (granted(emptied_ms, 100), granted(8000, tokens));
         let seen = [cut, Observation::Decided(&before), sides(8000, 1), Observation::Decided(&after)];
         names(&find(&scenario, "strict", &seen))
     };
-    assert_eq!((found(180), found(181)), (vec![], vec!["promise"]));
+    assert_eq!((found(4000, 180), found(4000, 181)), (vec![], vec!["promise"]));
+    assert_eq!((found(8000, 100), found(8000, 101)), (vec![], vec!["promise"]), "a full bucket gains nothing");
 }
 
 #[test]

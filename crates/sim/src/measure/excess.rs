@@ -62,13 +62,6 @@ impl Excess {
         rule.capacity() as f64 - self.used
     }
 
-    /// Adds the refill of that `time` to a bucket. A window stays as it is.
-    pub(crate) fn refill(&mut self, rule: &Rule, time: Nanos) {
-        if !rule.algorithm().windowed() {
-            self.used = (self.used - rule.rate().per_second() * time.as_secs_f64()).max(0.0);
-        }
-    }
-
     /// The most by which the limit was ever exceeded, in tokens.
     #[must_use]
     pub const fn worst(&self) -> f64 {
