@@ -82,7 +82,12 @@ fn random_requests_in_a_healthy_cluster_are_each_in_one_row() {
     spillgate_seeds::run(30..40, |seed| assert_eq!(violations(&run_swarm(REQUESTS, 0, &[seed])), [""; 0]));
 }
 
-/// Once a fault is fixed, its actions and faults belong in the random test.
+#[test]
+fn a_new_billing_day_in_a_healthy_cluster_loses_no_token() {
+    assert_eq!(violations(&run_swarm("'billing-day'", 0, &Vec::from_iter(0..30))), [""; 0]);
+}
+
+/// Once a fault is fixed, its actions and faults belong in a test that passes.
 #[test]
 fn the_known_faults_are_found() {
     for KnownFault { actions, most_faults, seed, says, what } in KNOWN_FAULTS {

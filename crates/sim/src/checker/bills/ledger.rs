@@ -32,11 +32,13 @@ pub(super) struct Grant {
     pub listed_in: BTreeMap<Endpoint, (u64, u64)>,
     /// The earliest wall-clock time at which a row is dropped that has had it. `None` until a node has listed it.
     pub kept_until: Option<u64>,
+    /// The length of the shortest period in which a node has listed it.
+    pub shortest: Option<u64>,
 }
 
 impl Grant {
     pub const fn new(granted: Posting) -> Self {
-        Self { granted, refunded: None, listed_in: BTreeMap::new(), kept_until: None }
+        Self { granted, refunded: None, listed_in: BTreeMap::new(), kept_until: None, shortest: None }
     }
 
     pub fn postings(&self) -> impl Iterator<Item = &Posting> {

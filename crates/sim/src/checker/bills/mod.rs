@@ -132,6 +132,7 @@ impl<'s> Bills<'s> {
         let kept_until = self.kept_until(row);
         let grant = self.grants.get_mut(&id).expect("the customer has had it");
         grant.kept_until = Some(grant.kept_until.map_or(kept_until, |until| until.min(kept_until)));
+        grant.shortest = Some(grant.shortest.unwrap_or(u64::MAX).min(row.ends - row.starts));
         let before = grant.listed_in.insert(list.node, (row.starts, row.ends));
         if grant.refunded.as_ref().is_some_and(|refund| self.knowledge.must_have(refund, list)) {
             return Err("although it was refunded".to_owned());
@@ -155,8 +156,9 @@ impl<'s> Bills<'s> {
     /// Whether the node of `list` must have the grant in some row. Each call is a case of the rule that no token is lost.
     fn is_due(&mut self, list: List<'_>, id: GrantId) -> bool {
         let grant = &self.grants[&id];
-        // no row can be dropped sooner than one of the limit's period that has ended at the grant
-        let soonest = grant.granted.wall + u64::from(self.billing.history) * Nanos::from_secs(self.billing.period).0;
+        // a change may move the grant into a period that ends at once, but never into a shorter one
+        let length = grant.shortest.unwrap_or(Nanos::from_secs(self.billing.period).0);
+        let soonest = grant.granted.wall + u64::from(self.billing.history) * length;
         let may_have_moved = self.knowledge.may_have_moved(grant.granted.at);
         let kept_until = grant.kept_until.filter(|_| !may_have_moved).unwrap_or(soonest);
         if grant.refunded.is_some() || kept_until <= self.latest_wall + CLOCKS_DIFFER {

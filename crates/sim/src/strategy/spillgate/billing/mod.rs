@@ -68,7 +68,7 @@ impl Spillgate {
         else {
             return;
         };
-        let after = Nanos(1000 + world.random().below(2 * billing.every.0));
+        let after = Nanos(1000 + world.random().below(billing.every.min(scenario.duration).times(2).0));
         world.timer(world.store(), after, ACT);
         let node = world.random().below(scenario.nodes.all.len() as u64) as usize;
         let state = &world.stage().cluster.nodes[node];
