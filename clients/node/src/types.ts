@@ -97,7 +97,7 @@ export interface UsageRow {
 
 /** Which rows `listUsage` returns. */
 export interface UsageQuery {
-  /** `current` by default. `previous` is each key's last ended period. */
+  /** `current` by default. `previous` has the rows that overlap each key's previous period. */
   period?: 'current' | 'previous' | 'all';
   /** Only keys that have used at least this much of their capacity, like 80. */
   min_percent?: number;

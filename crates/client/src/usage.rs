@@ -48,7 +48,7 @@ pub struct UsagePage {
 pub enum Periods {
     /// Each key's running period.
     Current,
-    /// Each key's last ended period.
+    /// The rows that overlap each key's previous period.
     Previous,
     /// All that are kept.
     All,

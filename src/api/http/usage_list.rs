@@ -26,8 +26,8 @@ const PERIODS: [&str; 3] = ["current", "previous", "all"];
 const ORDERS: [&str; 3] = ["key", "used", "percent"];
 
 schemas::members! {
-    /// Which periods to list. `previous` is each key's last ended period. The default is `current`, or `all` with
-    /// `ended_after` or `ended_before`.
+    /// Which periods to list. `previous` has the rows that overlap each key's previous period. The default is
+    /// `current`, or `all` with `ended_after` or `ended_before`.
     period = schemas::word(&PERIODS);
     /// The order of the rows. `used` and `percent` begin with the highest. For each sorted page, the node reads all
     /// keys.
