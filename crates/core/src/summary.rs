@@ -4,6 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::time::{Instant, Nanos};
 
+/// The longest time for which a guest holds a request, unless `confirm_wait` is longer.
+const BORROWING_MAX: Nanos = Nanos::from_millis(200);
+
 /// The state of the cluster, as this node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterSummary {
@@ -44,9 +47,10 @@ impl ClusterSummary {
     }
 
     /// How long a request waits for peers, if its limit says `configured`. A guest has to borrow even for a key's first
-    /// request, so it waits for a few round trips, unless the limit does not wait at all.
+    /// request, so it waits for a few round trips, unless the limit does not wait at all. A peer on a very slow link does not
+    /// prolong that beyond [`BORROWING_MAX`].
     pub(crate) fn confirm_wait(self, configured: Nanos) -> Nanos {
-        let borrowing = Nanos::from_millis(3 * u64::from(self.trip_ms));
+        let borrowing = Nanos::from_millis(3 * u64::from(self.trip_ms)).min(BORROWING_MAX);
         if self.has_lender && configured > Nanos::ZERO { configured.max(borrowing) } else { configured }
     }
 

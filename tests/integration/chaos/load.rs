@@ -46,6 +46,8 @@ pub struct Seen {
     /// The longest wait for an answer, without the time for which the test paused the node or the machine did not run
     /// it.
     pub slowest: Duration,
+    /// The node that gave that answer, and the answer.
+    pub slowest_answer: String,
 }
 
 #[derive(Debug)]
@@ -186,7 +188,9 @@ impl Shared {
         };
         seen.answers += 1;
         let took = (answered - sent).saturating_sub(self.halted(node, sent, answered) + kept);
-        seen.slowest = seen.slowest.max(took);
+        if took > seen.slowest {
+            (seen.slowest, seen.slowest_answer) = (took, format!("node {node}: {}", answer.text()));
+        }
         match answer.status {
             200 if answer.json()["allowed"] == Value::Bool(true) => {
                 seen.grants.push(Grant { limit, node, sent, answered, wall: [wall_sent, wall_answered] });

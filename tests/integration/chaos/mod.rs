@@ -170,7 +170,8 @@ impl Run {
             seen.unanswered.len(),
             seen.slowest
         );
-        assert!(seen.slowest <= patience, "an answer took {:?}, at most {patience:?}; {}", seen.slowest, self.story);
+        let (slowest, answer) = (seen.slowest, &seen.slowest_answer);
+        assert!(slowest <= patience, "an answer took {slowest:?}, at most {patience:?} ({answer}); {}", self.story);
         self.slowest = self.slowest.max(seen.slowest);
     }
 

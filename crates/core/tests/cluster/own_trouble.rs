@@ -86,6 +86,21 @@ fn a_replacement_that_may_not_overdraw_waits_for_its_first_piece_and_denies_when
 }
 
 #[test]
+fn a_replacement_on_a_very_slow_link_holds_no_request_for_seconds() {
+    let mut cluster = with_replacement(quota());
+    cluster.delay = (400 * MS, 0);
+    for key in 0..20 {
+        cluster.request(3, &key.to_string(), 10, 0);
+        cluster.run(SECOND);
+    }
+    let summary = cluster.node(3).summary();
+    assert!(summary.has_lender && summary.trip_ms > 500, "{summary:?}");
+    let sent = cluster.now;
+    assert_eq!(cluster.request(3, "new", 10, 0).reason, Some(Reason::Unconfirmed));
+    assert_eq!(cluster.now - sent, 200 * MS);
+}
+
+#[test]
 fn a_replacement_without_a_lender_is_unavailable_unless_the_limit_denies_in_a_partition() {
     for (on_partition, reason) in [(OnPartition::Share, Reason::Unavailable), (OnPartition::Deny, Reason::Partition)] {
         let mut cluster = with_replacement(RuleSpec { on_partition, accuracy: Accuracy::default(), ..quota() });
