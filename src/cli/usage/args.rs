@@ -46,7 +46,7 @@ pub enum UsageCommand {
 pub struct Selection {
     /// The limit's name.
     pub limit: String,
-    /// The running period, each key's last ended one, or all that are kept [default: current; all with --ended-after or
+    /// The running period, those of the previous one, or all that are kept [default: current; all with --ended-after or
     /// --ended-before].
     #[arg(long, value_parser = ["current", "previous", "all"], ignore_case = true)]
     pub period: Option<String>,
