@@ -107,9 +107,12 @@ impl Refunds {
             if is_overdue {
                 pending.refund.uncounted = 0;
             }
-            if put_into_slice(&mut limiter.table.lock(pending.key), pending.key, &mut pending.refund, now) {
+            let is_last_round = pending.refund.hops < hops(peers) / 2;
+            let mut shard = limiter.table.lock(pending.key);
+            if put_into_slice(&mut shard, pending.key, &mut pending.refund, is_last_round, now) {
                 keys.push(pending.key);
             }
+            drop(shard);
             let PendingRefund { key, rule, refund, .. } = &pending;
             if refund.unplaced <= Amount::SLACK && refund.uncounted == 0 {
                 continue;
@@ -216,13 +219,15 @@ fn count(shard: &mut Shard, index: EntryIndex, refund: &mut Refund, most: u64, n
 }
 
 /// Puts as much of a refund into this node's slice as fits. Returns whether the slice has gained anything.
-fn put_into_slice(shard: &mut Shard, key: KeyId, refund: &mut Refund, now: Now) -> bool {
+/// `is_last_round` says whether the refund has been at this node before.
+fn put_into_slice(shard: &mut Shard, key: KeyId, refund: &mut Refund, is_last_round: bool, now: Now) -> bool {
     let Some(index) = shard.index_of(key) else { return false };
     let entry = shard.at(index, now);
     // room beyond the counted tokens comes from grants that the refund's earlier nodes did not know of
     let room = entry.slice.capacity(&entry.rule) - entry.slice.level(&entry.rule, now);
-    // at the end of the refund's way, used tokens that no slice had room for belong to a piece in transit
-    let most = if refund.hops == 0 { u64::MAX } else { (room - refund.unplaced).ceil() };
+    // Used tokens that no slice had room for in the first round belong to a piece in transit, or to a node that lacks some
+    // counts and so takes the key for full.
+    let most = if is_last_round { u64::MAX } else { (room - refund.unplaced).ceil() };
     count(shard, index, refund, most, now);
     let entry = shard.at(index, now);
     let given = entry.slice.give_back(&entry.rule, now, refund.unplaced);
