@@ -248,7 +248,10 @@ impl Limiter {
             shard.note_urgent(id);
         }
         let entry = shard.at(index, now);
-        let (granted, before) = (u64::try_from(reply.taken).unwrap_or(0), is_alone.then(|| entry.known().clone()));
+        let granted = u64::try_from(reply.taken).unwrap_or(0);
+        // the own level of a node in a cluster lacks the grants of its silent peers, so it can't stand for the store's
+        let adopted = if self.clustered { entry.stored() } else { Some(entry.known()) };
+        let adopted = adopted.filter(|_| is_alone).cloned();
         entry.open_account(&query.episode, self.silent_since(), now);
         let is_newest = entry.note_counted(query, reply, granted.cast_signed(), now.at);
         entry.follow_store(now, reply.used);
@@ -256,11 +259,13 @@ impl Limiter {
             let levels = entry.levels(now);
             shard.grant(index, granted, Amount::tokens(granted), levels, now);
         }
-        if let Some(before) = before {
+        if is_alone {
             let entry = shard.at(index, now);
             let refund = if is_reset { 0 } else { reply.taken.min(0) };
-            let meter = if is_newest { entry.meter_of(reply.used.less(refund), reply.wall, now) } else { before };
-            entry.align(meter, self.clustered, now);
+            // a newer response has included this one's grant
+            let meter =
+                if is_newest { Some(entry.meter_of(reply.used.less(refund), reply.wall, now)) } else { adopted };
+            meter.into_iter().for_each(|meter| entry.align(meter, self.clustered, now));
         }
         Ok(Some(index))
     }

@@ -1,7 +1,7 @@
 //! Tests of what a node and a central store report to each other about a key.
 
 use spillgate_core::decision::{Check, LimitRef};
-use spillgate_core::limit::{Algorithm, Limit, Limits, RuleSpec};
+use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::metering::Import;
 use spillgate_core::node::{Attempt, Node, NodeConfig};
 use spillgate_core::requests::Answer;
@@ -142,4 +142,64 @@ fn an_import_outlives_the_response_to_an_earlier_query() {
     let next = query(&node, &check, 1, now);
     assert_eq!(next.least, 68);
     assert!(matches!(next.known, StoreUsage::Window { current: 10, .. }), "{:?}", next.known);
+}
+
+/// Node 0 of two, which has granted its half of 100 tokens a second for two seconds without hearing its peer. The
+/// limit is strict, so that no overdraft adds to what the slice holds.
+fn cut_off_and_drained() -> Cluster {
+    let spec = RuleSpec {
+        burst: Some(100),
+        accuracy: Accuracy::Strict,
+        ..RuleSpec::new(Algorithm::TokenBucket, "100/s".parse().unwrap())
+    };
+    let mut cluster = Cluster::new(2, &Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap());
+    cluster.crash(1);
+    for _ in 0..4 {
+        cluster.pass(Nanos::from_millis(500));
+        assert!(cluster.call(0, |node, now, _| grants_without_store(node, now)) >= 25);
+    }
+    cluster
+}
+
+const ONE_TOKEN: Check<'_> = Check { limit: LimitRef::Named("api"), key: "k", cost: 1, priority: "normal" };
+
+fn grants_without_store(node: &Node, now: Now) -> usize {
+    (0..100).filter(|_| node.check(&ONE_TOKEN, now, Attempt::First).unwrap().allowed).count()
+}
+
+/// Applies a response that takes nothing, and says that the bucket lacks `used` tokens at the store's time `wall`.
+fn tell_usage(node: &Node, query: &StoreQuery, (used, wall): (f64, u64), is_alone: bool, now: Now) {
+    let reply = &StoreReply { used: StoreUsage::Bucket(used), wall, ..reply(query, 0, now) };
+    node.limiter().apply_check(Answer { key: "k", query, reply, is_alone }, Attempt::First, true, now).unwrap();
+}
+
+/// A node that hears no peer has a level that lacks their grants. That level must not pass for the store's.
+#[test]
+fn an_overtaken_response_is_not_replaced_by_the_level_of_the_node() {
+    cut_off_and_drained().call(0, |node, now, _| {
+        let (older, newer) = (query(node, &ONE_TOKEN, 1, now), query(node, &ONE_TOKEN, 1, now));
+        // between the two responses, the node learns that its peer asks the store too
+        tell_usage(node, &newer, (100.0, now.wall), false, now);
+        tell_usage(node, &older, (100.0, now.wall - 1000), true, now);
+        assert_eq!(grants_without_store(node, now), 0);
+    });
+}
+
+/// The store has refilled the bucket during its outage, and the peer has yet to report its grants.
+#[test]
+fn a_store_that_has_just_come_back_adds_no_tokens_to_the_slice() {
+    cut_off_and_drained().call(0, |node, now, _| {
+        tell_usage(node, &query(node, &ONE_TOKEN, 1, now), (25.0, now.wall), true, now);
+        assert_eq!(grants_without_store(node, now), 0);
+    });
+}
+
+/// The store has granted all tokens to the peer for a second, and then it fails.
+#[test]
+fn a_node_does_not_keep_the_tokens_that_the_store_has_granted_to_its_peer() {
+    let mut cluster = cut_off_and_drained();
+    cluster.pass(Nanos::SECOND);
+    cluster.call(0, |node, now, _| tell_usage(node, &query(node, &ONE_TOKEN, 1, now), (100.0, now.wall), true, now));
+    cluster.pass(Nanos::from_millis(400));
+    assert_eq!(cluster.call(0, |node, now, _| grants_without_store(node, now)), 20);
 }

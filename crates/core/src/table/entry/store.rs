@@ -293,7 +293,8 @@ impl Entry {
     ///
     /// A node with peers keeps its level, because the peers will report the same grants. If the store has granted more
     /// than its slice held, the slice goes into debt. The debt is at most what the peers' slices can hold, because
-    /// refilled tokens need no repayment.
+    /// refilled tokens need no repayment. If the store has granted less, the slice of a fast bucket keeps only its share
+    /// of the level. The peers have spent the other tokens, and this node would grant them again if the store failed.
     pub fn align(&mut self, mut meter: Meter, has_peers: bool, now: Now) {
         self.account_mut().into_iter().for_each(|account| account.is_adopted = true);
         if !has_peers {
@@ -301,22 +302,30 @@ impl Entry {
         }
         let (rule, whole) = (&self.rule, self.rule.whole());
         let (level, rest) = (meter.level(rule, whole, now), whole - self.slice.capacity(rule));
-        if rest == Amount::ZERO || self.slice.level(rule, now) < level - rest {
-            self.slice.set_level(rule, now, level - rest);
+        // after an outage, a fast bucket in the store looks refilled until the peers have reported their grants
+        let least = if self.is_fast_bucket() { (level - rest).min(Amount::ZERO) } else { level - rest };
+        let own = if rest == Amount::ZERO { level } else { self.slice.level(rule, now).max(least) };
+        if own != self.slice.level(rule, now) {
+            self.slice.set_level(rule, now, own);
         }
         meter.set_span(self.level.span().unwrap_or_default());
         self.cold_mut().stored = Some(meter);
         self.set(Flag::MoreMeters, true);
+        self.drop_spent_tokens(now);
+    }
+
+    fn is_fast_bucket(&self) -> bool {
+        let rule = &self.rule;
+        rule.is_sliced() && !rule.is_slow() && !rule.algorithm().windowed() && !rule.is_concurrency()
     }
 
     /// Lowers the slice of a fast bucket to its share of the key's level. Other rules deny a request when the level is used
     /// up, whatever the slice holds, and would lose the tokens that a peer's debt needs.
     pub fn drop_spent_tokens(&mut self, now: Now) {
-        let rule = &self.rule;
-        if rule.is_sliced() && !rule.is_slow() && !rule.algorithm().windowed() && !rule.is_concurrency() {
+        if self.is_fast_bucket() {
             let levels = self.levels(now);
             let left = self.slice_part(levels.total.max(Amount::ZERO));
-            self.slice.set_level(rule, now, levels.own.min(left));
+            self.slice.set_level(&self.rule, now, levels.own.min(left));
         }
     }
 
