@@ -197,7 +197,8 @@ fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) ->
         entry.rule.whole() - entry.levels(now).total
     });
     let refilled = if is_window { Amount::ZERO } else { rule.fill().refilled(rule.whole(), age) };
-    (missing + refilled).ceil() < refund
+    // rounded to the nearest token, because a sliver of refill must not pass for a whole token of the grant
+    missing + refilled + Amount::TOKEN.scaled(1, 2) < Amount::tokens(refund)
 }
 
 /// Refunds tokens of a lease to the entry at `index`, and returns how many.
