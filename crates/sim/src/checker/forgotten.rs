@@ -19,21 +19,32 @@ type Grant = (Nanos, Endpoint, u64);
 ///
 /// A grant is safe once its report has had time to arrive in a calm cluster (see [`ClusterState::reported_until`]). A
 /// dying node can take along only later grants: its own, and those of processes that have ended before. Only the last
-/// node with a share takes all grants along.
+/// node with a share takes all grants along. So does a node that is apart from the others, if they have all started later.
 pub(super) struct Forgotten<'s> {
     state: ClusterState<'s>,
     /// The grants under each key. Safe ones are dropped.
     recent: BTreeMap<(LimitIndex, KeyIndex), Vec<Grant>>,
     /// When each node's last process ended.
     ended: BTreeMap<Endpoint, Nanos>,
+    /// When each running process has started.
+    started: BTreeMap<Endpoint, Nanos>,
+    /// Whether some nodes were apart when each node's last process began to end.
+    was_apart: BTreeMap<Endpoint, bool>,
     tally: Tally,
     found: Option<Finding>,
 }
 
 impl<'s> Forgotten<'s> {
     pub fn new(scenario: &'s Scenario) -> Self {
-        let tally = Tally::new(scenario, "only the last grants die", Unit::Seconds);
-        Self { state: ClusterState::new(scenario), recent: BTreeMap::new(), ended: BTreeMap::new(), tally, found: None }
+        Self {
+            state: ClusterState::new(scenario),
+            recent: BTreeMap::new(),
+            ended: BTreeMap::new(),
+            started: BTreeMap::new(),
+            was_apart: BTreeMap::new(),
+            tally: Tally::new(scenario, "only the last grants die", Unit::Seconds),
+            found: None,
+        }
     }
 
     fn granted(&mut self, Decided { at, request, .. }: &Decided) {
@@ -51,7 +62,9 @@ impl<'s> Forgotten<'s> {
         let safe = self.state.reported_until(rule);
         // a survivor drops the slots of a bucket that has refilled, and then seems never to have had their counts
         let may_be_dropped = !rule.is_slow() && self.state.troubled_for(at) >= rule.window();
-        if !self.tally.judges(at, !may_be_dropped && self.state.with_share() > 0, at.since(safe).as_secs_f64()) {
+        let is_only_witness = self.was_apart.get(&node) == Some(&true) && self.started.values().all(|at| *at > safe);
+        let is_judged = !may_be_dropped && !is_only_witness && self.state.with_share() > 0;
+        if !self.tally.judges(at, is_judged, at.since(safe).as_secs_f64()) {
             return;
         }
         let recent = self.recent.get(&(limit, key)).into_iter().flatten();
@@ -71,13 +84,21 @@ impl Checker for Forgotten<'_> {
     }
 
     fn observe(&mut self, seen: &Observation<'_>) {
-        use crate::observe::Fault::{Crashed, Gone};
+        use crate::observe::Fault::{Crashed, Gone, Leaving, Up};
         self.state.note(seen);
         match *seen {
             Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {
                 self.granted(decided);
             }
-            Observation::Fault { at, fault: Crashed(node) | Gone(node) } => _ = self.ended.insert(node, at),
+            Observation::Fault { at, fault: Up(node) } => _ = self.started.insert(node, at),
+            Observation::Fault { fault: Leaving(node), .. } => _ = self.was_apart.insert(node, self.state.apart() > 0),
+            Observation::Fault { at, fault: fault @ (Crashed(node) | Gone(node)) } => {
+                if fault == Crashed(node) {
+                    self.was_apart.insert(node, self.state.apart() > 0);
+                }
+                self.started.remove(&node);
+                self.ended.insert(node, at);
+            }
             Observation::Forgotten { at, node, limit, key, tokens } => self.forgotten(at, node, (limit, key), tokens),
             _ => {}
         }
