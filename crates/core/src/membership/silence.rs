@@ -130,6 +130,8 @@ impl Membership {
 
     /// Ends this node's run and its use of the table, until [`Self::rejoin`]. The node still merges its peers' lists.
     pub fn step_out(&mut self, now: Instant) {
+        // the driver has stopped looking for other nodes, and nobody begins a cluster while a member seems to look
+        self.own.is_discovering &= self.own.table.is_none();
         (self.phase, self.slices, self.divided, self.own.table) = (Phase::Out, Slices::None, None, None);
         self.link_broken = None;
         // the node may come back with more counts
