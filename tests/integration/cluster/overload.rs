@@ -301,7 +301,7 @@ async fn a_member_that_lies_harms_no_key_but_those_it_speaks_of() {
     all_see(&daemons, "k", 60.0).await;
     let mut liar = Liar::join(&daemons).await;
     let victim = key_id(daemons[0].directory.path(), "victim");
-    liar.tell(&[Item::Rule(0, describe()), of(victim, granted(1 << 61, Amount::MAX))]);
+    liar.tell(&[Item::Rule(0, describe()), of(victim, granted(1 << 61, Amount::AMPLE))]);
     for daemon in &daemons {
         until("the lie has arrived", async || daemon.level("victim").await <= 50.0).await;
         assert_eq!(daemon.level("k").await.round(), 60.0);
