@@ -73,6 +73,7 @@ impl Cluster {
         let passed = self.last_tick.replace(now).map_or(Nanos::ZERO, |last| now.at.since(last.at));
         if passed >= pace.stale_after {
             self.peers.excuse_silence(passed);
+            self.replication.note_missed_counts(now.at);
             if limiter.is_clustered() {
                 self.leases.note_pause(now.at.plus(pace.stale_after.times(2)));
             }

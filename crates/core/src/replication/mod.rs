@@ -48,6 +48,8 @@ pub struct Replication {
     /// When the counts of slow limits were last reported, and when all counts were.
     reported_slow: Instant,
     reported_all: Instant,
+    /// Until this instant, the levels may lack counts that peers have made long ago.
+    levels_current_from: Instant,
     /// The report for which the time until all members confirm it is being measured: when it was sent, and its number.
     measured: Option<(Instant, u64)>,
     /// How long each measured report took until all members had confirmed it.
@@ -74,6 +76,7 @@ impl Replication {
             unsent: Vec::new(),
             reported_slow: Instant::START,
             reported_all: Instant::START,
+            levels_current_from: Instant::START,
             measured: None,
             converged: Vec::new(),
             finality: Finality::default(),

@@ -77,12 +77,16 @@ impl Replication {
                 peers[peer].feed_mut().stop();
             }
         }
+        if peers.live_members(now.at).count() + 1 < peers.membership().members() {
+            self.note_missed_counts(now.at);
+        }
+        let may_drop = !shard.is_closed() && urgency != Urgency::All && now.at >= self.levels_current_from;
         let (report, heard) = (self.runs.complete(self.own) + 1, peers.membership().heard_all());
         let mut reporter = Reporter { run: self.own, report, serial: &mut self.serial, heard };
-        let (mut sender, is_open) = (Sender::new(peers, &self.runs), !shard.is_closed());
+        let mut sender = Sender::new(peers, &self.runs);
         for (key, listed) in keys {
             let Some(entry) = shard.find(key, now) else { continue };
-            if is_open {
+            if may_drop {
                 entry.drop_refilled(now);
                 if (listed, urgency) == (Urgency::Regular, listed) && entry.is_barely_used(REPORT_ALL_EVERY, now) {
                     shard.postpone(key);
@@ -105,6 +109,12 @@ impl Replication {
         if sender.has_sent {
             self.runs.note(self.own, report);
         }
+    }
+
+    /// Notes that this node's levels may lack counts, because a member is silent or the process was paused. A level that
+    /// seems full then says nothing, so no grants are dropped until those counts have had time to arrive.
+    pub const fn note_missed_counts(&mut self, now: Instant) {
+        self.levels_current_from = now.plus(REPORT_ALL_EVERY.times(2));
     }
 
     /// Completes the report, if it has any counts.

@@ -103,10 +103,11 @@ fn decide_beyond_slice(
     let waited = search.waited(now.at).is_some_and(|waited| waited >= rule.spec().confirm_wait);
     // a peer that may have tokens does not respond
     let is_unanswered = waited || is_over && summary.silent > 0;
-    // A guest would have to ask its peers even for a key's first request. It overdraws instead, if tokens are left.
+    // A guest would have to ask its peers even for a key's first request. It overdraws instead. For a key that has been
+    // in use, the peers may have spent the whole overshoot before the guest came.
     let may_overdraw = match summary.has_share {
         true => is_unanswered,
-        false => levels.total.covers(amount) && summary.has_lender && !is_over,
+        false => entry.slots().is_empty() && levels.total.covers(amount) && summary.has_lender && !is_over,
     };
     if may_overdraw && levels.own - amount >= -overdraft(rule, levels, summary) {
         return Ok(need);

@@ -73,6 +73,15 @@ fn a_replacement_grants_the_first_request_of_a_key_at_once_and_then_borrows_for_
 }
 
 #[test]
+fn a_replacement_does_not_overdraw_a_key_that_its_peers_have_used() {
+    let mut cluster = with_replacement(limit(Algorithm::FixedWindow, "100/h", Accuracy::default()));
+    assert!(cluster.check(0, "used", 1).allowed);
+    cluster.run(SECOND);
+    assert_eq!(cluster.check(3, "used", 1).reason, Some(Reason::Unconfirmed));
+    assert!(cluster.request(3, "used", 1, 0).allowed);
+}
+
+#[test]
 fn a_replacement_that_may_not_overdraw_waits_for_its_first_piece_and_denies_when_its_lenders_are_empty() {
     let mut cluster = with_replacement(quota());
     let reasons: Vec<_> = (0..20).map(|_| cluster.request(3, "new", 10, 0).reason).collect();

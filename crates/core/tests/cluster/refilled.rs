@@ -64,6 +64,15 @@ fn a_full_slice_reports_its_grants_while_the_level_is_not_full() {
 }
 
 #[test]
+fn a_node_that_does_not_hear_a_member_reports_its_grants_although_its_level_seems_full() {
+    let mut cluster = cluster(3, Algorithm::TokenBucket);
+    cluster.isolate(2);
+    cluster.run(500 * MS);
+    assert!(cluster.check(0, "k", 1).allowed);
+    assert!(is_reported(&mut cluster));
+}
+
+#[test]
 fn under_gossip_every_grant_is_reported() {
     let mut cluster = Cluster::formed(3, limits(limit(Algorithm::TokenBucket, "100000/s", Accuracy::Gossip)));
     assert!(cluster.check(0, "k", 1).allowed);

@@ -60,8 +60,9 @@ impl<'s> Forgotten<'s> {
         let scenario = self.state.scenario;
         let rule = scenario.rule(limit, key);
         let safe = self.state.reported_until(rule);
-        // a survivor drops the slots of a bucket that has refilled, and then seems never to have had their counts
-        let may_be_dropped = !rule.is_slow() && self.state.troubled_for(at) >= rule.window();
+        // a survivor drops the slots of a key that it evicts or that has refilled, and then seems never to have had them
+        let has_refilled = !rule.is_slow() && self.state.troubled_for(at) >= rule.window();
+        let may_be_dropped = has_refilled || self.state.evictions() > 0;
         let is_only_witness = self.was_apart.get(&node) == Some(&true) && self.started.values().all(|at| *at > safe);
         let is_judged = !may_be_dropped && !is_only_witness && self.state.with_share() > 0;
         if !self.tally.judges(at, is_judged, at.since(safe).as_secs_f64()) {

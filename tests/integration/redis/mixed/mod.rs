@@ -177,7 +177,7 @@ impl Trial {
         self.last_request = Instant::now();
         match &outcome {
             Ok(()) => self.accounts.insert(index, account),
-            Err(wrong) => self.failures.push(format!("{account}\n    {wrong}")),
+            Err(wrong) => self.failures.push(format!("{account}\n    {wrong}{}", self.states(&account).await)),
         }
         outcome.is_ok()
     }

@@ -36,6 +36,15 @@ async fn state(daemon: &Daemon, account: &Account) -> Value {
 }
 
 impl Trial {
+    /// What each node has of the key. A seed does not repeat the timing of a failure, so its message must show this.
+    pub(super) async fn states(&self, account: &Account) -> String {
+        let mut lines = Vec::new();
+        for daemon in self.daemons.iter().filter(|_| account.limit.is_string()) {
+            lines.push(format!("\n    {} has {}", daemon.name, state(daemon, account).await));
+        }
+        lines.concat()
+    }
+
     pub(super) async fn request(&mut self, account: &mut Account, kind: Kind, node: usize) -> Outcome {
         self.await_counts(account).await?;
         let cost = match kind {
