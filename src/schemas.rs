@@ -62,6 +62,8 @@ members! {
     cost = number(0, COST_MAX);
     /// The number of tokens. The default is 1.
     optional_cost = optional_number(0, COST_MAX);
+    /// The number of tokens. The default is 1. A count takes no more than a check.
+    optional_tokens = optional_number(0, CAPACITY_MAX);
     /// The number of refusals within one period of the rate.
     refusals = number(1, COST_MAX);
     /// The tokens in a full bucket. Windows have no burst.

@@ -4,12 +4,14 @@ use std::future::pending;
 use std::sync::Arc;
 
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason};
+use spillgate_core::limit::{Limit, Origin};
 use spillgate_core::time::Nanos;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::problem::{Kind, Problem};
 use super::request::{CheckRequest, Mode};
 use super::server::cork::Eof;
+use super::server::rights::{Need, Rights};
 use super::unavailable::require_decision;
 use super::{Api, Readiness};
 use crate::driver::{BatchError, Held, worth_holding};
@@ -201,6 +203,23 @@ impl Api {
                  ask for less, or raise the limit's {setting}"
             ),
         ))
+    }
+
+    /// Whether `limit` is a configured one for which `is_such` returns true.
+    pub(super) fn configured(&self, limit: LimitRef<'_>, is_such: impl FnOnce(&Limit) -> bool) -> bool {
+        limit.origin() == Origin::Configured && self.driver.limits().find(limit.name()).is_some_and(is_such)
+    }
+
+    /// Returns an error if a caller with these `rights` must not lower the usage under `limit`.
+    pub(super) fn refuse_if_protected(&self, limit: LimitRef<'_>, rights: Rights) -> Result<(), Problem> {
+        if rights.allow(Need::Admin) || !self.configured(limit, Limit::protects_usage) {
+            return Ok(());
+        }
+        let name = limit.name();
+        let detail = format!(
+            "limit {name:?} has protect_usage, so a reset or a refund needs an access token of admin_token_file"
+        );
+        Err(Problem::new(Kind::Forbidden, detail))
     }
 
     /// Returns an error unless there is a limit of that name.

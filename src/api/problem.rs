@@ -51,6 +51,8 @@ pub enum Kind {
     InvalidValue,
     /// The cost is above what the limit can ever grant.
     NeverGranted,
+    /// Another request has had the same idempotency key.
+    IdempotencyKeyReused,
     /// The lease has ended.
     LeaseEnded,
     /// The node keeps no more leases.
@@ -99,6 +101,9 @@ impl Kind {
             }
             Self::NeverGranted => {
                 ("urn:spillgate:problem:never-granted", "Can never be granted", StatusCode::UNPROCESSABLE_ENTITY)
+            }
+            Self::IdempotencyKeyReused => {
+                ("urn:spillgate:problem:key-reused", "Key reused", StatusCode::UNPROCESSABLE_ENTITY)
             }
             Self::LeaseEnded => ("urn:spillgate:problem:lease-ended", "Lease ended", StatusCode::GONE),
             Self::TooManyLeases => {

@@ -156,14 +156,14 @@ pub fn batch(body: &[u8]) -> Result<Batch<'_>, Problem> {
     Ok(Batch { checks, mode })
 }
 
-/// Reads the body of `POST /v1/charge`, `/v1/count` or `/v1/refund`.
+/// Reads the body of `POST /v1/charge`, `/v1/count` or `/v1/refund`. Its cost may be up to `most`.
 ///
 /// # Errors
 /// A [`Problem`] that names the member and the value.
-pub fn tokens(body: &[u8]) -> Result<Target<'_>, Problem> {
+pub fn tokens(body: &[u8], most: u64) -> Result<Target<'_>, Problem> {
     let body: RefundBody<'_> = read(body, r#"{"limit":"api","key":"user:42","cost":1}"#)?;
     let limit = body.limit.limit()?.with_plan(body.plan.map(Cow::Owned))?;
-    Ok(Target { limit, key: checked_key(body.key)?, cost: cost(body.cost)? })
+    Ok(Target { limit, key: checked_key(body.key)?, cost: body.cost.map_or(Ok(1), |cost| cost.whole("cost", most))? })
 }
 
 /// Reads the body of `POST /v1/reset`.
@@ -374,7 +374,7 @@ pub struct RefundBody<'a> {
     #[serde(borrow)]
     #[schema(schema_with = schemas::key)]
     key: Cow<'a, str>,
-    #[schema(schema_with = schemas::optional_cost)]
+    #[schema(schema_with = schemas::optional_tokens)]
     cost: Option<Number>,
     /// One of the limit's plans.
     plan: Option<String>,

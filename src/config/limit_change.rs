@@ -13,13 +13,14 @@ use super::limit_json::limit_of_json;
 /// # Errors
 /// All mistakes in the limit.
 pub fn limit_of_change(change: &LimitChange) -> Result<Option<Limit>, String> {
-    let LimitChange { name, limit: Some(text), is_secret, at, .. } = change else { return Ok(None) };
+    let LimitChange { name, limit: Some(text), is_secret, protects_usage, at, .. } = change else { return Ok(None) };
     if text.len() > LIMIT_BYTES_MAX {
         let bytes = text.len();
         return Err(format!("limit {name:?} takes {bytes} bytes as JSON, at most {LIMIT_BYTES_MAX} are allowed here"));
     }
     let members: Map<String, Value> = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    Ok(Some(limit_of_json(name, &members)?.with_secret_keys(*is_secret).with_changed_at(Nanos::from_millis(*at).0)))
+    let limit = limit_of_json(name, &members)?.with_secret_keys(*is_secret).with_protected_usage(*protects_usage);
+    Ok(Some(limit.with_changed_at(Nanos::from_millis(*at).0)))
 }
 
 /// A [`LimitChange`] as versions up to 0.2.0 have stored it in `spillgate.limits`.
@@ -40,7 +41,7 @@ impl LegacyChange {
     /// All mistakes in its limit.
     pub fn into_record(self) -> Result<Record, String> {
         let Self { name, version, node, at, by, limit } = self;
-        let change = LimitChange { name, version, node, limit, at, by, is_secret: false };
+        let change = LimitChange { name, version, node, limit, at, by, ..LimitChange::default() };
         limit_of_change(&change).map(|_| change.record())
     }
 }

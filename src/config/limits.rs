@@ -76,6 +76,7 @@ fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>, warnings: &mut
     let plan_sections = section.tables("plan", "name");
     let plans: Vec<_> = plan_sections.iter().map(|s| read_plan(s, rate_of(s))).collect();
     let has_secret_keys = section.flag("secret").is_some_and(|flag| flag.value);
+    let protects_usage = section.flag("protect_usage").is_some_and(|flag| flag.value);
     let (name, spec) = (name?.value, spec?);
     // checks the limit without its overrides first, so that later errors belong to the overrides
     if let Err(error) = Rule::new(name, Origin::Configured, spec.clone()) {
@@ -91,7 +92,8 @@ fn read_limit(section: &Section<'_>, name: Option<&Placed<&str>>, warnings: &mut
     }
     let overrides: Vec<_> = overrides.into_iter().collect::<Option<_>>()?;
     // all errors have been reported above: those of single overrides, and repeated keys
-    let mut limit = Limit::new(name, spec, &overrides).ok()?.with_secret_keys(has_secret_keys);
+    let limit = Limit::new(name, spec, &overrides).ok()?;
+    let mut limit = limit.with_secret_keys(has_secret_keys).with_protected_usage(protects_usage);
     for (section, plan) in plan_sections.iter().zip(&plans) {
         if let Some(Err(error)) = plan.as_ref().map(|plan| limit.add_plan(plan)) {
             section.report(section.place(key_at_fault(&error)), &error.to_string());

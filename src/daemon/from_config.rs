@@ -93,7 +93,8 @@ pub(super) fn open_records(config: &Config, opened: &Opened, driver: &Driver) ->
 
 /// Puts the limits of the configuration and of the records in force.
 pub(super) fn live_limits(config: &Config, driver: &Driver, cluster: Option<Cluster>) -> Arc<LiveLimits> {
-    let limits = Arc::new(LiveLimits::new(driver.clone(), cluster, config.limits.clone()));
+    let limits =
+        Arc::new(LiveLimits::new(driver.clone(), cluster, config.limits.clone(), config.node.data_dir.is_some()));
     limits.mark_secret(&config.gateways.secret_limits);
     let set: Vec<String> = limits.changes().into_keys().collect();
     if !set.is_empty() {

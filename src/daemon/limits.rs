@@ -25,6 +25,8 @@ pub(super) struct LiveLimits {
 
 struct State {
     configured: Limits,
+    /// The metered limits that the log has said are lost at the next stop. `None` if the node has a data directory.
+    unsaved: Option<BTreeSet<String>>,
     /// The latest change to each limit that is set, with the limit. There is no limit if this node can't read it.
     changes: BTreeMap<String, (LimitChange, Option<Limit>)>,
 }
@@ -37,11 +39,12 @@ impl State {
 
 impl LiveLimits {
     /// Adds the limits in the records of `driver` to its limits, which must be those of `configured`.
-    pub(super) fn new(driver: Driver, cluster: Option<Cluster>, configured: Limits) -> Self {
-        let state = Mutex::new(State { configured, changes: BTreeMap::new() });
+    pub(super) fn new(driver: Driver, cluster: Option<Cluster>, configured: Limits, has_data_dir: bool) -> Self {
+        let unsaved = (!has_data_dir).then(BTreeSet::new);
+        let state = Mutex::new(State { configured, unsaved, changes: BTreeMap::new() });
         let limits = Self { orphans: OrphanWatch::new(driver.clone()), driver, cluster, state };
         limits.follow_records();
-        limits.enforce(&limits.state.lock());
+        limits.enforce(&mut limits.state.lock());
         limits
     }
 
@@ -50,7 +53,7 @@ impl LiveLimits {
     pub(super) fn configure(&self, configured: Limits) -> Vec<String> {
         let mut state = self.state.lock();
         let last = std::mem::replace(&mut state.configured, configured);
-        self.enforce(&state);
+        self.enforce(&mut state);
         let set = state.set_limits().map(|(change, _)| &change.name);
         set.filter(|name| last.find(name) != state.configured.find(name)).cloned().collect()
     }
@@ -63,11 +66,13 @@ impl LiveLimits {
         by: Option<&str>,
     ) -> Result<bool, String> {
         let mut members = members.cloned();
-        let is_secret = members.as_mut().is_some_and(take_secret);
+        let [is_secret, protects_usage] =
+            ["secret", "protect_usage"].map(|flag| members.as_mut().is_some_and(|members| take_flag(members, flag)));
         let (node, limit) = (self.driver.node(), members.map(|members| Value::Object(members).to_string()));
         let own = node.replica().node.to_string();
         let by = by.unwrap_or(&own).to_owned();
-        let change = LimitChange { name: name.to_owned(), node: own, limit, by, is_secret, ..LimitChange::default() };
+        let flags = LimitChange { is_secret, protects_usage, ..LimitChange::default() };
+        let change = LimitChange { name: name.to_owned(), node: own, limit, by, ..flags };
         limit_of_change(&change)?;
         // under the lock, so that concurrent changes get different versions
         let mut state = self.state.lock();
@@ -135,12 +140,21 @@ impl LiveLimits {
         self.state.lock().set_limits().map(|(change, _)| view(change)).collect()
     }
 
-    fn enforce(&self, state: &State) {
+    fn enforce(&self, state: &mut State) {
         let is_replaced = |name: &str| state.changes.get(name).is_some_and(|(_, limit)| limit.is_some());
         let unchanged =
             || state.configured.iter().filter(|(name, _)| !is_replaced(name)).map(|(_, limit)| limit.clone());
         let all = unchanged().chain(state.set_limits().map(|(_, limit)| limit.clone()));
         let limits = Limits::new(all).expect("the limits that are set have other names than the unchanged ones");
+        let metered = limits.iter().filter(|(_, limit)| limit.rule().is_metered());
+        for (limit, _) in
+            metered.filter(|(name, _)| state.unsaved.as_mut().is_some_and(|told| told.insert((*name).to_owned())))
+        {
+            tracing::warn!(
+                limit,
+                "the limit is metered, but this node has no data_dir: its usage is lost when all nodes stop"
+            );
+        }
         if *self.driver.limits() != limits {
             self.orphans.note_change(&limits);
             self.driver.set_limits(limits);
@@ -152,11 +166,11 @@ impl LiveLimits {
     }
 }
 
-/// Removes a valid `secret` from the members of a limit, and returns it. See [`LimitChange::is_secret`].
-fn take_secret(members: &mut Map<String, Value>) -> bool {
-    let is_secret = members.get("secret").and_then(Value::as_bool);
-    members.retain(|member, _| member != "secret" || is_secret.is_none());
-    is_secret == Some(true)
+/// Removes a valid `flag` from the members of a limit, and returns it. A [`LimitChange`] has it beside the limit's text.
+fn take_flag(members: &mut Map<String, Value>, flag: &str) -> bool {
+    let value = members.get(flag).and_then(Value::as_bool);
+    members.retain(|member, _| member != flag || value.is_none());
+    value == Some(true)
 }
 
 /// The settings of a limit, with only the number of its overrides. Their keys may be secrets.

@@ -6,6 +6,7 @@ mod clock;
 mod counts;
 mod durations;
 mod leases;
+mod once;
 mod records;
 mod room;
 mod store;
@@ -30,6 +31,7 @@ use tokio::sync::{Notify, oneshot};
 use clock::Clock;
 
 pub use durations::Durations;
+pub use once::Turn;
 pub use room::{Crowd, WAITING_MAX};
 pub use store::{CentralStore, StoreDecisions, StoreFuture};
 pub use wait::{Held, worth_holding};
@@ -85,6 +87,7 @@ struct Shared {
     transport: OnceLock<Box<dyn Transport>>,
     unsaved: records::Unsaved,
     banned: banned::BannedKeys,
+    under_way: once::UnderWay,
     tickets: AtomicU64,
     /// The key from which the ids of leases are derived.
     lease_key: RandomState,
@@ -130,6 +133,7 @@ impl Driver {
             urgent: Notify::new(),
             alarm: AtomicU64::new(u64::MAX),
             room: room::Room::default(),
+            under_way: once::UnderWay::default(),
             is_resting: AtomicBool::new(false),
             woken: Notify::new(),
             closing: AtomicBool::new(false),

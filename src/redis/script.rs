@@ -52,7 +52,7 @@ pub(super) struct Caller {
 }
 
 /// The number of arguments for each request, and of words in its reply.
-const ARGUMENTS: usize = 34;
+const ARGUMENTS: usize = 35;
 const REPLY_WORDS: usize = 7;
 
 impl Call {
@@ -170,7 +170,9 @@ pub(super) fn call<'a>(caller: &Caller, texts: impl IntoIterator<Item = &'a str>
         call.arguments.extend(rule_arguments(query));
         call.arguments.extend(request_arguments(query));
         call.arguments.extend(account_arguments(caller, query));
-        call.arguments.extend([query.merged.iter().map(|tag| format!("@{tag:x}")).collect(), main, notes]);
+        let resting = query.resting.iter().map(|period| format!("@{}-{}", period.starts / 1000, period.ends / 1000));
+        let merged = query.merged.iter().map(|tag| format!("@{tag:x}"));
+        call.arguments.extend([resting.collect(), merged.collect(), main, notes]);
     }
     call
 }

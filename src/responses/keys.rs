@@ -1,6 +1,7 @@
 //! The responses about keys: their state, their settings and their bans.
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
 
 use super::warnings::Warning;
@@ -145,6 +146,26 @@ pub struct KeySettings {
     /// Effects of the change that may not be intended. It is absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
+}
+
+impl KeySettings {
+    /// The members of these settings after a `patch`, in which `null` removes a member. A plan replaces the key's own rate,
+    /// and the other way round. The result is empty if nothing is left that could expire.
+    #[must_use]
+    pub fn patched(self, patch: Map<String, Value>) -> Map<String, Value> {
+        let Value::Object(mut members) = json!(Self { key: String::new(), ..self }) else { return patch };
+        let sets = |member: &str| patch.get(member).is_some_and(|value| !value.is_null());
+        if sets("plan") || sets("rate") || sets("concurrency") {
+            members.retain(|member, _| !["plan", "rate", "burst", "concurrency"].contains(&member.as_str()));
+        }
+        let sets_end = sets("expires_at");
+        members.extend(patch);
+        members.retain(|_, value| !value.is_null());
+        if !sets_end && members.keys().all(|member| member == "expires_at" || member == "key") {
+            members.remove("expires_at");
+        }
+        members
+    }
 }
 
 /// A page of the keys that have settings.

@@ -47,6 +47,9 @@ pub struct Limit {
     /// Whether the limit's keys are secrets. It is absent unless the limit itself sets `secret`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<bool>,
+    /// Whether resets and refunds need an administrator's access token. It is absent unless the limit sets `protect_usage`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protect_usage: Option<bool>,
     /// The longest delay that a leaky bucket asks for. `null` if the limit sets none.
     pub max_delay_ms: Option<u64>,
     /// How long a lease lasts unless it is renewed.

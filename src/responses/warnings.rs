@@ -10,7 +10,7 @@ use crate::text::printable;
 /// A warning in the response to a change. The change has been made all the same.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Warning {
-    /// `ambiguous-rate`, `expired` or `orphaned-keys`. A later version may have more.
+    /// `ambiguous-rate`, `calendar-changed`, `expired` or `orphaned-keys`. A later version may have more.
     pub r#type: String,
     /// What has happened, in words.
     pub detail: String,
@@ -35,6 +35,14 @@ impl Warning {
     /// New settings of a key have ended already.
     pub fn expired(at: &str) -> Self {
         Self::new("expired", format!("expires_at {at} has passed, so the key has no settings now"))
+    }
+
+    /// New settings of a key lack the members of its calendar that are `dropped`.
+    pub fn calendar_changed(dropped: &str) -> Self {
+        let detail = format!(
+            "the new settings lack the key's {dropped}, so its periods have moved; to keep them, give all settings or use PATCH"
+        );
+        Self::new("calendar-changed", detail)
     }
 
     /// Adds this warning to `all`, which keeps the first of each type, and counts the items.
@@ -77,7 +85,7 @@ impl fmt::Display for Orphans {
             let have = have(self.with_usage);
             return write!(
                 f,
-                "the limit {limit} is no longer metered, but {have} usage under it: the running period gets no row"
+                "the limit {limit} is no longer metered, but {have} usage under it: what is granted now gets no row"
             );
         }
         let counts = [(self.with_settings, "settings"), (self.with_usage, "metered usage")];

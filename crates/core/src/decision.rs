@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use crate::limit::{COST_MAX, Catalog, KEY_BYTES_MAX, Limit, NAME_BYTES_MAX, Origin, Rule, UnknownPlan};
+use crate::limit::{CAPACITY_MAX, COST_MAX, Catalog, KEY_BYTES_MAX, Limit, NAME_BYTES_MAX, Origin, Rule, UnknownPlan};
 use crate::records::{Kind, Subject};
 use crate::time::{Nanos, Now};
 
@@ -108,6 +108,11 @@ pub(crate) const fn validate(key: &str, cost: u64) -> Result<(), CheckError> {
     if cost > COST_MAX { Err(CheckError::Cost(cost)) } else { Ok(()) }
 }
 
+/// Like [`validate`], for a charge or a refund. These may be as large as a quota.
+pub(crate) const fn validate_change(key: &str, cost: u64) -> Result<(), CheckError> {
+    if cost > CAPACITY_MAX { Err(CheckError::Cost(cost)) } else { validate(key, 0) }
+}
+
 /// One request for tokens.
 #[derive(Clone, Copy, Debug)]
 pub struct Check<'a> {
@@ -134,7 +139,7 @@ pub enum CheckError {
     #[error("the key has {0} bytes, it must have 1 to {KEY_BYTES_MAX}")]
     KeyLength(usize),
     /// The cost is out of range.
-    #[error("cost {0} must be from 0 to {COST_MAX}")]
+    #[error("cost {0} must be from 0 to {COST_MAX}, or to {CAPACITY_MAX} in a charge or a refund")]
     Cost(u64),
     /// The limit is a concurrency limit, so only a lease can take its tokens.
     #[error(

@@ -12,6 +12,7 @@ pub const VERSION: u8 = 3;
 /// | --- | --- |
 /// | 0.2.0 | 20 |
 /// | 0.3.0 | 30 |
+/// | 0.4.0 | 31 |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Revision(pub u32);
 
@@ -21,7 +22,9 @@ impl Revision {
     /// new field at the end of its item.
     ///
     /// Code that needs an addition compares the peer's revision with the revision of that addition, never with this one.
-    pub const CURRENT: Self = Self(30);
+    pub const CURRENT: Self = Self(31);
+    /// From this revision on, a node saves the slots of its metered keys.
+    pub(crate) const SAVES_SLOTS: Self = Self(31);
     /// The oldest revision with which this node shares limits. [`Outdated`] names its release.
     const OLDEST: Self = Self(30);
 

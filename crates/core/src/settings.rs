@@ -3,9 +3,14 @@
 use std::collections::BTreeSet;
 
 use crate::decision::{CheckError, validate};
-use crate::limit::{KeySettings, Limits, SettingsError};
+use crate::limit::{KeySettings, Limits, Rule, SettingsError};
 use crate::records::{Kind, RECORDS_MAX, Record, Records, SETTINGS_MAX, Subject};
-use crate::time::Now;
+use crate::time::{Nanos, Now};
+
+/// Settings that would expire this shortly before the end of a metered period last until that end.
+const LAST_MINUTE: Nanos = Nanos::from_secs(60);
+/// In shorter periods, a minute is no rounding error.
+const ROUNDED_PERIOD_MIN: Nanos = Nanos::from_secs(3600);
 
 /// New settings for a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,7 +109,8 @@ pub fn prepare_or_remove(
         let has_settings = all.get(subject, now).is_some();
         if let Some(settings) = settings {
             new += usize::from(!has_settings);
-            records.push(all.make(subject, settings.encode(), *expires_at, now));
+            let expires_at = expires_at.map(|at| with_period(&settings.rule_for(known, key), at, now));
+            records.push(all.make(subject, settings.encode(), expires_at, now));
         } else if has_settings {
             removed += 1;
             records.push(removal(all, limit, key, now));
@@ -114,6 +120,17 @@ pub fn prepare_or_remove(
     // half of what is left is for deletions, bans and the changes of peers
     let room = SETTINGS_MAX.saturating_sub(counts.settings).min(RECORDS_MAX.saturating_sub(counts.records) / 2);
     if new > room { Err(KeysError::Full { new, room }) } else { Ok(Prepared { records, new, removed, room }) }
+}
+
+/// When settings end that were to expire at `millis`, and give the key that `rule`. In the last minute of a metered period,
+/// they expire with the period. Billing systems write 23:59:59, and the period's row must keep its plan.
+fn with_period(rule: &Rule, millis: u64, now: Now) -> u64 {
+    let at = Nanos::from_millis(millis);
+    if !rule.is_metered() || rule.window() < ROUNDED_PERIOD_MIN || at.0 <= now.wall || at == Nanos::MAX {
+        return millis;
+    }
+    let ends = Nanos(rule.period(rule.part_at(at.0)).ends);
+    if ends.since(at) <= LAST_MINUTE { ends.as_millis_ceil() } else { millis }
 }
 
 /// The record that removes the settings of a key.

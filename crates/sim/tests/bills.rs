@@ -36,20 +36,25 @@ const fn known(
     KnownFault { actions, most_faults, seed, says, what }
 }
 
-const KNOWN_FAULTS: [KnownFault; 7] = [
-    known("'upgrade', 'downgrade'", 0, 9, "in a shorter period", "settings move the usage into a shorter period"),
-    known("'mistake'", 0, 9, "in no row", "a limit that is not metered for a moment lists no running period"),
+/// The requests that name no plan.
+const PLAIN: &str = "'check', 'charge', 'refund', 'lease'";
+
+const KNOWN_FAULTS: [KnownFault; 9] = [
+    known(PLAIN, 5, 6, "in no row", "a node loses what it has counted while it joined a cluster that restarts"),
+    known(PLAIN, 5, 216, "in no row", "a node that is cut off counts in the period of its wrong clock"),
+    known(PLAIN, 5, 387, "in no row", "two nodes book the refund of a lease while several links are broken"),
     known(
-        "'check'",
+        "'charge', 'refund', 'lease'",
         5,
-        9,
+        135,
         "in no row",
-        "a node crashes while no peer hears it, and the usage on its disk is not added",
+        "a node that has a refund without its grant refunds too little",
     ),
-    known("'lease'", 5, 21, "no sum of grants", "a settlement counts twice if a node restarts beside a broken link"),
     known("'name-plan'", 5, 5, "other plans", "a count that arrives after its period gets the key's present plan"),
     known("'upgrade'", 5, 30, "had ended", "a node that has missed new settings grants into a period that has ended"),
     known("'upgrade'", 5, 4, "other rows", "nodes that hear of new settings at different times end different periods"),
+    known("'upgrade', 'downgrade', 'check'", 0, 55, "final before", "settings change just before a period ends"),
+    known("'mistake', 'check'", 0, 62, "final before", "the limit changes just before a period ends"),
 ];
 
 /// Runs these seeds of a swarm with these `actions`.
@@ -85,6 +90,19 @@ fn random_requests_in_a_healthy_cluster_are_each_in_one_row() {
 #[test]
 fn a_new_billing_day_in_a_healthy_cluster_loses_no_token() {
     assert_eq!(violations(&run_swarm("'billing-day'", 0, &Vec::from_iter(0..30))), [""; 0]);
+}
+
+#[test]
+fn a_shorter_period_or_a_limit_that_stops_metering_loses_no_token() {
+    assert_eq!(violations(&run_swarm("'upgrade', 'downgrade'", 0, &Vec::from_iter(0..16))), [""; 0]);
+    assert_eq!(violations(&run_swarm("'mistake', 'check'", 0, &[0, 1, 2, 3, 9, 72, 92])), [""; 0]);
+}
+
+#[test]
+fn checks_and_settlements_count_once_in_faults() {
+    assert_eq!(violations(&run_swarm("'check'", 5, &Vec::from_iter(0..20))), [""; 0]);
+    assert_eq!(violations(&run_swarm("'lease'", 5, &Vec::from_iter(10..30))), [""; 0]);
+    assert_eq!(violations(&run_swarm("'charge', 'refund', 'lease'", 5, &[102, 144, 172])), [""; 0]);
 }
 
 /// Once a fault is fixed, its actions and faults belong in a test that passes.

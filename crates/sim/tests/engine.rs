@@ -304,7 +304,7 @@ for = '600ms'
 /// change with the core's decisions and messages, that of `oracle` only with the engine. Replace them only after an
 /// intended change.
 const HASHES: [(&str, &str); 3] =
-    [("oracle", "d71dbad90de9797f"), ("strict", "0ebf00babdb35fb0"), ("bounded", "20000e74165e62b8")];
+    [("oracle", "d71dbad90de9797f"), ("strict", "e4693cf30bfa7e2c"), ("bounded", "5299abc086c00769")];
 
 #[test]
 fn runs_repeat_in_every_profile() {

@@ -43,7 +43,10 @@ where
         "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit" => {
             let need = if api.control.gateways().is_envoy_public { Need::Nothing } else { Need::Application };
             match api.access.require(need, remote, &parts.headers) {
-                Ok(()) => call(&bytes, async |asked| super::should_rate_limit(api, asked).await).await,
+                Ok(()) => {
+                    let rights = api.access.of_request(remote, &parts.headers);
+                    call(&bytes, async |asked| super::should_rate_limit(api, rights, asked).await).await
+                }
                 Err(problem) => Err(of_problem(problem)),
             }
         }

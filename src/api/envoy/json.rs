@@ -13,6 +13,7 @@ use super::message::{
 };
 use super::should_rate_limit;
 use crate::api::problem::{Kind, Problem};
+use crate::api::server::rights::Rights;
 use crate::api::{Api, answer};
 
 /// The names of the units, by their numbers.
@@ -61,12 +62,17 @@ struct OverrideJson {
 ///
 /// # Errors
 /// The body is not a valid request, or the node is unavailable.
-pub async fn answer(api: &Api, body: &[u8]) -> Result<Response<Body>, Problem> {
+pub async fn answer(api: &Api, rights: Rights, body: &[u8]) -> Result<Response<Body>, Problem> {
     api.refuse_if_draining()?;
     let request = serde_json::from_slice(body).map_err(|error| error.to_string()).and_then(request);
     let request = request.map_err(|why| Problem::new(Kind::Malformed, why.chars().take(500).collect::<String>()))?;
-    let decided = should_rate_limit(api, request).await.map_err(|(code, why)| {
-        Problem::new(if code == Code::Unavailable { Kind::Unavailable } else { Kind::Malformed }, why)
+    let decided = should_rate_limit(api, rights, request).await.map_err(|(code, why)| {
+        let kind = match code {
+            Code::Unavailable => Kind::Unavailable,
+            Code::PermissionDenied => Kind::Forbidden,
+            _ => Kind::Malformed,
+        };
+        Problem::new(kind, why)
     })?;
     let mut response = answer::json(&response(&decided));
     if decided.overall_code == OVER_LIMIT {

@@ -20,11 +20,16 @@ use self::message::{
 };
 use super::Api;
 use super::request::{CHECKS_MAX, Mode};
+use super::server::rights::Rights;
 use super::unavailable::unavailable;
 use crate::gateways::EnvoyHeaders;
 
 /// Decides a request with all its descriptors. If one of them refuses it, the others are not charged.
-pub async fn should_rate_limit(api: &Api, request: RateLimitRequest) -> Result<RateLimitResponse, Failure> {
+pub async fn should_rate_limit(
+    api: &Api,
+    rights: Rights,
+    request: RateLimitRequest,
+) -> Result<RateLimitResponse, Failure> {
     let n = request.descriptors.len();
     if request.domain.is_empty() || n == 0 || n > CHECKS_MAX {
         let text =
@@ -35,6 +40,9 @@ pub async fn should_rate_limit(api: &Api, request: RateLimitRequest) -> Result<R
     api.refuse_if_draining().map_err(of_problem)?;
     let gateways = api.control.gateways();
     let asked = find(api, &gateways.domains, &request)?;
+    for refund in asked.iter().filter(|one| one.gives_back).filter_map(|one| check(one, 0)) {
+        api.refuse_if_protected(refund.limit, rights).map_err(of_problem)?;
+    }
     let mut decisions = decide(api, &asked).await?;
     let is_undecided = allow_undecided(&mut decisions);
     let finish = |(asked, decision): (_, &mut Option<Decision>)| {
@@ -94,10 +102,7 @@ async fn decide(api: &Api, asked: &[MatchedDescriptor]) -> Result<Vec<Option<Dec
     let mut decisions = vec![None; asked.len()];
     for one in asked {
         if let Some(check) = check(one, 0).filter(|_| one.gives_back) {
-            api.driver
-                .refund(check.limit, check.key, one.hits.min(COST_MAX))
-                .await
-                .map_err(|e| of_problem(api.problem(&e)))?;
+            api.driver.refund(check.limit, check.key, one.hits).await.map_err(|e| of_problem(api.problem(&e)))?;
         }
     }
     let is_firm = |one: &MatchedDescriptor| one.quota.is_none() && !one.gives_back;
@@ -116,13 +121,11 @@ async fn charge(api: &Api, asked: &[MatchedDescriptor], decisions: &mut [Option<
         let (Some(check), Some(decision)) = (check, decision) else { continue };
         // a dry run allows what it has not charged
         let is_charged = decision.allowed && decision.reason.is_none();
-        let mut left = one.hits.saturating_sub(if is_charged { decision.cost } else { 0 });
-        while left > 0 {
-            let cost = left.min(COST_MAX);
+        let cost = one.hits.saturating_sub(if is_charged { decision.cost } else { 0 });
+        if cost > 0 {
             let (charged, _) =
                 api.driver.charge(check.limit, check.key, cost).await.map_err(|e| of_problem(api.problem(&e)))?;
             (decision.remaining, decision.reset_after) = (charged.remaining, charged.reset_after);
-            left -= cost;
         }
     }
     Ok(())

@@ -1,14 +1,14 @@
-//! Handles the requests that take tokens or give them back, from the body to the response.
+//! Handles checks, from the body to the response.
 
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{Request, Response};
 use bytes::Bytes;
 use spillgate_core::decision::Decision;
+use spillgate_core::limit::COST_MAX;
 use spillgate_core::time::Nanos;
 use utoipa::ToSchema;
 
-use super::guard::Subject;
 use super::{Answered, Shared};
 use crate::api::Api;
 use crate::api::answer::{self, Answer};
@@ -17,7 +17,7 @@ use crate::api::request::{self, CheckRequest, Target};
 use crate::api::server::body;
 use crate::api::server::cork::Eof;
 use crate::api::unavailable::require_decisions;
-use crate::responses::{self, Refunded};
+use crate::responses;
 
 /// The decisions of a batch, in the order of its checks.
 #[derive(ToSchema)]
@@ -89,7 +89,7 @@ pub async fn check_batch(State(api): Shared, request: Request<Body>) -> Answered
     responses((status = 200, body = DecisionAndCount), (status = 404), (status = 503)))]
 pub async fn count(State(api): Shared, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
-    let Target { limit, key, cost } = request::tokens(&body)?;
+    let Target { limit, key, cost } = request::tokens(&body, COST_MAX)?;
     let wanted = CheckRequest { limit, key, cost, wait: Nanos::ZERO, priority: "normal".into() };
     let mut decision = api.check(&wanted, None).await?;
     if decision.reason.is_some() && cost > 0 {
@@ -97,39 +97,4 @@ pub async fn count(State(api): Shared, request: Request<Body>) -> Answered {
     }
     let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
     Ok(answer::counted(answer, |limit| api.is_windowed(limit)).map(Body::from))
-}
-
-/// Takes the whole cost of work that is done, even if the key has fewer tokens left.
-#[utoipa::path(post, path = "/v1/charge", request_body = request::RefundBody<'_>,
-    responses((status = 200, body = responses::Decision), (status = 404)))]
-pub async fn charge(State(api): Shared, request: Request<Body>) -> Answered {
-    let body = body::read(request).await?;
-    let Target { limit, key, cost } = request::tokens(&body)?;
-    let (decision, left) = api.driver.charge(limit.as_ref(), &key, cost).await.map_err(|e| api.problem(&e))?;
-    let answer = Answer { limit: limit.as_ref(), key: &key, decision: &decision };
-    Ok(answer::charged(answer, left, |limit| api.is_windowed(limit)).map(Body::from))
-}
-
-/// Gives tokens back to a key.
-#[utoipa::path(post, path = "/v1/refund", request_body = request::RefundBody<'_>,
-    responses((status = 200, body = Refunded), (status = 404)))]
-pub async fn refund(State(api): Shared, request: Request<Body>) -> Answered {
-    let body = body::read(request).await?;
-    let Target { limit, key, cost } = request::tokens(&body)?;
-    let refunded = api.driver.refund(limit.as_ref(), &key, cost).await.map_err(|e| api.problem(&e))?;
-    Ok(answer::refunded(limit.as_ref().name(), &key, refunded))
-}
-
-/// Gives a key its whole capacity back, and lifts its ban.
-#[utoipa::path(post, path = "/v1/reset", request_body = request::ResetBody<'_>,
-    responses((status = 200, body = Refunded), (status = 404)))]
-pub async fn reset(State(api): Shared, request: Request<Body>) -> Answered {
-    let body = body::read(request).await?;
-    let Target { limit, key, .. } = request::reset(&body)?;
-    let was_banned = super::bans::is_banned(&api, limit.as_ref(), &key);
-    let refunded = api.driver.reset(limit.as_ref(), &key).await.map_err(|e| api.problem(&e))?;
-    if was_banned {
-        super::bans::save(&api).await?;
-    }
-    Ok(Subject::note(limit.as_ref(), &key, answer::refunded(limit.as_ref().name(), &key, refunded)))
 }

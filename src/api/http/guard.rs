@@ -18,7 +18,9 @@ use crate::api::server::listen::Remote;
 use crate::api::server::rights::{Need, Rights, need};
 
 /// The routes that are logged although an application may use them.
-const LOGGED: [&str; 2] = ["/v1/reset", "/v1/ban"];
+const LOGGED: [&str; 3] = ["/v1/reset", "/v1/ban", REFUND];
+/// This route is only logged if its handler notes a [`Subject`].
+const REFUND: &str = "/v1/refund";
 
 /// The limit and the key that a request has changed. A handler that reads them from the body adds this to the
 /// extensions of its response, for the log.
@@ -98,6 +100,9 @@ impl<'a> Change<'a> {
 impl Drop for Change<'_> {
     fn drop(&mut self) {
         let limit = self.subject.limit.as_deref();
+        if limit.is_none() && self.route.as_ref().is_some_and(|route| route.as_str() == REFUND) {
+            return;
+        }
         let key = self
             .subject
             .key

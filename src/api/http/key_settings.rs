@@ -4,7 +4,9 @@ use axum::body::Body;
 use axum::extract::{Extension, State};
 use axum::http::{Request, Response, StatusCode, Uri};
 use axum::response::IntoResponse as _;
+use parking_lot::Mutex;
 use serde::Deserialize;
+use serde_json::Value;
 use spillgate_core::limit::{
     Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, KeySettings, Origin, format_instant, parse_instant,
 };
@@ -20,10 +22,12 @@ use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Number, Object, invalid, shorten};
 use crate::api::server::body;
 use crate::api::server::rights::{Need, Rights};
-use crate::api::{Api, answer};
+use crate::api::{Api, Readiness, answer};
 use crate::capital_m::CapitalM;
 use crate::responses::{self, KeysPage, KeysSet, Warning};
 use crate::schemas;
+
+const EXAMPLE: &str = r#"{"plan":"gold"}"#;
 
 /// The settings of a key in a request.
 #[derive(Deserialize, ToSchema)]
@@ -112,21 +116,81 @@ impl responses::KeySettings {
 pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let (limit, key) = parameters::limit_and_key(path)?;
-    let mut settings: SettingsBody = request::read(&body, r#"{"plan":"gold"}"#)?;
-    if let Some(other) = settings.key.replace(key.clone()).filter(|given| *given != key) {
-        return Err(invalid(format!("key {:?} must be {:?}, as in the path", shorten(&other), shorten(&key))));
-    }
-    let mut changes = [settings.change()?];
+    let change = change_of(&key, &body)?;
     run_blocking(move || {
-        let mut warnings = review(&api, &limit, &mut changes);
-        warnings.iter_mut().for_each(|warning| (warning.index, warning.items) = (None, None));
-        let records = prepare(&api, &limit, &changes, false).map_err(|(problem, _)| problem)?.records;
-        let shown = records.first().and_then(responses::KeySettings::of);
-        let persistent = Some(apply(&api, records)?);
-        log(&limit, &warnings);
-        Ok(answer::json(&shown.map(|shown| responses::KeySettings { persistent, warnings, ..shown })))
+        let warnings = Vec::from_iter(dropped_calendar(&api, &limit, &change));
+        set_one(&api, &limit, change, false, warnings)
     })
     .await?
+}
+
+/// Changes some settings of a key on all nodes, and keeps the others.
+///
+/// `null` removes a setting. A plan replaces the key's own rate and burst, and the other way round.
+#[utoipa::path(patch, path = "/v1/limits/{name}/keys/{*key}", operation_id = "update_key_settings",
+    request_body = SettingsBody,
+    responses((status = 200, body = responses::KeySettings), (status = 404), (status = 503)))]
+pub async fn update(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> Answered {
+    /// Of two updates that have read the same settings, one would be lost.
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let body = body::read(request).await?;
+    let (limit, key) = parameters::limit_and_key(path)?;
+    // also refuses an unknown member that is `null`
+    change_of(&key, &body)?;
+    let patch = request::read(&body, EXAMPLE)?;
+    if api.control.readiness() == Readiness::Joining && api.driver.node().origin().is_none() {
+        let detail =
+            "this node is joining its cluster, and may lack the key's settings; try again, or ask another node";
+        return Err(Problem::new(Kind::Joining, detail));
+    }
+    run_blocking(move || {
+        let _alone = ONE_AT_A_TIME.lock();
+        let known = find(&api, &limit, &key).map(|value| responses::KeySettings::new(&key, &value));
+        let members = Value::Object(known.unwrap_or_default().patched(patch));
+        set_one(&api, &limit, change_of(&key, members.to_string().as_bytes())?, true, Vec::new())
+    })
+    .await?
+}
+
+/// Reads the settings of `key`.
+fn change_of(key: &str, body: &[u8]) -> Result<KeyChange, Problem> {
+    let mut settings: SettingsBody = request::read(body, EXAMPLE)?;
+    if let Some(other) = settings.key.replace(key.to_owned()).filter(|given| given != key) {
+        return Err(invalid(format!("key {:?} must be {:?}, as in the path", shorten(&other), shorten(key))));
+    }
+    settings.change()
+}
+
+/// Applies one change. The response has these `warnings` and those of [`review`].
+fn set_one(api: &Api, limit: &str, change: KeyChange, remove_empty: bool, mut warnings: Vec<Warning>) -> Answered {
+    let (key, mut changes) = (change.key.clone(), [change]);
+    warnings.extend(review(api, limit, &mut changes).into_iter().map(|one| Warning {
+        index: None,
+        items: None,
+        ..one
+    }));
+    let Prepared { records, removed, .. } =
+        prepare(api, limit, &changes, remove_empty).map_err(|(problem, _)| problem)?;
+    let shown = records.first().filter(|_| removed == 0).and_then(responses::KeySettings::of).unwrap_or_default();
+    let persistent = Some(apply(api, records)?);
+    log(limit, &warnings);
+    Ok(answer::json(&responses::KeySettings { key, persistent, warnings, ..shown }))
+}
+
+/// Warns if a change moves the periods of a key only because it leaves out the key's `starts` or `timezone`.
+fn dropped_calendar(api: &Api, limit: &str, KeyChange { key, settings, .. }: &KeyChange) -> Option<Warning> {
+    let known = KeySettings::decode(&find(api, limit, key)?.content)?;
+    let lacks = |known: &Option<String>, new: &Option<String>| known.is_some() && new.is_none();
+    let dropped = match (lacks(&known.starts, &settings.starts), lacks(&known.timezone, &settings.timezone)) {
+        (true, true) => "starts and timezone",
+        (true, false) => "starts",
+        (false, true) => "timezone",
+        (false, false) => return None,
+    };
+    let (limits, new) = (api.driver.limits(), settings.clone());
+    let kept = KeySettings { starts: new.starts.or(known.starts), timezone: new.timezone.or(known.timezone), ..new };
+    let [with, without] = limits.find(limit).map(|limit| [&kept, settings].map(|one| one.rule_for(limit, key)))?;
+    (!with.has_same_parts(&without)).then(|| Warning::calendar_changed(dropped))
 }
 
 /// Replaces the settings of many keys on all nodes, all or none.
@@ -145,7 +209,12 @@ fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {
     }
     let changes = keys.into_iter().enumerate().map(|(i, item)| item.0.change().map_err(|p| p.of_item("keys", i)));
     let mut changes = changes.collect::<Result<Vec<_>, _>>()?;
-    let warnings = review(api, limit, &mut changes);
+    let mut warnings = review(api, limit, &mut changes);
+    for (index, change) in changes.iter().enumerate() {
+        if let Some(warning) = dropped_calendar(api, limit, change) {
+            Warning { index: Some(index), items: Some(1), ..warning }.add_to(&mut warnings);
+        }
+    }
     let prepared = prepare(api, limit, &changes, remove_empty == Some(true));
     let Prepared { records, new, removed, room } = prepared.map_err(|(problem, index)| match index {
         Some(index) => problem.of_item("keys", index),

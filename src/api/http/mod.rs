@@ -2,6 +2,7 @@
 
 mod allow;
 mod bans;
+mod changes;
 mod checks;
 mod cluster;
 mod connection;

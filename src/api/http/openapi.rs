@@ -15,8 +15,9 @@ use crate::responses::Problem;
 /// The responses that leave out all members without a value.
 const SPARSE: [&str; 6] = ["DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only members that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 5] = [
+const OPTIONAL: [(&str, &str); 6] = [
     ("Limit", "secret"),
+    ("Limit", "protect_usage"),
     ("Limit", "history"),
     ("Ban", "persistent"),
     ("SetLimit", "warnings"),

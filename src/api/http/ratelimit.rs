@@ -1,13 +1,14 @@
 //! The HTTP routes of envoyproxy/ratelimit. Envoy's API defines their messages.
 
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use utoipa::ToSchema;
 
 use super::{Answered, Shared, run_blocking, status};
 use crate::api::envoy::json;
 use crate::api::problem::Problem;
 use crate::api::server::body;
+use crate::api::server::rights::Rights;
 
 /// Envoy's message `RateLimitRequest`. Only its required members are listed.
 #[derive(ToSchema)]
@@ -34,8 +35,8 @@ struct RateLimitResponse {
 #[utoipa::path(post, path = "/json", request_body = RateLimitRequest, responses((status = 503),
     (status = 200, body = RateLimitResponse, description = "Allowed."),
     (status = 429, body = RateLimitResponse, description = "Over the limit.")))]
-pub async fn should_rate_limit(State(api): Shared, mut body: Body) -> Answered {
-    json::answer(&api, &body::read_any(&mut body).await?).await
+pub async fn should_rate_limit(State(api): Shared, Extension(rights): Extension<Rights>, mut body: Body) -> Answered {
+    json::answer(&api, rights, &body::read_any(&mut body).await?).await
 }
 
 /// Lists the rules in the files of envoyproxy/ratelimit, one a line.

@@ -14,7 +14,7 @@ use utoipa_axum::routes;
 
 use super::guard::guard;
 use super::{
-    bans, checks, dashboard, key_settings, keys, leases, limits, openapi, ratelimit, status, usage, usage_list,
+    bans, changes, checks, dashboard, key_settings, keys, leases, limits, openapi, ratelimit, status, usage, usage_list,
 };
 use crate::api::problem::{Kind, Problem};
 use crate::api::server::body;
@@ -58,10 +58,10 @@ fn all_routes() -> OpenApiRouter<Arc<Api>> {
 /// Returns the routes that change something, and that web pages may therefore not use.
 fn changing_routes() -> OpenApiRouter<Arc<Api>> {
     OpenApiRouter::default()
-        .routes(routes!(checks::charge))
+        .routes(routes!(changes::charge))
         .routes(routes!(checks::count))
-        .routes(routes!(checks::refund))
-        .routes(routes!(checks::reset))
+        .routes(routes!(changes::refund))
+        .routes(routes!(changes::reset))
         .routes(routes!(leases::post))
         .routes(routes!(leases::release))
         .routes(routes!(leases::renew))
@@ -70,7 +70,7 @@ fn changing_routes() -> OpenApiRouter<Arc<Api>> {
         .routes(routes!(status::drain, status::end_drain))
         .routes(routes!(limits::set_limit, limits::delete_limit))
         .routes(routes!(key_settings::set_many))
-        .routes(routes!(key_settings::set, key_settings::delete))
+        .routes(routes!(key_settings::set, key_settings::update, key_settings::delete))
         .routes(routes!(usage::raise_many))
         .routes(routes!(usage::raise))
         .routes(routes!(bans::set_inline))

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::Request;
 use serde::Deserialize;
 use spillgate_core::limit::{CAPACITY_MAX, format_instant};
-use spillgate_core::metering::{Import, Row, UsageError};
+use spillgate_core::metering::{Import, Row, USAGE_MAX, UsageError};
 use spillgate_core::time::Nanos;
 use utoipa::ToSchema;
 use utoipa::openapi::{ArrayBuilder, Ref};
@@ -34,7 +34,7 @@ const NEEDS_CLUSTER: &str = "rows of usage and top-ups need [cluster]: Redis kee
 
 schemas::members! {
     /// The tokens that the key has used.
-    used = schemas::number(0, CAPACITY_MAX);
+    used = schemas::number(0, USAGE_MAX);
     /// The tokens that the key gets beyond its rate. 0 removes the top-up.
     tokens = schemas::number(0, CAPACITY_MAX);
 }
@@ -202,7 +202,7 @@ pub async fn raise(State(api): Shared, path: PathResult<(String, String)>, reque
         path => parameters::limit_and_key(path)?,
     };
     let UsedBody { used, plan } = request::read(&body, r#"{"used":420}"#)?;
-    let used = used.whole("used", CAPACITY_MAX)?;
+    let used = used.whole("used", USAGE_MAX)?;
     api.refuse_if_draining()?;
     run_blocking(move || {
         let import = Import { key: &key, plan: plan.as_deref(), used };
@@ -231,7 +231,7 @@ fn raise_all(api: &Api, limit: &str, body: &[u8]) -> Result<UsageRaised, Problem
     api.refuse_unmetered(limit)?;
     api.refuse_if_draining()?;
     let checked = |Object(KeyUsedBody { key, used, plan })| -> Result<_, Problem> {
-        Ok((checked_key(key.into())?, used.whole("used", CAPACITY_MAX)?, plan))
+        Ok((checked_key(key.into())?, used.whole("used", USAGE_MAX)?, plan))
     };
     let items = usage.into_iter().enumerate().map(|(i, item)| checked(item).map_err(|p| p.of_item("usage", i)));
     let items = items.collect::<Result<Vec<_>, _>>()?;

@@ -137,9 +137,9 @@ fn a_batch_has_1_to_1000_checks_and_its_errors_name_the_item() {
 
 #[test]
 fn refunds_and_resets_take_no_more_than_they_use() {
-    let target = tokens(br#"{"limit":"api","key":"k","cost":5}"#).unwrap();
+    let target = tokens(br#"{"limit":"api","key":"k","cost":5}"#, 5).unwrap();
     assert_eq!((target.limit, &*target.key, target.cost), (Limit::Named("api".into()), "k", 5));
-    assert_eq!(tokens(br#"{"limit":"api","key":"k"}"#).unwrap().cost, 1);
+    assert_eq!(tokens(br#"{"limit":"api","key":"k"}"#, 5).unwrap().cost, 1);
     assert_eq!(reset(br#"{"limit":"api","key":"k"}"#).unwrap().cost, 0);
     let problem = reset(br#"{"limit":"api","key":"k","cost":5}"#).unwrap_err();
     assert!(problem.detail.contains("unknown field `cost`"), "{}", problem.detail);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use spillgate_core::decision::{Decision, LimitRef, Reason};
-use spillgate_core::limit::{Algorithm, COST_MAX, Origin, Rule, RuleSpec};
+use spillgate_core::limit::{Algorithm, CAPACITY_MAX, COST_MAX, Origin, Rule, RuleSpec};
 use spillgate_core::rate::Rate;
 use spillgate_core::time::Nanos;
 
@@ -271,7 +271,7 @@ pub fn answer(
 pub async fn charge(api: &Api, [limit, key, cost]: [&[u8]; 3], options: &[&[u8]], reply: &mut Reply<'_>) {
     let charged = async {
         let (limit, key) = (text(limit, "limit", CHARGE)?, text(key, "key", CHARGE)?);
-        let cost = whole(cost, "cost", COST_MAX, CHARGE)?;
+        let cost = whole(cost, "cost", CAPACITY_MAX, CHARGE)?;
         let named = match options {
             [] => LimitRef::Named(limit),
             [option, plan] if option.eq_ignore_ascii_case(b"plan") => {

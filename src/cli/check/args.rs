@@ -1,7 +1,9 @@
 //! The arguments of `spillgate check`, `peek`, `charge`, `refund` and `reset`, and of the connection to a node.
 
+use std::ops::RangeInclusive;
+
 use clap::Args;
-use spillgate_core::limit::COST_MAX;
+use spillgate_core::limit::{CAPACITY_MAX, COST_MAX};
 use spillgate_core::time::Nanos;
 
 use super::Whose;
@@ -62,7 +64,7 @@ pub struct CheckArgs {
     /// The key that is counted, for example a user or an address.
     pub key: String,
     /// Tokens to take; 0 takes none, like peek.
-    #[arg(long, value_name = "TOKENS", default_value_t = 1, value_parser = cost(0))]
+    #[arg(long, value_name = "TOKENS", default_value_t = 1, value_parser = tokens(0..=COST_MAX))]
     pub cost: u64,
     /// How long to wait for missing tokens before the check is denied, like 50ms [default: no wait].
     #[arg(long, value_name = "TIME", value_parser = duration)]
@@ -98,7 +100,7 @@ pub struct PeekArgs {
 #[derive(Args, Clone, Debug)]
 pub struct ChargeArgs {
     /// Tokens to take. All of them are taken, even if the key has fewer left.
-    #[arg(long, value_name = "TOKENS", default_value_t = 1, value_parser = cost(0))]
+    #[arg(long, value_name = "TOKENS", default_value_t = 1, value_parser = tokens(0..=CAPACITY_MAX))]
     pub cost: u64,
     /// Whose tokens these are.
     #[command(flatten)]
@@ -114,7 +116,7 @@ pub struct RefundArgs {
     /// The key that is counted, for example a user or an address.
     pub key: String,
     /// Tokens to give back. A key never gets more than its capacity.
-    #[arg(long, value_name = "TOKENS", default_value_t = 1, value_parser = cost(1))]
+    #[arg(long, value_name = "TOKENS", default_value_t = 1, value_parser = tokens(1..=CAPACITY_MAX))]
     pub cost: u64,
     /// How to reach the node.
     #[command(flatten)]
@@ -160,8 +162,8 @@ pub(in crate::cli) fn reset(args: &ResetArgs) -> anyhow::Result<Exit> {
     args.client.ask(async |client, output| super::reset(client, &args.limit, &args.key, output).await)
 }
 
-fn cost(least: u64) -> clap::builder::RangedU64ValueParser {
-    clap::value_parser!(u64).range(least..=COST_MAX)
+fn tokens(range: RangeInclusive<u64>) -> clap::builder::RangedU64ValueParser {
+    clap::value_parser!(u64).range(range)
 }
 
 #[cfg(test)]

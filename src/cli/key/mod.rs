@@ -5,8 +5,10 @@ mod export;
 mod import;
 mod settings;
 
-use hyper::StatusCode;
-use serde_json::{Value, json};
+use std::time::Duration;
+
+use hyper::{Method, StatusCode};
+use serde_json::{Map, Value, json};
 
 use self::args::{KeyArgs, KeyCommand, ListArgs, OneKey, SetArgs};
 use self::settings::SETTINGS;
@@ -45,37 +47,42 @@ async fn find(client: &Client, which: &OneKey) -> Result<Result<Value, String>, 
 }
 
 async fn set(client: &Client, args: &SetArgs, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let known = find(client, &args.which).await?.ok();
-    let settings = changed(known.as_ref().map(parse).transpose()?.unwrap_or_default(), args);
-    if settings == KeySettings::default() {
-        return delete(client, &args.which, output).await;
+    let answer = match client
+        .ask(Method::PATCH, &path(&args.which), json!(patch(args)).to_string().into(), Duration::ZERO)
+        .await
+    {
+        Err(ClientError::Refused { status: StatusCode::METHOD_NOT_ALLOWED, .. }) => replace(client, args).await?,
+        answer => answer?,
+    };
+    let settings: KeySettings = parse::<Option<_>>(&answer)?.unwrap_or_default();
+    if settings::values(&settings, printable).iter().all(Option::is_none) {
+        return print_deleted(&args.which, output);
     }
-    let answer = client.put(&path(&args.which), &json!(settings)).await?;
     output.print(&answer, settings_text)?;
     let is_new_grant = args.plan.is_some() || args.rate.is_some() || args.concurrency.is_some();
     if let Some(end) = settings.expires_at.filter(|_| is_new_grant && args.expires_at.is_none()) {
         note(&format!("the key keeps its expires_at, so this ends at {end}; to make it last, add --unset expires_at"));
     }
-    let KeySettings { warnings, persistent, .. } = parse(&answer)?;
-    warn(&warnings);
-    warn_if_in_memory(persistent);
+    warn(&settings.warnings);
+    warn_if_in_memory(settings.persistent);
     Ok(Exit::Ok)
 }
 
-/// Applies the flags to the settings that the key has. A plan replaces the key's own rate, and the other way round.
-fn changed(known: KeySettings, args: &SetArgs) -> KeySettings {
+/// The settings that the flags set, and `null` for those that they remove.
+fn patch(args: &SetArgs) -> Map<String, Value> {
     let SetArgs { plan, rate, burst, concurrency, timezone, starts, expires_at, unset, .. } = args.clone();
-    let keeps = |name: &str| !unset.iter().any(|unset| unset == name);
-    let (has_plan, has_rate) = (plan.is_some(), rate.is_some());
-    KeySettings {
-        plan: plan.or(known.plan.filter(|_| keeps("plan") && !has_rate && concurrency.is_none())),
-        rate: rate.or(known.rate.filter(|_| keeps("rate") && !has_plan)),
-        burst: burst.or(known.burst.filter(|_| keeps("burst") && !has_plan && !has_rate)),
-        concurrency: concurrency.or(known.concurrency.filter(|_| keeps("concurrency") && !has_plan)),
-        timezone: timezone.or(known.timezone.filter(|_| keeps("timezone"))),
-        starts: starts.or(known.starts.filter(|_| keeps("starts"))),
-        expires_at: expires_at.or(known.expires_at.filter(|_| keeps("expires_at"))),
-        ..KeySettings::default()
+    let set =
+        json!(KeySettings { plan, rate, burst, concurrency, timezone, starts, expires_at, ..KeySettings::default() });
+    let removed = unset.into_iter().map(|name| (name, Value::Null));
+    removed.chain(set.as_object().cloned().unwrap_or_default()).collect()
+}
+
+/// Changes the settings at a node of version 0.3.0, which has no `PATCH`.
+async fn replace(client: &Client, args: &SetArgs) -> Result<Value, ClientError> {
+    let known: Option<KeySettings> = find(client, &args.which).await?.ok().as_ref().map(parse).transpose()?;
+    match known.unwrap_or_default().patched(patch(args)) {
+        members if members.is_empty() => client.delete(&path(&args.which)).await,
+        members => client.put(&path(&args.which), &Value::Object(members)).await,
     }
 }
 
@@ -92,8 +99,12 @@ async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result
 }
 
 async fn delete(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let answer = client.delete(&path(which)).await?;
-    output.print_text(&answer, &format!("{} has no settings now", printable(&which.key)))?;
+    client.delete(&path(which)).await?;
+    print_deleted(which, output)
+}
+
+fn print_deleted(which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    output.print_text(&Value::Null, &format!("{} has no settings now", printable(&which.key)))?;
     Ok(Exit::Ok)
 }
 

@@ -5,6 +5,7 @@ use futures_util::StreamExt as _;
 use serde::Serialize;
 use serde_json::json;
 use spillgate_core::limit::CAPACITY_MAX;
+use spillgate_core::metering::USAGE_MAX;
 
 use super::export::now_millis;
 use super::query::{key_path, path};
@@ -128,7 +129,9 @@ fn read<'l>(args: &ImportArgs, limit: &'l Limit) -> anyhow::Result<Contents<'l>>
         all.batches.push(row.line, (row.key.into(), name.filter(|_| has_own_count)), &item).map_err(|first| {
             format!("the key {:?} has other usage on line {first}: add its rows up to one", printable(row.key))
         })?;
-        if let Some(extra) = tokens_in(row, "extra")?.filter(|extra| *extra > 0 && all.batches.len() > before) {
+        if let Some(extra) =
+            tokens_in(row, "extra", CAPACITY_MAX)?.filter(|extra| *extra > 0 && all.batches.len() > before)
+        {
             all.top_ups.push((row.key.to_owned(), name, extra));
         }
         Ok(())
@@ -146,12 +149,12 @@ fn used_in(row: &Row<'_>) -> Result<u64, String> {
     if !row.reaches("used") {
         return Err(format!("the key {:?} has no usage: add it, or remove the row", printable(row.key)));
     }
-    Ok(tokens_in(row, "used")?.unwrap_or(0))
+    Ok(tokens_in(row, "used", USAGE_MAX)?.unwrap_or(0))
 }
 
-fn tokens_in(row: &Row<'_>, column: &str) -> Result<Option<u64>, String> {
+fn tokens_in(row: &Row<'_>, column: &str, most: u64) -> Result<Option<u64>, String> {
     match row.count(column)? {
-        Some(tokens) if tokens > CAPACITY_MAX => Err(format!("{column} {tokens} must be at most {CAPACITY_MAX}")),
+        Some(tokens) if tokens > most => Err(format!("{column} {tokens} must be at most {most}")),
         tokens => Ok(tokens),
     }
 }

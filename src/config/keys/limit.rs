@@ -87,6 +87,13 @@ pub(super) static LIMIT: &[Key] = &[
     key("secret", Kind::Flag, "true: the limit's keys are secrets. Lists and logs show only their ends.")
         .defaults_to("false"),
     key(
+        "protect_usage",
+        Kind::Flag,
+        "true: resets, and refunds outside a lease, need the administrator's access token. So the application can neither \
+         lower a bill nor lift a ban.",
+    )
+    .defaults_to("false"),
+    key(
         "enforce",
         Kind::Flag,
         "false is a dry run: everything is allowed, and requests that would have been refused are counted.",

@@ -8,7 +8,7 @@ local FIELDS = {
   'algorithm', 'tokens', 'period', 'capacity', 'delay_max', 'enforced', 'counts_all', 'begins', 'ends', 'next_ends',
   'op', 'cost', 'reserved', 'mark', 'lease_part', 'lease_granted',
   'compare', 'age', 'answered', 'window', 'used', 'parts', 'owed', 'reset', 'least', 'most_added',
-  'is_fallback', 'is_catching_up', 'node', 'account', 'server', 'sum', 'merged', 'main', 'notes',
+  'is_fallback', 'is_catching_up', 'node', 'account', 'server', 'sum', 'resting', 'merged', 'main', 'notes',
 }
 -- how much longer than necessary a key is kept, in milliseconds, so that small differences between clocks lose nothing
 local LINGER = 1000
@@ -88,12 +88,25 @@ local function inherited(key, a)
   return (is_same_calendar or (kind == 'window' or kind == 'parts') and tonumber(first) == a.period) and text
 end
 
+-- Returns a stored count, unless its period rests at the node. The node keeps that usage, and reports it when the key
+-- returns to the period. The field has "@BEGINS-ENDS" for each such period.
+local function unless_resting(text, a)
+  if a.resting == '' or type(text) ~= 'string' then return text end
+  local kind, first, second = string.match(text, '^(%l+) (%S+) (%S+)')
+  first, second = tonumber(first) or 0, tonumber(second) or 0
+  if kind == 'window' then first, second = first * second, first * (second + 1) end
+  for begins, ends in string.gmatch(a.resting, '@(%d+)-(%d+)') do
+    if tonumber(begins) == first and tonumber(ends) == second then return false end
+  end
+  return text
+end
+
 -- Deletes the key's counts that the node has merged into another. The field has their tags, each after an "@".
 -- The node sends the merged total, but without peers it may not know all that these counts have.
 local function delete_merged(a)
   for tag in string.gmatch(a.merged, '@%x+') do
     local key = tag == '@0' and a.main or a.main .. tag
-    local text = redis.pcall('GET', key)
+    local text = unless_resting(redis.pcall('GET', key), a)
     local merged = type(text) == 'string' and algorithms[a.algorithm].read(text, a)
     a.least = math.max(a.least, merged and merged.used or 0)
     redis.pcall('EXPIRE', key, 0)
@@ -102,7 +115,7 @@ end
 
 -- Reads a key, and makes up for the time in which the node was without Redis. Returns nil for a foreign value.
 local function read(key, a)
-  local algorithm, own = algorithms[a.algorithm], redis.call('GET', key)
+  local algorithm, own = algorithms[a.algorithm], unless_resting(redis.call('GET', key), a)
   local text = own or inherited(key, a)
   local s = text and algorithm.read(text, a)
   if text and not s and not string.match(text, '^%l+ [%w%.%+%- ]+$') then return nil end

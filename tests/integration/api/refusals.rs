@@ -91,7 +91,7 @@ async fn absurd_numbers_are_refused_with_their_value() {
         ("-1", "cost -1 must be a whole number from 0 to 1000000000"),
         ("-0.5", "cost -0.5"),
         ("1.5", "cost 1.5"),
-        ("1000000001", "cost 1000000001"),
+        ("1000000000001", "cost 1000000000001"),
         ("18446744073709551615", "cost 18446744073709551615"),
         ("18446744073709551616", "cost 1.8446744073709552e19"),
         ("-9223372036854775809", "cost -9.223372036854776e18"),
@@ -103,6 +103,11 @@ async fn absurd_numbers_are_refused_with_their_value() {
         }
         let body = format!(r#"{{"checks":[{{"limit":"api","key":"new"}},{{"limit":"api","key":"k","cost":{cost}}}]}}"#);
         subject.refused("/v1/checks", body, 422, "invalid-value", &[shown]).await;
+    }
+    // only a charge or a refund may be as large as a quota
+    for path in ["/v1/check", "/v1/count"] {
+        let body = r#"{"limit":"api","key":"k","cost":1000000001}"#;
+        subject.refused(path, body, 422, "invalid-value", &["cost 1000000001"]).await;
     }
     for wait in ["-1", "60001", "0.5"] {
         let body = format!(r#"{{"limit":"api","key":"k","wait_ms":{wait}}}"#);

@@ -117,7 +117,7 @@ async fn a_file_is_checked_to_its_end_before_any_usage_is_raised() {
     for (row, part) in [
         ("b;;1,5;", "used \"1,5\" must be a whole number"),
         ("b;;-3;", "used \"-3\" must be a whole number"),
-        ("b;;9000000000000;", "must be at most"),
+        ("b;;9007199254740993;", "must be at most"),
         ("b;;3;lead", "no plan \"lead\"; it has gold, other"),
         ("k0;;3;gold", "has other usage on line 2"),
         ("Total;;1500;", "a row of sums"),

@@ -1,6 +1,7 @@
 //! What limits offer: plans, bans, calendars, quotas, and changes while the nodes run.
 
 mod bans;
+mod bills;
 mod calendars;
 mod live;
 mod plans;

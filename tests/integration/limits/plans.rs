@@ -130,7 +130,7 @@ async fn settings_are_set_read_and_removed() {
     let shown = json!({"key": "a/b", "rate": "1000/year", "timezone": "Asia/Tokyo", "starts": "2026-01-31T00:00", "expires_at": "2400-01-01T00:00:00Z"});
     assert_eq!(daemon.send("PUT", path, body).await.json()["persistent"], false);
     assert_eq!((daemon.get(path).await, daemon.all_settings().await), (shown.clone(), vec![shown]));
-    assert_eq!(daemon.check("a/b", 0).await["remaining"], 996);
+    assert_eq!(daemon.check("a/b", 0).await["remaining"], 1000, "a shorter period begins at zero");
     assert_eq!(daemon.send("DELETE", path, Value::Null).await.status, 204);
     daemon.get_raw(path).await.assert_problem(404, "no-settings", &["\"a/b\""]);
     assert_eq!(daemon.check("a/b", 0).await["remaining"], 6);

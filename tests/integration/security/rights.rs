@@ -89,7 +89,7 @@ impl Route {
 
     /// Checks that the route is open or closed to a client with this kind of token.
     async fn treats(&self, client: &Client, kind: &str) {
-        let body = if ["POST", "PUT"].contains(&self.method.as_str()) { json!({}) } else { Value::Null };
+        let body = if ["POST", "PUT", "PATCH"].contains(&self.method.as_str()) { json!({}) } else { Value::Null };
         let (status, answer) = ask(client, &self.method, &self.path, &body).await;
         let shown = format!("{} {} with {kind}: {status} {answer}", self.method, self.path);
         if kind == "admin" || self.users().contains(&kind) {
@@ -99,6 +99,35 @@ impl Route {
             assert!(self.responses.get(status.to_string()).is_some(), "not described: {shown}");
         }
     }
+}
+
+#[tokio::test]
+async fn under_protect_usage_only_the_administrator_lowers_a_bill_or_lifts_a_ban() {
+    let (daemon, _) = start(TOKENS, "[[limit]]\nname = 'paid'\nrate = '1000/100 years'\nprotect_usage = true\n").await;
+    let (app, admin) = (client(&daemon, "app"), client(&daemon, "admin"));
+    ask(&admin, "PUT", "/v1/limits/new", &json!({"rate": "1000/100 years", "protect_usage": true})).await;
+    for limit in ["paid", "new"] {
+        let used = async || {
+            ask(&app, "GET", &format!("/v1/usage/{limit}/k"), &Value::Null).await.1["usage"][0]["used"].clone()
+        };
+        let (key, tokens) = (json!({"limit": limit, "key": "k"}), json!({"limit": limit, "key": "k", "cost": 700}));
+        let (_, lease) = ask(&app, "POST", "/v1/leases", &tokens).await;
+        ask(&app, "POST", &format!("/v1/leases/{}/settle", lease["lease"].as_str().unwrap()), &json!({"cost": 500}))
+            .await;
+        ask(&admin, "PUT", &format!("/v1/bans/{limit}/k"), &json!({"for": "1h"})).await;
+        for path in ["/v1/refund", "/v1/reset"] {
+            let (status, problem) = ask(&app, "POST", path, &key).await;
+            assert!(status == 403 && problem.to_string().contains("protect_usage"), "{problem}");
+        }
+        assert_eq!(
+            (used().await, &ask(&app, "POST", "/v1/check", &key).await.1["reason"]),
+            (json!(500), &json!("banned"))
+        );
+        assert_eq!(ask(&admin, "POST", "/v1/refund", &key).await.1["refunded"], 1);
+        assert_eq!(ask(&admin, "POST", "/v1/reset", &key).await.1["refunded"], 499);
+    }
+    until("the refunds are logged", async || daemon.logged("/v1/refund") == 4).await;
+    assert_eq!(ask(&app, "POST", "/v1/refund", &json!({"limit": "api", "key": "k"})).await.0, 200);
 }
 
 #[tokio::test]

@@ -19,7 +19,8 @@ use crate::amount::Amount;
 use crate::limit::{Algorithm, Rule};
 use crate::time::{Nanos, Now};
 
-/// The deepest debt that [`Meter::level`] returns, so that sums and differences of amounts never overflow.
+/// The deepest debt that a peer is told of. [`Meter::level`] returns a deeper one only for a fixed or a calendar window,
+/// whose usage may be billed.
 pub(crate) const DEBT_MAX: Amount = Amount::from_millionths(1 << 61);
 
 /// Counts the tokens in a slice, or in a whole limit.
@@ -55,7 +56,7 @@ impl Meter {
     pub fn level(&self, rule: &Rule, capacity: Amount, now: Now) -> Amount {
         let level = match self {
             Self::Bucket(m) => m.level(rule.fill(), capacity, now.at),
-            Self::Fixed(m) => capacity - m.used(rule, now),
+            Self::Fixed(m) => return capacity - m.used(rule, now),
             Self::Sliding(m) => capacity - m.used(rule, now),
             Self::Expiring(m) => capacity - m.used(now),
         };

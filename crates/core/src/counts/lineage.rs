@@ -11,6 +11,9 @@ pub const ANCESTORS_MAX: usize = 16;
 const TOGETHER: Nanos = Nanos::from_secs(60);
 /// A node that crashes has saved its metered usage within this time.
 const USAGE_SAVED_WITHIN: Nanos = Nanos::SECOND;
+/// In the time of an ancestor, this bit says that the ancestor's metered slots are included. Version 0.3.0 reads a time in
+/// the far future, and so adds nothing from that ancestor.
+const WITH_SLOTS: u64 = 1 << 63;
 
 /// Where the counts in a table come from. A cluster begins when a node finds no other node with a table. The cluster
 /// lasts as long as any node has its table.
@@ -57,14 +60,32 @@ impl Lineage {
     }
 
     fn included(&self, cluster: u64) -> Option<u64> {
-        self.ancestors.iter().find(|(ancestor, _)| *ancestor == cluster).map(|(_, saved)| *saved)
+        self.ancestors.iter().find(|(ancestor, _)| *ancestor == cluster).map(|(_, saved)| *saved & !WITH_SLOTS)
+    }
+
+    /// Whether this lineage has begun from a table of the lineage `other`, and has kept that table's metered slots.
+    pub(crate) fn has_slots_of(&self, other: &Self) -> bool {
+        self.ancestors.iter().any(|(ancestor, saved)| *ancestor == other.cluster && saved & WITH_SLOTS != 0)
+    }
+
+    /// Whether each cluster since the ancestor `other` has kept the metered slots that it began with.
+    pub(crate) fn has_kept_slots_since(&self, other: &Self) -> bool {
+        self.ancestors.iter().all(|(ancestor, saved)| *ancestor < other.cluster || saved & WITH_SLOTS != 0)
+    }
+
+    /// Records that the metered slots of the ancestor `other` are included.
+    pub(crate) fn include_slots(&mut self, other: &Self) {
+        self.include([(other.cluster, WITH_SLOTS)]);
     }
 
     /// Records that these ancestors are included.
     pub(crate) fn include(&mut self, ancestors: impl IntoIterator<Item = (u64, u64)>) {
         self.ancestors.extend(ancestors.into_iter().filter(|(cluster, _)| *cluster != self.cluster));
-        self.ancestors.sort_unstable_by(|a, b| b.cmp(a));
-        self.ancestors.dedup_by_key(|(cluster, _)| *cluster);
+        self.ancestors.sort_unstable_by_key(|(cluster, saved)| std::cmp::Reverse((*cluster, saved & !WITH_SLOTS)));
+        self.ancestors.dedup_by(|(cluster, saved), latest| {
+            latest.1 |= if *cluster == latest.0 { *saved & WITH_SLOTS } else { 0 };
+            *cluster == latest.0
+        });
         self.ancestors.truncate(ANCESTORS_MAX);
     }
 

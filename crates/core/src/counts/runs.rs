@@ -200,6 +200,15 @@ impl Runs {
         }
     }
 
+    /// Takes the progress of all runs from a node's disk. Forgets the runs that it does not name, except the node's `own`.
+    pub fn restore(&mut self, progress: &[Progress], own: RunIndex, now: Instant) {
+        self.replace(progress, now);
+        let unnamed = self.known.iter().filter(|(run, known)| known.highest == 0 && **run != own);
+        for run in Vec::from_iter(unnamed.map(|(run, _)| *run)) {
+            self.forget(run);
+        }
+    }
+
     /// Settles the runs that are not members, because all members have divided without them. With `may_fold`, folds all
     /// settled runs.
     pub fn settle(&mut self, is_member: impl Fn(&RunId) -> bool, may_fold: bool, now: Instant) {

@@ -21,7 +21,7 @@ use bincode::{Decode, Encode};
 
 pub use self::record::{BOOKINGS_MAX, Booking, End, Record};
 use crate::amount::Amount;
-use crate::decision::{Check, CheckError, Decision};
+use crate::decision::{Check, CheckError, Decision, LimitRef};
 use crate::limit::{LEASE_TTL_MAX, Rule};
 use crate::time::Nanos;
 
@@ -78,6 +78,35 @@ pub struct LeaseRequest<'a> {
     pub wait: Nanos,
     /// The id and the options of the lease.
     pub terms: Terms,
+}
+
+/// A charge or a refund that counts once in the whole cluster, however often it is sent. The nodes remember it like a lease
+/// that has just ended, see [`REMEMBERED`] and [`ENDED_MAX`].
+#[derive(Clone, Copy, Debug)]
+pub struct Once<'a> {
+    /// The id that the caller has given the request.
+    pub idempotency_key: &'a str,
+    /// The limit.
+    pub limit: LimitRef<'a>,
+    /// The key that is counted.
+    pub key: &'a str,
+    /// The tokens to charge or to refund.
+    pub cost: u64,
+    /// Whether the request is a refund.
+    pub is_refund: bool,
+}
+
+/// Why a [`Once`] must not be carried out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OnceError {
+    /// Another request has had the same idempotency key.
+    #[error("this idempotency key belongs to another request; give each charge and each refund a key of its own")]
+    OtherRequest,
+    /// The node lacks the records of its peers, or could not send them its own.
+    #[error(
+        "this node is joining or leaving its cluster, so it can't tell whether the request has counted; send it again"
+    )]
+    Unavailable,
 }
 
 /// The result of [`crate::node::Node::acquire`].

@@ -14,6 +14,8 @@ pub const BOOKINGS_MAX: usize = 64;
 /// as much as it refunds, so nodes and files of version 0.3.0 keep it without knowing what it means.
 const CANCELLED_BY: u64 = 0;
 const SPARED_BY: u64 = 1;
+/// In the record of a [`Once`](super::Once), the booking with this value cancels out one booking of the request.
+const REQUESTED: u64 = 2;
 
 /// A lease, as it is sent to peers and saved in snapshots. Times are in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -77,11 +79,35 @@ impl Record {
         self.renewed = self.renewed.max(other.renewed);
         self.end = self.end.into_iter().chain(other.end).min();
         let mut has_changed = before != (self.renewed, self.end);
+        if other.supersedes(self) {
+            (self.run, self.granted, has_changed) = (other.run.clone(), other.granted, true);
+            (self.part, self.window_end, self.is_counted) = (other.part, other.window_end, other.is_counted);
+        }
         for theirs in &other.bookings {
             let known = self.bookings.iter().find(|known| known.run == theirs.run).map(|known| known.counted);
             has_changed |= self.book(theirs.run, theirs.counted.since(known.unwrap_or_default()));
         }
         has_changed
+    }
+
+    /// Whether two runs have carried out the same [`Once`](super::Once), and this is the record of the later one. That run
+    /// is the keeper, and takes its own count back.
+    #[must_use]
+    pub fn supersedes(&self, other: &Self) -> bool {
+        (self.is_counted, self.granted, &self.run) > (other.is_counted, other.granted, &other.run)
+    }
+
+    /// Books what `run` has `counted` for a [`Once`](super::Once). If no other run has done so, nothing is left to book.
+    pub fn book_request(&mut self, run: u64, counted: Counted) {
+        self.book(run, counted);
+        self.book(REQUESTED, Counted { granted: counted.refunded, refunded: counted.granted });
+    }
+
+    /// The tokens that a [`Once`](super::Once) has charged or refunded. 0 for the record of a lease.
+    #[must_use]
+    pub fn requested(&self) -> u64 {
+        let booking = self.bookings.iter().find(|booking| booking.run == REQUESTED);
+        booking.map_or(0, |booking| booking.counted.granted.max(booking.counted.refunded))
     }
 
     /// Adds to the booking of a run. Returns whether that changes the record.
@@ -140,7 +166,7 @@ mod tests {
     fn records() -> impl Strategy<Value = Record> {
         let end = proptest::option::of((0..3u64, proptest::option::of(0..3u64)));
         let bookings = proptest::collection::vec((0..3u64, 0..3u64, 0..3u64), 0..4);
-        (0..3u64, end, bookings).prop_map(|(renewed, end, bookings)| {
+        (0..3u64, end, bookings, 0..3u64).prop_map(|(renewed, end, bookings, granted)| {
             let mut record = Record {
                 id: LeaseId(1),
                 key: "k".into(),
@@ -151,8 +177,8 @@ mod tests {
                 is_counted: true,
                 refunds_on_expiry: false,
                 ttl: 1,
-                granted: 0,
-                part: 0,
+                granted,
+                part: granted,
                 window_end: 0,
                 renewed,
                 end: end.map(|(at, cost)| End { at, cost }),

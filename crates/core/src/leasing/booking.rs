@@ -8,7 +8,7 @@ use super::Leases;
 use super::context::Context;
 use super::registry::Lease;
 use crate::amount::Amount;
-use crate::counts::{Counted, RunId};
+use crate::counts::{Counted, Pending, RunId};
 use crate::key::{KeyId, fnv};
 use crate::lease::{LeaseId, Record};
 use crate::limit::{Origin, Rule};
@@ -50,9 +50,9 @@ impl Leases {
         let leases = self.registry.after(None).filter(is_of_key).filter(|lease| lease.rule.has_periods());
         let outcome = |lease: &Lease| {
             let mut shard = cx.table().lock(count);
-            let (holder, of) = count_of(&mut shard, lease, false, now);
+            let (holder, of, part) = count_of(&mut shard, lease, false, now);
             let entry = shard.find(count, now)?;
-            let until = if holder == count { entry.cancelled_until(&of, lease.record.part) } else { 0 };
+            let until = if holder == count { entry.cancelled_until(&of, part, now) } else { 0 };
             Some((lease.record.id, entry.last_reset().mark, lease.record.is_cancelled(until)))
         };
         let outcomes: Vec<_> =
@@ -95,14 +95,14 @@ impl Leases {
     fn count_booking(&mut self, cx: &mut Context<'_>, id: LeaseId, unbooked: Counted, due: Counted, now: Now) -> u64 {
         let run = cx.peers.membership().run_id();
         let Some(lease) = self.registry.get_mut(id) else { return 0 };
+        let (mut shard, index, of, part) = locate(cx.table(), lease, now);
         if !lease.record.book(booker(&run), unbooked) {
             return 0;
         }
         let lease = lease.clone();
         self.registry.log(id);
-        let (mut shard, index, of) = locate(cx.table(), &lease, unbooked.granted > 0, now);
         let entry = shard.at(index, now);
-        let (key, is_cancelled) = (entry.key, lease.record.is_cancelled(entry.cancelled_until(&of, lease.record.part)));
+        let (key, is_cancelled) = (entry.key, lease.record.is_cancelled(entry.cancelled_until(&of, part, now)));
         self.outcomes.booked.push(key);
         let mut refunded = 0;
         if due.granted > 0 {
@@ -112,10 +112,14 @@ impl Leases {
             // if two keepers have refunded the same tokens, the bucket may not have had room for both
             shard.at(index, now).pay_from_credit(Amount::tokens(due.granted), timing, now);
             cx.limiter.cover_debt(shard.at(index, now), now);
-        } else if let Some((rule, part)) = entry.ended_for(&of, lease.record.part, now) {
+        } else if let Some((rule, part)) = entry.ended_for(&of, part, now) {
+            let has_peers = entry.has(Flag::Clustered);
             if unbooked.refunded > 0 && !is_cancelled {
-                let has_peers = entry.has(Flag::Clustered);
                 entry.edit_periods(|periods, _| periods.refund(rule.period(part), unbooked.refunded, has_peers));
+            } else if unbooked.granted > 0 && !is_cancelled {
+                // two nodes have made the same refund
+                let own = Pending { part, counted: unbooked, is_restored: false };
+                entry.edit_periods(|periods, running| periods.count_own(running, &rule, own, has_peers));
             }
         } else if due.refunded > 0 {
             refunded = refund_lease(cx, &mut shard, index, &lease, due, now);
@@ -129,51 +133,57 @@ impl Leases {
 }
 
 /// What stands for a run in the bookings of a lease.
-fn booker(run: &RunId) -> u64 {
+pub(super) fn booker(run: &RunId) -> u64 {
     fnv(run.number, run.node.bytes())
 }
 
-/// Whether the granting node has booked the lease too, and is still a member. It then takes back what was booked twice. If
-/// both nodes did, they would correct each other for as long as their link is broken.
+/// Whether another member has booked the lease too, and takes back what was booked twice. That is the granting node, or else
+/// the one whose name sorts first. If both nodes did, they would correct each other for as long as their link is broken.
 fn leaves_correction(cx: &Context<'_>, lease: &Lease) -> bool {
     let Record { run, bookings, .. } = &lease.record;
-    bookings.iter().any(|booking| booking.run == booker(run)) && cx.peers.membership().list().has(&run.node, run.number)
+    let members = cx.peers.membership().list().members().map(|(node, number)| RunId { node: Arc::clone(node), number });
+    let mut before_this = members.filter(|member| member == run || *member.node < *cx.peers.me());
+    !bookings.is_empty() && before_this.any(|member| bookings.iter().any(|booking| booking.run == booker(&member)))
 }
 
-/// Finds or makes the entry of a lease's count. Also returns the lease's rule with the tag of that count.
-fn locate<'a>(
-    table: &'a Table,
-    lease: &Lease,
-    is_charge: bool,
-    now: Now,
-) -> (MutexGuard<'a, Shard>, EntryIndex, Arc<Rule>) {
-    let mut shard = table.lock(lease.key);
-    let (key, of) = count_of(&mut shard, lease, is_charge, now);
+/// Finds or makes the entry of a lease's count. Also returns the rule and the part that name the lease's tokens in that count.
+/// For a cost above the estimate, those are the count that is running and the period of the settlement.
+fn locate<'a>(table: &'a Table, lease: &Lease, now: Now) -> (MutexGuard<'a, Shard>, EntryIndex, Arc<Rule>, u64) {
+    let (mut shard, overrun) =
+        (table.lock(lease.key), lease.record.end.filter(|end| end.cost > Some(lease.record.cost)));
+    let (key, of, part) = count_of(&mut shard, lease, overrun.is_some(), now);
     // the key may have got another plan since the lease was granted
     let rule = shard.entry(key).map_or_else(|| Arc::clone(&of), |entry| Arc::clone(&entry.rule));
     let index = shard.index_for(key, &rule, now);
-    (shard, index, of)
+    // if two nodes have charged that cost, one charge is taken back
+    match overrun.filter(|_| rule.has_periods() && lease.unbooked(now.at).refunded > 0) {
+        Some(end) => (shard, index, Arc::clone(&rule), rule.part_at(end.at.min(now.wall))),
+        None => (shard, index, of, part),
+    }
 }
 
-/// The id of the count that has a lease's tokens, and the lease's rule with that count's tag. A change of settings may have
+/// The id of the count that has a lease's tokens, and the rule and the part that name them there. A change of settings may have
 /// merged the count in which the lease was granted into another. A charge goes to the count that is running.
-fn count_of(shard: &mut Shard, lease: &Lease, is_charge: bool, now: Now) -> (KeyId, Arc<Rule>) {
+fn count_of(shard: &mut Shard, lease: &Lease, is_charge: bool, now: Now) -> (KeyId, Arc<Rule>, u64) {
     let (rule, part) = (Arc::clone(&lease.rule), lease.record.part);
+    if !is_charge && let Some(found) = shard.split_off(lease.key, (&rule, part), lease.record.granted, now) {
+        return found;
+    }
     let has_usage = |entry: &mut Entry| !is_charge && entry.periods().has_usage_of(entry.running(), rule.period(part));
     if rule.origin() == Origin::Inline || rule.has_periods() && shard.find(lease.key, now).is_some_and(has_usage) {
-        return (lease.key, rule);
+        return (lease.key, rule, part);
     }
     let (key, of) = shard.localize(lease.key.key_hash(rule.count_tag()), rule, now);
-    (if is_charge { key } else { shard.count_with_usage(key, &of, part, now) }, of)
+    (if is_charge { key } else { shard.count_with_usage(key, &of, part, now) }, of, part)
 }
 
 /// The key's rule, and by how much the `unbooked` tokens of a lease change the key's running counts.
 fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rule>, Counted) {
-    let ((mut shard, index, of), record) = (locate(cx.table(), lease, unbooked.granted > 0, now), &lease.record);
+    let ((mut shard, index, of, part), record) = (locate(cx.table(), lease, now), &lease.record);
     let entry = shard.at(index, now);
-    let is_in_window = !record.is_cancelled(entry.cancelled_until(&of, record.part))
-        && entry.ended_for(&of, record.part, now).is_none()
-        && entry.counts_in(&of, record.part, record.window_end, now);
+    let is_in_window = !record.is_cancelled(entry.cancelled_until(&of, part, now))
+        && entry.ended_for(&of, part, now).is_none()
+        && entry.counts_in(&of, part, record.window_end, now);
     // an earlier refund did not go to the current window, so this window pays only what exceeds the estimate
     let beyond = Counted::grant(unbooked.granted.min(lease.due_cost(now.at).saturating_sub(record.cost)));
     (Arc::clone(&entry.rule), if is_in_window { unbooked } else { beyond })
@@ -191,7 +201,7 @@ fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) ->
         return false;
     }
     let mut shard = cx.table().lock(lease.key);
-    let (key, _) = count_of(&mut shard, lease, false, now);
+    let (key, ..) = count_of(&mut shard, lease, false, now);
     let missing = shard.index_of(key).map_or(Amount::ZERO, |index| {
         let entry = shard.at(index, now);
         entry.rule.whole() - entry.levels(now).total

@@ -5,6 +5,7 @@
 //! | `registry.rs` | stores the leases, and logs their changes for the peers |
 //! | `slots.rs` | decides requests under a concurrency |
 //! | `booking.rs` | charges or refunds the difference of a settlement under a rate |
+//! | `once.rs` | lets a charge or a refund count once, however often it is sent |
 //! | `upkeep.rs` | expires leases, and exchanges them with the peers |
 //!
 //! [`Leases`] is behind the cluster's lock, which checks never take. Leases travel on the same links as counts, because
@@ -12,6 +13,7 @@
 
 mod booking;
 mod context;
+mod once;
 mod registry;
 mod slots;
 #[cfg(test)]
@@ -26,6 +28,7 @@ pub use self::registry::Lease;
 use self::registry::Registry;
 pub use self::slots::{Ahead, rounding};
 use self::upkeep::Batch;
+use crate::counts::Counted;
 use crate::decision::{Check, CheckError, Decision, Refunded, validate};
 use crate::key::KeyId;
 use crate::lease::{
@@ -191,9 +194,19 @@ impl Leases {
         std::mem::take(&mut self.outcomes)
     }
 
-    /// Forgets all leases. They are out of date if they come from a snapshot and the cluster has moved on since.
-    pub fn forget_all(&mut self) {
-        self.registry = Registry::default();
+    /// Forgets the leases of a snapshot, because the cluster has moved on since. Keeps those under metered limits that have
+    /// ended and are booked. The node may bring the counts of such a booking, and no other node must book it again.
+    pub fn forget_outdated(&mut self, now: Instant) {
+        let is_kept = |lease: &&Lease| {
+            let is_booked = !lease.record.bookings.is_empty() && lease.unbooked(now) == Counted::default();
+            is_booked && lease.rule.is_metered() && lease.record.end.is_some()
+        };
+        let known = std::mem::take(&mut self.registry);
+        for Lease { record, key, rule, until, .. } in known.after(None).filter(is_kept) {
+            self.registry.merge(Lease::new(record.clone(), *key, Arc::clone(rule), *until, false));
+            self.registry.log(record.id);
+            self.registry.count(record.id, false, false, *until, now);
+        }
     }
 
     /// Releases all leases of a key under a concurrency limit.

@@ -198,6 +198,9 @@ impl Registry {
             return has_room && self.leases.insert(id, Box::new(lease)).is_none();
         };
         let until = if lease.record.renewed == known.record.renewed { known.until } else { lease.until };
+        if lease.record.supersedes(&known.record) {
+            (known.key, known.rule) = (lease.key, Arc::clone(&lease.rule));
+        }
         if !known.record.merge(&lease.record) && until <= known.until {
             return false;
         }

@@ -102,6 +102,13 @@ impl Catalog {
         Some(self.records.get(subject?, now)?.content)
     }
 
+    /// Whether the settings of `key` have a plan or a rate, so that the plan of a request makes no difference.
+    pub(crate) fn has_rate_in_settings(&self, limit: &str, key: &str, now: Now) -> bool {
+        let is_known = |plan: String| self.limits.find(limit).is_some_and(|limit| limit.find_plan(&plan).is_some());
+        let settings = self.content(limit, key, now).and_then(|content| KeySettings::decode(&content));
+        settings.is_some_and(|KeySettings { plan, rate, .. }| rate.is_some() || plan.is_some_and(is_known))
+    }
+
     /// Applies the settings of `key` to `asked`, which is one of the rules of `limit`. Returns `None` if the key has no
     /// valid settings.
     pub(crate) fn rule_by_settings(&self, limit: &Limit, asked: &Arc<Rule>, key: &str, now: Now) -> Option<Arc<Rule>> {

@@ -57,6 +57,7 @@ pub struct Limit {
     /// See [`Self::count_tags`].
     count_tags: Vec<u64>,
     has_secret_keys: bool,
+    protects_usage: bool,
     changed_at: Option<u64>,
 }
 
@@ -102,6 +103,7 @@ impl Limit {
             plans: BTreeMap::new(),
             count_tags: Vec::new(),
             has_secret_keys: false,
+            protects_usage: false,
             changed_at: None,
         })
     }
@@ -127,6 +129,18 @@ impl Limit {
     #[must_use]
     pub const fn has_secret_keys(&self) -> bool {
         self.has_secret_keys
+    }
+
+    /// Sets whether only an administrator may lower the usage of the limit's keys.
+    #[must_use]
+    pub fn with_protected_usage(self, protects_usage: bool) -> Self {
+        Self { protects_usage, ..self }
+    }
+
+    /// Whether resets, and refunds outside a lease, are for an administrator only. The node's driver enforces that.
+    #[must_use]
+    pub const fn protects_usage(&self) -> bool {
+        self.protects_usage
     }
 
     /// Adds a plan.

@@ -22,6 +22,12 @@ impl Period {
 }
 
 impl Rule {
+    /// Whether this rule is metered, and `other` has shorter periods or is not metered. Under `other`, the usage of this
+    /// rule's period would be dropped too early.
+    pub(crate) fn outlasts(&self, other: &Self) -> bool {
+        self.is_metered() && (!other.is_metered() || other.window() < self.window())
+    }
+
     /// The period with that number, see [`Self::part_at`].
     #[must_use]
     pub fn period(&self, number: u64) -> Period {

@@ -232,6 +232,16 @@ impl Rule {
         self.counts_all || !self.spec.rate.is_fixed()
     }
 
+    /// For a metered rule that counts nothing because its rate is 0, its dry run. That has the same plan and the same
+    /// periods, and counts.
+    pub(crate) fn for_counting(&self) -> Option<Arc<Self>> {
+        (self.is_metered() && !self.has_counts()).then(|| {
+            let spec = RuleSpec { enforce: false, ..self.spec.clone() };
+            let dry_run = Self::of_valid(&self.limit, self.origin, self.history, self.capacity, spec);
+            Arc::new(dry_run.with_count_tag(self.count_tag).chosen_by(self.source.clone(), self.plan.clone()))
+        })
+    }
+
     /// Whether the rule is configured, and counts in periods that begin and end at times which all nodes can compute.
     pub(crate) const fn has_periods(&self) -> bool {
         matches!(self.origin, Origin::Configured)

@@ -80,6 +80,12 @@ impl KeySettings {
         })
     }
 
+    /// The rule that these settings give `key` under `limit`, if its requests name no plan.
+    #[must_use]
+    pub fn rule_for(&self, limit: &Limit, key: &str) -> Rule {
+        self.rule(limit, limit.rule_for(key))
+    }
+
     /// The rule of a key that would otherwise have `asked`. Settings that no longer fit the limit are ignored.
     pub(super) fn rule(&self, limit: &Limit, asked: &Arc<Rule>) -> Rule {
         let plan = self.plan.as_deref().and_then(|plan| limit.find_plan(plan));

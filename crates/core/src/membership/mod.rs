@@ -99,6 +99,9 @@ pub(crate) struct Membership {
     recount_due: Option<Instant>,
     /// Since when this node has not heard some member that another node still hears.
     link_broken: Option<Instant>,
+    /// After this node has ended half of the members or more at once: how many members there were, and until when they may
+    /// come back with their counts.
+    outnumbered: Option<(usize, Instant)>,
     /// Whether a recount has been requested, because some tokens are in no slice.
     wants_recount: bool,
     /// Changes with every change of the list or the status.
@@ -127,6 +130,7 @@ impl Membership {
             forget_after,
             recount_due: None,
             link_broken: None,
+            outnumbered: None,
             wants_recount: false,
             version: 1,
         }
@@ -258,6 +262,13 @@ impl Membership {
     /// next process may bring more of its counts in a snapshot.
     pub fn end(&mut self, node: &Arc<str>, number: u64, now: Instant) {
         self.end_as(node, Run { number, state: RunState::Silent }, now);
+    }
+
+    /// Notes that the node of an earlier `run` may return with more counts of that run, unless it is known to have a later one.
+    pub fn note_absent(&mut self, run: &RunId, now: Instant) {
+        if self.list.run(&run.node).is_none() {
+            self.adopt(&List::default().with(&run.node, Run { number: run.number, state: RunState::Silent }, now), now);
+        }
     }
 
     fn end_as(&mut self, node: &Arc<str>, run: Run, now: Instant) {

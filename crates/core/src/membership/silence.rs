@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use super::{List, Membership, Peer, Phase, Run, RunState, Slices};
-use crate::counts::RunId;
+use crate::counts::{AWAY_MAX, RunId};
 use crate::time::{Instant, Nanos};
 
 /// The shortest silence that a node acts on before `forget_after`.
@@ -98,6 +98,7 @@ impl Membership {
             unheard.partition(|(node, peer)| self.is_heard_elsewhere(node, peer.status.run, now));
         if cut_off.is_empty() && gone.is_empty() {
             self.link_broken = None;
+            self.outnumbered = self.outnumbered.filter(|_| self.may_be_smaller_side(now));
             return false;
         }
         let is_minority = 2 * (cut_off.len() + gone.len()) >= self.members();
@@ -120,6 +121,9 @@ impl Membership {
         });
         self.link_broken = is_broken.then(|| self.link_broken.unwrap_or(now));
         if let Some(list) = ended.filter(|_| !is_in_doubt) {
+            if is_minority && !self.may_be_smaller_side(now) {
+                self.outnumbered = Some((self.members(), now.plus(AWAY_MAX)));
+            }
             self.adopt(&list, now);
         }
         must_step_out
@@ -136,6 +140,12 @@ impl Membership {
         self.link_broken = None;
         // the node may come back with more counts
         self.adopt(&List::default().with(&self.me, Run { number: self.own.run, state: RunState::Silent }, now), now);
+    }
+
+    /// Whether the members are at most half of those before a split, so that the others may still be counting.
+    pub fn may_be_smaller_side(&self, now: Instant) -> bool {
+        let is_split = |(before, until)| now < until && 2 * self.members() <= before && self.list.has_silent(now);
+        self.outnumbered.is_some_and(is_split)
     }
 
     /// Whether this node has stepped out.

@@ -16,6 +16,9 @@ pub(crate) use self::periods::{Numbered, Periods};
 use crate::decision::CheckError;
 use crate::limit::{CAPACITY_MAX, Period, Rule};
 
+/// The usage of a period is exact up to this many tokens, also in JSON and in Redis. An import can't set more.
+pub const USAGE_MAX: u64 = 1 << 53;
+
 /// What a key has used in one period.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
@@ -38,7 +41,7 @@ pub struct Row {
 /// Which of a key's periods a [`Row`] is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Age {
-    /// The running period.
+    /// The running period, or a longer one that the key has left and whose time is not over.
     Current,
     /// The period before the running one.
     Previous,
@@ -100,7 +103,7 @@ pub enum UsageError {
     #[error("the key's rate is unlimited, so it takes no top-up")]
     Unlimited,
     /// The number of tokens is out of range.
-    #[error("{0} tokens are too many: a period holds at most {CAPACITY_MAX}")]
+    #[error("{0} tokens are too many: a period grants at most {CAPACITY_MAX}, and counts at most {USAGE_MAX}")]
     TooMany(u64),
     /// The node is joining or recounting. The caller should retry soon.
     #[error("the node is joining its cluster, or the members are changing; try again in a moment")]

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use super::{Node, Outbox};
 use crate::decision::{CheckError, Decision};
-use crate::lease::{Acquired, Change, LeaseError, LeaseId, LeaseRequest, LeaseTally, LeaseView, State};
+use crate::lease::{
+    Acquired, Change, LeaseError, LeaseId, LeaseRequest, LeaseTally, LeaseView, Once, OnceError, State,
+};
 use crate::leasing::{Context, Lease, Leases};
 use crate::store::{Settlement, StoreResult};
 use crate::time::Now;
@@ -66,6 +68,29 @@ impl Node {
         outbox: &mut impl Outbox,
     ) -> Result<LeaseView, LeaseError> {
         self.call_leases(now, outbox, |leases, cx| leases.change(cx, id, change, now))
+    }
+
+    /// The tokens that `request` has charged or refunded, if this node knows that it has been carried out. Otherwise the
+    /// caller carries it out, and then calls [`Self::note_done`]. No request with the same idempotency key may come between.
+    ///
+    /// # Errors
+    /// [`OnceError`].
+    pub fn find_done(&self, request: &Once<'_>) -> Result<Option<u64>, OnceError> {
+        self.lock().with_leases(&self.limiter, |leases, cx| leases.find_done(cx, request))
+    }
+
+    /// Records that `request` has just charged or refunded `tokens`, and tells the peers.
+    ///
+    /// # Errors
+    /// [`CheckError`] if the limit has been removed meanwhile.
+    pub fn note_done(
+        &self,
+        request: &Once<'_>,
+        tokens: u64,
+        now: Now,
+        outbox: &mut impl Outbox,
+    ) -> Result<(), CheckError> {
+        self.call_leases(now, outbox, |leases, cx| leases.note_done(cx, request, tokens, now))
     }
 
     /// The settlements that a central store has to count. [`Self::book_settlement`] must follow for each.

@@ -1,22 +1,18 @@
-//! The calls that list, change and save metered usage. See [`crate::metering`].
+//! The calls that list and change metered usage. See [`crate::metering`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Node;
-use super::snapshots::saved_lease;
 use crate::decision::{LimitRef, validate};
 use crate::key::KeyId;
-use crate::lease::{LeaseId, State};
+use crate::lease::State;
 use crate::limit::{CAPACITY_MAX, Rule};
-use crate::metering::{Age, Import, Row, TopUp, UsageError};
+use crate::metering::{Age, Import, Row, TopUp, USAGE_MAX, UsageError};
 use crate::records::{Kind, Record, Subject, encode};
 use crate::store::limit_of;
-use crate::table::{Cursor, Entry};
+use crate::table::Entry;
 use crate::time::{Nanos, Now};
-use crate::wire::DecodeError;
-use crate::wire::saved::KEYS_MAX;
-use crate::wire::usage::{UsageBuilder, decode_usage};
 
 /// The cluster is locked for this many imported keys at a time.
 const IMPORTED_PER_LOCK: usize = 128;
@@ -25,21 +21,7 @@ const TOP_UP_KEPT: Nanos = Nanos::from_secs(2 * 86_400);
 
 /// The metered usage at a node.
 #[derive(Clone, Copy, Debug)]
-pub struct Metering<'a>(&'a Node);
-
-/// How far [`Metering::save`] has come.
-#[derive(Clone, Copy, Debug)]
-pub struct UsageCursor {
-    keys: Cursor,
-    /// The last lease that was looked at. `None` when there are no more.
-    leases: Option<Option<LeaseId>>,
-}
-
-impl Default for UsageCursor {
-    fn default() -> Self {
-        Self { keys: Cursor::START, leases: Some(None) }
-    }
-}
+pub struct Metering<'a>(pub(super) &'a Node);
 
 /// What makes a row final.
 struct Finality {
@@ -124,12 +106,18 @@ impl Metering<'_> {
         validate(key, 0)?;
         let (table, named) = (self.0.table(), LimitRef::Named(limit).or_plan(plan.filter(|plan| !plan.is_empty())));
         let last_plan = table.last_plan(named, key, false, now).filter(|_| plan.is_none());
-        let rule = table.catalog().rule(named.or_plan(last_plan.as_deref()), key, now)?.into_owned();
+        let catalog = Arc::clone(&table.catalog());
+        let mut rule = catalog.rule(named.or_plan(last_plan.as_deref()), key, now)?.into_owned();
+        if catalog.has_rate_in_settings(limit, key, now) {
+            // An export has the plan of the settings. As the plan of a request, it would outlast them.
+            let last_plan = table.last_plan(LimitRef::Named(limit), key, false, now);
+            rule = catalog.rule(LimitRef::Named(limit).or_plan(last_plan.as_deref()), key, now)?.into_owned();
+        }
         match rule.is_metered() {
             true if rule.has_counts() => Ok(rule),
             // a suspended customer's usage is kept under the limit's own rule
             true => {
-                let own = table.catalog().limits.find(limit).map(|limit| Arc::clone(limit.rule()));
+                let own = catalog.limits.find(limit).map(|limit| Arc::clone(limit.rule()));
                 own.filter(|own| own.has_counts() && rule.count_tag() == 0).ok_or(UsageError::Blocked)
             }
             false => Err(UsageError::NotMetered(limit.to_owned())),
@@ -164,7 +152,7 @@ impl Metering<'_> {
         raised: &mut usize,
     ) -> Result<(), (usize, UsageError)> {
         let rule_of = |import: &Import<'_>| match self.rule(limit, import.key, import.plan, now) {
-            _ if import.used > CAPACITY_MAX => Err(UsageError::TooMany(import.used)),
+            _ if import.used > USAGE_MAX => Err(UsageError::TooMany(import.used)),
             Err(UsageError::Blocked) if import.used == 0 => Ok(None),
             rule => rule.map(Some),
         };
@@ -180,9 +168,9 @@ impl Metering<'_> {
                 let Some(rule) = rule.as_ref().filter(|_| import.used > 0) else { continue };
                 let id = self.0.key_id(limit_of(rule), import.key);
                 let mut shard = self.0.table().lock(id);
-                let index = shard.locate_for_import(id, rule, import.key, now).map_err(|error| (*i, error.into()))?;
+                let index = shard.locate_under(id, rule, import.key, now).map_err(|error| (*i, error.into()))?;
                 let entry = shard.at(index, now);
-                entry.fold(cluster.replication.runs());
+                entry.retain_slots(|slot| !cluster.replication.runs().is_folded(slot.run));
                 if entry.raise(import.used, now) {
                     *raised += 1;
                     shard.note_urgent(id);
@@ -217,64 +205,5 @@ impl Metering<'_> {
         let content = encode(&TopUp { tokens, period, plan, count_tag });
         let ends = Nanos(period.ends).plus(TOP_UP_KEPT).as_millis_ceil();
         Ok(self.0.records.make(Subject { kind: Kind::TopUp, limit, key }, content, Some(ends), now))
-    }
-
-    /// Begins to track changes for [`Self::take_changes`]. Must be called before anything is restored.
-    pub fn track_changes(&self) {
-        self.0.table().track_usage();
-        self.0.lock().leases.take_unsaved();
-    }
-
-    /// Passes the metered keys and leases that have changed since the last call to `save`, as parts for
-    /// [`Self::restore`]. Their size follows the changes, not the size of the table.
-    pub fn take_changes(&self, now: Now, mut save: impl FnMut(Vec<u8>)) {
-        // Leases follow the keys. A refund in between is then missing after a crash, and is never made twice.
-        self.0.table().take_unsaved(now, &mut save);
-        let changed: Vec<LeaseId> = self.0.lock().leases.take_unsaved().into_iter().collect();
-        for some in changed.chunks(KEYS_MAX) {
-            let (mut builder, cluster) = (UsageBuilder::new(now.wall), self.0.lock());
-            for lease in some.iter().filter_map(|id| cluster.leases.get(*id)) {
-                let saved = saved_lease(lease, builder.number_rule(&lease.rule), now);
-                builder.part.leases.push(saved);
-            }
-            drop(cluster);
-            builder.finish().into_iter().for_each(&mut save);
-        }
-    }
-
-    /// The next part of all metered keys and leases, for [`Self::restore`]. `None` at the end.
-    #[must_use]
-    pub fn save(&self, cursor: &mut UsageCursor, now: Now) -> Option<Vec<u8>> {
-        loop {
-            let mut builder = UsageBuilder::new(now.wall);
-            if !self.0.table().save_usage(&mut cursor.keys, &mut builder, now) {
-                let (after, cluster) = (cursor.leases.take()?, self.0.lock());
-                for lease in cluster.leases.after(after).take(KEYS_MAX) {
-                    cursor.leases = Some(Some(lease.record.id));
-                    if lease.rule.is_metered() {
-                        let saved = saved_lease(lease, builder.number_rule(&lease.rule), now);
-                        builder.part.leases.push(saved);
-                    }
-                }
-                builder.part.forgotten = if after.is_none() { self.0.table().forgotten(now) } else { Vec::new() };
-            }
-            if let Some(bytes) = builder.finish() {
-                return Some(bytes);
-            }
-        }
-    }
-
-    /// Restores a saved part, and returns the number of its keys. Parts must come in the order in which they were made,
-    /// and before those of a [snapshot](Node::restore).
-    ///
-    /// # Errors
-    /// [`DecodeError`]; nothing was changed then.
-    pub fn restore(&self, bytes: &[u8], now: Now) -> Result<usize, DecodeError> {
-        let mut part = decode_usage(bytes)?;
-        let (cluster, catalog) = (&mut *self.0.lock(), Arc::clone(&self.0.table().catalog()));
-        let rules: Vec<_> = part.rules.iter().map(|(rule, source)| catalog.described(rule, source.as_ref())).collect();
-        cluster.replication.note_saved(&mut cluster.peers, part.wall);
-        self.0.restore_leases(cluster, (std::mem::take(&mut part.leases), &rules), part.wall, now);
-        Ok(self.0.table().restore_usage(&part, &rules, now))
     }
 }

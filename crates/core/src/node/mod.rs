@@ -23,6 +23,7 @@ mod receive;
 mod records;
 mod recount;
 mod requests;
+mod saved_usage;
 mod snapshots;
 mod suspension;
 mod tick;
@@ -34,7 +35,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 pub use self::audit::{Audit, Slice};
 use self::cluster::Cluster;
-pub use self::metering::{Metering, UsageCursor};
+pub use self::metering::Metering;
+pub use self::saved_usage::UsageCursor;
 pub use self::snapshots::{Origin, Restored, SavedParts};
 pub use self::suspension::Suspension;
 use crate::decision::LimitRef;

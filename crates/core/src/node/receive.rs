@@ -79,7 +79,8 @@ impl Cluster {
             Item::Status(listing, status) => self.take_status(limiter, peer, listing, &status, now),
             Item::Key { key, rule, about } => {
                 let (key, rule) = (KeyHash::from_bytes(key), peers[peer].rule(rule)?);
-                let is_copied = matches!(about, KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Name(_));
+                let is_copied =
+                    matches!(about, KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Excess { .. } | KeyItem::Name(_));
                 if is_copied && replication.is_copying_from(peers, peer) {
                     replication.copy_key((peers, peer), table, (key.count(rule.count_tag()), &rule), about, now);
                     return None;
@@ -96,8 +97,8 @@ impl Cluster {
             Item::AskCopy(attempt) => replication.send_copy(peers, peer, table, attempt, now),
             Item::BeginCopy(head) => replication.begin_copy(peers, peer, table, *head, now),
             Item::EndCopy => {
-                if replication.end_copy(peers, peer, table) {
-                    self.leases.forget_all();
+                if replication.end_copy(peers, peer, table, now) {
+                    self.leases.forget_outdated(now.at);
                 }
             }
         }
@@ -165,7 +166,7 @@ impl Cluster {
                 let shard = &mut table.lock(key);
                 return replication.take_count((peers, peer), shard, (key, rule), count, now, cover_debt) == Some(true);
             }
-            KeyItem::Copy(_) | KeyItem::Ended(_) => {}
+            KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Excess { .. } => {}
             KeyItem::Refund(_) | KeyItem::Lease(..) | KeyItem::Want(_) | KeyItem::WantAbove(..) | KeyItem::Name(_)
                 if !peers.shares_counts(peer) => {}
             KeyItem::Name(name) => table.lock(key).take_name(key, rule, &name, now),

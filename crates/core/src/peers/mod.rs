@@ -25,6 +25,7 @@ use crate::clock::Votes;
 use crate::counts::RunId;
 use crate::gossip::Pace;
 use crate::membership::{Hearing, Membership, Peer, first_run, process_of};
+use crate::protocol::Revision;
 use crate::summary::ClusterSummary;
 use crate::time::{Instant, Nanos, WallClock};
 use crate::view::{PeerView, ReplicaId};
@@ -128,6 +129,11 @@ impl Peers {
 
     fn find(&self, replica: &ReplicaId) -> Option<PeerIndex> {
         self.links.iter().position(|link| link.replica == *replica).map(PeerIndex)
+    }
+
+    /// Whether no peer is known to save its metered usage without the slots.
+    pub fn do_all_save_slots(&self) -> bool {
+        self.all().all(|peer| self[peer].revision.is_none_or(|revision| revision >= Revision::SAVES_SLOTS))
     }
 
     /// Whether that process has sent a revision that this node has accepted.

@@ -1,6 +1,6 @@
 //! The records of limits that callers set or delete while the cluster runs.
 
-use super::record::{Kind, REMOVAL_REMEMBERED, Record, Subject, TIME_MAX, Value, decode, encode};
+use super::record::{Kind, REMOVAL_REMEMBERED, Record, Subject, TIME_MAX, Value, decode, decode_first, encode};
 use super::{LIMITS_BUCKET, Records};
 use crate::time::Now;
 
@@ -30,6 +30,8 @@ pub struct LimitChange {
     pub by: String,
     /// Whether the limit's keys are secrets. The stored record has this flag beside the limit's text.
     pub is_secret: bool,
+    /// See [`crate::limit::Limit::protects_usage`]. Version 0.3.0 would refuse a limit's text with this flag.
+    pub protects_usage: bool,
 }
 
 /// Callers have set too many limits.
@@ -48,8 +50,9 @@ impl LimitChange {
     pub fn of(record: &Record) -> Option<Self> {
         let Subject { kind: Kind::Limit, limit: name, key: "" } = record.subject()? else { return None };
         let Value { version, ends, content, .. } = record.value().ok()?;
-        let (node, limit, at, by, is_secret) = decode(&content).ok()?;
-        let change = Self { name: name.to_owned(), version, node, limit, at, by, is_secret };
+        let ((node, limit, at, by, is_secret), rest) = decode_first(&content).ok()?;
+        let protects_usage = decode(rest).unwrap_or(false);
+        let change = Self { name: name.to_owned(), version, node, limit, at, by, is_secret, protects_usage };
         let is_short = [&change.name, &change.node, &change.by].iter().all(|text| text.len() <= AUTHOR_BYTES_MAX);
         (is_short && at <= TIME_MAX && ends == change.ends()).then_some(change)
     }
@@ -58,7 +61,10 @@ impl LimitChange {
     #[must_use]
     pub fn record(&self) -> Record {
         let Self { version, node, limit, at, by, is_secret, .. } = self;
-        let (ends, content) = (self.ends(), encode(&(node, limit, at, by, is_secret)));
+        let (ends, mut content) = (self.ends(), encode(&(node, limit, at, by, is_secret)));
+        if self.protects_usage {
+            content.extend(encode(&true));
+        }
         let kept_until = ends.map(|_| version.saturating_add(REMOVAL_REMEMBERED));
         Record {
             name: self.subject().name(),

@@ -5,8 +5,11 @@ use std::sync::Arc;
 
 use super::Replication;
 use super::reports::SILENT_BACKLOG_MAX;
+use crate::amount::Amount;
 use crate::counts::{Progress, Slot};
+use crate::key::KeyId;
 use crate::membership::Stage;
+use crate::metering::Numbered;
 use crate::peers::{Gap, Link, PeerIndex, Peers, Wanted};
 use crate::table::{Entry, Table, Urgency};
 use crate::time::Now;
@@ -109,7 +112,7 @@ impl Replication {
         }
         // the level of a concurrency limit follows from its leases
         if matches!(wanted, Wanted::Copy) && !entry.rule.is_concurrency() {
-            entry.fold(&self.runs);
+            entry.retain_slots(|slot| !self.runs.is_folded(slot.run));
             self.send_entry(link, entry, now);
         }
     }
@@ -120,6 +123,7 @@ impl Replication {
         for slots in in_items(std::mem::take(&mut copied.slots)) {
             link.queue_slots(entry.key, &entry.rule, KeyItem::Copy(Copied { slots, ..copied.clone() }), &self.runs);
         }
+        send_excess(link, entry.key, entry.running(), copied.level.uses.first().copied().unwrap_or_default());
         send_name(link, entry);
         for ended in entry.periods().ended() {
             let CopiedPeriod { part, used, slots } = ended.copy();
@@ -131,6 +135,7 @@ impl Replication {
                     &self.runs,
                 );
             }
+            send_excess(link, entry.key, ended.numbered(), used);
         }
     }
 
@@ -143,6 +148,12 @@ impl Replication {
             }
             Wanted::Ended(gaps) => gaps.into_iter().for_each(|gap| link.queue_reported(gap, &self.runs)),
         }
+    }
+}
+
+fn send_excess(link: &mut Link, key: KeyId, Numbered { rule, part }: Numbered<'_>, used: Amount) {
+    if used.excess() > 0 && rule.has_periods() {
+        link.queue_for_key(key, rule, KeyItem::Excess { part, tokens: used.excess() });
     }
 }
 

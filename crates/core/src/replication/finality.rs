@@ -57,7 +57,7 @@ impl Replication {
     /// Tells the peers up to when they have this node's counts. All counts must just have been reported.
     pub(super) fn tell_counted_until(&mut self, peers: &mut Peers, now: Now) {
         let Finality { wanted, reported, complete, awaits_members_until } = &mut self.finality;
-        if now.at < *awaits_members_until {
+        if now.at < *awaits_members_until || peers.membership().may_be_smaller_side(now.at) {
             return;
         }
         // a time in the future comes from a wrong clock, and would make periods final before their counts have arrived

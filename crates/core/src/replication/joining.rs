@@ -7,11 +7,14 @@
 use std::sync::Arc;
 
 use super::Replication;
+use super::saved_slots::{MeteredAddition, SavedSlots};
 use super::unsent::Previous;
+use crate::amount::Amount;
 use crate::counts::{Addition, Lineage, Progress, RunId, Slot};
 use crate::key::{KeyId, fnv};
 use crate::limit::Rule;
 use crate::membership::{List, TableId};
+use crate::metering::Ended;
 use crate::peers::{PeerIndex, Peers};
 use crate::table::{Entry, Table};
 use crate::time::Now;
@@ -32,6 +35,10 @@ pub(super) struct Joining {
     is_rejoining: bool,
     /// Whether the snapshot has leases that the cluster may lack.
     has_unsent_leases: bool,
+    /// `None` unless the previous table has slots from this node's disk.
+    pub saved_slots: Option<SavedSlots>,
+    /// What the metered keys of the previous table add. `None` until the node has the cluster's table.
+    metered: Option<MeteredAddition>,
     /// The previous table, once a copy has begun to replace it.
     previous: Option<PreviousTable>,
 }
@@ -98,7 +105,7 @@ impl Replication {
         if !matches!(joining.stage, Stage::Adding(..)) && has_time {
             // a peer that has just come up may have a table
             if peers.membership().should_bootstrap(peers.pace().stale_after, now.at) && !peers.awaits_a_list(now.at) {
-                self.bootstrap(&mut joining, peers.me(), table, now);
+                self.bootstrap(&mut joining, peers, table, now);
             } else {
                 joining.ask_for_copy(peers, now);
             }
@@ -109,6 +116,7 @@ impl Replication {
             // them
             && (id.members == 0 || self.add_unsent(peers, table, now))
         {
+            self.await_runs(joining.metered.into_iter().flat_map(|metered| metered.comparable).flatten(), peers, now);
             return Some(id);
         }
         self.joining = Some(joining);
@@ -116,19 +124,25 @@ impl Replication {
     }
 
     /// Begins a cluster with the node's own table.
-    fn bootstrap(&mut self, joining: &mut Joining, me: &str, table: &Table, now: Now) {
+    fn bootstrap(&mut self, joining: &mut Joining, peers: &mut Peers, table: &Table, now: Now) {
         if let Some(previous) = &joining.previous {
             // an incomplete copy has replaced the node's own table
             self.replace_table(table, previous.hash_key, previous.lineage.clone(), &[], now);
+            let of = (&previous.lineage, &*previous.digest);
+            joining.metered = Some(self.metered_addition(Addition::Both, of, joining.saved_slots, now));
         }
-        // a table with reports comes from an earlier run of this process, so it keeps the id of that run's cluster
+        // a table with reports of an earlier run of this process keeps the id of that run's cluster
         let has_reports = joining.previous.as_ref().is_some_and(|previous| !previous.digest.is_empty());
-        if !has_reports && self.runs.progress(now.at).next().is_none() {
+        if joining.saved_slots.is_some() || !has_reports && self.runs.progress(now.at).next().is_none() {
             let before = std::mem::take(&mut self.lineage);
             // the id includes a hash of the name, because two nodes may begin clusters in the same microsecond
-            self.lineage.cluster = (now.wall / 1024 * 1024 + fnv(0, me.bytes()) % 1024).max(1);
+            self.lineage.cluster = (now.wall / 1024 * 1024 + fnv(0, peers.me().bytes()) % 1024).max(1);
             if joining.saved > 0 {
                 self.lineage.include_table(&before, joining.saved);
+            }
+            let slots = joining.saved_slots.filter(|_| joining.previous.is_none());
+            if slots.is_some_and(|slots| self.begin_with_slots(slots, peers, table, now)) {
+                self.lineage.include_slots(&before);
             }
         }
         joining.stage = Stage::Adding(TableId { cluster: self.lineage.cluster, members: 0 }, Addition::Both);
@@ -193,25 +207,36 @@ impl Replication {
                     .entry_for(key, rule, now)
                     .edit_periods(|periods, running| periods.install(running, rule, &period));
             }
+            KeyItem::Excess { part, tokens } => {
+                shard
+                    .entry_for(key, rule, now)
+                    .add_usage(&Ended::new(Arc::clone(rule), part, Amount::tokens(tokens)), now);
+            }
             KeyItem::Name(name) => shard.install_name(key, rule, &name),
             _ => {}
         }
     }
 
     /// Ends the copy that a peer is sending. Returns whether the leases that this node knows are out of date.
-    pub fn end_copy(&mut self, peers: &Peers, peer: PeerIndex, table: &Table) -> bool {
-        let Some(joining) = &mut self.joining else { return false };
-        let Some(id) = joining.copied_from(peers, peer) else { return false };
+    pub fn end_copy(&mut self, peers: &Peers, peer: PeerIndex, table: &Table, now: Now) -> bool {
+        let Some(id) = self.joining.as_ref().and_then(|joining| joining.copied_from(peers, peer)) else { return false };
+        let Some(mut joining) = self.joining.take() else { return false };
         let previous = joining.previous.as_ref();
         let addition = previous.map(|previous| self.lineage.addition(&previous.lineage, joining.saved));
         joining.stage = Stage::Adding(id, addition.unwrap_or(Addition::Nothing));
+        joining.metered = previous.zip(addition).map(|(previous, addition)| {
+            self.metered_addition(addition, (&previous.lineage, &previous.digest), joining.saved_slots, now)
+        });
         // the cluster has moved on since a snapshot, and may have forgotten that the snapshot's leases have ended
-        match addition.filter(|_| previous.is_some_and(|previous| previous.hash_key == table.hash_key())) {
-            None => true,
-            Some(Addition::Nothing) => !joining.is_rejoining,
-            Some(Addition::Slots) => !joining.is_rejoining && !joining.has_unsent_leases,
-            Some(Addition::Usage | Addition::Both) => false,
-        }
+        let is_outdated =
+            match addition.filter(|_| previous.is_some_and(|previous| previous.hash_key == table.hash_key())) {
+                None => true,
+                Some(Addition::Nothing) => !joining.is_rejoining,
+                Some(Addition::Slots) => !joining.is_rejoining && !joining.has_unsent_leases,
+                Some(Addition::Usage | Addition::Both) => false,
+            };
+        self.joining = Some(joining);
+        is_outdated
     }
 
     /// Adds some entries of the previous table. Returns whether all have been added.
@@ -223,13 +248,14 @@ impl Replication {
         addition: Addition,
         now: Now,
     ) -> bool {
-        let Some(previous) = joining.previous.as_mut().filter(|_| addition != Addition::Nothing) else { return true };
-        let of = Previous {
-            addition,
-            began: previous.lineage.cluster,
-            // a node with unsent counts may have been cut off, and then no other node has its usage
-            is_usage_outdated: self.unsent.is_empty() && self.lineage.has_later_usage(&previous.lineage, joining.saved),
-        };
+        let Some((previous, metered)) = joining.previous.as_mut().zip(joining.metered.as_ref()) else { return true };
+        if (addition, metered.addition) == (Addition::Nothing, Addition::Nothing) {
+            return true;
+        }
+        // a node with unsent counts may have been cut off, and then no other node has its usage
+        let is_usage_outdated = metered.addition != Addition::Slots
+            && self.unsent.is_empty()
+            && self.lineage.has_later_usage(&previous.lineage, joining.saved);
         for _ in 0..ADDED_PER_CALL {
             let Some(shard) = previous.shards.last_mut() else { break };
             let Some(mut entry) = shard.pop() else {
@@ -241,26 +267,41 @@ impl Replication {
                 let Some(text) = entry.text.as_deref().filter(|_| entry.is_billed()) else { continue };
                 entry.key = table.hash(entry.rule.limit(), entry.rule.origin(), text).count(entry.rule.count_tag());
             }
-            if !entry.rule.is_concurrency() {
+            if let Some(runs) = &metered.comparable {
+                entry.retain_slots(|slot| runs.contains(&slot.run));
+            }
+            let addition = if entry.is_billed() { metered.addition } else { addition };
+            if !entry.rule.is_concurrency() && addition != Addition::Nothing {
+                let of = Previous { addition, began: previous.lineage.cluster, is_usage_outdated };
                 self.add_entry(peers, table, entry, of, now);
             }
         }
         if !previous.shards.is_empty() {
             return false;
         }
-        for of in previous.digest.iter().filter(|_| addition != Addition::Usage) {
+        self.note_added(joining, addition, peers.me());
+        true
+    }
+
+    /// Records what the table has got from the previous one, and drops that.
+    fn note_added(&mut self, joining: &mut Joining, addition: Addition, me: &str) {
+        let Some(previous) = joining.previous.take().filter(|_| addition != Addition::Nothing) else { return };
+        // a disk has the slots of metered keys only, and so no whole report
+        let digest = if joining.saved_slots.is_some() { &[] } else { &*previous.digest };
+        let is_whole = |of: &&Progress| addition != Addition::Usage && (self.unsent.is_empty() || *of.run.node != *me);
+        for of in Vec::from_iter(digest.iter().filter(is_whole)) {
             let run = self.runs.index(&of.run);
             self.runs.advance(crdts::Dot::new(run, of.complete));
         }
-        if addition == Addition::Both && !previous.digest.is_empty() {
+        let has_saved_slots =
+            joining.metered.iter().flat_map(|metered| &metered.comparable).any(|runs| !runs.is_empty());
+        if addition == Addition::Both && (!digest.is_empty() || has_saved_slots) {
             // The counts of the previous table were added as slots. The other nodes of its cluster must add theirs as
             // slots too, because as usage the same grants would count twice.
             self.lineage.include(previous.lineage.ancestors.iter().copied());
         } else if addition != Addition::Slots && joining.saved > 0 {
             self.lineage.include_table(&previous.lineage, joining.saved);
         }
-        joining.previous = None;
-        true
     }
 
     /// Reports the last counts of this run, which ends. The table was current when the wall clock showed `saved`.

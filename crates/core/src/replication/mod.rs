@@ -6,6 +6,7 @@
 //! | `catch_up.rs` | walks through the table for a peer that has missed reports, or needs a copy |
 //! | `finality.rs` | finds out which ended periods have all their counts |
 //! | `joining.rs` | gets this node a table: a copy from a member, or its own if it begins a cluster |
+//! | `saved_slots.rs` | merges the metered usage on the nodes' disks |
 //! | `unsent.rs` | adds the counts that this node could not send before it joined |
 //!
 //! [`Replication`] owns the state that these files share: the digest of reports, the table's lineage, and the progress
@@ -15,6 +16,7 @@ mod catch_up;
 mod finality;
 mod joining;
 mod reports;
+mod saved_slots;
 #[cfg(test)]
 mod tests;
 mod unsent;

@@ -197,14 +197,18 @@ impl Replication {
         count.slot.run = run;
         self.runs.note(run, count.slot.report);
         let closed = peers.membership().closed_for(member);
-        let key = shard.holder_of(key, rule, count.slot.part, now);
+        let holder = shard.holder_of(key, rule, count.slot.part, now);
+        // each of a key's counts has its own resets, so the mark says nothing of another one
+        let (has_moved, key) = (holder != key, holder);
         let index = shard.index_for(key, rule, now);
         if count.slot.counted.granted > 0 && shard.at_touched(index).ended_for(rule, count.slot.part, now).is_none() {
             shard.note_latest(index);
         }
         let entry = shard.at_touched(index);
         let before = entry.levels(now).total;
-        if entry.follow_reset(count.reset, reset_stage(peers), now) || entry.cancelled_until(rule, count.slot.part) == 0
+        if has_moved
+            || entry.follow_reset(count.reset, reset_stage(peers), now)
+            || entry.cancelled_until(rule, count.slot.part, now) == 0
         {
             entry.count(&count, rule, complete, closed.map_or(Timing::Open, Timing::PeerClosed), peers.debtors(), now);
         }

@@ -51,8 +51,7 @@ impl Replication {
         }
         entry.roll(now);
         if addition == Addition::Usage {
-            entry.fold_all();
-            entry.edit_periods(|periods, _| periods.retain_slots(|_, _| false));
+            entry.retain_slots(|_| false);
         }
         let raises_periods = addition != Addition::Slots;
         let is_new = |slot: &Slot| self.runs.may_lack(slot);
@@ -91,13 +90,13 @@ impl Replication {
         }
         let missed = Some(entry.last_reset().mark).filter(|mark| *mark > reset.mark && entry.was_reset(now));
         for (part, tokens) in bases {
-            if missed.is_none() || entry.cancelled_until(rule, part) == 0 {
+            if missed.is_none() || entry.cancelled_until(rule, part, now) == 0 {
                 entry.raise_base(rule, part, tokens, now);
             }
         }
         for (rule, count) in counts {
             self.runs.note(count.slot.run, count.slot.report);
-            if missed.is_none() || entry.cancelled_until(&rule, count.slot.part) <= began {
+            if missed.is_none() || entry.cancelled_until(&rule, count.slot.part, now) <= began {
                 let complete = self.runs.complete(count.slot.run);
                 entry.count(&count, &rule, complete, Timing::Open, peers.debtors(), now);
             }

@@ -10,7 +10,7 @@ use super::concurrency::peek;
 use super::decide::{decide, decide_behind, delay};
 use super::response::{Outcome, banned, fixed, refilled_in};
 use crate::amount::Amount;
-use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
+use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, validate, validate_change};
 use crate::key::KeyId;
 use crate::limit::{Origin, Rule};
 use crate::slice::policy;
@@ -194,6 +194,9 @@ impl Limiter {
             shard.grant(index, cost, paid, levels, now);
             (levels.own, levels.total) = (levels.own - paid, levels.total - Amount::tokens(cost));
         }
+        if cost == 0 {
+            shard.note_peek_at(index);
+        }
         let entry = shard.at_touched(index);
         // a cost that can never be granted does not count as demand, or it would attract the peers' tokens
         let is_demand = reason != Some(Reason::TooLarge) && (cost > 0 || entry.rule.asked_plan().is_some());
@@ -274,13 +277,19 @@ impl Limiter {
         refused: Option<&Decision>,
         now: Now,
     ) -> Result<(Decision, i64), CheckError> {
-        validate(key, cost)?;
+        validate_change(key, cost)?;
         let last_plan = self.table.last_plan(limit, key, true, now);
         let limit = limit.or_plan(last_plan.as_deref());
         let id = self.table.key_id(limit, key);
         let mut shard = self.table.lock(id);
-        let rule = &*shard.rule(id, limit, key, now)?;
+        let rule = &shard.rule(id, limit, key, now)?.into_owned();
         rule.refuse_without_lease(1)?;
+        if let Some(counting) = rule.for_counting().filter(|_| refused.is_none() && cost > 0) {
+            // work that ends after a customer was suspended belongs on the bill
+            let index = shard.locate_under(id, &counting, key, now)?;
+            let levels = shard.at(index, now).levels(now);
+            shard.grant(index, cost, Amount::tokens(cost), levels, now);
+        }
         if !rule.has_counts() || refused.is_some_and(|refused| refused.allowed && rule.counts_all()) {
             let decision = refused.copied().unwrap_or(Decision { allowed: true, reason: None, ..fixed(rule, cost) });
             return Ok((decision, decision.remaining.cast_signed()));

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::algorithm::DEBT_MAX;
 use crate::algorithm::Span;
 use crate::amount::Amount;
 use crate::key::KeyId;
@@ -26,7 +27,7 @@ pub fn respond(
 ) {
     if !peers.shares_division(peer) {
         // without a response, the peer's search would stall until it times out
-        return peers[peer].queue_for_key(key, rule, KeyItem::Nothing { left: Amount::MAX });
+        return peers[peer].queue_for_key(key, rule, KeyItem::Nothing { left: Amount::AMPLE });
     }
     // the peer needs the latest grants to tell its caller when to retry
     if shard.entry_for(key, rule, now).unreported().granted > 0 {
@@ -40,7 +41,7 @@ pub fn respond(
         entry.set_rule(Arc::clone(rule), now);
     }
     let response = match is_queued {
-        true => KeyItem::Nothing { left: entry.levels(now).own },
+        true => KeyItem::Nothing { left: entry.levels(now).own.max(-DEBT_MAX) },
         false => give(entry, &peers[peer], peers.me(), ask, now),
     };
     peers[peer].queue_for_key(key, &entry.rule, response);
@@ -105,10 +106,10 @@ fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, now: Now) -> KeyItem
     let demand = entry.slice.demand.recent(now.at);
     let own = Giver { demand, ended, share: entry.slice.share(), level, trip, is_short, gives_last };
     match policy::to_give(&entry.rule, &own, &ask) {
-        (0, _) => KeyItem::Nothing { left: level },
+        (0, _) => KeyItem::Nothing { left: level.max(-DEBT_MAX) },
         (share, amount) => {
             let piece = cut(entry, share, amount, now);
-            KeyItem::Piece(Piece { left: Some(entry.levels(now).own), ..piece })
+            KeyItem::Piece(Piece { left: Some(entry.levels(now).own.max(-DEBT_MAX)), ..piece })
         }
     }
 }

@@ -8,10 +8,9 @@ use std::sync::Arc;
 
 use super::Limiter;
 use crate::amount::Amount;
-use crate::decision::validate;
-use crate::decision::{CheckError, LimitRef, Refunded};
+use crate::decision::{CheckError, LimitRef, Refunded, validate_change};
 use crate::key::KeyId;
-use crate::limit::Rule;
+use crate::limit::{COST_MAX, Rule};
 use crate::peers::Peers;
 use crate::replication::Replication;
 use crate::table::{EntryIndex, Shard};
@@ -124,7 +123,8 @@ impl Refunds {
                         // the next member counts no more than it knows to be used, so it needs this node's grants first
                         replication.report_key(peers, &mut limiter.table.lock(*key), *key, now);
                     }
-                    peers[next].queue_for_key(*key, rule, KeyItem::Refund(Refund { hops: refund.hops - 1, ..*refund }))
+                    let (uncounted, hops) = (refund.uncounted.min(COST_MAX), refund.hops - 1);
+                    peers[next].queue_for_key(*key, rule, KeyItem::Refund(Refund { uncounted, hops, ..*refund }))
                 }
                 None if pending.is_refilled(&mut limiter.table.lock(*key), now) => {}
                 None => pending.give_up(peers),
@@ -144,7 +144,7 @@ impl Limiter {
         peers: Option<&Peers>,
         now: Now,
     ) -> Result<(Refunded, Option<PendingRefund>), CheckError> {
-        validate(key, cost)?;
+        validate_change(key, cost)?;
         let last_plan = self.table.last_plan(limit, key, true, now);
         let limit = limit.or_plan(last_plan.as_deref());
         let id = self.table.key_id(limit, key);

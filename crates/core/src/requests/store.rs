@@ -7,7 +7,7 @@ use super::check::{Attempt, Request, count, reserved};
 use super::response::Outcome;
 use crate::algorithm::Meter;
 use crate::amount::Amount;
-use crate::decision::{Check, CheckError, Decision, Reason, validate};
+use crate::decision::{Check, CheckError, Decision, Reason, validate, validate_change};
 use crate::key::KeyId;
 use crate::limit::{Algorithm, Origin, Rule};
 use crate::slice::Steps;
@@ -47,7 +47,7 @@ impl Limiter {
         now: Now,
     ) -> Result<Option<StoreQuery>, CheckError> {
         let (Check { key, cost, .. }, is_check) = (*check, matches!(op, StoreOp::Check | StoreOp::Try));
-        validate(key, cost)?;
+        if is_check { validate(key, cost) } else { validate_change(key, cost) }?;
         let id = self.table.key_id(check.limit, key);
         let mut shard = self.table.lock(id);
         let rule = shard.rule(id, check.limit, key, now)?.into_owned();
@@ -84,6 +84,7 @@ impl Limiter {
             most_added: None,
             imported: None,
             merged: Vec::new(),
+            resting: Vec::new(),
             mark: if op == StoreOp::Reset { now.wall_millis() + 1 } else { 0 },
             receipt: None,
             account: None,

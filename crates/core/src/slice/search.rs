@@ -232,8 +232,8 @@ impl Search {
     /// members could not be asked.
     pub fn note_failure(&mut self, level: Option<Amount>, now: Instant) {
         self.failed = (self.need > Amount::ZERO).then_some(now).or(self.failed);
-        let seen = level.map_or(Amount::MAX, |level| level + self.left);
-        self.held = self.seen.replace(seen).map_or(Amount::MAX, |before| before.max(seen));
+        let seen = level.map_or(Amount::AMPLE, |level| level + self.left);
+        self.held = self.seen.replace(seen).map_or(Amount::AMPLE, |before| before.max(seen));
     }
 
     /// Whether no search is running or requested.
@@ -258,7 +258,7 @@ impl Search {
         let passed = now.since(self.next.minus(self.pause));
         let lacks = |held: Amount| if held < need { refill(need - held).since(passed) } else { Nanos::ZERO };
         // a single search misses tokens in transit, which arrive soon
-        let seen = lacks(self.seen.unwrap_or(Amount::MAX)).min(wait.plus(UNDER_WAY));
+        let seen = lacks(self.seen.unwrap_or(Amount::AMPLE)).min(wait.plus(UNDER_WAY));
         wait.max(lacks(self.held)).max(seen)
     }
 

@@ -12,7 +12,7 @@ pub const WHOLE: Share = 1 << 31;
 #[must_use]
 #[inline]
 pub const fn part_of(whole: Amount, share: Share) -> Amount {
-    Amount::from_millionths(((whole.millionths() as i128 * share as i128) >> 31) as i64)
+    whole.fraction(share)
 }
 
 /// The smallest share whose part of `whole` is at least `amount`.

@@ -17,7 +17,7 @@ use crate::counts::Counted;
 use crate::decision::{Decision, LimitRef, Reason};
 use crate::key::KeyId;
 use crate::lease::LeaseId;
-use crate::limit::{Origin, Rule};
+use crate::limit::{Origin, Period, Rule};
 use crate::time::{Instant, Nanos};
 
 /// What a request does with a key.
@@ -153,6 +153,8 @@ pub struct StoreQuery {
     pub(crate) imported: Option<u64>,
     /// The [`Rule::count_tag`] of each count that the node has merged into this one. The store deletes these counts.
     pub merged: Vec<u64>,
+    /// The key's periods that rest at this node. The store must not move their usage into the running period.
+    pub resting: Vec<Period>,
     /// For [`StoreOp::Reset`], the lowest mark that the reset may get. Otherwise the last mark that the store has told.
     pub mark: u64,
     /// `None` if the store keeps no receipt for the key.

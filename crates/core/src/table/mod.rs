@@ -16,6 +16,7 @@ mod index;
 mod metering;
 mod plans;
 mod queued;
+mod resting;
 mod rules;
 mod saved;
 mod shards;
@@ -250,6 +251,10 @@ impl Shard {
     fn note_changed(&mut self, index: EntryIndex) {
         self.entries.wake(index);
         self.note_unsaved(index);
+        if !self.entries[index].rule.is_metered() && self.entries[index].is_billed() {
+            // a resting period may change
+            self.note_unsaved_usage(index);
+        }
     }
 
     fn insert(&mut self, key: KeyId, rule: Arc<Rule>, now: Now) -> EntryIndex {

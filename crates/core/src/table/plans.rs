@@ -15,10 +15,11 @@ const PEEK_REMEMBERED: Nanos = Nanos::from_secs(3600);
 /// How often the plans of old peeks are dropped.
 const EXPIRE_EVERY: Nanos = Nanos::from_secs(60);
 
-/// The plans that peeks have named, by key. A peek changes no entry, so its plan is kept here.
+/// The plans that peeks have named, by key. A peek changes no entry, so its plan is kept here. `None` stands for a peek
+/// without a plan, at a key that has had one.
 #[derive(Debug, Default)]
 pub(super) struct Peeks {
-    plans: BTreeMap<KeyHash, (Arc<str>, Instant)>,
+    plans: BTreeMap<KeyHash, (Option<Arc<str>>, Instant)>,
     expired: Instant,
 }
 
@@ -34,11 +35,23 @@ impl Peeks {
 impl Shard {
     /// Notes a peek at the count `id` under `rule`, which is not the rule of the count's entry.
     pub fn note_peek(&mut self, id: KeyId, rule: &Rule, now: Now) {
-        let Some(plan) = rule.asked_plan() else { return };
+        let hash = id.key_hash(rule.count_tag());
+        let has_plan = |count| self.entry(count).is_some_and(|entry| entry.rule.asked_plan().is_some());
+        if rule.asked_plan().is_none() && !self.counts_of(hash, rule.limit()).any(has_plan) {
+            self.peeks.plans.remove(&hash);
+            return;
+        }
         if self.peeks.plans.len() >= self.entries_max {
             self.peeks.plans.pop_first();
         }
-        self.peeks.plans.insert(id.key_hash(rule.count_tag()), (Arc::clone(plan), now.at));
+        self.peeks.plans.insert(hash, (rule.asked_plan().cloned(), now.at));
+    }
+
+    /// Notes a peek under the rule of the entry at `index`.
+    #[inline(never)]
+    pub fn note_peek_at(&mut self, index: EntryIndex) {
+        let entry = &self.entries[index];
+        self.peeks.plans.remove(&entry.key.key_hash(entry.rule.count_tag()));
     }
 
     /// Notes that the entry at `index` is the one of its key's counts that has had the last check.
@@ -71,7 +84,7 @@ impl Table {
         });
         let is_later = |at: Instant| latest.is_none_or(|entry| entry.slice.demand.is_quiet_since(at, now.at));
         let peeked = shard.peeks.plans.get(&hash).filter(|(_, at)| counts_peeks && is_later(*at));
-        let plan = peeked.map(|(plan, _)| plan).or_else(|| latest?.rule.asked_plan())?;
+        let plan = peeked.map_or_else(|| latest?.rule.asked_plan(), |(plan, _)| plan.as_ref())?;
         configured.find_plan(plan).map(|_| Arc::clone(plan))
     }
 }

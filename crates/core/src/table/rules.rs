@@ -54,11 +54,12 @@ impl Shard {
         }
     }
 
-    /// A copy of a key's entry under `rule`, for a request that may change nothing. `None` if the key has no entry, or
-    /// if its entry has that rule.
+    /// A copy of a key's entry under `rule`, for a request that may change nothing. `None` if the key has nothing to
+    /// copy, or if its entry has that rule.
     pub fn preview(&mut self, id: KeyId, rule: &Arc<Rule>, key: &str, now: Now) -> Option<Entry> {
         let id = self.name_counts(id, rule, key, now);
-        let entry = self.at(self.index_of(id)?, now);
+        let Some(index) = self.index_of(id) else { return self.preview_resumed(id, rule, now) };
+        let entry = self.at(index, now);
         if entry.rule.without_extra() == rule.without_extra() && !entry.has(Flag::Superseded) {
             return None;
         }
@@ -123,13 +124,7 @@ impl Shard {
     }
 
     /// Like [`Self::locate`], for a request that gets `rule`. A key whose own rule has no counts gets an entry too.
-    pub fn locate_for_import(
-        &mut self,
-        id: KeyId,
-        rule: &Arc<Rule>,
-        key: &str,
-        now: Now,
-    ) -> Result<EntryIndex, CheckError> {
+    pub fn locate_under(&mut self, id: KeyId, rule: &Arc<Rule>, key: &str, now: Now) -> Result<EntryIndex, CheckError> {
         let limit = LimitRef::Named(rule.limit()).or_plan(rule.asked_plan().map(|plan| &**plan));
         if self.catalog.rule(limit, key, now)?.has_counts() {
             return self.locate(id, limit, key, now);
@@ -193,13 +188,33 @@ impl Shard {
     /// The id of the count that has the tokens which were counted in `part` under the rule `of`. That is `id`, whose rule
     /// has the tag of `of`, unless the period has ended and a change has taken it to another of the key's counts.
     pub fn holder_of(&mut self, id: KeyId, of: &Rule, part: u64, now: Now) -> KeyId {
-        self.first_count(id, of, now, |entry| entry.periods().has_ended(of.period(part)))
+        self.first_count(id, of, now, |entry| {
+            of.period(part).ends <= now.wall && entry.periods().has_ended(of.period(part))
+        })
     }
 
     /// Like [`Self::holder_of`], for tokens that this node has counted already. A change may have taken them to another
     /// count while their period was running, and may have moved them into another period.
     pub fn count_with_usage(&mut self, id: KeyId, of: &Rule, part: u64, now: Now) -> KeyId {
         self.first_count(id, of, now, |entry| entry.periods().has_usage_of(entry.running(), of.period(part)))
+    }
+
+    /// The count, the rule and the number of the period that has the tokens which were counted at the wall-clock time `counted`
+    /// in `part` under the rule `of`, if the key may have used that period again since they moved.
+    pub fn split_off(
+        &mut self,
+        id: KeyId,
+        (of, part): (&Rule, u64),
+        counted: u64,
+        now: Now,
+    ) -> Option<(KeyId, Arc<Rule>, u64)> {
+        let counts = of.is_metered().then(|| self.counts_of(id.key_hash(of.count_tag()), of.limit()));
+        counts?.find_map(|count| {
+            let entry = self.find(count, now)?;
+            let period = entry.periods().split_off(of.period(part), counted, count == id)?;
+            let found = entry.periods().numbered(entry.running(), period)?;
+            Some((count, Arc::clone(found.rule), found.part))
+        })
     }
 
     /// The first of a metered key's counts that `is_wanted`, beginning with `id`. If there is none, that is `id`.
@@ -223,6 +238,7 @@ impl Shard {
             let own = self.rule_for_peer(of, None, now);
             let index = self.insert(key, Arc::clone(own.as_ref().unwrap_or(of.without_extra())), now);
             self.entries[index].set(Flag::Stale, own.is_none() && of.origin() == Origin::Configured);
+            self.resume_periods(index, now);
             index
         });
         self.note_changed(index);
@@ -373,8 +389,13 @@ impl Shard {
             self.has_changed |= !before.is_metered();
         }
         if before.count_tag() != self.entries[index].rule.count_tag() {
+            if before.is_metered() {
+                let left = before.period(before.part_at(since));
+                self.entries[index].edit_periods(|periods, _| periods.note_split(left, since));
+            }
             index = self.merge_into_count(index, before.count_tag(), since, now);
         }
+        self.resume_periods(index, now);
         self.apply_top_up(index, now);
         index
     }

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Cursor, Entry, Flag, Shard, ShardIndex, Table};
+use super::{Cursor, Flag, Shard, Table};
 use crate::algorithm::usage::{self, Reading, Used};
 use crate::amount::Amount;
+use crate::counts::Runs;
 use crate::key::{KeyHash, KeyId};
 use crate::limit::Rule;
 use crate::metering::Ended;
 use crate::time::{Nanos, Now};
 use crate::wire::saved::{KEYS_MAX, PERIODS_MAX};
-use crate::wire::usage::{SavedPeriod, SavedUsage, UsageBuilder, UsagePart};
+use crate::wire::usage::{Counters, PeriodCounter, SavedCounter, SavedPeriod, SavedUsage, UsageBuilder, UsagePart};
+use crate::wire::{LastReset, Name};
 
 impl Table {
     /// Passes the usage of the next keys from `cursor` on, at most `most` of them, to `save`. Returns false at the end
@@ -61,71 +63,56 @@ impl Table {
         true
     }
 
-    /// Begins to track which metered keys change, for [`Self::take_unsaved`].
+    /// Begins to track which metered keys change, for [`Shard::take_unsaved`].
     pub(crate) fn track_usage(&self) {
         self.each_shard().for_each(|mut shard| shard.unsaved.is_tracked = true);
     }
 
-    /// Passes the metered keys that have changed since they were last saved to `save`, as encoded parts.
-    pub(crate) fn take_unsaved(&self, now: Now, mut save: impl FnMut(Vec<u8>)) {
-        let mut builder = UsageBuilder::new(now.wall);
-        for index in (0..).map(ShardIndex) {
-            let Some(mut shard) = self.lock_shard(index) else { break };
-            let (keys, gone) = (std::mem::take(&mut shard.unsaved.keys), std::mem::take(&mut shard.unsaved.gone));
-            drop(shard);
-            for some in gone.chunks(KEYS_MAX) {
-                make_room(&mut builder, some.len(), &mut save);
-                builder.part.gone.extend(some.iter().copied().map(KeyId::to_bytes));
-            }
-            for some in keys.chunks(KEYS_MAX) {
-                make_room(&mut builder, some.len(), &mut save);
-                let mut shard = self.lock(some[0]);
-                for key in some {
-                    let entry = shard.index_of(*key).map(|index| shard.at(index, now));
-                    entry.and_then(|e| e.set(Flag::Unsaved, false).then_some(e)).inspect(|e| add(&mut builder, e, now));
-                }
-            }
-        }
-        if !builder.part.keys.is_empty() || !builder.part.gone.is_empty() {
-            builder.part.forgotten = self.forgotten(now);
-        }
-        builder.finish().into_iter().for_each(save);
-    }
-
-    /// Adds the next metered keys from `cursor` on to a part. Returns false at the end of the table.
-    pub(crate) fn save_usage(&self, cursor: &mut Cursor, builder: &mut UsageBuilder, now: Now) -> bool {
-        let Some(mut shard) = self.lock_shard(cursor.shard()) else { return false };
-        for index in cursor.advance(shard.len(), KEYS_MAX) {
-            Some(shard.at(index, now)).filter(|entry| entry.is_billed()).inspect(|entry| add(builder, entry, now));
-        }
-        true
+    /// The ids of the next metered keys from `cursor` on, all of one shard. `None` at the end of the table.
+    pub(crate) fn next_metered(&self, cursor: &mut Cursor) -> Option<Vec<KeyId>> {
+        let shard = self.lock_shard(cursor.shard())?;
+        let entries = cursor.advance(shard.len(), KEYS_MAX).map(|index| &shard.entries[index]);
+        Some(entries.filter(|entry| entry.is_billed()).map(|entry| entry.key).collect())
     }
 
     /// Restores the keys of a part, whose rules are `rules`. Returns the number of keys that had valid rules.
-    pub(crate) fn restore_usage(&self, part: &UsagePart, rules: &[Option<Arc<Rule>>], now: Now) -> usize {
+    pub(crate) fn restore_usage(
+        &self,
+        (part, counters): (&UsagePart, &Counters),
+        rules: &[Option<Arc<Rule>>],
+        now: Now,
+    ) -> usize {
         self.usage_saved.fetch_max(part.wall, Relaxed);
         for key in part.gone.iter().copied().map(KeyId::from_bytes) {
             self.lock(key).discard(key);
         }
         part.forgotten.iter().for_each(|forgotten| self.restore_forgotten(forgotten, now));
-        let rule_of = |period: &SavedPeriod| rules.get(usize::from(period.rule))?.as_ref();
-        let restore = |saved: &SavedUsage| {
-            let rule = rule_of(&saved.running)?;
-            let ended = saved
-                .ended
-                .iter()
-                .filter_map(|period| Some(Ended::new(Arc::clone(rule_of(period)?), period.part, period.used)));
-            let key = KeyHash::from_bytes(saved.key).count(rule.count_tag());
-            self.lock(key).restore_usage(
-                (key, rule),
-                saved,
-                &ended.collect::<Vec<_>>(),
-                (Now { wall: part.wall, ..now }, now),
-            );
+        let restore = |(index, saved): (usize, &SavedUsage)| {
+            let counter = counters.keys.get(index);
+            let period = |(index, saved): (usize, &SavedPeriod)| {
+                let PeriodCounter { excess, slots } =
+                    counter.and_then(|counter| counter.periods.get(index)).cloned().unwrap_or_default();
+                let rule = rules.get(usize::from(saved.rule))?.clone()?;
+                Some(Ended::new(rule, saved.part, saved.used + Amount::tokens(excess)).with_counts(slots, []))
+            };
+            let running = period((0, &saved.running))?;
+            let ended: Vec<Ended> = (1..).zip(&saved.ended).filter_map(period).collect();
+            let key = KeyHash::from_bytes(saved.key).count(running.rule().count_tag());
+            let reset = LastReset { mark: saved.reset, carrier: counter.and_then(|counter| counter.carrier) };
+            let restored = Restored { running, ended, reset, name: saved.name.as_ref() };
+            self.lock(key).restore_usage(key, &restored, Now { wall: part.wall, ..now }, now);
             Some(())
         };
-        part.keys.iter().filter_map(restore).count()
+        part.keys.iter().enumerate().filter_map(restore).count()
     }
+}
+
+/// A metered count from a node's disk.
+struct Restored<'a> {
+    running: Ended,
+    ended: Vec<Ended>,
+    reset: LastReset,
+    name: Option<&'a Name>,
 }
 
 impl Shard {
@@ -133,16 +120,46 @@ impl Shard {
         self.index_of(key).into_iter().for_each(|index| self.remove(index));
     }
 
-    /// Replaces a key's entry with the state that was `saved` at the time `then`.
+    /// Drops the slots of the runs that are folded.
+    pub fn fold(&mut self, runs: &Runs) {
+        for index in self.indices() {
+            self.entries[index].retain_slots(|slot| !runs.is_folded(slot.run));
+        }
+    }
+
+    /// Returns the metered keys that have changed since they were last saved, and the counts that have been removed.
+    pub fn take_unsaved(&mut self) -> (Vec<KeyId>, Vec<KeyId>) {
+        (std::mem::take(&mut self.unsaved.keys), std::mem::take(&mut self.unsaved.gone))
+    }
+
+    /// Adds the state of a metered key to a part. If `is_change` is true, the key is then no longer unsaved.
+    pub fn save_usage(&mut self, key: KeyId, is_change: bool, builder: &mut UsageBuilder, runs: &Runs, now: Now) {
+        let Some(entry) = self.index_of(key).map(|index| self.at(index, now)) else { return };
+        if is_change && !entry.set(Flag::Unsaved, false) {
+            return;
+        }
+        let slots = if entry.rule.is_metered() { entry.slots() } else { &[] };
+        let running = builder.period((&entry.rule, entry.part()), entry.missing(now), slots, runs);
+        let newest = entry.periods().ended().iter().rev().take(PERIODS_MAX);
+        let (ended, mut periods): (_, Vec<_>) =
+            newest.map(|ended| builder.period((ended.rule(), ended.part()), ended.used(), ended.slots(), runs)).unzip();
+        periods.insert(0, running.1);
+        let (key, LastReset { mark, carrier }) = (key.key_hash(entry.rule.count_tag()).to_bytes(), entry.last_reset());
+        let carrier = carrier.and_then(|(run, report)| Some((builder.number_run(run, runs)?, report)));
+        builder.part.keys.push(SavedUsage { key, name: entry.name(), reset: mark, running: running.0, ended });
+        builder.counters.keys.push(SavedCounter { carrier, periods });
+    }
+
+    /// Replaces a key's entry with the state that was saved at the time `then`.
     fn restore_usage(
         &mut self,
-        (key, rule): (KeyId, &Arc<Rule>),
-        saved: &SavedUsage,
-        ended: &[Ended],
-        (then, now): (Now, Now),
+        key: KeyId,
+        Restored { running, ended, reset, name }: &Restored<'_>,
+        then: Now,
+        now: Now,
     ) {
-        let SavedPeriod { part, used, .. } = saved.running;
-        let level = rule.is_metered().then(|| Reading { level: Amount::ZERO, part, uses: vec![used] }.meter(rule, now));
+        let (rule, part, uses) = (running.rule(), running.part(), vec![running.used()]);
+        let level = rule.is_metered().then(|| Reading { level: Amount::ZERO, part, uses }.meter(rule, now));
         self.discard(key);
         self.forget_periods(key);
         if let Some(level) = level.as_ref().filter(|level| !level.is_current(rule, now)) {
@@ -154,26 +171,8 @@ impl Shard {
         let entry = self.entry_under(key, rule, now);
         level.into_iter().for_each(|level| entry.restore(level, now));
         entry.edit_periods(|periods, running| periods.restore(running, ended));
-        entry.restore_reset(saved.reset, now);
-        saved.name.iter().for_each(|name| self.install_name(key, rule, name));
+        entry.restore_counter(*reset, running.slots(), now);
+        name.iter().for_each(|name| self.install_name(key, rule, name));
         self.unsaved.is_tracked = is_tracked;
     }
-}
-
-/// Passes a part to `save` and begins the next one, unless it has room for `keys` more.
-fn make_room(builder: &mut UsageBuilder, keys: usize, save: impl FnMut(Vec<u8>)) {
-    if builder.part.keys.len() + builder.part.gone.len() + keys > KEYS_MAX {
-        let next = UsageBuilder::new(builder.part.wall);
-        std::mem::replace(builder, next).finish().into_iter().for_each(save);
-    }
-}
-
-/// Adds the state of a metered key to a part.
-fn add(builder: &mut UsageBuilder, entry: &Entry, now: Now) {
-    let mut period = |rule, part, used| SavedPeriod { rule: builder.number_rule(rule), part, used };
-    let running = period(&entry.rule, entry.part(), entry.rule.whole() - entry.levels(now).total);
-    let newest = entry.periods().ended().iter().rev().take(PERIODS_MAX);
-    let ended = newest.map(|ended| period(ended.rule(), ended.part(), ended.used())).collect();
-    let (key, reset) = (entry.key.key_hash(entry.rule.count_tag()).to_bytes(), entry.last_reset().mark);
-    builder.part.keys.push(SavedUsage { key, name: entry.name(), reset, running, ended });
 }

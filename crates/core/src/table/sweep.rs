@@ -100,7 +100,7 @@ impl Shard {
         }
         visit(entry);
         if self.must_fold {
-            entry.fold(sweep.runs);
+            entry.retain_slots(|slot| !sweep.runs.is_folded(slot.run));
         }
         if entry.has_history() {
             let may_expire = self.left_periods.is_trusted(sweep.now.at);
@@ -120,7 +120,7 @@ impl Shard {
             self.remove_for_good(entry_index);
             return Some(entry_index.0);
         }
-        let rest = self.rest(entry, usual, sweep).min(rest_of_open_periods(entry, now));
+        let rest = self.rest(entry, usual, sweep).min(rest_of_periods(entry, now));
         let has_borrowed = entry.slice.share() > usual;
         if has_borrowed {
             // a borrowed share that could not be returned earlier may be returnable now
@@ -156,11 +156,11 @@ impl Shard {
     }
 }
 
-/// How long the sweep can wait before it tries again to drop the slots of ended periods. The longer a period has been
-/// over, the less often it is tried.
-fn rest_of_open_periods(entry: &Entry, now: Now) -> Nanos {
-    let open = entry.periods().ended().iter().rfind(|ended| ended.is_open());
-    open.map_or(Nanos::MAX, |ended| Nanos(now.wall.saturating_sub(ended.period().ends)))
+/// How long the sweep can wait before a resting period ends, or before it tries again to drop the slots of an ended one. The
+/// longer a period has been over, the less often it is tried.
+fn rest_of_periods(entry: &Entry, now: Now) -> Nanos {
+    let waiting = entry.periods().ended().iter().filter(|ended| ended.is_open() || ended.period().ends > now.wall);
+    waiting.map(|ended| Nanos(now.wall.abs_diff(ended.period().ends))).min().unwrap_or(Nanos::MAX)
 }
 
 #[cfg(test)]

@@ -34,10 +34,17 @@ impl Shard {
     /// Notes that the entry at `index` may have changed.
     #[inline(always)]
     pub(super) fn note_unsaved(&mut self, index: EntryIndex) {
-        let entry = &mut self.entries[index];
-        if !entry.rule.is_metered() {
+        if self.entries[index].rule.is_metered() {
+            self.note_unsaved_usage(index);
+        } else {
             self.has_changed = true;
-        } else if self.unsaved.is_tracked && !entry.set(Flag::Unsaved, true) {
+        }
+    }
+
+    /// Notes that the metered usage of the entry at `index` may have changed.
+    #[inline(always)]
+    pub(super) fn note_unsaved_usage(&mut self, index: EntryIndex) {
+        if self.unsaved.is_tracked && !self.entries[index].set(Flag::Unsaved, true) {
             self.list_unsaved(index);
         }
     }

@@ -88,7 +88,7 @@ pub enum KeyItem {
     Piece(Piece),
     /// The sender has nothing to give.
     Nothing {
-        /// The tokens that the sender holds nevertheless. [`Amount::MAX`] if the sender is in another division.
+        /// The tokens that the sender holds nevertheless. [`Amount::AMPLE`] if the sender is in another division.
         left: Amount,
     },
     /// A slot of the key's counter.
@@ -109,6 +109,13 @@ pub enum KeyItem {
     Ended(CopiedPeriod),
     /// Like `Want`, for requests whose priority must leave that many tokens.
     WantAbove(Want, u64),
+    /// Follows the `Copy` or the `Ended` of a period whose usage is too large for these.
+    Excess {
+        /// The number of the period under the item's rule.
+        part: u64,
+        /// See [`Amount::excess`].
+        tokens: u64,
+    },
 }
 
 /// A share with its tokens.

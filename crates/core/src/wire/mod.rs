@@ -256,7 +256,7 @@ fn validate_digest(digest: &[Progress]) -> Result<(), DecodeError> {
 
 fn validate_for_key(about: &KeyItem) -> Result<(), DecodeError> {
     let is_amount = |amount: Amount| (Amount::ZERO..=Amount::tokens(CAPACITY_MAX)).contains(&amount);
-    let is_left = |left: Amount| left == Amount::MAX || (-DEBT_MAX..=Amount::tokens(CAPACITY_MAX)).contains(&left);
+    let is_left = |left: Amount| left == Amount::AMPLE || (-DEBT_MAX..=Amount::tokens(CAPACITY_MAX)).contains(&left);
     let is_want = |want: &Want| want.cost <= COST_MAX && want.need >= Amount::ZERO;
     match about {
         KeyItem::Ask { demand, share, need } => within(
@@ -280,6 +280,7 @@ fn validate_for_key(about: &KeyItem) -> Result<(), DecodeError> {
             at_most("slots", period.slots.len(), SLOTS_MAX)?;
             within("a count", period.part <= COUNT_MAX && period.slots.iter().all(is_slot))
         }
+        KeyItem::Excess { part, tokens } => within("a count", *part.max(tokens) <= COUNT_MAX),
         KeyItem::Lease(record, kept) => validate_lease(record, *kept),
         KeyItem::Want(want) => within("a request for tokens", is_want(want)),
         KeyItem::WantAbove(want, reserved) => {
@@ -318,7 +319,7 @@ mod tests {
     fn a_peer_holds_no_more_than_a_capacity() {
         let is_valid = |left| validate_for_key(&KeyItem::Nothing { left }).is_ok();
         let (most, step) = (Amount::tokens(CAPACITY_MAX), Amount::from_millionths(1));
-        assert_eq!([most, -DEBT_MAX, Amount::MAX].map(is_valid), [true; 3]);
+        assert_eq!([most, -DEBT_MAX, Amount::AMPLE].map(is_valid), [true; 3]);
         assert_eq!([most + step, -DEBT_MAX - step].map(is_valid), [false; 2]);
     }
 

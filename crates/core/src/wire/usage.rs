@@ -7,9 +7,19 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use super::saved::{KEYS_MAX, PERIODS_MAX, SavedLease, decode_exactly};
-use super::{COUNT_MAX, DecodeError, Forgotten, Name, at_most, validate_lease, validate_name, validate_source, within};
+use super::{
+    COUNT_MAX, DecodeError, Forgotten, Name, RUNS_MAX, at_most, is_slot, validate_digest, validate_lease,
+    validate_name, validate_source, within,
+};
 use crate::amount::Amount;
+use crate::counts::{Progress, RunId, RunIndex, Runs, Slot};
 use crate::limit::{Rule, WireRule, WireSource, describe, describe_source};
+use crate::records::{decode, encode};
+
+/// In [`UsagePart::gone`], this id is followed by the encoded [`Counters`].
+const COUNTERS_FOLLOW: [u8; 16] = [u8::MAX; 16];
+/// A part with this many slots gets no further key, so that it can be decoded within the limit on memory.
+const SLOTS_ENOUGH: usize = 16_384;
 
 /// Some metered keys and leases.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -54,10 +64,55 @@ pub struct SavedPeriod {
     pub used: Amount,
 }
 
-/// Collects one part, and numbers the rules that it names.
+/// What a part has beyond the format of version 0.3.0. New fields must be added at the end.
+///
+/// It is encoded in [`UsagePart::gone`], after `COUNTERS_FOLLOW`. Version 0.3.0 takes these bytes for the ids of counts
+/// that it does not have, so a node can be rolled back.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Counters {
+    /// The runs that the keys name by their indices.
+    pub runs: Vec<RunId>,
+    /// One item for each of the part's keys. None if these have neither slots nor an excess.
+    pub keys: Vec<SavedCounter>,
+    /// What this part and all earlier ones include.
+    pub digest: Option<SavedDigest>,
+}
+
+/// The rest of a [`SavedUsage`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct SavedCounter {
+    /// See [`super::LastReset::carrier`].
+    pub carrier: Option<(RunIndex, u64)>,
+    /// The running period, and then the ended ones.
+    pub periods: Vec<PeriodCounter>,
+}
+
+/// The rest of a [`SavedPeriod`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct PeriodCounter {
+    /// See [`Amount::excess`].
+    pub excess: u64,
+    /// The slots that the usage includes.
+    pub slots: Vec<Slot>,
+}
+
+/// The reports whose metered counts are saved.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct SavedDigest {
+    /// One item for each run.
+    pub progress: Vec<Progress>,
+    /// Whether all nodes of the cluster save their slots.
+    pub have_all_slots: bool,
+}
+
+/// Collects one part, and numbers the rules and the runs that it names.
 #[derive(Debug)]
 pub(crate) struct UsageBuilder {
     pub part: UsagePart,
+    pub counters: Counters,
+    /// The index of each run in the part, by its index in the node.
+    runs: BTreeMap<RunIndex, RunIndex>,
+    slots: usize,
     /// The index of each rule, by the rule's address. The rule is held, so that no other gets its address.
     numbers: BTreeMap<usize, (u16, Arc<Rule>)>,
 }
@@ -65,7 +120,36 @@ pub(crate) struct UsageBuilder {
 impl UsageBuilder {
     /// An empty part that is taken when the wall clock shows `wall`.
     pub fn new(wall: u64) -> Self {
-        Self { part: UsagePart { wall, ..UsagePart::default() }, numbers: BTreeMap::new() }
+        let (part, counters) = (UsagePart { wall, ..UsagePart::default() }, Counters::default());
+        Self { part, counters, runs: BTreeMap::new(), slots: 0, numbers: BTreeMap::new() }
+    }
+
+    /// Whether the part has no room for another key.
+    pub const fn is_full(&self) -> bool {
+        self.part.keys.len() + self.part.gone.len() >= KEYS_MAX || self.slots >= SLOTS_ENOUGH
+    }
+
+    /// The index of a run in the part. `None` if the run is folded.
+    pub fn number_run(&mut self, run: RunIndex, runs: &Runs) -> Option<RunIndex> {
+        let id = runs.id(run).filter(|_| !runs.is_folded(run))?;
+        Some(*self.runs.entry(run).or_insert_with(|| {
+            self.counters.runs.push(id.clone());
+            RunIndex(self.counters.runs.len() as u32 - 1)
+        }))
+    }
+
+    /// What a part has of a period that has `used` so many tokens, some of them in `slots`.
+    pub fn period(
+        &mut self,
+        (rule, part): (&Arc<Rule>, u64),
+        used: Amount,
+        slots: &[Slot],
+        runs: &Runs,
+    ) -> (SavedPeriod, PeriodCounter) {
+        let numbered = |slot: &Slot| Some(Slot { run: self.number_run(slot.run, runs)?, part: 0, changed: 0, ..*slot });
+        let slots: Vec<Slot> = slots.iter().filter(|slot| slot.part == part).filter_map(numbered).collect();
+        self.slots += slots.len();
+        (SavedPeriod { rule: self.number_rule(rule), part, used }, PeriodCounter { excess: used.excess(), slots })
     }
 
     /// The index of a rule in the part.
@@ -77,11 +161,24 @@ impl UsageBuilder {
         self.numbers.entry(Arc::as_ptr(rule).addr()).or_insert_with(add).0
     }
 
+    /// Whether there is nothing to save.
+    pub fn is_empty(&self) -> bool {
+        self.part.rules.is_empty() && self.part.gone.is_empty() && self.part.forgotten.is_empty()
+    }
+
     /// Encodes the part. `None` if it is empty.
-    pub fn finish(self) -> Option<Vec<u8>> {
-        let mut out = Vec::new();
-        super::append(&self.part, &mut out);
-        (!self.part.rules.is_empty() || !self.part.gone.is_empty() || !self.part.forgotten.is_empty()).then_some(out)
+    pub fn finish(mut self) -> Option<Vec<u8>> {
+        let mut periods = self.counters.keys.iter().flat_map(|key| &key.periods);
+        if self.counters.runs.is_empty() && periods.all(|period| period.excess == 0) {
+            self.counters.keys.clear();
+        }
+        if self.counters != Counters::default() {
+            let mut bytes = encode(&self.counters);
+            bytes.resize(bytes.len().next_multiple_of(COUNTERS_FOLLOW.len()), 0);
+            self.part.gone.push(COUNTERS_FOLLOW);
+            self.part.gone.extend(bytes.as_chunks().0);
+        }
+        (!self.is_empty()).then(|| encode(&self.part))
     }
 }
 
@@ -89,8 +186,14 @@ impl UsageBuilder {
 ///
 /// # Errors
 /// [`DecodeError`].
-pub fn decode_usage(bytes: &[u8]) -> Result<UsagePart, DecodeError> {
-    let part: UsagePart = decode_exactly(bytes)?;
+pub fn decode_usage(bytes: &[u8]) -> Result<(UsagePart, Counters), DecodeError> {
+    let mut part: UsagePart = decode_exactly(bytes)?;
+    let ids = part.gone.iter().take_while(|id| **id != COUNTERS_FOLLOW).count();
+    let counters = match part.gone.split_off(ids).get(1..) {
+        Some(bytes) => decode(bytes.as_flattened()).map_err(|error| DecodeError::Malformed(error.to_string()))?,
+        None => Counters::default(),
+    };
+    validate_counters(&counters)?;
     at_most("keys", part.keys.len().max(part.leases.len()), KEYS_MAX)?;
     at_most("rules", part.rules.len(), KEYS_MAX * PERIODS_MAX)?;
     part.rules.iter().filter_map(|(_, source)| source.as_ref()).try_for_each(validate_source)?;
@@ -100,5 +203,13 @@ pub fn decode_usage(bytes: &[u8]) -> Result<UsagePart, DecodeError> {
         key.name.iter().try_for_each(validate_name)?;
         within("a period", key.ended.iter().chain([&key.running]).all(|period| period.part <= COUNT_MAX))?;
     }
-    Ok(part)
+    Ok((part, counters))
+}
+
+fn validate_counters(Counters { runs, keys, digest }: &Counters) -> Result<(), DecodeError> {
+    at_most("runs", runs.len(), RUNS_MAX)?;
+    within("a run", runs.iter().all(|run| run.number <= COUNT_MAX))?;
+    let is_valid = |period: &PeriodCounter| period.excess <= COUNT_MAX && period.slots.iter().all(is_slot);
+    within("a count", keys.iter().flat_map(|key| &key.periods).all(is_valid))?;
+    digest.iter().try_for_each(|digest| validate_digest(&digest.progress))
 }

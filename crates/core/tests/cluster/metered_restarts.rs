@@ -2,11 +2,11 @@
 
 use spillgate_core::decision::LimitRef;
 use spillgate_core::lease::Change;
-use spillgate_core::limit::{Limit, Limits};
-use spillgate_core::metering::Age;
+use spillgate_core::limit::{CAPACITY_MAX, Limit, Limits};
+use spillgate_core::metering::{Age, Import, USAGE_MAX};
 
 use crate::holders::wanted;
-use crate::metering::{monthly, rows};
+use crate::metering::{billed, monthly, rows};
 use crate::network::{Cluster, EPOCH, MS, SECOND, Snapshot, limits};
 
 fn stop(cluster: &mut Cluster, i: usize) -> Snapshot {
@@ -98,4 +98,65 @@ fn usage_that_was_refunded_stays_refunded_although_an_older_snapshot_has_it() {
     cluster.start_from(0, &saved);
     cluster.run(SECOND);
     assert_eq!(rows(cluster, "k"), []);
+}
+
+/// Each node charges and refunds up to its crash. Some are cut off before that, and some start long after the others.
+#[test]
+fn random_stops_and_starts_of_all_nodes_neither_lose_a_charge_nor_undo_a_refund() {
+    spillgate_seeds::run(0..60, |seed| {
+        let cluster = &mut Cluster::formed(3, limits(monthly(40)));
+        (cluster.random.0, cluster.delay) = (seed, [(MS / 10, 0), (4 * MS, 8 * MS)][seed as usize % 2]);
+        let mut expected = 0;
+        for round in 0..3 {
+            let mut saved = vec![Snapshot::default(); 3];
+            if cluster.random.below(3) == 0 {
+                let i = cluster.random.below(3) as usize;
+                cluster.isolate(i);
+            }
+            while let up @ [_, ..] = &cluster.up()[..] {
+                let (i, cost) = (up[cluster.random.below(up.len() as u64) as usize], cluster.random.below(50));
+                cluster.call(i, |node, now, _| node.charge(LimitRef::Named("api"), "k", cost, now)).unwrap();
+                let pause = [0, 5 * MS, 700 * MS, 6 * SECOND][cluster.random.below(4) as usize];
+                cluster.run(pause);
+                let back = cluster.random.below(100);
+                let refunded = cluster.call(i, |node, now, _| {
+                    let most = node.metering().running("api", "k", None, now).unwrap().used.min(cost);
+                    node.refund(LimitRef::Named("api"), "k", back.min(most), now).unwrap().refunded
+                });
+                expected += cost - refunded;
+                if cluster.random.below(2) == 0 && cluster.node(i).origin().is_some() {
+                    saved[i] = cluster.saved(i);
+                    cluster.crash(i);
+                }
+            }
+            cluster.heal();
+            let first = cluster.random.below(3) as usize;
+            for i in (first..first + 3).map(|i| i % 3) {
+                cluster.start_from(i, &saved[i]);
+                let pause = [0, 3 * SECOND][cluster.random.below(2) as usize];
+                cluster.run(pause);
+            }
+            cluster.run(3 * SECOND);
+            assert_eq!(billed(cluster, "k"), expected, "in round {round}");
+        }
+    });
+}
+
+#[test]
+fn usage_up_to_the_maximum_is_exact_in_copies_on_disks_and_in_ended_periods() {
+    let cluster = &mut Cluster::formed(2, limits(monthly(30)));
+    let import = [Import { key: "k", plan: None, used: USAGE_MAX - CAPACITY_MAX }];
+    cluster.call(0, |node, now, _| node.metering().import("api", &import, now, &mut 0)).unwrap();
+    cluster.call(1, |node, now, _| node.charge(LimitRef::Named("api"), "k", CAPACITY_MAX, now)).unwrap();
+    cluster.call(1, |node, now, _| node.refund(LimitRef::Named("api"), "k", 3, now)).unwrap();
+    for (age, is_final) in [(Age::Current, false), (Age::Previous, true)] {
+        cluster.leave(0);
+        cluster.start(0);
+        let saved = [stop(cluster, 0), stop(cluster, 1)];
+        cluster.start_all(&saved);
+        cluster.run(2 * SECOND);
+        assert_eq!(rows(cluster, "k"), [(age, USAGE_MAX - 3, is_final)]);
+        assert_eq!(cluster.check(0, "k", 1).allowed, is_final);
+        cluster.run(10 * SECOND);
+    }
 }

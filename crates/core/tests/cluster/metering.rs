@@ -29,6 +29,15 @@ pub fn rows(cluster: &Cluster, key: &str) -> Vec<(Age, u64, bool)> {
     all[0].iter().map(|row| (row.age, row.used, row.is_final)).collect()
 }
 
+/// The usage of all rows of the key, which must be the same at all nodes.
+pub fn billed(cluster: &Cluster, key: &str) -> u64 {
+    let used =
+        |i| Vec::from_iter(cluster.node(i).metering().rows("api", key, cluster.present(i)).iter().map(|row| row.used));
+    let all: Vec<_> = cluster.up().into_iter().map(used).collect();
+    assert!(all.iter().all(|used| *used == all[0]), "{all:?}");
+    all[0].iter().sum()
+}
+
 #[test]
 fn a_period_is_final_only_when_a_silent_member_has_sent_its_counts() {
     let cluster = &mut Cluster::formed(3, limits(monthly(23)));
@@ -267,4 +276,19 @@ fn a_lease_that_a_reset_has_cancelled_stays_cancelled_after_a_reset_of_the_next_
     cluster.change(0, lease, Change::Settle(5)).unwrap();
     cluster.run(3 * SECOND);
     assert_eq!(rows(cluster, "k"), [(Age::Previous, 30, true)]);
+}
+
+#[test]
+fn the_smaller_side_of_a_split_calls_no_row_final() {
+    let cluster = &mut Cluster::formed(3, limits(monthly(23)));
+    assert!(cluster.check(0, "k", 100).allowed);
+    cluster.run(100 * MS);
+    cluster.isolate(2);
+    assert!(cluster.check(0, "k", 70).allowed);
+    cluster.run(3 * FORGET);
+    let row = |i: usize| cluster.node(i).metering().rows("api", "k", cluster.present(i)).remove(0);
+    assert_eq!([0, 2].map(row).map(|row| (row.used, row.is_final)), [(170, true), (100, false)]);
+    cluster.heal();
+    cluster.run(3 * SECOND);
+    assert_eq!(rows(cluster, "k"), [(Age::Previous, 170, true)]);
 }

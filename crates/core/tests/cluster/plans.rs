@@ -61,7 +61,8 @@ fn own_settings_win_over_the_plan_of_the_request_and_that_over_an_override() {
     assert_eq!(capacities(cluster), [20, 100]);
     set(cluster, "vip", KeySettings { rate: Some("50/d".into()), ..KeySettings::default() }, None);
     assert_eq!(capacities(cluster), [50, 50]);
-    assert_eq!(usage(cluster, "vip"), (None, 50, 6));
+    // the two tokens of the monthly plan stay in their month
+    assert_eq!(usage(cluster, "vip"), (None, 50, 4));
 }
 
 #[test]
@@ -98,8 +99,8 @@ fn settings_end_on_time_also_for_a_key_that_is_in_use() {
     set(cluster, "k", KeySettings { plan: Some("gold".into()), ..KeySettings::default() }, Some(ends));
     assert_eq!(request(cluster, 0, "k", None, 4).remaining, 96);
     cluster.run(SECOND);
-    assert_eq!(request(cluster, 0, "k", None, 1).remaining, 5);
-    assert_eq!(usage(cluster, "k"), (None, 10, 5));
+    assert_eq!(request(cluster, 0, "k", None, 1).remaining, 9);
+    assert_eq!(usage(cluster, "k"), (None, 10, 1));
 }
 
 #[test]

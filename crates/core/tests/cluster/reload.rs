@@ -54,7 +54,9 @@ fn another_algorithm_keeps_the_number_of_used_tokens() {
             let mut cluster = used(limit(before, "100/d", Accuracy::Strict));
             set_limits(&mut cluster, &limits(limit(after, "100/d", Accuracy::Strict)));
             let left = ["one", "all"].map(|key| left(&mut cluster, 1, key));
-            assert_eq!(left, [60; 2], "{before:?} to {after:?}");
+            // metered tokens stay in their period, and a limit that is not metered begins anew
+            let rests = before == Algorithm::CalendarWindow && after != before;
+            assert_eq!(left, [if rests { 100 } else { 60 }; 2], "{before:?} to {after:?}");
         }
     }
 }

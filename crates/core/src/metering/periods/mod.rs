@@ -12,9 +12,11 @@ use super::Ended;
 use crate::amount::Amount;
 use crate::counts::{Counted, Pending, Reporter, Slot};
 use crate::limit::{Period, Rule};
+use crate::time::Now;
 use crate::wire::{CopiedPeriod, MOVES_MAX, Move};
 
-/// The ended periods of a key's count, and the periods whose usage has moved into others.
+/// The ended periods of a key's count, and the periods whose usage has moved into others. A period that the key has left
+/// for a shorter one *rests* among the ended periods until its time is over.
 #[derive(Clone, Debug, Default)]
 pub struct Periods {
     /// In the order of their ends.
@@ -148,10 +150,16 @@ impl Periods {
     }
 
     /// Forgets the usage of the ended period in which a reset was made at the wall-clock time `made`.
-    pub fn reset(&mut self, made: u64) {
-        if let Some(position) = self.ended.iter().position(|ended| self.has_counted_at(ended.period(), made)) {
+    pub fn reset(&mut self, made: u64, now: Now) {
+        if let Some(position) = self.ended.iter().position(|ended| self.is_hit_by_reset(ended.period(), made, now)) {
             self.ended[position].clear();
         }
+    }
+
+    /// Whether a reset at the wall-clock time `made` concerns `period`. A resting period includes that time too, but the
+    /// reset was for the period that ran.
+    pub fn is_hit_by_reset(&self, period: Period, made: u64, now: Now) -> bool {
+        self.has_counted_at(period, made) && !self.resting(now).any(|resting| resting.period() == period)
     }
 
     /// Takes over an ended period that was copied from a member under `rule`.
@@ -170,8 +178,20 @@ impl Periods {
     }
 
     /// Drops an ended period that is running again, because only a wrong clock has ended it.
-    pub fn resume(&mut self, period: Period) {
+    pub fn forget(&mut self, period: Period) {
         self.edit_ended(|all| all.retain(|ended| ended.period() != period));
+    }
+
+    /// The periods that only rest, because their time is not over.
+    pub fn resting(&self, now: Now) -> impl Iterator<Item = &Ended> {
+        self.ended.iter().filter(move |ended| ended.period().includes(now.wall))
+    }
+
+    /// Takes `period` out of the ended periods if it only rests.
+    pub fn take_resting(&mut self, period: Period, now: Now) -> Option<Ended> {
+        let resting = self.resting(now).find(|ended| ended.period() == period)?.clone();
+        self.forget(period);
+        Some(resting)
     }
 
     /// Moves this node's new counts into slots, and passes each slot to `send` with its period's rule.

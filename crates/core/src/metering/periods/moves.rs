@@ -31,6 +31,31 @@ impl Periods {
         self.set_moves(&moves);
     }
 
+    /// Notes that only the tokens from before the wall-clock time `left` have moved out of `period`, because the key may use
+    /// that period again. That happens in the count which the tokens have left, or when the old calendar returns.
+    pub fn note_split(&mut self, period: Period, left: u64) {
+        let (from, into) = (Period { ends: left, ..period }, self.moved(period));
+        if into != period && period.starts < left && left < period.ends {
+            self.note_move(from, into);
+        }
+    }
+
+    /// The period that has the tokens which were counted in `period` at the wall-clock time `counted`, if they were
+    /// [split off](Self::note_split). `were_counted_here` says whether they were counted in this count of the key.
+    pub fn split_off(&self, period: Period, counted: u64, were_counted_here: bool) -> Option<Period> {
+        let has_moved = |into| were_counted_here || self.moves.contains(&Move { from: period, into });
+        let is_first_part = |from: Period| from.starts == period.starts && from.ends < period.ends;
+        let split =
+            self.moves.iter().find(|one| is_first_part(one.from) && counted < one.from.ends && has_moved(one.into));
+        split.map(|one| one.into)
+    }
+
+    /// The rule and the number of `period`, if that is the running period or an ended one.
+    pub fn numbered<'a>(&'a self, running: Numbered<'a>, period: Period) -> Option<Numbered<'a>> {
+        let is_running = running.rule.has_periods() && running.period() == period;
+        if is_running { Some(running) } else { self.find(period).map(Ended::numbered) }
+    }
+
     /// Forgets the moves between periods that are over, unless the usage is still in an ended period.
     pub(super) fn prune_moves(&mut self, now: Now) {
         let is_needed = |one: &&Move| one.from.ends.max(one.into.ends) > now.wall || self.has_ended(one.into);
@@ -63,15 +88,19 @@ impl Periods {
     /// that rule. `None` if the tokens belong to the running period or to a later one.
     pub fn ended_for(&self, running: Numbered<'_>, of: Numbered<'_>, now: Now) -> Option<(Arc<Rule>, u64)> {
         let (own, is_same) = (running.rule, running.rule.has_same_parts(of.rule));
-        if !of.rule.has_periods() || is_same && of.part >= running.part {
+        // a rule that is not metered may have the same periods, but must not get the tokens of a bill
+        let may_be_running = own.has_periods() && (own.is_metered() || !of.rule.is_metered());
+        if !of.rule.has_periods() || may_be_running && is_same && of.part >= running.part {
             return None;
         }
         let period = self.moved(of.period());
-        if own.has_periods() && period == running.period() {
+        if may_be_running && period == running.period() {
             return None;
         }
         match self.find(period) {
             Some(ended) => Some((Arc::clone(ended.rule()), ended.part())),
+            // the sender has yet to hear of a shorter period, or this node of a longer one
+            None if period == of.period() && of.rule.outlasts(own) => Some((Arc::clone(of.rule), of.part)),
             None if period.ends > now.wall && !is_same => None,
             None if period == of.period() || !own.has_periods() => Some((Arc::clone(of.rule), of.part)),
             None => Some((Arc::clone(own.without_extra()), own.part_at(period.starts))),
@@ -107,7 +136,13 @@ impl Periods {
             self.note_move(one.from, one.into);
         }
         if began < self.began(period) {
-            // one of the counts has been in this period from its start
+            self.note_counted_from_start(period);
+        }
+    }
+
+    /// Notes that `period` has tokens from its start on, although later ones have moved into it.
+    pub fn note_counted_from_start(&mut self, period: Period) {
+        if self.began(period) > period.starts {
             self.set_moves(&[self.moves(), &[Move { from: period, into: period }]].concat());
         }
     }

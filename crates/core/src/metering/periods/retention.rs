@@ -14,9 +14,10 @@ impl Periods {
         if is_moved_back && self.has_ended(period) || !ended.is_used() && !ended.is_open() {
             return;
         }
+        // only a wrong clock can have ended this period or a later one
+        let is_impossible = |known: Period| known == period || known.starts >= period.ends && known.ends > now.wall;
         self.edit_ended(|all| {
-            // only a wrong clock can have ended this period or a later one
-            all.retain(|known| is_moved_back || known.period() != period && known.period().ends <= now.wall);
+            all.retain(|known| is_moved_back || !is_impossible(known.period()));
             // `prune` drops nothing while the clock may be wrong. This period may then be one that only the wrong clock has
             // seen, so it replaces at most one old period.
             let alike = || all.iter().enumerate().filter(|(_, known)| known.has_length_of(&ended));
@@ -39,7 +40,11 @@ impl Periods {
             let age = if self.is_previous(running, ended) { Age::Previous } else { Age::Earlier };
             Row::new(ended.rule(), ended.period(), ended.used().ceil(), age)
         });
-        current.into_iter().chain(ended).collect()
+        // a clock that was set back may have taken the count into a period that has ended
+        let is_running = |ended: &Ended| running.rule.is_metered() && ended.period() == running.period();
+        let resting = self.resting(now).filter(|ended| ended.is_used() && !is_running(ended));
+        let resting = resting.map(|ended| Row::new(ended.rule(), ended.period(), ended.used().ceil(), Age::Current));
+        current.into_iter().chain(resting).chain(ended).collect()
     }
 
     /// The wall-clock time at which the last of the present rows is dropped, if the key uses nothing more.

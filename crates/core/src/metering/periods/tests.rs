@@ -141,7 +141,7 @@ fn a_reset_and_a_top_up_change_only_their_own_period() {
     let rule = rule(10);
     let mut periods = having_used(&rule, &[(0, 5), (1, 7)]);
     assert_eq!([50, 50].map(|tokens| periods.top_up(rule.period(0), tokens)), [true, false]);
-    periods.reset(at(19).wall);
+    periods.reset(at(19).wall, at(20));
     let rows = periods.rows(period_at(&rule, 20), 0, at(20));
     assert_eq!(Vec::from_iter(rows.iter().map(|row| (row.used, row.extra))), [(5, 50)]);
 }

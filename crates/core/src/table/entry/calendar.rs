@@ -20,6 +20,7 @@ impl Entry {
         }
         let undone = self.edit_periods(|periods, _| periods.take_undone(rule, since, now));
         let (part, extra) = (rule.part_at(since), undone.iter().map(|ended| ended.rule().extra()).max());
+        self.edit_periods(|periods, _| periods.note_split(rule.period(part), since));
         for ended in &undone {
             self.add_running(ended, self.slice_part(ended.used()), now);
             self.edit_periods(|periods, _| periods.note_move(ended.period(), rule.period(part)));
@@ -35,20 +36,25 @@ impl Entry {
 
     /// Ends the running count as the earlier period `part`. The slots for which `stays` returns true begin the new count.
     fn end_as(&mut self, part: u64, stays: impl Fn(&Slot) -> bool, now: Now) {
-        let (ended, present) = (self.take_running(stays).renumbered(part), self.part());
-        if let Some(used) = self.level.used_in(present) {
-            *used -= ended.used();
-        }
+        let ended = self.take_running(stays).renumbered(part);
+        self.clear_running(ended.used(), now);
         self.edit_periods(|periods, running| periods.add(running, &ended));
+    }
+
+    /// Takes `tokens` that now count elsewhere out of the running period, together with its top-up, and fills the slice.
+    pub(super) fn clear_running(&mut self, tokens: Amount, now: Now) {
+        if let Some(used) = self.level.used_in(self.part()) {
+            *used -= tokens;
+        }
         self.rule = Arc::clone(self.rule.without_extra());
-        self.slice.set_level(&self.rule, now, Amount::MAX);
+        self.slice.set_level(&self.rule, now, Amount::AMPLE);
         if let Some(cold) = self.cold_if_any() {
             cold.next = None;
         }
     }
 
     /// Adds the usage and the counts of `other` to the running period. This node's slice pays `paid`.
-    fn add_running(&mut self, other: &Ended, paid: Amount, now: Now) {
+    pub(super) fn add_running(&mut self, other: &Ended, paid: Amount, now: Now) {
         let part = self.part();
         self.take(super::level::Use { part, amount: other.used(), floor: None }, super::Timing::Open, now);
         self.pay(paid, now);

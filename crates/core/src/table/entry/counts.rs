@@ -285,11 +285,11 @@ impl Entry {
         }
     }
 
-    /// Drops the slots of the runs that `runs` marks as folded. The counts of these slots stay in the level.
-    pub fn fold(&mut self, runs: &Runs) {
+    /// Drops the slots of all periods for which `keep` returns false. Their counts stay in the usage.
+    pub fn retain_slots(&mut self, keep: impl Fn(&Slot) -> bool) {
         if let Some(shared) = &mut self.shared {
-            shared.counter.retain(|slot| !runs.is_folded(slot.run));
-            self.edit_periods(|periods, _| periods.retain_slots(|_, slot| !runs.is_folded(slot.run)));
+            shared.counter.retain(&keep);
+            self.edit_periods(|periods, _| periods.retain_slots(|_, slot| keep(slot)));
         }
     }
 

@@ -9,6 +9,7 @@ mod metering;
 mod periods;
 mod recount;
 mod reset;
+mod resting;
 mod store;
 mod transfer;
 mod window;
@@ -87,7 +88,8 @@ struct ColdState {
     reset: Option<Reset>,
     /// See [`crate::wire::Name::named_at`].
     named_at: u64,
-    /// The slots that peers have counted under another calendar, each with the start of its period there.
+    /// The slots that peers have counted under other periods, as they first arrived. Each has the start of its period there,
+    /// or 0 if that rule has no periods.
     foreign: Vec<(Slot, u64)>,
     /// The number of a recount, and the level from which the recount will make this node's slice. Unlike
     /// [`Entry::level`], this level leaves out what peers have granted since they closed their slices. What this node
@@ -259,7 +261,7 @@ impl Entry {
         rule.has_counts() && rule.is_concurrency() == self.rule.is_concurrency()
     }
 
-    /// Applies another rule. The number of used tokens and the share stay the same.
+    /// Applies another rule. The share stays the same. So do the used tokens, unless they [rest](Self::rest).
     pub fn set_rule(&mut self, rule: Arc<Rule>, now: Now) {
         self.set_rule_since(rule, now.wall, now);
     }
@@ -267,6 +269,7 @@ impl Entry {
     /// Like [`Self::set_rule`], for a rule that has been the key's since the wall-clock time `since`.
     pub fn set_rule_since(&mut self, rule: Arc<Rule>, since: u64, now: Now) {
         match self.takes_rule(&rule) {
+            true if self.rule.outlasts(&rule) => self.rest(&rule, since, now),
             true if rule.has_periods() && self.rule.has_periods() => self.change_periods(&rule, since, now),
             true => self.convert(self.with_running_period(rule, now), now),
             false => {}

@@ -3,6 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use super::{Entry, Flag};
+use crate::amount::Amount;
 use crate::counts::{Count, Counted, Pending, Slot};
 use crate::limit::Rule;
 use crate::metering::{Ended, Numbered, Periods};
@@ -52,9 +53,11 @@ impl Entry {
             return None;
         }
         let ended = self.ended_for(of, slot.part, now);
-        if ended.is_none() && of.has_periods() && self.rule.has_periods() && !self.rule.has_same_parts(of) {
+        let has_other_periods = of.has_periods() && self.rule.has_periods() && !self.rule.has_same_parts(of);
+        if ended.is_none() && (has_other_periods || self.rule.outlasts(of)) {
             // the sender may have heard of a change that this node has yet to make
-            self.cold_mut().foreign.push((Slot { changed: 0, ..*slot }, of.part_start(slot.part)));
+            let starts = if of.has_periods() { of.part_start(slot.part) } else { 0 };
+            self.cold_mut().foreign.push((slot.changed(now.at), starts));
         }
         ended
     }
@@ -78,6 +81,14 @@ impl Entry {
             }
         }
         ended
+    }
+
+    /// Adds the usage and the counts of `other` to the period to which they belong. The slice pays nothing.
+    pub fn add_usage(&mut self, other: &Ended, now: Now) {
+        match self.ended_for(other.rule(), other.part(), now) {
+            Some(_) => self.edit_periods(|periods, running| periods.add(running, other)),
+            None => self.add_running(other, Amount::ZERO, now),
+        }
     }
 
     /// Keeps the running period, which has just ended.

@@ -60,7 +60,9 @@ impl Entry {
         if part == before {
             return;
         }
-        self.fold_all();
+        if let Some(shared) = &mut self.shared {
+            shared.counter.retain(|_| false);
+        }
         self.set(Flag::MovedBack, true);
         self.forget_stored();
         if let Some(cold) = self.shared.as_mut().and_then(|shared| shared.cold.as_mut()) {
@@ -77,7 +79,7 @@ impl Entry {
             self.move_back(now);
             self.restore(level, now);
             // the wrong clock has ended this period
-            self.edit_periods(|periods, running| periods.resume(running.period()));
+            self.edit_periods(|periods, running| periods.forget(running.period()));
             self.set(Flag::MovedBack, false);
             self.forget_stored();
             self.share_window();

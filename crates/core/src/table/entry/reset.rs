@@ -16,7 +16,7 @@ use std::sync::Arc;
 use super::{Entry, Flag};
 use crate::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::amount::Amount;
-use crate::counts::{AWAY_MAX, Count, Counted, Counter};
+use crate::counts::{AWAY_MAX, Count, Counted, Counter, Slot};
 use crate::limit::{Algorithm, Rule};
 use crate::time::{Instant, Nanos, Now};
 use crate::wire::LastReset;
@@ -98,20 +98,22 @@ impl Entry {
         self.last_reset().mark.max(now.wall_millis()).saturating_add(1)
     }
 
-    /// Restores the mark of the last reset from a node's disk.
-    pub fn restore_reset(&mut self, mark: u64, now: Now) {
-        if mark > self.last_reset().mark {
-            let last = LastReset { mark, carrier: None };
+    /// Restores the `last` reset from a node's disk, and the `slots` that the restored level includes.
+    pub fn restore_counter(&mut self, last: LastReset, slots: &[Slot], now: Now) {
+        if !slots.is_empty() {
+            self.shared.get_or_insert_default().counter = slots.iter().map(|slot| slot.changed(now.at)).collect();
+        }
+        if last.mark > self.last_reset().mark {
             self.cold_mut().reset = Some(Reset { last, ends: now.at, stage: Nanos::ZERO });
         }
     }
 
     /// The wall-clock time before which the last reset has cancelled tokens that were counted in `part` under the rule
     /// `of`. 0 if it has cancelled none. A reset of a metered key only concerns the period in which it was made.
-    pub fn cancelled_until(&self, of: &Arc<Rule>, part: u64) -> u64 {
+    pub fn cancelled_until(&self, of: &Arc<Rule>, part: u64, now: Now) -> u64 {
         let last = self.last_reset();
         let period = (self.rule.is_metered() && of.has_periods()).then(|| self.periods().moved(of.period(part)));
-        let is_spared = period.is_some_and(|period| !self.periods().has_counted_at(period, last.made()));
+        let is_spared = period.is_some_and(|period| !self.periods().is_hit_by_reset(period, last.made(), now));
         if is_spared { 0 } else { Nanos::from_millis(last.mark).0 }
     }
 
@@ -145,14 +147,14 @@ impl Entry {
         } else if made >= self.periods().began(running).min(now.wall) {
             self.fill(now);
         } else {
-            self.edit_periods(|periods, _| periods.reset(made));
+            self.edit_periods(|periods, _| periods.reset(made, now));
         }
     }
 
     /// Fills the key, and drops its counts.
     pub fn fill(&mut self, now: Now) {
         self.level = Meter::full(&self.rule, self.rule.whole(), now);
-        self.slice.set_level(&self.rule, now, Amount::MAX);
+        self.slice.set_level(&self.rule, now, Amount::AMPLE);
         self.share_window();
         self.unreported = 0;
         self.set(Flag::MoreMeters, false);

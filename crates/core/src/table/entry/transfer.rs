@@ -67,13 +67,6 @@ impl Entry {
         slots.into_iter().map(count).collect()
     }
 
-    /// Drops all slots. Their counts stay in the level.
-    pub fn fold_all(&mut self) {
-        if let Some(shared) = &mut self.shared {
-            shared.counter.retain(|_| false);
-        }
-    }
-
     /// The usage that is in no slot: the number of each part with such usage, and its tokens.
     pub fn bases(&mut self, now: Now) -> Vec<(u64, u64)> {
         let (present, parts) = (self.part(), self.level.uses().1.len().max(1) as u64);

@@ -117,6 +117,12 @@ impl<'s> Knowledge<'s> {
         grant.refunded.is_some() && !self.must_have(&grant.granted, list)
     }
 
+    /// Whether two nodes may have booked a settlement of the grant, and neither has taken its booking back yet.
+    pub fn may_be_booked_twice(&self, grant: &Grant) -> bool {
+        let is_open = |posting: &Posting| posting.is_settlement && !self.has_spread(posting);
+        self.troubled > Nanos::ZERO && grant.postings().any(is_open)
+    }
+
     /// Whether all nodes that have caught up must have counted the grant and its refund.
     pub fn is_everywhere(&self, grant: &Grant, list: List<'_>) -> bool {
         self.has_caught_up(list.node) && grant.postings().all(|posting| self.has_spread(posting))

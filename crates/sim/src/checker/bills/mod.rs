@@ -109,7 +109,9 @@ impl<'s> Bills<'s> {
 
     fn judge_grants(&mut self, list: List<'_>, customer: u32, rows: &[&UsageRow]) -> Result<(), String> {
         // a refund that arrives without its grant takes tokens from the customer's other grants
-        let is_readable = self.of(customer).all(|grant| !self.knowledge.may_lack_refunded(grant, list));
+        let is_unclear =
+            |grant| self.knowledge.may_lack_refunded(grant, list) || self.knowledge.may_be_booked_twice(grant);
+        let is_readable = !self.of(customer).any(is_unclear);
         if !self.once.judges(list.at, is_readable, 0.0) {
             return Ok(());
         }

@@ -9,11 +9,13 @@ use axum::http::{HeaderValue, Method, Request, Response, Uri};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use spillgate_core::lease::{Change, LeaseId};
+use spillgate_core::limit::CAPACITY_MAX;
 use tower::ServiceExt as _;
 
 use super::reader::{Kind, Plain, RESET};
 use crate::api::Api;
 use crate::api::answer::Answer;
+use crate::api::http::changes::IDEMPOTENCY_KEY;
 use crate::api::http::connection::wire::Writer;
 use crate::api::http::{checks, leases};
 use crate::api::pipeline::KeyUse;
@@ -50,7 +52,9 @@ impl Handlers<'_> {
                 request::lease(request.body, LeaseId(0)).map(|(wanted, _)| alone(&wanted.limit, &wanted.key))
             }
             Kind::Routed(RESET) => request::reset(request.body).map(|target| alone(&target.limit, &target.key)),
-            Kind::Routed(_) => request::tokens(request.body).map(|target| alone(&target.limit, &target.key)),
+            Kind::Routed(_) => {
+                request::tokens(request.body, CAPACITY_MAX).map(|target| alone(&target.limit, &target.key))
+            }
             Kind::Change(..) | Kind::Settle(_) => return None,
         };
         Some(uses.unwrap_or_default())
@@ -94,8 +98,10 @@ impl Handlers<'_> {
         *request.method_mut() = Method::POST;
         *request.uri_mut() = Uri::from_static(path);
         request.extensions_mut().insert(self.remote);
-        if let Some(token) = plain.authorization.and_then(|token| HeaderValue::from_bytes(token).ok()) {
-            request.headers_mut().insert(AUTHORIZATION, token);
+        for (name, value) in [(AUTHORIZATION, plain.authorization), (IDEMPOTENCY_KEY, plain.idempotency_key)] {
+            if let Some(value) = value.and_then(|value| HeaderValue::from_bytes(value).ok()) {
+                request.headers_mut().insert(name, value);
+            }
         }
         let mut response = self.router.clone().oneshot(request).await.unwrap_or_else(|never| match never {});
         // the writer adds it

@@ -42,16 +42,16 @@ pub struct Reader {
 impl Reader {
     pub(super) fn parse<'b>(&mut self, bytes: &'b [u8]) -> Parsed<'b> {
         if let Some((head, length, body)) = self.known(bytes) {
-            return with_body(self.kind, None, bytes, (head, length), body);
+            return with_body(self.kind, [None; 2], bytes, (head, length), body);
         }
         let parsed = parse(bytes);
         // the id of a lease is in no later head
-        if let Parsed::Request(Plain { kind, authorization, body, bytes: whole, length }) = &parsed
+        if let Parsed::Request(Plain { kind, authorization, idempotency_key, body, bytes: whole, length }) = &parsed
             && matches!(kind, Kind::One | Kind::Many | Kind::Lease | Kind::Routed(_))
         {
             let head = &bytes[..whole - body.len()];
             self.head.clear();
-            if authorization.is_none() && head.len() <= HEAD_BYTES_KEPT {
+            if authorization.is_none() && idempotency_key.is_none() && head.len() <= HEAD_BYTES_KEPT {
                 self.head.extend_from_slice(head);
                 (self.length, self.kind) = (length.clone(), *kind);
             }
@@ -130,6 +130,7 @@ impl Kind {
 pub(super) struct Plain<'b> {
     pub(super) kind: Kind,
     pub(super) authorization: Option<&'b [u8]>,
+    pub(super) idempotency_key: Option<&'b [u8]>,
     pub(super) body: &'b [u8],
     /// The length of head and body together.
     pub(super) bytes: usize,
@@ -150,13 +151,13 @@ fn parse(bytes: &[u8]) -> Parsed<'_> {
     };
     let kind = head.method.zip(head.path).and_then(|(method, path)| Kind::of(method, path));
     let Some(kind) = kind.filter(|_| head.version == Some(1)) else { return Parsed::Other };
-    let Some([digits, authorization]) = read_headers(head.headers) else { return Parsed::Other };
+    let Some([digits, values @ ..]) = read_headers(head.headers) else { return Parsed::Other };
     if digits.is_none() && matches!(kind, Kind::Change(..)) {
-        return with_body(kind, authorization, bytes, (length, 0..0), 0);
+        return with_body(kind, values, bytes, (length, 0..0), 0);
     }
     let Some((digits, body)) = digits.zip(digits.and_then(body_length)) else { return Parsed::Other };
     let at = digits.as_ptr().addr() - bytes.as_ptr().addr();
-    with_body(kind, authorization, bytes, (length, at..at + digits.len()), body)
+    with_body(kind, values, bytes, (length, at..at + digits.len()), body)
 }
 
 /// The length of the request that `bytes` begin with, if it is one for `/v1/` whose head is complete and like that of a
@@ -168,7 +169,7 @@ pub fn length_of_request(bytes: &[u8]) -> Option<usize> {
     if head.version != Some(1) || !head.path?.starts_with("/v1/") {
         return None;
     }
-    let [digits, _] = read_headers(head.headers)?;
+    let [digits, ..] = read_headers(head.headers)?;
     Some(length + digits.map_or(Some(0), number)?)
 }
 
@@ -176,13 +177,15 @@ pub fn length_of_request(bytes: &[u8]) -> Option<usize> {
 /// the body's length in it.
 fn with_body<'b>(
     kind: Kind,
-    authorization: Option<&'b [u8]>,
+    [authorization, idempotency_key]: [Option<&'b [u8]>; 2],
     bytes: &'b [u8],
     (head, length): (usize, Range<usize>),
     body: usize,
 ) -> Parsed<'b> {
     match bytes.get(head..head + body) {
-        Some(body) => Parsed::Request(Plain { kind, authorization, body, bytes: head + body.len(), length }),
+        Some(body) => {
+            Parsed::Request(Plain { kind, authorization, idempotency_key, body, bytes: head + body.len(), length })
+        }
         None => Parsed::Partial,
     }
 }
@@ -199,10 +202,10 @@ fn number(digits: &[u8]) -> Option<usize> {
     Some(digits.iter().fold(0, |n, digit| n * 10 + usize::from(digit - b'0')))
 }
 
-/// Returns the digits of the body's length and the `Authorization` header. Returns `None` if a header is missing or
-/// invalid, or asks for something that plain requests don't have.
-fn read_headers<'b>(headers: &[Header<'b>]) -> Option<[Option<&'b [u8]>; 2]> {
-    let (mut length, mut authorization, mut host) = (None, None, false);
+/// Returns the digits of the body's length, and the headers `Authorization` and `Idempotency-Key`. Returns `None` if a header
+/// is missing or invalid, or asks for something that plain requests don't have.
+fn read_headers<'b>(headers: &[Header<'b>]) -> Option<[Option<&'b [u8]>; 3]> {
+    let (mut length, mut authorization, mut idempotency_key, mut host) = (None, None, None, false);
     for Header { name, value } in headers {
         let is = |other: &str| name.eq_ignore_ascii_case(other);
         if is("content-length") {
@@ -217,6 +220,10 @@ fn read_headers<'b>(headers: &[Header<'b>]) -> Option<[Option<&'b [u8]>; 2]> {
             host = true;
         } else if is("authorization") {
             authorization = authorization.or(Some(*value));
+        } else if is("idempotency-key") {
+            if idempotency_key.replace(*value).is_some() {
+                return None;
+            }
         } else if (is("content-type") && *value != b"application/json")
             || (is("connection") && !value.eq_ignore_ascii_case(b"keep-alive"))
             || is("transfer-encoding")
@@ -228,7 +235,7 @@ fn read_headers<'b>(headers: &[Header<'b>]) -> Option<[Option<&'b [u8]>; 2]> {
             return None;
         }
     }
-    host.then_some([length, authorization])
+    host.then_some([length, authorization, idempotency_key])
 }
 
 #[cfg(test)]
@@ -249,8 +256,14 @@ mod tests {
             assert_eq!(parse(&one.as_bytes()[..end]), Parsed::Partial, "{end}");
         }
         let length = one.len() - 12..one.len() - 11;
-        let whole =
-            Plain { kind: Kind::One, authorization: Some(b"Bearer x"), body: b"{\"a\":1}", bytes: one.len(), length };
+        let whole = Plain {
+            kind: Kind::One,
+            authorization: Some(b"Bearer x"),
+            idempotency_key: None,
+            body: b"{\"a\":1}",
+            bytes: one.len(),
+            length,
+        };
         assert_eq!(parse(two.as_bytes()), Parsed::Request(whole));
         let batch = two.replace("/v1/check ", "/v1/checks ");
         assert!(matches!(parse(batch.as_bytes()), Parsed::Request(Plain { kind: Kind::Many, .. })));

@@ -41,6 +41,8 @@ pub struct Grant {
     /// The lease, while it is held.
     pub lease: Option<LeaseId>,
     pub terms: Terms,
+    /// Whether the key has left the grant's period for a shorter one, and has not returned.
+    pub rests: bool,
 }
 
 /// A row: key, period, plan, used, capacity, extra, and whether it is final.
@@ -59,8 +61,8 @@ impl Terms {
         Period { starts: self.starts, ends: self.ends }
     }
 
-    fn is_same_count(self, other: Self) -> bool {
-        (self.is_own, self.period()) == (other.is_own, other.period())
+    const fn length(self) -> u64 {
+        self.ends - self.starts
     }
 }
 
@@ -86,36 +88,48 @@ impl Ledger {
 
     pub fn add(&mut self, key: &'static str, named: Option<&'static str>, at: u64, tokens: i64) -> &mut Grant {
         let terms = self.terms(key, named, at);
-        self.grants.push(Grant { key, named, at, tokens, extra: None, lease: None, terms });
+        self.resume(key, named, at);
+        self.grants.push(Grant { key, named, at, tokens, extra: None, lease: None, terms, rests: false });
         self.grants.last_mut().unwrap()
     }
 
     /// The grants of the running period of the count that a request with the plan `named` goes to.
     pub fn running(&mut self, key: &str, named: Option<&'static str>, wall: u64) -> impl Iterator<Item = &mut Grant> {
-        let terms = self.terms(key, named, wall);
-        self.grants.iter_mut().filter(move |grant| grant.key == key && grant.terms.is_same_count(terms))
+        let period = self.terms(key, named, wall).period();
+        self.grants.iter_mut().filter(move |grant| grant.key == key && grant.terms.period() == period)
     }
 
-    /// Moves all running periods after a change of the limit or of settings. A count keeps its last named plan.
+    /// Gives the resting grants of a period back to the count that runs in it.
+    fn resume(&mut self, key: &str, named: Option<&'static str>, wall: u64) {
+        let terms = self.terms(key, named, wall);
+        for grant in self.running(key, named, wall).filter(|grant| grant.rests) {
+            (grant.named, grant.terms, grant.rests) = (named, terms, false);
+        }
+    }
+
+    /// Follows a change of the limit or of settings. The grants of a running period move into the new one, unless that is
+    /// shorter. A count keeps its last named plan.
     pub fn follow_change(&mut self, wall: u64) {
-        let running = self.grants.iter().filter(|grant| grant.terms.ends > wall);
+        let is_running = |grant: &Grant| grant.terms.ends > wall && !grant.rests;
+        let running = self.grants.iter().filter(|grant| is_running(grant));
         let named: BTreeMap<_, _> = running.map(|grant| ((grant.key, grant.terms.is_own), grant.named)).collect();
         for index in 0..self.grants.len() {
             let Grant { key, terms, .. } = self.grants[index];
-            if terms.ends > wall {
-                self.grants[index].terms = self.terms(key, named[&(key, terms.is_own)], wall);
+            if is_running(&self.grants[index]) {
+                match self.terms(key, named[&(key, terms.is_own)], wall) {
+                    new if new.length() < terms.length() => self.grants[index].rests = true,
+                    new => self.grants[index].terms = new,
+                }
             }
         }
+        named.into_iter().for_each(|((key, _), named)| self.resume(key, named, wall));
     }
 
     /// The rows of all periods that have ended after `since`, in order.
     pub fn rows(&self, since: u64, wall: u64) -> Vec<Line> {
         let mut counts: BTreeMap<_, Vec<&Grant>> = BTreeMap::new();
         for grant in self.grants.iter().filter(|grant| grant.terms.ends > since) {
-            counts
-                .entry((grant.key, grant.terms.is_own, grant.terms.starts, grant.terms.ends))
-                .or_default()
-                .push(grant);
+            counts.entry((grant.key, grant.terms.starts, grant.terms.ends)).or_default().push(grant);
         }
         let row = |grants: Vec<&Grant>| {
             let (Grant { key, terms, .. }, used) =

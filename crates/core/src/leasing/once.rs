@@ -1,0 +1,109 @@
+//! Lets a charge or a refund count once in the whole cluster, however often it is sent.
+//!
+//! A node that has carried out such a request makes the record of a lease that has ended and is booked. A node that has the
+//! record does not carry the request out again. If two nodes have done so before either had the other's record, the merged
+//! record has both bookings, and its keeper takes one back.
+
+use std::hash::Hasher as _;
+use std::sync::Arc;
+
+use siphasher::sip128::{Hasher128 as _, SipHasher13};
+
+use super::booking::booker;
+use super::{Context, Lease, Leases, describable};
+use crate::counts::Counted;
+use crate::decision::{CheckError, LimitRef};
+use crate::lease::{End, LeaseId, Once, OnceError, REMEMBERED, Record};
+use crate::limit::Origin;
+use crate::records::encode;
+use crate::time::{Nanos, Now};
+
+/// The bits of a record's id that are a hash of the request. The other bits are a hash of the idempotency key.
+const REQUEST_BITS: u128 = u32::MAX as u128;
+
+fn hash(bytes: &[u8]) -> u128 {
+    let mut hasher = SipHasher13::new();
+    hasher.write(bytes);
+    hasher.finish128().as_u128()
+}
+
+impl Once<'_> {
+    /// The id of the request's record. Different requests never share a record, even if they share the idempotency key.
+    fn lease_id(&self) -> LeaseId {
+        let Self { idempotency_key, limit, key, cost, is_refund } = *self;
+        let plan = if let LimitRef::Plan(_, plan) = limit { plan.to_ascii_lowercase() } else { String::new() };
+        let request = encode(&(limit.name(), limit.origin() == Origin::Inline, plan, key, cost, is_refund));
+        LeaseId(hash(idempotency_key.as_bytes()) & !REQUEST_BITS | hash(&request) & REQUEST_BITS)
+    }
+}
+
+impl Leases {
+    /// The tokens that `request` has charged or refunded, if any node is known to have carried it out.
+    pub fn find_done(&self, cx: &Context<'_>, request: &Once<'_>) -> Result<Option<u64>, OnceError> {
+        let id = request.lease_id();
+        if let Some(lease) = self.registry.get(id) {
+            return Ok(Some(lease.record.requested()));
+        }
+        let next = self.registry.after((id.0 & !REQUEST_BITS).checked_sub(1).map(LeaseId)).next();
+        if next.is_some_and(|lease| lease.record.id.0 | REQUEST_BITS == id.0 | REQUEST_BITS) {
+            return Err(OnceError::OtherRequest);
+        }
+        if cx.keeps_leases() { Ok(None) } else { Err(OnceError::Unavailable) }
+    }
+
+    /// Records that this node has just carried out `request`, which has charged or refunded `tokens`.
+    pub fn note_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &Once<'_>,
+        tokens: u64,
+        now: Now,
+    ) -> Result<(), CheckError> {
+        let last_plan = cx.table().last_plan(request.limit, request.key, true, now);
+        let limit = request.limit.or_plan(last_plan.as_deref());
+        let rule = cx.table().catalog().rule(limit, request.key, now)?.into_owned();
+        let (rule, key) = (rule.for_counting().unwrap_or(rule), cx.table().key_id(limit, request.key));
+        let mut record = new_record(cx, request, now);
+        let mut shard = cx.table().lock(key);
+        // a suspended customer's entry keeps the rule that it had before
+        let entry = shard.find(key, now).filter(|_| rule.has_counts());
+        let rule = entry.as_ref().map_or_else(|| describable(&rule), |entry| Arc::clone(&entry.rule));
+        if let Some(entry) = entry {
+            let left = Some(entry.window_left(now)).filter(|left| *left > Nanos::ZERO).unwrap_or(rule.window());
+            record.window_end =
+                if rule.has_periods() { entry.running().period().ends } else { now.wall.saturating_add(left.0) };
+            (record.is_counted, record.part) = (true, entry.part());
+            record.granted = now.wall.max(Nanos::from_millis(entry.last_reset().mark).0);
+        }
+        let counted = if request.is_refund { Counted { granted: 0, refunded: tokens } } else { Counted::grant(tokens) };
+        record.book_request(booker(&record.run), counted);
+        // a peer must get the counts before the record, or it could take back tokens that it has never counted
+        if cx.peers.membership().table().is_some() {
+            cx.replication.report_key(cx.peers, &mut shard, key, now);
+        }
+        drop(shard);
+        self.add_own(cx, Lease::new(record, key, rule, now.at.plus(REMEMBERED), true), now);
+        Ok(())
+    }
+}
+
+/// The record of a request that has counted nothing.
+fn new_record(cx: &Context<'_>, request: &Once<'_>, now: Now) -> Record {
+    Record {
+        id: request.lease_id(),
+        key: request.key.into(),
+        holder: None,
+        run: cx.peers.membership().run_id(),
+        division: 0,
+        cost: 0,
+        is_counted: false,
+        refunds_on_expiry: false,
+        ttl: 0,
+        granted: now.wall,
+        part: 0,
+        window_end: 0,
+        renewed: 0,
+        end: Some(End { at: now.wall, cost: None }),
+        bookings: Vec::new(),
+    }
+}

@@ -1,0 +1,161 @@
+//! The calls that save metered usage and restore it.
+
+use std::sync::Arc;
+
+use super::Metering;
+use super::snapshots::saved_lease;
+use crate::counts::{Counted, Progress};
+use crate::key::KeyId;
+use crate::lease::LeaseId;
+use crate::table::{Cursor, Entry, Urgency};
+use crate::time::Now;
+use crate::wire::DecodeError;
+use crate::wire::saved::KEYS_MAX;
+use crate::wire::usage::{UsageBuilder, decode_usage};
+
+/// How far [`Metering::save`] has come.
+#[derive(Clone, Debug)]
+pub struct UsageCursor {
+    table: Cursor,
+    /// The keys that `table` has passed, and that have yet to be saved.
+    keys: Vec<KeyId>,
+    /// The node's digest before the first part.
+    digest: Option<Vec<Progress>>,
+    /// The last lease that was looked at. `None` when there are no more.
+    leases: Option<Option<LeaseId>>,
+}
+
+impl Default for UsageCursor {
+    fn default() -> Self {
+        Self { table: Cursor::START, keys: Vec::new(), digest: None, leases: Some(None) }
+    }
+}
+
+impl Metering<'_> {
+    /// Begins to track changes for [`Self::take_changes`]. Must be called before anything is restored.
+    pub fn track_changes(&self) {
+        self.0.table().track_usage();
+        self.0.lock().leases.take_unsaved();
+    }
+
+    /// Passes the metered keys and leases that have changed since the last call to `save`, as parts for
+    /// [`Self::restore`]. Their size follows the changes, not the size of the table.
+    pub fn take_changes(&self, now: Now, mut save: impl FnMut(Vec<u8>)) {
+        let (mut builder, digest) = (UsageBuilder::new(now.wall), self.digest(now));
+        let mut make_room = |builder: &mut UsageBuilder| {
+            if builder.is_full() {
+                std::mem::replace(builder, UsageBuilder::new(now.wall)).finish().into_iter().for_each(&mut save);
+            }
+        };
+        let mut has_changes = false;
+        for (mut keys, gone) in self.0.table().each_shard().map(|mut shard| shard.take_unsaved()) {
+            has_changes |= !keys.is_empty() || !gone.is_empty();
+            for key in gone {
+                make_room(&mut builder);
+                builder.part.gone.push(key.to_bytes());
+            }
+            while !keys.is_empty() {
+                make_room(&mut builder);
+                self.add_keys(&mut keys, true, &mut builder, now);
+            }
+        }
+        if has_changes {
+            self.add_summary(&digest, &mut builder, now);
+        }
+        builder.finish().into_iter().for_each(&mut save);
+        // Leases follow the keys. A refund in between is then missing after a crash, and is never made twice.
+        let changed: Vec<LeaseId> = self.0.lock().leases.take_unsaved().into_iter().collect();
+        for some in changed.chunks(KEYS_MAX) {
+            let (mut builder, cluster) = (UsageBuilder::new(now.wall), self.0.lock());
+            for lease in some.iter().filter_map(|id| cluster.leases.get(*id)) {
+                let saved = saved_lease(lease, builder.number_rule(&lease.rule), now);
+                builder.part.leases.push(saved);
+            }
+            drop(cluster);
+            builder.finish().into_iter().for_each(&mut save);
+        }
+    }
+
+    /// The next part of all metered keys and leases, for [`Self::restore`]. `None` at the end.
+    #[must_use]
+    pub fn save(&self, cursor: &mut UsageCursor, now: Now) -> Option<Vec<u8>> {
+        let digest = cursor.digest.get_or_insert_with(|| self.digest(now));
+        loop {
+            let mut builder = UsageBuilder::new(now.wall);
+            if !cursor.keys.is_empty() {
+                self.add_keys(&mut cursor.keys, false, &mut builder, now);
+            } else if let Some(keys) = self.0.table().next_metered(&mut cursor.table) {
+                cursor.keys = keys;
+            } else {
+                let after = cursor.leases.take()?;
+                for lease in self.0.lock().leases.after(after).take(KEYS_MAX) {
+                    cursor.leases = Some(Some(lease.record.id));
+                    if lease.rule.is_metered() {
+                        let saved = saved_lease(lease, builder.number_rule(&lease.rule), now);
+                        builder.part.leases.push(saved);
+                    }
+                }
+                if after.is_none() {
+                    self.add_summary(digest, &mut builder, now);
+                }
+            }
+            if let Some(bytes) = builder.finish() {
+                return Some(bytes);
+            }
+        }
+    }
+
+    fn digest(&self, now: Now) -> Vec<Progress> {
+        self.0.lock().replication.runs().progress(now.at).collect()
+    }
+
+    /// Moves the last of `keys` into a part, until that is full. All keys must be of one shard. `are_changes` says whether
+    /// they were listed as unsaved.
+    fn add_keys(&self, keys: &mut Vec<KeyId>, are_changes: bool, builder: &mut UsageBuilder, now: Now) {
+        let (cluster, first) = (&mut *self.0.lock(), keys.len().saturating_sub(KEYS_MAX));
+        let mut shard = self.0.table().lock(keys[first]);
+        if cluster.peers.membership().table().is_some() {
+            // a saved token that is in no slot would count twice beside the slot that a peer has saved
+            for key in &keys[first..] {
+                if shard.entry(*key).is_some_and(has_unreported) {
+                    shard.note_urgent(*key);
+                }
+            }
+            cluster.replication.add_to_report(&mut cluster.peers, &mut shard, Urgency::Urgent, now);
+            cluster.replication.end_report(&mut cluster.peers);
+        }
+        while keys.len() > first
+            && !builder.is_full()
+            && let Some(key) = keys.pop()
+        {
+            shard.save_usage(key, are_changes, builder, cluster.replication.runs(), now);
+        }
+    }
+
+    /// Adds what follows the last key. `digest` is from before the first key.
+    fn add_summary(&self, digest: &[Progress], builder: &mut UsageBuilder, now: Now) {
+        builder.part.forgotten = self.0.table().forgotten(now);
+        let cluster = self.0.lock();
+        let saved = cluster.replication.digest_to_save(&cluster.peers, digest, now);
+        builder.counters.digest = Some(saved).filter(|saved| !saved.progress.is_empty());
+    }
+
+    /// Restores a saved part, and returns the number of its keys. Parts must come in the order in which they were made,
+    /// and before those of a [snapshot](super::Node::restore).
+    ///
+    /// # Errors
+    /// [`DecodeError`]; nothing was changed then.
+    pub fn restore(&self, bytes: &[u8], now: Now) -> Result<usize, DecodeError> {
+        let (mut part, mut counters) = decode_usage(bytes)?;
+        let (cluster, catalog) = (&mut *self.0.lock(), Arc::clone(&self.0.table().catalog()));
+        let rules: Vec<_> = part.rules.iter().map(|(rule, source)| catalog.described(rule, source.as_ref())).collect();
+        cluster.replication.note_saved(&mut cluster.peers, part.wall);
+        cluster.replication.restore_slots(&mut counters, part.wall, now);
+        self.0.restore_leases(cluster, (std::mem::take(&mut part.leases), &rules), part.wall, now);
+        Ok(self.0.table().restore_usage((&part, &counters), &rules, now))
+    }
+}
+
+fn has_unreported(entry: &Entry) -> bool {
+    entry.unreported() != Counted::default() || entry.periods().ended().iter().any(|ended| !ended.pending().is_empty())
+}

@@ -1,0 +1,123 @@
+//! A charge or a refund with an idempotency key counts once, at whichever nodes and however often it arrives.
+
+use spillgate_core::decision::LimitRef;
+use spillgate_core::lease::{ENDED_MAX, Once, OnceError, REMEMBERED};
+use spillgate_core::limit::{Accuracy, Algorithm};
+
+use crate::metering::{billed, monthly, rows};
+use crate::network::{Cluster, FORGET, MS, SECOND, limit, limits};
+
+const fn charge(idempotency_key: &str, cost: u64) -> Once<'_> {
+    Once { idempotency_key, limit: LimitRef::Named("api"), key: "k", cost, is_refund: false }
+}
+
+const fn refund(idempotency_key: &str, cost: u64) -> Once<'_> {
+    Once { is_refund: true, ..charge(idempotency_key, cost) }
+}
+
+/// Sends a request as the daemon does. Returns its tokens if it has been carried out before.
+fn send(cluster: &mut Cluster, i: usize, request: Once<'_>) -> Result<Option<u64>, OnceError> {
+    cluster.call(i, |node, now, output| {
+        if let done @ Some(_) = node.find_done(&request)? {
+            return Ok(done);
+        }
+        let Once { limit, key, cost, .. } = request;
+        let tokens = match request.is_refund {
+            true => node.refund(limit, key, cost, now).unwrap().refunded,
+            false => node.charge(limit, key, cost, now).unwrap().0.cost,
+        };
+        node.note_done(&request, tokens, now, output).unwrap();
+        Ok(None)
+    })
+}
+
+#[test]
+fn a_repeated_request_is_known_at_every_node_and_another_with_its_key_is_refused() {
+    let cluster = &mut Cluster::formed(3, limits(monthly(10)));
+    assert_eq!(send(cluster, 0, charge("job", 100)), Ok(None));
+    assert_eq!(send(cluster, 0, refund("back", 500)), Ok(None));
+    cluster.run(50 * MS);
+    for i in 0..3 {
+        assert_eq!([charge("job", 100), refund("back", 500)].map(|one| send(cluster, i, one)), [Ok(Some(100)); 2]);
+        let others = [charge("job", 101), refund("job", 100), Once { key: "l", ..charge("job", 100) }];
+        assert_eq!(others.map(|other| send(cluster, i, other)), [Err(OnceError::OtherRequest); 3]);
+    }
+    assert_eq!(rows(cluster, "k"), []);
+}
+
+#[test]
+fn a_request_is_remembered_for_ten_minutes_also_by_a_node_that_restarts() {
+    let cluster = &mut Cluster::formed(1, limits(monthly(10)));
+    assert_eq!(send(cluster, 0, charge("job", 100)), Ok(None));
+    cluster.run(REMEMBERED.0 - 10 * SECOND);
+    cluster.restart(0);
+    assert_eq!(send(cluster, 0, charge("job", 100)), Ok(Some(100)));
+    cluster.run(11 * SECOND);
+    assert_eq!(send(cluster, 0, charge("job", 100)), Ok(None));
+}
+
+#[test]
+fn beyond_the_bound_the_oldest_requests_are_forgotten() {
+    let cluster = &mut Cluster::formed(1, limits(monthly(10)));
+    (0..=ENDED_MAX).for_each(|n| assert_eq!(send(cluster, 0, charge(&n.to_string(), 1)), Ok(None)));
+    assert_eq!(["1", "0"].map(|id| send(cluster, 0, charge(id, 1))), [Ok(Some(1)), Ok(None)]);
+}
+
+#[test]
+fn a_node_without_the_cluster_s_records_carries_out_nothing() {
+    let cluster = &mut Cluster::new(2, limits(monthly(10)));
+    cluster.boot(0, &Default::default());
+    assert_eq!(send(cluster, 0, charge("job", 100)), Err(OnceError::Unavailable));
+}
+
+#[test]
+fn a_request_that_both_sides_of_a_split_have_counted_is_taken_back_once_under_every_algorithm() {
+    for algorithm in Algorithm::ALL {
+        let cluster = &mut Cluster::formed(3, limits(limit(algorithm, "1000/100d", Accuracy::Strict)));
+        assert_eq!(send(cluster, 0, charge("first", 300)), Ok(None));
+        cluster.run(100 * MS);
+        cluster.isolate(2);
+        for i in [0, 2] {
+            assert_eq!([charge("job", 100), refund("back", 30)].map(|one| send(cluster, i, one)), [Ok(None); 2]);
+        }
+        cluster.heal();
+        cluster.run(5 * SECOND);
+        assert_eq!(cluster.exhaust(&[0, 1, 2], "k"), 630, "{algorithm:?}");
+    }
+}
+
+/// The period ends 20 seconds into a run. The rows of all periods must add up to what the distinct requests cost.
+#[test]
+fn random_repetitions_in_faults_count_once() {
+    spillgate_seeds::run(0..40, |seed| {
+        let cluster = &mut Cluster::formed(3, limits(monthly(40)));
+        (cluster.random.0, cluster.delay) = (seed, [(MS / 10, 0), (4 * MS, 8 * MS)][seed as usize % 2]);
+        let mut expected = 0;
+        for round in 0..8 {
+            // a refund finds its tokens in whichever period it arrives
+            let (cost, id) = (1 + cluster.random.below(50), round.to_string());
+            let request = if cluster.random.below(3) == 0 { refund(&id, cost) } else { charge(&id, cost) };
+            let (fault, victim) = (cluster.random.below(5), cluster.random.below(3) as usize);
+            if (1..=2).contains(&fault) {
+                cluster.isolate(victim);
+            }
+            for _ in 0..=cluster.random.below(4) {
+                let i = cluster.random.below(3) as usize;
+                cluster.call(i, |node, now, _| node.charge(request.limit, "k", 50, now)).unwrap();
+                expected += 50;
+                send(cluster, i, request).unwrap();
+                let pause = [0, MS, 600 * MS][cluster.random.below(3) as usize];
+                cluster.run(pause);
+            }
+            expected = if request.is_refund { expected - cost } else { expected + cost };
+            match fault {
+                2 => cluster.run(FORGET + SECOND),
+                3 => cluster.restart(victim),
+                _ => {}
+            }
+            cluster.heal();
+            cluster.run(2 * SECOND);
+            assert_eq!(billed(cluster, "k"), expected, "in round {round}");
+        }
+    });
+}

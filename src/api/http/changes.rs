@@ -1,0 +1,135 @@
+//! Handles the requests that change a count without a check: charges, refunds and resets.
+
+use axum::body::Body;
+use axum::extract::{Extension, State};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use axum::response::IntoResponse as _;
+use spillgate_core::decision::{Decision, LimitRef};
+use spillgate_core::lease::{Once, OnceError};
+use spillgate_core::limit::CAPACITY_MAX;
+use utoipa::IntoParams;
+
+use super::guard::Subject;
+use super::{Answered, Shared};
+use crate::api::Api;
+use crate::api::answer::{self, Answer};
+use crate::api::problem::{Kind, Problem};
+use crate::api::request::{self, Target, invalid};
+use crate::api::server::body;
+use crate::api::server::rights::Rights;
+use crate::driver::Turn;
+use crate::responses::{self, Refunded};
+
+pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
+/// Marks the response to a request that has been carried out before.
+const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
+
+/// The headers of a charge or a refund.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "it only describes what `idempotency_key` reads")]
+struct Headers {
+    /// An id with which the request counts once in the whole cluster, however often it is sent within ten minutes.
+    #[param(rename = "Idempotency-Key", min_length = 1, max_length = 255, nullable = false)]
+    idempotency_key: Option<String>,
+}
+
+/// The value of the header `Idempotency-Key`. The standard puts it in quotes, and most clients don't.
+fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
+    let mut values = headers.get_all(IDEMPOTENCY_KEY).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    let text = std::str::from_utf8(value.as_bytes()).unwrap_or_default();
+    let text = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
+    if text.is_empty() || text.len() > IDEMPOTENCY_KEY_BYTES_MAX || values.next().is_some() {
+        return Err(invalid(format!("Idempotency-Key must be one text of 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes")));
+    }
+    Ok(Some(text.to_owned()))
+}
+
+/// The turn of a request, if it has an `idempotency_key`.
+async fn take_turn<'a>(
+    api: &'a Api,
+    idempotency_key: Option<&'a str>,
+    Target { limit, key, cost }: &'a Target<'_>,
+    is_refund: bool,
+) -> Result<Option<Turn<'a>>, Problem> {
+    let Some(idempotency_key) = idempotency_key else { return Ok(None) };
+    let turn = api.driver.take_turn(Once { idempotency_key, limit: limit.as_ref(), key, cost: *cost, is_refund }).await;
+    turn.map(Some).map_err(|error| match error {
+        OnceError::OtherRequest => Problem::new(Kind::IdempotencyKeyReused, error.to_string()),
+        OnceError::Unavailable => Problem::new(Kind::Unavailable, error.to_string()),
+    })
+}
+
+fn replayed_if(is_replayed: bool, mut response: Response<Body>) -> Response<Body> {
+    if is_replayed {
+        response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
+    }
+    response
+}
+
+/// Takes the whole cost of work that is done, even if the key has fewer tokens left.
+#[utoipa::path(post, path = "/v1/charge", request_body = request::RefundBody<'_>, params(Headers),
+    responses((status = 200, body = responses::Decision), (status = 404), (status = 503)))]
+pub async fn charge(State(api): Shared, request: Request<Body>) -> Answered {
+    let (id, body) = (idempotency_key(request.headers()), body::read(request).await?);
+    let (id, target) = (id?, request::tokens(&body, CAPACITY_MAX)?);
+    let turn = take_turn(&api, id.as_deref(), &target, false).await?;
+    let (Target { limit, key, cost }, done) = (&target, turn.as_ref().and_then(|turn| turn.done));
+    let charged = api.driver.charge(limit.as_ref(), key, if done.is_some() { 0 } else { *cost }).await;
+    if let Some(turn) = turn {
+        turn.end(charged.is_ok().then_some(*cost));
+    }
+    let (decision, left) = charged.map_err(|error| api.problem(&error))?;
+    let answer = Answer { limit: limit.as_ref(), key, decision: &Decision { cost: *cost, ..decision } };
+    Ok(replayed_if(done.is_some(), answer::charged(answer, left, |limit| api.is_windowed(limit)).map(Body::from)))
+}
+
+/// Gives tokens back to a key.
+///
+/// Under a limit with `protect_usage`, this needs an administrator's access token.
+#[utoipa::path(post, path = "/v1/refund", request_body = request::RefundBody<'_>, params(Headers),
+    responses((status = 200, body = Refunded), (status = 404), (status = 503)))]
+pub async fn refund(State(api): Shared, Extension(rights): Extension<Rights>, request: Request<Body>) -> Answered {
+    let (id, body) = (idempotency_key(request.headers()), body::read(request).await?);
+    let (id, target) = (id?, request::tokens(&body, CAPACITY_MAX)?);
+    let (limit, response) = (target.limit.as_ref(), give_back(&api, rights, id.as_deref(), &target).await);
+    let is_metered = api.configured(limit, |limit| limit.rule().is_metered());
+    if is_metered { Ok(Subject::note(limit, &target.key, response.into_response())) } else { response }
+}
+
+async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, target: &Target<'_>) -> Answered {
+    let (limit, key) = (target.limit.as_ref(), &target.key);
+    api.refuse_if_protected(limit, rights)?;
+    let turn = take_turn(api, idempotency_key, target, true).await?;
+    let done = turn.as_ref().and_then(|turn| turn.done);
+    let refunded = api.driver.refund(limit, key, if done.is_some() { 0 } else { target.cost }).await;
+    if let Some(turn) = turn {
+        turn.end(refunded.as_ref().ok().map(|refunded| refunded.refunded));
+    }
+    let mut refunded = refunded.map_err(|error| api.problem(&error))?;
+    refunded.refunded = done.unwrap_or(refunded.refunded);
+    Ok(replayed_if(done.is_some(), answer::refunded(limit.name(), key, refunded)))
+}
+
+/// Gives a key its whole capacity back, and lifts its ban.
+///
+/// Under a limit with `protect_usage`, this needs an administrator's access token.
+#[utoipa::path(post, path = "/v1/reset", request_body = request::ResetBody<'_>,
+    responses((status = 200, body = Refunded), (status = 404)))]
+pub async fn reset(State(api): Shared, Extension(rights): Extension<Rights>, request: Request<Body>) -> Answered {
+    let body = body::read(request).await?;
+    let Target { limit, key, .. } = request::reset(&body)?;
+    Ok(Subject::note(limit.as_ref(), &key, fill(&api, rights, limit.as_ref(), &key).await.into_response()))
+}
+
+async fn fill(api: &Api, rights: Rights, limit: LimitRef<'_>, key: &str) -> Answered {
+    api.refuse_if_protected(limit, rights)?;
+    let was_banned = super::bans::is_banned(api, limit, key);
+    let refunded = api.driver.reset(limit, key).await.map_err(|error| api.problem(&error))?;
+    if was_banned {
+        super::bans::save(api).await?;
+    }
+    Ok(answer::refunded(limit.name(), key, refunded))
+}
