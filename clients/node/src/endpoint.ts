@@ -34,9 +34,10 @@ export class Endpoint {
   }
 
   /** The text of a request. The path must be percent-encoded. */
-  request(method: string, path: string, content?: object): string {
+  request(method: string, path: string, content?: object, idempotencyKey?: string): string {
     const body = content === undefined ? '' : JSON.stringify(content);
-    return `${method} ${this.#prefix}${path}${this.#headers}${String(Buffer.byteLength(body))}\r\n\r\n${body}`;
+    const more = idempotencyKey === undefined ? '' : idempotency(idempotencyKey);
+    return `${method} ${this.#prefix}${path}${this.#headers}${String(Buffer.byteLength(body))}\r\n${more}\r\n${body}`;
   }
 
   /** Opens a socket. `receive` gets what arrives, with one character for each byte. */
@@ -51,6 +52,11 @@ export class Endpoint {
     const socket = this.#tls ? tls.connect({ ...this.#tls, ...options }) : net.connect(options);
     return socket.setNoDelay().setKeepAlive(true, 1000);
   }
+}
+
+function idempotency(key: string): string {
+  if (/\p{Cc}/u.test(key)) throw new TypeError('the idempotency key has a control character, which a header can\'t contain');
+  return `idempotency-key: "${key}"\r\n`;
 }
 
 /** The header for a token, or else for the user and password in a URL. */

@@ -2,8 +2,8 @@ import { SpillgateError } from './errors.js';
 import { take, type Lease } from './lease.js';
 import { body, keyText, Transport } from './transport.js';
 import type {
-  Ban, Check, ClientOptions, Counted, Decision, Key, KeySettings, KeysSet, LeaseOptions, Limit, NewUsage, Options, Refund, Settings,
-  Usage, UsageQuery, UsageRaised, UsageRow, Warning,
+  Ban, ChangeOptions, Check, ClientOptions, Counted, Decision, Key, KeySettings, KeysSet, LeaseOptions, Limit, NewUsage, Options, Refund,
+  SettingChanges, Settings, Usage, UsageQuery, UsageRaised, UsageRow, Warning,
 } from './types.js';
 
 export { LeaseLost, Refused, SpillgateError } from './errors.js';
@@ -59,13 +59,13 @@ export class Client {
   }
 
   /** Takes a cost that is known only after the request. Takes all of it, even below zero. */
-  async charge(limit: Limit, key: Key, cost: number, { plan }: Pick<Options, 'plan'> = {}): Promise<Decision> {
-    return this.#post('/v1/charge', body({ limit, key, cost, plan }));
+  async charge(limit: Limit, key: Key, cost: number, { plan, idempotency_key }: ChangeOptions = {}): Promise<Decision> {
+    return this.#change('/v1/charge', body({ limit, key, cost, plan }), idempotency_key);
   }
 
   /** Gives tokens back. */
-  async refund(limit: Limit, key: Key, cost = 1, { plan }: Pick<Options, 'plan'> = {}): Promise<Refund> {
-    return this.#post('/v1/refund', body({ limit, key, cost, plan }));
+  async refund(limit: Limit, key: Key, cost = 1, { plan, idempotency_key }: ChangeOptions = {}): Promise<Refund> {
+    return this.#change('/v1/refund', body({ limit, key, cost, plan }), idempotency_key);
   }
 
   /** Gives a key its whole capacity back, and lifts its ban. */
@@ -139,6 +139,11 @@ export class Client {
     return this.#manage('PUT', `${keysOf(limit)}/${segment(key)}`, settings);
   }
 
+  /** Changes some settings of a key on all nodes, and keeps the others. `null` removes a setting. */
+  async updateKey(limit: string, key: Key, changes: SettingChanges): Promise<KeySettings & { persistent: boolean; warnings?: Warning[] }> {
+    return this.#manage('PATCH', `${keysOf(limit)}/${segment(key)}`, changes);
+  }
+
   /** Replaces the settings of up to 10,000 keys, all or none. A dry run only checks them. */
   async setKeys(limit: string, keys: (Settings & { key: Key })[], { dry_run }: { dry_run?: boolean } = {}): Promise<KeysSet> {
     return this.#manage('POST', keysOf(limit), { keys: keys.map(body), dry_run });
@@ -193,6 +198,13 @@ export class Client {
       if (otherwise) return otherwise(error);
       throw error;
     }
+  }
+
+  async #change<T>(path: string, content: object, idempotencyKey: string | undefined): Promise<T> {
+    return this.#transport.post<T>(path, content, idempotencyKey).catch((error: unknown) => {
+      this.#transport.record(error);
+      throw error;
+    });
   }
 
   async #manage<T>(method: string, path: string, content?: object): Promise<T> {

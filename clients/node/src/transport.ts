@@ -42,10 +42,10 @@ export class Transport {
   }
 
   /** Sends a request that the daemon answers at once, together with others. */
-  post<T>(path: string, content: object): Promise<T> {
+  post<T>(path: string, content: object, idempotencyKey?: string): Promise<T> {
     return new Promise((resolve, reject) => {
       this.#pool.send({
-        text: this.#endpoint.request('POST', path, content),
+        text: this.#endpoint.request('POST', path, content, idempotencyKey),
         answer: (response) => { this.#read('POST', path, response, resolve as (content: unknown) => void, reject); },
         fail: (cause) => { reject(this.#silence(cause)); },
       });

@@ -31,6 +31,12 @@ export interface Options {
   plan?: string;
 }
 
+/** The options of a charge or a refund. */
+export interface ChangeOptions extends Pick<Options, 'plan'> {
+  /** Makes the call safe to repeat, at any node. Calls with the same text count once. */
+  idempotency_key?: string;
+}
+
 export interface Check extends Options {
   limit: Limit;
   key: Key;
@@ -141,6 +147,9 @@ export interface Settings {
   starts?: string;
   expires_at?: string;
 }
+
+/** The settings that `updateKey` changes. `null` removes one. */
+export type SettingChanges = { [Name in keyof Settings]: Settings[Name] | null };
 
 export interface KeySettings extends Settings {
   key: string;

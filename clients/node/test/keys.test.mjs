@@ -35,6 +35,22 @@ test('sets, reads and deletes the settings of any key', async (t) => {
   await assert.rejects(client.getKey('apj', 'ann'), { problem: 'unknown-limit' });
 });
 
+test('updates single settings', async (t) => {
+  const client = await start(t);
+  await client.setKey('api', 'ann', { timezone: 'Asia/Tokyo', expires_at: '2040-01-01T00:00:00Z' });
+  await client.updateKey('api', 'ann', { plan: 'gold', expires_at: null });
+  assert.deepEqual(await client.getKey('api', 'ann'), { key: 'ann', plan: 'gold', timezone: 'Asia/Tokyo' });
+});
+
+test('counts a charge or a refund with an idempotency key once', async (t) => {
+  const client = await start(t);
+  for (const id of ['job', 'job', 'né "1"', 'né "1"']) await client.charge('api', 'ann', 30, { idempotency_key: id });
+  for (const id of ['back', 'back']) assert.equal((await client.refund('api', 'ann', 5, { idempotency_key: id })).refunded, 5);
+  assert.equal((await client.usage('api', 'ann')).used, 55);
+  await assert.rejects(client.charge('api', 'ann', 31, { idempotency_key: 'job' }), { problem: 'key-reused' });
+  await assert.rejects(client.charge('api', 'ann', 1, { idempotency_key: 'a\r\nb: c' }), /control character/);
+});
+
 test('sets and lists many keys', async (t) => {
   const client = await start(t);
   const keys = Array.from({ length: 1001 }, (_, i) => ({ key: `a&b+ ${1000 + i}`, plan: 'gold' }));

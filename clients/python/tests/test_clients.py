@@ -181,6 +181,25 @@ def test_sets_reads_and_deletes_the_settings_of_any_key(configured, client):
         asker.get_key("apj", "ann")
 
 
+def test_updates_single_settings(configured, client):
+    asker = client(configured(PLANS).url, timeout=20, unavailable="error")
+    asker.set_key("api", "ann", timezone="Asia/Tokyo", expires_at="2040-01-01T00:00:00Z")
+    asker.update_key("api", "ann", plan="gold", expires_at=None)
+    assert asker.get_key("api", "ann") == {"key": "ann", "plan": "gold", "timezone": "Asia/Tokyo"}
+
+
+def test_counts_a_charge_or_a_refund_with_an_idempotency_key_once(configured, client):
+    asker = client(configured(PLANS).url, timeout=20, unavailable="error")
+    for job in ["job", 'né "1"'] * 2:
+        asker.charge("api", "ann", 30, idempotency_key=job)
+    assert [asker.refund("api", "ann", 5, idempotency_key="back")["refunded"] for _ in range(2)] == [5, 5]
+    assert asker.usage("api", "ann")["used"] == 55
+    with pytest.raises(SpillgateError, match="another request"):
+        asker.charge("api", "ann", 31, idempotency_key="job")
+    with pytest.raises(ValueError, match="control character"):
+        asker.charge("api", "ann", 1, idempotency_key="a\r\nb: c")
+
+
 def test_sets_and_lists_many_keys(configured, client):
     asker = client(configured(PLANS).url, timeout=20, unavailable="error")
     keys = [{"key": f"a&b+ {i:04}", "plan": "gold"} for i in range(1001)]

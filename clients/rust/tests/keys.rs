@@ -10,6 +10,30 @@ fn gold(key: &str) -> KeySettings {
 }
 
 #[tokio::test]
+async fn an_update_keeps_the_other_settings() {
+    let daemon = Daemon::with_limits();
+    let (client, ends) = (daemon.client(), Some("2040-01-01T00:00:00Z".to_owned()));
+    let own = KeySettings { rate: Some("7/h".into()), expires_at: ends, ..KeySettings::new("k") };
+    client.set_key("tokens", &own).await.unwrap();
+    assert!(client.update_key("tokens", &gold("k"), &[]).await.unwrap().expires_at.is_some());
+    assert_eq!(client.update_key("tokens", &KeySettings::new("k"), &["expires_at"]).await.unwrap(), gold("k"));
+}
+
+#[tokio::test]
+async fn a_charge_or_a_refund_with_an_idempotency_key_counts_once() {
+    let daemon = Daemon::with_limits();
+    let client = daemon.client();
+    for _ in 0..2 {
+        client.charge_once("tokens", "k", 30, "né \"1\"").await.unwrap();
+        assert_eq!(client.refund_once("tokens", "k", 5, "back").await.unwrap().refunded, 5);
+    }
+    assert_eq!(client.reset("tokens", "k").await.unwrap().refunded, 25);
+    for id in ["back", "a\r\nb: c"] {
+        assert!(matches!(client.charge_once("tokens", "k", 1, id).await, Err(Error::Refused { .. })));
+    }
+}
+
+#[tokio::test]
 async fn settings_are_set_read_listed_and_deleted() {
     let daemon = Daemon::with_limits();
     let client = daemon.client();

@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use http::header::AUTHORIZATION;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use serde::{Serialize, de::DeserializeOwned};
@@ -31,7 +32,8 @@ pub struct Client {
     pool: Arc<Pool>,
     outages: Arc<Outages>,
     on_unavailable: Option<Callback>,
-    token: Option<HeaderValue>,
+    /// What each request has beside the usual headers.
+    headers: HeaderMap,
     timeout: Duration,
     unavailable: Unavailable,
 }
@@ -54,7 +56,7 @@ impl Client {
             pool: Arc::new(Pool::new(endpoint.ok_or_else(|| Error::Url(url.to_owned()))?)),
             outages: Arc::default(),
             on_unavailable: None,
-            token: None,
+            headers: HeaderMap::new(),
             timeout: Duration::from_millis(100),
             unavailable: Unavailable::default(),
         })
@@ -64,7 +66,10 @@ impl Client {
     #[must_use]
     pub fn token(mut self, token: &str) -> Self {
         let first = token.trim_start_matches('\u{feff}').trim().lines().next().unwrap_or_default();
-        self.token = HeaderValue::from_str(&format!("Bearer {}", first.trim_end())).ok();
+        match HeaderValue::from_str(&format!("Bearer {}", first.trim_end())) {
+            Ok(value) => self.headers.insert(AUTHORIZATION, value),
+            Err(_) => self.headers.remove(AUTHORIZATION),
+        };
         self
     }
 
@@ -137,6 +142,38 @@ impl Client {
     /// Gives tokens back.
     pub async fn refund(&self, limit: impl Into<Limit>, key: &str, cost: u64) -> Result<Refund, Error> {
         self.update("/v1/refund", &json!({ "limit": limit.into(), "key": fitting(key), "cost": cost })).await
+    }
+
+    /// Like [`Client::charge`], but safe to repeat at any node. Calls with the same `idempotency_key` count once.
+    pub async fn charge_once(
+        &self,
+        limit: impl Into<Limit>,
+        key: &str,
+        cost: u64,
+        idempotency_key: &str,
+    ) -> Result<Decision, Error> {
+        self.with_idempotency_key(idempotency_key)?.charge(limit, key, cost).await
+    }
+
+    /// Like [`Client::refund`], but safe to repeat at any node. Calls with the same `idempotency_key` count once.
+    pub async fn refund_once(
+        &self,
+        limit: impl Into<Limit>,
+        key: &str,
+        cost: u64,
+        idempotency_key: &str,
+    ) -> Result<Refund, Error> {
+        self.with_idempotency_key(idempotency_key)?.refund(limit, key, cost).await
+    }
+
+    fn with_idempotency_key(&self, text: &str) -> Result<Self, Error> {
+        let value = HeaderValue::try_from(format!("\"{text}\"").into_bytes()).map_err(|_| Error::Refused {
+            status: StatusCode::UNPROCESSABLE_ENTITY,
+            detail: format!("the idempotency key {text:?} has a control character, which a header can't contain"),
+        })?;
+        let mut client = self.clone();
+        client.headers.insert("idempotency-key", value);
+        Ok(client)
     }
 
     /// Gives a key its whole capacity back.
@@ -217,7 +254,7 @@ impl Client {
         let target = target.ok_or_else(|| {
             NoResponse::Exchange(format!("the path is {path:?}, it must begin with a slash and be percent-encoded"))
         })?;
-        Ok(self.pool.send(method, target.as_str(), self.token.as_ref(), json, timing))
+        Ok(self.pool.send(method, target.as_str(), &self.headers, json, timing))
     }
 }
 
@@ -247,7 +284,7 @@ mod tests {
     fn a_token_is_sent_without_white_space_and_byte_order_mark() {
         for content in ["s3cret", "s3cret\n", "s3cret \nold\n", "\u{feff}s3cret\r\n"] {
             let client = Client::new("http://127.0.0.1:8470").unwrap().token(content);
-            assert_eq!(client.token.unwrap(), "Bearer s3cret", "{content:?}");
+            assert_eq!(client.headers[AUTHORIZATION], "Bearer s3cret", "{content:?}");
         }
     }
 }

@@ -88,6 +88,16 @@ impl Client {
         self.manage(Method::PUT, &key_path(limit, &settings.key), Some(json!(settings))).await
     }
 
+    /// Changes the settings that are not `None`, and removes those that `unset` names, like `expires_at`. The key's other
+    /// settings stay.
+    pub async fn update_key(&self, limit: &str, settings: &KeySettings, unset: &[&str]) -> Result<KeySettings, Error> {
+        let mut patch = json!(settings);
+        for name in unset {
+            patch[name] = Value::Null;
+        }
+        self.manage(Method::PATCH, &key_path(limit, &settings.key), Some(patch)).await
+    }
+
     /// Like [`Client::set_key`] for up to 10,000 keys and 1 MiB of JSON. Sets all of them or none.
     pub async fn set_keys(&self, limit: &str, keys: &[KeySettings]) -> Result<(), Error> {
         let path = format!("/v1/limits/{}/keys", escape(limit));

@@ -28,6 +28,7 @@ from .types import (
     NewUsage,
     Refund,
     Rule,
+    SettingChanges,
     Settings,
     SpillgateError,
     Usage,
@@ -84,16 +85,23 @@ class AsyncClient(Base):
             return {**self._decide(error, check), "used": 0}
         return counted
 
-    async def charge(self, limit: str | Rule, key: Key, cost: int, *, plan: str | None = None) -> Decision:
-        """Take a cost that is known only after the request. Take all of it, even below zero."""
-        decision: Decision = await self._post(
-            "/v1/charge", body({"limit": limit, "key": key, "cost": cost, "plan": plan})
-        )
+    async def charge(
+        self, limit: str | Rule, key: Key, cost: int, *, plan: str | None = None, idempotency_key: str | None = None
+    ) -> Decision:
+        """Take a cost that is known only after the request. Take all of it, even below zero.
+
+        Calls with the same `idempotency_key` count once, at whichever nodes they arrive.
+        """
+        content = body({"limit": limit, "key": key, "cost": cost, "plan": plan})
+        decision: Decision = await self._post("/v1/charge", content, idempotency_key=idempotency_key)
         return decision
 
-    async def refund(self, limit: str | Rule, key: Key, cost: int = 1, *, plan: str | None = None) -> Refund:
-        """Give tokens back."""
-        refund: Refund = await self._post("/v1/refund", body({"limit": limit, "key": key, "cost": cost, "plan": plan}))
+    async def refund(
+        self, limit: str | Rule, key: Key, cost: int = 1, *, plan: str | None = None, idempotency_key: str | None = None
+    ) -> Refund:
+        """Give tokens back. Calls with the same `idempotency_key` count once."""
+        content = body({"limit": limit, "key": key, "cost": cost, "plan": plan})
+        refund: Refund = await self._post("/v1/refund", content, idempotency_key=idempotency_key)
         return refund
 
     async def reset(self, limit: str | Rule, key: Key) -> Refund:
@@ -133,6 +141,11 @@ class AsyncClient(Base):
     async def set_key(self, limit: str, key: Key, **settings: Unpack[Settings]) -> KeySet:
         """Replace the settings of a key on all nodes."""
         result: KeySet = await self._content(calls.settings("PUT", limit, key, settings))
+        return result
+
+    async def update_key(self, limit: str, key: Key, **changes: Unpack[SettingChanges]) -> KeySet:
+        """Change some settings of a key on all nodes, and keep the others. None removes a setting."""
+        result: KeySet = await self._content(calls.settings("PATCH", limit, key, changes))
         return result
 
     async def set_keys(
@@ -200,8 +213,10 @@ class AsyncClient(Base):
                 yield item
             after = page["next"]
 
-    async def _post(self, path: str, content: dict[str, Any], wait_ms: int = 0) -> Any:
-        call = Call("POST", path, content, wait_ms / 1000)
+    async def _post(
+        self, path: str, content: dict[str, Any], wait_ms: int = 0, idempotency_key: str | None = None
+    ) -> Any:
+        call = Call("POST", path, content, wait_ms / 1000, idempotency_key=idempotency_key)
         try:
             return self._read(call, await self._call(call))
         except SpillgateError as error:

@@ -63,7 +63,8 @@ class Base:
         raise NotImplementedError
 
     def _request(self, call: Call) -> bytes:
-        return self._endpoint.request(call.method, call.path, "" if call.content is None else _encode(call.content))
+        content = "" if call.content is None else _encode(call.content)
+        return self._endpoint.request(call.method, call.path, content, call.idempotency_key)
 
     def _no_answer(self, error: OSError) -> SpillgateError:
         return SpillgateError(f"no answer from spillgate at {self.url}: {error!r}")

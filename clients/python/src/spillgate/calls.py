@@ -12,7 +12,7 @@ from urllib.parse import quote, urlencode
 from .outage import log
 from .sharing import Lane, Late
 from .times import with_times
-from .types import Key, KeySettings, NewKeySettings, NewUsage, Rule, Settings, UsageQuery, UsageRow
+from .types import Key, KeySettings, NewKeySettings, NewUsage, Rule, SettingChanges, Settings, UsageQuery, UsageRow
 
 LONGEST_KEY = 1024
 USAGE_PAGE = 10_000
@@ -30,6 +30,7 @@ class Call(NamedTuple):
     """The most seconds that it may take in all."""
     late: Late | None = None
     lane: Lane | None = None
+    idempotency_key: str | None = None
 
     @property
     def has_deadline(self) -> bool:
@@ -100,7 +101,7 @@ def set_extra(limit: str, key: Key, tokens: int, plan: str | None) -> Call:
     return Call("PUT", f"/v1/usage/{_name(limit)}/{_key(key)}/extra", {"tokens": tokens, "plan": plan}, MANAGEMENT_WAIT)
 
 
-def settings(method: str, limit: str, key: Key, content: Settings | None = None) -> Call:
+def settings(method: str, limit: str, key: Key, content: Settings | SettingChanges | None = None) -> Call:
     return Call(method, f"/v1/limits/{_name(limit)}/keys/{_key(key)}", content and with_times(content), MANAGEMENT_WAIT)
 
 

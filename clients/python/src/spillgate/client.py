@@ -27,6 +27,7 @@ from .types import (
     NewUsage,
     Refund,
     Rule,
+    SettingChanges,
     Settings,
     SpillgateError,
     Usage,
@@ -82,14 +83,23 @@ class Client(Base):
             return {**self._decide(error, check), "used": 0}
         return counted
 
-    def charge(self, limit: str | Rule, key: Key, cost: int, *, plan: str | None = None) -> Decision:
-        """Take a cost that is known only after the request. Take all of it, even below zero."""
-        decision: Decision = self._post("/v1/charge", body({"limit": limit, "key": key, "cost": cost, "plan": plan}))
+    def charge(
+        self, limit: str | Rule, key: Key, cost: int, *, plan: str | None = None, idempotency_key: str | None = None
+    ) -> Decision:
+        """Take a cost that is known only after the request. Take all of it, even below zero.
+
+        Calls with the same `idempotency_key` count once, at whichever nodes they arrive.
+        """
+        content = body({"limit": limit, "key": key, "cost": cost, "plan": plan})
+        decision: Decision = self._post("/v1/charge", content, idempotency_key=idempotency_key)
         return decision
 
-    def refund(self, limit: str | Rule, key: Key, cost: int = 1, *, plan: str | None = None) -> Refund:
-        """Give tokens back."""
-        refund: Refund = self._post("/v1/refund", body({"limit": limit, "key": key, "cost": cost, "plan": plan}))
+    def refund(
+        self, limit: str | Rule, key: Key, cost: int = 1, *, plan: str | None = None, idempotency_key: str | None = None
+    ) -> Refund:
+        """Give tokens back. Calls with the same `idempotency_key` count once."""
+        content = body({"limit": limit, "key": key, "cost": cost, "plan": plan})
+        refund: Refund = self._post("/v1/refund", content, idempotency_key=idempotency_key)
         return refund
 
     def reset(self, limit: str | Rule, key: Key) -> Refund:
@@ -129,6 +139,11 @@ class Client(Base):
     def set_key(self, limit: str, key: Key, **settings: Unpack[Settings]) -> KeySet:
         """Replace the settings of a key on all nodes."""
         result: KeySet = self._content(calls.settings("PUT", limit, key, settings))
+        return result
+
+    def update_key(self, limit: str, key: Key, **changes: Unpack[SettingChanges]) -> KeySet:
+        """Change some settings of a key on all nodes, and keep the others. None removes a setting."""
+        result: KeySet = self._content(calls.settings("PATCH", limit, key, changes))
         return result
 
     def set_keys(self, limit: str, keys: Iterable[KeySettings | NewKeySettings], *, dry_run: bool = False) -> KeysSet:
@@ -192,8 +207,8 @@ class Client(Base):
             yield from page[member]
             after = page["next"]
 
-    def _post(self, path: str, content: dict[str, Any], wait_ms: int = 0) -> Any:
-        call = Call("POST", path, content, wait_ms / 1000)
+    def _post(self, path: str, content: dict[str, Any], wait_ms: int = 0, idempotency_key: str | None = None) -> Any:
+        call = Call("POST", path, content, wait_ms / 1000, idempotency_key=idempotency_key)
         try:
             return self._read(call, self._call(call))
         except SpillgateError as error:

@@ -35,9 +35,14 @@ class Endpoint:
                 raise ValueError("the token has a control character, which no header can carry")
             self._headers += f"Authorization: Bearer {token}\r\n"
 
-    def request(self, method: str, path: str, content: str = "") -> bytes:
+    def request(self, method: str, path: str, content: str = "", idempotency_key: str | None = None) -> bytes:
         """Return a whole request. The path must be escaped, and the content must be ASCII."""
-        return f"{method} {path} HTTP/1.1\r\n{self._headers}Content-Length: {len(content)}\r\n\r\n{content}".encode()
+        headers = self._headers
+        if idempotency_key is not None:
+            if re.search(r"[\x00-\x1f\x7f]", str(idempotency_key)):
+                raise ValueError("the idempotency key has a control character, which no header can carry")
+            headers += f'Idempotency-Key: "{idempotency_key}"\r\n'
+        return f"{method} {path} HTTP/1.1\r\n{headers}Content-Length: {len(content)}\r\n\r\n{content}".encode()
 
     def addresses(self, flags: int = 0) -> list[Address]:
         """Return the addresses to try, in order. This blocks while the name of a host is looked up."""

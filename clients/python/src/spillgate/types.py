@@ -152,6 +152,18 @@ class Settings(_Terms, total=False):
     expires_at: str | datetime
 
 
+class SettingChanges(TypedDict, total=False):
+    """The settings that `update_key` changes. None removes one."""
+
+    plan: str | None
+    rate: str | None
+    burst: int | None
+    concurrency: int | None
+    timezone: str | None
+    starts: str | datetime | None
+    expires_at: str | datetime | None
+
+
 class NewKeySettings(Settings):
     """A key with its settings, as `set_keys` takes them."""
 

@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::io::Write as _;
 
 use http::uri::Scheme;
-use http::{HeaderValue, Method, Uri};
+use http::{HeaderMap, Method, Uri};
 use hyper_util::client::legacy::connect::HttpConnector;
 use tokio::net::TcpStream;
 use tower_service::Service as _;
@@ -62,7 +62,7 @@ impl Endpoint {
     }
 
     /// The bytes of a request. `json` may be empty.
-    pub(super) fn request(&self, method: &Method, path: &str, token: Option<&HeaderValue>, json: &[u8]) -> Vec<u8> {
+    pub(super) fn request(&self, method: &Method, path: &str, headers: &HeaderMap, json: &[u8]) -> Vec<u8> {
         let (Self { host, base, .. }, length) = (self, json.len());
         let mut bytes = Vec::with_capacity(256 + length);
         // writing to a vector can't fail
@@ -70,7 +70,9 @@ impl Endpoint {
         if length > 0 {
             bytes.extend_from_slice(b"content-type: application/json\r\n");
         }
-        for part in token.into_iter().flat_map(|token| [b"authorization: ", token.as_bytes(), b"\r\n"]) {
+        for part in
+            headers.iter().flat_map(|(name, value)| [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"])
+        {
             bytes.extend_from_slice(part);
         }
         bytes.extend_from_slice(b"\r\n");
@@ -117,7 +119,7 @@ mod tests {
             ("http://user@gate:80/limits/", "GET /limits/x HTTP/1.1\r\nhost: gate\r\n"),
             ("http://[::1]:1", "GET /x HTTP/1.1\r\nhost: [::1]:1\r\n"),
         ] {
-            let request = Endpoint::new(url).unwrap().request(&Method::GET, "/x", None, &[]);
+            let request = Endpoint::new(url).unwrap().request(&Method::GET, "/x", &HeaderMap::new(), &[]);
             assert_eq!(String::from_utf8(request).unwrap(), format!("{start}content-length: 0\r\n\r\n"));
         }
     }

@@ -93,7 +93,7 @@ impl Health {
 /// Sends a request that charges nothing. Any response shows that the daemon runs.
 async fn probe(endpoint: &Endpoint) -> Result<(), NoResponse> {
     let mut connection = endpoint.connect().await?;
-    connection.writer.unsent = endpoint.request(&Method::GET, "/healthz", None, &[]).into();
+    connection.writer.unsent = endpoint.request(&Method::GET, "/healthz", &http::HeaderMap::new(), &[]).into();
     connection.writer.send().await;
     connection.reader.receive(false).await.map(drop)
 }

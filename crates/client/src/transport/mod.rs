@@ -15,7 +15,7 @@ mod response;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use http::{HeaderValue, Method};
+use http::{HeaderMap, Method};
 use tokio::runtime::{self, Handle};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
@@ -37,8 +37,8 @@ impl Pool {
     }
 
     /// Queues a request. `path` must be a valid request target.
-    pub fn send(&self, method: &Method, path: &str, token: Option<&HeaderValue>, json: &[u8], timing: Timing) -> Call {
-        let (job, call) = Job::new(self.endpoint.request(method, path, token, json), timing);
+    pub fn send(&self, method: &Method, path: &str, headers: &HeaderMap, json: &[u8], timing: Timing) -> Call {
+        let (job, call) = Job::new(self.endpoint.request(method, path, headers, json), timing);
         // if the runtime is shutting down, the job is dropped, and the call reports that
         drop(self.dispatcher().send(job));
         call
