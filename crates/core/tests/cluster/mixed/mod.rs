@@ -135,6 +135,13 @@ impl Trial {
         EPOCH + self.cluster.now
     }
 
+    /// The time of a grant at node `i`. A node that follows the clock of a peer can be ahead by the time of a message, and then
+    /// begins a window that much earlier.
+    fn wall_at(&self, i: usize) -> u64 {
+        let (wall, own) = (self.wall(), self.cluster.present(i).wall);
+        if (wall..=wall + self.cluster.delay.0 + self.cluster.delay.1).contains(&own) { own } else { wall }
+    }
+
     fn left(&mut self, account: Account) -> i64 {
         self.reference.left(account, self.wall())
     }
@@ -154,7 +161,7 @@ impl Trial {
         let checks: Vec<_> = wanted.iter().map(|(account, cost)| check(*account, *cost, &plan)).collect();
         let is_granted = self.send(i, &checks, wait).iter().all(|decision| decision.allowed);
         for (account, cost) in wanted.iter().filter(|(account, _)| is_granted && account.0 != "trial") {
-            self.reference.grant(*account, self.wall(), *cost);
+            self.reference.grant(*account, self.wall_at(i), *cost);
             self.taken.push((self.cluster.now, i, *account, *cost));
         }
         is_granted

@@ -43,7 +43,7 @@ impl Reference {
             if usage.window <= wall && usage.used > 0 {
                 *usage = Usage { doubtful: usage.doubtful, ..Usage::default() };
             }
-        } else if usage.window != window {
+        } else if usage.window < window {
             *usage = Usage { window, ..Usage::default() };
         }
         usage
