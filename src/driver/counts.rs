@@ -7,7 +7,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason, Refunded};
 use spillgate_core::metering::Import;
+use spillgate_core::node::Node;
 use spillgate_core::store::{Settlement, StoreOp, StoreResult};
+use spillgate_core::time::Now;
 use tokio::time::{Instant, sleep};
 
 use super::{CentralStore, Driver};
@@ -66,9 +68,27 @@ impl Driver {
     /// # Errors
     /// [`CheckError`].
     pub async fn refund(&self, limit: LimitRef<'_>, key: &str, cost: u64) -> Result<Refunded, CheckError> {
+        self.refund_by(Node::refund, limit, key, cost).await
+    }
+
+    /// Like [`Driver::refund`], for a request with an idempotency key. See [`Node::refund_known`].
+    ///
+    /// # Errors
+    /// [`CheckError`].
+    pub async fn refund_known(&self, limit: LimitRef<'_>, key: &str, cost: u64) -> Result<Refunded, CheckError> {
+        self.refund_by(Node::refund_known, limit, key, cost).await
+    }
+
+    async fn refund_by(
+        &self,
+        call: fn(&Node, LimitRef<'_>, &str, u64, Now) -> Result<Refunded, CheckError>,
+        limit: LimitRef<'_>,
+        key: &str,
+        cost: u64,
+    ) -> Result<Refunded, CheckError> {
         let plan = self.last_plan(limit, key, true);
         let limit = limit.or_plan(plan.as_deref());
-        let refund = |cost| self.0.node.refund(limit, key, cost, self.now()).inspect(|_| self.pass_on(limit, key));
+        let refund = |cost| call(&self.0.node, limit, key, cost, self.now()).inspect(|_| self.pass_on(limit, key));
         let here = || refund(cost).inspect(|done| self.note_done(&request(limit, key, done.refunded), StoreOp::Refund));
         let stored = |result: StoreResult| match self.has_all_counts() {
             // a refund of nothing must not make its plan the key's

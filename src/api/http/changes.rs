@@ -104,7 +104,10 @@ async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, tar
     api.refuse_if_protected(limit, rights)?;
     let turn = take_turn(api, idempotency_key, target, true).await?;
     let done = turn.as_ref().and_then(|turn| turn.done);
-    let refunded = api.driver.refund(limit, key, if done.is_some() { 0 } else { target.cost }).await;
+    let refunded = match turn {
+        Some(_) => api.driver.refund_known(limit, key, if done.is_some() { 0 } else { target.cost }).await,
+        None => api.driver.refund(limit, key, target.cost).await,
+    };
     if let Some(turn) = turn {
         turn.end(refunded.as_ref().ok().map(|refunded| refunded.refunded));
     }

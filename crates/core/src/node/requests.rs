@@ -7,6 +7,7 @@ use super::{Attempt, Node, Outbox};
 use crate::decision::{Check, CheckError, Decision, LimitRef, Refunded, validate};
 use crate::queues::Queues;
 use crate::replication::reset_stage;
+use crate::requests::PendingRefund;
 use crate::requests::Searcher;
 use crate::time::{Instant, Nanos, Now};
 
@@ -66,11 +67,31 @@ impl Node {
     /// # Errors
     /// [`CheckError`].
     pub fn refund(&self, limit: LimitRef<'_>, key: &str, cost: u64, now: Now) -> Result<Refunded, CheckError> {
+        self.refund_with((limit, key), cost, std::convert::identity, now)
+    }
+
+    /// Like [`Self::refund`], but no peer refunds the tokens that this node does not know to be used. So the result is all
+    /// that the refund changes, as [`Self::note_done`] needs it.
+    ///
+    /// # Errors
+    /// [`CheckError`].
+    pub fn refund_known(&self, limit: LimitRef<'_>, key: &str, cost: u64, now: Now) -> Result<Refunded, CheckError> {
+        self.refund_with((limit, key), cost, PendingRefund::without_uncounted, now)
+    }
+
+    /// Makes a refund, and passes the peers what `rest` leaves of it.
+    fn refund_with(
+        &self,
+        target: (LimitRef<'_>, &str),
+        cost: u64,
+        rest: fn(PendingRefund) -> PendingRefund,
+        now: Now,
+    ) -> Result<Refunded, CheckError> {
         let mut cluster = self.limiter.is_clustered().then(|| self.lock());
         let (refunded, pending) =
-            self.limiter.refund((limit, key), cost, cluster.as_ref().map(|cluster| &cluster.peers), now)?;
+            self.limiter.refund(target, cost, cluster.as_ref().map(|cluster| &cluster.peers), now)?;
         if let Some((cluster, pending)) = cluster.as_deref_mut().zip(pending) {
-            cluster.refunds.add(pending, &mut cluster.peers);
+            cluster.refunds.add(rest(pending), &mut cluster.peers);
         }
         Ok(refunded)
     }

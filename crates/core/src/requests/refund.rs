@@ -44,6 +44,13 @@ impl PendingRefund {
         Self::passed_on(key, rule, Refund { unplaced, uncounted: 0, hops: hops(peers) }, now)
     }
 
+    /// Returns the refund without the tokens that no node has counted.
+    #[must_use]
+    pub const fn without_uncounted(mut self) -> Self {
+        self.refund.uncounted = 0;
+        self
+    }
+
     /// Drops the refund although its tokens are in no slice. Under a slow limit, requests a recount to bring them back.
     pub fn give_up(self, peers: &mut Peers) {
         if self.rule.is_slow() && self.refund.unplaced > Amount::ZERO {

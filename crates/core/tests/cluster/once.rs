@@ -23,7 +23,7 @@ fn send(cluster: &mut Cluster, i: usize, request: Once<'_>) -> Result<Option<u64
         }
         let Once { limit, key, cost, .. } = request;
         let tokens = match request.is_refund {
-            true => node.refund(limit, key, cost, now).unwrap().refunded,
+            true => node.refund_known(limit, key, cost, now).unwrap().refunded,
             false => node.charge(limit, key, cost, now).unwrap().0.cost,
         };
         node.note_done(&request, tokens, now, output).unwrap();
@@ -43,6 +43,17 @@ fn a_repeated_request_is_known_at_every_node_and_another_with_its_key_is_refused
         assert_eq!(others.map(|other| send(cluster, i, other)), [Err(OnceError::OtherRequest); 3]);
     }
     assert_eq!(rows(cluster, "k"), []);
+}
+
+#[test]
+fn no_peer_refunds_more_than_the_record_says() {
+    let cluster = &mut Cluster::formed(3, limits(monthly(10)));
+    assert_eq!(send(cluster, 0, charge("job", 50)), Ok(None));
+    cluster.run(100 * MS);
+    cluster.call(0, |node, now, _| node.charge(LimitRef::Named("api"), "k", 100, now)).unwrap();
+    assert_eq!([0, 1].map(|_| send(cluster, 1, refund("back", 100))), [Ok(None), Ok(Some(50))]);
+    cluster.run(SECOND);
+    assert_eq!(billed(cluster, "k"), 100);
 }
 
 #[test]
