@@ -43,8 +43,18 @@ impl Api {
     /// Decides a check, and holds the response if more tokens may arrive in time. After `eof`, only the limit's own
     /// `confirm_wait` counts.
     pub(super) async fn check(&self, wanted: &CheckRequest<'_>, eof: Option<&Eof>) -> Result<Decision, Problem> {
+        self.finish(wanted, self.begin(wanted)?, eof).await
+    }
+
+    /// Like [`Self::check`], for a check that has [begun](Self::begin) with the result `first`.
+    pub(super) async fn finish(
+        &self,
+        wanted: &CheckRequest<'_>,
+        first: FirstResult,
+        eof: Option<&Eof>,
+    ) -> Result<Decision, Problem> {
         let (check, wait) = (wanted.check(), wanted.wait);
-        let outcome = match self.begin(wanted)? {
+        let outcome = match first {
             FirstResult::Decided(decision) => return Ok(decision),
             FirstResult::Open(_slot, decided) if wait == Nanos::ZERO => {
                 self.driver.check_wait(&check, wait, decided).await

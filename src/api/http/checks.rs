@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 use super::{Answered, Shared};
 use crate::api::Api;
 use crate::api::answer::{self, Answer};
+use crate::api::decide::FirstResult;
 use crate::api::problem::Problem;
 use crate::api::request::{self, CheckRequest, Target};
 use crate::api::server::body;
@@ -41,15 +42,20 @@ struct DecisionAndCount {
 
 /// Answers the check in `body`. At `eof` the client may have disconnected, and the wait that it asked for ends.
 pub async fn one(api: &Api, body: &[u8], eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
-    let (wanted, decision) = decide(api, body, eof).await?;
+    let (wanted, decision) = decide(api, body, None, eof).await?;
     let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
     Ok(answer::one(answer, |limit| api.is_windowed(limit)))
 }
 
-/// Reads and decides the check in `body`; `eof` works as in [`one`].
-pub async fn decide<'b>(api: &Api, body: &'b [u8], eof: Option<&Eof>) -> Result<(CheckRequest<'b>, Decision), Problem> {
+/// Reads and decides the check in `body`. `first` is its first result, if it has begun. `eof` works as in [`one`].
+pub(super) async fn decide<'b>(
+    api: &Api,
+    body: &'b [u8],
+    first: Option<FirstResult>,
+    eof: Option<&Eof>,
+) -> Result<(CheckRequest<'b>, Decision), Problem> {
     let wanted = request::check(body)?;
-    let decision = api.check(&wanted, eof).await?;
+    let decision = api.finish(&wanted, first.map_or_else(|| api.begin(&wanted), Ok)?, eof).await?;
     api.refuse_too_large(wanted.limit.as_ref(), &decision)?;
     Ok((wanted, decision))
 }

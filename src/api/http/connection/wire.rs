@@ -1,9 +1,10 @@
 //! Writes responses in the format of HTTP/1.1.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use axum::http::Response;
 use bytes::Bytes;
+use rustix::time::{ClockId, clock_gettime};
 use spillgate_core::decision::LimitRef;
 use spillgate_core::time::Nanos;
 
@@ -116,10 +117,10 @@ struct Date {
 
 impl Date {
     fn update(&mut self) {
-        let now = SystemTime::now();
-        let second = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        // the exact clock costs several times as much, and the header has only seconds
+        let second = u64::try_from(clock_gettime(ClockId::RealtimeCoarse).tv_sec).unwrap_or(0);
         if second != self.second || self.text.is_empty() {
-            (self.second, self.text) = (second, httpdate::fmt_http_date(now));
+            (self.second, self.text) = (second, httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(second)));
         }
     }
 }
@@ -127,6 +128,7 @@ impl Date {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::SystemTime;
 
     use axum::http::{HeaderMap, HeaderName, HeaderValue};
     use spillgate_core::decision::{Decision, Reason};

@@ -8,6 +8,7 @@ use axum::http::header::{AUTHORIZATION, CONTENT_LENGTH};
 use axum::http::{HeaderValue, Method, Request, Response, Uri};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
+use spillgate_core::decision::Decision;
 use spillgate_core::lease::{Change, LeaseId};
 use spillgate_core::limit::CAPACITY_MAX;
 use tower::ServiceExt as _;
@@ -15,12 +16,13 @@ use tower::ServiceExt as _;
 use super::reader::{Kind, Plain, RESET};
 use crate::api::Api;
 use crate::api::answer::Answer;
+use crate::api::decide::FirstResult;
 use crate::api::http::changes::IDEMPOTENCY_KEY;
 use crate::api::http::connection::wire::Writer;
 use crate::api::http::{checks, leases};
 use crate::api::pipeline::KeyUse;
 use crate::api::problem::Problem;
-use crate::api::request::{self, Limit};
+use crate::api::request::{self, CheckRequest, Limit};
 use crate::api::server::cork::Eof;
 use crate::api::server::listen::Remote;
 use crate::api::server::rights::Need;
@@ -60,20 +62,58 @@ impl Handlers<'_> {
         Some(uses.unwrap_or_default())
     }
 
-    /// Appends the response to `output`, and returns that.
+    /// Appends the response to `output` if the request is a check that is decided at once. Such a check needs no future.
+    /// For any other request, the error is what [`Self::answer`] needs as `first`.
+    pub(super) fn answer_at_once(
+        &self,
+        request: &Plain<'_>,
+        writer: &mut Writer,
+        output: &mut Vec<u8>,
+    ) -> Result<(), Option<FirstResult>> {
+        if request.kind != Kind::One {
+            return Err(None);
+        }
+        let open = request::check(request.body).and_then(|wanted| match self.api.begin(&wanted)? {
+            FirstResult::Decided(decision) => {
+                self.api.refuse_too_large(wanted.limit.as_ref(), &decision)?;
+                self.write_decision(&wanted, &decision, writer, output);
+                Ok(None)
+            }
+            open @ FirstResult::Open(..) => Ok(Some(open)),
+        });
+        match open {
+            Ok(None) => {}
+            Ok(open) => return Err(open),
+            Err(problem) => writer.whole(&problem.whole(), output),
+        }
+        Ok(())
+    }
+
+    fn write_decision(
+        &self,
+        wanted: &CheckRequest<'_>,
+        decision: &Decision,
+        writer: &mut Writer,
+        output: &mut Vec<u8>,
+    ) {
+        let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision };
+        writer.one(answer, |limit| self.api.is_windowed(limit), output);
+    }
+
+    /// Appends the response to `output`, and returns that. `first` is the first result of a check that has begun.
     pub(super) async fn answer(
         &self,
         request: &Plain<'_>,
+        first: Option<FirstResult>,
         eof: &Eof,
         writer: &mut Writer,
         mut output: Vec<u8>,
     ) -> Vec<u8> {
         let api = self.api;
         let answered = match request.kind {
-            Kind::One => match checks::decide(api, request.body, Some(eof)).await {
+            Kind::One => match checks::decide(api, request.body, first, Some(eof)).await {
                 Ok((wanted, decision)) => {
-                    let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
-                    writer.one(answer, |limit| api.is_windowed(limit), &mut output);
+                    self.write_decision(&wanted, &decision, writer, &mut output);
                     return output;
                 }
                 Err(problem) => Err(problem),

@@ -80,11 +80,15 @@ where
                     read.start += request.bytes;
                     output.clear();
                     let answering = ResponseInProgress::new(activity, Version::HTTP_11);
-                    let mut answer = pin!(handlers.answer(&request, eof, &mut writer, mem::take(&mut output)));
-                    let at_once = poll_immediate(&mut answer).await;
+                    let checked = handlers.answer_at_once(&request, &mut writer, &mut output);
                     // a client that doesn't read its response counts as idle
                     drop(answering);
-                    if let Some(response) = at_once {
+                    let Err(first) = checked else {
+                        stream.write_all(&output).await?;
+                        continue;
+                    };
+                    let mut answer = pin!(handlers.answer(&request, first, eof, &mut writer, mem::take(&mut output)));
+                    if let Some(response) = poll_immediate(&mut answer).await {
                         output = response;
                         stream.write_all(&output).await?;
                     } else {

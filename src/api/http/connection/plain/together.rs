@@ -98,7 +98,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Together<'a, S> {
         pipeline.push(uses, Size { requests: 1, bytes }, async move {
             let [authorization, idempotency_key] = headers.each_ref().map(Option::as_deref);
             let request = Plain { kind, authorization, idempotency_key, body: &body, bytes, length: 0..0 };
-            handlers.answer(&request, eof, &mut Writer::default(), Vec::new()).await
+            handlers.answer(&request, None, eof, &mut Writer::default(), Vec::new()).await
         });
     }
 
