@@ -1,6 +1,6 @@
 //! `forgotten`: a node takes only its last grants along when it dies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use spillgate_core::time::Nanos;
 
@@ -28,6 +28,8 @@ pub(super) struct Forgotten<'s> {
     ended: BTreeMap<Endpoint, Nanos>,
     /// When each running process has started.
     started: BTreeMap<Endpoint, Nanos>,
+    /// The running processes that have evicted no key, and have started before any process did. They lack no slot.
+    unevicted: BTreeSet<Endpoint>,
     /// Whether some nodes were apart when each node's last process began to end.
     was_apart: BTreeMap<Endpoint, bool>,
     tally: Tally,
@@ -41,6 +43,7 @@ impl<'s> Forgotten<'s> {
             recent: BTreeMap::new(),
             ended: BTreeMap::new(),
             started: BTreeMap::new(),
+            unevicted: BTreeSet::new(),
             was_apart: BTreeMap::new(),
             tally: Tally::new(scenario, "only the last grants die", Unit::Seconds),
             found: None,
@@ -62,7 +65,8 @@ impl<'s> Forgotten<'s> {
         let safe = self.state.reported_until(rule);
         // a survivor drops the slots of a key that it evicts or that has refilled, and then seems never to have had them
         let has_refilled = !rule.is_slow() && self.state.troubled_for(at) >= rule.window();
-        let may_be_dropped = has_refilled || self.state.evictions() > 0;
+        let has_witness = self.unevicted.iter().any(|other| self.started.get(other).is_some_and(|at| *at <= safe));
+        let may_be_dropped = has_refilled || self.state.evictions() > 0 && !has_witness;
         let is_only_witness = self.was_apart.get(&node) == Some(&true) && self.started.values().all(|at| *at > safe);
         let is_judged = !may_be_dropped && !is_only_witness && self.state.with_share() > 0;
         if !self.tally.judges(at, is_judged, at.since(safe).as_secs_f64()) {
@@ -91,7 +95,14 @@ impl Checker for Forgotten<'_> {
             Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {
                 self.granted(decided);
             }
-            Observation::Fault { at, fault: Up(node) } => _ = self.started.insert(node, at),
+            Observation::Fault { at, fault: Up(node) } => {
+                self.started.insert(node, at);
+                match self.state.evictions() {
+                    0 => self.unevicted.insert(node),
+                    _ => self.unevicted.remove(&node),
+                };
+            }
+            Observation::Table { node, evictions: 1.., .. } => _ = self.unevicted.remove(&node),
             Observation::Fault { fault: Leaving(node), .. } => _ = self.was_apart.insert(node, self.state.apart() > 0),
             Observation::Fault { at, fault: fault @ (Crashed(node) | Gone(node)) } => {
                 if fault == Crashed(node) {

@@ -117,9 +117,12 @@ impl<'s> Knowledge<'s> {
         grant.refunded.is_some() && !self.must_have(&grant.granted, list)
     }
 
-    /// Whether two nodes may have booked a settlement of the grant, and neither has taken its booking back yet.
+    /// Whether two nodes may have booked a settlement of the grant, and neither has taken its booking back yet. That needs
+    /// a fault around the time of the settlement, through which the nodes differ on who keeps the lease.
     pub fn may_be_booked_twice(&self, grant: &Grant) -> bool {
-        let is_open = |posting: &Posting| posting.is_settlement && !self.has_spread(posting);
+        let is_open = |posting: &Posting| {
+            posting.is_settlement && !self.state.has_divided(posting.at) && !self.has_spread(posting)
+        };
         self.troubled > Nanos::ZERO && grant.postings().any(is_open)
     }
 

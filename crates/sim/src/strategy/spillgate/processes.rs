@@ -67,12 +67,12 @@ impl Spillgate {
         self.sides.set(node, None);
         self.tell_sides(world);
         let at = world.stage().scenario_time();
-        world.observe(&Observation::Table {
-            at,
-            node,
-            keys: dying.table().len(),
-            evictions: dying.table().evictions(),
-        });
+        // what the survivors have evicted since the last sample also seems to die
+        let running =
+            self.processes.iter().enumerate().filter_map(|(node, process)| Some((node, &process.as_ref()?.node)));
+        for (node, table) in running.chain([(node, &dying)]).map(|(node, process)| (node, process.table())) {
+            world.observe(&Observation::Table { at, node, keys: table.len(), evictions: table.evictions() });
+        }
         if world.scenario().has_leases() {
             return self.tell_lost_leases(world, node);
         }
