@@ -3,15 +3,14 @@
 //! A body that can't be parsed is `malformed` (400). A value out of range is `invalid-value` (422). `null` means the
 //! same as an absent member. An unknown member is an error, so that a typo is never silently ignored.
 
+mod limit;
 mod rule;
 mod values;
 
 use std::borrow::Cow;
-use std::fmt;
 use std::sync::Arc;
 
-use serde::de::value::MapAccessDeserializer;
-use serde::de::{self, Deserialize, Deserializer, MapAccess, Visitor};
+use serde::de::Deserialize;
 use spillgate_core::decision::{Check, CheckError, LimitRef};
 use spillgate_core::lease::{LeaseId, Terms};
 use spillgate_core::limit::{Algorithm, COST_MAX, KEY_BYTES_MAX, Origin, Rule, RuleSpec};
@@ -20,6 +19,7 @@ use spillgate_core::time::Nanos;
 use utoipa::ToSchema;
 use utoipa::openapi::{ArrayBuilder, Ref};
 
+use self::limit::LimitBody;
 use self::rule::RuleBody;
 pub(super) use self::values::{Number, Object};
 use super::problem::{Kind, Problem};
@@ -408,47 +408,6 @@ pub struct ResetBody<'a> {
     #[serde(borrow)]
     #[schema(schema_with = schemas::key)]
     key: Cow<'a, str>,
-}
-
-/// A limit's name, or a rule as an object.
-#[derive(ToSchema)]
-#[serde(untagged)]
-#[schema(as = NameOrRule)]
-enum LimitBody<'a> {
-    Named(Cow<'a, str>),
-    // boxed because it is large and rare
-    Rule(Box<RuleBody>),
-}
-
-impl<'a> LimitBody<'a> {
-    fn limit(self) -> Result<Limit<'a>, Problem> {
-        match self {
-            Self::Named(name) => Ok(Limit::Named(name)),
-            Self::Rule(body) => Ok(Limit::Inline(Arc::new(body.rule()?))),
-        }
-    }
-}
-
-impl<'de: 'a, 'a> Deserialize<'de> for LimitBody<'a> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct NameOrRule;
-        impl<'de> Visitor<'de> for NameOrRule {
-            type Value = LimitBody<'de>;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a limit's name or an object with \"name\" and \"rate\"")
-            }
-            fn visit_borrowed_str<E: de::Error>(self, name: &'de str) -> Result<Self::Value, E> {
-                Ok(LimitBody::Named(Cow::Borrowed(name)))
-            }
-            fn visit_str<E: de::Error>(self, name: &str) -> Result<Self::Value, E> {
-                Ok(LimitBody::Named(Cow::Owned(name.to_owned())))
-            }
-            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
-                RuleBody::deserialize(MapAccessDeserializer::new(map)).map(|rule| LimitBody::Rule(Box::new(rule)))
-            }
-        }
-        deserializer.deserialize_any(NameOrRule)
-    }
 }
 
 #[cfg(test)]

@@ -146,14 +146,8 @@ impl LiveLimits {
             || state.configured.iter().filter(|(name, _)| !is_replaced(name)).map(|(_, limit)| limit.clone());
         let all = unchanged().chain(state.set_limits().map(|(_, limit)| limit.clone()));
         let limits = Limits::new(all).expect("the limits that are set have other names than the unchanged ones");
-        let metered = limits.iter().filter(|(_, limit)| limit.rule().is_metered());
-        for (limit, _) in
-            metered.filter(|(name, _)| state.unsaved.as_mut().is_some_and(|told| told.insert((*name).to_owned())))
-        {
-            tracing::warn!(
-                limit,
-                "the limit is metered, but this node has no data_dir: its usage is lost when all nodes stop"
-            );
+        if let Some(told) = &mut state.unsaved {
+            warn_of_unsaved(&limits, told);
         }
         if *self.driver.limits() != limits {
             self.orphans.note_change(&limits);
@@ -162,6 +156,18 @@ impl LiveLimits {
         if let Some(cluster) = &self.cluster {
             // limits that callers have set are not compared, because they differ while a change is on its way
             cluster.set_definitions(definitions(&Limits::new(unchanged()).expect("their names differ")));
+        }
+    }
+}
+
+/// Logs that the usage under each metered limit is not saved, unless the log has `told` that before.
+fn warn_of_unsaved(limits: &Limits, told: &mut BTreeSet<String>) {
+    for (limit, _) in limits.iter().filter(|(_, limit)| limit.rule().is_metered()) {
+        if told.insert(limit.to_owned()) {
+            tracing::warn!(
+                limit,
+                "the limit is metered, but this node has no data_dir: its usage is lost when all nodes stop"
+            );
         }
     }
 }

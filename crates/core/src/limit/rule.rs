@@ -7,7 +7,7 @@ use super::calendar::Calendar;
 use super::error::LimitError;
 use super::fill::Fill;
 use super::rate::{CAPACITY_MAX, Rate};
-use super::spec::{Accuracy, Algorithm, COST_MAX, HISTORY_MAX, LEASE_TTL_MAX, NAME_BYTES_MAX, RuleSpec};
+use super::spec::{Accuracy, Algorithm, COST_MAX, NAME_BYTES_MAX, RuleSpec};
 use crate::amount::Amount;
 use crate::key::fnv;
 use crate::time::Nanos;
@@ -34,38 +34,6 @@ pub struct Source {
     /// Whether the rule names no source, and is none of the limit's rules. Such a rule comes from a snapshot of version
     /// 0.2.0. It lives on in later snapshots, and in the messages of the nodes that have restored it.
     pub(crate) is_unknown: bool,
-}
-
-impl RuleSpec {
-    /// The number of ended periods that a rule of this origin keeps.
-    fn valid_history(&self, origin: Origin) -> Result<u8, LimitError> {
-        let has_periods = matches!(self.algorithm, Algorithm::FixedWindow | Algorithm::CalendarWindow);
-        match self.history.unwrap_or_else(|| (self.algorithm == Algorithm::CalendarWindow).into()) {
-            history if history > HISTORY_MAX => Err(LimitError::History(history.into())),
-            1.. if !has_periods => Err(LimitError::HistoryOfOther(self.algorithm.as_str())),
-            history => Ok(if origin == Origin::Configured { history } else { 0 }),
-        }
-    }
-
-    fn validate_leases(&self) -> Result<(), LimitError> {
-        let is_concurrency = self.algorithm == Algorithm::Concurrency;
-        let refuse = |setting, why| Err(LimitError::NotForConcurrency(setting, why));
-        if self.lease_ttl == Nanos::ZERO || self.lease_ttl > LEASE_TTL_MAX {
-            Err(LimitError::LeaseTtl(self.lease_ttl))
-        } else if is_concurrency != self.rate.concurrency().is_some() && !self.rate.is_fixed() {
-            Err(LimitError::Kind(self.rate))
-        } else if !is_concurrency {
-            Ok(())
-        } else if self.burst.is_some() {
-            refuse("burst", "the concurrency is all that can be held")
-        } else if self.accuracy == Accuracy::Gossip {
-            refuse("accuracy", "under \"gossip\" all nodes would grant each free token; use \"strict\" or \"bounded\"")
-        } else if !self.reserve.is_empty() {
-            refuse("reserve", "requests are served in order of arrival")
-        } else {
-            Ok(())
-        }
-    }
 }
 
 /// Whether `name` is valid for a limit or a plan. A valid name can be used in labels, headers and paths.

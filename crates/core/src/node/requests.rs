@@ -7,8 +7,7 @@ use super::{Attempt, Node, Outbox};
 use crate::decision::{Check, CheckError, Decision, LimitRef, Refunded, validate};
 use crate::queues::Queues;
 use crate::replication::reset_stage;
-use crate::requests::PendingRefund;
-use crate::requests::Searcher;
+use crate::requests::{PendingRefund, Searcher};
 use crate::time::{Instant, Nanos, Now};
 
 impl Node {

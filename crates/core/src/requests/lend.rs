@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::algorithm::DEBT_MAX;
-use crate::algorithm::Span;
+use crate::algorithm::{DEBT_MAX, Span};
 use crate::amount::Amount;
 use crate::key::KeyId;
 use crate::limit::Rule;
