@@ -63,6 +63,8 @@ impl Sides {
                 (Some(a), Some(b)) if a.may_grant() && b.may_grant() => {
                     let must_count = a.has_share && b.has_share
                         || a.division.zip(b.division).is_some_and(|(a, b)| a != b)
+                        || a.is_closed_without(b)
+                        || b.is_closed_without(a)
                         || a.has_ended(b)
                         || b.has_ended(a);
                     a.cluster != b.cluster || must_count && !(a.counts(b) && b.counts(a))
@@ -110,6 +112,11 @@ impl Side {
 
     fn counts(&self, other: &Self) -> bool {
         self.list.has(&other.name, other.run)
+    }
+
+    /// Whether this node has closed its slices for a recount, and neither node counts the other.
+    fn is_closed_without(&self, other: &Self) -> bool {
+        self.division.is_none() && self.counts(self) && !self.counts(other) && !other.counts(self)
     }
 
     fn has_ended(&self, other: &Self) -> bool {
