@@ -80,8 +80,7 @@ impl<P: Deref<Target = Activity>> ResponseInProgress<P> {
             activity.multiplexed.store(true, Relaxed);
         }
         activity.answering.fetch_add(1, Relaxed);
-        activity.requests.fetch_add(1, Relaxed);
-        activity.partial.store(false, Relaxed);
+        activity.note_request();
         Self(activity)
     }
 }
@@ -93,6 +92,12 @@ impl<P: Deref<Target = Activity>> Drop for ResponseInProgress<P> {
 }
 
 impl Activity {
+    /// Records that a request's head has arrived. If the response may wait, use [`ResponseInProgress`] instead.
+    pub fn note_request(&self) {
+        self.requests.fetch_add(1, Relaxed);
+        self.partial.store(false, Relaxed);
+    }
+
     /// Records the result of a write.
     fn written(&self, write: &Poll<io::Result<usize>>) {
         self.stalled.store(write.is_pending(), Relaxed);

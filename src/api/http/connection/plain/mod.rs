@@ -17,7 +17,6 @@ use std::task::Poll;
 use std::time::Duration;
 use std::{io, mem};
 
-use axum::http::Version;
 use futures_util::future::poll_immediate;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::task::yield_now;
@@ -25,7 +24,7 @@ use tokio::time::sleep;
 
 use super::wire::Writer;
 use crate::api::server::cork::{Corked, Eof};
-use crate::api::server::timeouts::{Activity, ResponseInProgress};
+use crate::api::server::timeouts::Activity;
 
 pub use handlers::Handlers;
 use reader::Parsed;
@@ -79,11 +78,8 @@ where
                 Parsed::Request(request) if handlers.take(&request) => {
                     read.start += request.bytes;
                     output.clear();
-                    let answering = ResponseInProgress::new(activity, Version::HTTP_11);
-                    let checked = handlers.answer_at_once(&request, &mut writer, &mut output);
-                    // a client that doesn't read its response counts as idle
-                    drop(answering);
-                    let Err(first) = checked else {
+                    activity.note_request();
+                    let Err(first) = handlers.answer_at_once(&request, &mut writer, &mut output) else {
                         stream.write_all(&output).await?;
                         continue;
                     };
