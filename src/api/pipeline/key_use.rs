@@ -25,6 +25,8 @@ pub(super) enum Manner {
     Query,
     /// The node decides, and the checks with this hash wait in the key's queue.
     Queued(u64),
+    /// The node can get no tokens, and the check waits only in case that changes.
+    Unavailable,
 }
 
 impl Manner {
@@ -53,6 +55,8 @@ impl KeyUse {
                 // the key's queue keeps waiting checks in order whatever they cost, but a peek does not join it
                 Manner::Queued(hash((rule, &wanted.priority, wanted.cost == 0)))
             }
+            // each would wait for its `confirm_wait` in vain, and hold up the whole connection
+            (true, false) if !api.driver.node().summary().is_ready() => Manner::Unavailable,
             // Checks that wait for a peer have no queue, and together they would use up their `confirm_wait` before the first
             // tokens arrive. Redis has no queue either, and is asked again and again.
             (true, false) | (false, true) => Manner::Alone,

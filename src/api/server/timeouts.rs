@@ -98,6 +98,11 @@ impl Activity {
         self.partial.store(false, Relaxed);
     }
 
+    /// Records that a part of a request has been read, and that its rest is awaited.
+    pub fn note_partial(&self) {
+        self.partial.store(true, Relaxed);
+    }
+
     /// Records the result of a write.
     fn written(&self, write: &Poll<io::Result<usize>>) {
         self.stalled.store(write.is_pending(), Relaxed);

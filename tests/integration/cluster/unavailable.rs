@@ -1,12 +1,14 @@
 //! A node without a share says so at every door, and a majority of the last members begins without the others.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::time::timeout;
 
 use crate::harness::daemon::{Daemon, Setup, meet, until};
-use crate::harness::http1::Http1;
+use crate::harness::http1::{Http1, request};
 use crate::harness::metrics::sample;
 use crate::harness::nodes::{all_see, behind, spend, start_behind};
 use crate::harness::relay::Relay;
@@ -25,6 +27,10 @@ enforce = false
 [[limit]]
 name = 'closed'
 rate = '0/s'
+[[limit]]
+name = 'patient'
+rate = '1/h'
+confirm_wait = '1s'
 [[limit]]
 name = 'jobs'
 concurrency = 4
@@ -72,6 +78,20 @@ async fn a_joining_node_responds_with_503_to_all_that_it_cannot_decide() {
     assert_eq!(sample(&daemon, "spillgate_unavailable_total{limit=\"jobs\"}").await, 1.0);
     assert_eq!(sample(&daemon, "spillgate_unavailable_total{limit=\"api\"}").await, 7.0);
     assert_eq!(sample(&daemon, "spillgate_unconfirmed_denials_total{limit=\"api\"}").await, 0.0);
+}
+
+#[tokio::test]
+async fn at_a_joining_node_the_pipelined_checks_of_one_key_wait_together() {
+    let (daemon, _relay) = joining().await;
+    let (mut connection, body) = (daemon.connect().await, check("patient").to_string());
+    let one = request("POST", "/v1/check", &[("content-type", "application/json")], body.as_bytes());
+    connection.send(one.repeat(200)).await;
+    let all = async {
+        for _ in 0..200 {
+            assert_eq!(connection.answer().await.status, 503);
+        }
+    };
+    timeout(Duration::from_secs(60), all).await.expect("one after another, they take 200 s");
 }
 
 #[tokio::test]

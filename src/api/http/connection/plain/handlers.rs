@@ -1,6 +1,7 @@
 //! Answers one plain request, and knows which keys it uses.
 
 use std::mem;
+use std::ops::ControlFlow::{self, Break, Continue};
 
 use axum::Router;
 use axum::body::Body;
@@ -63,30 +64,28 @@ impl Handlers<'_> {
     }
 
     /// Appends the response to `output` if the request is a check that is decided at once. Such a check needs no future.
-    /// For any other request, the error is what [`Self::answer`] needs as `first`.
+    /// Any other request continues with [`Self::answer`], which gets the result as `first`.
     pub(super) fn answer_at_once(
         &self,
         request: &Plain<'_>,
         writer: &mut Writer,
         output: &mut Vec<u8>,
-    ) -> Result<(), Option<FirstResult>> {
-        if request.kind != Kind::One {
-            return Err(None);
+    ) -> ControlFlow<(), Option<FirstResult>> {
+        if request.kind != Kind::One || !self.api.driver.decides_alone() {
+            return Continue(None);
         }
-        let open = request::check(request.body).and_then(|wanted| match self.api.begin(&wanted)? {
+        let next = request::check(request.body).and_then(|wanted| match self.api.begin(&wanted)? {
             FirstResult::Decided(decision) => {
                 self.api.refuse_too_large(wanted.limit.as_ref(), &decision)?;
                 self.write_decision(&wanted, &decision, writer, output);
-                Ok(None)
+                Ok(Break(()))
             }
-            open @ FirstResult::Open(..) => Ok(Some(open)),
+            open @ FirstResult::Open(..) => Ok(Continue(Some(open))),
         });
-        match open {
-            Ok(None) => {}
-            Ok(open) => return Err(open),
-            Err(problem) => writer.whole(&problem.whole(), output),
-        }
-        Ok(())
+        next.unwrap_or_else(|problem| {
+            writer.whole(&problem.whole(), output);
+            Break(())
+        })
     }
 
     fn write_decision(

@@ -10,6 +10,7 @@ mod reader;
 mod together;
 
 use std::future::poll_fn;
+use std::ops::ControlFlow::Continue;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -79,7 +80,7 @@ where
                     read.start += request.bytes;
                     output.clear();
                     activity.note_request();
-                    let Err(first) = handlers.answer_at_once(&request, &mut writer, &mut output) else {
+                    let Continue(first) = handlers.answer_at_once(&request, &mut writer, &mut output) else {
                         stream.write_all(&output).await?;
                         continue;
                     };
@@ -108,6 +109,7 @@ where
                 () = stopping.seen() => 0,
             }
         } else {
+            activity.note_partial();
             let (partial, space) = input.split_at_mut(read.end);
             tokio::select! {
                 biased;
@@ -175,6 +177,17 @@ mod tests {
         let request = format!("POST /v1/check HTTP/1.1\r\nHost: x\r\ncontent-length: {length}\r\n\r\n{body}");
         client.write_all(request.repeat(5000).as_bytes()).await.unwrap();
         timeout(Duration::from_secs(100), served).await.expect("it is idle for longer than anybody may be").unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn half_a_head_that_came_with_a_whole_request_has_the_timeout_of_a_head() {
+        let (mut client, stream) = duplex(1 << 20);
+        let (_running, stop) = watch::channel(false);
+        let http = Http::new(api(Readiness::Ready, None, HELD_MAX));
+        let served = tokio::spawn(http.serve(stream, Remote::default(), stop, Timeouts::default()));
+        let requests = "POST /v1/check HTTP/1.1\r\nHost: x\r\ncontent-length: 2\r\n\r\n{}POST /v1/check HT";
+        client.write_all(requests.as_bytes()).await.unwrap();
+        timeout(2 * Timeouts::default().head, served).await.expect("the connection stays open").unwrap();
     }
 
     #[test]
