@@ -14,6 +14,7 @@ use spillgate_core::store::{Settlement, StoreOp, limit_of};
 use tokio::time::{Instant, sleep};
 
 use super::Central;
+use super::job::Job;
 
 /// How often the node looks whether it has something to report.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -72,7 +73,10 @@ impl Central {
         for (rule, key) in keys {
             let check = Check { limit: limit_of(rule), key: key.as_ref(), cost: 0, priority: "normal" };
             let Ok(Some(query)) = self.query(&check, StoreOp::Read) else { continue };
-            let mut waiting = self.job([check.key], vec![query]).start(&connection);
+            // at once, because a later query for the key relies on Redis having the tokens that this one reports
+            let Some(mut waiting) = Job::start_all(vec![self.job([check.key], vec![query])], &connection).pop() else {
+                continue;
+            };
             reports.push(async move {
                 // a server that was replaced may never reply
                 let Ok(Ok((job, reply))) = tokio::time::timeout(self.0.target.patience(), &mut waiting.0).await else {

@@ -22,13 +22,6 @@ pub(super) struct Job {
 pub(super) type Reply = Result<Vec<StoreReply>, RedisError>;
 
 impl Job {
-    /// Sends the request.
-    pub(super) fn start(self, connection: &Connection) -> Waiting {
-        let (waiting, work) = self.prepare(connection.clone());
-        tokio::spawn(work);
-        waiting
-    }
-
     /// Sends the requests. Redis gets them in this order, and before those of a later call.
     pub(super) fn start_all(jobs: Vec<Self>, connection: &Connection) -> Vec<Waiting> {
         let (waiting, work): (Vec<_>, Vec<_>) = jobs.into_iter().map(|job| job.prepare(connection.clone())).unzip();
