@@ -24,6 +24,8 @@ pub(super) struct Forgotten<'s> {
     state: ClusterState<'s>,
     /// The grants under each key. Safe ones are dropped.
     recent: BTreeMap<(LimitIndex, KeyIndex), Vec<Grant>>,
+    /// The tokens of the safe grants that were dropped from `recent`.
+    earlier: BTreeMap<(LimitIndex, KeyIndex), u64>,
     /// When each node's last process ended.
     ended: BTreeMap<Endpoint, Nanos>,
     /// When each running process has started.
@@ -41,6 +43,7 @@ impl<'s> Forgotten<'s> {
         Self {
             state: ClusterState::new(scenario),
             recent: BTreeMap::new(),
+            earlier: BTreeMap::new(),
             ended: BTreeMap::new(),
             started: BTreeMap::new(),
             unevicted: BTreeSet::new(),
@@ -54,7 +57,8 @@ impl<'s> Forgotten<'s> {
         let safe = self.state.reported_until(self.state.scenario.rule(request.limit, request.key));
         let recent = self.recent.entry((request.limit, request.key)).or_default();
         if recent.len() == recent.capacity() {
-            recent.retain(|(at, ..)| *at >= safe);
+            let earlier = recent.extract_if(.., |(at, ..)| *at < safe).map(|(.., cost)| cost).sum::<u64>();
+            *self.earlier.entry((request.limit, request.key)).or_default() += earlier;
         }
         recent.push((*at, request.node, request.cost));
     }
@@ -64,7 +68,12 @@ impl<'s> Forgotten<'s> {
         let rule = scenario.rule(limit, key);
         let safe = self.state.reported_until(rule);
         // a survivor drops the slots of a key that it evicts or that has refilled, and then seems never to have had them
-        let has_refilled = !rule.is_slow() && self.state.troubled_for(at) >= rule.window();
+        let recent = || self.recent.get(&(limit, key)).into_iter().flatten();
+        let used = recent().filter(|(at, ..)| *at < safe).map(|(.., cost)| cost).chain(self.earlier.get(&(limit, key)));
+        let (used, refill) =
+            (used.sum::<u64>(), rule.capacity() as f64 * at.as_secs_f64() / rule.window().as_secs_f64());
+        let has_refilled = !rule.is_slow() && self.state.troubled_for(at) >= rule.window()
+            || !rule.algorithm().windowed() && used > 0 && used as f64 <= refill;
         let has_witness = self.unevicted.iter().any(|other| self.started.get(other).is_some_and(|at| *at <= safe));
         let may_be_dropped = has_refilled || self.state.evictions() > 0 && !has_witness;
         let is_only_witness = self.was_apart.get(&node) == Some(&true) && self.started.values().all(|at| *at > safe);
@@ -72,9 +81,8 @@ impl<'s> Forgotten<'s> {
         if !self.tally.judges(at, is_judged, at.since(safe).as_secs_f64()) {
             return;
         }
-        let recent = self.recent.get(&(limit, key)).into_iter().flatten();
         let has_ended = |by, at| self.ended.get(by).is_some_and(|ended| at <= ended);
-        let allowed: u64 = recent.filter(|(at, by, _)| *at >= safe && has_ended(by, at)).map(|(.., cost)| cost).sum();
+        let allowed: u64 = recent().filter(|(at, by, _)| *at >= safe && has_ended(by, at)).map(|(.., cost)| cost).sum();
         if tokens > allowed {
             let name = scenario.nodes.name(node);
             let what = format!("{tokens} tokens died with {name}, but only {allowed} were granted since {safe}");
