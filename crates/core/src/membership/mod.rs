@@ -99,6 +99,8 @@ pub(crate) struct Membership {
     recount_due: Option<Instant>,
     /// Since when this node has not heard some member that another node still hears.
     link_broken: Option<Instant>,
+    /// After this node has stepped out, when it may come back at the soonest.
+    out_until: Instant,
     /// After this node has ended half of the members or more at once: how many members there were, and until when they may
     /// come back with their counts.
     outnumbered: Option<(usize, Instant)>,
@@ -130,6 +132,7 @@ impl Membership {
             forget_after,
             recount_due: None,
             link_broken: None,
+            out_until: Instant::START,
             outnumbered: None,
             wants_recount: false,
             version: 1,

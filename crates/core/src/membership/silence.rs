@@ -23,6 +23,9 @@ use crate::time::{Instant, Nanos};
 
 /// The shortest silence that a node acts on before `forget_after`.
 const EARLY: Nanos = Nanos::from_secs(3);
+/// A node that has stepped out stays out for at least this long, so that the others can recount. Nodes that don't hear each
+/// other may step out together, and would then all come back at once.
+const OUT_AT_LEAST: Nanos = Nanos::SECOND;
 /// In a small cluster, a node tells its peers of a member that has been silent for this long.
 const UNHEARD_AFTER: Nanos = Nanos::SECOND;
 /// In a large cluster it waits this long for each member. A recount can delay responses by seconds there. Telling all
@@ -52,6 +55,11 @@ impl Peer {
     /// Whether the peer has a share of its own, and can lend from it.
     pub fn has_open_share(&self) -> bool {
         self.status.division.is_some() && !self.hearing.as_ref().is_some_and(|hearing| hearing.is_guest)
+    }
+
+    /// Whether the peer has said which members it has, and which of them it does not hear.
+    fn has_told_hearing(&self) -> bool {
+        self.hearing.is_some() && self.list.members().next().is_some()
     }
 
     /// Whether the peer has said that it does not hear that run.
@@ -106,7 +114,7 @@ impl Membership {
         let is_broken = is_stranded || !cut_off.is_empty();
         // with a broken link, a node of a minority can't tell who is dead
         let is_in_doubt = is_minority && is_broken;
-        let is_early = is_in_doubt && self.heard_peers(now).all(|peer| peer.hearing.is_some()) || self.must_hurry(now);
+        let is_early = is_in_doubt && self.heard_peers(now).all(Peer::has_told_hearing) || self.must_hurry(now);
         let longest = if is_early { self.forget_after.min(EARLY) } else { self.forget_after };
         let is_due = |(_, peer): &&(_, &Peer)| now.since(peer.heard) >= longest;
         let own = (cut_off.len(), self.own.run, &self.me);
@@ -137,7 +145,7 @@ impl Membership {
         // the driver has stopped looking for other nodes, and nobody begins a cluster while a member seems to look
         self.own.is_discovering &= self.own.table.is_none();
         (self.phase, self.slices, self.divided, self.own.table) = (Phase::Out, Slices::None, None, None);
-        self.link_broken = None;
+        (self.link_broken, self.out_until) = (None, now.plus(OUT_AT_LEAST));
         // the node may come back with more counts
         self.adopt(&List::default().with(&self.me, Run { number: self.own.run, state: RunState::Silent }, now), now);
     }
@@ -153,10 +161,15 @@ impl Membership {
         self.phase == Phase::Out
     }
 
+    /// Whether this node has stepped out, and has given the others time to recount.
+    pub fn may_step_in(&self, now: Instant) -> bool {
+        self.is_out() && now >= self.out_until
+    }
+
     /// Whether silent members have to be ended before `forget_after` has passed. A new member counts as heard
     /// before its first status, although it may be unreachable. So no member is ended early until that status arrives.
     fn must_hurry(&self, now: Instant) -> bool {
-        let heard = self.heard_peers(now).try_fold(1, |heard, peer| peer.hearing.as_ref().map(|_| heard + 1));
+        let heard = self.heard_peers(now).try_fold(1, |heard, peer| peer.has_told_hearing().then_some(heard + 1));
         let table = self.own.table.or_else(|| self.peers.values().find_map(|peer| peer.status.table));
         let divided_among = table.map_or(0, |table| usize::from(table.members));
         let holders = self.peers.values().filter(|peer| now.since(peer.heard) < EARLY && peer.has_open_share()).count();

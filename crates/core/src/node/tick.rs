@@ -89,7 +89,7 @@ impl Cluster {
         }
         if self.peers.act_on_silence(now.at) {
             self.step_out(limiter, now);
-        } else if self.peers.membership().is_out() && !self.is_leaving && !self.peers.must_stay_out(now.at) {
+        } else if self.peers.membership().may_step_in(now.at) && !self.is_leaving && !self.peers.must_stay_out(now.at) {
             self.rejoin(limiter, &Arc::clone(self.peers.membership().list()), now.wall, now);
         }
     }
