@@ -25,6 +25,8 @@ impl Revision {
     pub const CURRENT: Self = Self(31);
     /// From this revision on, a node saves the slots of its metered keys.
     pub(crate) const SAVES_SLOTS: Self = Self(31);
+    /// From this revision on, a node keeps the stays of a metered key apart, and tells its peers of moves.
+    pub(crate) const KEEPS_STAYS: Self = Self(31);
     /// The oldest revision with which this node shares limits. [`Outdated`] names its release.
     const OLDEST: Self = Self(30);
 

@@ -43,6 +43,8 @@ pub enum BillingEvent<'a> {
         grant: u32,
         /// Whether this is the part of a settlement above the estimate. Another node may count that, and later.
         is_settlement: bool,
+        /// The length of the customer's running period at that node, in nanoseconds.
+        period: u64,
     },
     /// The node has given the tokens of a grant back.
     Refunded {

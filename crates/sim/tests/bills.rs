@@ -7,6 +7,9 @@ use spillgate_sim::scenario::Scenario;
 /// The actions of the customers.
 const REQUESTS: &str = "'charge', 'refund', 'lease', 'name-plan'";
 
+/// The actions of the customers and of the administrator.
+const ALL: &str = "'check', 'charge', 'refund', 'lease', 'name-plan', 'billing-day', 'upgrade', 'downgrade', 'change-limit', 'mistake'";
+
 /// For each rule of the checker, the least percentages of the runs and of the cases that it judges in the first seeds.
 const FLOORS: [(&str, [f64; 2]); 4] = [
     ("no token counts twice", [100.0, 97.0]),
@@ -39,7 +42,7 @@ const fn known(
 /// The requests that name no plan.
 const PLAIN: &str = "'check', 'charge', 'refund', 'lease'";
 
-const KNOWN_FAULTS: [KnownFault; 9] = [
+const KNOWN_FAULTS: [KnownFault; 8] = [
     known(PLAIN, 5, 6, "in no row", "a node loses what it has counted while it joined a cluster that restarts"),
     known(PLAIN, 5, 216, "in no row", "a node that is cut off counts in the period of its wrong clock"),
     known(PLAIN, 5, 387, "in no row", "two nodes book the refund of a lease while several links are broken"),
@@ -50,11 +53,10 @@ const KNOWN_FAULTS: [KnownFault; 9] = [
         "in no row",
         "a node that has a refund without its grant refunds too little",
     ),
-    known("'name-plan'", 5, 5, "other plans", "a count that arrives after its period gets the key's present plan"),
-    known("'upgrade'", 5, 30, "had ended", "a node that has missed new settings grants into a period that has ended"),
-    known("'upgrade'", 5, 4, "other rows", "nodes that hear of new settings at different times end different periods"),
-    known("'upgrade', 'downgrade', 'check'", 0, 55, "final before", "settings change just before a period ends"),
-    known("'mistake', 'check'", 0, 62, "final before", "the limit changes just before a period ends"),
+    known(ALL, 5, 66, "no sum of grants", "an ended row counts twice after all nodes restart and one is cut off"),
+    known(ALL, 5, 306, "was refunded", "a refund is lost while the limit changes several times"),
+    known(ALL, 5, 492, "in no row", "the sides of a split have had different limits, and one side drops a row early"),
+    known(ALL, 5, 630, "in no row", "a node whose clock was set back moves a row of the others"),
 ];
 
 /// Runs these seeds of a swarm with these `actions`.
@@ -103,6 +105,19 @@ fn checks_and_settlements_count_once_in_faults() {
     assert_eq!(violations(&run_swarm("'check'", 5, &Vec::from_iter(0..20))), [""; 0]);
     assert_eq!(violations(&run_swarm("'lease'", 5, &Vec::from_iter(10..30))), [""; 0]);
     assert_eq!(violations(&run_swarm("'charge', 'refund', 'lease'", 5, &[102, 144, 172])), [""; 0]);
+}
+
+#[test]
+fn nodes_that_hear_of_a_change_at_different_times_list_the_same_rows() {
+    assert_eq!(violations(&run_swarm("'name-plan'", 5, &[5])), [""; 0]);
+    assert_eq!(violations(&run_swarm("'upgrade'", 5, &[4, 30])), [""; 0]);
+    assert_eq!(violations(&run_swarm("'upgrade', 'downgrade', 'check'", 0, &[55])), [""; 0]);
+    assert_eq!(violations(&run_swarm("'mistake', 'check'", 0, &[62])), [""; 0]);
+}
+
+#[test]
+fn all_actions_in_faults_leave_each_token_in_one_row() {
+    assert_eq!(violations(&run_swarm(ALL, 5, &Vec::from_iter((0..60).chain([395])))), [""; 0]);
 }
 
 /// Once a fault is fixed, its actions and faults belong in a test that passes.

@@ -12,9 +12,10 @@ use crate::counts::{Counted, Pending, RunId};
 use crate::key::{KeyId, fnv};
 use crate::lease::{LeaseId, Record};
 use crate::limit::{Origin, Rule};
+use crate::metering::Numbered;
 use crate::requests::PendingRefund;
 use crate::store::{Settlement, StoreOp, StoreResult};
-use crate::table::{Entry, EntryIndex, Flag, Shard, Table};
+use crate::table::{EntryIndex, Shard, Table};
 use crate::time::{Nanos, Now};
 
 /// A refund for another node's lease waits for the counts of the lease's grant, until the lease is this old.
@@ -50,7 +51,7 @@ impl Leases {
         let leases = self.registry.after(None).filter(is_of_key).filter(|lease| lease.rule.has_periods());
         let outcome = |lease: &Lease| {
             let mut shard = cx.table().lock(count);
-            let (holder, of, part) = count_of(&mut shard, lease, false, now);
+            let ((holder, of), part) = (count_of(&mut shard, lease, false, now), lease.record.part);
             let entry = shard.find(count, now)?;
             let until = if holder == count { entry.cancelled_until(&of, part, now) } else { 0 };
             Some((lease.record.id, entry.last_reset().mark, lease.record.is_cancelled(until)))
@@ -101,25 +102,26 @@ impl Leases {
         }
         let lease = lease.clone();
         self.registry.log(id);
-        let entry = shard.at(index, now);
+        let (entry, stay) = (shard.at(index, now), Numbered { rule: &of, part });
         let (key, is_cancelled) = (entry.key, lease.record.is_cancelled(entry.cancelled_until(&of, part, now)));
         self.outcomes.booked.push(key);
         let mut refunded = 0;
-        if due.granted > 0 {
+        if due.granted > 0 && of.is_metered() && !entry.rule.is_metered() {
+            // work that has begun under a metered limit belongs on its bill
+            let own = Pending { part: of.part_at(now.wall), counted: Counted::grant(due.granted), is_restored: false };
+            entry.count_again(own, &of, now);
+        } else if due.granted > 0 {
             let levels = entry.levels(now);
             shard.grant(index, due.granted, Amount::tokens(due.granted), levels, now);
             let timing = shard.timing(index);
             // if two keepers have refunded the same tokens, the bucket may not have had room for both
             shard.at(index, now).pay_from_credit(Amount::tokens(due.granted), timing, now);
             cx.limiter.cover_debt(shard.at(index, now), now);
-        } else if let Some((rule, part)) = entry.ended_for(&of, part, now) {
-            let has_peers = entry.has(Flag::Clustered);
-            if unbooked.refunded > 0 && !is_cancelled {
-                entry.edit_periods(|periods, _| periods.refund(rule.period(part), unbooked.refunded, has_peers));
-            } else if unbooked.granted > 0 && !is_cancelled {
-                // two nodes have made the same refund
-                let own = Pending { part, counted: unbooked, is_restored: false };
-                entry.edit_periods(|periods, running| periods.count_own(running, &rule, own, has_peers));
+        } else if entry.is_other_stay(stay, now) && !entry.periods().is_carried(entry.running(), stay, now) {
+            // The count of the grant may have yet to arrive, so a refund may exceed the stay's usage. Tokens are granted if two
+            // nodes have made the same refund.
+            if !is_cancelled && unbooked != Counted::default() {
+                entry.count_again(Pending { part, counted: unbooked, is_restored: false }, &of, now);
             }
         } else if due.refunded > 0 {
             refunded = refund_lease(cx, &mut shard, index, &lease, due, now);
@@ -151,7 +153,7 @@ fn leaves_correction(cx: &Context<'_>, lease: &Lease) -> bool {
 fn locate<'a>(table: &'a Table, lease: &Lease, now: Now) -> (MutexGuard<'a, Shard>, EntryIndex, Arc<Rule>, u64) {
     let (mut shard, overrun) =
         (table.lock(lease.key), lease.record.end.filter(|end| end.cost > Some(lease.record.cost)));
-    let (key, of, part) = count_of(&mut shard, lease, overrun.is_some(), now);
+    let ((key, of), part) = (count_of(&mut shard, lease, overrun.is_some(), now), lease.record.part);
     // the key may have got another plan since the lease was granted
     let rule = shard.entry(key).map_or_else(|| Arc::clone(&of), |entry| Arc::clone(&entry.rule));
     let index = shard.index_for(key, &rule, now);
@@ -162,19 +164,15 @@ fn locate<'a>(table: &'a Table, lease: &Lease, now: Now) -> (MutexGuard<'a, Shar
     }
 }
 
-/// The id of the count that has a lease's tokens, and the rule and the part that name them there. A change of settings may have
+/// The id of the count that has a lease's tokens, and the lease's rule with that count's tag. A change of settings may have
 /// merged the count in which the lease was granted into another. A charge goes to the count that is running.
-fn count_of(shard: &mut Shard, lease: &Lease, is_charge: bool, now: Now) -> (KeyId, Arc<Rule>, u64) {
+fn count_of(shard: &mut Shard, lease: &Lease, is_charge: bool, now: Now) -> (KeyId, Arc<Rule>) {
     let (rule, part) = (Arc::clone(&lease.rule), lease.record.part);
-    if !is_charge && let Some(found) = shard.split_off(lease.key, (&rule, part), lease.record.granted, now) {
-        return found;
-    }
-    let has_usage = |entry: &mut Entry| !is_charge && entry.periods().has_usage_of(entry.running(), rule.period(part));
-    if rule.origin() == Origin::Inline || rule.has_periods() && shard.find(lease.key, now).is_some_and(has_usage) {
-        return (lease.key, rule, part);
+    if rule.origin() == Origin::Inline {
+        return (lease.key, rule);
     }
     let (key, of) = shard.localize(lease.key.key_hash(rule.count_tag()), rule, now);
-    (if is_charge { key } else { shard.count_with_usage(key, &of, part, now) }, of, part)
+    (if is_charge { key } else { shard.holder_of(key, Numbered { rule: &of, part }, now) }, of)
 }
 
 /// The key's rule, and by how much the `unbooked` tokens of a lease change the key's running counts.
@@ -182,7 +180,6 @@ fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rul
     let ((mut shard, index, of, part), record) = (locate(cx.table(), lease, now), &lease.record);
     let entry = shard.at(index, now);
     let is_in_window = !record.is_cancelled(entry.cancelled_until(&of, part, now))
-        && entry.ended_for(&of, part, now).is_none()
         && entry.counts_in(&of, part, record.window_end, now);
     // an earlier refund did not go to the current window, so this window pays only what exceeds the estimate
     let beyond = Counted::grant(unbooked.granted.min(lease.due_cost(now.at).saturating_sub(record.cost)));
@@ -215,8 +212,8 @@ fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) ->
 fn refund_lease(cx: &mut Context<'_>, shard: &mut Shard, index: EntryIndex, of: &Lease, due: Counted, now: Now) -> u64 {
     let timing = shard.timing(index);
     let entry = shard.at(index, now);
-    let newest = if entry.rule.has_same_parts(&of.rule) { of.record.part } else { u64::MAX };
-    let refunded = entry.count_refund_up_to(newest, due.refunded, timing, now);
+    let granted_in = Numbered { rule: &of.rule, part: of.record.part };
+    let refunded = entry.count_refund(Some(granted_in), due.refunded, timing, now);
     let mut unplaced = Amount::tokens(refunded);
     if !cx.limiter.is_clustered() {
         entry.slice.give_back(&entry.rule, now, unplaced);

@@ -115,6 +115,7 @@ impl Leases {
             // a lease that is older than the key's last reset is not refunded
             let reset = Nanos::from_millis(entry.last_reset().mark).0;
             (lease.record.part, lease.record.granted) = (entry.part(), now.wall.max(reset));
+            lease.rule = lease.rule.with_stay(entry.rule.stay());
         }
         // a peer must get the grant's counts before the lease, or it could refund tokens that it has never counted
         if cx.peers.membership().table().is_some() {

@@ -99,7 +99,7 @@ impl Leases {
     ) -> &'a mut Entry {
         let entry = shard.entry_for(key, rule, now);
         if !Arc::ptr_eq(&entry.rule, rule) {
-            entry.set_rule(Arc::clone(rule), now);
+            entry.set_rule(Arc::clone(rule), now.wall, now);
         }
         self.follow_leases(cx, shard, key, rule, now)
     }

@@ -1,11 +1,13 @@
 //! A period of a fixed or calendar window.
 
+use std::sync::Arc;
+
 use bincode::{Decode, Encode};
 
 use super::rule::Rule;
 
 /// The wall-clock times at which a period begins and ends, in nanoseconds since the Unix epoch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Period {
     /// The first nanosecond of the period.
     pub starts: u64,
@@ -26,6 +28,11 @@ impl Rule {
     /// rule's period would be dropped too early.
     pub(crate) fn outlasts(&self, other: &Self) -> bool {
         self.is_metered() && (!other.is_metered() || other.window() < self.window())
+    }
+
+    /// What a row shows of this rule, and for how long it is kept.
+    pub(crate) fn row_terms(&self) -> (Option<&Arc<str>>, bool, u64, u8) {
+        (self.plan(), self.rate().is_unlimited(), self.capacity() - self.extra(), self.history())
     }
 
     /// The period with that number, see [`Self::part_at`].

@@ -61,8 +61,10 @@ pub struct Rule {
     plan: Option<Arc<str>>,
     /// See [`Self::count_tag`].
     count_tag: u64,
-    /// For the rule of a key with a top-up, the rule without it.
-    without_extra: Option<Arc<Self>>,
+    /// See [`Self::stay`].
+    stay: u64,
+    /// For a rule with a top-up or with a later stay, the rule without these.
+    plain: Option<Arc<Self>>,
     /// For the rule of a banned key, the end of the ban in milliseconds since the Unix epoch.
     banned_until: Option<u64>,
 }
@@ -132,7 +134,8 @@ impl Rule {
             source: Source::default(),
             plan: None,
             count_tag: 0,
-            without_extra: None,
+            stay: 0,
+            plain: None,
             banned_until: None,
         }
     }
@@ -169,8 +172,17 @@ impl Rule {
     }
 
     pub(crate) fn with_count_tag(&self, count_tag: u64) -> Self {
-        let without_extra = self.without_extra.as_ref().map(|rule| Arc::new(rule.with_count_tag(count_tag)));
-        Self { count_tag, without_extra, ..self.clone() }
+        let plain = self.plain.as_ref().map(|rule| Arc::new(rule.with_count_tag(count_tag)));
+        Self { count_tag, plain, ..self.clone() }
+    }
+
+    /// This rule with the count tag of `other`. Peers find a count by the tag of any of its rules.
+    pub(crate) fn with_tag_of(self: &Arc<Self>, other: &Self) -> Arc<Self> {
+        if self.count_tag == other.count_tag {
+            Arc::clone(self)
+        } else {
+            Arc::new(self.with_count_tag(other.count_tag))
+        }
     }
 
     /// How many ended periods of each key are kept.
@@ -219,26 +231,51 @@ impl Rule {
     /// The tokens of a top-up that the capacity includes.
     #[must_use]
     pub fn extra(&self) -> u64 {
-        self.without_extra.as_ref().map_or(0, |rule| self.capacity - rule.capacity)
+        self.plain.as_ref().map_or(0, |rule| self.capacity - rule.capacity)
     }
 
-    /// This rule without its top-up.
+    /// Tells apart the times that a metered key has been in one period. It is 0, unless the key has returned to a period whose
+    /// tokens had moved to another. It then is the time of that return.
+    pub(crate) const fn stay(&self) -> u64 {
+        self.stay
+    }
+
+    /// This rule without what belongs to one period of one key: the top-up and the stay.
     #[must_use]
     #[inline]
-    pub fn without_extra(self: &Arc<Self>) -> &Arc<Self> {
-        self.without_extra.as_ref().unwrap_or(self)
+    pub fn plain(self: &Arc<Self>) -> &Arc<Self> {
+        self.plain.as_ref().unwrap_or(self)
     }
 
     /// This rule with a top-up of `extra` tokens, in place of any other. Only a metered rate can have a top-up.
     pub(crate) fn with_extra(self: &Arc<Self>, extra: u64) -> Arc<Self> {
-        let rule = Arc::clone(self.without_extra());
-        if extra == 0 || !rule.is_metered() || rule.rate().is_fixed() {
-            return rule;
+        self.for_period(extra, self.stay)
+    }
+
+    pub(crate) fn with_stay(self: &Arc<Self>, stay: u64) -> Arc<Self> {
+        self.for_period(self.extra(), stay)
+    }
+
+    /// This rule with the top-up and the stay of `other`.
+    pub(crate) fn in_place_of(self: &Arc<Self>, other: &Self) -> Arc<Self> {
+        self.for_period(other.extra(), other.stay)
+    }
+
+    fn for_period(self: &Arc<Self>, extra: u64, stay: u64) -> Arc<Self> {
+        let (rule, extra) = (self.plain(), if self.rate().is_fixed() { 0 } else { extra });
+        if (extra, stay) == (self.extra(), self.stay) {
+            return Arc::clone(self);
         }
-        let capacity = rule.capacity.saturating_add(extra).min(CAPACITY_MAX);
-        let spec = RuleSpec { rate: rule.rate().with_tokens(capacity), ..rule.spec.clone() };
-        let (fill, without_extra) = (Fill::new(capacity, spec.rate), Some(Arc::clone(&rule)));
-        Arc::new(Self { capacity, spec, fill, without_extra, ..Self::clone(&rule) })
+        if (extra, stay) == (0, 0) || !rule.is_metered() {
+            return Arc::clone(rule);
+        }
+        let mut own = Self { stay, plain: Some(Arc::clone(rule)), ..Self::clone(rule) };
+        if extra > 0 {
+            own.capacity = rule.capacity.saturating_add(extra).min(CAPACITY_MAX);
+            own.spec.rate = rule.rate().with_tokens(own.capacity);
+            own.fill = Fill::new(own.capacity, own.spec.rate);
+        }
+        Arc::new(own)
     }
 
     /// The plan that a request must name to get this rule.

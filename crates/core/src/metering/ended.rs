@@ -1,4 +1,4 @@
-//! One ended period of a metered key.
+//! One ended stay of a metered key in a period. A stay usually lasts as long as its period, see `periods/moves.rs`.
 //!
 //! When a period ends, its usage and its slots leave the key's level for an [`Ended`]. A count that arrives late is added
 //! there. A run's slots of a period don't change once the period has ended at that run: each later count begins a new
@@ -14,13 +14,15 @@ use crate::counts::{Counted, Counter, Pending, Reporter, Slot};
 use crate::limit::{Period, Rule};
 use crate::wire::CopiedPeriod;
 
-/// A period that has ended, with its usage.
+/// A stay that has ended, with its usage.
 #[derive(Clone, Debug)]
 pub struct Ended {
     rule: Arc<Rule>,
     part: u64,
     used: Amount,
     open: Option<Box<Open>>,
+    /// Whether a peer that has another calendar than this node counts in this stay.
+    pub(super) is_foreign: bool,
 }
 
 /// The counts of an ended period that peers may still need or send.
@@ -32,7 +34,7 @@ struct Open {
 
 impl Ended {
     pub const fn new(rule: Arc<Rule>, part: u64, used: Amount) -> Self {
-        Self { rule, part, used, open: None }
+        Self { rule, part, used, open: None, is_foreign: false }
     }
 
     /// Returns this period with slots and unreported counts, whose tokens are in its usage already.
@@ -43,12 +45,6 @@ impl Ended {
     ) -> Self {
         self.keep(slots, pending);
         self
-    }
-
-    /// Returns the same usage and counts as the period with the number `part`.
-    pub fn renumbered(self, part: u64) -> Self {
-        Self::new(Arc::clone(&self.rule), part, self.used)
-            .with_counts(self.slots().iter().copied(), self.pending().iter().copied())
     }
 
     /// Returns this period with another usage.
@@ -127,35 +123,43 @@ impl Ended {
         }
     }
 
-    /// Adds the usage of another count of the same period.
+    /// Adds the usage and the counts of `other`. The larger top-up remains.
     pub(super) fn add(&mut self, other: &Self) {
         self.used += other.used;
         self.keep(other.slots().iter().copied(), other.pending().iter().copied());
-        if other.rule.extra() > self.rule.extra() {
-            self.rule = self.rule.with_extra(other.rule.extra());
-        }
+        self.rule = self.rule.with_extra(self.rule.extra().max(other.rule.extra()));
     }
 
-    /// Applies another run's count. `increase` is what the count adds if its slot is unknown.
-    pub(super) fn count(&mut self, slot: Slot, increase: Option<Counted>) {
+    /// Applies another run's count. `increase` is what the count adds if its slot is unknown. A restored slot only raises
+    /// the `base` of the stay's row.
+    pub(super) fn count(&mut self, slot: Slot, increase: Option<Counted>, base: Amount) {
         let known = self.open.as_ref().and_then(|open| open.counter.find(&slot)).map(|known| known.counted);
         self.used += match known {
             Some(_) if slot.is_restored => Amount::ZERO,
-            None if slot.is_restored => (slot.counted.net() - self.base()).max(Amount::ZERO),
+            None if slot.is_restored => (slot.counted.net() - base).max(Amount::ZERO),
             Some(known) => slot.counted.since(known).net(),
             None => increase.unwrap_or(slot.counted).net(),
         };
         self.keep([slot], []);
     }
 
-    /// Applies a count of this node. A restored count only raises the [base](Self::base). A node that `has_peers` keeps the
-    /// count for its next report.
-    pub(super) fn count_own(&mut self, own: Pending, has_peers: bool) {
-        let amount = own.counted.net() - if own.is_restored { self.base() } else { Amount::ZERO };
+    /// Applies a count of this node. A restored count only raises the `base` of the stay's row. A node that `has_peers`
+    /// keeps the count for its next report.
+    pub(super) fn count_own(&mut self, own: Pending, base: Amount, has_peers: bool) {
+        let amount = own.counted.net() - if own.is_restored { base } else { Amount::ZERO };
         if !own.is_restored || amount > Amount::ZERO {
             self.used += amount;
             self.keep([], has_peers.then_some(own));
         }
+    }
+
+    /// Refunds up to `most` tokens, and returns how many. `has_peers` is as for [`Self::count_own`].
+    pub(super) fn refund(&mut self, most: u64, has_peers: bool) -> u64 {
+        let counted = Counted { granted: 0, refunded: self.used.ceil().min(most) };
+        if counted.refunded > 0 {
+            self.count_own(Pending { part: self.part, counted, is_restored: false }, Amount::ZERO, has_peers);
+        }
+        counted.refunded
     }
 
     /// Takes over a member's copy of this period. What this node has counted meanwhile is added.
@@ -175,10 +179,9 @@ impl Ended {
     }
 
     /// Drops the slots for which `keep` returns false. Their counts stay in the usage.
-    pub(super) fn retain_slots(&mut self, keep: impl Fn(u64, &Slot) -> bool) {
+    pub(super) fn retain_slots(&mut self, keep: impl Fn(&Slot) -> bool) {
         let Some(open) = &mut self.open else { return };
-        let ends = self.rule.period(self.part).ends;
-        open.counter.retain(|slot| keep(ends, slot));
+        open.counter.retain(keep);
         self.open.take_if(|open| open.counter.slots().is_empty() && open.pending.is_empty());
     }
 

@@ -36,7 +36,7 @@ impl Node {
         Explanation {
             algorithm: rule.algorithm().as_str(),
             accuracy: rule.spec().accuracy.as_str(),
-            rate: rule.without_extra().rate(),
+            rate: rule.plain().rate(),
             capacity: rule.capacity(),
             level: entry.levels(now).total.as_f64(),
             unacked: part_of(rule.whole(), usual.saturating_sub(share)).as_f64(),

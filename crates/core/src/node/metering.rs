@@ -8,7 +8,7 @@ use crate::decision::{LimitRef, validate};
 use crate::key::KeyId;
 use crate::lease::State;
 use crate::limit::{CAPACITY_MAX, Rule};
-use crate::metering::{Age, Import, Row, TopUp, USAGE_MAX, UsageError};
+use crate::metering::{Age, Import, Numbered, Row, TopUp, USAGE_MAX, UsageError};
 use crate::records::{Kind, Record, Subject, encode};
 use crate::store::limit_of;
 use crate::table::Entry;
@@ -89,13 +89,17 @@ impl Metering<'_> {
         let mut open_since = BTreeMap::<Arc<str>, u64>::new();
         self.0.visit_leases(|lease| {
             let is_open = lease.state(now.at) == State::Held || lease.unbooked(now.at) != Default::default();
-            if lease.record.granted < complete_until
-                && is_open
-                && lease.rule.has_periods()
-                && lease.rule.limit() == limit
-            {
-                let since = open_since.entry(Arc::clone(&lease.record.key)).or_insert(u64::MAX);
-                *since = lease.record.granted.min(*since);
+            if is_open && lease.rule.is_metered() && lease.rule.limit() == limit {
+                // a node that has yet to hear of a move may grant a lease after the end of its row
+                let stay = Numbered { rule: &lease.rule, part: lease.record.part };
+                let granted = lease
+                    .record
+                    .granted
+                    .min(self.0.table().lock(lease.key).row_of(lease.key, stay).ends.saturating_sub(1));
+                if granted < complete_until {
+                    let since = open_since.entry(Arc::clone(&lease.record.key)).or_insert(u64::MAX);
+                    *since = granted.min(*since);
+                }
             }
         });
         Finality { complete_until, open_since }

@@ -8,6 +8,7 @@ use crate::amount::Amount;
 use crate::key::{KeyHash, KeyId};
 use crate::limit::Rule;
 use crate::membership::{Listing, Status, Verdict};
+use crate::metering::{Move, Numbered};
 use crate::peers::{Gap, PeerIndex};
 use crate::requests::{Limiter, PendingRefund, Searcher, lend};
 use crate::slice::policy::Ask;
@@ -74,13 +75,14 @@ impl Cluster {
             Item::Hearing(hearing) => peers.take_hearing(peer, hearing, now.at),
             Item::ClockCorrection(millis) => peers[peer].take_correction(millis),
             Item::Source(source) => peers[peer].learn_source(source),
+            Item::Stay(stay) => peers[peer].learn_stay(stay),
             Item::Rule(number, rule) => peers[peer].learn_rule(number, &rule, &table.catalog()),
             Item::Run(number, id) => peers[peer].learn_run(number, replication.learn_run(&id)),
             Item::Status(listing, status) => self.take_status(limiter, peer, listing, &status, now),
             Item::Key { key, rule, about } => {
                 let (key, rule) = (KeyHash::from_bytes(key), peers[peer].rule(rule)?);
-                let is_copied =
-                    matches!(about, KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Excess { .. } | KeyItem::Name(_));
+                let is_copied = matches!(about, KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Excess { .. })
+                    || matches!(about, KeyItem::Name(_) | KeyItem::Move { .. });
                 if is_copied && replication.is_copying_from(peers, peer) {
                     replication.copy_key((peers, peer), table, (key.count(rule.count_tag()), &rule), about, now);
                     return None;
@@ -89,6 +91,7 @@ impl Cluster {
                 return self.take_key_item(limiter, peer, (key, &rule), about, now).then_some(key);
             }
             Item::CountedUntil(until) => replication.take_counted_until(peers, peer, until),
+            Item::MovedUntil(until) => replication.take_moved_until(peers, peer, until),
             Item::Forgotten(forgotten) if replication.is_copying_from(peers, peer) => {
                 table.restore_forgotten(&forgotten, now)
             }
@@ -167,8 +170,11 @@ impl Cluster {
                 return replication.take_count((peers, peer), shard, (key, rule), count, now, cover_debt) == Some(true);
             }
             KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Excess { .. } => {}
-            KeyItem::Refund(_) | KeyItem::Lease(..) | KeyItem::Want(_) | KeyItem::WantAbove(..) | KeyItem::Name(_)
-                if !peers.shares_counts(peer) => {}
+            _ if !peers.shares_counts(peer) => {}
+            KeyItem::Move { at, from, part } => {
+                let moves = rule.is_metered().then(|| Move::new(at, from, Numbered { rule, part }));
+                table.lock(key).take_moves(key, rule, moves.as_slice(), now);
+            }
             KeyItem::Name(name) => table.lock(key).take_name(key, rule, &name, now),
             KeyItem::Refund(mut refund) => {
                 if !peers.shares_division(peer) {

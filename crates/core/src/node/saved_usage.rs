@@ -150,7 +150,13 @@ impl Metering<'_> {
     pub fn restore(&self, bytes: &[u8], now: Now) -> Result<usize, DecodeError> {
         let (mut part, mut counters) = decode_usage(bytes)?;
         let (cluster, catalog) = (&mut *self.0.lock(), Arc::clone(&self.0.table().catalog()));
-        let rules: Vec<_> = part.rules.iter().map(|(rule, source)| catalog.described(rule, source.as_ref())).collect();
+        let described = part.rules.iter().map(|(rule, source)| catalog.described(rule, source.as_ref()));
+        let mut rules: Vec<_> = described.collect();
+        for (index, stay) in &counters.stays {
+            if let Some(Some(rule)) = rules.get_mut(usize::from(*index)) {
+                *rule = rule.with_stay(*stay);
+            }
+        }
         cluster.replication.note_saved(&mut cluster.peers, part.wall);
         cluster.replication.restore_slots(&mut counters, part.wall, now);
         self.0.restore_leases(cluster, (std::mem::take(&mut part.leases), &rules), part.wall, now);

@@ -51,6 +51,9 @@ pub struct Feed {
     /// The times in the last [`crate::wire::Item::CountedUntil`] to the peer, and in the last one from the peer.
     pub told_until: u64,
     pub counted_until: u64,
+    /// The same for [`crate::wire::Item::MovedUntil`].
+    pub told_moved_until: u64,
+    pub moved_until: u64,
     /// The pending walks through the table. The first walk is under way.
     walks: VecDeque<(Wanted, Cursor)>,
 }

@@ -150,6 +150,16 @@ impl Link {
         self.names.learn_source(source);
     }
 
+    /// Records the stay of the next rule that the peer describes.
+    pub const fn learn_stay(&mut self, stay: u64) {
+        self.names.learn_stay(stay);
+    }
+
+    /// Whether the peer has version 0.3.0, which merges the stays of a row and knows no moves of other nodes.
+    pub fn merges_stays(&self) -> bool {
+        self.revision.is_some_and(|revision| revision < Revision::KEEPS_STAYS)
+    }
+
     /// Records a rule that the peer describes.
     pub fn learn_rule(&mut self, number: u16, rule: &WireRule, catalog: &Catalog) {
         self.names.learn_rule(number, rule, catalog);
@@ -214,10 +224,10 @@ impl Link {
         }
     }
 
-    /// Queues an item about a key that has `rule`. Any item other than a count or a name is sent when the current
+    /// Queues an item about a key that has `rule`. Any item other than a count, a name or a move is sent when the current
     /// call into the node ends.
     pub fn queue_for_key(&mut self, key: KeyId, rule: &Arc<Rule>, about: KeyItem) {
-        if !matches!(about, KeyItem::Count(_) | KeyItem::Name(_)) {
+        if !matches!(about, KeyItem::Count(_) | KeyItem::Name(_) | KeyItem::Move { .. }) {
             self.channel.flush_soon();
         }
         let (key, rule) = (key.key_hash(rule.count_tag()), self.names.name_rule(rule, &mut self.channel));

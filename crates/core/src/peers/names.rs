@@ -16,8 +16,9 @@ pub struct Names {
     own_runs: BTreeMap<RunIndex, RunIndex>,
     their_rules: BTreeMap<u16, Option<Arc<Rule>>>,
     their_runs: BTreeMap<RunIndex, RunIndex>,
-    /// The source of the next rule that the peer describes.
+    /// The source and the stay of the next rule that the peer describes.
     their_source: Option<WireSource>,
+    their_stay: u64,
 }
 
 impl Names {
@@ -33,6 +34,9 @@ impl Names {
         let number = self.own_rules.len() as u16;
         self.own_rules.insert(address, (number, Arc::clone(rule)));
         describe_source(rule).into_iter().for_each(|source| channel.queue(&Item::Source(source)));
+        if rule.stay() > 0 {
+            channel.queue(&Item::Stay(rule.stay()));
+        }
         channel.queue(&Item::Rule(number, describe(rule)));
         number
     }
@@ -62,9 +66,15 @@ impl Names {
         self.their_source = Some(source);
     }
 
+    /// Records the stay of the next rule that the peer describes.
+    pub const fn learn_stay(&mut self, stay: u64) {
+        self.their_stay = stay;
+    }
+
     /// Records a rule that the peer describes.
     pub fn learn_rule(&mut self, number: u16, rule: &WireRule, catalog: &Catalog) {
-        self.their_rules.insert(number, catalog.described(rule, self.their_source.take().as_ref()));
+        let (source, stay) = (self.their_source.take(), std::mem::take(&mut self.their_stay));
+        self.their_rules.insert(number, catalog.described(rule, source.as_ref()).map(|rule| rule.with_stay(stay)));
     }
 
     /// Records a run that the peer describes.

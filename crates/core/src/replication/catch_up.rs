@@ -113,7 +113,8 @@ impl Replication {
         // the level of a concurrency limit follows from its leases
         if matches!(wanted, Wanted::Copy) && !entry.rule.is_concurrency() {
             entry.retain_slots(|slot| !self.runs.is_folded(slot.run));
-            self.send_entry(link, entry, now);
+            let merged = link.merges_stays().then(|| entry.with_merged_stays(now)).flatten();
+            self.send_entry(link, merged.as_ref().unwrap_or(entry), now);
         }
     }
 
@@ -157,9 +158,15 @@ fn send_excess(link: &mut Link, key: KeyId, Numbered { rule, part }: Numbered<'_
     }
 }
 
+/// Queues the name of a metered key, and its moves.
 fn send_name(link: &mut Link, entry: &Entry) {
-    if let Some(name) = entry.name() {
-        link.queue_for_key(entry.key, &entry.rule, KeyItem::Name(Box::new(name)));
+    let Some(mut name) = entry.name() else { return };
+    if link.merges_stays() {
+        name.moves = entry.periods().moved_periods(entry.running());
+    }
+    link.queue_for_key(entry.key, &entry.rule, KeyItem::Name(Box::new(name)));
+    for one in entry.periods().moves() {
+        link.queue_for_key(entry.key, one.target().rule, one.item());
     }
 }
 

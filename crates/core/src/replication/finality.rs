@@ -1,7 +1,8 @@
 //! Finds out which ended periods have all their counts.
 //!
-//! When a metered period has ended, each member tells its peers once it has sent all its counts of that period. Nothing
-//! is sent while no period ends.
+//! When a metered period has ended, each member tells its peers once it has sent all its counts and moves of that period.
+//! A member that has yet to hear of a move may count on in a stay whose row has ended. So each member tells its peers a second
+//! time, once it has heard from all. Nothing is sent while no period ends.
 
 use super::Replication;
 use crate::algorithm::CLOCK_TOLERANCE;
@@ -17,6 +18,8 @@ pub(super) struct Finality {
     wanted: u64,
     /// This node has reported its counts up to this time.
     reported: u64,
+    /// This node has the moves of all members up to this time.
+    moved: u64,
     /// This node has the counts of all members up to this time.
     complete: u64,
     /// Nothing is complete before this time, because nodes that have not started yet may have more counts.
@@ -26,14 +29,7 @@ pub(super) struct Finality {
 impl Replication {
     /// The end of the last period that `entry` has ended by `now`. 0 if there is none.
     pub fn last_end(entry: &Entry, now: Now) -> u64 {
-        entry
-            .periods()
-            .ended()
-            .iter()
-            .rev()
-            .map(|ended| ended.period().ends)
-            .find(|ends| *ends <= now.wall)
-            .unwrap_or(0)
+        entry.periods().ends().filter(|ends| *ends <= now.wall).max().unwrap_or(0)
     }
 
     /// Notes that a metered period has ended at the wall-clock time `ends`.
@@ -52,28 +48,48 @@ impl Replication {
     pub fn take_counted_until(&mut self, peers: &mut Peers, peer: PeerIndex, until: u64) {
         peers[peer].feed_mut().counted_until = until;
         self.note_period_end(until);
+        self.report_all_soon();
+    }
+
+    /// Notes that a peer has sent all counts that moves take into the periods which have ended by `until`.
+    pub fn take_moved_until(&mut self, peers: &mut Peers, peer: PeerIndex, until: u64) {
+        peers[peer].feed_mut().moved_until = until;
+        self.report_all_soon();
+    }
+
+    /// Lets the next tick report all counts, and so take the next step toward a final row.
+    const fn report_all_soon(&mut self) {
+        self.reported_all = Instant::START;
     }
 
     /// Tells the peers up to when they have this node's counts. All counts must just have been reported.
     pub(super) fn tell_counted_until(&mut self, peers: &mut Peers, now: Now) {
-        let Finality { wanted, reported, complete, awaits_members_until } = &mut self.finality;
+        let Finality { wanted, reported, moved, complete, awaits_members_until } = &mut self.finality;
         if now.at < *awaits_members_until || peers.membership().may_be_smaller_side(now.at) {
             return;
         }
         // a time in the future comes from a wrong clock, and would make periods final before their counts have arrived
-        (*reported, *complete) = (now.wall.min(*wanted), now.wall.min(*complete));
+        (*reported, *moved, *complete) = (now.wall.min(*wanted), now.wall.min(*moved), now.wall.min(*complete));
         *wanted = now.wall.saturating_add(CLOCK_TOLERANCE.0).min(*wanted);
-        let mut counted = Vec::new();
-        for peer in peers.all() {
-            if peers[peer].feed().flow() == Flow::Complete && peers[peer].feed().told_until != *reported {
-                peers[peer].feed_mut().told_until = *reported;
-                peers[peer].queue(&Item::CountedUntil(*reported));
-            }
-            counted.extend(peers.member(peer).map(|_| peers[peer].feed().counted_until));
-        }
+        let members: Vec<PeerIndex> = peers.all().filter(|peer| peers.member(*peer).is_some()).collect();
         // a recount brings the counts of the runs that have ended
-        if peers.membership().is_settled() && counted.len() + 1 == peers.membership().members() {
-            *complete = counted.into_iter().fold(*reported, u64::min).max(*complete);
+        if peers.membership().is_settled() && members.len() + 1 == peers.membership().members() {
+            let counted = members.iter().map(|peer| peers[*peer].feed().counted_until);
+            *moved = counted.fold(*reported, u64::min).max(*moved);
+            let others = members.iter().filter(|peer| !peers[**peer].merges_stays());
+            *complete = others.map(|peer| peers[*peer].feed().moved_until).fold(*moved, u64::min).max(*complete);
+        }
+        for peer in peers.all() {
+            let link = &mut peers[peer];
+            if link.feed().flow() != Flow::Complete {
+                continue;
+            }
+            if std::mem::replace(&mut link.feed_mut().told_until, *reported) != *reported {
+                link.queue(&Item::CountedUntil(*reported));
+            }
+            if std::mem::replace(&mut link.feed_mut().told_moved_until, *moved) != *moved {
+                link.queue(&Item::MovedUntil(*moved));
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use crate::counts::{Addition, Lineage, Progress, RunId, Slot};
 use crate::key::{KeyId, fnv};
 use crate::limit::Rule;
 use crate::membership::{List, TableId};
-use crate::metering::Ended;
+use crate::metering::{Ended, Move, Numbered};
 use crate::peers::{PeerIndex, Peers};
 use crate::table::{Entry, Table};
 use crate::time::Now;
@@ -205,12 +205,17 @@ impl Replication {
                 period.slots.retain_mut(is_known);
                 shard
                     .entry_for(key, rule, now)
-                    .edit_periods(|periods, running| periods.install(running, rule, &period));
+                    .edit_periods(now, |periods, running| periods.install(running, rule, &period));
             }
             KeyItem::Excess { part, tokens } => {
+                let excess = Ended::new(Arc::clone(rule), part, Amount::tokens(tokens));
+                shard.entry_for(key, rule, now).edit_periods(now, |periods, running| periods.add(running, &excess));
+            }
+            KeyItem::Move { at, from, part } if rule.is_metered() => {
+                let moves = [Move::new(at, from, Numbered { rule, part })];
                 shard
                     .entry_for(key, rule, now)
-                    .add_usage(&Ended::new(Arc::clone(rule), part, Amount::tokens(tokens)), now);
+                    .edit_periods(now, |periods, running| periods.add_moves(running, &moves));
             }
             KeyItem::Name(name) => shard.install_name(key, rule, &name),
             _ => {}
@@ -266,6 +271,11 @@ impl Replication {
                 // only a metered key is sure to have the text from which its id in this table follows
                 let Some(text) = entry.text.as_deref().filter(|_| entry.is_billed()) else { continue };
                 entry.key = table.hash(entry.rule.limit(), entry.rule.origin(), text).count(entry.rule.count_tag());
+            }
+            if entry.has_history() {
+                // later changes have been applied to an outdated table, and the members have made their own moves
+                entry.roll(now);
+                entry.edit_periods(now, |periods, _| periods.forget_moves_after(joining.saved));
             }
             if let Some(runs) = &metered.comparable {
                 entry.retain_slots(|slot| runs.contains(&slot.run));

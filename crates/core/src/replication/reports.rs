@@ -9,6 +9,7 @@ use crate::amount::Amount;
 use crate::counts::{Count, Reporter, RunIndex, Runs, Slot};
 use crate::key::KeyId;
 use crate::limit::Rule;
+use crate::metering::Numbered;
 use crate::peers::{Encoded, Flow, Gap, PeerIndex, Peers};
 use crate::table::{Entry, Shard, Table, Timing, Urgency};
 use crate::time::{Instant, Nanos, Now};
@@ -94,6 +95,10 @@ impl Replication {
                 }
             }
             if let Some(name) = entry.name_to_report(self.own) {
+                // before the name, or each peer would make a move of its own for a newly named plan
+                for one in entry.periods().moves() {
+                    sender.send((key, one.target().rule), &one.item());
+                }
                 sender.send((key, &entry.rule), &KeyItem::Name(Box::new(name)));
             }
             if entry.has_history() {
@@ -102,7 +107,7 @@ impl Replication {
                     let count = Count { slot, increase: Some(slot.counted), missing: Amount::ZERO, reset };
                     sender.send((key, rule), &KeyItem::Count(count));
                 };
-                entry.edit_periods(|periods, _| periods.report(&mut reporter, &mut send));
+                entry.edit_periods_only(|periods, _| periods.report(&mut reporter, &mut send));
             }
             entry.report(&mut reporter, now, |entry, count| sender.send((key, &entry.rule), &KeyItem::Count(count)));
         }
@@ -197,11 +202,14 @@ impl Replication {
         count.slot.run = run;
         self.runs.note(run, count.slot.report);
         let closed = peers.membership().closed_for(member);
-        let holder = shard.holder_of(key, rule, count.slot.part, now);
+        let rule =
+            &if peers[peer].merges_stays() { shard.in_last_stay(key, rule, count.slot.part) } else { Arc::clone(rule) };
+        let stay = Numbered { rule, part: count.slot.part };
+        let holder = shard.holder_of(key, stay, now);
         // each of a key's counts has its own resets, so the mark says nothing of another one
         let (has_moved, key) = (holder != key, holder);
         let index = shard.index_for(key, rule, now);
-        if count.slot.counted.granted > 0 && shard.at_touched(index).ended_for(rule, count.slot.part, now).is_none() {
+        if count.slot.counted.granted > 0 && !shard.at_touched(index).is_other_stay(stay, now) {
             shard.note_latest(index);
         }
         let entry = shard.at_touched(index);

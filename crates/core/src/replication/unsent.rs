@@ -7,9 +7,10 @@
 use std::sync::Arc;
 
 use super::{Replication, reset_stage};
-use crate::counts::{AWAY_MAX, Addition, Count, RunId, RunIndex, Slot};
+use crate::counts::{AWAY_MAX, Addition, Count, Counted, Pending, RunId, RunIndex, Slot};
 use crate::key::{KeyHash, KeyId};
 use crate::limit::Rule;
+use crate::metering::Numbered;
 use crate::peers::Peers;
 use crate::table::{Cursor, Entry, Table, Timing};
 use crate::time::{Nanos, Now};
@@ -63,6 +64,12 @@ impl Replication {
         if let Some(name) = entry.name() {
             table.lock(*key).bring_name(*key, rule, &name, has_news || !self.unsent.is_empty(), now);
         }
+        let (moves, mut shard) = (entry.periods().moves(), table.lock(*key));
+        if !moves.is_empty() && (has_news || shard.entry(*key).is_some()) && shard.take_moves(*key, rule, moves, now) {
+            shard.entry_for(*key, rule, now).rename();
+            shard.note_urgent(*key);
+        }
+        drop(shard);
         if !has_news {
             return;
         }
@@ -70,9 +77,11 @@ impl Replication {
         let is_reset_unreported = has_unreported && reset.carrier.is_none();
         self.add_brought(peers, table, Brought { key, rule, reset, is_reset_unreported, began, bases, counts }, now);
         let mut shard = table.lock(key);
-        let own = shard.entry_for(key, rule, now);
-        own.take_unreported(&entry, now);
-        entry.periods().ended().iter().for_each(|ended| own.take_own_ended(ended, raises_periods, now));
+        for (of, own) in entry.own_counts(raises_periods) {
+            let holder = shard.holder_of(key, Numbered { rule: &of.with_tag_of(rule), part: own.part }, now);
+            shard.entry_for(holder, rule, now).count_again(own, &of, now);
+            shard.note_urgent(holder);
+        }
     }
 
     /// Adds the brought counts to the cluster's table, except those that a reset has cancelled. If the node brings a
@@ -91,14 +100,16 @@ impl Replication {
         let missed = Some(entry.last_reset().mark).filter(|mark| *mark > reset.mark && entry.was_reset(now));
         for (part, tokens) in bases {
             if missed.is_none() || entry.cancelled_until(rule, part, now) == 0 {
-                entry.raise_base(rule, part, tokens, now);
+                entry.count_again(Pending { part, counted: Counted::grant(tokens), is_restored: true }, rule, now);
             }
         }
-        for (rule, count) in counts {
+        for (of, count) in counts {
             self.runs.note(count.slot.run, count.slot.report);
-            if missed.is_none() || entry.cancelled_until(&rule, count.slot.part, now) <= began {
+            let holder = shard.holder_of(key, Numbered { rule: &of.with_tag_of(rule), part: count.slot.part }, now);
+            let entry = shard.entry_for(holder, rule, now);
+            if missed.is_none() || entry.cancelled_until(&of, count.slot.part, now) <= began {
                 let complete = self.runs.complete(count.slot.run);
-                entry.count(&count, &rule, complete, Timing::Open, peers.debtors(), now);
+                entry.count(&count, &of, complete, Timing::Open, peers.debtors(), now);
             }
         }
         shard.note_urgent(key);
@@ -118,7 +129,6 @@ impl Replication {
         for SavedSlots { key, rule, reset, mut counts } in keys {
             let Some(rule) = part.rule(rule, &table.catalog()) else { continue };
             let (key, rule) = table.localize(KeyHash::from_bytes(key), rule, now);
-            let key = table.lock(key).holder_of(key, &rule, counts.first().map_or(0, |count| count.slot.part), now);
             let is_refilled = !rule.algorithm().windowed() && Nanos(now.wall).since(Nanos(part.wall)) >= rule.window();
             counts.retain_mut(|Count { slot, reset, .. }| {
                 *reset = 0;

@@ -37,7 +37,7 @@ pub fn respond(
     let entry = shard.entry_for(key, rule, now);
     // an inline rule may change with each request, and the peer has seen the latest request
     if rule.is_inline_counter() && entry.rule.is_inline_counter() {
-        entry.set_rule(Arc::clone(rule), now);
+        entry.set_rule(Arc::clone(rule), now.wall, now);
     }
     let response = match is_queued {
         true => KeyItem::Nothing { left: entry.levels(now).own.max(-DEBT_MAX) },

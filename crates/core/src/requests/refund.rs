@@ -164,7 +164,7 @@ impl Limiter {
         }
         let mut refund = Refund { unplaced: Amount::ZERO, uncounted: cost, hops: peers.map_or(0, hops) };
         // no entry is made for an unknown key, so that a flood of refunds can't evict other keys
-        if shard.index_of(id).is_some() {
+        if shard.is_known(id, &rule, now) {
             let index = shard.locate(id, limit, key, now)?;
             refunded.refunded = count(&mut shard, index, &mut refund, cost, now);
             let is_open = peers.is_none_or(|peers| peers.membership().division().is_some());
@@ -195,7 +195,7 @@ impl Limiter {
         shard.forget_periods(id);
         // An unknown key gets an entry, because peers may have grants that they have not reported. It gets none without
         // peers or in a full shard, so that a flood of mistaken resets can't evict other keys.
-        if !rule.has_counts() || shard.index_of(id).is_none() && (stage.is_none() || shard.is_full()) {
+        if !rule.has_counts() || !shard.is_known(id, &rule, now) && (stage.is_none() || shard.is_full()) {
             return Ok(Refunded { refunded: 0, capacity, remaining: capacity });
         }
         let index = shard.locate(id, limit, key, now)?;
@@ -216,7 +216,7 @@ fn count(shard: &mut Shard, index: EntryIndex, refund: &mut Refund, most: u64, n
     let timing = shard.timing(index);
     let entry = shard.at(index, now);
     let key = entry.key;
-    let counted = entry.count_refund(most.min(refund.uncounted), timing, now);
+    let counted = entry.count_refund(None, most.min(refund.uncounted), timing, now);
     refund.uncounted -= counted;
     refund.unplaced += Amount::tokens(counted);
     if counted > 0 {

@@ -101,7 +101,6 @@ impl Shard {
     /// `after`.
     pub fn leave_periods(&mut self, jump: Jump, before: Now, after: Now) {
         self.left_periods.distrust(after.at);
-        self.filled_at = self.filled_at.min(after.wall);
         for index in self.indices() {
             let entry = self.at(index, before);
             let (key, rule, level) = (entry.key, Arc::clone(&entry.rule), entry.level().clone());

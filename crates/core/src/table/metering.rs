@@ -61,7 +61,7 @@ impl Shard {
         if let Some(entry) = self.find_untouched(key).filter(|_| is_named) {
             entry.text = Some(name.text.as_str().into());
             entry.set_named_at(name.named_at);
-            entry.edit_periods(|periods, _| periods.set_moves(&name.moves));
+            entry.edit_periods_only(|periods, running| periods.add_moved_periods(running, &name.moves));
         }
     }
 
@@ -76,9 +76,13 @@ impl Shard {
         let entry = &mut self.entries[index];
         let Some(key) = entry.text.as_deref().filter(|_| entry.is_billed()) else { return };
         let record = self.catalog.records.get(Subject { kind: Kind::TopUp, limit: entry.rule.limit(), key }, now);
-        let top_up = record.and_then(|value| TopUp::decode(&value.content));
-        let Some(top_up) = top_up.filter(|top_up| top_up.count_tag == entry.rule.count_tag()) else { return };
-        if entry.top_up(top_up.tokens, top_up.period, now) {
+        let Some((top_up, made)) =
+            record.and_then(|value| Some((TopUp::decode(&value.content)?, value.changed_at(now.wall_millis()))))
+        else {
+            return;
+        };
+        let period = entry.periods().row_at(entry.running(), top_up.period, Nanos::from_millis(made + 1).0);
+        if top_up.count_tag == entry.rule.count_tag() && entry.top_up(top_up.tokens, period, now) {
             self.note_changed(index);
         }
     }
@@ -89,13 +93,15 @@ impl Shard {
         let Ok(rule) = self.catalog.rule(limit, key, now).map(Cow::into_owned) else { return };
         let id = hash.count(rule.count_tag());
         if rule.is_metered() && rule.has_counts() && top_up.tokens > 0 && self.index_of(id).is_none() {
-            self.insert(id, rule, now);
+            let index = self.insert(id, rule, now);
+            self.begin_count(index, now);
         }
     }
 
     /// The entry of a count, with this node's rule. `None` if there is none, or if it belongs to another count now.
     fn current(&mut self, id: KeyId, now: Now) -> Option<&Entry> {
         let index = self.renew_if_stale(self.index_of(id)?, now);
+        self.gather_rows(index, now);
         Some(&self.entries[index]).filter(|entry| entry.key == id)
     }
 

@@ -16,7 +16,7 @@ mod index;
 mod metering;
 mod plans;
 mod queued;
-mod resting;
+mod rows;
 mod rules;
 mod saved;
 mod shards;
@@ -80,8 +80,6 @@ pub struct Shard {
     unsaved: Unsaved,
     /// The metered usage that evictions have dropped, by limit.
     forgotten: Vec<Forgotten>,
-    /// The wall-clock time at which the entries last came from a snapshot or from a peer's copy.
-    filled_at: u64,
     hasher: Arc<Hasher>,
     /// The value of [`crate::counts::Runs::folds`] at the last sweep.
     folds: u32,
@@ -118,7 +116,6 @@ impl Shard {
             peeks: Peeks::default(),
             unsaved: Unsaved::default(),
             forgotten: Vec::new(),
-            filled_at: 0,
             hasher,
             folds: 0,
             must_fold: false,

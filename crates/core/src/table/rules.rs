@@ -10,11 +10,7 @@ use super::{Entry, EntryIndex, Flag, Shard, Urgency};
 use crate::decision::{CheckError, LimitRef};
 use crate::key::{KeyHash, KeyId};
 use crate::limit::{Catalog, Limit, Origin, Rule};
-use crate::time::{Nanos, Now};
-
-/// A change that a node hears of later than this takes effect when it arrives. Such a change comes from another cluster,
-/// whose periods were not these.
-const LATE_MAX: Nanos = Nanos::from_secs(600);
+use crate::time::Now;
 
 impl Shard {
     /// Whether the entry at `index` is known to have the rule of `limit`. If so, the rule has counts, and the key is not
@@ -60,11 +56,11 @@ impl Shard {
         let id = self.name_counts(id, rule, key, now);
         let Some(index) = self.index_of(id) else { return self.preview_resumed(id, rule, now) };
         let entry = self.at(index, now);
-        if entry.rule.without_extra() == rule.without_extra() && !entry.has(Flag::Superseded) {
+        if entry.rule.plain() == rule.plain() && !entry.has(Flag::Superseded) {
             return None;
         }
         let mut copy = entry.clone();
-        copy.set_rule(Arc::clone(rule), now);
+        copy.set_rule(Arc::clone(rule), now.wall, now);
         Some(copy)
     }
 
@@ -107,7 +103,7 @@ impl Shard {
         let rule = self.catalog.rule(limit, key, now)?.into_owned();
         debug_assert!(rule.has_counts());
         let id = self.name_counts(id, &rule, key, now);
-        let index = self.index_of(id).unwrap_or_else(|| self.insert(id, Arc::clone(&rule), now));
+        let index = self.find_or_begin(id, &rule, now);
         let entry = self.at(index, now);
         entry.text.get_or_insert_with(|| key.into());
         let is_new_plan = entry.rule.asked_plan() != rule.asked_plan();
@@ -129,12 +125,21 @@ impl Shard {
         if self.catalog.rule(limit, key, now)?.has_counts() {
             return self.locate(id, limit, key, now);
         }
-        let index = self.index_of(id).unwrap_or_else(|| self.insert(id, Arc::clone(rule), now));
+        let index = self.find_or_begin(id, rule, now);
         let entry = self.at(index, now);
         entry.text.get_or_insert_with(|| key.into());
         entry.set(Flag::Stale, true);
         self.note_changed(index);
         Ok(index)
+    }
+
+    /// The index of the count `id`, which begins under `rule` if it has no entry.
+    fn find_or_begin(&mut self, id: KeyId, rule: &Arc<Rule>, now: Now) -> EntryIndex {
+        self.index_of(id).unwrap_or_else(|| {
+            let index = self.insert(id, Arc::clone(rule), now);
+            self.begin_count(index, now);
+            index
+        })
     }
 
     /// Lists a metered key, so that the next report tells the peers its name.
@@ -176,54 +181,17 @@ impl Shard {
         std::iter::once(0).chain(tags).map(move |tag| hash.count(tag))
     }
 
+    /// The text of the key with that `hash`, if any of its counts has it. `of` is one of the key's rules.
+    fn text_of(&self, hash: KeyHash, of: &Rule) -> Option<&str> {
+        let mut counts = self.counts_of(hash, of.limit()).chain([hash.count(of.count_tag())]);
+        counts.find_map(|count| self.entry(count)?.text.as_deref())
+    }
+
     /// This node's id for the count that a peer has under the rule `of`, and `of` with that count's tag.
     pub fn localize(&self, hash: KeyHash, of: Arc<Rule>, now: Now) -> (KeyId, Arc<Rule>) {
-        let mut counts = self.counts_of(hash, of.limit()).chain([hash.count(of.count_tag())]);
-        let text = counts.find_map(|count| self.entry(count)?.text.as_deref());
-        let own = self.catalog.renewed(&of, text, now).filter(|own| own.has_counts());
+        let own = self.catalog.renewed(&of, self.text_of(hash, &of), now).filter(|own| own.has_counts());
         let tag = own.map_or(of.count_tag(), |own| own.count_tag());
         (hash.count(tag), if tag == of.count_tag() { of } else { Arc::new(of.with_count_tag(tag)) })
-    }
-
-    /// The id of the count that has the tokens which were counted in `part` under the rule `of`. That is `id`, whose rule
-    /// has the tag of `of`, unless the period has ended and a change has taken it to another of the key's counts.
-    pub fn holder_of(&mut self, id: KeyId, of: &Rule, part: u64, now: Now) -> KeyId {
-        self.first_count(id, of, now, |entry| {
-            of.period(part).ends <= now.wall && entry.periods().has_ended(of.period(part))
-        })
-    }
-
-    /// Like [`Self::holder_of`], for tokens that this node has counted already. A change may have taken them to another
-    /// count while their period was running, and may have moved them into another period.
-    pub fn count_with_usage(&mut self, id: KeyId, of: &Rule, part: u64, now: Now) -> KeyId {
-        self.first_count(id, of, now, |entry| entry.periods().has_usage_of(entry.running(), of.period(part)))
-    }
-
-    /// The count, the rule and the number of the period that has the tokens which were counted at the wall-clock time `counted`
-    /// in `part` under the rule `of`, if the key may have used that period again since they moved.
-    pub fn split_off(
-        &mut self,
-        id: KeyId,
-        (of, part): (&Rule, u64),
-        counted: u64,
-        now: Now,
-    ) -> Option<(KeyId, Arc<Rule>, u64)> {
-        let counts = of.is_metered().then(|| self.counts_of(id.key_hash(of.count_tag()), of.limit()));
-        counts?.find_map(|count| {
-            let entry = self.find(count, now)?;
-            let period = entry.periods().split_off(of.period(part), counted, count == id)?;
-            let found = entry.periods().numbered(entry.running(), period)?;
-            Some((count, Arc::clone(found.rule), found.part))
-        })
-    }
-
-    /// The first of a metered key's counts that `is_wanted`, beginning with `id`. If there is none, that is `id`.
-    fn first_count(&mut self, id: KeyId, of: &Rule, now: Now, is_wanted: impl Fn(&Entry) -> bool) -> KeyId {
-        if !self.catalog.has_own_counts() || !of.is_metered() {
-            return id;
-        }
-        let mut counts = [id].into_iter().chain(self.counts_of(id.key_hash(of.count_tag()), of.limit()));
-        counts.find(|count| self.find(*count, now).is_some_and(|entry| is_wanted(entry))).unwrap_or(id)
     }
 
     /// Returns the entry for a message of a peer, and makes it if there is none. `of` is the key's rule at the peer.
@@ -235,10 +203,10 @@ impl Shard {
     /// Like [`Self::entry_for`], but returns the entry's index.
     pub fn index_for(&mut self, key: KeyId, of: &Arc<Rule>, now: Now) -> EntryIndex {
         let index = self.index_of(key).unwrap_or_else(|| {
-            let own = self.rule_for_peer(of, None, now);
-            let index = self.insert(key, Arc::clone(own.as_ref().unwrap_or(of.without_extra())), now);
+            let own = self.rule_for_peer(of, self.text_of(key.key_hash(of.count_tag()), of), now);
+            let index = self.insert(key, Arc::clone(own.as_ref().unwrap_or(of.plain())), now);
             self.entries[index].set(Flag::Stale, own.is_none() && of.origin() == Origin::Configured);
-            self.resume_periods(index, now);
+            self.begin_count(index, now);
             index
         });
         self.note_changed(index);
@@ -246,7 +214,7 @@ impl Shard {
         if of.origin() == Origin::Inline {
             // if no request at this node has used the key, the peer's rule is the newer one
             if entry.text.is_none() && !Arc::ptr_eq(&entry.rule, of) {
-                entry.set_rule(Arc::clone(of), now);
+                entry.set_rule(Arc::clone(of), now.wall, now);
             } else {
                 entry.follow_period(of, now);
             }
@@ -283,7 +251,6 @@ impl Shard {
     /// until the next request or sweep applies this node's rule.
     pub fn entry_under(&mut self, key: KeyId, rule: &Arc<Rule>, now: Now) -> &mut Entry {
         let index = self.index_of(key).unwrap_or_else(|| self.insert(key, Arc::clone(rule), now));
-        self.filled_at = self.filled_at.max(now.wall);
         self.at(index, now);
         self.force_rule(index, rule, now);
         self.note_changed(index);
@@ -370,40 +337,38 @@ impl Shard {
     /// Gives an entry this node's `rule`, which has been the key's since the wall-clock time `since`. If the rule belongs
     /// to another count of the key, the entry is merged into that count. Returns the index of the entry that has the usage.
     pub(super) fn apply(&mut self, mut index: EntryIndex, rule: Arc<Rule>, since: u64, now: Now) -> EntryIndex {
-        // what happened before this node got its table is in that table
-        let is_known = (self.filled_at.max(now.wall.saturating_sub(LATE_MAX.0))..now.wall).contains(&since);
-        let (since, tally) = (if is_known { since } else { now.wall }, self.catalog.tally(&rule));
+        let (since, tally) = (since.min(now.wall), self.catalog.tally(&rule));
         let entry = &mut self.entries[index];
         entry.tally = tally;
         if !entry.takes_rule(&rule) {
             return index;
         }
         entry.set(Flag::Stale, false);
-        let (before, has_changed) = (Arc::clone(&entry.rule), entry.rule.without_extra() != &rule);
-        if !Arc::ptr_eq(before.without_extra(), &rule) {
+        let (before, has_changed) = (Arc::clone(&entry.rule), entry.rule.plain() != &rule);
+        if !Arc::ptr_eq(before.plain(), &rule) {
             self.eviction.note_changed(&before, &rule);
-            entry.set_rule_since(rule, since, now);
+            entry.set_rule(rule, since, now);
         }
         if has_changed {
             self.note_changed(index);
             self.has_changed |= !before.is_metered();
         }
         if before.count_tag() != self.entries[index].rule.count_tag() {
-            if before.is_metered() {
-                let left = before.period(before.part_at(since));
-                self.entries[index].edit_periods(|periods, _| periods.note_split(left, since));
-            }
             index = self.merge_into_count(index, before.count_tag(), since, now);
         }
-        self.resume_periods(index, now);
+        self.gather_rows(index, now);
+        self.leave_ended_row(index, now);
         self.apply_top_up(index, now);
+        if self.entries[index].has(Flag::Renamed) {
+            self.dirty.add(self.entries[index].key, Urgency::Urgent);
+        }
         index
     }
 
     /// Merges the entry at `index`, which had the count tag `before`, into the count of its new rule.
     fn merge_into_count(&mut self, index: EntryIndex, before: u64, since: u64, now: Now) -> EntryIndex {
         let other = self.entries[index].clone();
-        let (id, rule) = (other.key.key_hash(before).count(other.rule.count_tag()), other.rule.without_extra());
+        let (id, rule) = (other.key.key_hash(before).count(other.rule.count_tag()), other.rule.plain());
         // the shares that have moved under the old id are gone
         self.needs_recount |= other.slice.share() != self.usual_share(other.key, rule);
         self.remove_for_good(index);
@@ -411,8 +376,8 @@ impl Shard {
         self.at(index, now);
         let entry = &mut self.entries[index];
         self.eviction.note_changed(&entry.rule, rule);
-        if !entry.rule.has_same_parts(rule) {
-            entry.set_rule_since(Arc::clone(rule), since, now);
+        if !entry.rule.has_same_parts(rule) || entry.rule.is_metered() != rule.is_metered() {
+            entry.set_rule(Arc::clone(rule), since, now);
         }
         self.has_merged |= entry.merge_count(other, before, now);
         self.note_urgent(id);

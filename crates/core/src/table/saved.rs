@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Cursor, Flag, Shard, Table};
+use super::{Cursor, Entry, Flag, Shard, Table};
 use crate::algorithm::usage::{self, Reading, Used};
 use crate::amount::Amount;
 use crate::counts::Runs;
 use crate::key::{KeyHash, KeyId};
 use crate::limit::Rule;
-use crate::metering::Ended;
+use crate::metering::{Ended, Move, Numbered};
 use crate::time::{Nanos, Now};
 use crate::wire::saved::{KEYS_MAX, PERIODS_MAX};
-use crate::wire::usage::{Counters, PeriodCounter, SavedCounter, SavedPeriod, SavedUsage, UsageBuilder, UsagePart};
+use crate::wire::usage::{
+    Counters, PeriodCounter, SavedCounter, SavedMove, SavedPeriod, SavedUsage, UsageBuilder, UsagePart,
+};
 use crate::wire::{LastReset, Name};
 
 impl Table {
@@ -95,11 +97,16 @@ impl Table {
                 let rule = rules.get(usize::from(saved.rule))?.clone()?;
                 Some(Ended::new(rule, saved.part, saved.used + Amount::tokens(excess)).with_counts(slots, []))
             };
-            let running = period((0, &saved.running))?;
-            let ended: Vec<Ended> = (1..).zip(&saved.ended).filter_map(period).collect();
+            let stays = counter.and_then(|counter| counter.stays.split_first());
+            let (running, ended) = stays.unwrap_or((&saved.running, &saved.ended));
+            let (running, ended) = (period((0, running))?, (1..).zip(ended).filter_map(period).collect());
+            let restore_move = |&SavedMove { at, from, rule, part }: &SavedMove| {
+                Some(Move::new(at, from, Numbered { rule: rules.get(usize::from(rule))?.as_ref()?, part }))
+            };
+            let moves = counter.iter().flat_map(|counter| &counter.moves).filter_map(restore_move).collect();
             let key = KeyHash::from_bytes(saved.key).count(running.rule().count_tag());
             let reset = LastReset { mark: saved.reset, carrier: counter.and_then(|counter| counter.carrier) };
-            let restored = Restored { running, ended, reset, name: saved.name.as_ref() };
+            let restored = Restored { running, ended, moves, reset, name: saved.name.as_ref() };
             self.lock(key).restore_usage(key, &restored, Now { wall: part.wall, ..now }, now);
             Some(())
         };
@@ -111,6 +118,7 @@ impl Table {
 struct Restored<'a> {
     running: Ended,
     ended: Vec<Ended>,
+    moves: Vec<Move>,
     reset: LastReset,
     name: Option<&'a Name>,
 }
@@ -138,23 +146,28 @@ impl Shard {
         if is_change && !entry.set(Flag::Unsaved, false) {
             return;
         }
-        let slots = if entry.rule.is_metered() { entry.slots() } else { &[] };
-        let running = builder.period((&entry.rule, entry.part()), entry.missing(now), slots, runs);
-        let newest = entry.periods().ended().iter().rev().take(PERIODS_MAX);
-        let (ended, mut periods): (_, Vec<_>) =
-            newest.map(|ended| builder.period((ended.rule(), ended.part()), ended.used(), ended.slots(), runs)).unzip();
-        periods.insert(0, running.1);
         let (key, LastReset { mark, carrier }) = (key.key_hash(entry.rule.count_tag()).to_bytes(), entry.last_reset());
         let carrier = carrier.and_then(|(run, report)| Some((builder.number_run(run, runs)?, report)));
-        builder.part.keys.push(SavedUsage { key, name: entry.name(), reset: mark, running: running.0, ended });
-        builder.counters.keys.push(SavedCounter { carrier, periods });
+        let ((mut rows, periods), mut name) = (saved_stays(entry, builder, runs), entry.name());
+        let mut counter = SavedCounter { carrier, periods, ..SavedCounter::default() };
+        if let Some(merged) = entry.with_merged_stays(now) {
+            counter.stays = std::mem::replace(&mut rows, saved_stays(&merged, builder, runs).0);
+            name = name.map(|name| Name { moves: entry.periods().moved_periods(entry.running()), ..name });
+        }
+        for one in entry.periods().moves() {
+            let Numbered { rule, part } = one.target();
+            counter.moves.push(SavedMove { at: one.at, from: one.from, rule: builder.number_rule(rule), part });
+        }
+        let ended = rows.drain(1..).take(PERIODS_MAX).collect();
+        builder.part.keys.push(SavedUsage { key, name, reset: mark, running: rows[0], ended });
+        builder.counters.keys.push(counter);
     }
 
     /// Replaces a key's entry with the state that was saved at the time `then`.
     fn restore_usage(
         &mut self,
         key: KeyId,
-        Restored { running, ended, reset, name }: &Restored<'_>,
+        Restored { running, ended, moves, reset, name }: &Restored<'_>,
         then: Now,
         now: Now,
     ) {
@@ -170,9 +183,28 @@ impl Shard {
         let is_tracked = std::mem::take(&mut self.unsaved.is_tracked);
         let entry = self.entry_under(key, rule, now);
         level.into_iter().for_each(|level| entry.restore(level, now));
-        entry.edit_periods(|periods, running| periods.restore(running, ended));
         entry.restore_counter(*reset, running.slots(), now);
-        name.iter().for_each(|name| self.install_name(key, rule, name));
+        entry.edit_periods(now, |periods, running| {
+            periods.add_moves(running, moves);
+            ended.iter().for_each(|ended| periods.add(running, ended));
+        });
+        if entry.periods().carried() != Amount::ZERO {
+            entry.restore(entry.level().clone(), now);
+        }
+        if let Some(name) = name {
+            let moves = if moves.is_empty() { name.moves.clone() } else { Vec::new() };
+            self.install_name(key, rule, &Name { moves, ..Name::clone(name) });
+        }
         self.unsaved.is_tracked = is_tracked;
     }
+}
+
+/// The running stay of an entry, and then its ended ones, the newest first.
+fn saved_stays(entry: &Entry, builder: &mut UsageBuilder, runs: &Runs) -> (Vec<SavedPeriod>, Vec<PeriodCounter>) {
+    let (used, slots) =
+        if entry.rule.is_metered() { (entry.running_stay().used(), entry.slots()) } else { (Amount::ZERO, &[][..]) };
+    let running = builder.period((&entry.rule, entry.part()), used, slots, runs);
+    let ended = entry.periods().ended().iter().rev();
+    let ended = ended.map(|ended| builder.period((ended.rule(), ended.part()), ended.used(), ended.slots(), runs));
+    [running].into_iter().chain(ended).unzip()
 }

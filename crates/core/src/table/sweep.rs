@@ -104,7 +104,7 @@ impl Shard {
         }
         if entry.has_history() {
             let may_expire = self.left_periods.is_trusted(sweep.now.at);
-            entry.edit_periods(|periods, running| {
+            entry.edit_periods(sweep.now, |periods, running| {
                 periods.prune(running, sweep.runs, sweep.closed_until, may_expire, sweep.now);
             });
         }
@@ -159,8 +159,9 @@ impl Shard {
 /// How long the sweep can wait before a resting period ends, or before it tries again to drop the slots of an ended one. The
 /// longer a period has been over, the less often it is tried.
 fn rest_of_periods(entry: &Entry, now: Now) -> Nanos {
-    let waiting = entry.periods().ended().iter().filter(|ended| ended.is_open() || ended.period().ends > now.wall);
-    waiting.map(|ended| Nanos(now.wall.abs_diff(ended.period().ends))).min().unwrap_or(Nanos::MAX)
+    let open = entry.periods().ended().iter().filter(|ended| ended.is_open()).map(|ended| ended.period().ends);
+    let waiting = open.chain(entry.periods().ends().filter(|ends| *ends > now.wall));
+    waiting.map(|ends| Nanos(now.wall.abs_diff(ends))).min().unwrap_or(Nanos::MAX)
 }
 
 #[cfg(test)]

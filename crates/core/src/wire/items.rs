@@ -6,7 +6,7 @@ use super::{Copied, CopiedPeriod, Forgotten, Name, Revision};
 use crate::amount::Amount;
 use crate::counts::{Count, Lineage, Progress, RunId, RunIndex};
 use crate::lease::{Record, Want};
-use crate::limit::{WireRule, WireSource};
+use crate::limit::{Period, WireRule, WireSource};
 use crate::membership::{Hearing, Listing, Status};
 use crate::slice::share::Share;
 
@@ -57,6 +57,11 @@ pub enum Item {
     CountedUntil(u64),
     /// Metered usage that the sender's table has dropped, as a part of a copy of the table.
     Forgotten(Forgotten),
+    /// The stay that the next [`Item::Rule`] names, unless that is 0.
+    Stay(u64),
+    /// The sender has had the `CountedUntil` of all members up to this time, and so their moves. It has sent all its counts
+    /// that those moves take into a period which has ended by then.
+    MovedUntil(u64),
 }
 
 /// What a copy of the table contains besides its keys.
@@ -115,6 +120,15 @@ pub enum KeyItem {
         part: u64,
         /// See [`Amount::excess`].
         tokens: u64,
+    },
+    /// The tokens in one row of a metered key go to the row of a period under the item's rule.
+    Move {
+        /// Orders the moves of a key.
+        at: u64,
+        /// The period of the row that the tokens leave.
+        from: Period,
+        /// The number of the other period.
+        part: u64,
     },
 }
 

@@ -7,7 +7,7 @@ use crate::amount::Amount;
 use crate::counts::{RunIndex, Slot};
 use crate::limit::Period;
 
-/// The most moves that an entry remembers.
+/// The most moved periods in a [`Name`].
 pub const MOVES_MAX: usize = 16;
 
 /// A key's counts, for a node that joins.
@@ -50,13 +50,13 @@ pub struct Name {
     pub text: String,
     /// The wall-clock time at which a request last named another plan. 0 if none has. The later plan wins.
     pub named_at: u64,
-    /// The key's moved periods. Only a node that joins takes them over.
-    pub moves: Vec<Move>,
+    /// The key's moved periods, for version 0.3.0 and from it. Only a node that joins takes them over.
+    pub moves: Vec<MovedPeriod>,
 }
 
-/// The usage of one period has become usage of another.
+/// The usage of one period has become usage of another. Later versions than 0.3.0 send [`super::KeyItem::Move`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Move {
+pub struct MovedPeriod {
     /// The period under the old rule.
     pub from: Period,
     /// The period under the new rule.

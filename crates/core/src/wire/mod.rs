@@ -17,7 +17,7 @@ use bincode::error::DecodeError as Bincode;
 use bincode::{Decode, Encode};
 
 pub use self::items::{CopyHead, Item, KeyItem, Piece, Refund};
-pub use self::keys::{Copied, CopiedPeriod, Forgotten, LastReset, MOVES_MAX, Move, Name};
+pub use self::keys::{Copied, CopiedPeriod, Forgotten, LastReset, MOVES_MAX, MovedPeriod, Name};
 use crate::algorithm::DEBT_MAX;
 pub use crate::algorithm::usage::{Reading, Used};
 use crate::amount::Amount;
@@ -223,7 +223,8 @@ fn validate(item: &Item) -> Result<(), DecodeError> {
         Item::Hearing(hearing) => at_most("members", hearing.unheard.len(), MEMBERS_MAX),
         Item::Source(source) => validate_source(source),
         Item::Forgotten(forgotten) => within("a limit's name", forgotten.limit.len() <= NAME_BYTES_MAX),
-        Item::Hello(_) | Item::AskCopy(_) | Item::EndCopy | Item::ClockCorrection(_) | Item::CountedUntil(_) => Ok(()),
+        Item::Hello(_) | Item::AskCopy(_) | Item::EndCopy | Item::ClockCorrection(_) => Ok(()),
+        Item::CountedUntil(_) | Item::MovedUntil(_) | Item::Stay(_) => Ok(()),
     }
 }
 
@@ -281,6 +282,7 @@ fn validate_for_key(about: &KeyItem) -> Result<(), DecodeError> {
             within("a count", period.part <= COUNT_MAX && period.slots.iter().all(is_slot))
         }
         KeyItem::Excess { part, tokens } => within("a count", *part.max(tokens) <= COUNT_MAX),
+        KeyItem::Move { part, .. } => within("a period", *part <= COUNT_MAX),
         KeyItem::Lease(record, kept) => validate_lease(record, *kept),
         KeyItem::Want(want) => within("a request for tokens", is_want(want)),
         KeyItem::WantAbove(want, reserved) => {

@@ -13,13 +13,16 @@ use super::{
 };
 use crate::amount::Amount;
 use crate::counts::{Progress, RunId, RunIndex, Runs, Slot};
-use crate::limit::{Rule, WireRule, WireSource, describe, describe_source};
+use crate::limit::{Period, Rule, WireRule, WireSource, describe, describe_source};
+use crate::metering::MOVES_KEPT;
 use crate::records::{decode, encode};
 
 /// In [`UsagePart::gone`], this id is followed by the encoded [`Counters`].
 const COUNTERS_FOLLOW: [u8; 16] = [u8::MAX; 16];
 /// A part with this many slots gets no further key, so that it can be decoded within the limit on memory.
 const SLOTS_ENOUGH: usize = 16_384;
+/// The same for rules, so that their indices fit into 16 bits.
+const RULES_ENOUGH: usize = 16_384;
 
 /// Some metered keys and leases.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -72,10 +75,12 @@ pub struct SavedPeriod {
 pub struct Counters {
     /// The runs that the keys name by their indices.
     pub runs: Vec<RunId>,
-    /// One item for each of the part's keys. None if these have neither slots nor an excess.
+    /// One item for each of the part's keys. None if these have neither slots, nor an excess, nor moves.
     pub keys: Vec<SavedCounter>,
     /// What this part and all earlier ones include.
     pub digest: Option<SavedDigest>,
+    /// The index and the stay of each rule whose stay is not 0.
+    pub stays: Vec<(u16, u64)>,
 }
 
 /// The rest of a [`SavedUsage`].
@@ -83,8 +88,25 @@ pub struct Counters {
 pub struct SavedCounter {
     /// See [`super::LastReset::carrier`].
     pub carrier: Option<(RunIndex, u64)>,
-    /// The running period, and then the ended ones.
+    /// The running period, and then the ended ones. These are the items of `stays`, if there are any.
     pub periods: Vec<PeriodCounter>,
+    /// If tokens of the key have moved, its running stay and then the ended ones. The [`SavedUsage`] has them merged into rows.
+    pub stays: Vec<SavedPeriod>,
+    /// The key's moves, the oldest first.
+    pub moves: Vec<SavedMove>,
+}
+
+/// The tokens in one row of a key go to the row of another period. See [`super::KeyItem::Move`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct SavedMove {
+    /// Orders the moves of a key.
+    pub at: u64,
+    /// The period of the row that the tokens leave.
+    pub from: Period,
+    /// The index of the other period's rule.
+    pub rule: u16,
+    /// The number of the other period.
+    pub part: u64,
 }
 
 /// The rest of a [`SavedPeriod`].
@@ -126,7 +148,9 @@ impl UsageBuilder {
 
     /// Whether the part has no room for another key.
     pub const fn is_full(&self) -> bool {
-        self.part.keys.len() + self.part.gone.len() >= KEYS_MAX || self.slots >= SLOTS_ENOUGH
+        self.part.keys.len() + self.part.gone.len() >= KEYS_MAX
+            || self.slots >= SLOTS_ENOUGH
+            || self.part.rules.len() >= RULES_ENOUGH
     }
 
     /// The index of a run in the part. `None` if the run is folded.
@@ -169,9 +193,13 @@ impl UsageBuilder {
     /// Encodes the part. `None` if it is empty.
     pub fn finish(mut self) -> Option<Vec<u8>> {
         let mut periods = self.counters.keys.iter().flat_map(|key| &key.periods);
-        if self.counters.runs.is_empty() && periods.all(|period| period.excess == 0) {
+        let has_moves = self.counters.keys.iter().any(|key| !key.moves.is_empty());
+        if self.counters.runs.is_empty() && !has_moves && periods.all(|period| period.excess == 0) {
             self.counters.keys.clear();
         }
+        let stays = self.numbers.values().map(|(index, rule)| (*index, rule.stay()));
+        self.counters.stays = stays.filter(|(_, stay)| *stay > 0).collect();
+        self.counters.stays.sort_unstable();
         if self.counters != Counters::default() {
             let mut bytes = encode(&self.counters);
             bytes.resize(bytes.len().next_multiple_of(COUNTERS_FOLLOW.len()), 0);
@@ -206,10 +234,15 @@ pub fn decode_usage(bytes: &[u8]) -> Result<(UsagePart, Counters), DecodeError> 
     Ok((part, counters))
 }
 
-fn validate_counters(Counters { runs, keys, digest }: &Counters) -> Result<(), DecodeError> {
+fn validate_counters(Counters { runs, keys, digest, .. }: &Counters) -> Result<(), DecodeError> {
     at_most("runs", runs.len(), RUNS_MAX)?;
     within("a run", runs.iter().all(|run| run.number <= COUNT_MAX))?;
     let is_valid = |period: &PeriodCounter| period.excess <= COUNT_MAX && period.slots.iter().all(is_slot);
     within("a count", keys.iter().flat_map(|key| &key.periods).all(is_valid))?;
+    for SavedCounter { stays, moves, .. } in keys {
+        at_most("moves", moves.len(), MOVES_KEPT)?;
+        let mut parts = stays.iter().map(|stay| stay.part).chain(moves.iter().map(|one| one.part));
+        within("a period", parts.all(|part| part <= COUNT_MAX))?;
+    }
     digest.iter().try_for_each(|digest| validate_digest(&digest.progress))
 }

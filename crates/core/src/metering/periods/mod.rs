@@ -1,31 +1,39 @@
-//! All periods of a key's count but the running one, whose usage is in the key's level.
+//! All that a key's count has used, but for its running stay in the running period. That is in the key's level.
 //!
-//! This file adds ended periods, and changes their usage. `moves.rs` finds the period of a count after a change of the
-//! calendar. `retention.rs` says which periods are listed, and drops the others.
+//! | file | job |
+//! | --- | --- |
+//! | this one | adds ended stays, and changes their usage |
+//! | `moves.rs` | finds the row of a stay after a change of the calendar |
+//! | `carried.rs` | says which ended stays count against the running quota |
+//! | `retention.rs` | says which rows are listed, and drops the others |
 
+mod carried;
 mod moves;
 mod retention;
 
 use std::sync::Arc;
 
+pub use self::moves::{MOVES_KEPT, Move};
 use super::Ended;
 use crate::amount::Amount;
 use crate::counts::{Counted, Pending, Reporter, Slot};
 use crate::limit::{Period, Rule};
 use crate::time::Now;
-use crate::wire::{CopiedPeriod, MOVES_MAX, Move};
+use crate::wire::CopiedPeriod;
 
-/// The ended periods of a key's count, and the periods whose usage has moved into others. A period that the key has left
-/// for a shorter one *rests* among the ended periods until its time is over.
+/// The ended stays of a key's count, and the moves that say in which rows they are listed. A key usually has one stay in
+/// each period, which ends with the period. A change of the calendar ends a stay sooner.
 #[derive(Clone, Debug, Default)]
 pub struct Periods {
-    /// In the order of their ends.
+    /// In the order of the ends of their periods, and then of their stays.
     ended: Box<[Ended]>,
     /// The oldest first.
     moves: Box<[Move]>,
+    /// See [`Self::carried`].
+    carried: Amount,
 }
 
-/// A period, named by a rule and its number under that rule.
+/// A period, named by a rule and its number under that rule. The rule also names a [stay](Rule::stay) in the period.
 #[derive(Clone, Copy, Debug)]
 pub struct Numbered<'a> {
     pub rule: &'a Arc<Rule>,
@@ -36,6 +44,15 @@ impl Numbered<'_> {
     /// Only valid if the rule [has periods](Rule::has_periods).
     pub fn period(self) -> Period {
         self.rule.period(self.part)
+    }
+
+    pub fn is_same_stay(self, other: Numbered<'_>) -> bool {
+        self.rule.stay() == other.rule.stay() && self.period() == other.period()
+    }
+
+    /// Whether this period includes the present, and is not longer than the `running` one.
+    fn may_count_in(self, running: Numbered<'_>, now: Now) -> bool {
+        self.period().includes(now.wall) && !self.rule.outlasts(running.rule)
     }
 }
 
@@ -48,30 +65,40 @@ impl Ended {
 /// In all methods, `running` is the count's rule with the number of its running period.
 impl Periods {
     pub fn is_empty(&self) -> bool {
-        self.ended.is_empty() && self.moves.is_empty()
+        self.ended.is_empty() && self.moves.is_empty() && self.carried == Amount::ZERO
     }
 
-    /// The ended periods, the oldest first. Some may be too old to be listed, see [`Self::rows`].
+    /// The ended stays, the oldest first. Some may be too old to be listed, see [`Self::rows`].
     pub fn ended(&self) -> &[Ended] {
         &self.ended
     }
 
-    /// Whether `period` is one of the ended periods.
-    pub fn has_ended(&self, period: Period) -> bool {
-        self.find(period).is_some()
+    /// The ended stay with that period and that number.
+    pub fn find(&self, stay: Numbered<'_>) -> Option<&Ended> {
+        self.position(stay).map(|position| &self.ended[position])
     }
 
-    /// The ended period that has a slot of the same run and serial number.
+    /// Whether `stay` is one of the ended stays.
+    pub fn has_ended(&self, stay: Numbered<'_>) -> bool {
+        self.position(stay).is_some()
+    }
+
+    /// The ended stay that has a slot of the same run and serial number.
     pub fn with_slot(&self, slot: &Slot) -> Option<&Ended> {
         self.ended.iter().find(|ended| ended.slots().iter().any(|known| known.is_same(slot)))
     }
 
-    /// Panics if the periods are out of order, or if one is there twice.
+    /// The ends of the periods that the count has stays in, or has moved tokens into.
+    pub fn ends(&self) -> impl Iterator<Item = u64> {
+        let periods = self.ended.iter().map(Ended::numbered).chain(self.moves.iter().map(Move::target));
+        periods.map(|period| period.period().ends)
+    }
+
+    /// Panics if the stays are out of order, or if one is there twice.
     pub fn assert_valid(&self) {
-        let periods: Vec<Period> = self.ended.iter().map(Ended::period).collect();
-        assert!(periods.is_sorted_by_key(|period| period.ends), "ended periods are out of order: {periods:?}");
-        assert!((1..periods.len()).all(|n| !periods[..n].contains(&periods[n])), "a period ended twice: {periods:?}");
-        assert!(self.moves.len() <= MOVES_MAX, "peers refuse {} moves", self.moves.len());
+        let stays: Vec<_> = self.ended.iter().map(order).collect();
+        assert!(stays.is_sorted_by(|a, b| a < b), "ended stays are out of order, or one is there twice: {stays:?}");
+        assert!(self.moves.len() <= MOVES_KEPT, "a disk can't keep {} moves", self.moves.len());
         for ended in &self.ended {
             let slots = ended.slots().iter().map(|slot| slot.part);
             let mut parts = slots.chain(ended.pending().iter().map(|own| own.part));
@@ -79,32 +106,42 @@ impl Periods {
         }
     }
 
-    fn find(&self, period: Period) -> Option<&Ended> {
-        self.ended.iter().find(|ended| ended.period() == period)
+    fn position(&self, stay: Numbered<'_>) -> Option<usize> {
+        self.ended.iter().rposition(|ended| ended.numbered().is_same_stay(stay))
     }
 
-    fn find_mut(&mut self, period: Period) -> Option<&mut Ended> {
-        self.ended.iter_mut().find(|ended| ended.period() == period)
-    }
-
-    fn edit_ended(&mut self, edit: impl FnOnce(&mut Vec<Ended>)) {
-        let mut all = std::mem::take(&mut self.ended).into_vec();
-        edit(&mut all);
-        all.sort_by_key(|ended| ended.period().ends);
-        self.ended = all.into();
-    }
-
-    /// The ended period `wanted`, which is added if the count lacks it. `None` if the key is not metered.
-    fn find_or_add(&mut self, running: Numbered<'_>, wanted: Numbered<'_>) -> Option<&mut Ended> {
-        let (Numbered { rule, part }, tag) = (wanted, running.rule.count_tag());
-        if !self.has_ended(wanted.period()) && (rule.is_metered() || running.rule.is_metered()) {
-            let rule = if rule.count_tag() == tag { Arc::clone(rule) } else { Arc::new(rule.with_count_tag(tag)) };
-            self.edit_ended(|all| all.push(Ended::new(rule, part, Amount::ZERO)));
+    /// Takes out the stays for which `is_wanted` returns true. It gets the period of each stay's row.
+    pub fn take(&mut self, is_wanted: impl Fn(Period, &Ended) -> bool) -> Vec<Ended> {
+        let is_wanted = |ended: &Ended| is_wanted(self.row_of(ended.numbered()).period(), ended);
+        if !self.ended.iter().any(is_wanted) {
+            return Vec::new();
         }
-        self.find_mut(wanted.period())
+        let (taken, kept): (_, Vec<_>) = self.ended.iter().cloned().partition(is_wanted);
+        self.ended = kept.into();
+        taken
     }
 
-    /// Adds the usage and the counts of a period.
+    /// Passes each stay in the row of `period` to `edit`.
+    fn edit_row(&mut self, period: Period, mut edit: impl FnMut(&mut Ended)) {
+        for position in 0..self.ended.len() {
+            if self.row_of(self.ended[position].numbered()).period() == period {
+                edit(&mut self.ended[position]);
+            }
+        }
+    }
+
+    /// The ended stay `wanted`, which is added if the count lacks it. `None` if the key is not metered.
+    fn find_or_add(&mut self, running: Numbered<'_>, wanted: Numbered<'_>) -> Option<&mut Ended> {
+        if !self.has_ended(wanted) && (wanted.rule.is_metered() || running.rule.is_metered()) {
+            let mut all = std::mem::take(&mut self.ended).into_vec();
+            all.push(Ended::new(wanted.rule.with_tag_of(running.rule), wanted.part, Amount::ZERO));
+            all.sort_by_cached_key(order);
+            self.ended = all.into();
+        }
+        self.position(wanted).map(|position| &mut self.ended[position])
+    }
+
+    /// Adds the usage and the counts of a stay.
     pub fn add(&mut self, running: Numbered<'_>, other: &Ended) {
         if (other.is_used() || other.is_open())
             && let Some(own) = self.find_or_add(running, other.numbered())
@@ -113,101 +150,121 @@ impl Periods {
         }
     }
 
-    /// Applies another run's count to the ended period `of`. `increase` is what the count adds if its slot is unknown.
-    pub fn count(&mut self, running: Numbered<'_>, of: Numbered<'_>, slot: Slot, increase: Option<Counted>) {
-        if let Some(ended) = self.find_or_add(running, of) {
-            ended.count(slot, increase);
+    /// Adds the stays and the moves of another count of the key.
+    pub fn merge(&mut self, running: Numbered<'_>, other: &Self) {
+        self.add_moves(running, &other.moves);
+        for ended in &other.ended {
+            self.add(running, ended);
         }
     }
 
-    /// Applies a count of this node to the ended period with the number `own.part` under `rule`. A node that `has_peers`
+    /// The usage in the row of `period` that is in no slot, without the running stay. See [`Ended::base`].
+    pub fn base(&self, period: Period) -> Amount {
+        self.ended.iter().filter(|ended| self.row_of(ended.numbered()).period() == period).map(Ended::base).sum()
+    }
+
+    /// Applies another run's count to the ended stay `of`. `increase` is what the count adds if its slot is unknown.
+    pub fn count(&mut self, running: Numbered<'_>, of: Numbered<'_>, slot: Slot, increase: Option<Counted>) {
+        let base = if slot.is_restored { self.base(self.row_of(of).period()) } else { Amount::ZERO };
+        if let Some(ended) = self.find_or_add(running, of) {
+            ended.count(slot, increase, base);
+        }
+    }
+
+    /// Applies a count of this node to the ended stay with the number `own.part` under `rule`. A node that `has_peers`
     /// keeps the count for its next report.
     pub fn count_own(&mut self, running: Numbered<'_>, rule: &Arc<Rule>, own: Pending, has_peers: bool) {
-        if let Some(ended) = self.find_or_add(running, Numbered { rule, part: own.part }) {
-            ended.count_own(own, has_peers);
+        let of = Numbered { rule, part: own.part };
+        let base = if own.is_restored { self.base(self.row_of(of).period()) } else { Amount::ZERO };
+        if let Some(ended) = self.find_or_add(running, of) {
+            ended.count_own(own, base, has_peers);
         }
     }
 
-    /// Refunds up to `most` tokens to an ended period, if the count still has it. `has_peers` is as for
-    /// [`Self::count_own`].
-    pub fn refund(&mut self, period: Period, most: u64, has_peers: bool) {
-        let Some(ended) = self.find_mut(period) else { return };
-        let counted = Counted { granted: 0, refunded: ended.used().ceil().min(most) };
-        if counted.refunded > 0 {
-            ended.count_own(Pending { part: ended.part(), counted, is_restored: false }, has_peers);
-        }
-    }
-
-    /// Gives an ended period a top-up of `tokens`, in place of an earlier one. Returns whether that changes anything.
+    /// Gives the stays in the row of `period` a top-up of `tokens`, in place of an earlier one. Returns whether that changes
+    /// anything.
     pub fn top_up(&mut self, period: Period, tokens: u64) -> bool {
-        let Some(ended) = self.find_mut(period) else { return false };
-        let rule = ended.rule().with_extra(tokens);
-        let is_new = rule.extra() != ended.rule().extra();
-        if is_new {
-            ended.set_rule(rule);
-        }
+        let mut is_new = false;
+        self.edit_row(period, |ended| {
+            let rule = ended.rule().with_extra(tokens);
+            if rule.extra() != ended.rule().extra() {
+                is_new = true;
+                ended.set_rule(rule);
+            }
+        });
         is_new
     }
 
-    /// Forgets the usage of the ended period in which a reset was made at the wall-clock time `made`.
-    pub fn reset(&mut self, made: u64, now: Now) {
-        if let Some(position) = self.ended.iter().position(|ended| self.is_hit_by_reset(ended.period(), made, now)) {
-            self.ended[position].clear();
+    /// The top-up that the stays in the row of `period` have.
+    pub fn extra(&self, period: Period) -> u64 {
+        let in_row = self.ended.iter().filter(|ended| self.row_of(ended.numbered()).period() == period);
+        in_row.map(|ended| ended.rule().extra()).max().unwrap_or(0)
+    }
+
+    /// Gives a `rule` that has been the key's since the wall-clock time `since` to the rows of its calendar that have ended
+    /// since then. Returns whether any has changed.
+    pub fn apply_late_rule(&mut self, running: Numbered<'_>, rule: &Arc<Rule>, since: u64, now: Now) -> bool {
+        let rows = self.merged(running, None);
+        let has_ended_since = |row: &&Ended| since < row.period().ends && row.period().ends <= now.wall;
+        let late = rows.iter().filter(has_ended_since).filter(|row| row.rule().has_same_parts(rule));
+        late.filter(|row| self.set_terms(running, Numbered { rule, part: row.part() }, Some(row.rule()), since)).count()
+            > 0
+    }
+
+    /// Forgets the usage of the row in which a reset was made at the wall-clock time `made`, unless that is the running one.
+    pub fn reset(&mut self, running: Numbered<'_>, made: u64, now: Now) {
+        let mut rows = self.ended.iter().map(|ended| self.row_of(ended.numbered()).period());
+        if let Some(row) = rows.find(|row| self.is_hit_by_reset(running, *row, made, now)) {
+            self.edit_row(row, Ended::clear);
         }
     }
 
-    /// Whether a reset at the wall-clock time `made` concerns `period`. A resting period includes that time too, but the
-    /// reset was for the period that ran.
-    pub fn is_hit_by_reset(&self, period: Period, made: u64, now: Now) -> bool {
-        self.has_counted_at(period, made) && !self.resting(now).any(|resting| resting.period() == period)
+    /// Forgets the usage that the level carries, because the level has been reset.
+    pub fn reset_carried(&mut self, running: Numbered<'_>, now: Now) {
+        for position in 0..self.ended.len() {
+            if self.is_carried(running, self.ended[position].numbered(), now) {
+                self.ended[position].clear();
+            }
+        }
+        self.carried = Amount::ZERO;
     }
 
-    /// Takes over an ended period that was copied from a member under `rule`.
+    /// Whether a reset at the wall-clock time `made` concerns the row of `period`. A resting row includes that time too, but
+    /// the reset was for the period that ran.
+    pub fn is_hit_by_reset(&self, running: Numbered<'_>, period: Period, made: u64, now: Now) -> bool {
+        (self.began(period)..period.ends).contains(&made) && self.resting(running, now).all(|row| row != period)
+    }
+
+    /// Takes over an ended stay that was copied from a member under `rule`.
     pub fn install(&mut self, running: Numbered<'_>, rule: &Arc<Rule>, copied: &CopiedPeriod) {
         if let Some(ended) = self.find_or_add(running, Numbered { rule, part: copied.part }) {
             ended.install(copied);
         }
     }
 
-    /// Replaces the ended periods with those from a node's disk.
-    pub fn restore(&mut self, running: Numbered<'_>, all: &[Ended]) {
-        self.ended = Box::default();
-        for ended in all {
-            self.add(running, ended);
-        }
-    }
-
-    /// Drops an ended period that is running again, because only a wrong clock has ended it.
-    pub fn forget(&mut self, period: Period) {
-        self.edit_ended(|all| all.retain(|ended| ended.period() != period));
-    }
-
-    /// The periods that only rest, because their time is not over.
-    pub fn resting(&self, now: Now) -> impl Iterator<Item = &Ended> {
-        self.ended.iter().filter(move |ended| ended.period().includes(now.wall))
-    }
-
-    /// Takes `period` out of the ended periods if it only rests.
-    pub fn take_resting(&mut self, period: Period, now: Now) -> Option<Ended> {
-        let resting = self.resting(now).find(|ended| ended.period() == period)?.clone();
-        self.forget(period);
-        Some(resting)
-    }
-
-    /// Moves this node's new counts into slots, and passes each slot to `send` with its period's rule.
+    /// Moves this node's new counts into slots, and passes each slot to `send` with its stay's rule.
     pub fn report(&mut self, reporter: &mut Reporter<'_>, mut send: impl FnMut(&Arc<Rule>, Slot)) {
         for ended in &mut self.ended {
             ended.report(reporter, &mut send);
         }
     }
 
-    /// Drops the slots for which `keep` returns false. It gets the end of each slot's period. The counts of these slots stay
-    /// in the usage.
+    /// Drops the slots for which `keep` returns false. It gets the time until which each slot can grow: a node of version
+    /// 0.3.0 goes on with a slot that has moved. The counts of these slots stay in the usage.
     pub fn retain_slots(&mut self, keep: impl Fn(u64, &Slot) -> bool) {
-        for ended in &mut self.ended {
-            ended.retain_slots(&keep);
+        for position in 0..self.ended.len() {
+            let ended = &self.ended[position];
+            if ended.is_open() {
+                let ends = ended.period().ends.max(self.row_of(ended.numbered()).period().ends);
+                self.ended[position].retain_slots(|slot| keep(ends, slot));
+            }
         }
     }
+}
+
+fn order(ended: &Ended) -> (u64, u64, u64) {
+    let Period { starts, ends } = ended.period();
+    (ends, starts, ended.rule().stay())
 }
 
 #[cfg(test)]

@@ -1,15 +1,62 @@
-//! Finds the period of a count after an administrator has changed the key's calendar.
+//! Finds the row of tokens after an administrator has changed the key's calendar.
 //!
-//! The usage so far counts in the period that is current at the time of the change. Nodes hear of a change at different
-//! times, so each [`Move`] is remembered. A count or a lease that names the old period then follows the usage.
+//! Tokens remain in the period in which their node has counted them. A [`Move`] says that they are listed in the row of
+//! another period. Nodes tell each other their moves, and a row follows from the counts and the moves alone. So all nodes list
+//! the same rows, in whichever order they have heard of counts and changes.
+//!
+//! A key can return to a period whose tokens have moved. It then begins another *stay* in that period, see [`Rule::stay`].
+//! Only later moves concern that stay.
+//!
+//! A row has the plan of the last move into it. So a change of only the plan or the rate is a move from a period into itself.
 
 use std::sync::Arc;
 
 use super::{Numbered, Periods};
+use crate::amount::Amount;
 use crate::limit::{Period, Rule};
 use crate::metering::Ended;
 use crate::time::Now;
-use crate::wire::{MOVES_MAX, Move};
+use crate::wire::{KeyItem, MOVES_MAX, MovedPeriod};
+
+/// With more moves than this, a count merges the stays of each row, and forgets the older half of its moves.
+pub const MOVES_KEPT: usize = 128;
+
+/// The tokens in the row of one period go to the row of another.
+#[derive(Clone, Debug)]
+pub struct Move {
+    /// Orders the moves of a key. This is the wall-clock time of the change, unless an earlier move has a later one.
+    pub at: u64,
+    pub from: Period,
+    into: Period,
+    /// The rule under which `into` has the number `part`.
+    rule: Arc<Rule>,
+    part: u64,
+}
+
+impl Move {
+    pub fn new(at: u64, from: Period, into: Numbered<'_>) -> Self {
+        Self { at, from, into: into.period(), rule: Arc::clone(into.rule.plain()), part: into.part }
+    }
+
+    pub const fn target(&self) -> Numbered<'_> {
+        Numbered { rule: &self.rule, part: self.part }
+    }
+
+    /// The move as an item about a key that has the rule of [`Self::target`].
+    pub const fn item(&self) -> KeyItem {
+        KeyItem::Move { at: self.at, from: self.from, part: self.part }
+    }
+
+    /// Whether the move changes only the plan of a row.
+    pub fn is_in_place(&self) -> bool {
+        self.from == self.into
+    }
+
+    /// Of two moves out of one period at the same time, the first in this order takes the tokens.
+    fn order(&self) -> impl Ord {
+        (self.at, self.from, self.into, self.rule.row_terms())
+    }
+}
 
 impl Periods {
     /// The moves, the oldest first.
@@ -17,138 +64,164 @@ impl Periods {
         &self.moves
     }
 
-    /// Replaces the moves. Only the newest [`MOVES_MAX`] are kept.
-    pub fn set_moves(&mut self, moves: &[Move]) {
-        self.moves = moves[moves.len().saturating_sub(MOVES_MAX)..].into();
-    }
-
-    /// Notes that the usage of the period `from` now counts in the period `into`.
-    pub fn note_move(&mut self, from: Period, into: Period) {
-        let redirected = |known: &Move| Move { into: if known.into == from { into } else { known.into }, ..*known };
-        // a period to which the key returns has its own usage again
-        let others = self.moves.iter().filter(|known| known.from != from && known.from != into).map(redirected);
-        let moves: Vec<Move> = others.chain([Move { from, into }]).filter(|one| one.from != one.into).collect();
-        self.set_moves(&moves);
-    }
-
-    /// Notes that only the tokens from before the wall-clock time `left` have moved out of `period`, because the key may use
-    /// that period again. That happens in the count which the tokens have left, or when the old calendar returns.
-    pub fn note_split(&mut self, period: Period, left: u64) {
-        let (from, into) = (Period { ends: left, ..period }, self.moved(period));
-        if into != period && period.starts < left && left < period.ends {
-            self.note_move(from, into);
-        }
-    }
-
-    /// The period that has the tokens which were counted in `period` at the wall-clock time `counted`, if they were
-    /// [split off](Self::note_split). `were_counted_here` says whether they were counted in this count of the key.
-    pub fn split_off(&self, period: Period, counted: u64, were_counted_here: bool) -> Option<Period> {
-        let has_moved = |into| were_counted_here || self.moves.contains(&Move { from: period, into });
-        let is_first_part = |from: Period| from.starts == period.starts && from.ends < period.ends;
-        let split =
-            self.moves.iter().find(|one| is_first_part(one.from) && counted < one.from.ends && has_moved(one.into));
-        split.map(|one| one.into)
-    }
-
-    /// The rule and the number of `period`, if that is the running period or an ended one.
-    pub fn numbered<'a>(&'a self, running: Numbered<'a>, period: Period) -> Option<Numbered<'a>> {
-        let is_running = running.rule.has_periods() && running.period() == period;
-        if is_running { Some(running) } else { self.find(period).map(Ended::numbered) }
-    }
-
-    /// Forgets the moves between periods that are over, unless the usage is still in an ended period.
-    pub(super) fn prune_moves(&mut self, now: Now) {
-        let is_needed = |one: &&Move| one.from.ends.max(one.into.ends) > now.wall || self.has_ended(one.into);
-        self.moves = self.moves.iter().filter(is_needed).copied().collect();
-    }
-
-    /// The period that now has the usage of `period`. If another count of the key has used `period` after the move, and has
-    /// been merged into this one since, that is `period` itself.
-    pub fn moved(&self, period: Period) -> Period {
-        self.moves.iter().find(|one| one.from == period && !self.has_ended(period)).map_or(period, |one| one.into)
-    }
-
-    /// Whether this count has the usage of `period`, in the running period or in an ended one.
-    pub fn has_usage_of(&self, running: Numbered<'_>, period: Period) -> bool {
-        self.moved(period) == running.period() || self.has_ended(self.moved(period))
-    }
-
-    /// The wall-clock time since which tokens have been counted in `period`. That is its start, unless usage was moved
-    /// into it.
-    pub fn began(&self, period: Period) -> u64 {
-        self.moves.iter().filter(|one| one.into == period).map(|one| one.from.starts).min().unwrap_or(period.starts)
-    }
-
-    /// Whether `period` has the tokens that were counted at the wall-clock time `wall`.
-    pub fn has_counted_at(&self, period: Period, wall: u64) -> bool {
-        (self.began(period)..period.ends).contains(&wall)
-    }
-
-    /// The ended period to which tokens belong that were counted in the period `of`: a rule, and the period's number under
-    /// that rule. `None` if the tokens belong to the running period or to a later one.
-    pub fn ended_for(&self, running: Numbered<'_>, of: Numbered<'_>, now: Now) -> Option<(Arc<Rule>, u64)> {
-        let (own, is_same) = (running.rule, running.rule.has_same_parts(of.rule));
-        // a rule that is not metered may have the same periods, but must not get the tokens of a bill
-        let may_be_running = own.has_periods() && (own.is_metered() || !of.rule.is_metered());
-        if !of.rule.has_periods() || may_be_running && is_same && of.part >= running.part {
-            return None;
-        }
-        let period = self.moved(of.period());
-        if may_be_running && period == running.period() {
-            return None;
-        }
-        match self.find(period) {
-            Some(ended) => Some((Arc::clone(ended.rule()), ended.part())),
-            // the sender has yet to hear of a shorter period, or this node of a longer one
-            None if period == of.period() && of.rule.outlasts(own) => Some((Arc::clone(of.rule), of.part)),
-            None if period.ends > now.wall && !is_same => None,
-            None if period == of.period() || !own.has_periods() => Some((Arc::clone(of.rule), of.part)),
-            None => Some((Arc::clone(own.without_extra()), own.part_at(period.starts))),
-        }
-    }
-
-    /// Applies a `rule` that has been the key's since the wall-clock time `since` to the periods that have ended since then.
-    /// Those of the rule's calendar get the rule.
-    pub fn apply_late_rule(&mut self, rule: &Arc<Rule>, since: u64, now: Now) {
-        for ended in &mut self.ended {
-            if has_ended_since(ended, since, now) && ended.rule().has_same_parts(rule) {
-                ended.set_rule(rule.with_extra(ended.rule().extra()));
+    /// Adds the moves that the count lacks. Returns whether there were any.
+    pub fn add_moves(&mut self, running: Numbered<'_>, more: &[Move]) -> bool {
+        let mut all = std::mem::take(&mut self.moves).into_vec();
+        let mut has_news = false;
+        for one in more {
+            let Err(position) = all.binary_search_by(|known| known.order().cmp(&one.order())) else { continue };
+            let is_alike = |known: &Move| one.is_in_place() && known.is_in_place() && known.into == one.into;
+            if !all[position..].iter().any(is_alike) {
+                let replaced = all.extract_if(.., |known| is_alike(known)).count();
+                all.insert(position - replaced, Move { rule: one.rule.with_tag_of(running.rule), ..one.clone() });
+                has_news = true;
             }
         }
+        self.moves = all.into();
+        if self.moves.len() > MOVES_KEPT {
+            self.merge_stays(running);
+            self.moves = self.moves[self.moves.len() - MOVES_KEPT / 2..].into();
+        }
+        has_news
     }
 
-    /// Takes out the periods of other calendars that have ended since `since`. Under `rule`, they have never ended.
-    pub fn take_undone(&mut self, rule: &Rule, since: u64, now: Now) -> Vec<Ended> {
-        let is_undone = |ended: &mut Ended| has_ended_since(ended, since, now) && !ended.rule().has_same_parts(rule);
-        let mut undone = Vec::new();
-        self.edit_ended(|all| undone.extend(all.extract_if(.., is_undone)));
-        undone
+    /// Moves the row `left` and the foreign ones into the `running` period, unless that is shorter or their time is over. The
+    /// key has had the running rule since the wall-clock time `since`. Returns whether any row has moved.
+    pub fn move_into(&mut self, running: Numbered<'_>, left: Option<Period>, since: u64, now: Now) -> bool {
+        let (at, mut moves) = (self.next_time(since), Vec::new());
+        for position in 0..self.ended.len() {
+            let is_foreign = std::mem::take(&mut self.ended[position].is_foreign);
+            let row = self.row_of(self.ended[position].numbered());
+            let from = row.period();
+            if (is_foreign || Some(from) == left) && from != running.period() && row.may_count_in(running, now) {
+                moves.push(Move::new(at, from, running));
+            }
+        }
+        self.add_moves(running, &moves)
     }
 
-    /// Adds the periods of another count of the key, which has the same running period.
-    pub fn merge(&mut self, running: Numbered<'_>, other: &Self) {
-        for ended in &other.ended {
-            self.add(running, ended);
-        }
-        let period = running.period();
-        let began = self.began(period).min(other.began(period));
-        for one in &other.moves {
-            self.note_move(one.from, one.into);
-        }
-        if began < self.began(period) {
-            self.note_counted_from_start(period);
-        }
+    /// Forgets the moves that were made after the wall-clock time `until`.
+    pub fn forget_moves_after(&mut self, until: u64) {
+        self.moves = self.moves.iter().filter(|one| one.at <= until).cloned().collect();
     }
 
-    /// Notes that `period` has tokens from its start on, although later ones have moved into it.
-    pub fn note_counted_from_start(&mut self, period: Period) {
-        if self.began(period) > period.starts {
-            self.set_moves(&[self.moves(), &[Move { from: period, into: period }]].concat());
-        }
+    /// The rule of the last move into the row of `period`.
+    pub fn rule_by_moves(&self, period: Period) -> Option<Numbered<'_>> {
+        self.moves.iter().rfind(|one| one.into == period).map(Move::target)
     }
-}
 
-fn has_ended_since(ended: &Ended, since: u64, now: Now) -> bool {
-    let ends = ended.period().ends;
-    since < ends && ends <= now.wall
+    /// Gives the row of the period `own` the plan and the rate of its rule, which has been the key's since the wall-clock time
+    /// `since`. Without a move into it, the row has those of the rule `before`. Returns whether they have changed.
+    pub fn set_terms(&mut self, running: Numbered<'_>, own: Numbered<'_>, before: Option<&Rule>, since: u64) -> bool {
+        let known = self.rule_by_moves(own.period()).map(|last| &**last.rule).or(before);
+        let is_new = known.is_none_or(|known| known.row_terms() != own.rule.row_terms());
+        is_new && self.add_moves(running, &[Move::new(self.next_time(since), own.period(), own)])
+    }
+
+    /// The time for a move or a stay that follows all known moves.
+    pub fn next_time(&self, since: u64) -> u64 {
+        self.moves.last().map_or(since, |last| since.max(last.at.saturating_add(1)))
+    }
+
+    /// The last of the moves that take the tokens along which have been in `period` since the time `since`.
+    fn last_move(&self, mut period: Period, mut since: u64) -> Option<&Move> {
+        let mut last = None;
+        for one in &self.moves {
+            if one.at > since && one.from == period && !one.is_in_place() {
+                (period, since, last) = (one.into, one.at, Some(one));
+            }
+        }
+        last
+    }
+
+    /// The period whose row has the tokens of that `stay`.
+    pub fn row_of<'a>(&'a self, stay: Numbered<'a>) -> Numbered<'a> {
+        if self.moves.is_empty() {
+            return stay;
+        }
+        self.last_move(stay.period(), stay.rule.stay()).map_or(stay, Move::target)
+    }
+
+    /// The period whose row has what the key was given in `period` at the wall-clock time `wall`.
+    pub fn row_at(&self, running: Numbered<'_>, period: Period, wall: u64) -> Period {
+        self.last_move(period, self.stay_at(running, period, wall)).map_or(period, |last| last.into)
+    }
+
+    /// The last stay in `period` that has begun by the wall-clock time `wall`.
+    pub fn stay_at(&self, running: Numbered<'_>, period: Period, wall: u64) -> u64 {
+        let stays = self.ended.iter().map(Ended::numbered).chain([running]);
+        let begun = stays.filter(|stay| (1..=wall).contains(&stay.rule.stay()) && stay.period() == period);
+        begun.map(|stay| stay.rule.stay()).max().unwrap_or(0)
+    }
+
+    /// The period whose row now has the tokens that `one` has moved.
+    fn destination(&self, one: &Move) -> Period {
+        self.last_move(one.into, one.at).unwrap_or(one).into
+    }
+
+    /// The wall-clock time since which the tokens in the row of `period` have been counted. That is the start of the period,
+    /// unless tokens have moved into it.
+    pub fn began(&self, period: Period) -> u64 {
+        let arrived = self.moves.iter().filter(|one| !one.is_in_place() && self.destination(one) == period);
+        arrived.map(|one| one.from.starts).min().unwrap_or(period.starts)
+    }
+
+    /// Forgets the moves between periods that are over, unless their tokens are in one of these `rows`.
+    pub(super) fn prune_moves(&mut self, rows: &[Period], now: Now) {
+        let is_needed = |one: &&Move| {
+            let destination = self.destination(one);
+            one.from.ends.max(destination.ends) > now.wall || rows.contains(&destination)
+        };
+        self.moves = self.moves.iter().filter(is_needed).cloned().collect();
+    }
+
+    /// Merges the stays of each row into one. Their tokens then miss an earlier move that this node has yet to hear of.
+    pub fn merge_stays(&mut self, running: Numbered<'_>) {
+        self.ended = self.merged(running, None).into();
+    }
+
+    /// One stay for each row, in the order of their ends. `own` is the running stay, if that is to be included.
+    pub fn merged(&self, running: Numbered<'_>, own: Option<&Ended>) -> Vec<Ended> {
+        let mut rows: Vec<(Period, Ended)> = Vec::new();
+        for stay in self.ended.iter().chain(own) {
+            let period = self.row_of(stay.numbered()).period();
+            let position = rows.iter().position(|(known, _)| *known == period).unwrap_or_else(|| {
+                let is_running = running.rule.is_metered() && running.period() == period;
+                let row = if is_running { running } else { self.rule_by_moves(period).unwrap_or(stay.numbered()) };
+                let moved_out = self.moves.iter().rfind(|one| one.from == period && !one.is_in_place());
+                let number = match is_running && self.row_of(running).period() == period {
+                    true => running.rule.stay(),
+                    false => moved_out.map_or(0, |one| one.at),
+                };
+                rows.push((period, Ended::new(row.rule.with_stay(number), row.part, Amount::ZERO)));
+                rows.len() - 1
+            });
+            rows[position].1.add(stay);
+        }
+        rows.sort_by_key(|(period, _)| (period.ends, period.starts));
+        rows.into_iter().map(|(_, row)| row).collect()
+    }
+
+    /// The moves as version 0.3.0 keeps them, which merges the stays of each row.
+    pub fn moved_periods(&self, running: Numbered<'_>) -> Vec<MovedPeriod> {
+        let mut all: Vec<MovedPeriod> = Vec::new();
+        for from in self.moves.iter().map(|one| one.from) {
+            let into = self.row_at(running, from, u64::MAX);
+            if into != from && all.iter().all(|known| known.from != from) {
+                all.push(MovedPeriod { from, into });
+            }
+        }
+        all.split_off(all.len().saturating_sub(MOVES_MAX))
+    }
+
+    /// Takes over the moves of version 0.3.0, so that late counts and leases follow them. They have no times.
+    pub fn add_moved_periods(&mut self, running: Numbered<'_>, all: &[MovedPeriod]) {
+        let known = self.ended.iter().map(Ended::numbered).chain(running.rule.has_periods().then_some(running));
+        let find = |period| known.clone().find(|known| known.period() == period);
+        let convert = |one: &MovedPeriod| {
+            find(one.into).filter(|_| find(one.from).is_none()).map(|into| Move::new(1, one.from, into))
+        };
+        let moves: Vec<Move> = all.iter().filter_map(convert).collect();
+        self.add_moves(running, &moves);
+    }
 }

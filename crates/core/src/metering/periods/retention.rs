@@ -1,4 +1,4 @@
-//! Says which ended periods are listed, and for how long. Drops the others.
+//! Says which rows are listed, and for how long. Drops the others.
 
 use super::{Numbered, Periods};
 use crate::counts::Runs;
@@ -7,112 +7,117 @@ use crate::metering::{Age, Ended, Row};
 use crate::time::Now;
 
 impl Periods {
-    /// Keeps the running period, which has just `ended`. `is_moved_back` says whether a clock that was set back had taken
-    /// the count into that period.
-    pub fn end(&mut self, ended: Ended, is_moved_back: bool, now: Now) {
-        let period = ended.period();
-        if is_moved_back && self.has_ended(period) || !ended.is_used() && !ended.is_open() {
+    /// Keeps the running stay, which has just `ended` with its period. `is_moved_back` says whether a clock that was set back
+    /// had taken the count into that period.
+    pub fn end(&mut self, ended: &Ended, is_moved_back: bool) {
+        let (running, period) = (ended.numbered(), ended.period());
+        if is_moved_back && self.ended.iter().any(|known| known.period() == period) {
             return;
         }
-        // only a wrong clock can have ended this period or a later one
-        let is_impossible = |known: Period| known == period || known.starts >= period.ends && known.ends > now.wall;
-        self.edit_ended(|all| {
-            all.retain(|known| is_moved_back || !is_impossible(known.period()));
-            // `prune` drops nothing while the clock may be wrong. This period may then be one that only the wrong clock has
-            // seen, so it replaces at most one old period.
-            let alike = || all.iter().enumerate().filter(|(_, known)| known.has_length_of(&ended));
-            let oldest = alike().next().filter(|(_, oldest)| {
-                alike().count() as u64 > history_of(ended.numbered(), oldest)
-                    && expiry(ended.numbered(), oldest) <= period.starts
-            });
-            if let Some((position, _)) = oldest {
-                all.remove(position);
-            }
-            all.push(ended);
+        // `prune` drops nothing while the clock may be wrong. This period may then be one that only the wrong clock has
+        // seen, so it replaces at most one old period.
+        let is_own_row = |known: &&Ended| self.row_of(known.numbered()).period() == known.period();
+        let alike = || self.ended.iter().filter(|known| known.has_length_of(ended)).filter(is_own_row);
+        let oldest = alike().next().filter(|oldest| {
+            alike().count() as u64 > history_of(running, oldest) && expiry(running, oldest) <= period.starts
         });
+        if let Some(oldest) = oldest.map(Ended::period).filter(|_| ended.is_used() || ended.is_open()) {
+            self.take(|row, _| row == oldest);
+        }
+        self.add(running, ended);
     }
 
-    /// The rows of a count that has `used` so many tokens in its running period, the newest first. None is marked as final.
-    pub fn rows(&self, running: Numbered<'_>, used: u64, now: Now) -> Vec<Row> {
-        let is_listed = running.rule.is_metered() && (used > 0 || running.rule.extra() > 0);
-        let current = is_listed.then(|| Row::new(running.rule, running.period(), used, Age::Current));
-        let ended = self.kept(running, now).map(|ended| {
-            let age = if self.is_previous(running, ended) { Age::Previous } else { Age::Earlier };
-            Row::new(ended.rule(), ended.period(), ended.used().ceil(), age)
-        });
-        // a clock that was set back may have taken the count into a period that has ended
-        let is_running = |ended: &Ended| running.rule.is_metered() && ended.period() == running.period();
-        let resting = self.resting(now).filter(|ended| ended.is_used() && !is_running(ended));
-        let resting = resting.map(|ended| Row::new(ended.rule(), ended.period(), ended.used().ceil(), Age::Current));
-        current.into_iter().chain(resting).chain(ended).collect()
+    /// The rows of a count whose running stay is `own`, the newest first. None is marked as final.
+    pub fn rows(&self, own: &Ended, now: Now) -> Vec<Row> {
+        let (running, is_metered) = (own.numbered(), own.rule().is_metered());
+        let all = Rows { periods: self, running, all: self.merged(running, is_metered.then_some(own)) };
+        let is_own = |row: &Ended| is_metered && row.period() == running.period();
+        let used = || all.all.iter().filter(|row| row.is_used());
+        let others = used().filter(|row| !is_own(row) && row.period().includes(now.wall));
+        let current = used().filter(|row| is_own(row)).chain(others).map(|row| (row, Age::Current));
+        let age = |row: &Ended| if all.is_previous(row) { Age::Previous } else { Age::Earlier };
+        let ended = all.kept(now).filter(|row| !is_own(row)).map(|row| (row, age(row)));
+        current.chain(ended).map(|(row, age)| Row::new(row.rule(), row.period(), row.used().ceil(), age)).collect()
     }
 
     /// The wall-clock time at which the last of the present rows is dropped, if the key uses nothing more.
     pub fn all_kept_until(&self, running: Numbered<'_>) -> u64 {
+        let rows = Rows { periods: self, running, all: self.merged(running, None) };
         let own = running.rule.part_start(running.part.saturating_add(1 + u64::from(running.rule.history())));
-        self.ended.iter().map(|ended| self.kept_until(running, ended)).fold(own, u64::max)
+        rows.all.iter().map(|row| rows.kept_until(row)).fold(own, u64::max)
     }
 
-    /// Drops what no node needs any more. No count can arrive for a period that has ended by `closed_until`. Periods that
-    /// are too old are dropped if `may_expire` is true.
+    /// Drops what no node needs any more. No count can arrive for a period that has ended by `closed_until`. Rows that are
+    /// too old are dropped if `may_expire` is true.
     pub fn prune(&mut self, running: Numbered<'_>, runs: &Runs, closed_until: u64, may_expire: bool, now: Now) {
         self.retain_slots(|ends, slot| ends > closed_until || !runs.is_stable(slot) || runs.may_return(slot.run));
-        let kept: Vec<Period> = self.kept(running, now).map(Ended::period).collect();
-        let is_needed =
-            |ended: &&Ended| ended.is_open() && !self.is_old(running, ended, now) || kept.contains(&ended.period());
-        let needed: Vec<Period> = self.ended.iter().filter(is_needed).map(Ended::period).collect();
-        if may_expire && needed.len() < self.ended.len() {
-            self.edit_ended(|all| {
-                all.retain(|ended| ended.period().ends > now.wall || needed.contains(&ended.period()));
-            });
+        let rows = Rows { periods: self, running, all: self.merged(running, None) };
+        let is_needed = |row: &&Ended| {
+            !may_expire || row.period().ends > now.wall || (row.is_open() || row.is_used()) && !rows.is_old(row, now)
+        };
+        let needed: Vec<Period> = rows.all.iter().filter(is_needed).map(Ended::period).collect();
+        if needed.len() < rows.all.len() {
+            self.take(|row, _| !needed.contains(&row));
         }
-        self.prune_moves(now);
+        self.prune_moves(&needed, now);
+    }
+}
+
+/// The rows of a count.
+struct Rows<'a> {
+    periods: &'a Periods,
+    running: Numbered<'a>,
+    /// See [`Periods::merged`].
+    all: Vec<Ended>,
+}
+
+impl Rows<'_> {
+    /// The rows of ended periods that the key's limit keeps and that have something to bill, the newest first.
+    fn kept(&self, now: Now) -> impl Iterator<Item = &Ended> {
+        self.all
+            .iter()
+            .rev()
+            .filter(move |row| row.is_used() && row.period().ends <= now.wall && !self.is_old(row, now))
     }
 
-    /// The ended periods that the key's limit keeps and that have something to bill, the newest first.
-    fn kept(&self, running: Numbered<'_>, now: Now) -> impl Iterator<Item = &Ended> {
-        self.ended.iter().rev().filter(move |ended| {
-            ended.is_used() && ended.period().ends <= now.wall && !self.is_old(running, ended, now)
-        })
+    /// When `row` is dropped. The last period before the running one stays for as long as that runs.
+    fn kept_until(&self, row: &Ended) -> u64 {
+        let until = expiry(self.running, row);
+        if self.is_last(row) { until.max(self.running.period().ends) } else { until }
     }
 
-    /// When `ended` is dropped. The last period before the running one stays for as long as that runs.
-    fn kept_until(&self, running: Numbered<'_>, ended: &Ended) -> u64 {
-        let until = expiry(running, ended);
-        if self.is_last(running, ended) { until.max(running.period().ends) } else { until }
+    fn is_old(&self, row: &Ended, now: Now) -> bool {
+        expiry(self.running, row) <= now.wall && self.kept_until(row) <= now.wall
     }
 
-    fn is_old(&self, running: Numbered<'_>, ended: &Ended, now: Now) -> bool {
-        self.kept_until(running, ended) <= now.wall
-    }
-
-    /// Whether `ended` overlaps the period before the running one, or is the [last](Self::is_last) before it.
-    fn is_previous(&self, running: Numbered<'_>, ended: &Ended) -> bool {
+    /// Whether `row` overlaps the period before the running one, or is the [last](Self::is_last) before it.
+    fn is_previous(&self, row: &Ended) -> bool {
+        let Numbered { rule, part } = self.running;
         let overlaps = |part| {
-            let (before, own) = (running.rule.period(part), ended.period());
+            let (before, own) = (rule.period(part), row.period());
             own.starts < before.ends && before.starts < own.ends
         };
-        running.rule.has_periods() && running.part.checked_sub(1).is_some_and(overlaps) || self.is_last(running, ended)
+        rule.has_periods() && part.checked_sub(1).is_some_and(overlaps) || self.is_last(row)
     }
 
-    /// Whether no other period lies between `ended` and the running one. A key whose counts were merged has one such period
+    /// Whether no other period lies between `row` and the running one. A key whose counts were merged has one such period
     /// of each length.
-    fn is_last(&self, running: Numbered<'_>, ended: &Ended) -> bool {
-        let (current, ends) = (running.period(), ended.period().ends);
+    fn is_last(&self, row: &Ended) -> bool {
+        let (current, ends) = (self.running.period(), row.period().ends);
         let is_between = |other: &Ended| {
-            (ends.saturating_add(1)..current.ends).contains(&other.period().ends) && other.has_length_of(ended)
+            (ends.saturating_add(1)..current.ends).contains(&other.period().ends) && other.has_length_of(row)
         };
-        running.rule.has_periods() && ends >= self.began(current) && !self.ended.iter().any(is_between)
+        self.running.rule.has_periods() && ends >= self.periods.began(current) && !self.all.iter().any(is_between)
     }
 }
 
-/// For how many periods of its own length `ended` is kept. A limit that keeps fewer than before does not erase those that
+/// For how many periods of its own length `row` is kept. A limit that keeps fewer than before does not erase those that
 /// have ended.
-fn history_of(running: Numbered<'_>, ended: &Ended) -> u64 {
-    running.rule.history().max(ended.rule().history()).into()
+fn history_of(running: Numbered<'_>, row: &Ended) -> u64 {
+    running.rule.history().max(row.rule().history()).into()
 }
 
-/// When that many periods have passed after `ended`.
-fn expiry(running: Numbered<'_>, ended: &Ended) -> u64 {
-    ended.rule().part_start(ended.part().saturating_add(1 + history_of(running, ended)))
+/// When that many periods have passed after `row`.
+fn expiry(running: Numbered<'_>, row: &Ended) -> u64 {
+    row.rule().part_start(row.part().saturating_add(1 + history_of(running, row)))
 }

@@ -1,3 +1,6 @@
+use proptest::collection::vec;
+use proptest::prelude::*;
+
 use super::*;
 use crate::counts::{RunIndex, Runs};
 use crate::limit::{Algorithm, Anchor, Origin, RuleSpec};
@@ -19,20 +22,23 @@ fn period_at(rule: &Arc<Rule>, second: u64) -> Numbered<'_> {
     Numbered { rule, part: rule.part_at(at(second).wall) }
 }
 
+fn stay(Numbered { rule, part }: Numbered<'_>, used: u64) -> Ended {
+    Ended::new(Arc::clone(rule), part, Amount::tokens(used))
+}
+
 /// Ends the periods with these numbers, each with this usage.
 fn having_used(rule: &Arc<Rule>, usage: &[(u64, u64)]) -> Periods {
     let mut periods = Periods::default();
     for (part, used) in usage {
-        let now = Now { at: Instant::START, wall: rule.period(*part).ends };
-        periods.end(Ended::new(Arc::clone(rule), *part, Amount::tokens(*used)), false, now);
+        periods.end(&Ended::new(Arc::clone(rule), *part, Amount::tokens(*used)), false);
     }
     periods
 }
 
-/// The start in seconds, the usage and the age of each ended row.
+/// The start in seconds, the usage and the age of each row.
 fn listed(periods: &Periods, rule: &Arc<Rule>, second: u64) -> Vec<(u64, u64, Age)> {
     periods.assert_valid();
-    let rows = periods.rows(period_at(rule, second), 0, at(second));
+    let rows = periods.rows(&stay(period_at(rule, second), 0), at(second));
     rows.iter().map(|row| (row.period.starts / Nanos::SECOND.0, row.used, row.age)).collect()
 }
 
@@ -71,7 +77,7 @@ fn short_periods_push_no_long_one_out() {
     let (long, short) = (rule(100), rule(1));
     let mut periods = having_used(&long, &[(0, 900)]);
     for part in 100..110 {
-        periods.end(Ended::new(Arc::clone(&short), part, Amount::TOKEN), false, at(part + 1));
+        periods.end(&Ended::new(Arc::clone(&short), part, Amount::TOKEN), false);
     }
     assert_eq!(
         listed(&periods, &short, 110),
@@ -90,7 +96,7 @@ fn a_period_that_a_new_billing_day_cuts_short_pushes_no_other_out() {
     let (old, new, day) = (monthly(1), monthly(3), 86_400);
     let mut periods = having_used(&old, &[(period_at(&old, 40 * day).part, 900)]);
     // on March 2, the billing day becomes the 3rd
-    periods.end(Ended::new(Arc::clone(&new), period_at(&new, 60 * day).part, Amount::TOKEN), false, at(61 * day));
+    periods.end(&stay(period_at(&new, 60 * day), 1), false);
     assert_eq!(listed(&periods, &new, 89 * day), [(33 * day, 1, Age::Previous), (31 * day, 900, Age::Previous)]);
     assert_eq!(listed(&periods, &new, 90 * day), [(33 * day, 1, Age::Previous)]);
 }
@@ -122,18 +128,19 @@ fn restored_usage_only_raises_what_is_in_no_slot() {
 }
 
 #[test]
-fn a_refund_takes_no_more_than_the_period_has_and_is_reported_once() {
+fn a_refund_that_precedes_its_grant_is_reported_once_and_cancels_the_grant() {
     let rule = rule(10);
-    let mut periods = having_used(&rule, &[(0, 5), (1, 7)]);
-    periods.refund(rule.period(0), 9, true);
-    periods.refund(rule.period(2), 9, true);
-    assert_eq!(listed(&periods, &rule, 20), [(10, 7, Age::Previous)]);
+    let (mut periods, running) = (having_used(&rule, &[(0, 5)]), period_at(&rule, 10));
+    let refund = Counted { granted: 0, refunded: 9 };
+    periods.count_own(running, &rule, Pending { part: 0, counted: refund, is_restored: false }, true);
     let (mut serial, mut sent) = (0, Vec::new());
     let mut reporter = Reporter { run: RunIndex(0), report: 1, serial: &mut serial, heard: Instant::START };
     for _ in 0..2 {
         periods.report(&mut reporter, |_, slot| sent.push((slot.part, slot.counted)));
     }
-    assert_eq!(sent, [(0, Counted { granted: 0, refunded: 5 })]);
+    assert_eq!((sent, listed(&periods, &rule, 10)), (vec![(0, refund)], vec![]));
+    periods.count(running, period_at(&rule, 0), slot(1, 9), None);
+    assert_eq!(listed(&periods, &rule, 10), [(0, 5, Age::Previous)]);
 }
 
 #[test]
@@ -141,42 +148,85 @@ fn a_reset_and_a_top_up_change_only_their_own_period() {
     let rule = rule(10);
     let mut periods = having_used(&rule, &[(0, 5), (1, 7)]);
     assert_eq!([50, 50].map(|tokens| periods.top_up(rule.period(0), tokens)), [true, false]);
-    periods.reset(at(19).wall, at(20));
-    let rows = periods.rows(period_at(&rule, 20), 0, at(20));
+    periods.reset(period_at(&rule, 20), at(19).wall, at(20));
+    let rows = periods.rows(&stay(period_at(&rule, 20), 0), at(20));
     assert_eq!(Vec::from_iter(rows.iter().map(|row| (row.used, row.extra))), [(5, 50)]);
 }
 
 #[test]
-fn counts_follow_their_period_through_several_moves() {
+fn a_late_count_follows_its_period_through_several_moves() {
     let (first, second, third) = (rule(10), rule(20), rule(60));
-    let mut periods = Periods::default();
-    periods.note_move(first.period(3), second.period(1));
-    periods.note_move(second.period(1), third.period(0));
-    let old = period_at(&first, 35);
-    assert_eq!(periods.ended_for(period_at(&third, 45), old, at(45)), None, "the period is running");
-    assert!(periods.has_usage_of(period_at(&third, 45), old.period()));
-    periods.end(Ended::new(Arc::clone(&third), 0, Amount::TOKEN), false, at(60));
-    assert_eq!(periods.ended_for(period_at(&third, 60), old, at(60)), Some((Arc::clone(&third), 0)));
-    let earlier = period_at(&first, 25);
-    assert_eq!(periods.ended_for(period_at(&third, 60), earlier, at(60)), Some((Arc::clone(&first), 2)));
+    let mut periods = having_used(&first, &[(2, 1), (3, 5)]);
+    assert!(periods.move_into(period_at(&second, 35), Some(first.period(3)), at(35).wall, at(35)));
+    assert!(periods.move_into(period_at(&third, 36), Some(second.period(1)), at(36).wall, at(36)));
+    periods.count(period_at(&third, 45), period_at(&first, 35), slot(1, 100), None);
+    assert_eq!(periods.update_carried(period_at(&third, 45), at(45)).0, Amount::tokens(105));
+    assert_eq!(listed(&periods, &third, 60), [(0, 105, Age::Previous)]);
 }
 
 #[test]
-fn a_key_that_returns_to_a_period_has_its_usage_there_again() {
-    let (first, second) = (rule(10).period(3), rule(20).period(1));
-    let mut periods = Periods::default();
-    periods.note_move(first, second);
-    periods.note_move(second, first);
-    assert_eq!([first, second].map(|period| periods.moved(period)), [first, first]);
-}
-
-#[test]
-fn a_late_change_undoes_the_periods_that_have_ended_since() {
+fn a_longer_period_rests_until_the_key_returns_to_it() {
     let (short, long) = (rule(10), rule(60));
-    let mut periods = having_used(&short, &[(0, 5), (1, 7)]);
-    let undone = periods.take_undone(&long, at(15).wall, at(21));
-    assert_eq!(Vec::from_iter(undone.iter().map(Ended::part)), [1]);
-    assert_eq!(Vec::from_iter(periods.ended().iter().map(Ended::part)), [0]);
+    let mut periods = having_used(&long, &[(0, 5)]);
+    assert!(!periods.move_into(period_at(&short, 35), Some(long.period(0)), at(35).wall, at(35)));
+    assert_eq!(periods.update_carried(period_at(&short, 35), at(35)).0, Amount::ZERO);
+    assert_eq!(Vec::from_iter(periods.resting(period_at(&short, 35), at(35))), [long.period(0)]);
+    assert_eq!(periods.update_carried(period_at(&long, 40), at(40)).0, Amount::tokens(5));
+    assert!(periods.is_empty(), "the stay runs again");
+}
+
+#[test]
+fn a_later_stay_in_a_period_does_not_follow_an_earlier_move() {
+    let (short, long) = (rule(10), rule(60));
+    let mut periods = having_used(&short, &[(3, 5)]);
+    periods.move_into(period_at(&long, 32), Some(short.period(3)), at(32).wall, at(32));
+    periods.end(&stay(period_at(&short.with_stay(at(34).wall), 35), 7), false);
+    assert_eq!(listed(&periods, &short, 40), [(0, 5, Age::Current), (30, 7, Age::Previous)]);
+}
+
+#[test]
+fn a_count_with_more_moves_than_it_keeps_loses_no_token() {
+    let calendar = |second: u64| {
+        let anchor =
+            Anchor { starts: format!("1970-01-01T00:00:0{second}").parse().expect("a time"), ..Anchor::default() };
+        let spec =
+            RuleSpec { anchor, ..RuleSpec::new(Algorithm::CalendarWindow, "1000/100s".parse().expect("a rate")) };
+        Arc::new(Rule::new("api", Origin::Configured, spec).expect("a rule"))
+    };
+    let rules = [calendar(0), calendar(1)];
+    let mut periods = having_used(&rules[0], &[(period_at(&rules[0], 9).part, 5)]);
+    for n in 1..=3 * MOVES_KEPT {
+        let rule = rules[n % 2].with_stay(periods.next_time(1));
+        periods.move_into(period_at(&rule, 9), Some(period_at(&rules[1 - n % 2], 9).period()), 1, at(9));
+        periods.add(period_at(&rule, 9), &stay(period_at(&rule, 9), 1));
+    }
+    assert_eq!(listed(&periods, &rule(1), 9), [(0, 5 + 3 * MOVES_KEPT as u64, Age::Current)]);
+    assert!(periods.ended().len() <= MOVES_KEPT + 1);
+}
+
+proptest! {
+    /// Each item is a count or a move: two lengths of periods, a time, and tokens.
+    #[test]
+    fn the_rows_are_the_same_in_whichever_order_counts_and_moves_arrive(
+        (items, shuffled) in vec((1..5u64, 1..5u64, 0..6u64, 0..3u64), 0..20)
+            .prop_map(|items| Vec::from_iter((0..).zip(items)))
+            .prop_flat_map(|items| (Just(items.clone()), Just(items).prop_shuffle())),
+    ) {
+        let rows = |items: &[(u32, (u64, u64, u64, u64))]| {
+            let (mut periods, own) = (Periods::default(), rule(7));
+            for &(serial, (from, into, time, tokens)) in items {
+                let (from, into, running) = (rule(100 * from).with_stay(time), rule(100 * into), period_at(&own, 9));
+                match tokens {
+                    0 => _ = periods.add_moves(running, &[Move::new(time, from.period(0), period_at(&into, 9))]),
+                    _ => periods.count(running, period_at(&from, 9), slot(serial, tokens), None),
+                }
+            }
+            periods.rows(&stay(period_at(&own, 9), 0), at(9))
+        };
+        prop_assert_eq!(rows(&items), rows(&shuffled));
+        let used: u64 = rows(&items).iter().map(|row| row.used).sum();
+        prop_assert_eq!(used, items.iter().map(|(_, item)| item.3).sum::<u64>());
+    }
 }
 
 #[test]

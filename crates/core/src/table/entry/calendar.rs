@@ -1,67 +1,109 @@
-//! Moves the running period of a key when an administrator changes its calendar, and merges two counts of a key.
+//! Ends the running stay of a metered key when its calendar changes, and merges two counts of a key.
 
 use std::sync::Arc;
 
-use crdts::CvRDT as _;
-
 use super::{Entry, Flag};
 use crate::amount::Amount;
-use crate::counts::Slot;
 use crate::limit::Rule;
-use crate::metering::Ended;
+use crate::metering::Numbered;
 use crate::time::Now;
 
 impl Entry {
-    /// Applies a rule that has been the key's since the wall-clock time `since`. Both rules must have periods.
-    pub(super) fn change_periods(&mut self, rule: &Arc<Rule>, since: u64, now: Now) {
-        self.edit_periods(|periods, _| periods.apply_late_rule(rule, since, now));
-        if self.rule.has_same_parts(rule) {
-            return self.convert(rule.with_extra(self.rule.extra()), now);
+    /// Applies a rule that has been the key's since the wall-clock time `since`. This rule or the new one must be metered.
+    pub(super) fn change_metered_rule(&mut self, rule: &Arc<Rule>, since: u64, now: Now) {
+        let (before, has_changed) = (Arc::clone(&self.rule), self.rule.row_terms() != rule.row_terms());
+        if since < now.wall
+            && rule.is_metered()
+            && self.edit_periods_only(|periods, running| periods.apply_late_rule(running, rule, since, now))
+        {
+            self.rename();
         }
-        let undone = self.edit_periods(|periods, _| periods.take_undone(rule, since, now));
-        let (part, extra) = (rule.part_at(since), undone.iter().map(|ended| ended.rule().extra()).max());
-        self.edit_periods(|periods, _| periods.note_split(rule.period(part), since));
-        for ended in &undone {
-            self.add_running(ended, self.slice_part(ended.used()), now);
-            self.edit_periods(|periods, _| periods.note_move(ended.period(), rule.period(part)));
+        let has_same_period =
+            before.has_same_parts(rule) || self.running().period() == rule.period(rule.part_at(now.wall));
+        let stays = before.is_metered() && rule.is_metered() && has_same_period;
+        if stays {
+            self.convert(rule.in_place_of(&before), now);
+        } else {
+            self.change_period(rule, since, now);
         }
-        self.edit_periods(|periods, running| periods.note_move(running.period(), rule.period(part)));
-        let foreign = self.cold_if_any().map(|cold| std::mem::take(&mut cold.foreign)).unwrap_or_default();
-        self.convert(rule.with_extra(self.rule.extra().max(extra.unwrap_or(0))), now);
-        if part < self.part() {
-            let is_later = |slot: &Slot| foreign.iter().any(|(of, starts)| of.is_same(slot) && *starts > since);
-            self.end_as(part, is_later, now);
+        let has_row = self.missing(now) > Amount::ZERO
+            || self.rule.extra() > 0
+            || self.periods().rule_by_moves(self.running().period()).is_some();
+        let before = stays.then_some(&*before);
+        if rule.is_metered()
+            && has_row
+            && (has_changed || !stays)
+            && self.edit_periods_only(|periods, running| periods.set_terms(running, running, before, since))
+        {
+            self.rename();
         }
     }
 
-    /// Ends the running count as the earlier period `part`. The slots for which `stays` returns true begin the new count.
-    fn end_as(&mut self, part: u64, stays: impl Fn(&Slot) -> bool, now: Now) {
-        let ended = self.take_running(stays).renumbered(part);
-        self.clear_running(ended.used(), now);
-        self.edit_periods(|periods, running| periods.add(running, &ended));
+    /// Ends the running stay, and begins one under `rule`. The tokens so far move into it, unless their period is longer.
+    fn change_period(&mut self, rule: &Arc<Rule>, since: u64, now: Now) {
+        let left = self.rule.is_metered().then(|| self.periods().row_of(self.running()));
+        let begins_anew = left.is_some_and(|left| left.rule.outlasts(rule) || left.period().ends <= now.wall);
+        let (left, used) = (left.map(Numbered::period), self.missing(now));
+        self.end_stay();
+        // a bucket must not take the tokens along, because it would refill them
+        self.drop_carried();
+        if begins_anew {
+            self.refill_slice(now);
+        }
+        self.convert(Arc::clone(rule), now);
+        if rule.is_metered() {
+            self.enter_period(since, now);
+            let paid = if begins_anew { self.periods().foreign(self.running(), now) } else { used };
+            if self.edit_periods(now, |periods, running| periods.move_into(running, left, since, now)) {
+                self.rename();
+            }
+            self.take_carried(paid, now);
+        }
     }
 
-    /// Takes `tokens` that now count elsewhere out of the running period, together with its top-up, and fills the slice.
-    pub(super) fn clear_running(&mut self, tokens: Amount, now: Now) {
-        if let Some(used) = self.level.used_in(self.part()) {
-            *used -= tokens;
-        }
-        self.rule = Arc::clone(self.rule.without_extra());
+    /// Fills the slice, because what it has paid for no longer counts in the running period.
+    pub fn refill_slice(&mut self, now: Now) {
         self.slice.set_level(&self.rule, now, Amount::AMPLE);
         if let Some(cold) = self.cold_if_any() {
             cold.next = None;
         }
     }
 
-    /// Adds the usage and the counts of `other` to the running period. This node's slice pays `paid`.
-    pub(super) fn add_running(&mut self, other: &Ended, paid: Amount, now: Now) {
-        let part = self.part();
-        self.take(super::level::Use { part, amount: other.used(), floor: None }, super::Timing::Open, now);
-        self.pay(paid, now);
-        other.pending().iter().for_each(|own| self.add_pending(part, own.counted, own.is_restored));
-        if !other.slots().is_empty() {
-            let slots = other.slots().iter().map(|slot| Slot { part, ..*slot }).collect();
-            self.shared.get_or_insert_default().counter.merge(slots);
+    /// Begins another stay if the tokens of the running one have moved to another period.
+    pub fn enter_period(&mut self, since: u64, now: Now) {
+        if self.is_moved_away() {
+            self.begin_stay(self.periods().next_time(since), now);
+            self.rename();
+        }
+    }
+
+    /// Whether the tokens of the running stay are in the row of another period. That is so if a peer has heard of a change
+    /// before this node.
+    pub fn is_moved_away(&self) -> bool {
+        let running = self.running();
+        self.has_history() && self.rule.is_metered() && self.periods().row_of(running).period() != running.period()
+    }
+
+    /// Ends the running stay, and begins that later one in the same period.
+    pub(super) fn begin_stay(&mut self, stay: u64, now: Now) {
+        self.end_stay();
+        self.convert(self.rule.plain().with_stay(stay), now);
+        self.edit_periods(now, |_, _| {});
+    }
+
+    /// Gives the running period the top-up of the stays that it carries. The slice pays its part of the tokens by which the
+    /// level has changed, since it lacked `before`.
+    pub fn take_carried(&mut self, before: Amount, now: Now) {
+        let (extra, added) = (self.periods().extra(self.running().period()), self.missing(now) - before);
+        if extra > self.rule.extra() {
+            self.convert(self.rule.with_extra(extra), now);
+        }
+        if added > Amount::ZERO {
+            self.pay(self.slice_part(added), now);
+            // a central store has dropped the count of a period that has rested
+            self.note_raised(self.missing(now).ceil(), added);
+        } else if added < Amount::ZERO {
+            self.slice.give_back(&self.rule, now, self.slice_part(-added));
         }
     }
 
@@ -71,15 +113,25 @@ impl Entry {
     pub fn merge_count(&mut self, mut other: Self, tag: u64, now: Now) -> bool {
         let paid = other.slice.capacity(&other.rule) - other.slice.level(&other.rule, now);
         let (used, extra) = (other.missing(now), other.rule.extra().max(self.rule.extra()));
-        if used > Amount::ZERO {
-            self.begin_window(now);
+        if other.rule.is_metered() {
+            other.end_stay();
+        } else {
+            if used > Amount::ZERO {
+                self.begin_window(now);
+            }
+            // the parts of a sliding window become one
+            other.convert_parts(other.part());
+            self.add_running(&other.take_running().with_used(used), now);
         }
-        // the parts of a sliding window become one
-        other.convert_parts(other.part());
-        self.add_running(&other.take_running(|_| false).with_used(used), paid, now);
-        self.edit_periods(|periods, running| periods.merge(running, other.periods()));
+        if other.rule.stay() > self.rule.stay() {
+            self.begin_stay(other.rule.stay(), now);
+        }
+        self.edit_periods(now, |periods, running| periods.merge(running, other.periods()));
+        self.enter_period(now.wall, now);
+        self.pay(paid, now);
         let latest = if other.has(Flag::Superseded) && !self.has(Flag::Superseded) { &self.rule } else { &other.rule };
-        self.convert(latest.with_extra(extra), now);
+        self.convert(latest.in_place_of(&self.rule).with_extra(extra), now);
+        self.set(Flag::Renamed, self.has(Flag::Renamed) || other.has(Flag::Renamed));
         self.set_named_at(self.named_at().max(other.named_at()));
         self.granted = self.granted.saturating_add(other.granted);
         self.add_refunded_alone(other.counted_alone().refunded);

@@ -143,9 +143,15 @@ impl Entry {
     pub fn count(&mut self, count: &Count, of: &Arc<Rule>, complete: u64, timing: Timing, members: u16, now: Now) {
         self.note_carrier(count);
         let increase = count.increase.filter(|_| count.slot.report == complete + 1);
-        if let Some((rule, part)) = self.ended_for_slot(of, &count.slot, now) {
+        if let Some((rule, part)) = self.stay_for_slot(of, &count.slot, now) {
             let of = Numbered { rule: &rule, part };
-            return self.edit_periods(|periods, running| periods.count(running, of, count.slot, increase));
+            if part <= rule.part_at(now.wall).saturating_add(PARTS_AHEAD_MAX) {
+                self.edit_periods_only(|periods, running| {
+                    periods.count(running, of, count.slot, increase);
+                    periods.note_foreign(running, of, now);
+                });
+            }
+            return self.update_carried(timing, now);
         }
         let Some(part) = self.part_for(count.slot.part, of, count.slot.counted, now) else { return };
         let (present, is_bucket) = (self.part(), !self.rule.algorithm().windowed());
@@ -216,20 +222,20 @@ impl Entry {
         let used = self.level.used_in(part).copied().unwrap_or_else(|| self.missing(now));
         let own = self.pending().filter(|pending| pending.part == part && !pending.is_restored);
         let counted = self.shared.as_ref().map(|shared| shared.counter.net_in(part)).unwrap_or_default();
-        (used - counted - own.map(|pending| pending.counted.net()).sum()).max(Amount::ZERO)
+        let base = used - self.periods().carried() - counted - own.map(|pending| pending.counted.net()).sum();
+        let has_rows = self.has_history() && self.rule.is_metered();
+        (base + if has_rows { self.periods().base(self.running().period()) } else { Amount::ZERO }).max(Amount::ZERO)
     }
 
     /// Counts a refund of up to `most` tokens, but of no more than are missing. Returns the number of tokens refunded.
-    /// No tokens are added to the slice.
-    pub fn count_refund(&mut self, most: u64, timing: Timing, now: Now) -> u64 {
-        self.count_refund_up_to(u64::MAX, most, timing, now)
-    }
-
-    /// Like [`Self::count_refund`], but a sliding window refunds no tokens that were used after the part `newest`.
-    pub fn count_refund_up_to(&mut self, newest: u64, most: u64, timing: Timing, now: Now) -> u64 {
+    /// No tokens are added to the slice. `of` is the part in which the tokens were granted, if that is known. A sliding window
+    /// then refunds no tokens that were used later.
+    pub fn count_refund(&mut self, of: Option<Numbered<'_>>, most: u64, timing: Timing, now: Now) -> u64 {
+        let newest = of.filter(|of| self.rule.has_same_parts(of.rule)).map_or(u64::MAX, |of| of.part);
         let missing = self.missing(now).max(self.rule.whole() - self.levels(now).total);
         let (tokens, present) = (most.min(missing.ceil()), self.part());
         self.expect_refund(tokens, now);
+        let mut carried = self.refund_carried(of, tokens, now);
         // a window refunds the most recently used tokens first
         let uses = self.level.uses().1.iter().zip(0..).map(|(used, ago)| (present.wrapping_sub(ago), used.ceil()));
         let newest = if self.level.uses().1.len() > 1 { newest.min(present) } else { present };
@@ -243,12 +249,28 @@ impl Entry {
             }
             left -= refunded;
             self.take_own(Use { part, amount: -Amount::tokens(refunded), floor: None }, timing, now);
-            if self.keeps_pending() {
-                self.add_pending(part, Counted { granted: 0, refunded }, false);
+            let own = refunded.saturating_sub(carried);
+            carried -= refunded - own;
+            if self.keeps_pending() && own > 0 {
+                self.add_pending(part, Counted { granted: 0, refunded: own }, false);
             }
         }
         self.add_refunded_alone(tokens);
         tokens
+    }
+
+    /// Counts the part of a refund that belongs to carried stays, and returns it: the tokens of the stay `of`, and those that
+    /// the running stay lacks. A later move may take these stays to another row than the running one.
+    fn refund_carried(&mut self, of: Option<Numbered<'_>>, tokens: u64, now: Now) -> u64 {
+        if self.periods().carried() <= Amount::ZERO {
+            return 0;
+        }
+        let (own, has_peers) = (self.running_stay().used().ceil(), self.has(Flag::Clustered));
+        self.edit_periods_only(|periods, running| {
+            let is_named = |stay: Numbered<'_>| of.is_some_and(|of| of.rule.has_periods() && of.is_same_stay(stay));
+            let named = periods.refund_carried(running, is_named, tokens, has_peers, now);
+            named + periods.refund_carried(running, |_| true, (tokens - named).saturating_sub(own), has_peers, now)
+        })
     }
 
     /// What a node without peers has granted and refunded since the entry was made.
@@ -289,7 +311,7 @@ impl Entry {
     pub fn retain_slots(&mut self, keep: impl Fn(&Slot) -> bool) {
         if let Some(shared) = &mut self.shared {
             shared.counter.retain(&keep);
-            self.edit_periods(|periods, _| periods.retain_slots(|_, slot| keep(slot)));
+            self.edit_periods_only(|periods, _| periods.retain_slots(|_, slot| keep(slot)));
         }
     }
 

@@ -7,6 +7,7 @@ use crate::algorithm::Meter;
 use crate::amount::Amount;
 use crate::decision::Decision;
 use crate::limit::Rule;
+use crate::metering::Numbered;
 use crate::slice::Step;
 use crate::slice::policy::overshoot_max;
 use crate::slice::share::{Share, WHOLE};
@@ -93,7 +94,10 @@ impl Entry {
     /// wall time at which the window was expected to end. Always true for a bucket.
     pub fn counts_in(&mut self, of: &Arc<Rule>, part: u64, end: u64, now: Now) -> bool {
         match self.level.span() {
-            _ if self.rule.has_periods() && of.has_periods() => self.ended_for(of, part, now).is_none(),
+            _ if of.is_metered() || self.rule.has_periods() && of.has_periods() => {
+                let stay = Numbered { rule: of, part };
+                !self.is_other_stay(stay, now) || self.periods().is_carried(self.running(), stay, now)
+            }
             _ if !self.rule.algorithm().windowed() => true,
             _ if now.wall >= end => false,
             // a change of the rule has moved the tokens into the new rule's window

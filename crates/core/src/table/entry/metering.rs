@@ -17,33 +17,43 @@ impl Entry {
 
     /// The tokens of the running period and of all ended ones, if the entry [is billed](Self::is_billed).
     pub fn billed_tokens(&self) -> Amount {
-        let running = self.level.uses().1.iter().filter(|_| self.rule.is_metered());
-        running.copied().chain(self.periods().ended().iter().map(Ended::used)).sum()
+        let running = self.rule.is_metered().then(|| self.running_stay().used());
+        running.into_iter().chain(self.periods().ended().iter().map(Ended::used)).sum()
     }
 
     /// The rows of a metered key, the newest first. None of them is marked as final.
     pub fn rows(&self, now: Now) -> Vec<Row> {
-        self.periods().rows(self.running(), self.missing(now).ceil(), now)
+        if !self.has(Flag::MovedBack) {
+            return self.periods().rows(&self.running_stay(), now);
+        }
+        // a clock that was set back may have taken the count into a period that has ended
+        let mut periods = self.periods().clone();
+        periods.take(|row, _| row == self.running().period());
+        periods.rows(&self.running_stay(), now)
     }
 
     /// The name of a metered key. `None` for any other key, or if the text is unknown.
     pub fn name(&self) -> Option<Name> {
         let text = self.text.as_ref().filter(|_| self.is_billed())?.to_string();
-        Some(Name { text, named_at: self.named_at(), moves: self.periods().moves().to_vec() })
+        Some(Name { text, named_at: self.named_at(), moves: Vec::new() })
     }
 
     /// The name if the peers may lack it. `own` is this node's run. A key's text goes with each run's first count of a
     /// period.
     pub fn name_to_report(&mut self, own: RunIndex) -> Option<Name> {
         let is_first = self.rule.is_metered() && !self.slots().iter().any(|slot| slot.run == own);
+        let is_late = || self.periods().ended().iter().any(|ended| !ended.pending().is_empty());
+        let is_first = is_first || is_late();
         (self.set(Flag::Renamed, false) || is_first).then(|| self.name()).flatten()
     }
 
-    /// Makes the next report tell the peers the key's name. The caller must list the key for a report.
+    /// Makes the next report tell the peers the key's name and its moves. The caller must list the key for a report.
     pub fn rename(&mut self) {
-        self.set(Flag::Renamed, true);
-        // only a count reaches a peer that has missed the report
-        self.add_pending(self.part(), Counted::default(), false);
+        if self.has(Flag::Clustered) {
+            self.set(Flag::Renamed, true);
+            // only a count reaches a peer that has missed the report
+            self.add_pending(self.part(), Counted::default(), false);
+        }
     }
 
     /// See [`Name::named_at`].
@@ -57,21 +67,14 @@ impl Entry {
         }
     }
 
-    /// Gives a top-up of `tokens` to `period`, or to the period into which that has moved. Returns whether that
-    /// changes anything.
+    /// Gives the row of `period` a top-up of `tokens`. Returns whether that changes anything.
     pub fn top_up(&mut self, tokens: u64, period: Period, now: Now) -> bool {
-        let period = self.periods().moved(period);
-        if self.periods().has_ended(period) {
-            if !self.edit_periods(|periods, _| periods.top_up(period, tokens)) {
-                return false;
-            }
-        } else {
-            let rule = self.rule.with_extra(tokens);
-            if !self.rule.is_metered() || self.running().period() != period || rule.extra() == self.rule.extra() {
-                return false;
-            }
-            self.convert(rule, now);
+        let has_changed_row = self.edit_periods_only(|periods, _| periods.top_up(period, tokens));
+        let rule = self.rule.with_extra(tokens);
+        if rule.extra() == self.rule.extra() || self.periods().row_of(self.running()).period() != period {
+            return has_changed_row;
         }
+        self.convert(rule, now);
         // peers that had nothing to give have more tokens now
         self.shared.iter_mut().flat_map(|shared| &mut shared.search).for_each(|search| search.forget_results());
         true

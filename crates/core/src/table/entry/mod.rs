@@ -9,7 +9,6 @@ mod metering;
 mod periods;
 mod recount;
 mod reset;
-mod resting;
 mod store;
 mod transfer;
 mod window;
@@ -24,7 +23,7 @@ pub use self::level::Timing;
 use self::reset::Reset;
 use crate::algorithm::Meter;
 use crate::amount::Amount;
-use crate::counts::{Counter, Pending, Slot};
+use crate::counts::{Counter, Pending};
 use crate::key::KeyId;
 use crate::limit::{Rule, TallyId};
 use crate::metering::Periods;
@@ -88,9 +87,6 @@ struct ColdState {
     reset: Option<Reset>,
     /// See [`crate::wire::Name::named_at`].
     named_at: u64,
-    /// The slots that peers have counted under other periods, as they first arrived. Each has the start of its period there,
-    /// or 0 if that rule has no periods.
-    foreign: Vec<(Slot, u64)>,
     /// The number of a recount, and the level from which the recount will make this node's slice. Unlike
     /// [`Entry::level`], this level leaves out what peers have granted since they closed their slices. What this node
     /// has granted since it closed is scaled up by the inverse of its share, so that its new slice pays for all of
@@ -160,21 +156,10 @@ impl Entry {
     /// Frees the state that few keys need, if it holds nothing.
     pub fn shrink(&mut self) {
         let is_empty = |cold: &mut Box<ColdState>| {
-            let ColdState {
-                pending,
-                reset,
-                named_at,
-                foreign,
-                next,
-                owed,
-                credit,
-                owes_until,
-                account,
-                stored,
-                refunded,
-            } = &**cold;
+            let ColdState { pending, reset, named_at, next, owed, credit, owes_until, account, stored, refunded } =
+                &**cold;
             let has_meters = next.is_some() || stored.is_some() || account.is_some();
-            let has_counts = !pending.is_empty() || !foreign.is_empty() || (owed.1, credit.0) != Default::default();
+            let has_counts = !pending.is_empty() || (owed.1, credit.0) != Default::default();
             !has_meters
                 && !has_counts
                 && reset.is_none()
@@ -261,16 +246,11 @@ impl Entry {
         rule.has_counts() && rule.is_concurrency() == self.rule.is_concurrency()
     }
 
-    /// Applies another rule. The share stays the same. So do the used tokens, unless they [rest](Self::rest).
-    pub fn set_rule(&mut self, rule: Arc<Rule>, now: Now) {
-        self.set_rule_since(rule, now.wall, now);
-    }
-
-    /// Like [`Self::set_rule`], for a rule that has been the key's since the wall-clock time `since`.
-    pub fn set_rule_since(&mut self, rule: Arc<Rule>, since: u64, now: Now) {
+    /// Applies another rule, which has been the key's since the wall-clock time `since`. The share remains the same. So do
+    /// the used tokens, unless they are metered and their period becomes shorter.
+    pub fn set_rule(&mut self, rule: Arc<Rule>, since: u64, now: Now) {
         match self.takes_rule(&rule) {
-            true if self.rule.outlasts(&rule) => self.rest(&rule, since, now),
-            true if rule.has_periods() && self.rule.has_periods() => self.change_periods(&rule, since, now),
+            true if self.rule.is_metered() || rule.is_metered() => self.change_metered_rule(&rule, since, now),
             true => self.convert(self.with_running_period(rule, now), now),
             false => {}
         }

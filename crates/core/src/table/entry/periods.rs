@@ -1,12 +1,15 @@
-//! Passes usage between an entry's level, which has the running period, and its other [`Periods`].
+//! Passes usage between an entry's level, which has the running stay, and its other [`Periods`].
 
 use std::sync::{Arc, LazyLock};
 
-use super::{Entry, Flag};
+use crdts::CvRDT as _;
+
+use super::level::Use;
+use super::{Entry, Flag, Timing};
 use crate::amount::Amount;
-use crate::counts::{Count, Counted, Pending, Slot};
+use crate::counts::{Count, Slot};
 use crate::limit::Rule;
-use crate::metering::{Ended, Numbered, Periods};
+use crate::metering::{Ended, Move, Numbered, Periods};
 use crate::time::Now;
 
 impl Entry {
@@ -20,8 +23,15 @@ impl Entry {
         self.shared.as_ref().and_then(|shared| shared.periods.as_deref()).unwrap_or(&NONE)
     }
 
-    /// Passes the periods and the running one to `edit`. An entry has memory for its periods only while there are some.
-    pub fn edit_periods<T>(&mut self, edit: impl FnOnce(&mut Periods, Numbered<'_>) -> T) -> T {
+    /// Passes the periods and the running one to `edit`, and then brings the tokens up to date that the level carries.
+    pub fn edit_periods<T>(&mut self, now: Now, edit: impl FnOnce(&mut Periods, Numbered<'_>) -> T) -> T {
+        let result = self.edit_periods_only(edit);
+        self.update_carried(Timing::Open, now);
+        result
+    }
+
+    /// Like [`Self::edit_periods`], but leaves the level alone. An entry has memory for its periods only while there are some.
+    pub fn edit_periods_only<T>(&mut self, edit: impl FnOnce(&mut Periods, Numbered<'_>) -> T) -> T {
         let (mut kept, mut new) = (self.shared.as_mut().and_then(|shared| shared.periods.take()), Periods::default());
         let periods = kept.as_deref_mut().unwrap_or(&mut new);
         let result = edit(periods, self.running());
@@ -34,48 +44,97 @@ impl Entry {
         result
     }
 
+    /// See [`Periods::update_carried`]. After a clock was set back, the level has the tokens of another period.
+    pub(super) fn update_carried(&mut self, timing: Timing, now: Now) {
+        if !self.has_history() || self.has(Flag::MovedBack) || !self.level.is_current(&self.rule, now) {
+            return;
+        }
+        let (amount, resumed) = self.edit_periods_only(|periods, running| periods.update_carried(running, now));
+        if amount != Amount::ZERO {
+            self.take(Use { part: self.part(), amount, floor: None }, timing, now);
+        }
+        if let Some(resumed) = resumed {
+            self.convert(self.rule.with_extra(self.rule.extra().max(resumed.rule().extra())), now);
+            self.add_running(&resumed.with_used(Amount::ZERO), now);
+        }
+    }
+
+    /// Takes the tokens that the level carries out of it.
+    pub(super) fn drop_carried(&mut self) {
+        let (carried, part) = (self.periods().carried(), self.part());
+        if let Some(used) = self.level.used_in(part).filter(|_| carried != Amount::ZERO) {
+            *used -= carried;
+            self.edit_periods_only(|periods, _| periods.set_carried(Amount::ZERO));
+        }
+    }
+
     /// Whether the entry must be kept although the key has all its tokens.
     pub fn has_history(&self) -> bool {
         self.shared.as_ref().is_some_and(|shared| shared.periods.is_some()) || self.rule.extra() > 0
     }
 
-    /// See [`Periods::ended_for`].
-    pub fn ended_for(&self, rule: &Arc<Rule>, part: u64, now: Now) -> Option<(Arc<Rule>, u64)> {
-        self.periods().ended_for(self.running(), Numbered { rule, part }, now)
+    /// Whether tokens that were counted in the period `of` belong to another stay than the running one. A key that is not
+    /// metered counts all tokens together, unless their period is over.
+    pub fn is_other_stay(&self, of: Numbered<'_>, now: Now) -> bool {
+        let (running, is_same_calendar) = (self.running(), self.rule.has_same_parts(of.rule));
+        match of.rule.is_metered() {
+            true if !self.rule.is_metered() => true,
+            true if is_same_calendar => (of.part, of.rule.stay()) != (running.part, self.rule.stay()),
+            true => !of.is_same_stay(running),
+            false if !of.rule.has_periods() => false,
+            false if is_same_calendar => of.part < running.part,
+            false => of.period().ends <= now.wall,
+        }
     }
 
-    /// Like [`Self::ended_for`], for another run's slot. A known slot stays in the period that has it.
-    pub(super) fn ended_for_slot(&mut self, of: &Arc<Rule>, slot: &Slot, now: Now) -> Option<(Arc<Rule>, u64)> {
+    /// The ended stay to which another run's slot belongs that was counted under the rule `of`: a rule, and the number of the
+    /// period under that rule. A known slot remains in the stay that has it. If the slot is of a later stay in the running
+    /// period, that stay begins here too.
+    pub(super) fn stay_for_slot(&mut self, of: &Arc<Rule>, slot: &Slot, now: Now) -> Option<(Arc<Rule>, u64)> {
         if let Some(ended) = self.periods().with_slot(slot) {
             return Some((Arc::clone(ended.rule()), ended.part()));
         }
-        if self.slots().iter().any(|known| known.is_same(slot)) {
-            return None;
+        let stay = Numbered { rule: of, part: slot.part };
+        if of.stay() > self.rule.stay() && self.rule.is_metered() && stay.period() == self.running().period() {
+            let before = self.missing(now);
+            self.begin_stay(of.stay(), now);
+            self.take_carried(before, now);
         }
-        let ended = self.ended_for(of, slot.part, now);
-        let has_other_periods = of.has_periods() && self.rule.has_periods() && !self.rule.has_same_parts(of);
-        if ended.is_none() && (has_other_periods || self.rule.outlasts(of)) {
-            // the sender may have heard of a change that this node has yet to make
-            let starts = if of.has_periods() { of.part_start(slot.part) } else { 0 };
-            self.cold_mut().foreign.push((slot.changed(now.at), starts));
-        }
-        ended
+        let is_other = self.is_other_stay(stay, now) && !self.slots().iter().any(|known| known.is_same(slot));
+        self.compare_terms(stay, is_other);
+        is_other.then(|| (Arc::clone(of), slot.part))
     }
 
-    /// Takes the running period's usage and counts out of the entry. The level stays as it is. The slots for which
-    /// `stays` returns true stay too, and their tokens are left out of the result.
-    pub(super) fn take_running(&mut self, stays: impl Fn(&Slot) -> bool) -> Ended {
-        let (part, used) = (self.part(), self.level.uses().1.first().copied().unwrap_or_default());
-        let (staying, slots): (Vec<Slot>, _) =
-            self.slots().iter().filter(|slot| slot.part == part).partition(|slot| stays(slot));
-        let used = used - staying.iter().map(|slot| slot.counted.net()).sum();
-        let mut ended = Ended::new(Arc::clone(&self.rule), part, used);
+    /// Tells the peers the plan of a row if one of them has counted in `stay` under another plan, and no move decides between
+    /// the two. One of the nodes has missed a change.
+    fn compare_terms(&mut self, stay: Numbered<'_>, is_ended: bool) {
+        let own = if is_ended { self.periods().find(stay).map(Ended::numbered) } else { Some(self.running()) };
+        let differs = |own: &Numbered<'_>| {
+            own.rule.is_metered() && stay.rule.is_metered() && own.rule.row_terms() != stay.rule.row_terms()
+        };
+        if let Some(own) = own.filter(differs).filter(|own| self.periods().rule_by_moves(own.period()).is_none()) {
+            let in_place = [Move::new(0, own.period(), own)];
+            self.edit_periods_only(|periods, running| periods.add_moves(running, &in_place));
+            self.rename();
+        }
+    }
+
+    /// The running stay, without its counts.
+    pub fn running_stay(&self) -> Ended {
+        let used = self.level.uses().1.first().copied().unwrap_or_default();
+        Ended::new(Arc::clone(&self.rule), self.part(), used - self.periods().carried())
+    }
+
+    /// Takes the counts of the running stay out of the entry, and returns that stay. The level remains as it is.
+    pub(super) fn take_running(&mut self) -> Ended {
+        let (mut ended, part) = (self.running_stay(), self.part());
         if self.has(Flag::Clustered) {
+            let slots = self.slots().iter().filter(|slot| slot.part == part).copied();
             ended = ended.with_counts(slots, self.pending().filter(|pending| pending.part == part));
         }
         self.unreported = 0;
         if let Some(shared) = &mut self.shared {
-            shared.counter.retain(|slot| slot.part != part || stays(slot));
+            shared.counter.retain(|slot| slot.part != part);
             if let Some(cold) = &mut shared.cold {
                 cold.pending.retain(|pending| pending.part != part);
             }
@@ -83,45 +142,43 @@ impl Entry {
         ended
     }
 
-    /// Adds the usage and the counts of `other` to the period to which they belong. The slice pays nothing.
-    pub fn add_usage(&mut self, other: &Ended, now: Now) {
-        match self.ended_for(other.rule(), other.part(), now) {
-            Some(_) => self.edit_periods(|periods, running| periods.add(running, other)),
-            None => self.add_running(other, Amount::ZERO, now),
+    /// Ends the running stay of a metered key before its period. The level then carries its tokens.
+    pub(super) fn end_stay(&mut self) {
+        if self.rule.is_metered() {
+            let ended = self.take_running();
+            self.edit_periods_only(|periods, running| {
+                periods.add(running, &ended);
+                periods.set_carried(periods.carried() + ended.used());
+            });
         }
     }
 
-    /// Keeps the running period, which has just ended.
-    pub(super) fn end_period(&mut self, now: Now) {
-        let (ended, is_moved_back) = (self.take_running(|_| false), self.set(Flag::MovedBack, false));
+    /// Keeps the running stay, whose period has just ended. The caller begins the next period in the level.
+    pub(super) fn end_period(&mut self) {
+        let (ended, is_moved_back) = (self.take_running(), self.set(Flag::MovedBack, false));
         // the top-up ends with the period, and one for the new period may have arrived early
-        self.rule = Arc::clone(self.rule.without_extra());
+        self.rule = Arc::clone(self.rule.plain());
         self.set(Flag::Stale, true);
-        self.edit_periods(|periods, _| periods.end(ended, is_moved_back, now));
-    }
-
-    /// Adds what this node had counted in `earlier`, a period of its previous table, and not reported. With
-    /// `raises_base`, also raises the usage that is in no slot to that of `earlier`.
-    pub fn take_own_ended(&mut self, earlier: &Ended, raises_base: bool, now: Now) {
-        let base = (raises_base && earlier.is_used()).then(|| earlier.base().ceil());
-        let unreported = earlier.pending().iter().filter(|own| !own.is_restored);
-        let Some((rule, part)) = self.ended_for(earlier.rule(), earlier.part(), now) else {
-            // the cluster has moved the period's usage into the running period
-            if let Some(base) = base {
-                self.raise_base(earlier.rule(), earlier.part(), base, now);
-            }
-            return unreported.for_each(|own| self.count_again(*own, earlier.rule(), now));
-        };
-        let base = base.map(|base| Pending { part, counted: Counted::grant(base), is_restored: true });
-        let has_peers = self.has(Flag::Clustered);
-        self.edit_periods(|periods, running| {
-            for own in base.iter().chain(unreported) {
-                periods.count_own(running, &rule, Pending { part, ..*own }, has_peers);
-            }
+        self.edit_periods_only(|periods, _| {
+            periods.end(&ended, is_moved_back);
+            periods.set_carried(Amount::ZERO);
         });
     }
 
-    /// The slots of ended periods for which `is_wanted` returns true, as counts, each with its period's rule.
+    /// Adds the usage and the counts of `other` to the running stay. The slice pays nothing.
+    pub(super) fn add_running(&mut self, other: &Ended, now: Now) {
+        let part = self.part();
+        self.take(Use { part, amount: other.used(), floor: None }, Timing::Open, now);
+        for own in other.pending() {
+            self.add_pending(part, own.counted, own.is_restored);
+        }
+        if !other.slots().is_empty() {
+            let slots = other.slots().iter().map(|slot| Slot { part, ..*slot }).collect();
+            self.shared.get_or_insert_default().counter.merge(slots);
+        }
+    }
+
+    /// The slots of ended stays for which `is_wanted` returns true, as counts, each with its stay's rule.
     pub fn ended_counts(&self, is_wanted: impl Fn(&Slot) -> bool, now: Now) -> Vec<(Arc<Rule>, Count)> {
         let mut counts = Vec::new();
         for ended in self.periods().ended() {

@@ -5,7 +5,6 @@ use super::{Entry, Flag};
 use crate::algorithm::Meter;
 use crate::amount::Amount;
 use crate::limit::Rule;
-use crate::metering::Numbered;
 use crate::slice::share::Share;
 use crate::slice::{Change, Step, Steps};
 use crate::time::Now;
@@ -79,8 +78,13 @@ impl Entry {
             self.move_back(now);
             self.restore(level, now);
             // the wrong clock has ended this period
-            self.edit_periods(|periods, running| periods.forget(running.period()));
+            self.edit_periods_only(|periods, running| {
+                periods.take(|row, _| row == running.period());
+                periods.set_carried(Amount::ZERO);
+            });
             self.set(Flag::MovedBack, false);
+            let stay = if self.is_moved_away() { self.periods().next_time(0) } else { self.rule.stay() };
+            self.rule = self.rule.with_stay(stay);
             self.forget_stored();
             self.share_window();
         }
@@ -96,7 +100,7 @@ impl Entry {
         }
         let before = self.part();
         if self.rule.is_metered() && self.rule.part_at(now.wall) > before {
-            self.end_period(now);
+            self.end_period();
         }
         self.level.roll(&self.rule, now);
         self.slice.roll(&self.rule, now);
@@ -112,11 +116,6 @@ impl Entry {
         let has_begun = |part: u64| before < part && part <= present;
         let due: Vec<_> = self.slots().iter().filter(|slot| has_begun(slot.part)).copied().collect();
         for slot in due {
-            if slot.part < present {
-                self.edit_periods(|periods, running| {
-                    periods.count(running, Numbered { part: slot.part, ..running }, slot, None);
-                });
-            }
             let amount = if slot.is_restored { self.beyond_base(&slot, now) } else { slot.counted.net() };
             self.take(Use { part: slot.part, amount, floor: None }, super::Timing::Open, now);
         }
@@ -126,8 +125,8 @@ impl Entry {
             shared.counter.retain(|slot| counts(slot.part));
             if let Some(cold) = &mut shared.cold {
                 cold.pending.retain(|pending| counts(pending.part));
-                cold.foreign.clear();
             }
         }
+        self.update_carried(super::Timing::Open, now);
     }
 }

@@ -18,6 +18,7 @@ use crate::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::amount::Amount;
 use crate::counts::{AWAY_MAX, Count, Counted, Counter, Slot};
 use crate::limit::{Algorithm, Rule};
+use crate::metering::Numbered;
 use crate::time::{Instant, Nanos, Now};
 use crate::wire::LastReset;
 
@@ -112,8 +113,12 @@ impl Entry {
     /// `of`. 0 if it has cancelled none. A reset of a metered key only concerns the period in which it was made.
     pub fn cancelled_until(&self, of: &Arc<Rule>, part: u64, now: Now) -> u64 {
         let last = self.last_reset();
-        let period = (self.rule.is_metered() && of.has_periods()).then(|| self.periods().moved(of.period(part)));
-        let is_spared = period.is_some_and(|period| !self.periods().is_hit_by_reset(period, last.made(), now));
+        if last.mark == 0 {
+            return 0;
+        }
+        let (periods, stay) = (self.periods(), Numbered { rule: of, part });
+        let row = (self.rule.is_metered() && of.has_periods()).then(|| periods.row_of(stay).period());
+        let is_spared = row.is_some_and(|row| !periods.is_hit_by_reset(self.running(), row, last.made(), now));
         if is_spared { 0 } else { Nanos::from_millis(last.mark).0 }
     }
 
@@ -138,22 +143,19 @@ impl Entry {
     /// Fills the key as of the wall-clock time `made`. A metered key loses only the usage of the period at that time.
     fn fill_period_at(&mut self, made: u64, now: Now) {
         let running = self.running().period();
-        if !self.rule.is_metered() {
-            self.fill(now);
-        } else if (running.ends..running.ends.saturating_add(CLOCK_TOLERANCE.0)).contains(&made) {
-            // this node's clock is behind, and the period of the reset has yet to begin
-            let part = self.part();
-            self.shared.iter_mut().for_each(|shared| shared.counter.retain(|slot| slot.part <= part));
-        } else if made >= self.periods().began(running).min(now.wall) {
+        // if this node's clock is behind, the period of the reset has yet to begin
+        let is_ahead = (running.ends..running.ends.saturating_add(CLOCK_TOLERANCE.0)).contains(&made);
+        if !self.rule.is_metered() || !is_ahead && made >= self.periods().began(running).min(now.wall) {
             self.fill(now);
         } else {
-            self.edit_periods(|periods, _| periods.reset(made, now));
+            self.edit_periods(now, |periods, running| periods.reset(running, made, now));
         }
     }
 
     /// Fills the key, and drops its counts.
     pub fn fill(&mut self, now: Now) {
         self.level = Meter::full(&self.rule, self.rule.whole(), now);
+        self.edit_periods_only(|periods, running| periods.reset_carried(running, now));
         self.slice.set_level(&self.rule, now, Amount::AMPLE);
         self.share_window();
         self.unreported = 0;

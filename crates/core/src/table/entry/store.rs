@@ -4,7 +4,6 @@ use super::{Entry, Flag};
 use crate::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::amount::Amount;
 use crate::limit::Algorithm;
-use crate::metering::Ended;
 use crate::store::{Account, Compare, Episode, Receipt, StoreOp, StoreQuery, StoreReply, StoreUsage};
 use crate::time::{Instant, Nanos, Now};
 
@@ -61,7 +60,7 @@ impl Entry {
         let (missing, before_refunds) = (self.missing(now).ceil(), self.missing_before_refunds(now).ceil());
         let used = (self.rule.whole() - self.levels(now).total).ceil().cast_signed();
         let is_capped = self.rule.algorithm().windowed() && !self.has_refunds();
-        query.resting = self.periods().resting(now).map(Ended::period).collect();
+        query.resting = self.periods().resting(self.running(), now).collect();
         let account = self.open_account(&episode, heard, now);
         if is_capped && granted.wrapping_sub(account.counted) > used.max(account.under_way) {
             // the other tokens were granted in a window that has ended

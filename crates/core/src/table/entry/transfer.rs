@@ -13,6 +13,7 @@ use crate::algorithm::usage::Reading;
 use crate::amount::Amount;
 use crate::counts::{Count, Counted, Pending, Slot};
 use crate::limit::Rule;
+use crate::metering::{Numbered, Periods};
 use crate::time::{Nanos, Now};
 use crate::wire::{Copied, LastReset};
 
@@ -21,8 +22,13 @@ impl Entry {
     pub fn copy(&self, now: Now) -> Copied {
         debug_assert!(self.pending().next().is_none());
         let reset = self.cold().and_then(|cold| cold.reset).filter(|_| self.was_reset(now));
+        let mut level = Reading::of(&self.level, &self.rule, now);
+        if let Some(used) = level.uses.first_mut() {
+            // the ended stays are copied by themselves
+            *used -= self.periods().carried();
+        }
         Copied {
-            level: Reading::of(&self.level, &self.rule, now),
+            level,
             reset: reset.map(|reset| (reset.last.mark, reset.ends.since(now.at).as_millis_ceil())),
             slots: self.slots().iter().map(|slot| Slot { changed: 0, ..*slot }).collect(),
         }
@@ -35,6 +41,7 @@ impl Entry {
         self.unreported = 0;
         self.shared.iter_mut().flat_map(|shared| &mut shared.cold).for_each(|cold| cold.pending.clear());
         self.level = copied.level.meter(&self.rule, now);
+        self.edit_periods_only(|periods, _| periods.set_carried(Amount::ZERO));
         self.share_window();
         let slots = copied.slots.iter().map(|slot| slot.changed(now.at)).collect();
         self.shared.get_or_insert_default().counter.merge(slots);
@@ -43,8 +50,18 @@ impl Entry {
             self.cold_mut().reset = Some(Reset { last, ends, stage });
         }
         self.roll(now);
+        self.update_carried(Timing::Open, now);
         let rule = Arc::clone(&self.rule);
         own.into_iter().for_each(|own| self.count_again(own, &rule, now));
+    }
+
+    /// This entry as version 0.3.0 would have it, with one stay for each row. `None` if that is no different.
+    pub fn with_merged_stays(&self, now: Now) -> Option<Self> {
+        self.periods().moves().iter().any(|one| !one.is_in_place()).then(|| {
+            let mut merged = self.clone();
+            merged.edit_periods(now, Periods::merge_stays);
+            merged
+        })
     }
 
     /// Sets the level to the level from a snapshot. The slice gets its share of the restored level.
@@ -76,7 +93,7 @@ impl Entry {
 
     /// Raises the usage that is in no slot to `tokens`, and queues a count so that all members do the same. `part` is a
     /// part of the window under the rule `of`.
-    pub fn raise_base(&mut self, of: &Rule, part: u64, tokens: u64, now: Now) {
+    pub(super) fn raise_base(&mut self, of: &Rule, part: u64, tokens: u64, now: Now) {
         let Some(part) = self.part_for(part, of, Counted::grant(tokens), now) else { return };
         let part = part.min(self.part());
         let slot = Slot { part, counted: Counted::grant(tokens), ..Slot::default() };
@@ -90,18 +107,35 @@ impl Entry {
         }
     }
 
-    /// Counts again what this node had counted in `earlier` and not reported.
-    pub fn take_unreported(&mut self, earlier: &Self, now: Now) {
-        for own in earlier.pending().filter(|own| !own.is_restored) {
-            self.count_again(own, &earlier.rule, now);
+    /// What this node has counted and not reported, each count with the rule under which it was made. `with_bases` adds the
+    /// usage of each other row that is in no slot, as a restored count.
+    pub fn own_counts(&self, with_bases: bool) -> Vec<(Arc<Rule>, Pending)> {
+        let (periods, running) = (self.periods(), self.running());
+        let ended = periods.ended().iter().flat_map(|ended| ended.pending().iter().map(|own| (ended.rule(), *own)));
+        let unreported = self.pending().map(|own| (&self.rule, own)).chain(ended).filter(|(_, own)| !own.is_restored);
+        let mut all: Vec<_> = unreported.map(|(rule, own)| (Arc::clone(rule), own)).collect();
+        for row in periods.merged(running, None).iter().filter(|row| with_bases && row.is_used()) {
+            if !self.rule.is_metered() || row.period() != running.period() {
+                let counted = Counted::grant(periods.base(row.period()).ceil());
+                all.push((Arc::clone(row.rule()), Pending { part: row.part(), counted, is_restored: true }));
+            }
         }
+        all
     }
 
-    /// Adds a count that this node has made under the rule `of` to the level, and to what it will report.
-    pub(super) fn count_again(&mut self, own: Pending, of: &Rule, now: Now) {
-        if let Some(part) = self.part_for(own.part, of, own.counted, now) {
+    /// Adds a count that this node has made under the rule `of` to the usage, and to what it will report. A restored count
+    /// only raises the usage that is in no slot.
+    pub fn count_again(&mut self, own: Pending, of: &Arc<Rule>, now: Now) {
+        let (stay, has_peers) = (Numbered { rule: of, part: own.part }, self.has(Flag::Clustered));
+        let is_in_running_row =
+            self.rule.is_metered() && self.periods().row_of(stay).period() == self.running().period();
+        if self.is_other_stay(stay, now) && !(own.is_restored && is_in_running_row) {
+            self.edit_periods(now, |periods, running| periods.count_own(running, of, own, has_peers));
+        } else if own.is_restored {
+            self.raise_base(of, own.part, own.counted.granted, now);
+        } else if let Some(part) = self.part_for(own.part, of, own.counted, now) {
             self.take(Use { part, amount: own.counted.net(), floor: None }, Timing::Open, now);
-            self.add_pending(part, own.counted, own.is_restored);
+            self.add_pending(part, own.counted, false);
         }
     }
 }

@@ -33,7 +33,7 @@ impl Entry {
     /// Adopts the period of a peer's rule. The window that the peer has begun may be longer than this node's last one.
     pub fn follow_period(&mut self, theirs: &Rule, now: Now) {
         if let Some(rule) = self.rule.with_period_of(theirs) {
-            self.set_rule(Arc::new(rule), now);
+            self.set_rule(Arc::new(rule), now.wall, now);
         }
     }
 

@@ -48,8 +48,7 @@ impl Agreement {
                 }
             }
         }
-        let is_calm = knowledge.state.has_divided(list.at) && knowledge.has_same_records(list.at);
-        if !self.same.judges(list.at, is_reliable && is_complete && is_calm, 0.0) {
+        if !self.same.judges(list.at, is_reliable && is_complete && knowledge.is_calm(list), 0.0) {
             return Ok(());
         }
         // a row does not become final at all nodes in the same instant

@@ -20,12 +20,16 @@ pub(super) struct Knowledge<'s> {
     pub state: ClusterState<'s>,
     /// Whether each rule of the limit has a period of a minute or more.
     is_slow: bool,
+    /// The length of the shortest period that the limit can have, in nanoseconds.
+    pub shortest_period: u64,
     /// When each running process has started.
     started: BTreeMap<Endpoint, Nanos>,
     /// When each node has last written to its disk.
     saved: BTreeMap<Endpoint, Nanos>,
     /// When the administrator has last changed something.
     changed: Option<Nanos>,
+    /// The wall-clock time of the first change since all nodes have last had the same records.
+    first_changed: u64,
     /// When a node or a link has last failed or recovered.
     troubled: Nanos,
     pub has_evicted: bool,
@@ -34,12 +38,15 @@ pub(super) struct Knowledge<'s> {
 
 impl<'s> Knowledge<'s> {
     pub fn new(scenario: &'s Scenario, billing: &Billing) -> Self {
+        let shortest = if billing.actions.contains(&Action::Mistake) { 1 } else { billing.period };
         Self {
             state: ClusterState::new(scenario),
-            is_slow: billing.period >= 60 && !billing.actions.contains(&Action::Mistake),
+            is_slow: shortest >= 60,
+            shortest_period: Nanos::from_secs(shortest).0,
             started: BTreeMap::new(),
             saved: BTreeMap::new(),
             changed: None,
+            first_changed: 0,
             troubled: Nanos::ZERO,
             has_evicted: false,
             has_clock_jumps: wall_jumps(scenario) > 0,
@@ -62,10 +69,13 @@ impl<'s> Knowledge<'s> {
         }
     }
 
-    pub fn note_billing(&mut self, at: Nanos, node: Endpoint, event: BillingEvent<'_>) {
+    pub fn note_billing(&mut self, at: Nanos, node: Endpoint, wall: u64, event: BillingEvent<'_>) {
         match event {
             BillingEvent::Saved => _ = self.saved.insert(node, at),
-            BillingEvent::Changed => self.changed = Some(at),
+            BillingEvent::Changed => {
+                self.first_changed = self.oldest_unheard(at).map_or(wall, |first| first.min(wall));
+                self.changed = Some(at);
+            }
             BillingEvent::Evicted => self.has_evicted = true,
             _ => {}
         }
@@ -136,8 +146,18 @@ impl<'s> Knowledge<'s> {
         self.changed.is_some_and(|changed| at <= self.same_records_from(changed))
     }
 
+    /// Whether no fault and no change can still be on its way at the time of `list`.
+    pub fn is_calm(&self, list: List<'_>) -> bool {
+        self.state.has_divided(list.at) && self.has_same_records(list.at)
+    }
+
+    /// The wall-clock time of the oldest change that some node may not have heard of.
+    pub fn oldest_unheard(&self, at: Nanos) -> Option<u64> {
+        (!self.has_same_records(at)).then_some(self.first_changed)
+    }
+
     /// Whether all nodes must have the same limit and settings.
-    pub fn has_same_records(&self, at: Nanos) -> bool {
+    fn has_same_records(&self, at: Nanos) -> bool {
         self.changed.is_none_or(|changed| at > self.same_records_from(changed))
     }
 

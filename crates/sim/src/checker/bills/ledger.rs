@@ -1,6 +1,6 @@
 //! The list of all grants and refunds, and what each process has shown of them. It knows nothing of the core.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use spillgate_core::time::Nanos;
 
@@ -28,17 +28,20 @@ pub(super) struct Posting {
 pub(super) struct Grant {
     pub granted: Posting,
     pub refunded: Option<Posting>,
-    /// The period of the row in which each running process has last listed it.
-    pub listed_in: BTreeMap<Endpoint, (u64, u64)>,
+    /// The running processes that have listed it.
+    pub listed_by: BTreeSet<Endpoint>,
+    /// Its row ends after this wall-clock time. That is the time of the grant, or of an earlier change that its node may have
+    /// missed. Such a change takes the whole count of that node into a period that may have ended since.
+    pub ends_after: u64,
     /// The earliest wall-clock time at which a row is dropped that has had it. `None` until a node has listed it.
     pub kept_until: Option<u64>,
-    /// The length of the shortest period in which a node has listed it.
-    pub shortest: Option<u64>,
+    /// The least length of its row's period, in nanoseconds.
+    pub shortest: u64,
 }
 
 impl Grant {
-    pub const fn new(granted: Posting) -> Self {
-        Self { granted, refunded: None, listed_in: BTreeMap::new(), kept_until: None, shortest: None }
+    pub const fn new(granted: Posting, ends_after: u64, shortest: u64) -> Self {
+        Self { granted, refunded: None, listed_by: BTreeSet::new(), ends_after, kept_until: None, shortest }
     }
 
     pub fn postings(&self) -> impl Iterator<Item = &Posting> {

@@ -62,12 +62,15 @@ impl<'s> Bills<'s> {
 
     fn note(&mut self, at: Nanos, node: Endpoint, wall: u64, event: BillingEvent<'_>) {
         self.latest_wall = self.latest_wall.max(wall);
-        self.knowledge.note_billing(at, node, event);
+        self.knowledge.note_billing(at, node, wall, event);
         let posting =
             |is_settlement| Posting { at, wall, node, is_settlement, may_be_lost: false, on_disks: Vec::new() };
         match event {
-            BillingEvent::Granted { customer, grant, is_settlement } => {
-                self.grants.insert((customer, grant), Grant::new(posting(is_settlement)));
+            BillingEvent::Granted { customer, grant, is_settlement, period } => {
+                let ends_after = self.knowledge.oldest_unheard(at).map_or(wall, |changed| changed.min(wall));
+                // another node counts a settlement, under its own rule and for the plan of the lease
+                let shortest = if is_settlement { self.knowledge.shortest_period } else { period };
+                self.grants.insert((customer, grant), Grant::new(posting(is_settlement), ends_after, shortest));
             }
             BillingEvent::Refunded { customer, grant, is_settlement } => {
                 self.grants.entry((customer, grant)).and_modify(|grant| grant.refunded = Some(posting(is_settlement)));
@@ -134,13 +137,16 @@ impl<'s> Bills<'s> {
         let kept_until = self.kept_until(row);
         let grant = self.grants.get_mut(&id).expect("the customer has had it");
         grant.kept_until = Some(grant.kept_until.map_or(kept_until, |until| until.min(kept_until)));
-        grant.shortest = Some(grant.shortest.unwrap_or(u64::MAX).min(row.ends - row.starts));
-        let before = grant.listed_in.insert(list.node, (row.starts, row.ends));
+        grant.listed_by.insert(list.node);
         if grant.refunded.as_ref().is_some_and(|refund| self.knowledge.must_have(refund, list)) {
             return Err("although it was refunded".to_owned());
         }
-        if before.is_some_and(|(starts, ends)| row.ends - row.starts < ends - starts) {
+        if row.ends - row.starts < grant.shortest {
             return Err("in a shorter period than before".to_owned());
+        }
+        // until then, a node may hear of an earlier change that has taken the grant to another row
+        if self.knowledge.is_calm(list) {
+            grant.shortest = row.ends - row.starts;
         }
         if self.knowledge.has_clock_jumps {
             return Ok(());
@@ -149,7 +155,7 @@ impl<'s> Bills<'s> {
         // only a change moves tokens, and a settlement may be counted late
         let may_be_later = is_settlement || self.knowledge.may_have_moved(at);
         match (row.starts..row.ends).contains(&wall) {
-            false if row.ends + CLOCKS_DIFFER <= wall => Err("in a period that had ended".to_owned()),
+            false if row.ends + CLOCKS_DIFFER <= grant.ends_after => Err("in a period that had ended".to_owned()),
             false if row.starts > wall + CLOCKS_DIFFER && !may_be_later => Err("in a later period".to_owned()),
             _ => Ok(()),
         }
@@ -159,14 +165,13 @@ impl<'s> Bills<'s> {
     fn is_due(&mut self, list: List<'_>, id: GrantId) -> bool {
         let grant = &self.grants[&id];
         // a change may move the grant into a period that ends at once, but never into a shorter one
-        let length = grant.shortest.unwrap_or(Nanos::from_secs(self.billing.period).0);
-        let soonest = grant.granted.wall + u64::from(self.billing.history) * length;
+        let soonest = grant.ends_after + u64::from(self.billing.history) * grant.shortest;
         let may_have_moved = self.knowledge.may_have_moved(grant.granted.at);
         let kept_until = grant.kept_until.filter(|_| !may_have_moved).unwrap_or(soonest);
         if grant.refunded.is_some() || kept_until <= self.latest_wall + CLOCKS_DIFFER {
             return false;
         }
-        let has_had_it = grant.listed_in.contains_key(&list.node) && !grant.granted.may_be_lost;
+        let has_had_it = grant.listed_by.contains(&list.node) && !grant.granted.may_be_lost;
         let is_due = !self.knowledge.has_evicted && (has_had_it || self.knowledge.must_have(&grant.granted, list));
         self.kept.judges(list.at, is_due, 0.0)
     }
@@ -177,7 +182,10 @@ fn describe(rows: &[&UsageRow]) -> String {
     let second = |wall: u64| (i128::from(wall) - i128::from(crate::cluster::WALL_AT_START)) / 1_000_000_000;
     let digits =
         |used: u64| (0..=used.max(1).ilog(4)).rev().map(|n| (used >> (2 * n) & 3).to_string()).collect::<String>();
-    let one = |row: &&UsageRow| format!("{} from {} s to {} s", digits(row.used), second(row.starts), second(row.ends));
+    let one = |row: &&UsageRow| {
+        let plan = row.plan.as_ref().map(|plan| format!(" ({plan})")).unwrap_or_default();
+        format!("{} from {} s to {} s{plan}", digits(row.used), second(row.starts), second(row.ends))
+    };
     if rows.is_empty() { "no rows".to_owned() } else { rows.iter().map(one).collect::<Vec<_>>().join(", ") }
 }
 
@@ -189,7 +197,7 @@ impl Checker for Bills<'_> {
     fn observe(&mut self, seen: &Observation<'_>) {
         if let Observation::Fault { fault: Fault::Crashed(node) | Fault::Gone(node), .. } = *seen {
             for grant in self.grants.values_mut() {
-                grant.listed_in.remove(&node);
+                grant.listed_by.remove(&node);
                 grant.postings_mut().for_each(|posting| self.knowledge.note_end(node, posting));
             }
         }

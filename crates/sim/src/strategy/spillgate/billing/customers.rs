@@ -38,6 +38,12 @@ fn lease_of(customer: u32, grant: u32) -> LeaseId {
     LeaseId(u128::from(customer + 1) << 64 | u128::from(grant))
 }
 
+/// The length of the period in which a node counts the requests of `key` that name `plan`. `None` if it meters none.
+fn period(node: &Node, key: &str, plan: Option<&str>, now: Now) -> Option<u64> {
+    let row = node.metering().running(BILLED_LIMIT, key, plan.or(Some("")), now).ok()?;
+    Some(row.period.ends - row.period.starts)
+}
+
 impl Spillgate {
     pub(super) fn name_plan(&mut self, world: &mut World<'_, PeerMessage>, customer: u32) {
         let plan = one_of(world, &PLANS);
@@ -89,10 +95,11 @@ impl Spillgate {
         let check = Check { limit, key: &key, cost: cost_of(grant), priority: "normal" };
         let mut granted_at = None;
         self.call(world, at, |node, now, out| {
-            let is_metered = node.metering().running(BILLED_LIMIT, &key, plan, now).is_ok();
-            granted_at = (is_metered && send(node, &check, now, out)).then_some(now);
+            granted_at =
+                period(node, &key, plan, now).filter(|_| send(node, &check, now, out)).map(|period| (now, period));
         });
-        tell(world, at, granted_at?, BillingEvent::Granted { customer, grant, is_settlement: false });
+        let (now, period) = granted_at?;
+        tell(world, at, now, BillingEvent::Granted { customer, grant, is_settlement: false, period });
         self.callers.customers[customer as usize].grants += 1;
         Some(grant)
     }
@@ -123,16 +130,17 @@ impl Spillgate {
         own.leased = None;
         let (cost, mut settled_at) = (one_of(world, &[0, 0, estimate, estimate + cost_of(next)]), None);
         self.call(world, at, |node, now, out| {
-            let is_metered = node.metering().running(BILLED_LIMIT, &customer.to_string(), None, now).is_ok();
-            if is_metered && node.change_lease(lease_of(customer, grant), Change::Settle(cost), now, out).is_ok() {
-                settled_at = Some(now);
+            if let Some(period) = period(node, &customer.to_string(), None, now)
+                && node.change_lease(lease_of(customer, grant), Change::Settle(cost), now, out).is_ok()
+            {
+                settled_at = Some((now, period));
             }
         });
-        let Some(now) = settled_at else { return };
+        let Some((now, period)) = settled_at else { return };
         if cost == 0 {
             tell(world, at, now, BillingEvent::Refunded { customer, grant, is_settlement: true });
         } else if cost > estimate {
-            tell(world, at, now, BillingEvent::Granted { customer, grant: next, is_settlement: true });
+            tell(world, at, now, BillingEvent::Granted { customer, grant: next, is_settlement: true, period });
             self.callers.customers[customer as usize].grants += 1;
         }
     }

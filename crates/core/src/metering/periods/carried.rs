@@ -1,0 +1,92 @@
+//! Says which ended stays count against the quota of the running period.
+//!
+//! The level of a key has the tokens of its running stay, and *carries* those of the other stays in the same row. It also
+//! carries what peers count under another calendar, unless their period is longer. So a quota holds while the nodes have
+//! different files.
+
+use super::{Numbered, Periods};
+use crate::amount::Amount;
+use crate::limit::Period;
+use crate::metering::Ended;
+use crate::time::Now;
+
+impl Periods {
+    /// The tokens of ended stays that the level includes.
+    pub const fn carried(&self) -> Amount {
+        self.carried
+    }
+
+    /// Notes that the level includes that many tokens of ended stays, because it has been replaced.
+    pub const fn set_carried(&mut self, tokens: Amount) {
+        self.carried = tokens;
+    }
+
+    /// Whether nothing has moved, and the period of each ended stay is over.
+    pub fn is_ordinary(&self, now: Now) -> bool {
+        self.moves.is_empty() && self.ended.last().is_none_or(|last| last.period().ends <= now.wall)
+    }
+
+    /// Whether the level carries the tokens of that `stay`.
+    pub fn is_carried(&self, running: Numbered<'_>, stay: Numbered<'_>, now: Now) -> bool {
+        let row = self.row_of(stay);
+        let is_own_row = || [running, self.row_of(running)].iter().any(|own| own.period() == row.period());
+        let is_foreign = || row.may_count_in(running, now) && self.find(stay).is_some_and(|ended| ended.is_foreign);
+        running.rule.is_metered() && (is_own_row() || is_foreign())
+    }
+
+    /// Notes that a peer has counted in the ended stay `of`.
+    pub fn note_foreign(&mut self, running: Numbered<'_>, of: Numbered<'_>, now: Now) {
+        let row = self.row_of(of);
+        let is_foreign = row.may_count_in(running, now) && row.period() != self.row_of(running).period();
+        if let Some(position) = self.position(of).filter(|_| is_foreign) {
+            self.ended[position].is_foreign = true;
+        }
+    }
+
+    /// The carried tokens that peers have counted under another calendar.
+    pub fn foreign(&self, running: Numbered<'_>, now: Now) -> Amount {
+        let foreign =
+            self.ended.iter().filter(|ended| ended.is_foreign && self.is_carried(running, ended.numbered(), now));
+        foreign.map(Ended::used).sum()
+    }
+
+    /// Brings [`Self::carried`] up to date. Returns the tokens to add to the level. If the running stay was among the ended
+    /// ones, also takes it out and returns it. Its tokens are in the first result.
+    pub fn update_carried(&mut self, running: Numbered<'_>, now: Now) -> (Amount, Option<Ended>) {
+        let before = std::mem::take(&mut self.carried);
+        if self.is_ordinary(now) || !running.rule.is_metered() {
+            return (-before, None);
+        }
+        let resumed = self.take(|_, ended| ended.numbered().is_same_stay(running)).pop();
+        let carried = self.ended.iter().filter(|ended| self.is_carried(running, ended.numbered(), now));
+        self.carried = carried.map(Ended::used).sum();
+        (self.carried + resumed.as_ref().map_or(Amount::ZERO, Ended::used) - before, resumed)
+    }
+
+    /// The periods of the rows that *rest*: their time is not over, but the key has left them for a shorter period.
+    pub fn resting(&self, running: Numbered<'_>, now: Now) -> impl Iterator<Item = Period> {
+        let left = self.ended.iter().map(Ended::numbered).filter(move |stay| !self.is_carried(running, *stay, now));
+        left.map(|stay| self.row_of(stay).period()).filter(move |row| row.includes(now.wall))
+    }
+
+    /// Takes up to `most` tokens of a refund from the carried stays for which `is_wanted` returns true, the newest first.
+    /// Returns how many. The caller takes them from the level. `has_peers` is as for [`Self::count_own`].
+    pub fn refund_carried(
+        &mut self,
+        running: Numbered<'_>,
+        is_wanted: impl Fn(Numbered<'_>) -> bool,
+        most: u64,
+        has_peers: bool,
+        now: Now,
+    ) -> u64 {
+        let mut left = most;
+        for position in (0..self.ended.len()).rev() {
+            let stay = self.ended[position].numbered();
+            if is_wanted(stay) && self.is_carried(running, stay, now) {
+                left -= self.ended[position].refund(left, has_peers);
+            }
+        }
+        self.carried -= Amount::tokens(most - left);
+        most - left
+    }
+}
