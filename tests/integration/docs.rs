@@ -66,15 +66,15 @@ fn commands(page: &str) -> Vec<(String, String)> {
     found
 }
 
-/// A port that is free for TCP and UDP.
+/// A port that is free for TCP and UDP. It is below the range from which the system assigns ports, so that no other test
+/// gets it before the page starts its node. It contains none of [`PORTS`], which [`with_ports`] would replace.
 fn free_port() -> String {
-    loop {
-        let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = tcp.local_addr().unwrap().port();
-        if UdpSocket::bind(("127.0.0.1", port)).is_ok() {
-            return port.to_string();
-        }
-    }
+    let is_free = |port: &u16| {
+        !PORTS.iter().any(|named| port.to_string().contains(named))
+            && TcpListener::bind(("127.0.0.1", *port)).is_ok()
+            && UdpSocket::bind(("127.0.0.1", *port)).is_ok()
+    };
+    std::iter::repeat_with(|| rand::random_range(10_000..32_000)).find(is_free).unwrap().to_string()
 }
 
 fn with_ports(text: &str, ports: &[String]) -> String {
@@ -151,9 +151,11 @@ async fn the_commands_that_the_pages_show_work() {
         bash.args(["-c", &with_ports(&script(&commands), &ports)]).current_dir(directory.path());
         bash.env("SPILLGATE_ADDR", format!("http://127.0.0.1:{}", ports[0]));
         bash.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
-        let ended =
-            timeout(4 * DEADLINE, bash.output()).await.unwrap_or_else(|_| panic!("{page:?} does not end")).unwrap();
         let read = |name: String| fs::read_to_string(directory.path().join(name)).unwrap_or_default();
+        let Ok(ended) = timeout(4 * DEADLINE, bash.output()).await.map(Result::unwrap) else {
+            let last = (0..commands.len()).rfind(|i| directory.path().join(format!("{i}.out")).exists());
+            panic!("{page:?} hangs in or after {:?}:\n{}", last.map(|i| &commands[i].0), read("serve.log".to_owned()));
+        };
         if !ended.status.success() {
             let failed = String::from_utf8_lossy(&ended.stdout).trim().to_owned();
             let command = failed.parse().ok().and_then(|i: usize| commands.get(i));
