@@ -267,6 +267,8 @@ impl Central {
             Some(Decider::Nodes) => {
                 self.limiter().drop_spent_tokens(shared.driver.now());
                 self.limiter().set_store_decides(false);
+                // the levels from Redis would keep the node from granting the tokens that it borrows
+                self.follow_peers(&peers);
                 shared.switches[1].fetch_add(1, Relaxed);
                 tracing::info!("the cluster is back: the nodes decide by themselves again");
             }

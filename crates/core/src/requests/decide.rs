@@ -116,8 +116,8 @@ fn decide_beyond_slice(
         _ if !summary.is_ready() => Reason::Unavailable,
         true if summary.silent > 0 => Reason::Partition,
         true if !levels.total.covers(need) => Reason::OverLimit,
-        // during a recount, tokens may be in no slice
-        true if !summary.is_recounting && !search.is_unanswered() => Reason::OverLimit,
+        // During a recount, tokens may be in no slice. A level from a central store limits what the slice may spend.
+        true if !summary.is_recounting && !search.is_unanswered() && entry.stored().is_none() => Reason::OverLimit,
         _ => Reason::Unconfirmed,
     })
 }

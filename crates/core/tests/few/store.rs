@@ -1,6 +1,6 @@
 //! Tests of what a node and a central store report to each other about a key.
 
-use spillgate_core::decision::{Check, LimitRef};
+use spillgate_core::decision::{Check, LimitRef, Reason};
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
 use spillgate_core::metering::Import;
 use spillgate_core::node::{Attempt, Node, NodeConfig};
@@ -202,4 +202,30 @@ fn a_node_does_not_keep_the_tokens_that_the_store_has_granted_to_its_peer() {
     cluster.call(0, |node, now, _| tell_usage(node, &query(node, &ONE_TOKEN, 1, now), (100.0, now.wall), true, now));
     cluster.pass(Nanos::from_millis(400));
     assert_eq!(cluster.call(0, |node, now, _| grants_without_store(node, now)), 20);
+}
+
+/// The key has 70 tokens left, and the node has borrowed enough of them. The store's level lets it spend only a part.
+#[test]
+fn a_level_from_the_store_causes_no_denial_for_lack_of_tokens() {
+    let limits = limits(Algorithm::FixedWindow, 100);
+    let mut cluster = Cluster::new(2, &limits);
+    let check = |cost| Check { cost, ..ONE_TOKEN };
+    cluster.call(0, |node, now, _| {
+        let query = &query(node, &check(30), 1, now);
+        let answer = Answer { key: "k", query, reply: &reply(query, 30, now), is_alone: true };
+        assert!(node.limiter().apply_check(answer, Attempt::First, true, now).unwrap().allowed);
+    });
+    // the recount gives each node a third of the 70 tokens
+    cluster.join(&limits);
+    cluster.pass(Nanos::from_secs(60));
+    let ask = |cluster: &mut Cluster| {
+        cluster.pass(Nanos::from_millis(5));
+        let retry = Attempt::Again(Some(Reason::Unconfirmed));
+        cluster.call(0, |node, now, _| node.check(&check(45), now, retry)).unwrap().reason
+    };
+    for _ in 0..10 {
+        assert_eq!(ask(&mut cluster), Some(Reason::Unconfirmed));
+    }
+    cluster.call(0, |node, _, _| node.limiter().forget_stored_levels());
+    assert!((0..10).any(|_| ask(&mut cluster).is_none()));
 }
