@@ -68,7 +68,8 @@ impl Shard {
         let entry = &self.entries[index];
         if self.catalog.has_own_counts() && entry.rule.is_metered() {
             for other in Vec::from_iter(self.entries_of_key(entry.key, &entry.rule)) {
-                self.add_moves(index, &self.entries[other].periods().moves().to_vec(), now);
+                let moves = self.entries[other].periods().moves().to_vec();
+                self.add_moves(index, &moves, now);
             }
             self.entries[index].enter_period(0, now);
             self.gather_rows(index, now);

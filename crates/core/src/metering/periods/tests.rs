@@ -212,7 +212,7 @@ proptest! {
             .prop_map(|items| Vec::from_iter((0..).zip(items)))
             .prop_flat_map(|items| (Just(items.clone()), Just(items).prop_shuffle())),
     ) {
-        let rows = |items: &[(u32, (u64, u64, u64, u64))]| {
+        let rows = |items: &[(u32, (u64, u64, _, _))]| {
             let (mut periods, own) = (Periods::default(), rule(7));
             for &(serial, (from, into, time, tokens)) in items {
                 let (from, into, running) = (rule(100 * from).with_stay(time), rule(100 * into), period_at(&own, 9));
