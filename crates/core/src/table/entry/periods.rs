@@ -91,14 +91,15 @@ impl Entry {
     /// period under that rule. A known slot remains in the stay that has it. If the slot is of a later stay in the running
     /// period, that stay begins here too.
     pub(super) fn stay_for_slot(&mut self, of: &Arc<Rule>, slot: &Slot, now: Now) -> Option<(Arc<Rule>, u64)> {
-        if let Some(ended) = self.periods().with_slot(slot) {
-            return Some((Arc::clone(ended.rule()), ended.part()));
-        }
         let stay = Numbered { rule: of, part: slot.part };
         if of.stay() > self.rule.stay() && self.rule.is_metered() && stay.period() == self.running().period() {
             let before = self.missing(now);
             self.begin_stay(of.stay(), now);
             self.take_carried(before, now);
+        }
+        // the stay that has just ended may have the slot, if it was copied from a node of version 0.3.0
+        if let Some(ended) = self.periods().with_slot(slot) {
+            return Some((Arc::clone(ended.rule()), ended.part()));
         }
         let is_other = self.is_other_stay(stay, now) && !self.slots().iter().any(|known| known.is_same(slot));
         self.compare_terms(stay, is_other);
@@ -186,5 +187,32 @@ impl Entry {
             counts.extend(slots.map(|slot| (Arc::clone(ended.rule()), self.count_of(slot, now))));
         }
         counts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::counts::{Counted, RunIndex};
+    use crate::key::KeyId;
+    use crate::limit::{Algorithm, Origin, RuleSpec};
+    use crate::slice::Steps;
+    use crate::slice::share::WHOLE;
+    use crate::time::Instant;
+
+    /// Version 0.3.0 names no stays, so a node that has copied its table has all slots in the first stay.
+    #[test]
+    fn a_slot_counts_once_if_a_later_count_names_another_stay() {
+        let spec = RuleSpec::new(Algorithm::CalendarWindow, "1000/month".parse().expect("a rate"));
+        let rule = Arc::new(Rule::new("api", Origin::Configured, spec).expect("a rule"));
+        let now = Now { at: Instant::START, wall: 1_000_000 };
+        let mut entry = Entry::new(KeyId(1), Arc::clone(&rule), WHOLE, &Steps::new(WHOLE), now);
+        entry.set(Flag::Clustered, true);
+        for (report, (stay, granted)) in (1..).zip([(0, 10), (5, 50), (5, 57)]) {
+            let (part, counted) = (entry.part(), Counted::grant(granted));
+            let slot = Slot { run: RunIndex(1), report, part, counted, ..Slot::default() };
+            entry.count(&Count { slot, ..Count::default() }, &rule.with_stay(stay), 0, Timing::Open, 2, now);
+            assert_eq!(entry.billed_tokens(), Amount::tokens(granted));
+        }
     }
 }
