@@ -18,7 +18,7 @@ use crate::metering::Ended;
 use crate::time::Now;
 use crate::wire::{KeyItem, MOVES_MAX, MovedPeriod};
 
-/// With more moves than this, a count merges the stays of each row, and forgets the older half of its moves.
+/// With more moves than this, a count merges the stays of each row, and forgets older moves.
 pub const MOVES_KEPT: usize = 128;
 
 /// The tokens in the row of one period go to the row of another.
@@ -80,9 +80,20 @@ impl Periods {
         self.moves = all.into();
         if self.moves.len() > MOVES_KEPT {
             self.merge_stays(running);
-            self.moves = self.moves[self.moves.len() - MOVES_KEPT / 2..].into();
+            self.forget_older_moves();
         }
         has_news
+    }
+
+    /// Forgets the older half of the moves. The last move out of each period remains, so that the refund of an old lease
+    /// still finds its row.
+    fn forget_older_moves(&mut self) {
+        let (older, newer) = self.moves.split_at(self.moves.len() - MOVES_KEPT / 2);
+        let is_last_out = |one: &&Move| {
+            !self.moves.iter().any(|later| later.at > one.at && later.from == one.from && !later.is_in_place())
+        };
+        let kept: Vec<&Move> = older.iter().filter(is_last_out).collect();
+        self.moves = kept[kept.len().saturating_sub(MOVES_KEPT / 4)..].iter().copied().chain(newer).cloned().collect();
     }
 
     /// Moves the row `left` and the foreign ones into the `running` period, unless that is shorter or their time is over. The

@@ -194,7 +194,9 @@ fn a_count_with_more_moves_than_it_keeps_loses_no_token() {
         Arc::new(Rule::new("api", Origin::Configured, spec).expect("a rule"))
     };
     let rules = [calendar(0), calendar(1)];
-    let mut periods = having_used(&rules[0], &[(period_at(&rules[0], 9).part, 5)]);
+    let first = calendar(2);
+    let mut periods = having_used(&first, &[(period_at(&first, 9).part, 5)]);
+    periods.move_into(period_at(&rules[0], 9), Some(period_at(&first, 9).period()), 1, at(9));
     for n in 1..=3 * MOVES_KEPT {
         let rule = rules[n % 2].with_stay(periods.next_time(1));
         periods.move_into(period_at(&rule, 9), Some(period_at(&rules[1 - n % 2], 9).period()), 1, at(9));
@@ -202,6 +204,7 @@ fn a_count_with_more_moves_than_it_keeps_loses_no_token() {
     }
     assert_eq!(listed(&periods, &rule(1), 9), [(0, 5 + 3 * MOVES_KEPT as u64, Age::Current)]);
     assert!(periods.ended().len() <= MOVES_KEPT + 1);
+    assert_eq!(periods.row_of(period_at(&first, 9)).period(), period_at(&rules[0], 9).period());
 }
 
 proptest! {
