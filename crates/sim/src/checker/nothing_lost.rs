@@ -86,6 +86,15 @@ fn tolerance(scenario: &Scenario, rule: &Rule, at: Nanos) -> f64 {
 }
 
 impl Account {
+    /// A piece that goes from node to node may be in transit at each sample. So a lack also ends when a piece arrives, and
+    /// the slices then hold the level.
+    fn note_slice(&mut self, node: Endpoint, level: f64, rule: &Rule, at: Nanos) {
+        let has_grown = self.slices.insert(node, level).is_some_and(|before| level > before);
+        if has_grown && self.slices.values().sum::<f64>() >= self.central.level(rule, central_time(at)) - ROUNDING.0 {
+            self.short_since = None;
+        }
+    }
+
     fn judge(
         &mut self,
         state: &ClusterState<'_>,
@@ -147,9 +156,9 @@ impl Checker for NothingLost<'_> {
                     account.central.charge(rule, central_time(decided.at), request.cost);
                 }
             }
-            Observation::Slice { node, limit, key, slice, .. } => {
+            Observation::Slice { at, node, limit, key, slice, .. } => {
                 if let Some(account) = self.accounts.get_mut(&(limit, key)) {
-                    account.slices.insert(node, slice.level.as_f64());
+                    account.note_slice(node, slice.level.as_f64(), scenario.rule(limit, key), at);
                 }
             }
             Observation::Known { at, limit, key, explanation, .. } => {
