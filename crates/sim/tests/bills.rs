@@ -42,10 +42,9 @@ const fn known(
 /// The requests that name no plan.
 const PLAIN: &str = "'check', 'charge', 'refund', 'lease'";
 
-const KNOWN_FAULTS: [KnownFault; 8] = [
+const KNOWN_FAULTS: [KnownFault; 7] = [
     known(PLAIN, 5, 6, "in no row", "a node loses what it has counted while it joined a cluster that restarts"),
     known(PLAIN, 5, 216, "in no row", "a node that is cut off counts in the period of its wrong clock"),
-    known(PLAIN, 5, 387, "in no row", "two nodes book the refund of a lease while several links are broken"),
     known(
         "'charge', 'refund', 'lease'",
         5,
@@ -105,6 +104,7 @@ fn checks_and_settlements_count_once_in_faults() {
     assert_eq!(violations(&run_swarm("'check'", 5, &Vec::from_iter(0..20))), [""; 0]);
     assert_eq!(violations(&run_swarm("'lease'", 5, &Vec::from_iter(10..30))), [""; 0]);
     assert_eq!(violations(&run_swarm("'charge', 'refund', 'lease'", 5, &[102, 144, 172])), [""; 0]);
+    assert_eq!(violations(&run_swarm(PLAIN, 5, &[387])), [""; 0]);
 }
 
 #[test]

@@ -28,7 +28,14 @@ impl Leases {
         let Some(lease) = self.registry.get(id).filter(|_| !self.at_store.contains_key(&id)) else { return };
         let (unbooked, record) = (lease.unbooked(now.at), &lease.record);
         let is_substitute = record.run != cx.peers.membership().run_id();
-        if is_substitute && (leaves_correction(cx, lease) || precedes_its_grant(cx, lease, unbooked.refunded, now)) {
+        // a refund that two nodes have booked hides the tokens of the key's other leases, until one booking is taken back
+        let is_hidden =
+            self.booked_twice.range((lease.key, LeaseId(0))..).next().is_some_and(|(key, _)| *key == lease.key);
+        let may_lack_grant =
+            is_hidden || is_substitute && Nanos(now.wall).since(Nanos(record.granted)) <= COUNTS_AWAITED;
+        if is_substitute && leaves_correction(cx, lease)
+            || may_lack_grant && is_too_full(cx, lease, unbooked.refunded, now)
+        {
             return;
         }
         let (rule, due) = due(cx, lease, unbooked, now);
@@ -186,15 +193,15 @@ fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rul
     (Arc::clone(&entry.rule), if is_in_window { unbooked } else { beyond })
 }
 
-/// Whether a refund would overtake its grant, because the key is too full to have counted that grant. After a fault, a
-/// lease can arrive before its counts. The full key would drop the refund, and then count the grant.
-fn precedes_its_grant(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) -> bool {
+/// Whether the key is too full to have counted the grant of that `refund`. After a fault, a lease can arrive before its
+/// counts. The full key would drop the refund, and then count the grant.
+fn is_too_full(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) -> bool {
     let (rule, age) = (&lease.rule, Nanos(now.wall.saturating_sub(lease.record.granted)));
     let is_window = rule.algorithm().windowed();
     let still_counts = if is_window { now.wall < lease.record.window_end } else { rule.is_slow() };
     // a node without peers gets no counts, and its central store has the grant
     let is_in_store = cx.limiter.store_decides() && !cx.limiter.is_clustered();
-    if !still_counts || age > COUNTS_AWAITED || is_in_store {
+    if !still_counts || is_in_store {
         return false;
     }
     let mut shard = cx.table().lock(lease.key);

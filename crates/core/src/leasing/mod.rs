@@ -64,6 +64,8 @@ pub struct Leases {
     expired: BTreeMap<TallyId, u64>,
     /// The leases whose bookings wait for a central store, each with its settlement until the driver takes that.
     at_store: BTreeMap<LeaseId, Option<Settlement>>,
+    /// The leases of which two nodes have refunded the same tokens, by their keys.
+    booked_twice: BTreeSet<(KeyId, LeaseId)>,
     /// The leases under metered limits that may have changed since they were last saved. `None` if none are saved.
     unsaved: Option<BTreeSet<LeaseId>>,
     /// Whether leases have been restored since the last tick. Later states of them may follow, so nothing is booked yet.

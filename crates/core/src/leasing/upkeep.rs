@@ -47,6 +47,11 @@ impl Leases {
             self.book(cx, id, now);
         }
         let Some(lease) = self.registry.get(id) else { return };
+        if lease.record.bookings.len() > 1 && lease.unbooked(now.at).granted > 0 && now.at < lease.until {
+            self.booked_twice.insert((lease.key, id));
+        } else {
+            self.booked_twice.remove(&(lease.key, id));
+        }
         if let Some(unsaved) = self.unsaved.as_mut().filter(|all| lease.rule.is_metered() && all.len() < 4 * LEASES_MAX)
         {
             unsaved.insert(id);
