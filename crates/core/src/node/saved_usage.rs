@@ -137,9 +137,10 @@ impl Metering<'_> {
         builder.part.forgotten = self.0.table().forgotten(now);
         let cluster = self.0.lock();
         let saved = cluster.replication.digest_to_save(&cluster.peers, digest, now);
-        // a member that has had no report must begin a cluster with slots too, or no later node could merge its own
-        let has_peers = cluster.peers.membership().table().is_some() && cluster.peers.membership().members() > 1;
-        builder.counters.digest = Some(saved).filter(|saved| has_peers || !saved.progress.is_empty());
+        // A member that has had no report must begin a cluster with slots too, or no later node could merge its own. That
+        // includes one that is cut off, and has ended its peers.
+        let is_member = self.0.limiter().is_clustered() && cluster.peers.membership().table().is_some();
+        builder.counters.digest = Some(saved).filter(|saved| is_member || !saved.progress.is_empty());
     }
 
     /// Restores a saved part, and returns the number of its keys. Parts must come in the order in which they were made,
