@@ -14,6 +14,7 @@ mod settings;
 mod spec;
 #[cfg(test)]
 mod tests;
+mod validate;
 
 pub use self::anchor::{Anchor, LocalTime, TimeError, Zone, format_instant, parse_instant};
 pub use self::catalog::{Catalog, LimitId, TALLY_OTHER, TALLY_OTHER_NAME, TallyId};

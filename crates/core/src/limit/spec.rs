@@ -1,9 +1,7 @@
 //! The settings of a rule, before they are validated, with their defaults and bounds.
 
 use super::anchor::Anchor;
-use super::error::LimitError;
 use super::rate::Rate;
-use super::rule::Origin;
 use crate::time::Nanos;
 
 /// The largest cost of one request, in tokens.
@@ -236,35 +234,5 @@ impl RuleSpec {
         };
         let replaced = self.replaced_rate.filter(|_| self.rate.is_fixed());
         replaced.or_else(|| usual().filter(|_| self.rate.is_unlimited())).unwrap_or(self.rate)
-    }
-
-    /// The number of ended periods that a rule of this origin keeps.
-    pub(super) fn valid_history(&self, origin: Origin) -> Result<u8, LimitError> {
-        let has_periods = matches!(self.algorithm, Algorithm::FixedWindow | Algorithm::CalendarWindow);
-        match self.history.unwrap_or_else(|| (self.algorithm == Algorithm::CalendarWindow).into()) {
-            history if history > HISTORY_MAX => Err(LimitError::History(history.into())),
-            1.. if !has_periods => Err(LimitError::HistoryOfOther(self.algorithm.as_str())),
-            history => Ok(if origin == Origin::Configured { history } else { 0 }),
-        }
-    }
-
-    pub(super) fn validate_leases(&self) -> Result<(), LimitError> {
-        let is_concurrency = self.algorithm == Algorithm::Concurrency;
-        let refuse = |setting, why| Err(LimitError::NotForConcurrency(setting, why));
-        if self.lease_ttl == Nanos::ZERO || self.lease_ttl > LEASE_TTL_MAX {
-            Err(LimitError::LeaseTtl(self.lease_ttl))
-        } else if is_concurrency != self.rate.concurrency().is_some() && !self.rate.is_fixed() {
-            Err(LimitError::Kind(self.rate))
-        } else if !is_concurrency {
-            Ok(())
-        } else if self.burst.is_some() {
-            refuse("burst", "the concurrency is all that can be held")
-        } else if self.accuracy == Accuracy::Gossip {
-            refuse("accuracy", "under \"gossip\" all nodes would grant each free token; use \"strict\" or \"bounded\"")
-        } else if !self.reserve.is_empty() {
-            refuse("reserve", "requests are served in order of arrival")
-        } else {
-            Ok(())
-        }
     }
 }

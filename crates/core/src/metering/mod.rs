@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 pub(crate) use self::ended::Ended;
-pub(crate) use self::periods::{MOVES_KEPT, Move, Numbered, Periods};
+pub(crate) use self::periods::{Move, Numbered, Periods};
 use crate::decision::CheckError;
 use crate::limit::{CAPACITY_MAX, Period, Rule};
 

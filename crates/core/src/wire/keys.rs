@@ -9,6 +9,8 @@ use crate::limit::Period;
 
 /// The most moved periods in a [`Name`].
 pub const MOVES_MAX: usize = 16;
+/// With more moves than this, a count merges the stays of each row, and forgets older moves.
+pub const MOVES_KEPT: usize = 128;
 
 /// A key's counts, for a node that joins.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]

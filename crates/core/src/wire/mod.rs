@@ -17,7 +17,7 @@ use bincode::error::DecodeError as Bincode;
 use bincode::{Decode, Encode};
 
 pub use self::items::{CopyHead, Item, KeyItem, Piece, Refund};
-pub use self::keys::{Copied, CopiedPeriod, Forgotten, LastReset, MOVES_MAX, MovedPeriod, Name};
+pub use self::keys::{Copied, CopiedPeriod, Forgotten, LastReset, MOVES_KEPT, MOVES_MAX, MovedPeriod, Name};
 use crate::algorithm::DEBT_MAX;
 pub use crate::algorithm::usage::{Reading, Used};
 use crate::amount::Amount;

@@ -14,7 +14,6 @@ use super::{
 use crate::amount::Amount;
 use crate::counts::{Progress, RunId, RunIndex, Runs, Slot};
 use crate::limit::{Period, Rule, WireRule, WireSource, describe, describe_source};
-use crate::metering::MOVES_KEPT;
 use crate::records::{decode, encode};
 
 /// In [`UsagePart::gone`], this id is followed by the encoded [`Counters`].
@@ -240,7 +239,7 @@ fn validate_counters(Counters { runs, keys, digest, .. }: &Counters) -> Result<(
     let is_valid = |period: &PeriodCounter| period.excess <= COUNT_MAX && period.slots.iter().all(is_slot);
     within("a count", keys.iter().flat_map(|key| &key.periods).all(is_valid))?;
     for SavedCounter { stays, moves, .. } in keys {
-        at_most("moves", moves.len(), MOVES_KEPT)?;
+        at_most("moves", moves.len(), super::MOVES_KEPT)?;
         let mut parts = stays.iter().map(|stay| stay.part).chain(moves.iter().map(|one| one.part));
         within("a period", parts.all(|part| part <= COUNT_MAX))?;
     }

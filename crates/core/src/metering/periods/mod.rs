@@ -13,13 +13,13 @@ mod retention;
 
 use std::sync::Arc;
 
-pub use self::moves::{MOVES_KEPT, Move};
+pub use self::moves::Move;
 use super::Ended;
 use crate::amount::Amount;
 use crate::counts::{Counted, Pending, Reporter, Slot};
 use crate::limit::{Period, Rule};
 use crate::time::Now;
-use crate::wire::CopiedPeriod;
+use crate::wire::{CopiedPeriod, MOVES_KEPT};
 
 /// The ended stays of a key's count, and the moves that say in which rows they are listed. A key usually has one stay in
 /// each period, which ends with the period. A change of the calendar ends a stay sooner.

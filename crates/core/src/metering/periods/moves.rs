@@ -16,10 +16,7 @@ use crate::amount::Amount;
 use crate::limit::{Period, Rule};
 use crate::metering::Ended;
 use crate::time::Now;
-use crate::wire::{KeyItem, MOVES_MAX, MovedPeriod};
-
-/// With more moves than this, a count merges the stays of each row, and forgets older moves.
-pub const MOVES_KEPT: usize = 128;
+use crate::wire::{KeyItem, MOVES_KEPT, MOVES_MAX, MovedPeriod};
 
 /// The tokens in the row of one period go to the row of another.
 #[derive(Clone, Debug)]
