@@ -103,7 +103,7 @@ impl RefusalCounter {
     pub fn count(&self, shard: &mut Shard, now: Now) -> bool {
         let levels = shard.entry_for(self.id, &self.rule, now).levels(now);
         if let Some(index) = shard.index_of(self.id) {
-            shard.grant(index, 1, Amount::TOKEN, levels, now);
+            shard.grant(index, 1, Amount::TOKEN, levels, 1, now);
         }
         shard.note_urgent(self.id);
         levels.remaining() <= 1

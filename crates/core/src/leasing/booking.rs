@@ -118,8 +118,8 @@ impl Leases {
             let own = Pending { part: of.part_at(now.wall), counted: Counted::grant(due.granted), is_restored: false };
             entry.count_again(own, &of, now);
         } else if due.granted > 0 {
-            let levels = entry.levels(now);
-            shard.grant(index, due.granted, Amount::tokens(due.granted), levels, now);
+            let (levels, members) = (entry.levels(now), cx.peers.debtors());
+            shard.grant(index, due.granted, Amount::tokens(due.granted), levels, members, now);
             let timing = shard.timing(index);
             // if two keepers have refunded the same tokens, the bucket may not have had room for both
             shard.at(index, now).pay_from_credit(Amount::tokens(due.granted), timing, now);

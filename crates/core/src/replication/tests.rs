@@ -22,7 +22,7 @@ fn grant(table: &Table, key: KeyId, rate: &str) {
     let mut shard = table.lock(key);
     let levels = shard.entry_for(key, &rule, at(0)).levels(at(0));
     let index = shard.index_of(key).expect("an entry");
-    shard.grant(index, 1, Amount::TOKEN, levels, at(0));
+    shard.grant(index, 1, Amount::TOKEN, levels, 1, at(0));
 }
 
 #[test]

@@ -191,7 +191,7 @@ impl Limiter {
         let (cost, reason, before) = (check.cost, plan.result.err(), levels.own);
         let paid = plan.result.ok().or(plan.counts_refusal.then_some(Amount::tokens(cost)));
         if let Some(paid) = paid.filter(|_| cost > 0) {
-            shard.grant(index, cost, paid, levels, now);
+            shard.grant(index, cost, paid, levels, summary.members, now);
             (levels.own, levels.total) = (levels.own - paid, levels.total - Amount::tokens(cost));
         }
         if cost == 0 {
@@ -288,7 +288,7 @@ impl Limiter {
             // work that ends after a customer was suspended belongs on the bill
             let index = shard.locate_under(id, &counting, key, now)?;
             let levels = shard.at(index, now).levels(now);
-            shard.grant(index, cost, Amount::tokens(cost), levels, now);
+            shard.grant(index, cost, Amount::tokens(cost), levels, self.summary.get().members, now);
         }
         if !rule.has_counts() || refused.is_some_and(|refused| refused.allowed && rule.counts_all()) {
             let decision = refused.copied().unwrap_or(Decision { allowed: true, reason: None, ..fixed(rule, cost) });
@@ -296,7 +296,7 @@ impl Limiter {
         }
         let index = self.locate(&mut shard, id, limit, key, now)?;
         let levels = shard.at(index, now).levels(now);
-        shard.grant(index, cost, Amount::tokens(cost), levels, now);
+        shard.grant(index, cost, Amount::tokens(cost), levels, self.summary.get().members, now);
         let entry = shard.at(index, now);
         if refused.is_none() {
             entry.slice.demand.add(now.at, cost);

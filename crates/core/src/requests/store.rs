@@ -258,7 +258,7 @@ impl Limiter {
         entry.follow_store(now, reply.used);
         if granted > 0 {
             let levels = entry.levels(now);
-            shard.grant(index, granted, Amount::tokens(granted), levels, now);
+            shard.grant(index, granted, Amount::tokens(granted), levels, self.summary.get().members, now);
         }
         if is_alone {
             let entry = shard.at(index, now);

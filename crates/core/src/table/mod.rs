@@ -287,10 +287,11 @@ impl Shard {
     }
 
     /// Counts a grant of `cost` tokens under the entry at `index`, and notes the key to be reported to peers. The slice
-    /// pays `paid`. `levels` are the entry's levels before the grant.
+    /// pays `paid`. `levels` are the entry's levels before the grant. `members` is how many nodes may have overdrawn, guests
+    /// included.
     #[inline(always)]
-    pub fn grant(&mut self, index: EntryIndex, cost: u64, paid: Amount, levels: Levels, now: Now) {
-        let (timing, members) = (self.timing(index), self.portion().members());
+    pub fn grant(&mut self, index: EntryIndex, cost: u64, paid: Amount, levels: Levels, members: u16, now: Now) {
+        let timing = self.timing(index);
         self.note_unsaved(index);
         let entry = &mut self.entries[index];
         if cost > 0 && entry.begin_window(now) && self.clustered {

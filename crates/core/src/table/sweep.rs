@@ -207,7 +207,7 @@ mod tests {
         for cost in 1..=5 {
             let entry_index = shard.locate(KeyId(cost.into()), LimitRef::Inline(&rule), "k", now).expect("an entry");
             let levels = shard.at(entry_index, now).levels(now);
-            shard.grant(entry_index, cost, Amount::tokens(cost), levels, now);
+            shard.grant(entry_index, cost, Amount::tokens(cost), levels, 1, now);
         }
         assert_eq!(visits(&mut shard, 1), 5);
         assert_eq!((2..50).map(|second| visits(&mut shard, second)).sum::<usize>(), 0);
