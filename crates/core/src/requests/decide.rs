@@ -138,8 +138,9 @@ pub(super) fn decide_behind(
     if is_final || levels.own.covers(entry.needed(all, reserved)) {
         return result;
     }
-    // under a fast limit, the level lacks the grants that peers have not reported yet
-    let unreported = if rule.is_slow() { Amount::ZERO } else { rule.whole().scaled(1, 10) };
+    // Under a fast limit, the level lacks the grants that peers have not reported yet. A node without a share can't blame the
+    // key for such a guess.
+    let unreported = if rule.is_slow() || !summary.has_share { Amount::ZERO } else { rule.whole().scaled(1, 10) };
     let peers_have_all = levels.total > levels.own && levels.total.covers(all + Amount::tokens(reserved) + unreported);
     Err(match peers_have_all {
         true if summary.is_ready() => Reason::Unconfirmed,
