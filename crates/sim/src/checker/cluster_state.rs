@@ -292,6 +292,12 @@ impl<'s> ClusterState<'s> {
         self.has_settled(at) && self.nobody_missing(at)
     }
 
+    /// Whether no node has a share, and those that have started may still wait for the others before they begin a cluster.
+    pub fn may_await_majority(&self, at: Nanos) -> bool {
+        let waits = self.scenario.nodes.join_timeout.plus(self.way);
+        self.with_share() == 0 && self.changed.is_some_and(|changed| at.since(changed) <= waits)
+    }
+
     /// Whether all nodes must have all counts, and must have divided by the present members.
     pub fn has_all_counts(&self, at: Nanos) -> bool {
         let is_reported = at.since(self.disturbed) >= REPORTED_WITHIN.plus(self.way);

@@ -121,8 +121,8 @@ impl Account {
         }
         let held: f64 = self.slices.values().sum();
         // under `gossip` there are no slices
-        let is_short =
-            slices.judges(at, has_all_counts && !self.slices.is_empty(), part(tolerance)) && held < central - tolerance;
+        let has_slices = !self.slices.is_empty() && !state.may_await_majority(at);
+        let is_short = slices.judges(at, has_all_counts && has_slices, part(tolerance)) && held < central - tolerance;
         self.short_since = is_short.then(|| self.short_since.unwrap_or(at));
         let is_lasting = self.short_since.is_some_and(|since| at.since(since) > state.restored_within());
         is_lasting.then(|| format!("the slices hold {held:.3} tokens, but a central limiter has {central:.3} left"))
