@@ -31,8 +31,7 @@ impl Leases {
         // a refund that two nodes have booked hides the tokens of the key's other leases, until one booking is taken back
         let is_hidden =
             self.booked_twice.range((lease.key, LeaseId(0))..).next().is_some_and(|(key, _)| *key == lease.key);
-        let may_lack_grant =
-            is_hidden || is_substitute && Nanos(now.wall).since(Nanos(record.granted)) <= COUNTS_AWAITED;
+        let may_lack_grant = is_hidden || is_substitute && awaits_counts(cx, record, now);
         if is_substitute && leaves_correction(cx, lease)
             || may_lack_grant && is_too_full(cx, lease, unbooked.refunded, now)
         {
@@ -144,6 +143,13 @@ impl Leases {
 /// What stands for a run in the bookings of a lease.
 pub(super) fn booker(run: &RunId) -> u64 {
     fnv(run.number, run.node.bytes())
+}
+
+/// Whether the counts of another run's lease may still arrive. A recount gives each member all counts of the ended runs.
+fn awaits_counts(cx: &Context<'_>, Record { run, granted, .. }: &Record, now: Now) -> bool {
+    let membership = cx.peers.membership();
+    let has_all = membership.is_settled() && membership.list().has_ended(&run.node, run.number);
+    !has_all && Nanos(now.wall).since(Nanos(*granted)) <= COUNTS_AWAITED
 }
 
 /// Whether another member has booked the lease too, and takes back what was booked twice. That is the granting node, or else

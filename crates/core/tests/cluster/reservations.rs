@@ -1,5 +1,6 @@
 //! Tests of leases under a rate: a settlement counts once, wherever and however often it is made.
 
+use spillgate_core::decision::LimitRef;
 use spillgate_core::lease::{Change, LeaseError, State};
 use spillgate_core::limit::{Accuracy, Algorithm, RuleSpec};
 use spillgate_core::time::Nanos;
@@ -98,6 +99,26 @@ fn a_lease_is_settled_while_its_node_is_gone() {
             cluster.run(FORGET);
         }
         has_exactly(&mut cluster, 850);
+    }
+}
+
+#[test]
+fn a_settlement_of_refunded_tokens_takes_nothing_from_later_grants_after_its_node_has_ended() {
+    for comes_back in [false, true] {
+        let mut cluster = cluster(3, Algorithm::FixedWindow, "900/365d");
+        let id = cluster.take(0, 40).unwrap();
+        if comes_back {
+            cluster.restart(0)
+        } else {
+            cluster.leave(0)
+        }
+        cluster.settle();
+        cluster.call(1, |node, now, _| node.refund(LimitRef::Named("api"), "k", 40, now)).unwrap();
+        cluster.run(SECOND);
+        cluster.change(1, id, Change::Settle(10)).unwrap();
+        cluster.run(SECOND);
+        assert!(cluster.check(2, "k", 100).allowed);
+        has_exactly(&mut cluster, 800);
     }
 }
 
