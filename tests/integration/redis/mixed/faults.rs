@@ -97,7 +97,7 @@ impl Trial {
 
     /// Waits until each node has heard from its peers well after the last request. A node that is cut off sooner can't
     /// know which of its last counts have arrived, and assumes the worst.
-    async fn await_quiet(&self) {
+    pub(super) async fn await_quiet(&self) {
         for daemon in &self.daemons {
             until("the peers have been heard", async || {
                 let quiet_ms = self.last_request.elapsed().as_secs_f64() * 1e3 - 600.0;

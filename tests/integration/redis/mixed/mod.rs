@@ -173,8 +173,13 @@ impl Trial {
         } else {
             self.chance.random_range(0..self.daemons.len())
         };
+        let was_unused = account.used == 0;
         let outcome = self.request(&mut account, kind, node.unwrap_or(any)).await;
         self.last_request = Instant::now();
+        if kind == Kind::Reset && was_unused && self.phase == Phase::Peers {
+            // A reset cancels what a peer grants before it hears of the reset. No count shows that this one has arrived.
+            self.await_quiet().await;
+        }
         match &outcome {
             Ok(()) => self.accounts.insert(index, account),
             Err(wrong) => self.failures.push(format!("{account}\n    {wrong}{}", self.states(&account).await)),
