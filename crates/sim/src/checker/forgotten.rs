@@ -24,8 +24,8 @@ pub(super) struct Forgotten<'s> {
     state: ClusterState<'s>,
     /// The grants under each key. Safe ones are dropped.
     recent: BTreeMap<(LimitIndex, KeyIndex), Vec<Grant>>,
-    /// The tokens of the safe grants that were dropped from `recent`.
-    earlier: BTreeMap<(LimitIndex, KeyIndex), u64>,
+    /// The time of each key's first grant, and the tokens of the safe grants that were dropped from `recent`.
+    earlier: BTreeMap<(LimitIndex, KeyIndex), (Nanos, u64)>,
     /// When each node's last process ended.
     ended: BTreeMap<Endpoint, Nanos>,
     /// When each running process has started.
@@ -56,9 +56,9 @@ impl<'s> Forgotten<'s> {
     fn granted(&mut self, Decided { at, request, .. }: &Decided) {
         let safe = self.state.reported_until(self.state.scenario.rule(request.limit, request.key));
         let recent = self.recent.entry((request.limit, request.key)).or_default();
+        let (_, earlier) = self.earlier.entry((request.limit, request.key)).or_insert((*at, 0));
         if recent.len() == recent.capacity() {
-            let earlier = recent.extract_if(.., |(at, ..)| *at < safe).map(|(.., cost)| cost).sum::<u64>();
-            *self.earlier.entry((request.limit, request.key)).or_default() += earlier;
+            *earlier += recent.extract_if(.., |(at, ..)| *at < safe).map(|(.., cost)| cost).sum::<u64>();
         }
         recent.push((*at, request.node, request.cost));
     }
@@ -69,9 +69,9 @@ impl<'s> Forgotten<'s> {
         let safe = self.state.reported_until(rule);
         // a survivor drops the slots of a key that it evicts or that has refilled, and then seems never to have had them
         let recent = || self.recent.get(&(limit, key)).into_iter().flatten();
-        let used = recent().filter(|(at, ..)| *at < safe).map(|(.., cost)| cost).chain(self.earlier.get(&(limit, key)));
-        let (used, refill) =
-            (used.sum::<u64>(), rule.capacity() as f64 * at.as_secs_f64() / rule.window().as_secs_f64());
+        let (first, earlier) = self.earlier.get(&(limit, key)).copied().unwrap_or((at, 0));
+        let used = earlier + recent().filter(|(at, ..)| *at < safe).map(|(.., cost)| cost).sum::<u64>();
+        let refill = rule.capacity() as f64 * at.since(first).as_secs_f64() / rule.window().as_secs_f64();
         let has_refilled = !rule.is_slow() && self.state.troubled_for(at) >= rule.window()
             || !rule.algorithm().windowed() && used > 0 && used as f64 <= refill;
         let has_witness = self.unevicted.iter().any(|other| self.started.get(other).is_some_and(|at| *at <= safe));
