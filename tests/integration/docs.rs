@@ -14,6 +14,7 @@ use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -150,9 +151,11 @@ async fn the_commands_that_the_pages_show_work() {
         let mut bash = Command::new("bash");
         bash.args(["-c", &with_ports(&script(&commands), &ports)]).current_dir(directory.path());
         bash.env("SPILLGATE_ADDR", format!("http://127.0.0.1:{}", ports[0]));
-        bash.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
+        let bash = bash.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(0).spawn().unwrap();
+        let group = bash.id().and_then(|id| Pid::from_raw(id.cast_signed())).unwrap();
         let read = |name: String| fs::read_to_string(directory.path().join(name)).unwrap_or_default();
-        let Ok(ended) = timeout(4 * DEADLINE, bash.output()).await.map(Result::unwrap) else {
+        let Ok(ended) = timeout(4 * DEADLINE, bash.wait_with_output()).await.map(Result::unwrap) else {
+            kill_process_group(group, Signal::KILL).unwrap();
             let last = (0..commands.len()).rfind(|i| directory.path().join(format!("{i}.out")).exists());
             panic!("{page:?} hangs in or after {:?}:\n{}", last.map(|i| &commands[i].0), read("serve.log".to_owned()));
         };
