@@ -40,7 +40,12 @@ impl Clock {
 }
 
 fn since_boot() -> Nanos {
-    let Timespec { tv_sec, tv_nsec } = clock_gettime(ClockId::Boottime);
+    #[cfg(target_os = "linux")]
+    const CLOCK: ClockId = ClockId::Boottime;
+    // on macOS, this clock includes the time of a suspension
+    #[cfg(not(target_os = "linux"))]
+    const CLOCK: ClockId = ClockId::Monotonic;
+    let Timespec { tv_sec, tv_nsec } = clock_gettime(CLOCK);
     Nanos::from_secs(tv_sec.unsigned_abs()).plus(Nanos(tv_nsec.unsigned_abs()))
 }
 

@@ -118,7 +118,11 @@ struct Date {
 impl Date {
     fn update(&mut self) {
         // the exact clock costs several times as much, and the header has only seconds
-        let second = u64::try_from(clock_gettime(ClockId::RealtimeCoarse).tv_sec).unwrap_or(0);
+        #[cfg(target_os = "linux")]
+        const CLOCK: ClockId = ClockId::RealtimeCoarse;
+        #[cfg(not(target_os = "linux"))]
+        const CLOCK: ClockId = ClockId::Realtime;
+        let second = u64::try_from(clock_gettime(CLOCK).tv_sec).unwrap_or(0);
         if second != self.second || self.text.is_empty() {
             (self.second, self.text) = (second, httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(second)));
         }
