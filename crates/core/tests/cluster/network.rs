@@ -16,7 +16,8 @@ pub const MS: u64 = 1_000_000;
 pub const SECOND: u64 = 1000 * MS;
 /// Nodes forget a silent node after this time, unless a test sets another.
 pub const FORGET: u64 = 5 * SECOND;
-const LEAVE_MAX: u64 = 3 * SECOND;
+/// A node that leaves ends after this time, also if its peers have not confirmed its counts.
+pub const LEAVE_MAX: u64 = 3 * SECOND;
 const TICK: u64 = 10 * MS;
 /// The wall clock at virtual time 0: long after the Unix epoch, and in the middle of a second.
 pub const EPOCH: u64 = 1_700_000_000_500_000_000;

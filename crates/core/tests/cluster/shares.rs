@@ -1,5 +1,6 @@
 //! Tests that shares never add up to more than the whole, and that all nodes together grant no more than one central
-//! meter, whatever happens to nodes and links. The last grants of a node that crashes are excepted.
+//! meter, whatever happens to nodes and links. The last grants of a node are excepted if it crashes, or if it can't
+//! reach its peers while it leaves.
 
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use spillgate_core::limit::{Accuracy, Algorithm, Rule};
 
 use crate::central::Grants;
 use crate::draw_and_test;
-use crate::network::{Cluster, EPOCH, FORGET, MS, limit, limits};
+use crate::network::{Cluster, EPOCH, FORGET, LEAVE_MAX, MS, limit, limits};
 
 /// An event in a cluster.
 #[derive(Clone, Copy, Debug)]
@@ -93,9 +94,24 @@ impl History {
         }
     }
 
-    /// The cluster forgets the grants that a node has not sent when it dies.
     fn crash(&mut self, i: usize) {
         self.cluster.crash(i);
+        self.forget_unsent(i);
+    }
+
+    /// A node that leaves waits for its peers to confirm its counts. After the timeout, it ends as in a crash.
+    fn leave(&mut self, i: usize) {
+        let began = self.cluster.now;
+        self.cluster.leave(i);
+        if self.apart_since.is_some() && self.cluster.now - began >= LEAVE_MAX {
+            self.forget_unsent(i);
+        } else {
+            self.unsent.retain(|(node, ..)| *node != i);
+        }
+    }
+
+    /// The cluster forgets the grants that a node has not sent when it ends.
+    fn forget_unsent(&mut self, i: usize) {
         for (_, wall, cost) in self.unsent.extract_if(.., |(node, ..)| *node == i) {
             if let Some(position) = self.grants.0.iter().position(|grant| *grant == (wall, cost)) {
                 self.grants.0.remove(position);
@@ -134,7 +150,7 @@ impl History {
             }
             Event::Start(i) if !self.runs(i) => self.cluster.start(i),
             Event::Crash(i) if self.runs(i) => self.crash(i),
-            Event::Leave(i) if self.runs(i) => self.cluster.leave(i),
+            Event::Leave(i) if self.runs(i) => self.leave(i),
             Event::Pause(i, ms) => {
                 self.cluster.pause(i, ms * MS);
                 self.calm_since = self.calm_since.max(now + ms * MS);
