@@ -26,12 +26,7 @@ pub(super) fn decide(
 ) -> Result<Amount, Reason> {
     let (rule, need) = (&entry.rule, Amount::tokens(cost));
     if cost == 0 {
-        // reports of other nodes' grants arrive late, so a debt of less than a token is ignored
-        return if levels.total > -Amount::TOKEN || rule.rate().is_unlimited() {
-            Ok(need)
-        } else {
-            Err(Reason::OverLimit)
-        };
+        return decide_peek(rule, levels, summary);
     }
     if rule.counts_all() {
         return decide_unenforced(rule, levels, cost, reserved);
@@ -60,6 +55,21 @@ pub(super) fn decide(
         Ok(need)
     } else {
         decide_beyond_slice(entry, Levels { own, ..levels }, need, amount, now, summary)
+    }
+}
+
+/// Decides a request that costs nothing. A node that may not grant lacks the counts of its peers, so it can't allow one.
+#[inline(never)]
+fn decide_peek(rule: &Rule, levels: Levels, summary: ClusterSummary) -> Result<Amount, Reason> {
+    if rule.rate().is_unlimited() {
+        Ok(Amount::ZERO)
+    } else if levels.total <= -Amount::TOKEN {
+        // reports of other nodes' grants arrive late, so a debt of less than a token is ignored
+        Err(Reason::OverLimit)
+    } else if summary.may_grant() || rule.counts_all() {
+        Ok(Amount::ZERO)
+    } else {
+        Err(Reason::Unavailable)
     }
 }
 

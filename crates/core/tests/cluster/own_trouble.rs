@@ -37,6 +37,18 @@ fn a_starting_node_is_unavailable_unless_its_snapshot_shows_that_the_key_is_used
 }
 
 #[test]
+fn a_starting_node_allows_no_peek() {
+    for rate in ["90/365d", "90 at once"] {
+        let mut cluster = three(limit(Algorithm::FixedWindow, rate, Accuracy::Strict), MS);
+        cluster.isolate(3);
+        cluster.start(3);
+        assert!(cluster.request(3, "k", 0, 0).is_unavailable(), "{rate}");
+        cluster.heal();
+        assert!(cluster.request(3, "k", 0, SECOND).allowed, "{rate}");
+    }
+}
+
+#[test]
 fn a_node_that_stays_out_is_unavailable_for_checks_leases_and_renewals() {
     for rate in ["90/365d", "90 at once"] {
         let mut cluster = three(limit(Algorithm::FixedWindow, rate, Accuracy::Strict), MS);
