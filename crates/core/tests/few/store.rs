@@ -86,6 +86,26 @@ fn a_refused_batch_takes_nothing_from_what_the_store_has_reported() {
     assert_eq!(left, 90);
 }
 
+/// A response can arrive just after the end of its period, and the store's clock can be a little ahead.
+#[test]
+fn a_response_from_another_period_neither_doubles_nor_erases_a_row() {
+    let spec = RuleSpec { history: Some(2), ..RuleSpec::new(Algorithm::FixedWindow, "100/m".parse().unwrap()) };
+    let limits = Limits::new([Limit::new("api", spec, &[]).unwrap()]).unwrap();
+    let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 40, priority: "normal" };
+    let at = |millis| Now::at(Nanos::from_millis(millis));
+    for (store_millis, node_millis, store_used) in [(59_999, 60_001, 80), (60_001, 59_999, 40)] {
+        let node = Node::new(NodeConfig { clustered: false, ..config(0) }, limits.clone());
+        for (store_time, now, used) in [(at(1000), at(1000), 40), (at(store_millis), at(node_millis), store_used)] {
+            let query = &query(&node, &check, 1, at(now.wall_millis().min(59_998)));
+            let reply = &StoreReply { taken: 40, ..reply(query, used, store_time) };
+            let answer = Answer { key: "k", query, reply, is_alone: true };
+            node.limiter().apply_check(answer, Attempt::First, true, now).unwrap();
+        }
+        let billed: u64 = node.metering().rows("api", "k", at(61_000)).iter().map(|row| row.used).sum();
+        assert_eq!(billed, 80, "the store at {store_millis} ms");
+    }
+}
+
 #[test]
 fn a_refusal_leaves_the_tallies_when_its_retry_is_spared_in_a_refused_batch() {
     let mut cluster = Cluster::new(1, &limits(Algorithm::FixedWindow, 100));

@@ -297,6 +297,11 @@ impl Entry {
     /// refilled tokens need no repayment. If the store has granted less, the slice of a fast bucket keeps only its share
     /// of the level. The peers have spent the other tokens, and this node would grant them again if the store failed.
     pub fn align(&mut self, mut meter: Meter, has_peers: bool, now: Now) {
+        // At the end of a period, the store and this node are in different ones for a moment. The store's usage must then
+        // neither replace the running row nor be added to an ended one.
+        if self.rule.is_metered() && !has_peers && meter.uses().0 != self.part() {
+            return;
+        }
         self.account_mut().into_iter().for_each(|account| account.is_adopted = true);
         if !has_peers {
             return self.restore(meter, now);
