@@ -75,7 +75,9 @@ impl UsageWriter {
             self.log.abandon();
             self.table = table;
         }
-        let table = self.table.clone().filter(|(_, metered)| !metered.is_empty() || self.log.exists());
+        // a cluster that begins at a node without a log can't merge the slots in the logs of the others
+        let is_needed = self.log.exists() || driver.node().limiter().is_clustered();
+        let table = self.table.clone().filter(|(_, metered)| is_needed || !metered.is_empty());
         let Some((origin, _)) = table else { return Ok(()) };
         let head = || own.with_origin(&origin, driver.now().wall, keyring);
         self.write_table(driver, origin.run, head).inspect_err(|_| self.log.abandon())

@@ -160,6 +160,15 @@ async fn usage_outlives_a_crash_a_new_name_and_the_step_into_a_running_cluster()
     }
 }
 
+/// The first node of a cluster needs its log to merge those of the others, and it may have missed a new metered limit.
+#[tokio::test]
+async fn a_member_of_a_cluster_writes_a_log_although_no_limit_is_metered() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let secret = Some(write_secret(directory.path(), "secret"));
+    let _daemon = Daemon::start(&directory, Setup { secret, ..keeping(&directory, "a") }).await;
+    until("the log is written", async || data_dir(&directory, "a").join("spillgate.usage").exists()).await;
+}
+
 #[tokio::test]
 async fn a_file_that_was_set_aside_is_named_until_it_is_removed() {
     let directory = Arc::new(TempDir::new().unwrap());

@@ -82,7 +82,8 @@ impl Limiter {
     }
 
     /// Whether the node has peers.
-    pub(crate) const fn is_clustered(&self) -> bool {
+    #[must_use]
+    pub const fn is_clustered(&self) -> bool {
         self.clustered
     }
 
