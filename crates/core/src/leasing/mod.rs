@@ -199,16 +199,20 @@ impl Leases {
 
     /// Forgets the leases of a snapshot, because the cluster has moved on since. Keeps those under metered limits that have
     /// ended and are booked. The node may bring the counts of such a booking, and no other node must book it again.
-    pub fn forget_outdated(&mut self, now: Instant) {
+    ///
+    /// If the node `brings_counts`, these may include the estimates of leases that the cluster has never heard of. It then
+    /// also keeps the metered leases that are too young for the cluster to have forgotten them.
+    pub fn forget_outdated(&mut self, brings_counts: bool, now: Now) {
         let is_kept = |lease: &&Lease| {
-            let is_booked = !lease.record.bookings.is_empty() && lease.unbooked(now) == Counted::default();
-            is_booked && lease.rule.is_metered() && lease.record.end.is_some()
+            let is_booked = !lease.record.bookings.is_empty() && lease.unbooked(now.at) == Counted::default();
+            let is_young = Nanos(now.wall).since(Nanos(lease.record.granted)) < REMEMBERED;
+            lease.rule.is_metered() && (is_booked && lease.record.end.is_some() || brings_counts && is_young)
         };
         let known = std::mem::take(&mut self.registry);
         for Lease { record, key, rule, until, .. } in known.after(None).filter(is_kept) {
             self.registry.merge(Lease::new(record.clone(), *key, Arc::clone(rule), *until, false));
             self.registry.log(record.id);
-            self.registry.count(record.id, false, false, *until, now);
+            self.registry.count(record.id, false, false, now.at, now.at);
         }
     }
 

@@ -101,7 +101,7 @@ impl Cluster {
             Item::BeginCopy(head) => replication.begin_copy(peers, peer, table, *head, now),
             Item::EndCopy => {
                 if replication.end_copy(peers, peer, table, now) {
-                    self.leases.forget_outdated(now.at);
+                    self.leases.forget_outdated(replication.brings_reports(), now);
                 }
             }
         }

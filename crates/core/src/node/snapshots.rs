@@ -163,7 +163,7 @@ impl Node {
         let (part, leases, unsent) = saved::decode_all(bytes)?;
         let (cluster, mut restored) = (&mut *self.lock(), Restored::default());
         if let Some(unsent) = unsent {
-            cluster.replication.restore_unsent(part.wall, bytes, unsent.has_leases);
+            cluster.replication.restore_unsent(part.wall, bytes, unsent.has_leases, now);
             return Ok(restored);
         }
         cluster.replication.note_saved(&mut cluster.peers, part.wall);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::Replication;
 use super::saved_slots::{MeteredAddition, SavedSlots};
-use super::unsent::Previous;
+use super::unsent::{Previous, UnsentPart};
 use crate::amount::Amount;
 use crate::counts::{Addition, Lineage, Progress, RunId, Slot};
 use crate::key::{KeyId, fnv};
@@ -81,14 +81,22 @@ impl Replication {
     }
 
     /// Keeps a part of the snapshot with unsent counts, until the node has joined. See [`crate::wire::saved::Unsent`].
-    pub fn restore_unsent(&mut self, saved: u64, part: &[u8], has_leases: bool) {
+    pub fn restore_unsent(&mut self, saved: u64, part: &[u8], has_leases: bool, now: Now) {
         self.joining.iter_mut().for_each(|joining| joining.has_unsent_leases |= has_leases);
-        self.unsent.push((saved, part.to_vec()));
+        self.unsent.push(UnsentPart::new(saved, part, now));
     }
 
     /// Whether the node is joining, and has a previous table.
     pub(super) fn has_previous_table(&self) -> bool {
         self.joining.as_ref().is_some_and(|joining| joining.saved > 0)
+    }
+
+    /// Whether the node has copied the cluster's table, and its previous table has counts of reports that the cluster lacks.
+    pub fn brings_reports(&self) -> bool {
+        let previous = self.joining.iter().flat_map(|joining| &joining.previous);
+        previous
+            .flat_map(|previous| &previous.digest)
+            .any(|of| !of.is_folded && of.highest > self.runs.complete_of(&of.run))
     }
 
     /// Whether the node is adding its previous table. No message drives this work, so the node must keep ticking.

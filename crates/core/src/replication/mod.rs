@@ -44,9 +44,8 @@ pub struct Replication {
     lineage: Lineage,
     /// The progress of this node's join. `None` once the node has a table.
     joining: Option<Joining>,
-    /// The parts of the restored snapshot with counts that the cluster may lack, each with the time at which it was
-    /// saved.
-    unsent: Vec<(u64, Vec<u8>)>,
+    /// The parts of the restored snapshot with counts that the cluster may lack.
+    unsent: Vec<unsent::UnsentPart>,
     /// When the counts of slow limits were last reported, and when all counts were.
     reported_slow: Instant,
     reported_all: Instant,

@@ -13,8 +13,30 @@ use crate::limit::Rule;
 use crate::metering::Numbered;
 use crate::peers::Peers;
 use crate::table::{Cursor, Entry, Table, Timing};
-use crate::time::{Nanos, Now};
+use crate::time::{Instant, Nanos, Now};
 use crate::wire::saved::{KEYS_MAX, LastReset, Part, PartBuilder, SavedSlots, Unsent, decode_all};
+
+/// A part of a snapshot with unsent counts.
+#[derive(Debug)]
+pub(super) struct UnsentPart {
+    bytes: Vec<u8>,
+    /// The wall-clock time at which it was saved.
+    saved: u64,
+    /// When it expires according to the clock at the node's start.
+    expires: Instant,
+}
+
+impl UnsentPart {
+    pub fn new(saved: u64, bytes: &[u8], now: Now) -> Self {
+        let expires = now.at.plus(AWAY_MAX.since(Nanos(now.wall).since(Nanos(saved))));
+        Self { bytes: bytes.to_vec(), saved, expires }
+    }
+
+    /// Whether it is too old by the present clock, and also by the clock at the start. One of them may be wrong.
+    fn has_expired(&self, now: Now) -> bool {
+        Nanos(now.wall).since(Nanos(self.saved)) >= AWAY_MAX && now.at >= self.expires
+    }
+}
 
 /// How a joining node's previous table relates to the cluster's.
 #[derive(Clone, Copy)]
@@ -118,7 +140,7 @@ impl Replication {
     /// Adds one part of the snapshot's unsent counts to the cluster's table. Returns whether all parts have been added.
     pub(super) fn add_unsent(&mut self, peers: &Peers, table: &Table, now: Now) -> bool {
         self.expire_unsent(now);
-        let Some((_, bytes)) = self.unsent.pop() else { return true };
+        let Some(UnsentPart { bytes, .. }) = self.unsent.pop() else { return true };
         let Ok((part, _, Some(Unsent { lineage, keys, .. }))) = decode_all(&bytes) else { return false };
         // a cluster that began from a snapshot has these counts in its levels
         if self.lineage.addition(&lineage, part.wall) != Addition::Slots {
@@ -147,7 +169,7 @@ impl Replication {
 
     /// Drops the unsent counts that are too old. The cluster may have forgotten which of them it has.
     pub(super) fn expire_unsent(&mut self, now: Now) {
-        self.unsent.retain(|(saved, _)| Nanos(now.wall).since(Nanos(*saved)) < AWAY_MAX);
+        self.unsent.retain(|part| !part.has_expired(now));
     }
 
     /// The indices of the runs that a snapshot part names. `None` stands for a folded run: its slots are no longer kept
@@ -205,7 +227,7 @@ impl Replication {
     /// The part at index `number` among the restored parts that have not been added yet. The next snapshot must keep
     /// these parts.
     pub fn restored_unsent(&self, number: usize) -> Option<Vec<u8>> {
-        self.unsent.get(number).map(|(_, part)| part.clone())
+        self.unsent.get(number).map(|part| part.bytes.clone())
     }
 }
 

@@ -100,6 +100,23 @@ fn usage_that_was_refunded_stays_refunded_although_an_older_snapshot_has_it() {
     assert_eq!(rows(cluster, "k"), []);
 }
 
+#[test]
+fn a_node_that_brings_the_estimate_of_a_lease_from_its_disk_also_brings_the_lease() {
+    let cluster = &mut Cluster::formed(3, limits(monthly(10)));
+    cluster.isolate(0);
+    let lease = cluster.lease(0, wanted("api", "k", 100, 0)).unwrap();
+    let saved = Snapshot { parts: Vec::new(), ..cluster.saved(0) };
+    cluster.crash(0);
+    cluster.run(cluster.forget_after + SECOND);
+    cluster.heal();
+    cluster.start_from(0, &saved);
+    cluster.run(SECOND);
+    assert_eq!(billed(cluster, "k"), 100);
+    cluster.change(1, lease, Change::Settle(30)).unwrap();
+    cluster.run(SECOND);
+    assert_eq!(billed(cluster, "k"), 30);
+}
+
 /// Each node charges and refunds up to its crash. Some are cut off before that, and some start long after the others.
 #[test]
 fn random_stops_and_starts_of_all_nodes_neither_lose_a_charge_nor_undo_a_refund() {
