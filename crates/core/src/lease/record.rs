@@ -143,6 +143,12 @@ impl Record {
         self.bookings.iter().find(|booking| booking.run == outcome).map_or(0, |booking| booking.counted.granted)
     }
 
+    /// The settlement, if its cost is above the estimate.
+    #[must_use]
+    pub fn overrun(&self) -> Option<End> {
+        self.end.filter(|end| end.cost > Some(self.cost))
+    }
+
     /// Whether the lease gives tokens back when it expires, and has not done so.
     #[must_use]
     pub fn awaits_refund(&self) -> bool {

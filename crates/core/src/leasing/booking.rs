@@ -31,6 +31,8 @@ impl Leases {
         // a refund that two nodes have booked hides the tokens of the key's other leases, until one booking is taken back
         let is_hidden =
             self.booked_twice.range((lease.key, LeaseId(0))..).next().is_some_and(|(key, _)| *key == lease.key);
+        // so does a peer's refund of tokens that a silent member has granted
+        let is_hidden = is_hidden || lease.rule.is_metered() && cx.limiter.summary().get().silent > 0;
         let may_lack_grant = is_hidden || is_substitute && awaits_counts(cx, record, now);
         if is_substitute && leaves_correction(cx, lease)
             || may_lack_grant && is_too_full(cx, lease, unbooked.refunded, now)
@@ -106,9 +108,13 @@ impl Leases {
         if !lease.record.book(booker(&run), unbooked) {
             return 0;
         }
+        let (entry, stay) = (shard.at(index, now), Numbered { rule: &of, part });
+        if due.granted > 0 && lease.record.overrun().is_some() {
+            let rule = [&entry.rule, &of].into_iter().find(|rule| rule.is_metered());
+            lease.charged_in = rule.map(|rule| (Arc::clone(rule), rule.part_at(now.wall)));
+        }
         let lease = lease.clone();
         self.registry.log(id);
-        let (entry, stay) = (shard.at(index, now), Numbered { rule: &of, part });
         let (key, is_cancelled) = (entry.key, lease.record.is_cancelled(entry.cancelled_until(&of, part, now)));
         self.outcomes.booked.push(key);
         let mut refunded = 0;
@@ -130,7 +136,13 @@ impl Leases {
                 entry.count_again(Pending { part, counted: unbooked, is_restored: false }, &of, now);
             }
         } else if due.refunded > 0 {
-            refunded = refund_lease(cx, &mut shard, index, &lease, due, now);
+            refunded = refund_lease(cx, &mut shard, index, (&lease, stay), due, now);
+            if refunded < due.refunded && of.is_metered() && lease.record.overrun().is_some() {
+                // the second charge that this takes back has yet to arrive
+                let counted = Counted { granted: 0, refunded: due.refunded - refunded };
+                shard.at(index, now).count_again(Pending { part, counted, is_restored: false }, &of, now);
+                cx.peers.membership_mut().request_recount();
+            }
         }
         if cx.limiter.is_clustered() {
             // send the counts together with the record that shows them as booked
@@ -164,14 +176,18 @@ fn leaves_correction(cx: &Context<'_>, lease: &Lease) -> bool {
 /// Finds or makes the entry of a lease's count. Also returns the rule and the part that name the lease's tokens in that count.
 /// For a cost above the estimate, those are the count that is running and the period of the settlement.
 fn locate<'a>(table: &'a Table, lease: &Lease, now: Now) -> (MutexGuard<'a, Shard>, EntryIndex, Arc<Rule>, u64) {
-    let (mut shard, overrun) =
-        (table.lock(lease.key), lease.record.end.filter(|end| end.cost > Some(lease.record.cost)));
-    let ((key, of), part) = (count_of(&mut shard, lease, overrun.is_some(), now), lease.record.part);
+    let (mut shard, overrun) = (table.lock(lease.key), lease.record.overrun());
+    // if two nodes have charged that cost, one charge is taken back
+    let is_taken_back = overrun.is_some() && lease.unbooked(now.at).refunded > 0;
+    let charged = lease.charged_in.as_ref().filter(|_| is_taken_back);
+    let ((key, of), part) = match charged {
+        Some((rule, part)) => (count_of_stay(&mut shard, lease, Numbered { rule, part: *part }, false, now), *part),
+        None => (count_of(&mut shard, lease, overrun.is_some(), now), lease.record.part),
+    };
     // the key may have got another plan since the lease was granted
     let rule = shard.entry(key).map_or_else(|| Arc::clone(&of), |entry| Arc::clone(&entry.rule));
     let index = shard.index_for(key, &rule, now);
-    // if two nodes have charged that cost, one charge is taken back
-    match overrun.filter(|_| rule.has_periods() && lease.unbooked(now.at).refunded > 0) {
+    match overrun.filter(|_| is_taken_back && charged.is_none() && rule.has_periods()) {
         Some(end) => (shard, index, Arc::clone(&rule), rule.part_at(end.at.min(now.wall))),
         None => (shard, index, of, part),
     }
@@ -180,11 +196,22 @@ fn locate<'a>(table: &'a Table, lease: &Lease, now: Now) -> (MutexGuard<'a, Shar
 /// The id of the count that has a lease's tokens, and the lease's rule with that count's tag. A change of settings may have
 /// merged the count in which the lease was granted into another. A charge goes to the count that is running.
 fn count_of(shard: &mut Shard, lease: &Lease, is_charge: bool, now: Now) -> (KeyId, Arc<Rule>) {
-    let (rule, part) = (Arc::clone(&lease.rule), lease.record.part);
+    count_of_stay(shard, lease, Numbered { rule: &lease.rule, part: lease.record.part }, is_charge, now)
+}
+
+/// Like [`count_of`], for the lease's tokens in that `stay`.
+fn count_of_stay(
+    shard: &mut Shard,
+    lease: &Lease,
+    stay: Numbered<'_>,
+    is_charge: bool,
+    now: Now,
+) -> (KeyId, Arc<Rule>) {
+    let (rule, part) = (Arc::clone(stay.rule), stay.part);
     if rule.origin() == Origin::Inline {
         return (lease.key, rule);
     }
-    let (key, of) = shard.localize(lease.key.key_hash(rule.count_tag()), rule, now);
+    let (key, of) = shard.localize(lease.key.key_hash(lease.rule.count_tag()), rule, now);
     (if is_charge { key } else { shard.holder_of(key, Numbered { rule: &of, part }, now) }, of)
 }
 
@@ -221,11 +248,17 @@ fn is_too_full(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) -> bool {
     missing + refilled + Amount::TOKEN.scaled(1, 2) < Amount::tokens(refund)
 }
 
-/// Refunds tokens of a lease to the entry at `index`, and returns how many.
-fn refund_lease(cx: &mut Context<'_>, shard: &mut Shard, index: EntryIndex, of: &Lease, due: Counted, now: Now) -> u64 {
+/// Refunds tokens that a lease has had in the stay `granted_in` to the entry at `index`, and returns how many.
+fn refund_lease(
+    cx: &mut Context<'_>,
+    shard: &mut Shard,
+    index: EntryIndex,
+    (of, granted_in): (&Lease, Numbered<'_>),
+    due: Counted,
+    now: Now,
+) -> u64 {
     let timing = shard.timing(index);
     let entry = shard.at(index, now);
-    let granted_in = Numbered { rule: &of.rule, part: of.record.part };
     let refunded = entry.count_refund(Some(granted_in), due.refunded, timing, now);
     let mut unplaced = Amount::tokens(refunded);
     if !cx.limiter.is_clustered() {

@@ -32,6 +32,8 @@ pub struct Lease {
     pub until: Instant,
     /// The peer whose message has last changed the lease. `None` if this node has changed the lease since.
     pub source: Option<RunId>,
+    /// The rule and the part of the metered stay in which this node has charged a cost above the estimate.
+    pub charged_in: Option<(Arc<Rule>, u64)>,
     /// Whether this node has granted the lease.
     is_own: bool,
     /// Whether the lease counts as held, and whether slices pay for it. Slices may go on paying for an expired lease
@@ -49,8 +51,9 @@ pub struct Lease {
 impl Lease {
     /// A lease that the node forgets at `until`.
     pub const fn new(record: Record, key: KeyId, rule: Arc<Rule>, until: Instant, is_own: bool) -> Self {
-        let (source, due, known_since) = (None, None, Instant::START);
-        Self { record, key, rule, until, source, is_own, is_held: false, is_paid: false, logged: 0, due, known_since }
+        let (source, charged_in, due, known_since) = (None, None, None, Instant::START);
+        let (is_held, is_paid) = (false, false);
+        Self { record, key, rule, until, source, charged_in, is_own, is_held, is_paid, logged: 0, due, known_since }
     }
 
     pub const fn is_own(&self) -> bool {
