@@ -203,9 +203,13 @@ impl Shard {
     /// Like [`Self::entry_for`], but returns the entry's index.
     pub fn index_for(&mut self, key: KeyId, of: &Arc<Rule>, now: Now) -> EntryIndex {
         let index = self.index_of(key).unwrap_or_else(|| {
-            let own = self.rule_for_peer(of, self.text_of(key.key_hash(of.count_tag()), of), now);
+            let text = self.text_of(key.key_hash(of.count_tag()), of);
+            // a peer may send a stay of this count without the key's name
+            let (own, text) = (self.rule_for_peer(of, text, now), text.filter(|_| of.is_metered()).map(Into::into));
             let index = self.insert(key, Arc::clone(own.as_ref().unwrap_or(of.plain())), now);
-            self.entries[index].set(Flag::Stale, own.is_none() && of.origin() == Origin::Configured);
+            self.entries[index]
+                .set(Flag::Stale, (own.is_none() || text.is_some()) && of.origin() == Origin::Configured);
+            self.entries[index].text = text;
             self.begin_count(index, now);
             index
         });
