@@ -42,21 +42,16 @@ const fn known(
 /// The requests that name no plan.
 const PLAIN: &str = "'check', 'charge', 'refund', 'lease'";
 
-const KNOWN_FAULTS: [KnownFault; 7] = [
-    known(PLAIN, 5, 6, "in no row", "a node loses what it has counted while it joined a cluster that restarts"),
-    known(PLAIN, 5, 216, "in no row", "a node that is cut off counts in the period of its wrong clock"),
-    known(
-        "'charge', 'refund', 'lease'",
-        5,
-        135,
-        "in no row",
-        "a node that has a refund without its grant refunds too little",
-    ),
-    known(ALL, 5, 66, "no sum of grants", "an ended row counts twice after all nodes restart and one is cut off"),
-    known(ALL, 5, 306, "was refunded", "a refund is lost while the limit changes several times"),
-    known(ALL, 5, 492, "in no row", "the sides of a split have had different limits, and one side drops a row early"),
-    known(ALL, 5, 630, "in no row", "a node whose clock was set back moves a row of the others"),
-];
+const KNOWN_FAULTS: [KnownFault; 1] = [known(
+    ALL,
+    5,
+    66,
+    "no sum of grants",
+    "a cluster that begins on a new disk takes totals, and a cluster that has kept the slots adds them again",
+)];
+
+/// Seeds with all actions that have found a fault.
+const MENDED: [u64; 9] = [99, 306, 378, 395, 480, 489, 492, 495, 630];
 
 /// Runs these seeds of a swarm with these `actions`.
 fn run_swarm(actions: &str, most_faults: u64, seeds: &[u64]) -> Vec<RunResult> {
@@ -103,8 +98,8 @@ fn a_shorter_period_or_a_limit_that_stops_metering_loses_no_token() {
 fn checks_and_settlements_count_once_in_faults() {
     assert_eq!(violations(&run_swarm("'check'", 5, &Vec::from_iter(0..20))), [""; 0]);
     assert_eq!(violations(&run_swarm("'lease'", 5, &Vec::from_iter(10..30))), [""; 0]);
-    assert_eq!(violations(&run_swarm("'charge', 'refund', 'lease'", 5, &[102, 144, 172])), [""; 0]);
-    assert_eq!(violations(&run_swarm(PLAIN, 5, &[387])), [""; 0]);
+    assert_eq!(violations(&run_swarm("'charge', 'refund', 'lease'", 5, &[102, 135, 144, 172])), [""; 0]);
+    assert_eq!(violations(&run_swarm(PLAIN, 5, &[6, 216, 387])), [""; 0]);
 }
 
 #[test]
@@ -117,7 +112,7 @@ fn nodes_that_hear_of_a_change_at_different_times_list_the_same_rows() {
 
 #[test]
 fn all_actions_in_faults_leave_each_token_in_one_row() {
-    assert_eq!(violations(&run_swarm(ALL, 5, &Vec::from_iter((0..60).chain([395])))), [""; 0]);
+    assert_eq!(violations(&run_swarm(ALL, 5, &Vec::from_iter((0..60).chain(MENDED)))), [""; 0]);
 }
 
 /// Once a fault is fixed, its actions and faults belong in a test that passes.

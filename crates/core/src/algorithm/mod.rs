@@ -13,7 +13,7 @@ mod window;
 
 pub use bucket::Bucket;
 pub use counter::{Expiring, Span};
-pub use window::{CLOCK_TOLERANCE, Parts, Window};
+pub use window::{CLOCK_TOLERANCE, Parts, Window, is_far_ahead};
 
 use crate::amount::Amount;
 use crate::limit::{Algorithm, Rule};

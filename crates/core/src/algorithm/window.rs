@@ -16,6 +16,11 @@ pub const SLIDING_PARTS: usize = 11;
 /// waiting for its old time could take forever.
 pub const CLOCK_TOLERANCE: Nanos = Nanos::from_secs(10);
 
+/// Whether the part `number` of a window is too far ahead to wait for. See [`CLOCK_TOLERANCE`].
+pub fn is_far_ahead(rule: &Rule, number: u64, now: Now) -> bool {
+    rule.part_start(number) > now.wall.saturating_add(CLOCK_TOLERANCE.0.max(rule.part()))
+}
+
 /// The parts of a sliding window. They are boxed, because most meters don't need them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parts(Box<[Amount; SLIDING_PARTS]>);
@@ -96,7 +101,7 @@ impl<U: AsRef<[Amount]> + AsMut<[Amount]>> Window<U> {
             uses.rotate_right(gone);
             uses[..gone].fill(Amount::ZERO);
             self.number += passed;
-        } else if rule.part_start(self.number) > now.wall.saturating_add(CLOCK_TOLERANCE.0.max(rule.part())) {
+        } else if is_far_ahead(rule, self.number, now) {
             self.number = rule.part_at(now.wall);
         }
     }

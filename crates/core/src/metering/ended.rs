@@ -21,7 +21,7 @@ pub struct Ended {
     part: u64,
     used: Amount,
     open: Option<Box<Open>>,
-    /// Whether a peer that has another calendar than this node counts in this stay.
+    /// Whether the stay counts against the running quota although it is in another row. See `periods/carried.rs`.
     pub(super) is_foreign: bool,
 }
 

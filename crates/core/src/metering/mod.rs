@@ -41,7 +41,8 @@ pub struct Row {
 /// Which of a key's periods a [`Row`] is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Age {
-    /// The running period, or a longer one that the key has left and whose time is not over.
+    /// The running period, or another one whose time is not over. That is a longer one that the key has left, or a later one
+    /// that a wrong clock has shown.
     Current,
     /// The period before the running one.
     Previous,

@@ -1,16 +1,17 @@
 //! Keeps the usage of windows that the clock has left by a jump, in case it comes back.
 //!
-//! When the clock returns to a period, the key gets the period's usage back, plus what the key has used in between.
+//! When the clock returns to a period, the key gets the period's usage back, plus what the key has used in between. A
+//! metered key keeps its periods itself, see `entry/clock.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Shard;
-use crate::algorithm::Meter;
+use super::{EntryIndex, Shard};
+use crate::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::amount::Amount;
 use crate::clock::Jump;
 use crate::key::KeyId;
-use crate::limit::Rule;
+use crate::limit::{self, Rule};
 use crate::time::{Instant, Nanos, Now};
 
 /// The most periods that are kept for one key.
@@ -32,6 +33,11 @@ struct Period {
 }
 
 impl Period {
+    /// Whether the clock is in this period again.
+    fn counts_at(&self, now: Now) -> bool {
+        now.at < self.until && self.level.counts_at(&self.rule, now)
+    }
+
     /// Adds what the key has used since the last call. `used` is the key's present usage.
     fn catch_up(&mut self, used: Amount) {
         let part = self.level.uses().0;
@@ -46,6 +52,8 @@ impl Period {
 #[derive(Debug, Default)]
 pub(super) struct LeftPeriods {
     by_key: BTreeMap<KeyId, Vec<Period>>,
+    /// Until a jump that undoes an earlier one has settled: each metered key, and the period that it has had in between.
+    wrong: Vec<(KeyId, limit::Period)>,
     /// When the ended periods were last dropped.
     expired: Instant,
     /// Until when the clock may be wrong.
@@ -77,6 +85,25 @@ impl LeftPeriods {
 }
 
 impl Shard {
+    /// Moves the rows that lie ahead into the running period, if the clock has not jumped for a day and this process has run
+    /// that long. Their tokens were counted under a wrong clock.
+    pub(super) fn move_future_rows(&mut self, index: EntryIndex, now: Now) {
+        let entry = &mut self.entries[index];
+        if !self.left_periods.is_trusted(now.at) || now.at.since_start() < DISTRUSTED_FOR || !entry.rule.is_metered() {
+            return;
+        }
+        let (used, soon) = (entry.missing(now), now.wall.saturating_add(CLOCK_TOLERANCE.0));
+        let is_future = |row: limit::Period| row.starts > soon;
+        if entry.running().period().includes(now.wall)
+            && !entry.periods().is_ordinary(now)
+            && entry.edit_periods(now, |periods, running| periods.move_rows(running, is_future, now))
+        {
+            entry.take_carried(used, now);
+            self.rename(index);
+            self.note_unsaved(index);
+        }
+    }
+
     /// Keeps the `level` that a key had at the time `before`, if the time `after` is in another part of the window. The
     /// tokens that `level` still counts as used at `after` also remain in the key's entry.
     pub fn keep_period(&mut self, key: KeyId, rule: &Arc<Rule>, level: &Meter, (before, after): (Now, Now)) {
@@ -104,9 +131,14 @@ impl Shard {
         for index in self.indices() {
             let entry = self.at(index, before);
             let (key, rule, level) = (entry.key, Arc::clone(&entry.rule), entry.level().clone());
+            let (wrong, mut is_return) = (entry.period_by_this_clock(), jump.is_return);
             for period in self.left_periods.by_key.get_mut(&key).into_iter().flatten() {
+                is_return |= period.counts_at(after);
                 period.catch_up(rule.whole() - level.level(&rule, rule.whole(), before));
                 period.included = rule.whole() - level.level(&rule, rule.whole(), after);
+            }
+            if let Some(wrong) = wrong.filter(|wrong| is_return && !wrong.includes(after.wall)) {
+                self.left_periods.wrong.push((key, wrong));
             }
             if !jump.is_return {
                 self.keep_period(key, &rule, &level, (before, after));
@@ -119,12 +151,18 @@ impl Shard {
     pub fn return_to_periods(&mut self, jump: Jump, now: Now) {
         self.entries.wake_all();
         self.has_changed = true;
+        for (key, wrong) in std::mem::take(&mut self.left_periods.wrong) {
+            let Some(index) = self.index_of(key) else { continue };
+            if self.at(index, now).follow_return(wrong, now) {
+                self.rename(index);
+            }
+            self.note_unsaved(index);
+        }
         if jump.moves_back {
             self.indices().for_each(|index| self.at(index, now).move_back(now));
         }
         for (key, mut periods) in std::mem::take(&mut self.left_periods.by_key) {
-            let counts = |period: &Period| now.at < period.until && period.level.counts_at(&period.rule, now);
-            let Some(found) = periods.iter().position(counts) else {
+            let Some(found) = periods.iter().position(|period| period.counts_at(now)) else {
                 self.left_periods.by_key.insert(key, periods);
                 continue;
             };

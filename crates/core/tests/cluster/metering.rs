@@ -123,6 +123,40 @@ fn a_clock_that_jumps_away_and_back_erases_no_period() {
 }
 
 #[test]
+fn tokens_that_were_counted_under_a_wrong_clock_are_in_the_period_that_the_clock_returns_to() {
+    for (days, nodes) in [-400, 40, 400].into_iter().flat_map(|days| [(days, 1), (days, 3)]) {
+        let cluster = &mut Cluster::formed(nodes, limits(monthly(10)));
+        assert!(cluster.check(0, "k", 100).allowed);
+        for ahead in [days * DAY, 0] {
+            cluster.run(SECOND);
+            cluster.machines.iter_mut().for_each(|machine| machine.ahead = ahead);
+            cluster.run(3 * SECOND);
+            ["k", "new"].into_iter().for_each(|key| assert!(cluster.check(nodes - 1, key, 7).allowed));
+        }
+        cluster.run(SECOND);
+        assert_eq!(rows(cluster, "k"), [(Age::Current, 114, false)], "{days}, {nodes} nodes");
+        assert_eq!(rows(cluster, "new"), [(Age::Current, 14, false)], "{days}, {nodes} nodes");
+        assert_eq!(cluster.exhaust(&[0], "k"), 886, "{days}, {nodes} nodes");
+    }
+}
+
+#[test]
+fn tokens_from_a_start_with_a_clock_that_was_ahead_stay_used_and_move_to_the_present_after_a_day() {
+    let cluster = &mut Cluster::new(1, limits(monthly(10)));
+    cluster.machines[0].ahead = 400 * DAY;
+    cluster.start_all(&[Snapshot::default()]);
+    assert!(cluster.check(0, "k", 100).allowed);
+    cluster.machines[0].ahead = 0;
+    cluster.run(SECOND);
+    assert_eq!(cluster.check(0, "k", 7).remaining, 893);
+    assert_eq!(rows(cluster, "k"), [(Age::Current, 100, false), (Age::Current, 7, false)]);
+    cluster.now += 25 * 3600 * SECOND;
+    cluster.run(3 * SECOND);
+    assert_eq!(rows(cluster, "k"), [(Age::Current, 107, false)]);
+    assert_eq!(cluster.exhaust(&[0], "k"), 893);
+}
+
+#[test]
 fn only_the_periods_of_the_history_are_kept_and_then_the_key_is_dropped() {
     let cluster = &mut Cluster::formed(
         2,

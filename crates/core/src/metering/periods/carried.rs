@@ -2,7 +2,7 @@
 //!
 //! The level of a key has the tokens of its running stay, and *carries* those of the other stays in the same row. It also
 //! carries what peers count under another calendar, unless their period is longer. So a quota holds while the nodes have
-//! different files.
+//! different files. After the clock was set back, it carries the row that the clock has left, for one period.
 
 use super::{Numbered, Periods};
 use crate::amount::Amount;
@@ -30,7 +30,8 @@ impl Periods {
     pub fn is_carried(&self, running: Numbered<'_>, stay: Numbered<'_>, now: Now) -> bool {
         let row = self.row_of(stay);
         let is_own_row = || [running, self.row_of(running)].iter().any(|own| own.period() == row.period());
-        let is_foreign = || row.may_count_in(running, now) && self.find(stay).is_some_and(|ended| ended.is_foreign);
+        let may_count = || row.period().ends > now.wall && !row.rule.outlasts(running.rule);
+        let is_foreign = || may_count() && self.find(stay).is_some_and(|ended| ended.is_foreign);
         running.rule.is_metered() && (is_own_row() || is_foreign())
     }
 
@@ -40,6 +41,18 @@ impl Periods {
         let is_foreign = row.may_count_in(running, now) && row.period() != self.row_of(running).period();
         if let Some(position) = self.position(of).filter(|_| is_foreign) {
             self.ended[position].is_foreign = true;
+        }
+    }
+
+    /// Makes the level carry the row of `period`, which lies ahead because the clock was set back.
+    pub fn carry(&mut self, period: Period) {
+        self.edit_row(period, |ended| ended.is_foreign = true);
+    }
+
+    /// Undoes [`Self::carry`], because the running period `over` has ended.
+    pub(super) fn stop_carrying_after(&mut self, over: Period) {
+        for ended in self.ended.iter_mut().filter(|ended| ended.period().starts >= over.ends) {
+            ended.is_foreign = false;
         }
     }
 
@@ -82,7 +95,8 @@ impl Periods {
         let mut left = most;
         for position in (0..self.ended.len()).rev() {
             let stay = self.ended[position].numbered();
-            if is_wanted(stay) && self.is_carried(running, stay, now) {
+            // the level still carries a foreign stay whose period has just ended
+            if is_wanted(stay) && (self.ended[position].is_foreign || self.is_carried(running, stay, now)) {
                 left -= self.ended[position].refund(left, has_peers);
             }
         }

@@ -83,6 +83,11 @@ impl Periods {
         self.position(stay).is_some()
     }
 
+    /// Whether any ended stay is in the row of `period`.
+    pub fn has_row(&self, period: Period) -> bool {
+        self.ended.iter().any(|ended| self.row_of(ended.numbered()).period() == period)
+    }
+
     /// The ended stay that has a slot of the same run and serial number.
     pub fn with_slot(&self, slot: &Slot) -> Option<&Ended> {
         self.ended.iter().find(|ended| ended.slots().iter().any(|known| known.is_same(slot)))
@@ -217,6 +222,11 @@ impl Periods {
         if let Some(row) = rows.find(|row| self.is_hit_by_reset(running, *row, made, now)) {
             self.edit_row(row, Ended::clear);
         }
+    }
+
+    /// Forgets the usage of the ended stays in the row of `period`.
+    pub fn clear_row(&mut self, period: Period) {
+        self.edit_row(period, Ended::clear);
     }
 
     /// Forgets the usage that the level carries, because the level has been reset.

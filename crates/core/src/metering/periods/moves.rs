@@ -108,6 +108,17 @@ impl Periods {
         self.add_moves(running, &moves)
     }
 
+    /// Moves the rows for which `is_wrong` returns true into the `running` period, unless that is shorter. Their tokens were
+    /// counted under a wrong clock. Returns whether any row has moved.
+    pub fn move_rows(&mut self, running: Numbered<'_>, is_wrong: impl Fn(Period) -> bool, now: Now) -> bool {
+        let last_stay = self.ended.iter().map(|ended| ended.rule().stay()).max().unwrap_or(0);
+        let at = self.next_time(now.wall.max(last_stay.saturating_add(1)));
+        let rows = self.ended.iter().map(|ended| self.row_of(ended.numbered()));
+        let wrong = rows.filter(|row| is_wrong(row.period()) && !row.rule.outlasts(running.rule));
+        let moves: Vec<Move> = wrong.map(|row| Move::new(at, row.period(), running)).collect();
+        self.add_moves(running, &moves)
+    }
+
     /// Forgets the moves that were made after the wall-clock time `until`.
     pub fn forget_moves_after(&mut self, until: u64) {
         self.moves = self.moves.iter().filter(|one| one.at <= until).cloned().collect();
@@ -171,7 +182,7 @@ impl Periods {
     /// unless tokens have moved into it.
     pub fn began(&self, period: Period) -> u64 {
         let arrived = self.moves.iter().filter(|one| !one.is_in_place() && self.destination(one) == period);
-        arrived.map(|one| one.from.starts).min().unwrap_or(period.starts)
+        arrived.map(|one| one.from.starts).filter(|starts| *starts < period.ends).min().unwrap_or(period.starts)
     }
 
     /// Forgets the moves between periods that are over, unless their tokens are in one of these `rows`.

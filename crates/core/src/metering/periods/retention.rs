@@ -7,13 +7,10 @@ use crate::metering::{Age, Ended, Row};
 use crate::time::Now;
 
 impl Periods {
-    /// Keeps the running stay, which has just `ended` with its period. `is_moved_back` says whether a clock that was set back
-    /// had taken the count into that period.
-    pub fn end(&mut self, ended: &Ended, is_moved_back: bool) {
+    /// Keeps the running stay, which has just `ended` with its period.
+    pub fn end(&mut self, ended: &Ended) {
         let (running, period) = (ended.numbered(), ended.period());
-        if is_moved_back && self.ended.iter().any(|known| known.period() == period) {
-            return;
-        }
+        self.stop_carrying_after(period);
         // `prune` drops nothing while the clock may be wrong. This period may then be one that only the wrong clock has
         // seen, so it replaces at most one old period.
         let is_own_row = |known: &&Ended| self.row_of(known.numbered()).period() == known.period();
@@ -33,7 +30,7 @@ impl Periods {
         let all = Rows { periods: self, running, all: self.merged(running, is_metered.then_some(own)) };
         let is_own = |row: &Ended| is_metered && row.period() == running.period();
         let used = || all.all.iter().filter(|row| row.is_used());
-        let others = used().filter(|row| !is_own(row) && row.period().includes(now.wall));
+        let others = used().filter(|row| !is_own(row) && row.period().ends > now.wall);
         let current = used().filter(|row| is_own(row)).chain(others).map(|row| (row, Age::Current));
         let age = |row: &Ended| if all.is_previous(row) { Age::Previous } else { Age::Earlier };
         let ended = all.kept(now).filter(|row| !is_own(row)).map(|row| (row, age(row)));

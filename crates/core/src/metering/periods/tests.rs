@@ -30,7 +30,7 @@ fn stay(Numbered { rule, part }: Numbered<'_>, used: u64) -> Ended {
 fn having_used(rule: &Arc<Rule>, usage: &[(u64, u64)]) -> Periods {
     let mut periods = Periods::default();
     for (part, used) in usage {
-        periods.end(&Ended::new(Arc::clone(rule), *part, Amount::tokens(*used)), false);
+        periods.end(&Ended::new(Arc::clone(rule), *part, Amount::tokens(*used)));
     }
     periods
 }
@@ -77,7 +77,7 @@ fn short_periods_push_no_long_one_out() {
     let (long, short) = (rule(100), rule(1));
     let mut periods = having_used(&long, &[(0, 900)]);
     for part in 100..110 {
-        periods.end(&Ended::new(Arc::clone(&short), part, Amount::TOKEN), false);
+        periods.end(&Ended::new(Arc::clone(&short), part, Amount::TOKEN));
     }
     assert_eq!(
         listed(&periods, &short, 110),
@@ -96,7 +96,7 @@ fn a_period_that_a_new_billing_day_cuts_short_pushes_no_other_out() {
     let (old, new, day) = (monthly(1), monthly(3), 86_400);
     let mut periods = having_used(&old, &[(period_at(&old, 40 * day).part, 900)]);
     // on March 2, the billing day becomes the 3rd
-    periods.end(&stay(period_at(&new, 60 * day), 1), false);
+    periods.end(&stay(period_at(&new, 60 * day), 1));
     assert_eq!(listed(&periods, &new, 89 * day), [(33 * day, 1, Age::Previous), (31 * day, 900, Age::Previous)]);
     assert_eq!(listed(&periods, &new, 90 * day), [(33 * day, 1, Age::Previous)]);
 }
@@ -180,7 +180,7 @@ fn a_later_stay_in_a_period_does_not_follow_an_earlier_move() {
     let (short, long) = (rule(10), rule(60));
     let mut periods = having_used(&short, &[(3, 5)]);
     periods.move_into(period_at(&long, 32), Some(short.period(3)), at(32).wall, at(32));
-    periods.end(&stay(period_at(&short.with_stay(at(34).wall), 35), 7), false);
+    periods.end(&stay(period_at(&short.with_stay(at(34).wall), 35), 7));
     assert_eq!(listed(&periods, &short, 40), [(0, 5, Age::Current), (30, 7, Age::Previous)]);
 }
 

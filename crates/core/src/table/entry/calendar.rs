@@ -44,6 +44,7 @@ impl Entry {
         let left = self.rule.is_metered().then(|| self.periods().row_of(self.running()));
         let begins_anew = left.is_some_and(|left| left.rule.outlasts(rule) || left.period().ends <= now.wall);
         let (left, used) = (left.map(Numbered::period), self.missing(now));
+        self.set(Flag::BeginsSlot, self.has(Flag::BeginsSlot) || left.is_none());
         self.end_stay();
         // a bucket must not take the tokens along, because it would refill them
         self.drop_carried();
@@ -131,7 +132,9 @@ impl Entry {
         self.pay(paid, now);
         let latest = if other.has(Flag::Superseded) && !self.has(Flag::Superseded) { &self.rule } else { &other.rule };
         self.convert(latest.in_place_of(&self.rule).with_extra(extra), now);
-        self.set(Flag::Renamed, self.has(Flag::Renamed) || other.has(Flag::Renamed));
+        for flag in [Flag::Renamed, Flag::BeginsSlot] {
+            self.set(flag, self.has(flag) || other.has(flag));
+        }
         self.set_named_at(self.named_at().max(other.named_at()));
         self.granted = self.granted.saturating_add(other.granted);
         self.add_refunded_alone(other.counted_alone().refunded);

@@ -106,9 +106,10 @@ impl Entry {
         let cold = self.shared.as_mut().and_then(|shared| shared.cold.as_mut());
         let earlier = cold.map(|cold| std::mem::take(&mut cold.pending)).unwrap_or_default();
         for Pending { part, counted, is_restored } in earlier.into_iter().chain(last) {
+            let begins_slot = is_restored || self.set(Flag::BeginsSlot, false);
             let shared = self.shared.get_or_insert_default();
             let is_own = |slot: &&Slot| slot.run == reporter.run && slot.part == part && !slot.is_restored;
-            let known = shared.counter.slots().iter().rfind(is_own).filter(|_| !is_restored).copied();
+            let known = shared.counter.slots().iter().rfind(is_own).filter(|_| !begins_slot).copied();
             let slot = known.unwrap_or_else(|| reporter.new_slot(part, is_restored));
             let slot = Slot { counted: slot.counted.plus(counted), report: reporter.report, ..slot }.changed(now.at);
             shared.counter.apply(slot);
@@ -145,7 +146,8 @@ impl Entry {
         let increase = count.increase.filter(|_| count.slot.report == complete + 1);
         if let Some((rule, part)) = self.stay_for_slot(of, &count.slot, now) {
             let of = Numbered { rule: &rule, part };
-            if part <= rule.part_at(now.wall).saturating_add(PARTS_AHEAD_MAX) {
+            // a bill keeps what was counted under a wrong clock, unless no clock can show that time
+            if of.period().ends < u64::MAX {
                 self.edit_periods_only(|periods, running| {
                     periods.count(running, of, count.slot, increase);
                     periods.note_foreign(running, of, now);

@@ -17,8 +17,10 @@ pub enum Flag {
     Renamed = 16,
     /// The node has peers.
     Clustered = 32,
-    /// A clock that was set back has taken the running count into an earlier period.
-    MovedBack = 64,
+    /// A clock that was set back has taken a metered key into a period that already had a row.
+    Reopened = 64,
+    /// The next report begins a new slot. The last one was not metered, so a peer may have put it into another period.
+    BeginsSlot = 128,
 }
 
 impl Entry {

@@ -23,13 +23,7 @@ impl Entry {
 
     /// The rows of a metered key, the newest first. None of them is marked as final.
     pub fn rows(&self, now: Now) -> Vec<Row> {
-        if !self.has(Flag::MovedBack) {
-            return self.periods().rows(&self.running_stay(), now);
-        }
-        // a clock that was set back may have taken the count into a period that has ended
-        let mut periods = self.periods().clone();
-        periods.take(|row, _| row == self.running().period());
-        periods.rows(&self.running_stay(), now)
+        self.periods().rows(&self.running_stay(), now)
     }
 
     /// The name of a metered key. `None` for any other key, or if the text is unknown.

@@ -1,6 +1,7 @@
 //! A node's state for one key: the level that the counts leave, and the node's slice of it.
 
 mod calendar;
+mod clock;
 mod counts;
 mod denial;
 mod flags;

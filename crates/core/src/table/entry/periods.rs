@@ -44,9 +44,9 @@ impl Entry {
         result
     }
 
-    /// See [`Periods::update_carried`]. After a clock was set back, the level has the tokens of another period.
+    /// See [`Periods::update_carried`].
     pub(super) fn update_carried(&mut self, timing: Timing, now: Now) {
-        if !self.has_history() || self.has(Flag::MovedBack) || !self.level.is_current(&self.rule, now) {
+        if !self.has_history() || !self.level.is_current(&self.rule, now) {
             return;
         }
         let (amount, resumed) = self.edit_periods_only(|periods, running| periods.update_carried(running, now));
@@ -154,14 +154,15 @@ impl Entry {
         }
     }
 
-    /// Keeps the running stay, whose period has just ended. The caller begins the next period in the level.
+    /// Keeps the running stay, whose period the clock has just left. The caller begins another period in the level.
     pub(super) fn end_period(&mut self) {
-        let (ended, is_moved_back) = (self.take_running(), self.set(Flag::MovedBack, false));
+        let ended = self.take_running();
+        self.set(Flag::Reopened, false);
         // the top-up ends with the period, and one for the new period may have arrived early
         self.rule = Arc::clone(self.rule.plain());
         self.set(Flag::Stale, true);
         self.edit_periods_only(|periods, _| {
-            periods.end(&ended, is_moved_back);
+            periods.end(&ended);
             periods.set_carried(Amount::ZERO);
         });
     }

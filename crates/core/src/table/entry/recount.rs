@@ -2,7 +2,7 @@
 
 use super::level::Use;
 use super::{Entry, Flag};
-use crate::algorithm::Meter;
+use crate::algorithm::{Meter, is_far_ahead};
 use crate::amount::Amount;
 use crate::limit::Rule;
 use crate::slice::share::Share;
@@ -50,9 +50,13 @@ impl Entry {
         }
     }
 
-    /// Moves a window back to the part that the wall clock is in. Used tokens stay used, but the slots are dropped.
+    /// Moves a window back to the part that the wall clock is in. Used tokens stay used, but the slots are dropped
+    /// unless the key is metered.
     pub fn move_back(&mut self, now: Now) {
         let before = self.part();
+        if self.rule.is_metered() && self.rule.part_at(now.wall) < before {
+            return self.enter_earlier_period(now);
+        }
         self.level.move_back(&self.rule, now);
         self.slice.move_back(&self.rule, now);
         let part = self.part();
@@ -62,7 +66,6 @@ impl Entry {
         if let Some(shared) = &mut self.shared {
             shared.counter.retain(|_| false);
         }
-        self.set(Flag::MovedBack, true);
         self.forget_stored();
         if let Some(cold) = self.shared.as_mut().and_then(|shared| shared.cold.as_mut()) {
             cold.pending.iter_mut().for_each(|pending| pending.part = part);
@@ -71,20 +74,15 @@ impl Entry {
     }
 
     /// Restores the `level` of a period that the clock has returned to, unless the entry has more usage now. `of` is
-    /// the rule that `level` was counted under.
+    /// the rule that `level` was counted under. A metered key has that usage in an ended stay, see [`Self::follow_return`].
     pub fn return_to(&mut self, of: &Rule, mut level: Meter, now: Now) {
         level.roll(of, now);
-        if self.rule.has_same_parts(of) && level.level(of, of.whole(), now) <= of.whole() - self.missing(now) {
+        if !self.rule.is_metered()
+            && self.rule.has_same_parts(of)
+            && level.level(of, of.whole(), now) <= of.whole() - self.missing(now)
+        {
             self.move_back(now);
             self.restore(level, now);
-            // the wrong clock has ended this period
-            self.edit_periods_only(|periods, running| {
-                periods.take(|row, _| row == running.period());
-                periods.set_carried(Amount::ZERO);
-            });
-            self.set(Flag::MovedBack, false);
-            let stay = if self.is_moved_away() { self.periods().next_time(0) } else { self.rule.stay() };
-            self.rule = self.rule.with_stay(stay);
             self.forget_stored();
             self.share_window();
         }
@@ -101,13 +99,12 @@ impl Entry {
         let before = self.part();
         if self.rule.is_metered() && self.rule.part_at(now.wall) > before {
             self.end_period();
+        } else if self.rule.is_metered() && is_far_ahead(&self.rule, before, now) {
+            return self.enter_earlier_period(now);
         }
         self.level.roll(&self.rule, now);
         self.slice.roll(&self.rule, now);
         let (present, parts) = (self.part(), self.level.uses().1.len() as u64);
-        if present < before {
-            self.set(Flag::MovedBack, true);
-        }
         if present == before || self.shared.is_none() {
             return;
         }

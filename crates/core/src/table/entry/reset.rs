@@ -17,7 +17,7 @@ use super::{Entry, Flag};
 use crate::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::amount::Amount;
 use crate::counts::{AWAY_MAX, Count, Counted, Counter, Slot};
-use crate::limit::{Algorithm, Rule};
+use crate::limit::{Algorithm, Period, Rule};
 use crate::metering::Numbered;
 use crate::time::{Instant, Nanos, Now};
 use crate::wire::LastReset;
@@ -36,6 +36,11 @@ impl LastReset {
     /// The wall-clock time of the reset.
     const fn made(self) -> u64 {
         Nanos::from_millis(self.mark.saturating_sub(1)).0
+    }
+
+    /// Whether the key was reset while the clock showed a time in `period`.
+    pub fn was_made_in(self, period: Period) -> bool {
+        self.mark > 0 && period.includes(self.made())
     }
 
     /// Whether tokens that were used before the reset would still count under the rule, and a joining node could still
