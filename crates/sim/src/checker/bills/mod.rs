@@ -40,6 +40,8 @@ pub(super) struct Bills<'s> {
     grants: BTreeMap<GrantId, Grant>,
     /// The latest time that any node's wall clock has shown.
     latest_wall: u64,
+    /// When rows were last listed, and the latest wall-clock time at the first of the lists of that instant.
+    listed: (Nanos, u64),
     once: Tally,
     kept: Tally,
     found: Option<Finding>,
@@ -54,6 +56,7 @@ impl<'s> Bills<'s> {
             agreement: Agreement::new(scenario),
             grants: BTreeMap::new(),
             latest_wall: 0,
+            listed: (Nanos::ZERO, 0),
             once: Tally::new(scenario, "no token counts twice", Unit::Seconds),
             kept: Tally::new(scenario, "no token is lost", Unit::Seconds),
             found: None,
@@ -81,12 +84,15 @@ impl<'s> Bills<'s> {
     }
 
     fn judge(&mut self, list: List<'_>) {
+        if self.listed.0 != list.at {
+            self.listed = (list.at, self.latest_wall);
+        }
         let customers = self.grants.keys().next_back().map_or(0, |(customer, _)| customer + 1);
         for customer in 0..customers {
             let rows: Vec<&UsageRow> = list.rows.iter().filter(|row| row.customer == customer).collect();
             let is_complete = self.of(customer).all(|grant| self.knowledge.is_everywhere(grant, list));
             let judged = self.judge_grants(list, customer, &rows).and_then(|()| {
-                let is_kept = |row: &&UsageRow| self.kept_until(row) > self.latest_wall + Nanos::SECOND.0;
+                let is_kept = |row: &&UsageRow| self.kept_until(row) > self.listed.1 + Nanos::SECOND.0;
                 let rows: Vec<&UsageRow> = rows.iter().copied().filter(is_kept).collect();
                 self.agreement.judge(&self.knowledge, list, (customer, &rows), is_complete)
             });

@@ -2,6 +2,7 @@
 
 use spillgate_core::decision::{Check, LimitRef};
 use spillgate_core::lease::{Change, LeaseId, LeaseRequest, Terms};
+use spillgate_core::metering::Row;
 use spillgate_core::node::{Attempt, Node};
 use spillgate_core::time::{Nanos, Now};
 
@@ -42,6 +43,16 @@ fn lease_of(customer: u32, grant: u32) -> LeaseId {
 fn period(node: &Node, key: &str, plan: Option<&str>, now: Now) -> Option<u64> {
     let row = node.metering().running(BILLED_LIMIT, key, plan.or(Some("")), now).ok()?;
     Some(row.period.ends - row.period.starts)
+}
+
+/// Whether a refund that names `plan` would go to the row that has the grant of this `cost`. The running quota also includes
+/// what peers have counted under another calendar, but a refund goes to the running row first.
+fn is_refundable(node: &Node, key: &str, plan: Option<&str>, cost: u64, now: Now) -> bool {
+    let has_grant = |row: &Row| row.used / cost % 4 == 1;
+    let Some(running) = node.metering().running(BILLED_LIMIT, key, plan, now).ok().filter(has_grant) else {
+        return false;
+    };
+    node.metering().rows(BILLED_LIMIT, key, now).iter().all(|row| row.period != running.period || has_grant(row))
 }
 
 impl Spillgate {
@@ -109,8 +120,7 @@ impl Spillgate {
         let Some((grant, plan)) = self.callers.customers[customer as usize].refundable.pop() else { return };
         let (key, cost, mut refunded_at) = (customer.to_string(), cost_of(grant), None);
         self.call(world, at, |node, now, out| {
-            let row = node.metering().running(BILLED_LIMIT, &key, plan, now);
-            if row.is_ok_and(|row| row.used / cost % 4 == 1)
+            if is_refundable(node, &key, plan, cost, now)
                 && node.refund(LimitRef::Named(BILLED_LIMIT).or_plan(plan), &key, cost, now).is_ok()
             {
                 refunded_at = Some(now);
