@@ -67,7 +67,12 @@ impl Clock {
             self.kept_until = machine.at.plus(KEPT_ALONE);
         }
         self.clocks = Some((own, time));
-        (time, (time.distance(before) > JUMP).then(|| self.note_jump(before, time, voted.is_some(), machine.at)))
+        let jump = (time.distance(before) > JUMP).then(|| self.note_jump(before, time, voted.is_some(), machine.at));
+        if matches!(votes, Votes::Hosts(_)) && voted.is_some() {
+            // the hosts have outvoted the clock that this node has started with, so a jump back to it corrects nothing
+            self.left.clear();
+        }
+        (time, jump)
     }
 
     fn note_jump(&mut self, from: WallClock, to: WallClock, has_peers: bool, now: Instant) -> Jump {

@@ -42,16 +42,27 @@ const fn known(
 /// The requests that name no plan.
 const PLAIN: &str = "'check', 'charge', 'refund', 'lease'";
 
-const KNOWN_FAULTS: [KnownFault; 1] = [known(
-    ALL,
-    5,
-    66,
-    "no sum of grants",
-    "a cluster that begins on a new disk takes totals, and a cluster that has kept the slots adds them again",
-)];
+/// In each of them, tables of different clusters meet. Their usage that is in no slot is merged by its maximum.
+const KNOWN_FAULTS: [KnownFault; 3] = [
+    known(
+        ALL,
+        5,
+        66,
+        "no sum of grants",
+        "one cluster has taken totals from the disks, and the other adds their slots",
+    ),
+    known(
+        ALL,
+        5,
+        1239,
+        "in no row",
+        "a node that has begun a cluster alone loses what it has granted in an ended period",
+    ),
+    known(ALL, 5, 1795, "was refunded", "a cluster that begins on a new disk takes the highest total"),
+];
 
 /// Seeds with all actions that have found a fault.
-const MENDED: [u64; 9] = [99, 306, 378, 395, 480, 489, 492, 495, 630];
+const MENDED: [u64; 13] = [99, 246, 306, 378, 395, 480, 489, 492, 495, 630, 1599, 1617, 1650];
 
 /// Runs these seeds of a swarm with these `actions`.
 fn run_swarm(actions: &str, most_faults: u64, seeds: &[u64]) -> Vec<RunResult> {

@@ -63,7 +63,7 @@ fn a_period_is_listed_until_as_many_have_passed_as_the_limit_keeps() {
 fn a_period_that_ends_under_a_wrong_clock_erases_no_row_and_many_take_no_more_room() {
     let rule = rule(10);
     let periods = having_used(&rule, &[(0, 5), (1, 7), (9000, 1)]);
-    assert_eq!(listed(&periods, &rule, 25), [(10, 7, Age::Previous), (0, 5, Age::Earlier)]);
+    assert_eq!(listed(&periods, &rule, 25), [(90_000, 1, Age::Current), (10, 7, Age::Previous), (0, 5, Age::Earlier)]);
     assert_eq!(having_used(&rule, &Vec::from_iter((0..100).map(|part| (part, 1)))).ended().len(), 3);
 }
 

@@ -23,7 +23,9 @@ impl Entry {
         self.forget_stored();
         self.set(Flag::Reopened, self.periods().has_row(self.running().period()));
         self.edit_periods(now, |periods, _| periods.carry(left));
-        self.enter_period(0, now);
+        if self.is_moved_away() {
+            self.begin_stay(self.periods().next_time(0), now);
+        }
         self.take_carried(used, now);
     }
 
