@@ -139,7 +139,7 @@ impl Limiter {
             let tokens_in = entry.map(|entry| refilled_in(entry, (cost + reserved).min(rule.capacity()), now));
             Decision { retry_after: refused.retry_after.max(tokens_in.unwrap_or_default()), ..refused }
         } else if rule.is_concurrency() {
-            peek(shard, request, rule)?
+            peek(shard, id, rule, cost, request.summary, now)?
         } else if rule.rate().is_fixed() {
             fixed(rule, cost)
         } else {

@@ -1,11 +1,12 @@
 //! What a decision under a concurrency limit tells the caller.
 
-use super::check::Request;
 use crate::amount::Amount;
 use crate::decision::{CheckError, Decision, Reason};
+use crate::key::KeyId;
 use crate::limit::Rule;
+use crate::summary::ClusterSummary;
 use crate::table::Shard;
-use crate::time::Nanos;
+use crate::time::{Nanos, Now};
 
 /// When a refused request should be repeated. Nobody knows when a holder will be done.
 const RETRY_AFTER: Nanos = Nanos::SECOND;
@@ -36,9 +37,15 @@ pub fn decision(rule: &Rule, cost: u64, held: Amount, reason: Option<Reason>) ->
 
 /// Decides a check under a concurrency limit. Only a check of cost 0 is valid, because without a lease nothing would
 /// give the tokens back.
-pub(super) fn peek(shard: &Shard, request: &Request<'_>, rule: &Rule) -> Result<Decision, CheckError> {
-    let Request { check, id, now, summary, .. } = *request;
-    rule.refuse_without_lease(check.cost)?;
+pub(super) fn peek(
+    shard: &Shard,
+    id: KeyId,
+    rule: &Rule,
+    cost: u64,
+    summary: ClusterSummary,
+    now: Now,
+) -> Result<Decision, CheckError> {
+    rule.refuse_without_lease(cost)?;
     let held = shard.entry(id.of_slots()).map_or(Amount::ZERO, |entry| entry.rule.whole() - entry.levels(now).total);
     let is_over = rule.rate().is_blocked() || held > rule.whole();
     let is_unknown = !summary.may_grant() && !rule.rate().is_unlimited();
