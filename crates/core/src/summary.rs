@@ -46,6 +46,11 @@ impl ClusterSummary {
         self.has_share || self.has_lender
     }
 
+    /// Whether the node may grant now, and can get tokens.
+    pub(crate) const fn can_decide(self) -> bool {
+        self.may_grant() && self.is_ready()
+    }
+
     /// How long a request waits for peers, if its limit says `configured`. A guest has to borrow even for a key's first
     /// request, so it waits for a few round trips, unless the limit does not wait at all. A peer on a very slow link does not
     /// prolong that beyond [`BORROWING_MAX`].

@@ -48,7 +48,7 @@ pub(super) fn peek(
     rule.refuse_without_lease(cost)?;
     let held = shard.entry(id.of_slots()).map_or(Amount::ZERO, |entry| entry.rule.whole() - entry.levels(now).total);
     let is_over = rule.rate().is_blocked() || held > rule.whole();
-    let is_unknown = !summary.may_grant() && !rule.rate().is_unlimited();
+    let is_unknown = !summary.can_decide() && !rule.rate().is_unlimited();
     let reason = if is_over { Some(Reason::OverLimit) } else { is_unknown.then_some(Reason::Unavailable) };
     Ok(decision(rule, 0, held, reason))
 }

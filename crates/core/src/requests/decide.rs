@@ -58,7 +58,7 @@ pub(super) fn decide(
     }
 }
 
-/// Decides a request that costs nothing. A node that may not grant lacks the counts of its peers, so it can't allow one.
+/// Decides a request that costs nothing. A node that can get no tokens may lack the counts of its peers, so it can't allow one.
 #[inline(never)]
 fn decide_peek(rule: &Rule, levels: Levels, summary: ClusterSummary) -> Result<Amount, Reason> {
     if rule.rate().is_unlimited() {
@@ -66,7 +66,7 @@ fn decide_peek(rule: &Rule, levels: Levels, summary: ClusterSummary) -> Result<A
     } else if levels.total <= -Amount::TOKEN {
         // reports of other nodes' grants arrive late, so a debt of less than a token is ignored
         Err(Reason::OverLimit)
-    } else if summary.may_grant() || rule.counts_all() {
+    } else if summary.can_decide() || rule.counts_all() {
         Ok(Amount::ZERO)
     } else {
         Err(Reason::Unavailable)

@@ -63,6 +63,15 @@ fn a_node_that_stays_out_is_unavailable_for_checks_leases_and_renewals() {
     }
 }
 
+#[test]
+fn a_guest_allows_a_peek_only_while_it_has_a_peer_to_borrow_from() {
+    let mut cluster = with_replacement(quota());
+    assert!(cluster.request(3, "k", 0, 0).allowed);
+    cluster.isolate(3);
+    cluster.run(SECOND);
+    assert!(cluster.request(3, "k", 0, 0).is_unavailable());
+}
+
 /// Node 2 has died, and node 3 has joined in its place.
 fn with_replacement(spec: RuleSpec) -> Cluster {
     let mut cluster = three(spec, 15 * MS);
