@@ -94,6 +94,9 @@ impl Shard {
         }
         let (used, soon) = (entry.missing(now), now.wall.saturating_add(CLOCK_TOLERANCE.0));
         let is_future = |row: limit::Period| row.starts > soon;
+        if is_future(entry.running().period()) {
+            entry.move_back(now);
+        }
         if entry.running().period().includes(now.wall)
             && !entry.periods().is_ordinary(now)
             && entry.edit_periods(now, |periods, running| periods.move_rows(running, is_future, now))

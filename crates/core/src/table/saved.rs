@@ -30,7 +30,8 @@ impl Table {
         let Some(mut shard) = self.lock_shard(cursor.shard()) else { return false };
         for index in cursor.advance(shard.len(), most) {
             let entry = shard.at(index, now);
-            let level = entry.levels(now).total;
+            // tokens that the level carries from another row must not be restored into the running one
+            let level = entry.levels(now).total + entry.periods().foreign(entry.running(), now);
             // the level of a concurrency limit follows from its leases
             let is_wanted = !entry.rule.is_concurrency() && (with_metered || !entry.rule.is_metered());
             if !level.covers(entry.rule.whole()) && is_wanted {
@@ -55,12 +56,20 @@ impl Table {
             // the clock may be wrong at the start, and be set right later
             shard.keep_period(key, rule, &level, (then, now));
         }
-        // a metered period that has ended since is restored, and ends when its entry is next touched
-        let at = if rule.is_metered() && saved < now.wall { then } else { now };
+        // a metered period that the clock has left since is restored, and ends when its entry is next touched
+        let at = if rule.is_metered() { then } else { now };
         let level = usage::meter_for(rule, at, used).filter(|level| level.level(rule, rule.whole(), at) < rule.whole());
         let Some(level) = level else { return false };
+        let is_alike = |entry: &&mut Entry| rule.is_metered() && entry.rule.has_same_parts(rule);
+        if let Some(entry) = shard.find_untouched(key).filter(is_alike) {
+            if entry.part() > level.uses().0 {
+                return true;
+            }
+            // the snapshot's level includes the other stays of the row
+            entry.edit_periods(then, |_, _| {});
+        }
         if shard.entry(key).is_none_or(|entry| *entry.level() != level) {
-            shard.entry_under(key, rule, now).restore(level, now);
+            shard.entry_under(key, rule, at).restore(level, at);
         }
         true
     }

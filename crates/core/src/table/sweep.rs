@@ -107,8 +107,8 @@ impl Shard {
             entry.edit_periods(sweep.now, |periods, running| {
                 periods.prune(running, sweep.runs, sweep.closed_until, may_expire, sweep.now);
             });
-            self.move_future_rows(renewed, sweep.now);
         }
+        self.move_future_rows(renewed, sweep.now);
         self.entries[renewed].shrink();
         let (entry, now) = (&self.entries[entry_index], sweep.now);
         let usual = self.usual_share(key, &entry.rule);

@@ -2,7 +2,7 @@
 
 use spillgate_core::decision::LimitRef;
 use spillgate_core::lease::Change;
-use spillgate_core::limit::{CAPACITY_MAX, Limit, Limits};
+use spillgate_core::limit::{CAPACITY_MAX, Limit, Limits, RuleSpec};
 use spillgate_core::metering::{Age, Import, USAGE_MAX};
 
 use crate::holders::wanted;
@@ -18,7 +18,11 @@ fn stop(cluster: &mut Cluster, i: usize) -> Snapshot {
 
 /// Gives the limit a month that begins at that second.
 fn change_billing_day(cluster: &mut Cluster, second: u64) {
-    let limit = Limit::new("api", monthly(second), &[]).unwrap().with_changed_at(EPOCH + cluster.now);
+    change_limit(cluster, monthly(second));
+}
+
+fn change_limit(cluster: &mut Cluster, spec: RuleSpec) {
+    let limit = Limit::new("api", spec, &[]).unwrap().with_changed_at(EPOCH + cluster.now);
     let changed = Limits::new([limit]).unwrap();
     cluster.up().into_iter().for_each(|i| cluster.call(i, |node, now, _| node.set_limits(changed.clone(), now)));
     cluster.limits = changed;
@@ -115,6 +119,36 @@ fn a_node_that_brings_the_estimate_of_a_lease_from_its_disk_also_brings_the_leas
     cluster.change(1, lease, Change::Settle(30)).unwrap();
     cluster.run(SECOND);
     assert_eq!(billed(cluster, "k"), 30);
+}
+
+/// Stops all nodes, and starts them with clocks that are that many `days` ahead. As in the daemon, each node writes its
+/// snapshot a moment after its log of usage.
+fn restart_all(cluster: &mut Cluster, days: i64) {
+    cluster.run(500 * MS);
+    let logs: Vec<_> = cluster.up().into_iter().map(|i| cluster.saved(i).usage).collect();
+    cluster.run(MS);
+    let saved: Vec<_> = logs.into_iter().enumerate().map(|(i, usage)| Snapshot { usage, ..cluster.saved(i) }).collect();
+    cluster.up().into_iter().for_each(|i| cluster.crash(i));
+    cluster.machines.iter_mut().for_each(|machine| machine.ahead = days * 86_400 * SECOND.cast_signed());
+    cluster.start_all(&saved);
+    cluster.run(2 * SECOND);
+}
+
+#[test]
+fn a_snapshot_beside_the_log_changes_no_row_whatever_the_clock_shows() {
+    for (days, nodes) in [-70, -10, 35, 70].into_iter().flat_map(|days| [(days, 1), (days, 3)]) {
+        let cluster = &mut Cluster::formed(nodes, limits(monthly(10)));
+        assert!(cluster.check(0, "k", 100).allowed);
+        change_limit(cluster, RuleSpec { history: Some(12), ..monthly(11) });
+        assert!(cluster.check(0, "k", 20).allowed);
+        restart_all(cluster, days);
+        cluster.call(0, |node, now, _| node.charge(LimitRef::Named("api"), "k", 7, now)).unwrap();
+        restart_all(cluster, 0);
+        let mut used = Vec::from_iter(rows(cluster, "k").into_iter().map(|(_, used, _)| used));
+        used.sort_unstable();
+        // a clock that is only a little behind is waited for
+        assert_eq!(used, if days == -10 { vec![127] } else { vec![7, 120] }, "{days} days, {nodes} nodes");
+    }
 }
 
 /// Each node charges and refunds up to its crash. Some are cut off before that, and some start long after the others.

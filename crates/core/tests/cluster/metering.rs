@@ -142,18 +142,22 @@ fn tokens_that_were_counted_under_a_wrong_clock_are_in_the_period_that_the_clock
 
 #[test]
 fn tokens_from_a_start_with_a_clock_that_was_ahead_stay_used_and_move_to_the_present_after_a_day() {
-    let cluster = &mut Cluster::new(1, limits(monthly(10)));
-    cluster.machines[0].ahead = 400 * DAY;
-    cluster.start_all(&[Snapshot::default()]);
-    assert!(cluster.check(0, "k", 100).allowed);
-    cluster.machines[0].ahead = 0;
-    cluster.run(SECOND);
-    assert_eq!(cluster.check(0, "k", 7).remaining, 893);
-    assert_eq!(rows(cluster, "k"), [(Age::Current, 100, false), (Age::Current, 7, false)]);
-    cluster.now += 25 * 3600 * SECOND;
-    cluster.run(3 * SECOND);
-    assert_eq!(rows(cluster, "k"), [(Age::Current, 107, false)]);
-    assert_eq!(cluster.exhaust(&[0], "k"), 893);
+    for (days, at_first) in [(40, vec![107]), (400, vec![100, 7])] {
+        let cluster = &mut Cluster::new(1, limits(monthly(10)));
+        cluster.machines[0].ahead = days * DAY;
+        cluster.start_all(&[Snapshot::default()]);
+        assert!(cluster.check(0, "k", 100).allowed);
+        cluster.machines[0].ahead = 0;
+        cluster.run(SECOND);
+        assert_eq!(cluster.check(0, "k", 7).remaining, 893);
+        assert_eq!(Vec::from_iter(rows(cluster, "k").into_iter().map(|(_, used, _)| used)), at_first);
+        cluster.now += 25 * 3600 * SECOND;
+        cluster.run(3 * SECOND);
+        let now = cluster.present(0);
+        let listed = cluster.node(0).metering().rows("api", "k", now);
+        assert!(matches!(&listed[..], [row] if row.used == 107 && row.period.includes(now.wall)), "{listed:?}");
+        assert_eq!(cluster.exhaust(&[0], "k"), 893);
+    }
 }
 
 #[test]
