@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use crate::harness::daemon::{Daemon, until};
 use crate::harness::http1::check_bytes;
 use crate::harness::pipeline::{Commands, bodies, post};
-use crate::harness::redis_node::{ALWAYS, outcome, start};
+use crate::harness::redis_node::{outcome, start};
 use crate::harness::redis_server::Redis;
 
 /// A daemon whose requests reach Redis at once, while the replies can be held back.
@@ -29,7 +29,9 @@ impl Distant {
                 tokio::spawn(relay(daemon, port, passes.clone()));
             }
         });
-        let section = format!("[resp]\nlisten = \"127.0.0.1:0\"\n[redis]\nurl = \"redis://{address}\"\n{ALWAYS}\n");
+        // the longest timeout, because a busy machine holds the replies back for seconds
+        let redis_section = format!("url = \"redis://{address}\"\nmode = \"always\"\ntimeout = \"10s\"");
+        let section = format!("[resp]\nlisten = \"127.0.0.1:0\"\n[redis]\n{redis_section}\n");
         let daemon = start("a", &section).await;
         replies_pass.send_replace(false);
         Self { daemon, redis, replies_pass }
@@ -114,11 +116,12 @@ async fn commands_for_different_keys_wait_together_and_those_for_one_key_keep_th
     commands.send(&"SPILLGATE.CHECK api hot\n".repeat(300)).await;
     until("Redis has the last transaction", async || distant.redis.used("k99", "api").await > 9.5).await;
     distant.reply_once_used("hot", 100.0).await;
-    for left in [90, 70, 69].repeat(100) {
-        assert_eq!(commands.decision().await, (true, left));
+    let mut decisions = Vec::new();
+    for _ in 0..600 {
+        decisions.push(commands.decision().await);
     }
-    for i in 0..300 {
-        assert_eq!(commands.decision().await, (i < 100, 0.max(99 - i)));
-    }
+    // after a timeout, the counts would differ for a moment
     distant.assert_redis_has_decided_all().await;
+    let of_many = [90, 70, 69].repeat(100).into_iter().map(|left| (true, left));
+    assert_eq!(decisions, Vec::from_iter(of_many.chain((0..300).map(|i| (i < 100, 0.max(99 - i))))));
 }

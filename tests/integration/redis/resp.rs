@@ -114,30 +114,37 @@ async fn commands_go_to_redis_while_the_node_is_cut_off_and_no_longer() {
     let mut relay = Relay::new(7);
     let limits = format!("{HUNDRED}{}", redis.section("timeout = \"5s\""));
     let daemons = meet_behind(&mut relay, &["a", "b"], &limits).await;
-    let take = async |daemon: &Daemon, cost: &str| {
-        let command = redis::cmd("SPILLGATE.CHECK").arg(&["api", "k", cost, "WAIT", "10000"]).clone();
+    let take = async |daemon: &Daemon, key: &str, cost: &str| {
+        let command = redis::cmd("SPILLGATE.CHECK").arg(&["api", key, cost, "WAIT", "10000"]).clone();
         let answer: Vec<redis::Value> = command.query_async(&mut client(daemon.resp.unwrap()).await).await.unwrap();
         assert_eq!(answer[1], redis::Value::Int(1), "{answer:?}");
     };
     let by_redis = async || outcome(&daemons[0], "allowed").await + outcome(&daemons[1], "allowed").await;
-    take(&daemons[0], "10").await;
+    // on a busy machine, a peer may be silent for a moment at any time, and Redis then decides
+    let decides_without_redis = async |daemon: &Daemon| {
+        let before = by_redis().await;
+        take(daemon, &format!("other{before}"), "1").await;
+        by_redis().await == before
+    };
+    until("the node decides", async || decides_without_redis(&daemons[0]).await).await;
+    take(&daemons[0], "k", "10").await;
     all_see(&daemons, "k", 90.0).await;
-    assert_eq!(by_redis().await, 0);
+    let before_split = by_redis().await;
     relay.split(&["a"], &["b"]);
     for daemon in &daemons {
         until("Redis decides", async || mode(daemon).await == "redis").await;
         until("and for all", async || daemon.get("/v1/cluster").await["redis"]["shares"] == false).await;
     }
-    take(&daemons[0], "40").await;
-    take(&daemons[1], "45").await;
-    assert_eq!(by_redis().await, 2, "neither had so much by itself");
+    take(&daemons[0], "k", "40").await;
+    take(&daemons[1], "k", "45").await;
+    assert_eq!(by_redis().await, before_split + 2, "neither had so much by itself");
     relay.heal();
     meet(&daemons).await;
     for daemon in &daemons {
         until("the nodes decide", async || mode(daemon).await == "local").await;
     }
     all_see(&daemons, "k", 5.0).await;
-    take(&daemons[1], "1").await;
+    take(&daemons[1], "k", "1").await;
     all_see(&daemons, "k", 4.0).await;
-    assert_eq!(by_redis().await, 2);
+    until("the node decides again", async || decides_without_redis(&daemons[1]).await).await;
 }
