@@ -110,7 +110,9 @@ impl Shard {
                     self.entries[**count].rule.is_metered() && self.entries[**count].running().period() == row
                 };
                 let has_it = |count: &&EntryIndex| rows_of(&self.entries[**count]).contains(&row);
-                let target = counts.iter().find(runs_in_it).or_else(|| counts.iter().find(has_it));
+                // two counts that run in one period are about to be merged, each with what its slices have paid
+                let running = [source].into_iter().chain(&counts).find(runs_in_it);
+                let target = running.or_else(|| counts.iter().find(has_it));
                 if let Some(target) = target.filter(|target| *target != source) {
                     self.hand_over(row, *source, *target, now);
                 }
