@@ -80,6 +80,11 @@ impl<'a> Searcher<'a> {
     /// Processes the response of a peer that still holds `left` tokens. If tokens are still missing, the search asks
     /// more peers.
     pub fn take_response(&mut self, entry: &mut Entry, is_useful: bool, left: Amount, now: Now) {
+        // The store's level caps a slice by its share, so a search could find all tokens and still not be granted. The peer has
+        // sent its counts before this response, and any count ends that cap.
+        if entry.stored().is_some() && self.peers.partners(now.at).len() + 1 == self.peers.membership().members() {
+            entry.forget_stored();
+        }
         let level = entry.levels(now).own;
         if entry.search_mut().take_response(is_useful, left, level) {
             self.go_on(entry, now);
