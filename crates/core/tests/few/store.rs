@@ -86,6 +86,25 @@ fn a_refused_batch_takes_nothing_from_what_the_store_has_reported() {
     assert_eq!(left, 90);
 }
 
+#[test]
+fn the_last_level_of_a_store_that_has_failed_refuses_no_tokens_that_a_search_has_found() {
+    for (grants, cost) in [([450, 300], 250), ([300, 10], 621)] {
+        let (mut cluster, mut used) = (Cluster::new(2, &limits(Algorithm::FixedWindow, 1000)), 0);
+        for (i, granted) in grants.into_iter().enumerate() {
+            let check = Check { limit: LimitRef::Named("api"), key: "k", cost: granted.into(), priority: "normal" };
+            used += granted;
+            cluster.call(i, |node, now, _| {
+                let query = &query(node, &check, 1, now);
+                let reply = &StoreReply { taken: granted.into(), ..reply(query, used, now) };
+                let answer = Answer { key: "k", query, reply, is_alone: true };
+                node.limiter().apply_check(answer, Attempt::First, true, now).unwrap();
+            });
+            cluster.pass(Nanos::from_millis(500));
+        }
+        assert!(cluster.take(1, cost).allowed, "{cost} after {grants:?}");
+    }
+}
+
 /// A response can arrive just after the end of its period, and the store's clock can be a little ahead.
 #[test]
 fn a_response_from_another_period_neither_doubles_nor_erases_a_row() {
