@@ -243,7 +243,8 @@ fn a_node_does_not_keep_the_tokens_that_the_store_has_granted_to_its_peer() {
     assert_eq!(cluster.call(0, |node, now, _| grants_without_store(node, now)), 20);
 }
 
-/// The key has 70 tokens left, and the node has borrowed enough of them. The store's level lets it spend only a part.
+/// The key has 70 tokens left, and the node borrows enough of them. The store's level lets it spend only a part, until
+/// its peers have responded.
 #[test]
 fn a_level_from_the_store_causes_no_denial_for_lack_of_tokens() {
     let limits = limits(Algorithm::FixedWindow, 100);
@@ -262,9 +263,7 @@ fn a_level_from_the_store_causes_no_denial_for_lack_of_tokens() {
         let retry = Attempt::Again(Some(Reason::Unconfirmed));
         cluster.call(0, |node, now, _| node.check(&check(45), now, retry)).unwrap().reason
     };
-    for _ in 0..10 {
-        assert_eq!(ask(&mut cluster), Some(Reason::Unconfirmed));
-    }
-    cluster.call(0, |node, _, _| node.limiter().forget_stored_levels());
-    assert!((0..10).any(|_| ask(&mut cluster).is_none()));
+    let refusals: Vec<Reason> = (0..10).map_while(|_| ask(&mut cluster)).collect();
+    assert!((1..10).contains(&refusals.len()), "{refusals:?}");
+    assert!(refusals.iter().all(|reason| *reason == Reason::Unconfirmed), "{refusals:?}");
 }
