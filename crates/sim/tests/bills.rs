@@ -62,7 +62,7 @@ const KNOWN_FAULTS: [KnownFault; 3] = [
 ];
 
 /// Seeds with all actions that have found a fault.
-const MENDED: [u64; 13] = [99, 246, 306, 378, 395, 480, 489, 492, 495, 630, 1599, 1617, 1650];
+const MENDED: [u64; 14] = [99, 246, 306, 378, 395, 480, 489, 492, 495, 630, 1599, 1617, 1650, 1653];
 
 /// Runs these seeds of a swarm with these `actions`.
 fn run_swarm(actions: &str, most_faults: u64, seeds: &[u64]) -> Vec<RunResult> {
