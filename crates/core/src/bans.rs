@@ -123,7 +123,7 @@ impl RefusalCounter {
 pub(crate) fn forget_refusals(shard: &mut Shard, id: KeyId, reset_stage: Option<Nanos>, now: Now) {
     let Some(entry) = shard.find(id, now) else { return };
     match reset_stage {
-        Some(stage) => entry.announce_reset(stage, now),
+        Some(_) => entry.make_reset(reset_stage, now),
         None => entry.fill(now),
     }
     shard.note_urgent(id);

@@ -43,6 +43,7 @@ mod queues;
 pub mod records;
 mod replication;
 pub mod requests;
+mod reset;
 pub mod settings;
 pub mod slice;
 pub mod store;

@@ -85,6 +85,13 @@ impl Meter {
         }
     }
 
+    /// The time until the window of an expiring counter ends. Zero if none is running.
+    #[must_use]
+    #[inline]
+    pub fn span_left(&self, now: Now) -> Nanos {
+        self.span().map_or(Nanos::ZERO, |span| span.left(now))
+    }
+
     /// Whether this meter of a whole limit has used tokens that count at `now` and don't belong to a later window.
     #[must_use]
     pub fn counts_at(&self, rule: &Rule, now: Now) -> bool {

@@ -109,6 +109,16 @@ impl Counter {
         &self.0
     }
 
+    /// The time since a slot last changed. Zero if there are none.
+    pub fn changed_ago(&self, now: Instant) -> Nanos {
+        now.since(self.0.iter().map(Slot::changed_at).max().unwrap_or(now))
+    }
+
+    /// Whether any run has refunded tokens.
+    pub fn has_refunds(&self) -> bool {
+        self.0.iter().any(|slot| slot.counted.refunded > 0)
+    }
+
     /// Finds the slot with the same run and serial number as `slot`.
     pub fn find(&self, slot: &Slot) -> Option<&Slot> {
         self.0.iter().find(|known| known.is_same(slot))

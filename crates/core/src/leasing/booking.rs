@@ -62,7 +62,7 @@ impl Leases {
             let ((holder, of), part) = (count_of(&mut shard, lease, false, now), lease.record.part);
             let entry = shard.find(count, now)?;
             let until = if holder == count { entry.cancelled_until(&of, part, now) } else { 0 };
-            Some((lease.record.id, entry.last_reset().mark, lease.record.is_cancelled(until)))
+            Some((lease.record.id, entry.reset().mark(), lease.record.is_cancelled(until)))
         };
         let outcomes: Vec<_> =
             leases.filter(|lease| lease.rule.origin() != Origin::Inline).filter_map(outcome).collect();
@@ -129,7 +129,7 @@ impl Leases {
             // if two keepers have refunded the same tokens, the bucket may not have had room for both
             shard.at(index, now).pay_from_credit(Amount::tokens(due.granted), timing, now);
             cx.limiter.cover_debt(shard.at(index, now), now);
-        } else if entry.is_other_stay(stay, now) && !entry.periods().is_carried(entry.running(), stay, now) {
+        } else if entry.running().excludes(stay, now) && !entry.periods().is_carried(entry.running(), stay, now) {
             // The count of the grant may have yet to arrive, so a refund may exceed the stay's usage. Tokens are granted if two
             // nodes have made the same refund.
             if !is_cancelled && unbooked != Counted::default() {

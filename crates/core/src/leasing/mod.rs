@@ -115,7 +115,7 @@ impl Leases {
         let mut shard = cx.table().lock(key);
         if let Some(entry) = shard.find(key, now) {
             // a lease that is older than the key's last reset is not refunded
-            let reset = Nanos::from_millis(entry.last_reset().mark).0;
+            let reset = Nanos::from_millis(entry.reset().mark()).0;
             (lease.record.part, lease.record.granted) = (entry.part(), now.wall.max(reset));
             lease.rule = lease.rule.with_stay(entry.rule.stay());
         }

@@ -69,11 +69,11 @@ impl Leases {
         let entry = shard.find(key, now).filter(|_| rule.has_counts());
         let rule = entry.as_ref().map_or_else(|| describable(&rule), |entry| Arc::clone(&entry.rule));
         if let Some(entry) = entry {
-            let left = Some(entry.window_left(now)).filter(|left| *left > Nanos::ZERO).unwrap_or(rule.window());
+            let left = Some(entry.level().span_left(now)).filter(|left| *left > Nanos::ZERO).unwrap_or(rule.window());
             record.window_end =
                 if rule.has_periods() { entry.running().period().ends } else { now.wall.saturating_add(left.0) };
             (record.is_counted, record.part) = (true, entry.part());
-            record.granted = now.wall.max(Nanos::from_millis(entry.last_reset().mark).0);
+            record.granted = now.wall.max(Nanos::from_millis(entry.reset().mark()).0);
         }
         let counted = if request.is_refund { Counted { granted: 0, refunded: tokens } } else { Counted::grant(tokens) };
         record.book_request(booker(&record.run), counted);

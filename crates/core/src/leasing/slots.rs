@@ -78,7 +78,7 @@ impl Leases {
         let tally = shard.catalog().tally(rule);
         count(&mut shard, tally, &decision, Attempt::First, rule.spec().enforce);
         if let Some(entry) = shard.find(key, now).filter(|_| !rule.rate().is_fixed() && rule.banned_until().is_none()) {
-            entry.note_lease(check.key, &decision, now);
+            note_decision(entry, check.key, &decision, now);
         }
         drop(shard);
         if decision.allowed {
@@ -119,6 +119,19 @@ impl Leases {
         // a closed slice keeps the part that the recount has left it
         entry.set_held(leases.held(key), (!membership.is_closed()).then_some(paid), now);
         entry
+    }
+}
+
+/// Counts the final decision on a request for a lease in the key's entry. `key` is the key's text.
+fn note_decision(entry: &mut Entry, key: &str, decision: &Decision, now: Now) {
+    entry.text.get_or_insert_with(|| key.into());
+    entry.slice.demand.add(now.at, decision.cost);
+    entry.denials.note(&entry.rule, decision, None, now.at);
+    if decision.reason.is_none() {
+        entry.granted = entry.granted.saturating_add(decision.cost);
+        // a closed slice is not recomputed from the leases, so the cost is taken from the slice here
+        let own = entry.levels(now).own;
+        entry.slice.spend(&entry.rule, now, own, Amount::tokens(decision.cost));
     }
 }
 

@@ -212,6 +212,12 @@ impl Rule {
         self.counts_all || !self.spec.rate.is_fixed()
     }
 
+    /// Whether a key that is counted under `other` can switch to this rule. A rule without counts uses no entries. A key also
+    /// has separate entries for a concurrency limit and for a rate limit.
+    pub(crate) const fn can_replace(&self, other: &Self) -> bool {
+        self.has_counts() && self.is_concurrency() == other.is_concurrency()
+    }
+
     /// For a metered rule that counts nothing because its rate is 0, its dry run. That has the same plan and the same
     /// periods, and counts.
     pub(crate) fn for_counting(&self) -> Option<Arc<Self>> {

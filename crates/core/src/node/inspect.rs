@@ -45,8 +45,8 @@ impl Node {
             demand: entry.slice.demand.rate(now.at),
             bound: self.limiter.bound(rule),
             window: entry.known().window(rule, now),
-            denied: entry.last_denial.map(Denial::reason),
-            denied_age: now.at.since(entry.last_denial.map_or(Instant::START, Denial::at)),
+            denied: entry.denials.last().map(Denial::reason),
+            denied_age: now.at.since(entry.denials.last().map_or(Instant::START, Denial::at)),
             replicas: self.replica_counts(cluster, entry, now),
         }
     }
@@ -55,7 +55,7 @@ impl Node {
     fn replica_counts(&self, cluster: &Cluster, entry: &Entry, now: Now) -> Vec<ReplicaCount> {
         let mut own = if self.limiter.is_clustered() { entry.unreported() } else { entry.counted_alone() };
         let mut others: BTreeMap<ReplicaId, (Counted, Instant)> = BTreeMap::new();
-        for slot in entry.slots().iter().filter(|slot| !slot.is_restored) {
+        for slot in entry.counter().slots().iter().filter(|slot| !slot.is_restored) {
             let Some(replica) = cluster.replication.runs().id(slot.run).map(|run| cluster.peers.process_of(run)) else {
                 continue;
             };

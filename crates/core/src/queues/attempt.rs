@@ -123,7 +123,7 @@ fn note_unconfirmed(cx: &Context<'_>, waiter: &Waiter, now: Instant) {
             && decision.reason == Some(Reason::Unconfirmed)
             && let Some(entry) = cx.table().lock(*key).find_untouched(*key)
         {
-            entry.note_denied(decision.reason, now);
+            entry.denials.set_last(decision.reason, now);
         }
     }
 }

@@ -102,7 +102,7 @@ impl Replication {
             Wanted::Ended(gaps) => gaps.iter().any(|gap| slot.run == gap.run && slot.report > gap.after),
         };
         let mut counts = entry.ended_counts(is_wanted, now);
-        let running = entry.slots().iter().filter(|slot| is_wanted(slot));
+        let running = entry.counter().slots().iter().filter(|slot| is_wanted(slot));
         counts.extend(running.map(|slot| (Arc::clone(&entry.rule), entry.count_of(slot, now))));
         if !counts.is_empty() {
             send_name(link, entry);

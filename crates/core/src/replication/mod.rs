@@ -58,7 +58,7 @@ pub struct Replication {
     finality: Finality,
 }
 
-/// The length of each stage in which a node forgets a reset, see `table/entry/reset.rs`. A stage is long enough for
+/// The length of each stage in which a node forgets a reset, see [`crate::reset`]. A stage is long enough for
 /// every member to hear of the stage before.
 pub const fn reset_stage(peers: &Peers) -> Nanos {
     peers.pace().forget_after.times(2)

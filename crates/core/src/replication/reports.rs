@@ -102,7 +102,7 @@ impl Replication {
                 sender.send((key, &entry.rule), &KeyItem::Name(Box::new(name)));
             }
             if entry.has_history() {
-                let reset = entry.reset_mark(now);
+                let reset = entry.reset().mark_to_send(now.at);
                 let mut send = |rule: &Arc<Rule>, slot: Slot| {
                     let count = Count { slot, increase: Some(slot.counted), missing: Amount::ZERO, reset };
                     sender.send((key, rule), &KeyItem::Count(count));
@@ -209,7 +209,7 @@ impl Replication {
         // each of a key's counts has its own resets, so the mark says nothing of another one
         let (has_moved, key) = (holder != key, holder);
         let index = shard.index_for(key, rule, now);
-        if count.slot.counted.granted > 0 && !shard.at_touched(index).is_other_stay(stay, now) {
+        if count.slot.counted.granted > 0 && !shard.at_touched(index).running().excludes(stay, now) {
             shard.note_latest(index);
         }
         let entry = shard.at_touched(index);

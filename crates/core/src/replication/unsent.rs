@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use super::{Replication, reset_stage};
+use crate::amount::Amount;
 use crate::counts::{AWAY_MAX, Addition, Count, Counted, Pending, RunId, RunIndex, Slot};
 use crate::key::{KeyHash, KeyId};
 use crate::limit::Rule;
@@ -95,11 +96,11 @@ impl Replication {
         if !has_news {
             return;
         }
-        let (key, reset) = (*key, entry.last_reset());
+        let (key, reset) = (*key, entry.reset().last());
         let is_reset_unreported = has_unreported && reset.carrier.is_none();
         self.add_brought(peers, table, Brought { key, rule, reset, is_reset_unreported, began, bases, counts }, now);
         let mut shard = table.lock(key);
-        for (of, own) in entry.own_counts(raises_periods) {
+        for (of, own) in own_counts(&entry, raises_periods) {
             let holder = shard.holder_of(key, Numbered { rule: &of.with_tag_of(rule), part: own.part }, now);
             shard.entry_for(holder, rule, now).count_again(own, &of, now);
             shard.note_urgent(holder);
@@ -116,10 +117,11 @@ impl Replication {
         let is_unheard =
             is_reset_unreported || reset.carrier.is_some_and(|(run, report)| report > self.runs.complete(run));
         let is_news = is_unheard && reset.matters(rule, now) || counts.iter().any(|(_, count)| count.reset > 0);
-        if is_news && reset.mark > entry.last_reset().mark {
-            entry.repeat_reset(reset.mark, reset_stage(peers), now);
+        if is_news && reset.mark > entry.reset().mark() {
+            entry.repeat_reset(reset.mark, Some(reset_stage(peers)), now);
         }
-        let missed = Some(entry.last_reset().mark).filter(|mark| *mark > reset.mark && entry.was_reset(now));
+        let missed =
+            Some(entry.reset().mark()).filter(|mark| *mark > reset.mark && entry.reset().is_needed(&entry.rule, now));
         for (part, tokens) in bases {
             if missed.is_none() || entry.cancelled_until(rule, part, now) == 0 {
                 entry.count_again(Pending { part, counted: Counted::grant(tokens), is_restored: true }, rule, now);
@@ -213,7 +215,7 @@ impl Replication {
                     Some(Count { slot: Slot { run: number(count.slot.run)?, ..count.slot }, ..*count })
                 };
                 let counts = some.iter().filter_map(numbered).collect();
-                let LastReset { mark, carrier } = entry.last_reset();
+                let LastReset { mark, carrier } = entry.reset().last();
                 let reset = LastReset { mark, carrier: carrier.and_then(|(run, report)| Some((number(run)?, report))) };
                 let key = entry.key.key_hash(entry.rule.count_tag()).to_bytes();
                 keys.push(SavedSlots { key, rule: part.number_rule(&some[0].0), reset, counts });
@@ -231,9 +233,31 @@ impl Replication {
     }
 }
 
-/// The slots of all periods for which `is_wanted` returns true, as counts, each with the rule under which it was made.
+/// The slots of all periods for which `is_wanted` returns true, as counts, each with the rule under which it was made. Together,
+/// the counts of a bucket claim no more tokens than the bucket is missing.
 fn all_counts(entry: &Entry, is_wanted: impl Fn(&Slot) -> bool, now: Now) -> Vec<(Arc<Rule>, Count)> {
-    let mut counts = entry.ended_counts(&is_wanted, now);
-    counts.extend(entry.counts(is_wanted, now).into_iter().map(|count| (Arc::clone(&entry.rule), count)));
+    let (mut counts, mut missing) = (entry.ended_counts(&is_wanted, now), entry.missing_before_refunds(now));
+    let mut running: Vec<&Slot> = entry.counter().slots().iter().filter(|slot| is_wanted(slot)).collect();
+    running.sort_by_key(|slot| slot.counted.net());
+    for slot in running {
+        counts.push((Arc::clone(&entry.rule), Count { missing, ..entry.count_of(slot, now) }));
+        missing = (missing - slot.counted.net()).max(Amount::ZERO);
+    }
     counts
+}
+
+/// What this node has counted and not reported, each count with the rule under which it was made. `with_bases` adds the usage
+/// of each other row that is in no slot, as a restored count.
+fn own_counts(entry: &Entry, with_bases: bool) -> Vec<(Arc<Rule>, Pending)> {
+    let (periods, running) = (entry.periods(), entry.running());
+    let ended = periods.ended().iter().flat_map(|ended| ended.pending().iter().map(|own| (ended.rule(), *own)));
+    let unreported = entry.pending().map(|own| (&entry.rule, own)).chain(ended).filter(|(_, own)| !own.is_restored);
+    let mut all: Vec<_> = unreported.map(|(rule, own)| (Arc::clone(rule), own)).collect();
+    for row in periods.merged(running, None).iter().filter(|row| with_bases && row.is_used()) {
+        if !entry.rule.is_metered() || row.period() != running.period() {
+            let counted = Counted::grant(periods.base(row.period()).ceil());
+            all.push((Arc::clone(row.rule()), Pending { part: row.part(), counted, is_restored: true }));
+        }
+    }
+    all
 }

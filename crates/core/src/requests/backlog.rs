@@ -36,7 +36,7 @@ impl Limiter {
     /// [`crate::node::Node::take_settlements`]. When it no longer is, the node stops keeping entries for it.
     pub fn set_store_decides(&self, decides: bool) {
         if self.store_decides.swap(decides, Relaxed) && !decides {
-            self.visit_all(Entry::forget_urgency);
+            self.forget_urgency();
         }
     }
 
@@ -45,7 +45,7 @@ impl Limiter {
     pub fn take_merged(&self) -> bool {
         let has_merged = self.table.each_shard().fold(false, |any, mut shard| shard.take_merged() | any);
         if has_merged && !self.store_decides() {
-            self.visit_all(Entry::forget_urgency);
+            self.forget_urgency();
         }
         has_merged && self.store_decides()
     }
@@ -61,6 +61,10 @@ impl Limiter {
         for mut shard in self.table.each_shard() {
             shard.indices().for_each(|index| shard.at(index, now).drop_spent_tokens(now));
         }
+    }
+
+    fn forget_urgency(&self) {
+        self.visit_all(|entry| _ = entry.edit_account(|account, _| account.forget_urgency()));
     }
 
     fn visit_all(&self, visit: impl Fn(&mut Entry)) {
@@ -97,7 +101,9 @@ impl Limiter {
         episode: &Episode,
         now: Now,
     ) -> Result<(), CheckError> {
-        self.with_account((limit, key), episode, now, |entry| entry.note_given_back(tokens))
+        self.with_account((limit, key), episode, now, |entry| {
+            entry.edit_account(|account, granted| account.note_given_back(tokens, granted));
+        })
     }
 
     /// Notes that this node has settled a lease without the store. The lease had `unused` tokens, of which the node's count
@@ -116,10 +122,12 @@ impl Limiter {
         // without peers, the node's count lacks what other nodes have told the store
         let owed = if self.clustered { refunded } else { unused };
         self.with_account(of, episode, now, |entry| {
-            entry.note_given_back(owed);
-            if owed > refunded {
-                entry.note_over_refund(owed - refunded);
-            }
+            entry.edit_account(|account, granted| {
+                account.note_given_back(owed, granted);
+                if owed > refunded {
+                    account.note_over_refund(owed - refunded, granted);
+                }
+            });
         })
     }
 
@@ -131,10 +139,13 @@ impl Limiter {
         self.with_account(of, episode, now, |entry| {
             if !self.clustered {
                 // the key may have had no entry
-                entry.reset_alone(now);
+                entry.make_reset(None, now);
             }
-            entry.note_reset(entry.last_reset().mark);
-            entry.note_given_back(0);
+            let mark = entry.reset().mark();
+            entry.edit_account(|account, granted| {
+                account.note_reset(mark, granted);
+                account.note_given_back(0, granted);
+            });
         })
     }
 
@@ -154,10 +165,12 @@ impl Limiter {
         let summary = self.summary.get();
         let knows_total = summary.members > 1 && summary.silent == 0;
         self.with_account(of, episode, now, |entry| {
-            entry.note_import(used);
-            if is_store_down && knows_total {
-                entry.owe_imported_tokens();
-            }
+            entry.edit_account(|account, granted| {
+                account.note_import(used, granted);
+                if is_store_down && knows_total {
+                    account.owe_imported_tokens();
+                }
+            });
         })
     }
 

@@ -175,7 +175,7 @@ impl Limiter {
                 let outcome = Outcome { cost: check.cost, reserved: plan.reserved, reason: plan.result.err() };
                 let shown = copy.as_ref().unwrap_or(entry);
                 let decision = self.decided(shown, shown.levels(now), outcome, now, summary);
-                entry.note_decision(&decision, attempt.reason(), now.at);
+                entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at);
                 (decision, entry.tally, enforced)
             }
         };

@@ -135,7 +135,7 @@ impl Limiter {
             rule.refuse_without_lease(cost)?;
             let refused = banned(rule, cost, until, now);
             // a retry can't succeed before the key has its tokens
-            let entry = shard.entry(id).filter(|entry| !refused.allowed && entry.takes_rule(rule));
+            let entry = shard.entry(id).filter(|entry| !refused.allowed && rule.can_replace(&entry.rule));
             let tokens_in = entry.map(|entry| refilled_in(entry, (cost + reserved).min(rule.capacity()), now));
             Decision { retry_after: refused.retry_after.max(tokens_in.unwrap_or_default()), ..refused }
         } else if rule.is_concurrency() {
@@ -180,7 +180,10 @@ impl Limiter {
             return None;
         }
         let decision = self.decided(&entry, levels, Outcome { cost, reserved, reason }, now, summary);
-        shard.find_untouched(id).into_iter().for_each(|entry| entry.note_decision(&decision, attempt.reason(), now.at));
+        shard
+            .find_untouched(id)
+            .into_iter()
+            .for_each(|entry| entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at));
         Some(decision)
     }
 
@@ -226,7 +229,7 @@ impl Limiter {
             let all = plan.ahead.saturating_add(outcome.cost + reserved);
             decision.retry_after = decision.retry_after.max(refilled_in(entry, all, now));
         }
-        entry.note_decision(&decision, attempt.reason(), now.at);
+        entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at);
         let (tally, enforced) = (entry.tally, entry.rule.spec().enforce);
         count(shard, tally, &decision, attempt, enforced);
         if reason.is_none() && !levels.own.covers(Amount::ZERO) {

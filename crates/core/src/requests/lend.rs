@@ -116,7 +116,7 @@ fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, now: Now) -> KeyItem
 /// Cuts a piece off this node's slice.
 pub fn cut(entry: &mut Entry, share: Share, amount: Amount, now: Now) -> Piece {
     let stamp = entry.slice.cut(&entry.rule, now, share, amount);
-    Piece { share, amount, stamp, reset: entry.reset_mark(now), left: None }
+    Piece { share, amount, stamp, reset: entry.reset().mark_to_send(now.at), left: None }
 }
 
 /// Adds a piece to this node's slice. `of` is the key's rule at the sender. `is_current` is false if the piece was cut

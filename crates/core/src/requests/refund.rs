@@ -201,10 +201,7 @@ impl Limiter {
         let index = shard.locate(id, limit, key, now)?;
         let entry = shard.at(index, now);
         let refunded = (entry.rule.whole() - entry.levels(now).total).ceil();
-        match stage {
-            Some(stage) => entry.announce_reset(stage, now),
-            None => entry.reset_alone(now),
-        }
+        entry.make_reset(stage, now);
         shard.note_urgent(id);
         Ok(Refunded { refunded, capacity, remaining: capacity })
     }

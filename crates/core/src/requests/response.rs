@@ -85,7 +85,7 @@ impl Limiter {
             _ => Nanos::ZERO,
         };
         let mut reset_after = entry.known().wait_for(rule, rule.whole(), now, rule.whole());
-        reset_after = reset_after.max(entry.window_left(now));
+        reset_after = reset_after.max(entry.level().span_left(now));
         if reset_after == Nanos::ZERO && remaining < rule.capacity() {
             reset_after = entry.wait_for(entry.capacity(), now);
         }

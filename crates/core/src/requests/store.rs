@@ -15,7 +15,7 @@ use crate::slice::share::WHOLE;
 use crate::store::{Compare, Episode, StoreOp, StoreQuery, StoreReply, StoreResult, StoreUsage, limit_of};
 use crate::summary::ClusterSummary;
 use crate::table::{Entry, EntryIndex, Flag, Shard};
-use crate::time::{Nanos, Now};
+use crate::time::Now;
 
 /// A store's response, with the request that it answers.
 #[derive(Clone, Copy, Debug)]
@@ -105,7 +105,7 @@ impl Limiter {
     /// Undoes a query that the store may not have received. The next query reports its owed tokens again.
     pub fn undo_query(&self, query: &StoreQuery) {
         if let Some(entry) = self.table.lock(query.key).find_untouched(query.key) {
-            entry.undo_query(query);
+            entry.edit_account(|account, _| account.undo_query(query));
         }
     }
 
@@ -113,8 +113,10 @@ impl Limiter {
     /// next query makes up for any difference between the two results.
     pub fn note_counted(&self, query: &StoreQuery, reply: &StoreReply, now: Now) {
         if let Some(entry) = self.table.lock(query.key).find_untouched(query.key) {
-            let is_void = query.op == StoreOp::Reset || entry.is_reset_after(reply) && query.reset == 0;
-            entry.note_counted(query, reply, if is_void { 0 } else { reply.taken }, now.at);
+            entry.edit_account(|account, granted| {
+                let is_void = query.op == StoreOp::Reset || account.is_reset_after(reply) && query.reset == 0;
+                account.note_counted(query, reply, if is_void { 0 } else { reply.taken }, granted, now.at);
+            });
         }
     }
 
@@ -151,7 +153,7 @@ impl Limiter {
             if attempt == Attempt::First && !is_too_large {
                 entry.slice.demand.add(now.at, query.cost);
             }
-            entry.note_decision(&decision, attempt.reason(), now.at);
+            entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at);
         }
         if query.cost == 0
             && shard.index_of(query.key).is_none_or(|index| !shard.has_rule(index, limit_of(&query.rule)))
@@ -227,7 +229,9 @@ impl Limiter {
         // the limit may have been removed or blocked meanwhile
         let is_fixed = shard.rule(id, limit, key, now).map(|rule| !rule.has_counts());
         if is_fixed != Ok(false) || shard.index_of(id).is_none() && reply.taken <= 0 && !is_news {
-            shard.find_untouched(id).into_iter().for_each(|entry| entry.undo_query(query));
+            if let Some(entry) = shard.find_untouched(id) {
+                entry.edit_account(|account, _| account.undo_query(query));
+            }
             return is_fixed.map(|_| None);
         }
         let changes = match query.op {
@@ -238,14 +242,10 @@ impl Limiter {
         };
         let (index, _) = locate(shard, (id, key), &query.rule, changes, now)?;
         let entry = shard.at(index, now);
-        let is_new_reset = (is_reset || !self.clustered) && reply.mark > entry.last_reset().mark;
-        let follows = is_new_reset || entry.lacks_reset(reply.mark, &query.episode, now);
-        if follows {
-            match query.episode.reset_stage {
-                // otherwise the reset would cancel this grant when it arrives from the peer
-                Some(stage) => entry.repeat_reset(reply.mark, stage, now),
-                None => _ = entry.follow_reset(reply.mark, Nanos::ZERO, now),
-            }
+        let is_unreported = is_reset || !self.clustered || query.episode.is_unreported_reset(reply.mark, now);
+        if is_unreported && reply.mark > entry.reset().mark() {
+            // otherwise the reset would cancel this grant when it arrives from the peer
+            entry.repeat_reset(reply.mark, query.episode.reset_stage, now);
             shard.note_urgent(id);
         }
         let entry = shard.at(index, now);
@@ -253,9 +253,12 @@ impl Limiter {
         // the own level of a node in a cluster lacks the grants of its silent peers, so it can't stand for the store's
         let adopted = if self.clustered { entry.stored() } else { Some(entry.known()) };
         let adopted = adopted.filter(|_| is_alone).cloned();
-        entry.open_account(&query.episode, self.silent_since(), now);
-        let is_newest = entry.note_counted(query, reply, granted.cast_signed(), now.at);
-        entry.follow_store(now, reply.used);
+        let granted_before = entry.granted.cast_signed();
+        let account = entry.open_account(&query.episode, self.silent_since(), now);
+        let is_newest = account.note_counted(query, reply, granted.cast_signed(), granted_before, now.at);
+        if let StoreUsage::Window { number, .. } = reply.used {
+            entry.adopt_window(number, now);
+        }
         if granted > 0 {
             let levels = entry.levels(now);
             shard.grant(index, granted, Amount::tokens(granted), levels, self.summary.get().members, now);

@@ -59,6 +59,16 @@ impl Slice {
         self.meter.spend(rule, self.capacity(rule), now, level, amount);
     }
 
+    /// Takes `amount`, even if the slice holds less.
+    pub fn pay(&mut self, rule: &Rule, now: Now, amount: Amount) {
+        self.spend(rule, now, self.level(rule, now), amount);
+    }
+
+    /// The slice's part of `amount`, by its share.
+    pub const fn part_of(&self, amount: Amount) -> Amount {
+        part_of(amount, self.share)
+    }
+
     /// Gives `amount` back, and returns how much of it fits into the slice.
     pub fn give_back(&mut self, rule: &Rule, now: Now, amount: Amount) -> Amount {
         self.meter.give_back(rule, self.capacity(rule), now, amount)

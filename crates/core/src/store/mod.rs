@@ -8,17 +8,19 @@
 //! ([`StoreQuery::owed`], [`StoreQuery::reset`]). And it has the usage that the node knows of, in case the store has
 //! missed or lost some ([`StoreQuery::known`], [`Compare`]).
 
+mod account;
 mod usage;
 
 use std::sync::Arc;
 
+pub(crate) use self::account::{Account, KeyCounts, Unreported};
 pub use self::usage::{PARTS, StoreUsage};
 use crate::counts::Counted;
 use crate::decision::{Decision, LimitRef, Reason};
 use crate::key::KeyId;
 use crate::lease::LeaseId;
 use crate::limit::{Origin, Period, Rule};
-use crate::time::{Instant, Nanos};
+use crate::time::{Instant, Nanos, Now};
 
 /// What a request does with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,6 +106,23 @@ pub struct Episode {
     pub reset_stage: Option<Nanos>,
 }
 
+impl Episode {
+    /// Whether the reset with this mark was made so recently that the peers have not been able to report it.
+    pub(crate) fn is_unreported_reset(&self, mark: u64, now: Now) -> bool {
+        is_made_after(mark, self.heard, now)
+    }
+
+    /// Whether the store may have missed the reset with this mark.
+    fn may_lack_reset(&self, mark: u64, now: Now) -> bool {
+        is_made_after(mark, if self.replaces { self.heard } else { self.heartbeat }, now)
+    }
+}
+
+/// Whether the reset with this mark was made after that instant.
+fn is_made_after(mark: u64, instant: Option<Instant>, now: Now) -> bool {
+    instant.is_some_and(|instant| Nanos::from_millis(mark) > Nanos(now.wall).since(now.at.since(instant)))
+}
+
 /// The sum of all changes that one node has made to a key in the store. The store keeps that sum too. After a failover,
 /// the difference between the two is what the new server has missed, or has counted without a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,7 +168,7 @@ pub struct StoreQuery {
     pub least: u64,
     /// The most tokens that the store adds to reach [`Self::least`], if there is such a bound.
     pub most_added: Option<u64>,
-    /// The [`Account::least`] that the query settles.
+    /// The imported usage that the query settles, as the key's account has it.
     pub(crate) imported: Option<u64>,
     /// The [`Rule::count_tag`] of each count that the node has merged into this one. The store deletes these counts.
     pub merged: Vec<u64>,
@@ -159,7 +178,7 @@ pub struct StoreQuery {
     pub mark: u64,
     /// `None` if the store keeps no receipt for the key.
     pub receipt: Option<Receipt>,
-    /// The [`Account::id`] that the query belongs to. `None` if the key has no entry.
+    /// The id of the account that the query belongs to. `None` if the key has no entry.
     pub(crate) account: Option<u64>,
     /// The episode in which the query was made.
     pub episode: Episode,
@@ -214,72 +233,6 @@ pub struct Settlement {
     pub cost: u64,
     /// What the lease's record will show as booked.
     pub(crate) unbooked: Counted,
-}
-
-/// What a central store has counted of this node's requests for a key.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Account {
-    /// Differs from the ids of the key's earlier accounts.
-    pub(crate) id: u64,
-    /// The [`Episode::number`] that the account belongs to.
-    pub(crate) episode: u32,
-    /// The last [`Episode::round`] in which the store has compared its count with this node's.
-    pub(crate) round: Option<u32>,
-    /// This node owes the store its grants minus this number.
-    pub(crate) counted: i64,
-    /// The tokens that were reported to the store in queries that have no response yet.
-    pub(crate) under_way: i64,
-    /// The number of queries without a response. The key's entry must stay until all are answered, because a response
-    /// may grant tokens.
-    pub(crate) questions: u32,
-    /// See [`StoreQuery::reset`].
-    pub(crate) reset: u64,
-    /// The [`StoreQuery::least`] as it was when this node's grants were [`Self::least_granted`].
-    pub(crate) least: Option<u64>,
-    /// This node's grants at the last import or refund.
-    pub(crate) least_granted: i64,
-    /// The tokens that the imports in [`Self::least`] have added to this node's count.
-    pub(crate) raised: i64,
-    /// Whether the store is to add these tokens, instead of raising its count to the imported usage.
-    pub(crate) adds_raised: bool,
-    /// The tokens that this node owes the store as a refund, although its own count did not have them.
-    pub(crate) over_refunded: i64,
-    /// See [`StoreQuery::merged`].
-    pub(crate) merged: Vec<u64>,
-    /// Whether this node has refunded tokens or reset the key.
-    pub(crate) has_lowered: bool,
-    /// Whether this node has made a refund, a reset or an import without the store. The entry must stay until the store has it.
-    pub(crate) is_urgent: bool,
-    /// When the newest response arrived, and the store's wall clock in it.
-    pub(crate) answered: Option<(Instant, u64)>,
-    /// The [`StoreReply::mark`] in that response.
-    pub(crate) mark: u64,
-    /// Whether that response had used tokens.
-    pub(crate) was_used: bool,
-    /// Whether the node has adopted the usage in that response.
-    pub(crate) is_adopted: bool,
-    /// The server of the newest response.
-    pub(crate) answered_by: u32,
-    /// The [`Receipt::id`] and the [`Receipt::sum`].
-    pub(crate) receipt: (u64, i64),
-    /// The period that the receipt belongs to. 0 for a rule without periods.
-    pub(crate) receipt_part: u64,
-    /// When the store's copy of the receipt is about to expire.
-    pub(crate) receipt_ends: Instant,
-    /// The server of the newest query.
-    pub(crate) server: u32,
-}
-
-impl Account {
-    /// The [`StoreQuery::least`], now that this node's grants are `granted`.
-    pub(crate) fn least_at(&self, granted: i64) -> u64 {
-        self.least.map_or(0, |least| least.saturating_add_signed(granted.wrapping_sub(self.least_granted)))
-    }
-
-    /// Forgets the imports, because the store has them or a reset has cancelled them.
-    pub(crate) const fn forget_imports(&mut self) {
-        (self.least, self.raised, self.adds_raised, self.over_refunded) = (None, 0, false, 0);
-    }
 }
 
 /// The limit that a request has to name to get `rule`.

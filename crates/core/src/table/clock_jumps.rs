@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{EntryIndex, Shard};
+use super::{EntryIndex, Flag, Shard};
 use crate::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::amount::Amount;
 use crate::clock::Jump;
@@ -134,7 +134,9 @@ impl Shard {
         for index in self.indices() {
             let entry = self.at(index, before);
             let (key, rule, level) = (entry.key, Arc::clone(&entry.rule), entry.level().clone());
-            let (wrong, mut is_return) = (entry.period_by_this_clock(), jump.is_return);
+            // a reopened row also has tokens from before the clock was set back
+            let wrong = (rule.is_metered() && !entry.has(Flag::Reopened)).then(|| entry.running().period());
+            let mut is_return = jump.is_return;
             for period in self.left_periods.by_key.get_mut(&key).into_iter().flatten() {
                 is_return |= period.counts_at(after);
                 period.catch_up(rule.whole() - level.level(&rule, rule.whole(), before));

@@ -69,7 +69,7 @@ impl Eviction {
             if is_usual(entry)
                 && entry.is_full(now)
                 && entry.is_answered()
-                && !entry.was_reset(now)
+                && !entry.reset().is_needed(&entry.rule, now)
                 && !entry.is_billed()
             {
                 return at;

@@ -7,6 +7,7 @@
 
 mod clock_jumps;
 mod cursor;
+mod denials;
 mod dirty;
 mod entries;
 mod entry;
@@ -30,11 +31,12 @@ use std::sync::Arc;
 
 use self::clock_jumps::LeftPeriods;
 pub use self::cursor::{Cursor, ShardIndex};
+pub use self::denials::{Denial, Denials};
 use self::dirty::DirtyKeys;
 pub use self::dirty::Urgency;
 use self::entries::Entries;
 pub use self::entries::EntryIndex;
-pub use self::entry::{Denial, Entry, Flag, Levels, Timing};
+pub use self::entry::{Entry, Flag, Levels, Timing};
 use self::eviction::Eviction;
 use self::hasher::Hasher;
 use self::plans::Peeks;

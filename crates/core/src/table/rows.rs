@@ -24,7 +24,7 @@ impl Shard {
             return id;
         }
         let mut counts = [id].into_iter().chain(self.counts_of(id.key_hash(of.rule.count_tag()), of.rule.limit()));
-        let has_stay = |entry: &mut Entry| !entry.is_other_stay(of, now) || entry.periods().has_ended(of);
+        let has_stay = |entry: &mut Entry| !entry.running().excludes(of, now) || entry.periods().has_ended(of);
         counts.find(|count| self.find(*count, now).is_some_and(has_stay)).unwrap_or(id)
     }
 
@@ -56,7 +56,7 @@ impl Shard {
         let has_news = entry.edit_periods(now, |periods, running| periods.add_moves(running, moves));
         if has_news {
             entry.take_carried(before, now);
-            entry.set(Flag::Stale, entry.has(Flag::Stale) || entry.is_moved_away());
+            entry.set(Flag::Stale, entry.has(Flag::Stale) || entry.periods().is_moved_away(entry.running()));
             self.note_changed(index);
         }
         has_news
@@ -80,11 +80,13 @@ impl Shard {
     /// period, the entry remains stale. So each request comes here first.
     pub(super) fn leave_ended_row(&mut self, index: EntryIndex, now: Now) {
         let entry = &mut self.entries[index];
-        if entry.is_moved_away() && entry.periods().row_of(entry.running()).period().ends <= now.wall {
+        if entry.periods().is_moved_away(entry.running())
+            && entry.periods().row_of(entry.running()).period().ends <= now.wall
+        {
             entry.enter_period(now.wall, now);
             entry.refill_slice(now);
             self.note_changed(index);
-        } else if entry.is_moved_away() {
+        } else if entry.periods().is_moved_away(entry.running()) {
             entry.set(Flag::Stale, true);
         }
     }

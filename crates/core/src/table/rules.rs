@@ -219,8 +219,9 @@ impl Shard {
             // if no request at this node has used the key, the peer's rule is the newer one
             if entry.text.is_none() && !Arc::ptr_eq(&entry.rule, of) {
                 entry.set_rule(Arc::clone(of), now.wall, now);
-            } else {
-                entry.follow_period(of, now);
+            } else if let Some(rule) = entry.rule.with_period_of(of) {
+                // the window that the peer has begun may be longer than this node's last one
+                entry.set_rule(Arc::new(rule), now.wall, now);
             }
         } else if !entry.rule.is_metered() {
             // the plan of a metered key comes with its name, so that all nodes agree on it
@@ -268,7 +269,7 @@ impl Shard {
 
     fn force_rule(&mut self, index: EntryIndex, rule: &Arc<Rule>, now: Now) {
         let entry = &mut self.entries[index];
-        if entry.takes_rule(rule) && entry.rule.count_tag() == rule.count_tag() {
+        if rule.can_replace(&entry.rule) && entry.rule.count_tag() == rule.count_tag() {
             self.eviction.note_changed(&entry.rule, rule);
             entry.convert(Arc::clone(rule), now);
         }
@@ -344,7 +345,7 @@ impl Shard {
         let (since, tally) = (since.min(now.wall), self.catalog.tally(&rule));
         let entry = &mut self.entries[index];
         entry.tally = tally;
-        if !entry.takes_rule(&rule) {
+        if !rule.can_replace(&entry.rule) {
             return index;
         }
         entry.set(Flag::Stale, false);

@@ -155,7 +155,8 @@ impl Shard {
         if is_change && !entry.set(Flag::Unsaved, false) {
             return;
         }
-        let (key, LastReset { mark, carrier }) = (key.key_hash(entry.rule.count_tag()).to_bytes(), entry.last_reset());
+        let (key, LastReset { mark, carrier }) =
+            (key.key_hash(entry.rule.count_tag()).to_bytes(), entry.reset().last());
         let carrier = carrier.and_then(|(run, report)| Some((builder.number_run(run, runs)?, report)));
         let ((mut rows, periods), mut name) = (saved_stays(entry, builder, runs), entry.name());
         let mut counter = SavedCounter { carrier, periods, ..SavedCounter::default() };
@@ -210,8 +211,11 @@ impl Shard {
 
 /// The running stay of an entry, and then its ended ones, the newest first.
 fn saved_stays(entry: &Entry, builder: &mut UsageBuilder, runs: &Runs) -> (Vec<SavedPeriod>, Vec<PeriodCounter>) {
-    let (used, slots) =
-        if entry.rule.is_metered() { (entry.running_stay().used(), entry.slots()) } else { (Amount::ZERO, &[][..]) };
+    let (used, slots) = if entry.rule.is_metered() {
+        (entry.running_stay().used(), entry.counter().slots())
+    } else {
+        (Amount::ZERO, &[][..])
+    };
     let running = builder.period((&entry.rule, entry.part()), used, slots, runs);
     let ended = entry.periods().ended().iter().rev();
     let ended = ended.map(|ended| builder.period((ended.rule(), ended.part()), ended.used(), ended.slots(), runs));

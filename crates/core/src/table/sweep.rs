@@ -5,6 +5,7 @@
 //! entry due at once.
 
 use super::{Entry, Shard, ShardIndex, Table};
+use crate::algorithm::Meter;
 use crate::amount::Amount;
 use crate::counts::Runs;
 use crate::slice::policy::return_after;
@@ -113,9 +114,12 @@ impl Shard {
         let (entry, now) = (&self.entries[entry_index], sweep.now);
         let usual = self.usual_share(key, &entry.rule);
         let is_needed = || match self.clustered {
-            _ if entry.has_history() || entry.holds_receipt(now) => true,
+            _ if entry.has_history() || holds_receipt(entry, now) => true,
             true => !entry.is_counted(sweep.runs, now) || self.steps.closed().is_some(),
-            false => entry.was_reset(now) || entry.granted > 0 && entry.slice.demand.quiet_for(now.at) < VISIBLE_FOR,
+            false => {
+                entry.reset().is_needed(&entry.rule, now)
+                    || entry.granted > 0 && entry.slice.demand.quiet_for(now.at) < VISIBLE_FOR
+            }
         };
         if entry.slice.share() == usual && entry.is_full(now) && entry.is_answered() && !is_needed() {
             self.remove_for_good(entry_index);
@@ -142,19 +146,38 @@ impl Shard {
         if entry.slice.share() > usual && quiet < returned_after {
             return returned_after.since(quiet);
         }
-        match entry.full_in(now) {
+        match full_in(entry, now) {
             Nanos::ZERO if entry.has_history() && entry.rule.has_periods() => {
                 Nanos(entry.running().period().ends).since(Nanos(now.wall))
             }
             Nanos::ZERO if entry.has_history() => REST_MAX,
-            Nanos::ZERO if !self.clustered && entry.was_reset(now) || entry.holds_receipt(now) => VISIBLE_FOR,
+            Nanos::ZERO
+                if !self.clustered && entry.reset().is_needed(&entry.rule, now) || holds_receipt(entry, now) =>
+            {
+                VISIBLE_FOR
+            }
             Nanos::ZERO if !self.clustered => VISIBLE_FOR.since(quiet),
             // a full key waits for its peers, or for the end of a refund or reset; the longer it has waited, the less
             // often it is visited
-            Nanos::ZERO => Nanos(entry.counted_ago(now.at).0 / 8).max(entry.window_past_in(now)),
+            Nanos::ZERO => {
+                let restricted = entry.level().span().map_or(Nanos::ZERO, |span| span.past_in(&entry.rule, now));
+                Nanos(entry.counter().changed_ago(now.at).0 / 8).max(restricted)
+            }
             full_in => full_in,
         }
     }
+}
+
+/// The time until [`Entry::is_full`], if nothing is taken.
+fn full_in(entry: &Entry, now: Now) -> Nanos {
+    let whole = entry.rule.whole();
+    let level_in = |meter: &Meter| meter.wait_for(&entry.rule, whole, now, whole - Amount::SLACK);
+    let own_in = entry.wait_for(entry.capacity() - Amount::SLACK, now);
+    own_in.max(level_in(entry.known())).max(level_in(entry.level())).max(entry.level().span_left(now))
+}
+
+fn holds_receipt(entry: &Entry, now: Now) -> bool {
+    entry.account().is_some_and(|account| account.holds_receipt(now.at))
 }
 
 /// How long the sweep can wait before a resting period ends, or before it tries again to drop the slots of an ended one. The

@@ -47,7 +47,7 @@ impl Shard {
             |entry: &Entry| now.map_or_else(|| entry.slice.demand.last_rate(), |now| entry.slice.demand.rate(now));
         let count = |entry: &Entry| match by {
             TopBy::Granted => entry.granted,
-            TopBy::Denied => u64::from(entry.denied),
+            TopBy::Denied => entry.denials.count(),
             TopBy::Demand => (demand(entry) * 1000.0) as u64,
         };
         // nothing tells whether the keys of a removed limit were secret
@@ -63,7 +63,7 @@ impl Shard {
             limit: entry.rule.limit().to_owned(),
             key: entry.text.as_deref().unwrap_or_default().to_owned(),
             granted: entry.granted,
-            denied: u64::from(entry.denied),
+            denied: entry.denials.count(),
             demand: demand(entry),
         }));
     }

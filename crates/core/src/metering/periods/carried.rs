@@ -82,9 +82,18 @@ impl Periods {
         left.map(|stay| self.row_of(stay).period()).filter(move |row| row.includes(now.wall))
     }
 
+    /// Counts the part of a refund of `tokens` that belongs to carried stays, and returns it: the tokens of the stay `of`, and
+    /// those that the running stay `own` lacks. A later move may take these stays to another row than the running one.
+    pub fn refund(&mut self, own: &Ended, of: Option<Numbered<'_>>, tokens: u64, has_peers: bool, now: Now) -> u64 {
+        let is_named = |stay: Numbered<'_>| of.is_some_and(|of| of.rule.has_periods() && of.is_same_stay(stay));
+        let named = self.refund_carried(own.numbered(), is_named, tokens, has_peers, now);
+        let lacking = (tokens - named).saturating_sub(own.used().ceil());
+        named + self.refund_carried(own.numbered(), |_| true, lacking, has_peers, now)
+    }
+
     /// Takes up to `most` tokens of a refund from the carried stays for which `is_wanted` returns true, the newest first.
     /// Returns how many. The caller takes them from the level. `has_peers` is as for [`Self::count_own`].
-    pub fn refund_carried(
+    pub(super) fn refund_carried(
         &mut self,
         running: Numbered<'_>,
         is_wanted: impl Fn(Numbered<'_>) -> bool,

@@ -50,6 +50,20 @@ impl Numbered<'_> {
         self.rule.stay() == other.rule.stay() && self.period() == other.period()
     }
 
+    /// Whether tokens that were counted in the period `of` belong to another stay than this running one. A key that is not
+    /// metered counts all tokens together, unless their period is over.
+    pub fn excludes(self, of: Numbered<'_>, now: Now) -> bool {
+        let is_same_calendar = self.rule.has_same_parts(of.rule);
+        match of.rule.is_metered() {
+            true if !self.rule.is_metered() => true,
+            true if is_same_calendar => (of.part, of.rule.stay()) != (self.part, self.rule.stay()),
+            true => !of.is_same_stay(self),
+            false if !of.rule.has_periods() => false,
+            false if is_same_calendar => of.part < self.part,
+            false => of.period().ends <= now.wall,
+        }
+    }
+
     /// Whether this period includes the present, and is not longer than the `running` one.
     fn may_count_in(self, running: Numbered<'_>, now: Now) -> bool {
         self.period().includes(now.wall) && !self.rule.outlasts(running.rule)

@@ -137,6 +137,14 @@ impl Periods {
         is_new && self.add_moves(running, &[Move::new(self.next_time(since), own.period(), own)])
     }
 
+    /// A move that states the plan of a row, if a peer has counted in `stay` under another plan and no move decides between
+    /// the two. One of the nodes has missed a change. `is_ended` is false if `stay` is the running one.
+    pub fn move_for_dispute(&self, running: Numbered<'_>, stay: Numbered<'_>, is_ended: bool) -> Option<Move> {
+        let own = if is_ended { self.find(stay)?.numbered() } else { running };
+        let differs = own.rule.is_metered() && stay.rule.is_metered() && own.rule.row_terms() != stay.rule.row_terms();
+        (differs && self.rule_by_moves(own.period()).is_none()).then(|| Move::new(0, own.period(), own))
+    }
+
     /// The time for a move or a stay that follows all known moves.
     pub fn next_time(&self, since: u64) -> u64 {
         self.moves.last().map_or(since, |last| since.max(last.at.saturating_add(1)))
@@ -159,6 +167,12 @@ impl Periods {
             return stay;
         }
         self.last_move(stay.period(), stay.rule.stay()).map_or(stay, Move::target)
+    }
+
+    /// Whether the tokens of the `running` stay are in the row of another period. That is so if a peer has heard of a change
+    /// before this node.
+    pub fn is_moved_away(&self, running: Numbered<'_>) -> bool {
+        !self.moves.is_empty() && running.rule.is_metered() && self.row_of(running).period() != running.period()
     }
 
     /// The period whose row has what the key was given in `period` at the wall-clock time `wall`.

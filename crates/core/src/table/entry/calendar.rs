@@ -47,7 +47,11 @@ impl Entry {
         self.set(Flag::BeginsSlot, self.has(Flag::BeginsSlot) || left.is_none());
         self.end_stay();
         // a bucket must not take the tokens along, because it would refill them
-        self.drop_carried();
+        let (carried, part) = (self.periods().carried(), self.part());
+        if let Some(used) = self.level.used_in(part).filter(|_| carried != Amount::ZERO) {
+            *used -= carried;
+            self.edit_periods_only(|periods, _| periods.set_carried(Amount::ZERO));
+        }
         if begins_anew {
             self.refill_slice(now);
         }
@@ -66,23 +70,16 @@ impl Entry {
     pub fn refill_slice(&mut self, now: Now) {
         self.slice.set_level(&self.rule, now, Amount::AMPLE);
         if let Some(cold) = self.cold_if_any() {
-            cold.next = None;
+            cold.division.drop_level();
         }
     }
 
     /// Begins another stay if the tokens of the running one have moved to another period.
     pub fn enter_period(&mut self, since: u64, now: Now) {
-        if self.is_moved_away() {
+        if self.periods().is_moved_away(self.running()) {
             self.begin_stay(self.periods().next_time(since), now);
             self.rename();
         }
-    }
-
-    /// Whether the tokens of the running stay are in the row of another period. That is so if a peer has heard of a change
-    /// before this node.
-    pub fn is_moved_away(&self) -> bool {
-        let running = self.running();
-        self.has_history() && self.rule.is_metered() && self.periods().row_of(running).period() != running.period()
     }
 
     /// Ends the running stay, and begins that later one in the same period.
@@ -100,11 +97,12 @@ impl Entry {
             self.convert(self.rule.with_extra(extra), now);
         }
         if added > Amount::ZERO {
-            self.pay(self.slice_part(added), now);
+            self.slice.pay(&self.rule, now, self.slice.part_of(added));
             // a central store has dropped the count of a period that has rested
-            self.note_raised(self.missing(now).ceil(), added);
+            let used = self.missing(now).ceil();
+            self.edit_account(|account, granted| account.note_raised(used, added, granted));
         } else if added < Amount::ZERO {
-            self.slice.give_back(&self.rule, now, self.slice_part(-added));
+            self.slice.give_back(&self.rule, now, self.slice.part_of(-added));
         }
     }
 
@@ -129,7 +127,7 @@ impl Entry {
         }
         self.edit_periods(now, |periods, running| periods.merge(running, other.periods()));
         self.enter_period(now.wall, now);
-        self.pay(paid, now);
+        self.slice.pay(&self.rule, now, paid);
         let latest = if other.has(Flag::Superseded) && !self.has(Flag::Superseded) { &self.rule } else { &other.rule };
         self.convert(latest.in_place_of(&self.rule).with_extra(extra), now);
         for flag in [Flag::Renamed, Flag::BeginsSlot] {
@@ -139,6 +137,17 @@ impl Entry {
         self.granted = self.granted.saturating_add(other.granted);
         self.add_refunded_alone(other.counted_alone().refunded);
         self.text = self.text.take().or(other.text.take());
-        self.note_merged((tag, other.granted, used), other.take_account(), now)
+        let (total, own_tag) = (self.missing(now).ceil(), self.rule.count_tag());
+        if self.edit_account(|account, _| account.note_taken_over(other.granted)).is_none()
+            && let Some(account) = other.account()
+        {
+            self.cold_mut().account = Some(Box::new(account.for_other_count(self.granted.cast_signed(), now)));
+        }
+        // as after an import, the store gets the new total
+        let noted = self.edit_account(|account, granted| {
+            account.note_merged(other.account(), tag, own_tag);
+            account.note_raised(total, used, granted);
+        });
+        noted.is_some()
     }
 }

@@ -18,20 +18,15 @@ impl Entry {
         self.level = Meter::full(&self.rule, self.rule.whole(), now);
         self.slice.move_back(&self.rule, now);
         if let Some(cold) = self.cold_if_any() {
-            cold.next = None;
+            cold.division.drop_level();
         }
         self.forget_stored();
         self.set(Flag::Reopened, self.periods().has_row(self.running().period()));
         self.edit_periods(now, |periods, _| periods.carry(left));
-        if self.is_moved_away() {
+        if self.periods().is_moved_away(self.running()) {
             self.begin_stay(self.periods().next_time(0), now);
         }
         self.take_carried(used, now);
-    }
-
-    /// The period of the running row, unless that row also has tokens from before the clock was set back.
-    pub fn period_by_this_clock(&self) -> Option<Period> {
-        (self.rule.is_metered() && !self.has(Flag::Reopened)).then(|| self.running().period())
     }
 
     /// Resumes the period that the clock has returned to. The key was in the period `wrong` meanwhile. Its tokens and its
@@ -42,7 +37,7 @@ impl Entry {
             return false;
         }
         self.enter_period(0, now);
-        if self.last_reset().was_made_in(wrong) {
+        if self.reset().last().was_made_in(wrong) {
             self.end_stay();
             self.edit_periods(now, |periods, running| periods.clear_row(running.period()));
         }

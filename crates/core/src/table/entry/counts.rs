@@ -1,38 +1,34 @@
 //! A key's counter: reports this node's counts, and takes in those of other runs.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use crdts::CmRDT as _;
 
 use super::level::{Use, error_max};
 use super::{Entry, Flag, Timing};
 use crate::amount::Amount;
-use crate::counts::{Count, Counted, Pending, Reporter, Runs, Slot};
+use crate::counts::{Count, Counted, Counter, Pending, Reporter, Runs, Slot};
 use crate::limit::Rule;
 use crate::metering::Numbered;
-use crate::slice::policy::overshoot_max;
-use crate::time::{Instant, Nanos, Now};
+use crate::time::{Nanos, Now};
 
 /// A count is ignored if it lies more than this many parts of a window ahead, because the sender's clock is wrong.
 const PARTS_AHEAD_MAX: u64 = 32;
 
 impl Entry {
-    pub fn slots(&self) -> &[Slot] {
-        self.shared.as_ref().map_or(&[], |shared| shared.counter.slots())
-    }
-
-    /// The time since a slot last changed. Zero if the key has no slots.
-    pub fn counted_ago(&self, now: Instant) -> Nanos {
-        now.since(self.slots().iter().map(Slot::changed_at).max().unwrap_or(now))
+    /// The slots of the level's parts. Those of ended periods are in [`Self::periods`].
+    pub fn counter(&self) -> &Counter {
+        static NONE: LazyLock<Counter> = LazyLock::new(Counter::default);
+        self.shared.as_ref().map_or_else(|| &*NONE, |shared| &shared.counter)
     }
 
     /// Whether peers or a central store have yet to hear of this node's new counts.
-    fn keeps_pending(&self) -> bool {
+    pub(super) fn keeps_pending(&self) -> bool {
         self.has(Flag::Clustered) || self.cold().is_some_and(|cold| cold.account.is_some())
     }
 
     /// This node's counts that are not in its slots yet.
-    pub(super) fn pending(&self) -> impl Iterator<Item = Pending> + Clone {
+    pub fn pending(&self) -> impl Iterator<Item = Pending> + Clone {
         let counted = Counted::grant(self.unreported.into());
         let last = (self.unreported > 0).then_some(Pending { part: self.part(), counted, is_restored: false });
         self.cold().into_iter().flat_map(|cold| cold.pending.iter().copied()).chain(last)
@@ -53,13 +49,6 @@ impl Entry {
             Err(_) => {}
         }
         before
-    }
-
-    pub(super) fn set_unreported_aside(&mut self, part: u64) {
-        if self.unreported > 0 && self.keeps_pending() {
-            let counted = Counted::grant(std::mem::take(&mut self.unreported).into());
-            self.add_pending(part, counted, false);
-        }
     }
 
     pub(super) fn add_pending(&mut self, part: u64, counted: Counted, is_restored: bool) {
@@ -95,7 +84,7 @@ impl Entry {
     /// bucket that a refund has filled, because the peers would count the refund without the grants.
     fn has_only_grants(&self) -> bool {
         let has_more = self.has_history() || self.cold().is_some_and(|cold| !cold.pending.is_empty());
-        let has_refunds = || self.slots().iter().any(|slot| slot.counted.refunded > 0);
+        let has_refunds = || self.counter().has_refunds();
         self.unreported > 0 && self.rule.is_sliced() && !self.rule.algorithm().windowed() && !has_more && !has_refunds()
     }
 
@@ -117,7 +106,9 @@ impl Entry {
             let granted = if is_restored { 0 } else { u32::try_from(counted.granted).unwrap_or(u32::MAX) };
             (shared.unheard, shared.reported) = (unheard.saturating_add(granted), now.at);
             let count = Count { increase: Some(counted), ..self.count_of(&slot, now) };
-            self.note_carrier(&count);
+            if let Some(cold) = self.cold_if_any() {
+                cold.reset.note_carrier(&count);
+            }
             send(self, count);
         }
     }
@@ -125,12 +116,17 @@ impl Entry {
     /// Builds the count that carries `slot` to a peer that may have missed earlier reports.
     pub fn count_of(&self, slot: &Slot, now: Now) -> Count {
         let slot = Slot { changed: 0, ..*slot };
-        Count { slot, increase: None, missing: self.missing_before_refunds(now), reset: self.reset_mark(now) }
+        Count {
+            slot,
+            increase: None,
+            missing: self.missing_before_refunds(now),
+            reset: self.reset().mark_to_send(now.at),
+        }
     }
 
     /// See [`Count::missing`].
-    pub(super) fn missing_before_refunds(&self, now: Now) -> Amount {
-        let refunds = self.slots().iter().filter(|_| self.rule.is_slow()).map(|slot| slot.counted.refunded);
+    pub fn missing_before_refunds(&self, now: Now) -> Amount {
+        let refunds = self.counter().slots().iter().filter(|_| self.rule.is_slow()).map(|slot| slot.counted.refunded);
         self.missing(now) + refunds.map(Amount::tokens).sum()
     }
 
@@ -142,7 +138,9 @@ impl Entry {
     /// Applies a count of another run. `of` is the rule that the sender has for the key. This node has all reports of
     /// the other run up to the number `complete`.
     pub fn count(&mut self, count: &Count, of: &Arc<Rule>, complete: u64, timing: Timing, members: u16, now: Now) {
-        self.note_carrier(count);
+        if let Some(cold) = self.cold_if_any() {
+            cold.reset.note_carrier(count);
+        }
         let increase = count.increase.filter(|_| count.slot.report == complete + 1);
         if let Some((rule, part)) = self.stay_for_slot(of, &count.slot, now) {
             let of = Numbered { rule: &rule, part };
@@ -163,7 +161,7 @@ impl Entry {
         }
         self.forget_stored();
         let slot = Slot { part, ..count.slot }.changed(now.at);
-        let known = self.shared.as_ref().and_then(|shared| shared.counter.find(&slot)).map(|known| known.counted);
+        let known = self.counter().find(&slot).map(|known| known.counted);
         let amount = match (known, increase) {
             (Some(_), _) if slot.is_restored => Amount::ZERO,
             (None, _) if slot.is_restored => self.beyond_base(&slot, now),
@@ -181,7 +179,7 @@ impl Entry {
         counter.apply(slot);
         if part <= present {
             let used = if is_bucket {
-                self.bucket_use(amount, count, of, members, now)
+                Use::of_bucket(self.after_credit(amount, now), count, &self.rule, of, members)
             } else {
                 Use { part, amount, floor: None }
             };
@@ -195,22 +193,8 @@ impl Entry {
     /// Takes this node's part of imported usage from its slice. No slice has paid for that usage.
     pub(super) fn pay_for_base(&mut self, amount: Amount, now: Now) {
         if self.rule.is_metered() {
-            self.pay(self.slice_part(amount), now);
+            self.slice.pay(&self.rule, now, self.slice.part_of(amount));
         }
-    }
-
-    /// Computes how a peer's count of `amount` changes a bucket.
-    fn bucket_use(&mut self, amount: Amount, count: &Count, of: &Rule, members: u16, now: Now) -> Use {
-        let amount = self.after_credit(amount, now);
-        if self.rule.is_sliced() {
-            return Use {
-                part: 0,
-                amount,
-                floor: Some((of.whole() - count.missing).min(-overshoot_max(&self.rule, members))),
-            };
-        }
-        // under the accuracy `gossip` a debt is real, but tokens that were refilled before the report are not owed
-        Use { part: 0, amount: if self.rule.is_slow() { amount } else { amount.min(count.missing) }, floor: None }
     }
 
     /// By how much a slot that was restored from a snapshot exceeds the base usage of its part of the window.
@@ -223,7 +207,7 @@ impl Entry {
     pub(super) fn base(&mut self, part: u64, now: Now) -> Amount {
         let used = self.level.used_in(part).copied().unwrap_or_else(|| self.missing(now));
         let own = self.pending().filter(|pending| pending.part == part && !pending.is_restored);
-        let counted = self.shared.as_ref().map(|shared| shared.counter.net_in(part)).unwrap_or_default();
+        let counted = self.counter().net_in(part);
         let base = used - self.periods().carried() - counted - own.map(|pending| pending.counted.net()).sum();
         let has_rows = self.has_history() && self.rule.is_metered();
         (base + if has_rows { self.periods().base(self.running().period()) } else { Amount::ZERO }).max(Amount::ZERO)
@@ -236,8 +220,15 @@ impl Entry {
         let newest = of.filter(|of| self.rule.has_same_parts(of.rule)).map_or(u64::MAX, |of| of.part);
         let missing = self.missing(now).max(self.rule.whole() - self.levels(now).total);
         let (tokens, present) = (most.min(missing.ceil()), self.part());
-        self.expect_refund(tokens, now);
-        let mut carried = self.refund_carried(of, tokens, now);
+        if self.stored().is_some() && !self.rule.algorithm().windowed() {
+            // silent peers may have granted the tokens, so the bucket keeps a credit for the time when their counts arrive
+            self.after_credit(-Amount::tokens(tokens), now);
+        }
+        let mut carried = 0;
+        if self.periods().carried() > Amount::ZERO {
+            let (own, has_peers) = (self.running_stay(), self.has(Flag::Clustered));
+            carried = self.edit_periods_only(|periods, _| periods.refund(&own, of, tokens, has_peers, now));
+        }
         // a window refunds the most recently used tokens first
         let uses = self.level.uses().1.iter().zip(0..).map(|(used, ago)| (present.wrapping_sub(ago), used.ceil()));
         let newest = if self.level.uses().1.len() > 1 { newest.min(present) } else { present };
@@ -261,20 +252,6 @@ impl Entry {
         tokens
     }
 
-    /// Counts the part of a refund that belongs to carried stays, and returns it: the tokens of the stay `of`, and those that
-    /// the running stay lacks. A later move may take these stays to another row than the running one.
-    fn refund_carried(&mut self, of: Option<Numbered<'_>>, tokens: u64, now: Now) -> u64 {
-        if self.periods().carried() <= Amount::ZERO {
-            return 0;
-        }
-        let (own, has_peers) = (self.running_stay().used().ceil(), self.has(Flag::Clustered));
-        self.edit_periods_only(|periods, running| {
-            let is_named = |stay: Numbered<'_>| of.is_some_and(|of| of.rule.has_periods() && of.is_same_stay(stay));
-            let named = periods.refund_carried(running, is_named, tokens, has_peers, now);
-            named + periods.refund_carried(running, |_| true, (tokens - named).saturating_sub(own), has_peers, now)
-        })
-    }
-
     /// What a node without peers has granted and refunded since the entry was made.
     pub fn counted_alone(&self) -> Counted {
         Counted { granted: self.granted, refunded: self.cold().map_or(0, |cold| cold.refunded) }
@@ -292,7 +269,7 @@ impl Entry {
         self.level.convert(rules, wholes, now);
         let part = self.level.uses().0;
         let Some(shared) = &mut self.shared else { return };
-        if let Some((_, next)) = shared.cold.as_mut().and_then(|cold| cold.next.as_mut()) {
+        if let Some(next) = shared.cold.as_mut().and_then(|cold| cold.division.level_mut()) {
             next.convert(rules, wholes, now);
         }
         if !before.has_same_parts(&self.rule) {
@@ -326,9 +303,9 @@ impl Entry {
             runs.is_stable(slot) && may_go && !(slot.counted.refunded > 0 && is_recent(slot))
         };
         self.pending().next().is_none()
-            && !self.was_reset(now)
+            && !self.reset().is_needed(&self.rule, now)
             && self.level.span().is_none_or(|span| span.is_past(&self.rule, now))
             && self.credit(now) == Amount::ZERO
-            && self.slots().iter().all(is_done)
+            && self.counter().slots().iter().all(is_done)
     }
 }

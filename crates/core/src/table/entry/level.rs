@@ -5,12 +5,12 @@ use std::sync::Arc;
 use super::{Entry, Flag, Levels};
 use crate::algorithm::Meter;
 use crate::amount::Amount;
-use crate::decision::Decision;
+use crate::counts::Count;
 use crate::limit::Rule;
 use crate::metering::Numbered;
 use crate::slice::Step;
 use crate::slice::policy::overshoot_max;
-use crate::slice::share::{Share, WHOLE};
+use crate::slice::share::Share;
 use crate::time::{Nanos, Now};
 
 /// A count is assumed to arrive within this time. So a bucket's level is too low by at most the refill of this time.
@@ -57,6 +57,16 @@ pub(super) fn error_max(rule: &Rule) -> Amount {
 }
 
 impl Use {
+    /// How a peer's count of `amount` changes a bucket under `rule`. `of` is the rule that the peer has for the key.
+    pub fn of_bucket(amount: Amount, count: &Count, rule: &Rule, of: &Rule, members: u16) -> Self {
+        if rule.is_sliced() {
+            let floor = (of.whole() - count.missing).min(-overshoot_max(rule, members));
+            return Self { part: 0, amount, floor: Some(floor) };
+        }
+        // under the accuracy `gossip` a debt is real, but tokens that were refilled before the report are not owed
+        Self { part: 0, amount: if rule.is_slow() { amount } else { amount.min(count.missing) }, floor: None }
+    }
+
     /// Applies the change to `meter`.
     ///
     /// A bucket applies a peer's count only when the count arrives. If the bucket was full in between, the refill of
@@ -96,7 +106,7 @@ impl Entry {
         match self.level.span() {
             _ if of.is_metered() || self.rule.has_periods() && of.has_periods() => {
                 let stay = Numbered { rule: of, part };
-                !self.is_other_stay(stay, now) || self.periods().is_carried(self.running(), stay, now)
+                !self.running().excludes(stay, now) || self.periods().is_carried(self.running(), stay, now)
             }
             _ if !self.rule.algorithm().windowed() => true,
             _ if now.wall >= end => false,
@@ -117,19 +127,6 @@ impl Entry {
         self.level.set(&self.rule, whole, now, whole - held);
         if let Some(paid) = paid {
             self.slice.set_level(&self.rule, now, self.capacity() - paid);
-        }
-    }
-
-    /// Counts the final decision on a request for a lease under a concurrency limit. `key` is the key's text.
-    pub fn note_lease(&mut self, key: &str, decision: &Decision, now: Now) {
-        self.text.get_or_insert_with(|| key.into());
-        self.slice.demand.add(now.at, decision.cost);
-        self.note_decision(decision, None, now.at);
-        if decision.reason.is_none() {
-            self.granted = self.granted.saturating_add(decision.cost);
-            // a closed slice is not recomputed from the leases, so the cost is taken from the slice here
-            let own = self.levels(now).own;
-            self.slice.spend(&self.rule, now, own, Amount::tokens(decision.cost));
         }
     }
 
@@ -193,39 +190,14 @@ impl Entry {
 
     /// Applies a count to the level, and to the level that a recount will divide.
     pub(super) fn take(&mut self, used: Use, timing: Timing, now: Now) {
-        let rule = Arc::clone(&self.rule);
-        match timing {
-            // if this node has only closed for an earlier list of members, it will close again
-            Timing::Closed(recount, share) if self.next_recount().is_none_or(|next| next <= recount) => {
-                // a refund reaches the slices after the division
-                let amount = used.amount.max(Amount::ZERO);
-                if share == 0 {
-                    let owed = &mut self.cold_mut().owed;
-                    *owed = (recount, if owed.0 == recount { owed.1 + amount } else { amount });
-                } else {
-                    Use { amount: amount.scaled(WHOLE, share), ..used }.apply(self.next_for(recount), &rule, now);
-                }
-            }
-            Timing::PeerClosed(recount) => _ = self.next_for(recount),
-            Timing::Open | Timing::Closed(..) => {
-                if let Some(recount) = self.next_recount() {
-                    used.apply(self.next_for(recount), &rule, now);
-                }
+        if timing != Timing::Open || self.cold().is_some_and(|cold| cold.division.has_level()) {
+            let division = &mut self.shared.get_or_insert_default().cold.get_or_insert_default().division;
+            division.count(used, timing, &self.level, &self.rule, now);
+            if division.has_level() {
+                self.set(Flag::MoreMeters, true);
             }
         }
-        used.apply(&mut self.level, &rule, now);
-    }
-
-    fn next_recount(&self) -> Option<u32> {
-        self.cold()?.next.as_ref().map(|(recount, _)| *recount)
-    }
-
-    /// The level that the given recount will divide. It is created as a copy of the key's level on first use.
-    fn next_for(&mut self, recount: u32) -> &mut Meter {
-        self.set(Flag::MoreMeters, true);
-        let next = &mut self.shared.get_or_insert_default().cold.get_or_insert_default().next;
-        next.take_if(|(of, _)| *of != recount);
-        &mut next.get_or_insert_with(|| (recount, self.level.clone())).1
+        used.apply(&mut self.level, &self.rule, now);
     }
 
     /// Applies a bucket's credit to a peer's count of `amount`, and returns what remains of the count.

@@ -5,7 +5,6 @@ use crate::amount::Amount;
 use crate::counts::{Counted, RunIndex};
 use crate::limit::Period;
 use crate::metering::{Ended, Row};
-use crate::slice::share::part_of;
 use crate::time::Now;
 use crate::wire::Name;
 
@@ -35,7 +34,7 @@ impl Entry {
     /// The name if the peers may lack it. `own` is this node's run. A key's text goes with each run's first count of a
     /// period.
     pub fn name_to_report(&mut self, own: RunIndex) -> Option<Name> {
-        let is_first = self.rule.is_metered() && !self.slots().iter().any(|slot| slot.run == own);
+        let is_first = self.rule.is_metered() && !self.counter().slots().iter().any(|slot| slot.run == own);
         let is_late = || self.periods().ended().iter().any(|ended| !ended.pending().is_empty());
         let is_first = is_first || is_late();
         (self.set(Flag::Renamed, false) || is_first).then(|| self.name()).flatten()
@@ -85,18 +84,7 @@ impl Entry {
         }
         let (base, rule) = (self.base(part, now) + lacking, std::sync::Arc::clone(&self.rule));
         self.raise_base(&rule, part, base.ceil(), now);
-        self.note_raised(used, lacking);
+        self.edit_account(|account, granted| account.note_raised(used, lacking, granted));
         true
-    }
-
-    /// This node's part of `amount`, by its share of the key.
-    pub(super) fn slice_part(&self, amount: Amount) -> Amount {
-        part_of(amount, self.slice.share())
-    }
-
-    /// Takes `amount` from this node's slice, even if the slice holds less.
-    pub(super) fn pay(&mut self, amount: Amount, now: Now) {
-        let level = self.slice.level(&self.rule, now);
-        self.slice.spend(&self.rule, now, level, amount);
     }
 }

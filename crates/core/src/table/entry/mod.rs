@@ -3,7 +3,7 @@
 mod calendar;
 mod clock;
 mod counts;
-mod denial;
+mod division;
 mod flags;
 mod level;
 mod metering;
@@ -18,17 +18,18 @@ use std::sync::{Arc, LazyLock};
 
 use arcstr::ArcStr;
 
-pub use self::denial::Denial;
+use self::division::Division;
 pub use self::flags::Flag;
 pub use self::level::Timing;
-use self::reset::Reset;
+use super::Denials;
 use crate::algorithm::Meter;
 use crate::amount::Amount;
 use crate::counts::{Counter, Pending};
 use crate::key::KeyId;
 use crate::limit::{Rule, TallyId};
 use crate::metering::Periods;
-use crate::slice::share::{Share, part_of};
+use crate::reset::Reset;
+use crate::slice::share::Share;
 use crate::slice::{Search, Slice, Steps};
 use crate::store::Account;
 use crate::time::{Instant, Nanos, Now};
@@ -48,10 +49,7 @@ pub struct Entry {
     level: Meter,
     /// Tokens granted here since the entry was made.
     pub granted: u64,
-    /// Requests denied here.
-    pub denied: u32,
-    /// Why and when this node last denied a request.
-    pub last_denial: Option<Denial>,
+    pub denials: Denials,
     /// Tokens granted since the last report, in the level's current part.
     unreported: u32,
     /// The tally that counts the key's requests.
@@ -85,17 +83,10 @@ struct Shared {
 struct ColdState {
     /// Counts of this node that are neither reported nor in [`Entry::unreported`].
     pending: Vec<Pending>,
-    reset: Option<Reset>,
+    reset: Reset,
     /// See [`crate::wire::Name::named_at`].
     named_at: u64,
-    /// The number of a recount, and the level from which the recount will make this node's slice. Unlike
-    /// [`Entry::level`], this level leaves out what peers have granted since they closed their slices. What this node
-    /// has granted since it closed is scaled up by the inverse of its share, so that its new slice pays for all of
-    /// these grants.
-    next: Option<(u32, Meter)>,
-    /// The number of a recount that gives this node no share, and what the node has granted since it closed its slices
-    /// for that recount.
-    owed: (u32, Amount),
+    division: Division,
     /// For a bucket, the refunded tokens that have arrived before their grants, and when the last ones arrived.
     credit: (Amount, Instant),
     /// For a bucket that was in debt, when it is full again.
@@ -106,6 +97,15 @@ struct ColdState {
     stored: Option<Meter>,
     /// At a node without peers, the tokens refunded since the entry was made. Other nodes have them in their slots.
     refunded: u64,
+}
+
+impl ColdState {
+    fn is_empty(&self) -> bool {
+        let Self { pending, reset, named_at, division, credit, owes_until, account, stored, refunded } = self;
+        let has_store = account.is_some() || stored.is_some();
+        let has_counts = !pending.is_empty() || !division.is_empty() || credit.0 != Amount::ZERO || *refunded > 0;
+        !has_store && !has_counts && reset.mark() == 0 && *named_at == 0 && *owes_until == Instant::START
+    }
 }
 
 /// The tokens left under a key.
@@ -136,8 +136,7 @@ impl Entry {
             rule,
             text: None,
             granted: 0,
-            denied: 0,
-            last_denial: None,
+            denials: Denials::default(),
             unreported: 0,
             tally: 0,
             steps_taken: steps.taken(),
@@ -156,17 +155,9 @@ impl Entry {
 
     /// Frees the state that few keys need, if it holds nothing.
     pub fn shrink(&mut self) {
-        let is_empty = |cold: &mut Box<ColdState>| {
-            let ColdState { pending, reset, named_at, next, owed, credit, owes_until, account, stored, refunded } =
-                &**cold;
-            let has_meters = next.is_some() || stored.is_some() || account.is_some();
-            let has_counts = !pending.is_empty() || (owed.1, credit.0) != Default::default();
-            !has_meters
-                && !has_counts
-                && reset.is_none()
-                && (*named_at, *owes_until, *refunded) == (0, Instant::START, 0)
-        };
-        self.shared.iter_mut().for_each(|shared| drop(shared.cold.take_if(is_empty)));
+        if let Some(shared) = &mut self.shared {
+            shared.cold.take_if(|cold| cold.is_empty());
+        }
     }
 
     fn cold_if_any(&mut self) -> Option<&mut ColdState> {
@@ -234,25 +225,23 @@ impl Entry {
     pub fn needed(&self, need: Amount, reserved: u64) -> Amount {
         let held = match Amount::tokens(reserved) {
             all if reserved == 0 || !self.rule.is_sliced() => all,
-            all => part_of(all, self.slice.share()),
+            all => self.slice.part_of(all),
         };
         let Some(most) = self.rule.spec().max_delay else { return need + held };
         let capacity = self.capacity();
         (need + held).max(capacity - self.rule.fill().refilled(capacity, most.min(self.rule.window())))
     }
 
-    /// Whether the entry can switch to `rule`. A rule without counts uses no entries. A key also has separate
-    /// entries for a concurrency limit and for a rate limit.
-    pub fn takes_rule(&self, rule: &Rule) -> bool {
-        rule.has_counts() && rule.is_concurrency() == self.rule.is_concurrency()
-    }
-
     /// Applies another rule, which has been the key's since the wall-clock time `since`. The share remains the same. So do
     /// the used tokens, unless they are metered and their period becomes shorter.
     pub fn set_rule(&mut self, rule: Arc<Rule>, since: u64, now: Now) {
-        match self.takes_rule(&rule) {
+        match rule.can_replace(&self.rule) {
             true if self.rule.is_metered() || rule.is_metered() => self.change_metered_rule(&rule, since, now),
-            true => self.convert(self.with_running_period(rule, now), now),
+            // as with `ENX` in Redis, a request that names a shorter period does not shorten the running window
+            true if rule.window() < self.rule.window() && self.level.span_left(now) > Nanos::ZERO => {
+                self.convert(rule.with_period_of(&self.rule).map_or(rule, Arc::new), now);
+            }
+            true => self.convert(rule, now),
             false => {}
         }
     }
@@ -281,20 +270,12 @@ impl Entry {
         let (levels, whole) = (self.levels(now), self.rule.whole());
         levels.own.covers(self.capacity())
             && levels.total.covers(whole)
-            && self.window_left(now) == Nanos::ZERO
+            && self.level.span_left(now) == Nanos::ZERO
             && (!self.has(Flag::MoreMeters) || self.level.level(&self.rule, whole, now).covers(whole))
-    }
-
-    /// The time until [`Self::is_full`], if nothing is taken.
-    pub fn full_in(&self, now: Now) -> Nanos {
-        let whole = self.rule.whole();
-        let level_in = |meter: &Meter| meter.wait_for(&self.rule, whole, now, whole - Amount::SLACK);
-        let own_in = self.wait_for(self.capacity() - Amount::SLACK, now);
-        own_in.max(level_in(self.known())).max(level_in(&self.level)).max(self.window_left(now))
     }
 
     /// Whether no search is waiting for a response, and a central store has all that it must hear of.
     pub fn is_answered(&self) -> bool {
-        self.search().is_idle() && self.is_account_settled()
+        self.search().is_idle() && self.account().is_none_or(Account::is_settled)
     }
 }

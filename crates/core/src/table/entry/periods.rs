@@ -9,7 +9,7 @@ use super::{Entry, Flag, Timing};
 use crate::amount::Amount;
 use crate::counts::{Count, Slot};
 use crate::limit::Rule;
-use crate::metering::{Ended, Move, Numbered, Periods};
+use crate::metering::{Ended, Numbered, Periods};
 use crate::time::Now;
 
 impl Entry {
@@ -59,32 +59,9 @@ impl Entry {
         }
     }
 
-    /// Takes the tokens that the level carries out of it.
-    pub(super) fn drop_carried(&mut self) {
-        let (carried, part) = (self.periods().carried(), self.part());
-        if let Some(used) = self.level.used_in(part).filter(|_| carried != Amount::ZERO) {
-            *used -= carried;
-            self.edit_periods_only(|periods, _| periods.set_carried(Amount::ZERO));
-        }
-    }
-
     /// Whether the entry must be kept although the key has all its tokens.
     pub fn has_history(&self) -> bool {
         self.shared.as_ref().is_some_and(|shared| shared.periods.is_some()) || self.rule.extra() > 0
-    }
-
-    /// Whether tokens that were counted in the period `of` belong to another stay than the running one. A key that is not
-    /// metered counts all tokens together, unless their period is over.
-    pub fn is_other_stay(&self, of: Numbered<'_>, now: Now) -> bool {
-        let (running, is_same_calendar) = (self.running(), self.rule.has_same_parts(of.rule));
-        match of.rule.is_metered() {
-            true if !self.rule.is_metered() => true,
-            true if is_same_calendar => (of.part, of.rule.stay()) != (running.part, self.rule.stay()),
-            true => !of.is_same_stay(running),
-            false if !of.rule.has_periods() => false,
-            false if is_same_calendar => of.part < running.part,
-            false => of.period().ends <= now.wall,
-        }
     }
 
     /// The ended stay to which another run's slot belongs that was counted under the rule `of`: a rule, and the number of the
@@ -101,23 +78,13 @@ impl Entry {
         if let Some(ended) = self.periods().with_slot(slot) {
             return Some((Arc::clone(ended.rule()), ended.part()));
         }
-        let is_other = self.is_other_stay(stay, now) && !self.slots().iter().any(|known| known.is_same(slot));
-        self.compare_terms(stay, is_other);
-        is_other.then(|| (Arc::clone(of), slot.part))
-    }
-
-    /// Tells the peers the plan of a row if one of them has counted in `stay` under another plan, and no move decides between
-    /// the two. One of the nodes has missed a change.
-    fn compare_terms(&mut self, stay: Numbered<'_>, is_ended: bool) {
-        let own = if is_ended { self.periods().find(stay).map(Ended::numbered) } else { Some(self.running()) };
-        let differs = |own: &Numbered<'_>| {
-            own.rule.is_metered() && stay.rule.is_metered() && own.rule.row_terms() != stay.rule.row_terms()
-        };
-        if let Some(own) = own.filter(differs).filter(|own| self.periods().rule_by_moves(own.period()).is_none()) {
-            let in_place = [Move::new(0, own.period(), own)];
-            self.edit_periods_only(|periods, running| periods.add_moves(running, &in_place));
+        let is_other =
+            self.running().excludes(stay, now) && !self.counter().slots().iter().any(|known| known.is_same(slot));
+        if let Some(in_place) = self.periods().move_for_dispute(self.running(), stay, is_other) {
+            self.edit_periods_only(|periods, running| periods.add_moves(running, &[in_place]));
             self.rename();
         }
+        is_other.then(|| (Arc::clone(of), slot.part))
     }
 
     /// The running stay, without its counts.
@@ -130,7 +97,7 @@ impl Entry {
     pub(super) fn take_running(&mut self) -> Ended {
         let (mut ended, part) = (self.running_stay(), self.part());
         if self.has(Flag::Clustered) {
-            let slots = self.slots().iter().filter(|slot| slot.part == part).copied();
+            let slots = self.counter().slots().iter().filter(|slot| slot.part == part).copied();
             ended = ended.with_counts(slots, self.pending().filter(|pending| pending.part == part));
         }
         self.unreported = 0;

@@ -4,6 +4,7 @@ use super::level::Use;
 use super::{Entry, Flag};
 use crate::algorithm::{Meter, is_far_ahead};
 use crate::amount::Amount;
+use crate::counts::Counted;
 use crate::limit::Rule;
 use crate::slice::share::Share;
 use crate::slice::{Change, Step, Steps};
@@ -38,11 +39,10 @@ impl Entry {
     fn divide(&mut self, &Step { recount, at, .. }: &Step, share: Share) {
         self.roll(at);
         let debt = -self.slice.level(&self.rule, at).min(Amount::ZERO);
-        let next = self.shared.as_mut().and_then(|shared| shared.cold.as_mut()?.next.take());
-        let whole = next.filter(|(of, _)| *of == recount).map_or_else(|| self.level.clone(), |(_, meter)| meter);
-        self.slice.divide(&self.rule, at, share, whole);
+        let whole = self.cold_if_any().and_then(|cold| cold.division.take_level(recount));
+        self.slice.divide(&self.rule, at, share, whole.unwrap_or_else(|| self.level.clone()));
         self.set(Flag::MoreMeters, self.stored().is_some());
-        if let Some((_, owed)) = self.cold().map(|cold| cold.owed).filter(|(of, _)| *of == recount && share == 0) {
+        if let Some(owed) = self.cold().and_then(|cold| cold.division.owed(recount)).filter(|_| share == 0) {
             self.slice.spend(&self.rule, at, Amount::ZERO, owed.min(debt));
         }
         if let Some(search) = self.shared.as_mut().and_then(|shared| shared.search.as_mut()) {
@@ -69,7 +69,9 @@ impl Entry {
         self.forget_stored();
         if let Some(cold) = self.shared.as_mut().and_then(|shared| shared.cold.as_mut()) {
             cold.pending.iter_mut().for_each(|pending| pending.part = part);
-            cold.next.iter_mut().for_each(|(_, next)| next.move_back(&self.rule, now));
+            if let Some(level) = cold.division.level_mut() {
+                level.move_back(&self.rule, now);
+            }
         }
     }
 
@@ -108,10 +110,13 @@ impl Entry {
         if present == before || self.shared.is_none() {
             return;
         }
-        self.set_unreported_aside(before);
+        if self.unreported > 0 && self.keeps_pending() {
+            let counted = Counted::grant(std::mem::take(&mut self.unreported).into());
+            self.add_pending(before, counted, false);
+        }
         // peers whose clocks are ahead have sent slots for future parts; these slots apply once their part begins
         let has_begun = |part: u64| before < part && part <= present;
-        let due: Vec<_> = self.slots().iter().filter(|slot| has_begun(slot.part)).copied().collect();
+        let due: Vec<_> = self.counter().slots().iter().filter(|slot| has_begun(slot.part)).copied().collect();
         for slot in due {
             let amount = if slot.is_restored { self.beyond_base(&slot, now) } else { slot.counted.net() };
             self.take(Use { part: slot.part, amount, floor: None }, super::Timing::Open, now);

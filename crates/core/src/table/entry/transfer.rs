@@ -6,22 +6,21 @@ use std::sync::Arc;
 use crdts::CvRDT as _;
 
 use super::level::Use;
-use super::reset::Reset;
 use super::{Entry, Flag, Timing};
 use crate::algorithm::Meter;
 use crate::algorithm::usage::Reading;
 use crate::amount::Amount;
-use crate::counts::{Count, Counted, Pending, Slot};
+use crate::counts::{Counted, Pending, Slot};
 use crate::limit::Rule;
 use crate::metering::{Numbered, Periods};
+use crate::reset::Reset;
 use crate::time::{Nanos, Now};
-use crate::wire::{Copied, LastReset};
+use crate::wire::Copied;
 
 impl Entry {
     /// Copies the key's counts for a joining node. This node's own counts must all have been reported.
     pub fn copy(&self, now: Now) -> Copied {
         debug_assert!(self.pending().next().is_none());
-        let reset = self.cold().and_then(|cold| cold.reset).filter(|_| self.was_reset(now));
         let mut level = Reading::of(&self.level, &self.rule, now);
         if let Some(used) = level.uses.first_mut() {
             // the ended stays are copied by themselves
@@ -29,8 +28,8 @@ impl Entry {
         }
         Copied {
             level,
-            reset: reset.map(|reset| (reset.last.mark, reset.ends.since(now.at).as_millis_ceil())),
-            slots: self.slots().iter().map(|slot| Slot { changed: 0, ..*slot }).collect(),
+            reset: self.reset().copy(&self.rule, now),
+            slots: self.counter().slots().iter().map(|slot| Slot { changed: 0, ..*slot }).collect(),
         }
     }
 
@@ -45,9 +44,8 @@ impl Entry {
         self.share_window();
         let slots = copied.slots.iter().map(|slot| slot.changed(now.at)).collect();
         self.shared.get_or_insert_default().counter.merge(slots);
-        if let Some((mark, left)) = copied.reset {
-            let (last, ends) = (LastReset { mark, carrier: None }, now.at.plus(Nanos::from_millis(left)));
-            self.cold_mut().reset = Some(Reset { last, ends, stage });
+        if let Some(reset) = copied.reset {
+            self.cold_mut().reset = Reset::copied(reset, stage, now.at);
         }
         self.roll(now);
         self.update_carried(Timing::Open, now);
@@ -68,20 +66,6 @@ impl Entry {
     pub fn restore(&mut self, level: Meter, now: Now) {
         self.slice.divide(&self.rule, now, self.slice.share(), level.clone());
         self.level = level;
-    }
-
-    /// Returns the slots for which `is_new` returns true, as counts. Together, the counts of a bucket claim no more
-    /// tokens than the bucket is missing.
-    pub fn counts(&self, is_new: impl Fn(&Slot) -> bool, now: Now) -> Vec<Count> {
-        let mut missing = self.missing_before_refunds(now);
-        let mut slots: Vec<&Slot> = self.slots().iter().filter(|slot| is_new(slot)).collect();
-        slots.sort_by_key(|slot| slot.counted.net());
-        let count = |slot: &Slot| {
-            let count = Count { missing, ..self.count_of(slot, now) };
-            missing = (missing - slot.counted.net()).max(Amount::ZERO);
-            count
-        };
-        slots.into_iter().map(count).collect()
     }
 
     /// The usage that is in no slot: the number of each part with such usage, and its tokens.
@@ -107,29 +91,13 @@ impl Entry {
         }
     }
 
-    /// What this node has counted and not reported, each count with the rule under which it was made. `with_bases` adds the
-    /// usage of each other row that is in no slot, as a restored count.
-    pub fn own_counts(&self, with_bases: bool) -> Vec<(Arc<Rule>, Pending)> {
-        let (periods, running) = (self.periods(), self.running());
-        let ended = periods.ended().iter().flat_map(|ended| ended.pending().iter().map(|own| (ended.rule(), *own)));
-        let unreported = self.pending().map(|own| (&self.rule, own)).chain(ended).filter(|(_, own)| !own.is_restored);
-        let mut all: Vec<_> = unreported.map(|(rule, own)| (Arc::clone(rule), own)).collect();
-        for row in periods.merged(running, None).iter().filter(|row| with_bases && row.is_used()) {
-            if !self.rule.is_metered() || row.period() != running.period() {
-                let counted = Counted::grant(periods.base(row.period()).ceil());
-                all.push((Arc::clone(row.rule()), Pending { part: row.part(), counted, is_restored: true }));
-            }
-        }
-        all
-    }
-
     /// Adds a count that this node has made under the rule `of` to the usage, and to what it will report. A restored count
     /// only raises the usage that is in no slot.
     pub fn count_again(&mut self, own: Pending, of: &Arc<Rule>, now: Now) {
         let (stay, has_peers) = (Numbered { rule: of, part: own.part }, self.has(Flag::Clustered));
         let is_in_running_row =
             self.rule.is_metered() && self.periods().row_of(stay).period() == self.running().period();
-        if self.is_other_stay(stay, now) && !(own.is_restored && is_in_running_row) {
+        if self.running().excludes(stay, now) && !(own.is_restored && is_in_running_row) {
             self.edit_periods(now, |periods, running| periods.count_own(running, of, own, has_peers));
         } else if own.is_restored {
             self.raise_base(of, own.part, own.counted.granted, now);

@@ -1,7 +1,5 @@
 //! The window of an expiring counter. All meters and counts of an entry belong to the same window.
 
-use std::sync::Arc;
-
 use super::Entry;
 use crate::algorithm::Span;
 use crate::counts::Counted;
@@ -15,31 +13,6 @@ impl Entry {
         let Some(span) = self.level.span().filter(|span| !span.is_running()) else { return false };
         self.set_window(span.begun(&self.rule, now));
         true
-    }
-
-    /// The time until the window of an expiring counter ends. Zero if none is running.
-    #[inline]
-    pub fn window_left(&self, now: Now) -> Nanos {
-        self.level.span().map_or(Nanos::ZERO, |span| span.left(now))
-    }
-
-    /// The rule to apply in place of `rule`. As with `ENX` in Redis, a request that names a shorter period does not
-    /// shorten the running window.
-    pub(super) fn with_running_period(&self, rule: Arc<Rule>, now: Now) -> Arc<Rule> {
-        let is_shorter = rule.window() < self.rule.window() && self.window_left(now) > Nanos::ZERO;
-        if is_shorter { rule.with_period_of(&self.rule).map_or(rule, Arc::new) } else { rule }
-    }
-
-    /// Adopts the period of a peer's rule. The window that the peer has begun may be longer than this node's last one.
-    pub fn follow_period(&mut self, theirs: &Rule, now: Now) {
-        if let Some(rule) = self.rule.with_period_of(theirs) {
-            self.set_rule(Arc::new(rule), now.wall, now);
-        }
-    }
-
-    /// For how long the last window of an expiring counter restricts the next one.
-    pub fn window_past_in(&self, now: Now) -> Nanos {
-        self.level.span().map_or(Nanos::ZERO, |span| span.past_in(&self.rule, now))
     }
 
     /// Begins, moves or ends the window. The counts move with it.
@@ -69,8 +42,7 @@ impl Entry {
         let Some(span) = self.level.span() else { return };
         self.slice.set_span(span);
         if let Some(cold) = self.shared.as_mut().and_then(|shared| shared.cold.as_mut()) {
-            let next = cold.next.iter_mut().map(|(_, next)| next);
-            next.chain(&mut cold.stored).for_each(|meter| meter.set_span(span));
+            cold.division.level_mut().into_iter().chain(&mut cold.stored).for_each(|meter| meter.set_span(span));
         }
     }
 
@@ -123,8 +95,8 @@ impl Entry {
         Some(self.part()).filter(|part| Span(*part).is_running())
     }
 
-    /// Adopts the window of a central store, which ends in `left` milliseconds.
-    pub(super) fn adopt_window(&mut self, left: u64, now: Now) {
+    /// Makes the window of an expiring counter end with that of a central store, in `left` milliseconds.
+    pub fn adopt_window(&mut self, left: u64, now: Now) {
         let Some(own) = self.level.span().filter(|_| left > 0) else { return };
         // the store's response is late by a varying time, so the same window never has exactly the same end
         if Nanos::from_millis(left).since(own.left(now)).times(2) >= self.rule.window() {

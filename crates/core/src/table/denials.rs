@@ -2,8 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use super::Entry;
 use crate::decision::{Decision, Reason};
+use crate::limit::Rule;
 use crate::time::{Instant, Nanos};
 
 /// Why and when a request was denied. The low two bits hold the reason. The other bits hold the seconds since the
@@ -29,28 +29,43 @@ const fn is_denial(reason: Reason) -> bool {
     !matches!(reason, Reason::TooLarge | Reason::Unavailable)
 }
 
-impl Entry {
+/// The requests that this node has denied under a key.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Denials {
+    count: u32,
+    last: Option<Denial>,
+}
+
+impl Denials {
+    pub fn count(self) -> u64 {
+        self.count.into()
+    }
+
+    pub const fn last(self) -> Option<Denial> {
+        self.last
+    }
+
     /// Counts a decision if it is a denial. `before` is the reason why the request's previous attempt was refused. The
     /// previous refusal is removed from the count.
     #[inline(always)]
-    pub fn note_decision(&mut self, decision: &Decision, before: Option<Reason>, now: Instant) {
+    pub fn note(&mut self, rule: &Rule, decision: &Decision, before: Option<Reason>, now: Instant) {
         if decision.allowed && before.is_none() {
             return;
         }
-        let undone = u32::from(self.rule.spec().enforce && before.is_some_and(is_denial));
+        let undone = u32::from(rule.spec().enforce && before.is_some_and(is_denial));
         let denied = !decision.allowed && decision.reason.is_some_and(is_denial);
-        self.denied = self.denied.saturating_sub(undone).saturating_add(denied.into());
+        self.count = self.count.saturating_sub(undone).saturating_add(denied.into());
         // a request that waits for peers may still be granted, so it does not replace an earlier denial yet
-        if denied && (decision.confirm_wait == Nanos::ZERO || self.last_denial.is_none()) {
-            self.note_denied(decision.reason, now);
-        } else if self.denied == 0 {
-            self.last_denial = None;
+        if denied && (decision.confirm_wait == Nanos::ZERO || self.last.is_none()) {
+            self.set_last(decision.reason, now);
+        } else if self.count == 0 {
+            self.last = None;
         }
     }
 
     /// Replaces the last denial.
-    pub fn note_denied(&mut self, reason: Option<Reason>, now: Instant) {
+    pub fn set_last(&mut self, reason: Option<Reason>, now: Instant) {
         let seconds = (now.since_start().0 / Nanos::SECOND.0 + 1).min(u64::from(u32::MAX / 4)) as u32;
-        self.last_denial = reason.and_then(|reason| NonZeroU32::new(seconds * 4 + reason as u32)).map(Denial);
+        self.last = reason.and_then(|reason| NonZeroU32::new(seconds * 4 + reason as u32)).map(Denial);
     }
 }

@@ -1,0 +1,356 @@
+//! What a node owes a central store for one key, and what the store has told it.
+//!
+//! A check does not touch the account. So the account only keeps the number of grants that the store has counted, and its
+//! methods take the number of all grants of this node as `granted`. Both numbers may wrap around.
+
+use super::{Compare, Episode, Receipt, StoreOp, StoreQuery, StoreReply, StoreUsage};
+use crate::algorithm::CLOCK_TOLERANCE;
+use crate::amount::Amount;
+use crate::limit::{Algorithm, Rule};
+use crate::reset::Reset;
+use crate::time::{Instant, Nanos, Now};
+
+/// A node gives a receipt up this long before the store does. The store keeps it for a minute longer than its count.
+const RECEIPT_MARGIN: Nanos = Nanos::from_secs(30);
+
+/// What a central store has counted of this node's requests for a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Account {
+    /// Differs from the ids of the key's earlier accounts.
+    id: u64,
+    /// The [`Episode::number`] that the account belongs to.
+    episode: u32,
+    /// The last [`Episode::round`] in which the store has compared its count with this node's.
+    round: Option<u32>,
+    /// This node owes the store its grants minus this number.
+    counted: i64,
+    /// The tokens that were reported to the store in queries that have no response yet.
+    under_way: i64,
+    /// The number of queries without a response. The key's entry must stay until all are answered, because a response
+    /// may grant tokens.
+    questions: u32,
+    /// See [`StoreQuery::reset`].
+    reset: u64,
+    /// The [`StoreQuery::least`] as it was when this node's grants were [`Self::least_granted`].
+    least: Option<u64>,
+    /// This node's grants at the last import or refund.
+    least_granted: i64,
+    /// The tokens that the imports in [`Self::least`] have added to this node's count.
+    raised: i64,
+    /// Whether the store is to add these tokens, instead of raising its count to the imported usage.
+    adds_raised: bool,
+    /// The tokens that this node owes the store as a refund, although its own count did not have them.
+    over_refunded: i64,
+    /// See [`StoreQuery::merged`].
+    merged: Vec<u64>,
+    /// Whether this node has refunded tokens or reset the key.
+    has_lowered: bool,
+    /// Whether this node has made a refund, a reset or an import without the store. The entry must stay until the store has it.
+    is_urgent: bool,
+    /// When the newest response arrived, and the store's wall clock in it.
+    answered: Option<(Instant, u64)>,
+    /// The [`StoreReply::mark`] in that response.
+    mark: u64,
+    /// Whether that response had used tokens.
+    was_used: bool,
+    /// Whether the node has adopted the usage in that response.
+    is_adopted: bool,
+    /// The server of the newest response.
+    answered_by: u32,
+    /// The [`Receipt::id`] and the [`Receipt::sum`].
+    receipt: (u64, i64),
+    /// The period that the receipt belongs to. 0 for a rule without periods.
+    receipt_part: u64,
+    /// When the store's copy of the receipt is about to expire.
+    receipt_ends: Instant,
+    /// The server of the newest query.
+    server: u32,
+}
+
+/// What a node has done with a key before an episode, and neither its peers nor the store may know.
+#[derive(Clone, Copy, Debug)]
+pub struct Unreported {
+    /// The granted tokens that have not been refilled since.
+    pub tokens: u64,
+    /// The mark of the key's last reset.
+    pub mark: u64,
+}
+
+/// What the node itself has counted under a key.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyCounts {
+    /// The usage that the node knows of.
+    pub known: StoreUsage,
+    /// The tokens of [`Self::known`].
+    pub used: u64,
+    /// Whether [`Self::known`] comes from the store, and not from the counts.
+    pub is_stored: bool,
+    /// The tokens that are missing from the whole limit, according to the counts.
+    pub missing: u64,
+    /// See [`crate::counts::Count::missing`].
+    pub missing_before_refunds: u64,
+    /// Whether a peer may have refunded tokens that this node still owes the store.
+    pub has_refunds: bool,
+    /// The number of the window's current part.
+    pub part: u64,
+    pub reset: Reset,
+}
+
+impl Account {
+    fn new(episode: u32, server: u32, now: Now) -> Self {
+        let id = now.at.since_start().0;
+        Self { id, episode, receipt: (id, 0), answered_by: server, server, ..Self::default() }
+    }
+
+    /// Begins a key's account in this episode. `last` is its account in an earlier one.
+    pub fn begin(last: Option<&Self>, episode: &Episode, unreported: Unreported, granted: i64, now: Now) -> Self {
+        // tokens that the store counted when it last decided are not owed
+        let newer = last.map_or(i64::MAX, |account| account.uncounted(granted).max(0));
+        let owed = i64::try_from(unreported.tokens).unwrap_or(i64::MAX).min(newer);
+        let reset = if episode.may_lack_reset(unreported.mark, now) { unreported.mark } else { 0 };
+        Self { counted: granted.wrapping_sub(owed), reset, ..Self::new(episode.number, episode.server, now) }
+    }
+
+    /// Begins an account that owes nothing, in the same episode as this one.
+    pub fn for_other_count(&self, granted: i64, now: Now) -> Self {
+        Self { counted: granted, ..Self::new(self.episode, self.server, now) }
+    }
+
+    pub const fn is_of(&self, episode: &Episode) -> bool {
+        self.episode == episode.number
+    }
+
+    /// The granted tokens that the store has not counted. Negative if more were refunded.
+    pub const fn uncounted(&self, granted: i64) -> i64 {
+        granted.wrapping_sub(self.counted)
+    }
+
+    /// The tokens that imports have added, and that the store has not counted.
+    pub const fn imported(&self) -> i64 {
+        self.raised
+    }
+
+    /// The uncounted tokens that no query reports yet.
+    pub const fn owed(&self, granted: i64) -> i64 {
+        self.uncounted(granted).wrapping_sub(self.under_way)
+    }
+
+    /// Whether the store has yet to hear of a refund, a reset or an import.
+    pub const fn is_urgent(&self) -> bool {
+        self.is_urgent
+    }
+
+    /// Whether no query waits for a response, and the store has heard of all refunds, resets and imports.
+    pub const fn is_settled(&self) -> bool {
+        self.questions == 0 && !self.is_urgent
+    }
+
+    /// Whether a store that has lost what it did since `lost` may lack the key. A store that has lost all its data also lacks
+    /// the keys that were first used while it was down.
+    pub fn may_be_lost(&self, lost: Instant) -> bool {
+        self.answered.map_or(Instant::START, |(at, _)| at) >= lost
+    }
+
+    /// Whether the store has a receipt with a refund or a reset. Only this node can repeat these if the store loses them.
+    pub fn holds_receipt(&self, now: Instant) -> bool {
+        self.has_lowered && self.receipt.1 != 0 && now < self.receipt_ends
+    }
+
+    /// Whether this node knows of a reset that the store had not made yet when it gave `reply`.
+    pub const fn is_reset_after(&self, reply: &StoreReply) -> bool {
+        self.reset > reply.mark
+    }
+
+    /// Adds to `query` what this node knows and owes under `rule`. The owed tokens count as reported from now on.
+    pub fn complete_query(&mut self, query: &mut StoreQuery, rule: &Rule, own: &KeyCounts, granted: i64, now: Now) {
+        let (episode, mark) = (query.episode, own.reset.mark());
+        let most_owed = own.used.cast_signed().max(self.under_way);
+        if rule.algorithm().windowed() && !own.has_refunds && self.uncounted(granted) > most_owed {
+            // the other tokens were granted in a window that has ended
+            self.counted = granted.wrapping_sub(most_owed);
+        }
+        let has_periods = matches!(rule.algorithm(), Algorithm::FixedWindow | Algorithm::CalendarWindow);
+        let (has_receipt, part) = (episode.server > 0 && rule.is_slow(), if has_periods { own.part } else { 0 });
+        query.receipt = has_receipt.then(|| self.next_receipt(&episode, part, now.at));
+        query.owed = self.owed(granted);
+        self.under_way = self.uncounted(granted);
+        self.has_lowered |= query.op.lowers();
+        (self.questions, self.server) = (self.questions + 1, episode.server);
+        // An import must reach the store as a change of its own. As a part of the total, it would be in no receipt, and
+        // another node's newer total could replace it.
+        let raised = if own.is_stored { 0 } else { self.raised };
+        let unreported = self.uncounted(granted).wrapping_add(raised).wrapping_add(self.over_refunded);
+        (query.account, query.known) = (Some(self.id), own.known.less(unreported));
+        // the period of an import may have ended meanwhile
+        (query.least, query.merged) = (self.least_at(granted).min(own.missing), self.merged.clone());
+        if self.adds_raised && self.merged.is_empty() {
+            // Peers may have yet to report their refunds. A count above the total without these has the import already.
+            (query.least, query.most_added) = (own.missing_before_refunds, Some(self.raised.unsigned_abs()));
+        }
+        query.compare = self.compare(&episode, has_receipt);
+        query.answered = self.answered.filter(|_| self.is_adopted).map_or(0, |(_, wall)| wall);
+        query.imported = self.least;
+        // a peer's reset matters here only if it separates the owed tokens from the earlier ones
+        if self.is_urgent || query.owed != 0 || query.compare == Compare::Replace {
+            query.reset = self.reset;
+        }
+        // The node that made a reset may have stopped before it could tell the store. The cluster's total, which is
+        // compared next, has what was counted since.
+        if episode.reset_stage.is_some() && own.reset.last().matters(rule, now) && query.compare == Compare::Raise {
+            query.reset = query.reset.max(mark);
+        }
+        query.mark = if query.op == StoreOp::Reset { query.mark.max(mark.saturating_add(1)) } else { self.mark };
+    }
+
+    /// The receipt for the next query. `part` is the running period.
+    fn next_receipt(&mut self, episode: &Episode, part: u64, now: Instant) -> Receipt {
+        if now >= self.receipt_ends || part != self.receipt_part {
+            // the store drops a receipt with its count, and that must not look like a loss
+            (self.receipt, self.receipt_part) = ((self.receipt.0 + 1, 0), part);
+            self.receipt_ends = Instant::NEVER;
+        }
+        let (id, sum) = self.receipt;
+        Receipt { id, server: episode.server, sum: (self.answered_by >= episode.first_server).then_some(sum) }
+    }
+
+    /// What the store has to do with the usage that this node knows.
+    fn compare(&self, episode: &Episode, has_receipt: bool) -> Compare {
+        match self.answered {
+            // the store had the key, so it has lost it if it is missing now
+            Some(_) if episode.is_catching_up && self.was_used && !has_receipt => Compare::IfMissing,
+            _ if episode.is_catching_up => Compare::Never,
+            _ if self.round == Some(episode.round) => Compare::IfMissing,
+            Some(_) if episode.restores && self.is_adopted => Compare::Restore,
+            None if episode.replaces => Compare::Replace,
+            _ => Compare::Raise,
+        }
+    }
+
+    /// Makes the tokens of `query` owed again, because the store may not have received the query.
+    pub fn undo_query(&mut self, query: &StoreQuery) {
+        if query.account == Some(self.id) {
+            self.under_way = self.under_way.wrapping_sub(query.owed);
+            self.questions = self.questions.saturating_sub(1);
+        }
+    }
+
+    /// Records that the store has received `query` and has counted `taken` tokens, whether or not this node counts them
+    /// too. Returns false if the node has had a newer response.
+    pub fn note_counted(
+        &mut self,
+        query: &StoreQuery,
+        reply: &StoreReply,
+        taken: i64,
+        granted: i64,
+        now: Instant,
+    ) -> bool {
+        self.undo_query(query);
+        let Episode { server, round, is_catching_up, .. } = query.episode;
+        // after a failover, the receipt decides which of the old server's changes count
+        if query.account.is_some_and(|id| id != self.id) || query.receipt.is_some() && server < self.server {
+            return false;
+        }
+        self.counted = self.counted.wrapping_add(query.owed).wrapping_add(taken);
+        if query.account.is_none() {
+            return true;
+        }
+        if reply.mark >= self.reset || self.reset == query.reset {
+            self.reset = 0;
+        }
+        if query.imported == self.least {
+            self.forget_imports();
+        }
+        self.merged.retain(|tag| !query.merged.contains(tag));
+        let has_news = self.reset > 0 || self.least.is_some() || !self.merged.is_empty();
+        self.is_urgent &= has_news || self.uncounted(granted) < 0;
+        self.round = if is_catching_up { self.round } else { Some(round) };
+        let is_later = |(_, wall): (Instant, u64)| (1..CLOCK_TOLERANCE.0).contains(&wall.saturating_sub(reply.wall));
+        let is_newest = server > self.answered_by || !self.answered.is_some_and(is_later);
+        if is_newest {
+            (self.answered, self.is_adopted) = (Some((now, reply.wall)), false);
+            (self.answered_by, self.mark) = (server, reply.mark);
+            if query.receipt.is_some_and(|receipt| receipt.id == self.receipt.0) {
+                self.receipt.1 = reply.receipt;
+                self.receipt_ends = now.plus(reply.receipt_life.since(RECEIPT_MARGIN));
+            }
+            self.was_used = reply.used != reply.used.less(1);
+        }
+        is_newest
+    }
+
+    /// Records whether the node decides by the usage in the newest response.
+    pub const fn set_adopted(&mut self, is_adopted: bool) {
+        self.is_adopted = is_adopted;
+    }
+
+    /// Records that the key has been reset with this mark. The grants before it are no longer owed.
+    pub const fn note_reset(&mut self, mark: u64, granted: i64) {
+        (self.counted, self.reset) = (granted.wrapping_sub(self.under_way), mark);
+        self.forget_imports();
+    }
+
+    /// Records that this node has refunded `tokens` without the store, or has reset the key.
+    pub fn note_given_back(&mut self, tokens: u64, granted: i64) {
+        let least = self.least.map(|_| self.least_at(granted).saturating_sub(tokens));
+        (self.least, self.least_granted) = (least, granted);
+        self.counted = self.counted.wrapping_add_unsigned(tokens);
+        (self.is_urgent, self.has_lowered) = (true, true);
+    }
+
+    /// Records that a refund tells the store of `tokens` more than it has found here. The store may have them, but must
+    /// not take them from this node's later grants.
+    pub fn note_over_refund(&mut self, tokens: u64, granted: i64) {
+        self.note_raised(0, Amount::ZERO, granted);
+        self.over_refunded = self.over_refunded.saturating_add_unsigned(tokens);
+    }
+
+    /// Records that an import has raised the usage to `used`.
+    pub fn note_import(&mut self, used: u64, granted: i64) {
+        self.note_raised(used, Amount::ZERO, granted);
+        self.is_urgent = true;
+    }
+
+    /// Makes the node report what its imports have added, instead of the usage that they have set. After an outage, the
+    /// nodes report in any order. A usage would swallow the later grants of the peers that report first, and the earlier
+    /// refunds of the others would be taken from it again.
+    pub const fn owe_imported_tokens(&mut self) {
+        self.adds_raised = true;
+    }
+
+    /// Records that `added` tokens, which no node has granted under this count, have raised it to `used`.
+    pub fn note_raised(&mut self, used: u64, added: Amount, granted: i64) {
+        (self.least, self.least_granted) = (Some(self.least_at(granted).max(used)), granted);
+        self.raised = self.raised.saturating_add_unsigned(added.ceil());
+    }
+
+    /// Records that `tokens` grants of another count are now among those of this one. They are not owed, because the store
+    /// gets the new total.
+    pub const fn note_taken_over(&mut self, tokens: u64) {
+        self.counted = self.counted.wrapping_add_unsigned(tokens);
+    }
+
+    /// Records that the key's count with the tag `tag` and the account `other` has been added to this one, which has the tag
+    /// `own_tag`. The store has to delete that count.
+    pub fn note_merged(&mut self, other: Option<&Self>, tag: u64, own_tag: u64) {
+        self.merged.extend(other.into_iter().flat_map(|other| &other.merged).chain([&tag]));
+        self.merged.retain(|merged| *merged != own_tag);
+        self.merged.sort_unstable();
+        self.merged.dedup();
+        self.is_urgent = true;
+    }
+
+    /// Lets the key's entry go although the store has not heard of its refunds, resets and imports.
+    pub const fn forget_urgency(&mut self) {
+        self.is_urgent = false;
+    }
+
+    /// The [`StoreQuery::least`] at present.
+    fn least_at(&self, granted: i64) -> u64 {
+        self.least.map_or(0, |least| least.saturating_add_signed(granted.wrapping_sub(self.least_granted)))
+    }
+
+    /// Forgets the imports, because the store has them or a reset has cancelled them.
+    const fn forget_imports(&mut self) {
+        (self.least, self.raised, self.adds_raised, self.over_refunded) = (None, 0, false, 0);
+    }
+}
