@@ -193,7 +193,9 @@ async fn a_full_redis_and_foreign_values_are_told_of_and_the_node_decides() {
         assert_ne!(kind, "none", "it is not ours to delete");
     }
     redis.ask::<()>(&["DEL", key]).await;
-    assert_eq!(check(&daemon, "api", "k", 1).await["remaining"], 97, "what was granted without Redis is counted");
+    // a report that has met the foreign value may still be under way, and its tokens follow with the next one
+    until("Redis has what was granted without it", async || (redis.used("k", "api").await - 2.0).abs() < 0.01).await;
+    assert_eq!(check(&daemon, "api", "k", 1).await["remaining"], 97);
     assert!((redis.used("k", "api").await - 3.0).abs() < 0.01);
     redis.ask::<()>(&["CONFIG", "SET", "maxmemory", "1"]).await;
     ten_granted(&daemon, "k").await;
