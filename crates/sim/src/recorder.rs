@@ -3,7 +3,7 @@
 use crate::checker::Checker;
 use crate::hash::WordHash;
 use crate::measure::Measure;
-use crate::observe::{Observation, Observer};
+use crate::observe::{Fate, Observation, Observer};
 use crate::scenario::Scenario;
 use crate::trace;
 
@@ -39,7 +39,8 @@ impl<'s> Recorder<'s> {
         self.measure.note(seen);
         // most observations are messages, arrivals and refusals, and no checker needs these
         let of_interest = match seen {
-            Observation::Sent { .. } | Observation::Offered(_) => false,
+            Observation::Sent { fate, .. } => *fate == Fate::Full,
+            Observation::Offered(_) => false,
             Observation::Decided(decided) => decided.verdict.allowed,
             _ => true,
         };

@@ -174,6 +174,11 @@ impl<'s> ClusterState<'s> {
         }
     }
 
+    /// Notes that a link has had more to carry than it can. The nodes need time to catch up, as after a fault.
+    pub const fn note_overload(&mut self, at: Nanos) {
+        (self.disturbed, self.troubled) = (at, at);
+    }
+
     fn alive(&mut self, at: Nanos, pair: (Endpoint, Endpoint)) {
         if self.called_dead.remove(&pair) {
             self.trouble(at, false);

@@ -9,7 +9,7 @@ use super::List;
 use super::ledger::{Grant, Posting};
 use crate::billing::BillingEvent;
 use crate::checker::cluster_state::{ClusterState, wall_jumps};
-use crate::observe::{Fault, Observation};
+use crate::observe::{Fate, Fault, Observation};
 use crate::scenario::{Action, Billing, Endpoint, Scenario};
 
 /// A settlement goes to the lease's keeper, and its booking then goes to all nodes. That takes up to this much longer than
@@ -65,6 +65,11 @@ impl<'s> Knowledge<'s> {
                 }
             }
             Observation::Links { at, .. } => self.troubled = at,
+            // each change of the limit makes each node send a move for each customer
+            Observation::Sent { at, fate: Fate::Full, .. } => {
+                self.troubled = at;
+                self.state.note_overload(at);
+            }
             _ => {}
         }
     }
@@ -154,6 +159,11 @@ impl<'s> Knowledge<'s> {
     /// The wall-clock time of the oldest change that some node may not have heard of.
     pub fn oldest_unheard(&self, at: Nanos) -> Option<u64> {
         (!self.has_same_records(at)).then_some(self.first_changed)
+    }
+
+    /// Whether a fault may have kept a change from some node until this time.
+    pub fn may_have_missed_change(&self, at: Nanos) -> bool {
+        self.troubled > Nanos::ZERO && !self.has_same_records(at)
     }
 
     /// Whether all nodes must have the same limit and settings.

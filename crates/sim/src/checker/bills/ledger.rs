@@ -37,11 +37,22 @@ pub(super) struct Grant {
     pub kept_until: Option<u64>,
     /// The least length of its row's period, in nanoseconds.
     pub shortest: u64,
+    /// Whether it was refunded outside a lease, at a node that may have missed a change. Such a refund names no grant, and
+    /// lowers the node's running row. The change may take the grant out of that row.
+    pub may_part_from_refund: bool,
 }
 
 impl Grant {
     pub const fn new(granted: Posting, ends_after: u64, shortest: u64) -> Self {
-        Self { granted, refunded: None, listed_by: BTreeSet::new(), ends_after, kept_until: None, shortest }
+        Self {
+            granted,
+            refunded: None,
+            listed_by: BTreeSet::new(),
+            ends_after,
+            kept_until: None,
+            shortest,
+            may_part_from_refund: false,
+        }
     }
 
     pub fn postings(&self) -> impl Iterator<Item = &Posting> {

@@ -76,7 +76,10 @@ impl<'s> Bills<'s> {
                 self.grants.insert((customer, grant), Grant::new(posting(is_settlement), ends_after, shortest));
             }
             BillingEvent::Refunded { customer, grant, is_settlement } => {
-                self.grants.entry((customer, grant)).and_modify(|grant| grant.refunded = Some(posting(is_settlement)));
+                if let Some(grant) = self.grants.get_mut(&(customer, grant)) {
+                    grant.refunded = Some(posting(is_settlement));
+                    grant.may_part_from_refund = !is_settlement && self.knowledge.may_have_missed_change(at);
+                }
             }
             BillingEvent::Listed(rows) => self.judge(List { at, node, rows }),
             BillingEvent::Changed | BillingEvent::Evicted | BillingEvent::Saved => {}
@@ -125,7 +128,11 @@ impl<'s> Bills<'s> {
             return Ok(());
         }
         let grants = self.of(customer).count() as u32;
-        let found = rows_by_grant(rows, grants)?;
+        let found = rows_by_grant(rows, grants);
+        if found.is_err() && self.of(customer).any(|grant| grant.may_part_from_refund) {
+            return self.judge_sum(list, customer, rows);
+        }
+        let found = found?;
         for number in 0..grants {
             let is_due = self.is_due(list, (customer, number));
             let judged = match found.get(&number) {
@@ -135,6 +142,23 @@ impl<'s> Bills<'s> {
             };
             let Posting { at, node, .. } = self.grants[&(customer, number)].granted;
             judged.map_err(|what| format!("grant {number} (of {} at {at}) {what}", self.scenario.nodes.name(node)))?;
+        }
+        Ok(())
+    }
+
+    /// Judges all rows of a customer as one, because a grant and its refund are in different rows.
+    fn judge_sum(&mut self, list: List<'_>, customer: u32, rows: &[&UsageRow]) -> Result<(), String> {
+        let sum = UsageRow { used: rows.iter().map(|row| row.used).sum(), ..rows[0].clone() };
+        let grants = self.of(customer).count() as u32;
+        let found = rows_by_grant(&[&sum], grants)?;
+        for number in 0..grants {
+            let refund = self.grants[&(customer, number)].refunded.as_ref();
+            let is_refunded = refund.is_some_and(|refund| self.knowledge.must_have(refund, list));
+            match found.contains_key(&number) {
+                true if is_refunded => return Err(format!("grant {number} although it was refunded")),
+                false if self.is_due(list, (customer, number)) => return Err(format!("grant {number} in no row")),
+                _ => {}
+            }
         }
         Ok(())
     }
