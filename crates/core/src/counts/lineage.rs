@@ -21,7 +21,8 @@ const WITH_SLOTS: u64 = 1 << 63;
 pub struct Lineage {
     /// Identifies the cluster. An older cluster has a smaller number. 0 stands for a snapshot that names no cluster.
     pub cluster: u64,
-    /// Earlier clusters whose counts are included, each with the wall clock at which those counts were saved.
+    /// Earlier clusters whose counts are included, each with the wall clock at which those counts were saved. The
+    /// youngest cluster comes first.
     pub ancestors: Vec<(u64, u64)>,
 }
 
@@ -57,6 +58,26 @@ impl Lineage {
     /// Whether this lineage includes a later state of the metered usage in a table of the lineage `other`.
     pub(crate) fn has_later_usage(&self, other: &Self, saved: u64) -> bool {
         self.included(other.cluster).is_some_and(|included| saved.saturating_add(USAGE_SAVED_WITHIN.0) <= included)
+    }
+
+    /// Whether this cluster has begun after a disk was `saved`, and from nothing or from the slots of an earlier disk.
+    pub(crate) fn has_begun_without(&self, saved: u64) -> bool {
+        let is_earlier = |time: u64| (time & !WITH_SLOTS).saturating_add(USAGE_SAVED_WITHIN.0) < saved;
+        saved < self.cluster && self.has_begun_with_slots() && self.ancestors.iter().all(|(_, time)| is_earlier(*time))
+    }
+
+    /// Whether this cluster and the `other` have both begun from slots, and this one includes all that the other began from.
+    pub(crate) fn supersedes(&self, other: &Self) -> bool {
+        let is_included = |(cluster, saved): &(u64, u64)| self.included(*cluster) >= Some(saved & !WITH_SLOTS);
+        !other.ancestors.is_empty()
+            && self.has_begun_with_slots()
+            && other.has_begun_with_slots()
+            && other.ancestors.iter().all(is_included)
+    }
+
+    /// Whether the cluster has kept the metered slots of its last ancestor, or has no ancestor.
+    fn has_begun_with_slots(&self) -> bool {
+        self.ancestors.first().is_none_or(|(_, saved)| saved & WITH_SLOTS != 0)
     }
 
     fn included(&self, cluster: u64) -> Option<u64> {

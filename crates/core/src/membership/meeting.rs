@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{List, Membership, Phase, Run, RunState, Slices, Status, TableId, run_after};
+use super::{List, Membership, Peer, Phase, Run, RunState, Slices, Status, TableId, run_after};
 use crate::time::{Instant, Nanos};
 
 /// What a node has to do after it has received a peer's status.
@@ -100,14 +100,23 @@ impl Membership {
     /// node, and this node has the newest saved counts. A node that has just lost a peer first waits for `patience`, so
     /// that it can find other nodes.
     pub fn should_bootstrap(&self, patience: Nanos, now: Instant) -> bool {
-        let rank = |node, status: &Status| (status.saved, std::cmp::Reverse(node));
         self.phase == Phase::Joining
             && !self.own.is_discovering
             && self.lost_peer.is_none_or(|since| now.since(since) >= patience)
             && self.peers.iter().all(|(node, peer)| {
-                let is_lower = rank(node, &peer.status) < rank(&self.me, &self.own);
-                peer.agrees && peer.status.table.is_none() && !peer.status.is_discovering && is_lower
+                peer.agrees && peer.status.table.is_none() && !peer.status.is_discovering && self.is_newer(node, peer)
             })
+    }
+
+    /// Whether this node has saved its counts later than a peer without a table. In a tie, the first name counts as later.
+    pub fn is_newer(&self, node: &str, peer: &Peer) -> bool {
+        (peer.status.saved, &*self.me) < (self.own.saved, node)
+    }
+
+    /// How many of these `nodes` are other members, and are not known to be joining with saved counts.
+    pub fn count_joined(&self, nodes: &[Arc<str>]) -> usize {
+        let joined = self.peers.iter().filter(|(_, peer)| peer.status.table.is_some() || peer.status.saved == 0);
+        joined.filter(|(node, _)| nodes.contains(node)).count()
     }
 
     /// Records that this node has finished joining, and now has `table`.

@@ -101,8 +101,8 @@ pub(crate) struct Membership {
     link_broken: Option<Instant>,
     /// After this node has stepped out, when it may come back at the soonest.
     out_until: Instant,
-    /// After this node has ended half of the members or more at once: how many members there were, and until when they may
-    /// come back with their counts.
+    /// After this node has ended half of the members or more at once, or has begun a cluster without them: how many members
+    /// there were, and until when they may come back with their counts.
     outnumbered: Option<(usize, Instant)>,
     /// Whether a recount has been requested, because some tokens are in no slice.
     wants_recount: bool,
@@ -281,10 +281,11 @@ impl Membership {
         }
     }
 
-    /// Ends this node's run.
+    /// Ends this node's run. A node that has yet to bring its saved counts may return with them, like one that has crashed.
     pub fn leave(&mut self, now: Instant) {
+        let state = if self.phase == Phase::Joining && self.own.saved > 0 { RunState::Silent } else { RunState::Ended };
         (self.phase, self.slices, self.divided) = (Phase::Left, Slices::None, None);
-        self.end_as(&Arc::clone(&self.me), Run { number: self.own.run, state: RunState::Ended }, now);
+        self.end_as(&Arc::clone(&self.me), Run { number: self.own.run, state }, now);
     }
 
     /// Merges another list into this node's list. If the list changes, a recount begins.

@@ -150,6 +150,15 @@ impl Membership {
         self.adopt(&List::default().with(&self.me, Run { number: self.own.run, state: RunState::Silent }, now), now);
     }
 
+    /// Notes that this node begins a cluster, and that its last one had these `members`. Those that are missing may be
+    /// counting elsewhere.
+    pub fn note_last_members(&mut self, members: &[Arc<str>], now: Instant) {
+        for node in members {
+            self.note_absent(&RunId { node: Arc::clone(node), number: 0 }, now);
+        }
+        self.outnumbered = Some((members.len(), now.plus(AWAY_MAX)));
+    }
+
     /// Whether the members are at most half of those before a split, so that the others may still be counting.
     pub fn may_be_smaller_side(&self, now: Instant) -> bool {
         let is_split = |(before, until)| now < until && 2 * self.members() <= before && self.list.has_silent(now);

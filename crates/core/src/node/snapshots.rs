@@ -168,6 +168,7 @@ impl Node {
         }
         cluster.replication.note_saved(&mut cluster.peers, part.wall);
         if let Some(members) = part.members() {
+            cluster.replication.restore_members(&members);
             cluster.saved_members = members;
         }
         let catalog = Arc::clone(&self.table().catalog());

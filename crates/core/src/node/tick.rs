@@ -120,10 +120,12 @@ impl Cluster {
         if self.sweeper.begin(now.at) {
             self.replication.expire(now);
         }
-        // a member that was ended for its silence may come back with further counts
-        let may_close = !self.peers.membership().list().has_silent(now.at);
+        // A member that is joining, or was ended for its silence, may bring further counts. A node that is alone may yet meet
+        // a cluster, and can bring its counts only as slots.
+        let membership = self.peers.membership();
+        let may_close = membership.is_settled() && !membership.list().has_silent(now.at) && membership.members() > 1;
         let closed_until = if may_close { self.replication.complete_until() } else { 0 };
-        let (members, mut last_end) = (self.peers.membership().members(), 0);
+        let (members, mut last_end) = (membership.members(), 0);
         let sweep = Sweep { runs: self.replication.runs(), members, closed_until, now };
         let searcher = Searcher::new(&mut self.peers, &self.replication);
         self.sweeper.advance(limiter.table(), sweep, |entry| {

@@ -37,6 +37,12 @@ pub(super) struct Joining {
     has_unsent_leases: bool,
     /// `None` unless the previous table has slots from this node's disk.
     pub saved_slots: Option<SavedSlots>,
+    /// Whether this node's disk has any metered key.
+    has_saved_usage: bool,
+    /// The members that this node's disk names.
+    last_members: Vec<Arc<str>>,
+    /// If the node begins a cluster in place of another, the [`TableId::members`] with which its table outranks the other.
+    outranking_members: u16,
     /// What the metered keys of the previous table add. `None` until the node has the cluster's table.
     metered: Option<MeteredAddition>,
     /// The previous table, once a copy has begun to replace it.
@@ -70,6 +76,20 @@ impl Replication {
     pub fn restore_lineage(&mut self, lineage: Lineage) {
         self.lineage.cluster = lineage.cluster;
         self.lineage.include(lineage.ancestors);
+    }
+
+    /// Takes in the members that a snapshot names.
+    pub fn restore_members(&mut self, members: &[Arc<str>]) {
+        if let Some(joining) = &mut self.joining {
+            joining.last_members = members.to_vec();
+        }
+    }
+
+    /// Notes that this node's disk has metered keys.
+    pub const fn note_saved_usage(&mut self) {
+        if let Some(joining) = &mut self.joining {
+            joining.has_saved_usage = true;
+        }
     }
 
     /// Notes that a part of the snapshot was current when the wall clock showed `saved`.
@@ -111,12 +131,7 @@ impl Replication {
     pub fn join(&mut self, peers: &mut Peers, table: &Table, has_time: bool, now: Now) -> Option<TableId> {
         let mut joining = self.joining.take_if(|_| !peers.membership().has_left())?;
         if !matches!(joining.stage, Stage::Adding(..)) && has_time {
-            // a peer that has just come up may have a table
-            if peers.membership().should_bootstrap(peers.pace().stale_after, now.at) && !peers.awaits_a_list(now.at) {
-                self.bootstrap(&mut joining, peers, table, now);
-            } else {
-                joining.ask_for_copy(peers, now);
-            }
+            self.look_for_table(&mut joining, peers, table, now);
         }
         if let Stage::Adding(id, addition) = joining.stage
             && self.add_previous(&mut joining, peers, table, addition, now)
@@ -125,10 +140,30 @@ impl Replication {
             && (id.members == 0 || self.add_unsent(peers, table, now))
         {
             self.await_runs(joining.metered.into_iter().flat_map(|metered| metered.comparable).flatten(), peers, now);
-            return Some(id);
+            return Some(TableId { members: id.members.max(joining.outranking_members), ..id });
         }
         self.joining = Some(joining);
         None
+    }
+
+    /// Begins a cluster, asks for a copy, or waits for another node to begin one.
+    fn look_for_table(&mut self, joining: &mut Joining, peers: &mut Peers, table: &Table, now: Now) {
+        let slots = joining.saved_slots.filter(|_| joining.has_saved_usage && joining.previous.is_none());
+        let membership = peers.membership();
+        if let Some(outdated) = slots.and_then(|slots| Self::outdated_table(slots, &joining.last_members, peers, now)) {
+            let mut joining_too = peers.live_members(now.at).filter(|(_, member)| member.status.table.is_none());
+            if joining_too.all(|(peer, member)| membership.is_newer(peers[peer].node(), member)) {
+                drop(joining_too);
+                let members = u16::try_from(membership.members()).unwrap_or(u16::MAX);
+                joining.outranking_members = members.max(outdated.members.saturating_add(1));
+                self.bootstrap(joining, peers, table, now);
+            }
+        // a peer that has just come up may have a table
+        } else if membership.should_bootstrap(peers.pace().stale_after, now.at) && !peers.awaits_a_list(now.at) {
+            self.bootstrap(joining, peers, table, now);
+        } else {
+            joining.ask_for_copy(peers, now);
+        }
     }
 
     /// Begins a cluster with the node's own table.
@@ -151,6 +186,9 @@ impl Replication {
             let slots = joining.saved_slots.filter(|_| joining.previous.is_none());
             if slots.is_some_and(|slots| self.begin_with_slots(slots, peers, table, now)) {
                 self.lineage.include_slots(&before);
+            }
+            if joining.saved_slots.is_some() {
+                peers.membership_mut().note_last_members(&joining.last_members, now.at);
             }
         }
         joining.stage = Stage::Adding(TableId { cluster: self.lineage.cluster, members: 0 }, Addition::Both);
@@ -290,7 +328,7 @@ impl Replication {
             }
             let addition = if entry.is_billed() { metered.addition } else { addition };
             if !entry.rule.is_concurrency() && addition != Addition::Nothing {
-                let of = Previous { addition, began: previous.lineage.cluster, is_usage_outdated };
+                let of = Previous { addition, began: previous.lineage.cluster, is_usage_outdated, metered };
                 self.add_entry(peers, table, entry, of, now);
             }
         }
@@ -313,7 +351,8 @@ impl Replication {
         }
         let has_saved_slots =
             joining.metered.iter().flat_map(|metered| &metered.comparable).any(|runs| !runs.is_empty());
-        if addition == Addition::Both && (!digest.is_empty() || has_saved_slots) {
+        let has_only_slots = joining.is_rejoining && previous.lineage.ancestors.is_empty();
+        if addition == Addition::Both && (!digest.is_empty() || has_saved_slots || has_only_slots) {
             // The counts of the previous table were added as slots. The other nodes of its cluster must add theirs as
             // slots too, because as usage the same grants would count twice.
             self.lineage.include(previous.lineage.ancestors.iter().copied());

@@ -96,9 +96,9 @@ impl Replication {
             }
             if let Some(name) = entry.name_to_report(self.own) {
                 // before the name, or each peer would make a move of its own for a newly named plan
-                for one in entry.periods().moves() {
-                    sender.send((key, one.target().rule), &one.item());
-                }
+                entry.edit_periods_only(|periods, _| {
+                    periods.report_moves(|one| sender.send((key, one.target().rule), &one.item()));
+                });
                 sender.send((key, &entry.rule), &KeyItem::Name(Box::new(name)));
             }
             if entry.has_history() {

@@ -4,16 +4,25 @@
 //! adds what its own slots have beyond the cluster's. So the order in which nodes stop and start makes no difference, and no
 //! refund is undone.
 //!
+//! A disk also has usage that is in no slot any more. Only the node that begins a cluster can bring all of that, because the
+//! slots of an earlier disk may have the same tokens. So if a cluster has begun without most of the last members, a node
+//! with a later disk begins another one in its place. The members then join that cluster, and bring their slots.
+//!
 //! Version 0.3.0 saves only totals, and raises the cluster's usage that is in no slot to its own total. Beside restored
 //! slots, that would count the same tokens twice. So a cluster keeps the slots only if all nodes have saved theirs. Its
 //! [lineage](crate::counts::Lineage) then tells nodes of 0.3.0 to add nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::Replication;
+use crate::amount::Amount;
 use crate::counts::{AWAY_MAX, Addition, Lineage, Progress, RunIndex, Slot};
+use crate::limit::Period;
+use crate::membership::TableId;
+use crate::metering::Numbered;
 use crate::peers::Peers;
-use crate::table::Table;
+use crate::table::{Entry, Table};
 use crate::time::{Nanos, Now};
 use crate::wire::usage::{Counters, SavedDigest};
 
@@ -32,6 +41,40 @@ pub(super) struct MeteredAddition {
     pub addition: Addition,
     /// If the slots come from a disk, the runs whose slots can be compared with the cluster's.
     pub comparable: Option<BTreeSet<RunIndex>>,
+    /// For each run, the last report that the previous table has.
+    pub highest: BTreeMap<RunIndex, u64>,
+    /// Whether the previous table has begun from earlier disks than the cluster's, and has folded no slots that the cluster
+    /// lacks. Its usage without slots is then outdated, except in the periods that it has closed.
+    pub is_superseded: bool,
+}
+
+/// The tokens of each row that the cluster has in slots, and a previous table only in its usage. That table has dropped the
+/// slots. Its usage without slots must not add the same tokens again.
+#[derive(Debug, Default)]
+pub(super) struct DroppedSlots(Vec<(Period, Amount)>);
+
+impl DroppedSlots {
+    /// Compares the `previous` entry of a key with the cluster's `own`. `highest` is as in [`MeteredAddition`].
+    pub fn find(previous: &Entry, own: &Entry, highest: &BTreeMap<RunIndex, u64>) -> Self {
+        let is_kept =
+            |slot: &Slot| previous.counter().find(slot).is_some() || previous.periods().with_slot(slot).is_some();
+        let was_known = |slot: &Slot| highest.get(&slot.run).is_some_and(|report| slot.report <= *report);
+        let is_dropped = |slot: &&Slot| !slot.is_restored && was_known(slot) && !is_kept(slot);
+        let ended = own.periods().ended().iter().map(|ended| (ended.numbered(), ended.slots()));
+        let running = own.rule.is_metered().then(|| (own.running(), own.counter().slots()));
+        let in_row = |(stay, slots): (Numbered<'_>, &[Slot])| {
+            let dropped = slots.iter().filter(is_dropped).filter(|slot| slot.part == stay.part);
+            (previous.periods().row_of(stay).period(), dropped.map(|slot| slot.counted.net()).sum())
+        };
+        Self(ended.chain(running).map(in_row).collect())
+    }
+
+    /// What remains of `tokens`, which the row of `stay` in the `previous` entry has in no slot.
+    pub fn subtract_from(&self, tokens: u64, previous: &Entry, stay: Numbered<'_>) -> u64 {
+        let is_in_row = |row: Period| stay.rule.is_metered() && row == previous.periods().row_of(stay).period();
+        let dropped: Amount = self.0.iter().filter(|(row, _)| is_in_row(*row)).map(|(_, tokens)| *tokens).sum();
+        (Amount::tokens(tokens) - dropped).ceil()
+    }
 }
 
 impl Replication {
@@ -63,6 +106,22 @@ impl Replication {
             *slots = SavedSlots { saved, have_all_slots };
             self.runs.restore(&progress, self.own, now.at);
         }
+    }
+
+    /// The members' table, if the one with `slots` from this node's disk has to replace it. The disk names the `last_members`.
+    pub(super) fn outdated_table(
+        slots: SavedSlots,
+        last_members: &[Arc<str>],
+        peers: &Peers,
+        now: Now,
+    ) -> Option<TableId> {
+        let tables = peers.live_members(now.at).filter_map(|(_, member)| Some((member.status.table?, &member.status)));
+        let (table, status) = tables.max_by_key(|(table, _)| table.rank())?;
+        let lineage = Lineage { cluster: table.cluster, ancestors: status.ancestors.clone() };
+        let has_slots = slots.have_all_slots && peers.do_all_save_slots();
+        let is_young = Nanos(now.wall).since(Nanos(table.cluster)) < AWAY_MAX;
+        let is_minority = 2 * peers.membership().count_joined(last_members) <= last_members.len();
+        (has_slots && is_young && is_minority && lineage.has_begun_without(slots.saved)).then_some(table)
     }
 
     /// Prepares a table with `slots` from this node's disk to be the first of a cluster. Returns whether it keeps them.
@@ -100,7 +159,9 @@ impl Replication {
         let shares_runs = runs().any(|(run, _)| is_known(run));
         let has_slots =
             self.lineage.has_slots_of(lineage) && (shares_runs || self.lineage.has_kept_slots_since(lineage));
-        let addition = if has_slots { Addition::Slots } else { addition };
+        let has_folded_more = runs().any(|(run, of)| of.is_folded && of.highest > self.runs.highest(run));
+        let is_superseded = addition == Addition::Both && self.lineage.supersedes(lineage) && !has_folded_more;
+        let addition = if has_slots || is_superseded { Addition::Slots } else { addition };
         let comparable = slots.map(|SavedSlots { saved, .. }| {
             // after that time, the cluster may have had a run's counts and forgotten the run
             let is_recent = Nanos(now.wall).since(Nanos(saved)) < AWAY_MAX;
@@ -110,6 +171,7 @@ impl Replication {
             let has_use = addition == Addition::Slots || shares_runs;
             runs().filter(|run| has_use && is_comparable(run)).map(|(run, _)| run).collect()
         });
-        MeteredAddition { addition, comparable }
+        let highest = runs().map(|(run, of)| (run, of.highest)).collect();
+        MeteredAddition { addition, comparable, highest, is_superseded }
     }
 }

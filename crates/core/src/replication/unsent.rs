@@ -6,12 +6,13 @@
 
 use std::sync::Arc;
 
+use super::saved_slots::{DroppedSlots, MeteredAddition};
 use super::{Replication, reset_stage};
 use crate::amount::Amount;
 use crate::counts::{AWAY_MAX, Addition, Count, Counted, Pending, RunId, RunIndex, Slot};
 use crate::key::{KeyHash, KeyId};
 use crate::limit::Rule;
-use crate::metering::Numbered;
+use crate::metering::{Ended, Numbered};
 use crate::peers::Peers;
 use crate::table::{Cursor, Entry, Table, Timing};
 use crate::time::{Instant, Nanos, Now};
@@ -41,12 +42,13 @@ impl UnsentPart {
 
 /// How a joining node's previous table relates to the cluster's.
 #[derive(Clone, Copy)]
-pub(super) struct Previous {
+pub(super) struct Previous<'a> {
     pub addition: Addition,
     /// Roughly the wall-clock time at which the previous table's cluster began.
     pub began: u64,
     /// Whether the cluster has a later state of the metered usage. That may be lower, after a refund or a settlement.
     pub is_usage_outdated: bool,
+    pub metered: &'a MeteredAddition,
 }
 
 /// The counts of one key that a joining node brings along, and that the cluster's table may lack.
@@ -67,8 +69,8 @@ struct Brought<'a> {
 
 impl Replication {
     /// Adds an entry of the previous table.
-    pub(super) fn add_entry(&mut self, peers: &Peers, table: &Table, mut entry: Entry, of: Previous, now: Now) {
-        let Previous { addition, began, is_usage_outdated } = of;
+    pub(super) fn add_entry(&mut self, peers: &Peers, table: &Table, mut entry: Entry, of: Previous<'_>, now: Now) {
+        let Previous { addition, began, is_usage_outdated, metered } = of;
         let (key, rule) = &table.localize(entry.key.key_hash(entry.rule.count_tag()), Arc::clone(&entry.rule), now);
         if is_usage_outdated && table.lock(*key).entry(*key).is_some_and(|own| own.is_billed() && own.text.is_some()) {
             return;
@@ -77,12 +79,19 @@ impl Replication {
         if addition == Addition::Usage {
             entry.retain_slots(|_| false);
         }
-        let raises_periods = addition != Addition::Slots;
-        let is_new = |slot: &Slot| self.runs.may_lack(slot);
-        let counts = all_counts(&entry, is_new, now);
-        let bases = if addition == Addition::Slots { Vec::new() } else { entry.bases(now) };
+        let counts = all_counts(&entry, |slot| self.runs.may_lack(slot), now);
+        let dropped = table.lock(*key).entry(*key).map(|own| DroppedSlots::find(&entry, own, &metered.highest));
+        let (dropped, mut bases) = (dropped.unwrap_or_default(), Vec::new());
+        if addition != Addition::Slots {
+            bases = entry.bases(now);
+            for (part, tokens) in &mut bases {
+                *tokens = dropped.subtract_from(*tokens, &entry, Numbered { rule: &entry.rule, part: *part });
+            }
+        }
+        let has_closed = |row: &Ended| !row.is_open() && (began..=now.wall).contains(&row.period().ends);
+        let is_raised = |row: &Ended| addition != Addition::Slots || metered.is_superseded && has_closed(row);
         let has_unreported = entry.has_announcement() || entry.unreported() != Default::default();
-        let has_periods = entry.periods().ended().iter().any(|ended| raises_periods || !ended.pending().is_empty());
+        let has_periods = entry.periods().ended().iter().any(|ended| is_raised(ended) || !ended.pending().is_empty());
         let has_news = !counts.is_empty() || !bases.is_empty() || has_unreported || has_periods;
         if let Some(name) = entry.name() {
             table.lock(*key).bring_name(*key, rule, &name, has_news || !self.unsent.is_empty(), now);
@@ -100,7 +109,7 @@ impl Replication {
         let is_reset_unreported = has_unreported && reset.carrier.is_none();
         self.add_brought(peers, table, Brought { key, rule, reset, is_reset_unreported, began, bases, counts }, now);
         let mut shard = table.lock(key);
-        for (of, own) in own_counts(&entry, raises_periods) {
+        for (of, own) in own_counts(&entry, is_raised, &dropped) {
             let holder = shard.holder_of(key, Numbered { rule: &of.with_tag_of(rule), part: own.part }, now);
             shard.entry_for(holder, rule, now).count_again(own, &of, now);
             shard.note_urgent(holder);
@@ -246,16 +255,17 @@ fn all_counts(entry: &Entry, is_wanted: impl Fn(&Slot) -> bool, now: Now) -> Vec
     counts
 }
 
-/// What this node has counted and not reported, each count with the rule under which it was made. `with_bases` adds the usage
-/// of each other row that is in no slot, as a restored count.
-fn own_counts(entry: &Entry, with_bases: bool) -> Vec<(Arc<Rule>, Pending)> {
+/// What this node has counted and not reported, each count with the rule under which it was made. Each other row for which
+/// `is_raised` returns true adds its usage without slots, as a restored count.
+fn own_counts(entry: &Entry, is_raised: impl Fn(&Ended) -> bool, dropped: &DroppedSlots) -> Vec<(Arc<Rule>, Pending)> {
     let (periods, running) = (entry.periods(), entry.running());
     let ended = periods.ended().iter().flat_map(|ended| ended.pending().iter().map(|own| (ended.rule(), *own)));
     let unreported = entry.pending().map(|own| (&entry.rule, own)).chain(ended).filter(|(_, own)| !own.is_restored);
     let mut all: Vec<_> = unreported.map(|(rule, own)| (Arc::clone(rule), own)).collect();
-    for row in periods.merged(running, None).iter().filter(|row| with_bases && row.is_used()) {
+    for row in periods.merged(running, None).iter().filter(|row| row.is_used() && is_raised(row)) {
         if !entry.rule.is_metered() || row.period() != running.period() {
-            let counted = Counted::grant(periods.base(row.period()).ceil());
+            let counted =
+                Counted::grant(dropped.subtract_from(periods.base(row.period()).ceil(), entry, row.numbered()));
             all.push((Arc::clone(row.rule()), Pending { part: row.part(), counted, is_restored: true }));
         }
     }

@@ -175,7 +175,7 @@ impl<'a> Searcher<'a> {
         let need = (entry.search().need() - if insists { held.min(Amount::ZERO) } else { held }).max(Amount::ZERO);
         for peer in peers {
             // the peer must give under the plan that a request has just named
-            if let Some(name) = entry.has(Flag::Renamed).then(|| entry.name()).flatten() {
+            if let Some(name) = entry.flags.has(Flag::Renamed).then(|| entry.name()).flatten() {
                 self.peers[*peer].queue_for_key(entry.key, &entry.rule, KeyItem::Name(Box::new(name)));
             }
             self.peers[*peer].queue_for_key(entry.key, &entry.rule, KeyItem::Ask { demand, share, need });

@@ -92,7 +92,7 @@ impl Limiter {
         };
         if needs_entry && op == StoreOp::Refund && shard.index_of(id).is_none() {
             // the key keeps the plan of its last check unless tokens are given back
-            shard.entry_for(id, &query.rule, now).set(Flag::Superseded, true);
+            shard.entry_for(id, &query.rule, now).flags.set(Flag::Superseded, true);
         }
         if needs_entry || shard.index_of(id).is_some() {
             let (index, rule) = locate(&mut shard, (id, key), &query.rule, false, now)?;

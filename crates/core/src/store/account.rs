@@ -354,3 +354,41 @@ impl Account {
         (self.least, self.raised, self.adds_raised, self.over_refunded) = (None, 0, false, 0);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Now = Now::at(Nanos::SECOND);
+
+    fn begun(last: Option<&Account>, number: u32, unreported: u64, granted: i64) -> Account {
+        let episode = Episode { number, ..Episode::default() };
+        Account::begin(last, &episode, Unreported { tokens: unreported, mark: 0 }, granted, NOW)
+    }
+
+    #[test]
+    fn a_new_episode_owes_the_unreported_grants_but_none_that_the_store_has_counted() {
+        let first = begun(None, 1, 30, 100);
+        assert_eq!(first.owed(100), 30);
+        assert_eq!(begun(Some(&first), 2, 80, 110).owed(110), 40);
+        assert_eq!(begun(Some(&first), 2, 5, 110).owed(110), 5);
+    }
+
+    #[test]
+    fn a_refund_is_owed_at_once_and_a_reset_cancels_all_that_was_owed() {
+        let mut account = begun(None, 1, 30, 100);
+        assert!(account.is_settled());
+        account.note_given_back(50, 100);
+        assert_eq!((account.owed(100), account.is_settled()), (-20, false));
+        account.note_reset(7, 100);
+        assert_eq!(account.owed(103), 3);
+    }
+
+    #[test]
+    fn an_imported_usage_follows_later_grants_and_refunds() {
+        let mut account = begun(None, 1, 0, 10);
+        account.note_import(500, 10);
+        account.note_given_back(40, 25);
+        assert_eq!(account.least_at(27), 500 + 17 - 40);
+    }
+}

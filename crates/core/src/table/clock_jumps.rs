@@ -135,7 +135,7 @@ impl Shard {
             let entry = self.at(index, before);
             let (key, rule, level) = (entry.key, Arc::clone(&entry.rule), entry.level().clone());
             // a reopened row also has tokens from before the clock was set back
-            let wrong = (rule.is_metered() && !entry.has(Flag::Reopened)).then(|| entry.running().period());
+            let wrong = (rule.is_metered() && !entry.flags.has(Flag::Reopened)).then(|| entry.running().period());
             let mut is_return = jump.is_return;
             for period in self.left_periods.by_key.get_mut(&key).into_iter().flatten() {
                 is_return |= period.counts_at(after);

@@ -33,7 +33,7 @@ impl Shard {
             && (name.named_at, of.asked_plan()) != (entry.named_at(), entry.rule.asked_plan());
         if entry.text.is_none() {
             entry.text = Some(name.text.as_str().into());
-            entry.set(Flag::Stale, true);
+            entry.flags.set(Flag::Stale, true);
         }
         if let Some(rule) = is_later.then(|| self.rule_for_peer(of, Some(&name.text), now)).flatten() {
             self.entries[index].set_named_at(name.named_at);

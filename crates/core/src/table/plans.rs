@@ -57,13 +57,13 @@ impl Shard {
     /// Notes that the entry at `index` is the one of its key's counts that has had the last check.
     pub fn note_latest(&mut self, index: EntryIndex) {
         let entry = &mut self.entries[index];
-        entry.set(Flag::Superseded, false);
+        entry.flags.set(Flag::Superseded, false);
         if entry.rule.origin() == Origin::Inline || !self.catalog.has_own_counts() {
             return;
         }
         let (id, rule) = (entry.key, Arc::clone(&entry.rule));
         for other in self.counts_of(id.key_hash(rule.count_tag()), rule.limit()).filter(|count| *count != id) {
-            self.find_untouched(other).into_iter().for_each(|other| _ = other.set(Flag::Superseded, true));
+            self.find_untouched(other).into_iter().for_each(|other| _ = other.flags.set(Flag::Superseded, true));
         }
     }
 }
@@ -80,7 +80,7 @@ impl Table {
             shard.counts_of(hash, name).chain([hash.main_count().of_slots()]).filter_map(|count| shard.entry(count));
         let latest = entries.max_by_key(|entry| {
             let is_rate = !entry.rule.is_concurrency();
-            (is_rate, !entry.has(Flag::Superseded), entry.missing(now) > Amount::ZERO, entry.rule.count_tag())
+            (is_rate, !entry.flags.has(Flag::Superseded), entry.missing(now) > Amount::ZERO, entry.rule.count_tag())
         });
         let is_later = |at: Instant| latest.is_none_or(|entry| entry.slice.demand.is_quiet_since(at, now.at));
         let peeked = shard.peeks.plans.get(&hash).filter(|(_, at)| counts_peeks && is_later(*at));

@@ -56,7 +56,9 @@ impl Shard {
         let has_news = entry.edit_periods(now, |periods, running| periods.add_moves(running, moves));
         if has_news {
             entry.take_carried(before, now);
-            entry.set(Flag::Stale, entry.has(Flag::Stale) || entry.periods().is_moved_away(entry.running()));
+            entry
+                .flags
+                .set(Flag::Stale, entry.flags.has(Flag::Stale) || entry.periods().is_moved_away(entry.running()));
             self.note_changed(index);
         }
         has_news
@@ -87,7 +89,7 @@ impl Shard {
             entry.refill_slice(now);
             self.note_changed(index);
         } else if entry.periods().is_moved_away(entry.running()) {
-            entry.set(Flag::Stale, true);
+            entry.flags.set(Flag::Stale, true);
         }
     }
 

@@ -19,8 +19,8 @@ impl Shard {
     pub fn has_rule(&self, index: EntryIndex, limit: LimitRef<'_>) -> bool {
         let entry = &self.entries[index];
         entry.text.is_some()
-            && !entry.has(Flag::Stale)
-            && !entry.has(Flag::Superseded)
+            && !entry.flags.has(Flag::Stale)
+            && !entry.flags.has(Flag::Superseded)
             && entry.rule.banned_until().is_none()
             && match limit {
                 // a rule that many requests bring is recognized by its address
@@ -56,7 +56,7 @@ impl Shard {
         let id = self.name_counts(id, rule, key, now);
         let Some(index) = self.index_of(id) else { return self.preview_resumed(id, rule, now) };
         let entry = self.at(index, now);
-        if entry.rule.plain() == rule.plain() && !entry.has(Flag::Superseded) {
+        if entry.rule.plain() == rule.plain() && !entry.flags.has(Flag::Superseded) {
             return None;
         }
         let mut copy = entry.clone();
@@ -128,7 +128,7 @@ impl Shard {
         let index = self.find_or_begin(id, rule, now);
         let entry = self.at(index, now);
         entry.text.get_or_insert_with(|| key.into());
-        entry.set(Flag::Stale, true);
+        entry.flags.set(Flag::Stale, true);
         self.note_changed(index);
         Ok(index)
     }
@@ -163,7 +163,7 @@ impl Shard {
             let entry = self.at(index, now);
             if entry.text.is_none() {
                 entry.text = Some(key.into());
-                entry.set(Flag::Stale, true);
+                entry.flags.set(Flag::Stale, true);
                 if entry.is_billed() && self.clustered {
                     self.rename(index);
                 }
@@ -208,6 +208,7 @@ impl Shard {
             let (own, text) = (self.rule_for_peer(of, text, now), text.filter(|_| of.is_metered()).map(Into::into));
             let index = self.insert(key, Arc::clone(own.as_ref().unwrap_or(of.plain())), now);
             self.entries[index]
+                .flags
                 .set(Flag::Stale, (own.is_none() || text.is_some()) && of.origin() == Origin::Configured);
             self.entries[index].text = text;
             self.begin_count(index, now);
@@ -243,7 +244,7 @@ impl Shard {
         let entry = &self.entries[index];
         let is_news = match entry.text {
             Some(_) => entry.rule.asked_plan() != of.asked_plan(),
-            None => entry.rule.source() != of.source() || entry.has(Flag::Stale) && !Arc::ptr_eq(&entry.rule, of),
+            None => entry.rule.source() != of.source() || entry.flags.has(Flag::Stale) && !Arc::ptr_eq(&entry.rule, of),
         };
         match is_news.then(|| self.rule_for_peer(of, entry.text.as_deref(), now)) {
             Some(Some(own)) if own.count_tag() == entry.rule.count_tag() => _ = self.apply(index, own, now.wall, now),
@@ -263,7 +264,7 @@ impl Shard {
         let has_other_counts = rule.origin() == Origin::Configured
             && self.counts_of(key.key_hash(rule.count_tag()), rule.limit()).nth(1).is_some();
         let entry = &mut self.entries[index];
-        entry.set(Flag::Superseded, has_other_counts);
+        entry.flags.set(Flag::Superseded, has_other_counts);
         entry
     }
 
@@ -273,7 +274,7 @@ impl Shard {
             self.eviction.note_changed(&entry.rule, rule);
             entry.convert(Arc::clone(rule), now);
         }
-        entry.set(Flag::Stale, rule.origin() == Origin::Configured);
+        entry.flags.set(Flag::Stale, rule.origin() == Origin::Configured);
     }
 
     /// Replaces the limits, and passes each entry of a configured limit to `visit`. Used tokens stay used.
@@ -325,13 +326,13 @@ impl Shard {
 
     /// Like [`Self::renew`], if the entry's rule may be out of date.
     pub(super) fn renew_if_stale(&mut self, index: EntryIndex, now: Now) -> EntryIndex {
-        if self.at(index, now).has(Flag::Stale) { self.renew(index, now.wall, now) } else { index }
+        if self.at(index, now).flags.has(Flag::Stale) { self.renew(index, now.wall, now) } else { index }
     }
 
     /// Gives a configured entry the rule that this node's limits and settings say, as [`Self::apply`] does. The entries
     /// of a removed limit keep their rule, but new requests are refused.
     pub(super) fn renew(&mut self, index: EntryIndex, since: u64, now: Now) -> EntryIndex {
-        self.at(index, now).set(Flag::Stale, true);
+        self.at(index, now).flags.set(Flag::Stale, true);
         let entry = &self.entries[index];
         match self.catalog.renewed(&entry.rule, entry.text.as_deref(), now) {
             Some(rule) => self.apply(index, rule, since, now),
@@ -348,7 +349,7 @@ impl Shard {
         if !rule.can_replace(&entry.rule) {
             return index;
         }
-        entry.set(Flag::Stale, false);
+        entry.flags.set(Flag::Stale, false);
         let (before, has_changed) = (Arc::clone(&entry.rule), entry.rule.plain() != &rule);
         if !Arc::ptr_eq(before.plain(), &rule) {
             self.eviction.note_changed(&before, &rule);
@@ -364,7 +365,7 @@ impl Shard {
         self.gather_rows(index, now);
         self.leave_ended_row(index, now);
         self.apply_top_up(index, now);
-        if self.entries[index].has(Flag::Renamed) {
+        if self.entries[index].flags.has(Flag::Renamed) {
             self.dirty.add(self.entries[index].key, Urgency::Urgent);
         }
         index

@@ -152,7 +152,7 @@ impl Shard {
     /// Adds the state of a metered key to a part. If `is_change` is true, the key is then no longer unsaved.
     pub fn save_usage(&mut self, key: KeyId, is_change: bool, builder: &mut UsageBuilder, runs: &Runs, now: Now) {
         let Some(entry) = self.index_of(key).map(|index| self.at(index, now)) else { return };
-        if is_change && !entry.set(Flag::Unsaved, false) {
+        if is_change && !entry.flags.set(Flag::Unsaved, false) {
             return;
         }
         let (key, LastReset { mark, carrier }) =

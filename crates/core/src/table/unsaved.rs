@@ -44,7 +44,7 @@ impl Shard {
     /// Notes that the metered usage of the entry at `index` may have changed.
     #[inline(always)]
     pub(super) fn note_unsaved_usage(&mut self, index: EntryIndex) {
-        if self.unsaved.is_tracked && !self.entries[index].set(Flag::Unsaved, true) {
+        if self.unsaved.is_tracked && !self.entries[index].flags.set(Flag::Unsaved, true) {
             self.list_unsaved(index);
         }
     }
@@ -53,7 +53,8 @@ impl Shard {
     fn list_unsaved(&mut self, index: EntryIndex) {
         // nothing takes the list while the disk fails, and a flood of keys must not make it grow without bound
         if self.unsaved.keys.len() >= 2 * self.entries_max {
-            self.unsaved.keys = self.entries.all().iter().filter(|e| e.has(Flag::Unsaved)).map(|e| e.key).collect();
+            self.unsaved.keys =
+                self.entries.all().iter().filter(|e| e.flags.has(Flag::Unsaved)).map(|e| e.key).collect();
         } else {
             self.unsaved.keys.push(self.entries[index].key);
         }

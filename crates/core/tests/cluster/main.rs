@@ -6,6 +6,7 @@ mod callers;
 mod central;
 mod charges;
 mod clocks;
+mod cold_starts;
 mod concurrency;
 mod counters;
 mod crashes;

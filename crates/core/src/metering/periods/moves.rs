@@ -28,11 +28,13 @@ pub struct Move {
     /// The rule under which `into` has the number `part`.
     rule: Arc<Rule>,
     part: u64,
+    /// Whether this node has sent the move to its peers.
+    is_reported: bool,
 }
 
 impl Move {
     pub fn new(at: u64, from: Period, into: Numbered<'_>) -> Self {
-        Self { at, from, into: into.period(), rule: Arc::clone(into.rule.plain()), part: into.part }
+        Self { at, from, into: into.period(), rule: Arc::clone(into.rule.plain()), part: into.part, is_reported: false }
     }
 
     pub const fn target(&self) -> Numbered<'_> {
@@ -61,6 +63,14 @@ impl Periods {
         &self.moves
     }
 
+    /// Passes each move that this node has not sent to its peers to `send`.
+    pub fn report_moves(&mut self, mut send: impl FnMut(&Move)) {
+        for one in self.moves.iter_mut().filter(|one| !one.is_reported) {
+            one.is_reported = true;
+            send(one);
+        }
+    }
+
     /// Adds the moves that the count lacks. Returns whether there were any.
     pub fn add_moves(&mut self, running: Numbered<'_>, more: &[Move]) -> bool {
         let mut all = std::mem::take(&mut self.moves).into_vec();
@@ -70,7 +80,10 @@ impl Periods {
             let is_alike = |known: &Move| one.is_in_place() && known.is_in_place() && known.into == one.into;
             if !all[position..].iter().any(is_alike) {
                 let replaced = all.extract_if(.., |known| is_alike(known)).count();
-                all.insert(position - replaced, Move { rule: one.rule.with_tag_of(running.rule), ..one.clone() });
+                all.insert(
+                    position - replaced,
+                    Move { rule: one.rule.with_tag_of(running.rule), is_reported: false, ..one.clone() },
+                );
                 has_news = true;
             }
         }

@@ -44,7 +44,7 @@ impl Entry {
         let left = self.rule.is_metered().then(|| self.periods().row_of(self.running()));
         let begins_anew = left.is_some_and(|left| left.rule.outlasts(rule) || left.period().ends <= now.wall);
         let (left, used) = (left.map(Numbered::period), self.missing(now));
-        self.set(Flag::BeginsSlot, self.has(Flag::BeginsSlot) || left.is_none());
+        self.flags.set(Flag::BeginsSlot, self.flags.has(Flag::BeginsSlot) || left.is_none());
         self.end_stay();
         // a bucket must not take the tokens along, because it would refill them
         let (carried, part) = (self.periods().carried(), self.part());
@@ -128,10 +128,14 @@ impl Entry {
         self.edit_periods(now, |periods, running| periods.merge(running, other.periods()));
         self.enter_period(now.wall, now);
         self.slice.pay(&self.rule, now, paid);
-        let latest = if other.has(Flag::Superseded) && !self.has(Flag::Superseded) { &self.rule } else { &other.rule };
+        let latest = if other.flags.has(Flag::Superseded) && !self.flags.has(Flag::Superseded) {
+            &self.rule
+        } else {
+            &other.rule
+        };
         self.convert(latest.in_place_of(&self.rule).with_extra(extra), now);
         for flag in [Flag::Renamed, Flag::BeginsSlot] {
-            self.set(flag, self.has(flag) || other.has(flag));
+            self.flags.set(flag, self.flags.has(flag) || other.flags.has(flag));
         }
         self.set_named_at(self.named_at().max(other.named_at()));
         self.granted = self.granted.saturating_add(other.granted);

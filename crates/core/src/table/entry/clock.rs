@@ -21,7 +21,7 @@ impl Entry {
             cold.division.drop_level();
         }
         self.forget_stored();
-        self.set(Flag::Reopened, self.periods().has_row(self.running().period()));
+        self.flags.set(Flag::Reopened, self.periods().has_row(self.running().period()));
         self.edit_periods(now, |periods, _| periods.carry(left));
         if self.periods().is_moved_away(self.running()) {
             self.begin_stay(self.periods().next_time(0), now);

@@ -24,7 +24,7 @@ impl Entry {
 
     /// Whether peers or a central store have yet to hear of this node's new counts.
     pub(super) fn keeps_pending(&self) -> bool {
-        self.has(Flag::Clustered) || self.cold().is_some_and(|cold| cold.account.is_some())
+        self.flags.has(Flag::Clustered) || self.cold().is_some_and(|cold| cold.account.is_some())
     }
 
     /// This node's counts that are not in its slots yet.
@@ -95,7 +95,7 @@ impl Entry {
         let cold = self.shared.as_mut().and_then(|shared| shared.cold.as_mut());
         let earlier = cold.map(|cold| std::mem::take(&mut cold.pending)).unwrap_or_default();
         for Pending { part, counted, is_restored } in earlier.into_iter().chain(last) {
-            let begins_slot = is_restored || self.set(Flag::BeginsSlot, false);
+            let begins_slot = is_restored || self.flags.set(Flag::BeginsSlot, false);
             let shared = self.shared.get_or_insert_default();
             let is_own = |slot: &&Slot| slot.run == reporter.run && slot.part == part && !slot.is_restored;
             let known = shared.counter.slots().iter().rfind(is_own).filter(|_| !begins_slot).copied();
@@ -226,7 +226,7 @@ impl Entry {
         }
         let mut carried = 0;
         if self.periods().carried() > Amount::ZERO {
-            let (own, has_peers) = (self.running_stay(), self.has(Flag::Clustered));
+            let (own, has_peers) = (self.running_stay(), self.flags.has(Flag::Clustered));
             carried = self.edit_periods_only(|periods, _| periods.refund(&own, of, tokens, has_peers, now));
         }
         // a window refunds the most recently used tokens first
@@ -258,7 +258,7 @@ impl Entry {
     }
 
     pub(super) fn add_refunded_alone(&mut self, tokens: u64) {
-        if tokens > 0 && !self.has(Flag::Clustered) {
+        if tokens > 0 && !self.flags.has(Flag::Clustered) {
             self.cold_mut().refunded = self.counted_alone().refunded.saturating_add(tokens);
         }
     }

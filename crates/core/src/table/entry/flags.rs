@@ -1,8 +1,6 @@
 //! The flags of an entry. They share one byte, because an entry has no room for more.
 
-use super::Entry;
-
-/// A flag of an [`Entry`].
+/// A flag of an [`Entry`](super::Entry).
 #[derive(Clone, Copy, Debug)]
 pub enum Flag {
     /// The entry may have meters beside its level. If not, a grant reads no memory outside the entry.
@@ -23,17 +21,21 @@ pub enum Flag {
     BeginsSlot = 128,
 }
 
-impl Entry {
+/// A bit for each [`Flag`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Flags(u8);
+
+impl Flags {
     #[inline(always)]
-    pub const fn has(&self, flag: Flag) -> bool {
-        self.flags & flag as u8 != 0
+    pub const fn has(self, flag: Flag) -> bool {
+        self.0 & flag as u8 != 0
     }
 
     /// Sets or clears a flag, and returns whether it was set before.
     #[inline(always)]
     pub const fn set(&mut self, flag: Flag, is_set: bool) -> bool {
         let was_set = self.has(flag);
-        self.flags = if is_set { self.flags | flag as u8 } else { self.flags & !(flag as u8) };
+        self.0 = if is_set { self.0 | flag as u8 } else { self.0 & !(flag as u8) };
         was_set
     }
 }

@@ -166,7 +166,7 @@ impl Entry {
         if is_sliced {
             self.slice.spend(&self.rule, now, levels.own, paid);
         }
-        if timing == Timing::Open && !self.has(Flag::MoreMeters) && levels.total >= amount {
+        if timing == Timing::Open && !self.flags.has(Flag::MoreMeters) && levels.total >= amount {
             self.level.spend(&self.rule, self.rule.whole(), now, levels.total, amount);
         } else {
             let floor = (is_sliced && levels.own.covers(amount)).then(|| -overshoot_max(&self.rule, members));
@@ -194,7 +194,7 @@ impl Entry {
             let division = &mut self.shared.get_or_insert_default().cold.get_or_insert_default().division;
             division.count(used, timing, &self.level, &self.rule, now);
             if division.has_level() {
-                self.set(Flag::MoreMeters, true);
+                self.flags.set(Flag::MoreMeters, true);
             }
         }
         used.apply(&mut self.level, &self.rule, now);

@@ -37,13 +37,13 @@ impl Entry {
         let is_first = self.rule.is_metered() && !self.counter().slots().iter().any(|slot| slot.run == own);
         let is_late = || self.periods().ended().iter().any(|ended| !ended.pending().is_empty());
         let is_first = is_first || is_late();
-        (self.set(Flag::Renamed, false) || is_first).then(|| self.name()).flatten()
+        (self.flags.set(Flag::Renamed, false) || is_first).then(|| self.name()).flatten()
     }
 
     /// Makes the next report tell the peers the key's name and its moves. The caller must list the key for a report.
     pub fn rename(&mut self) {
-        if self.has(Flag::Clustered) {
-            self.set(Flag::Renamed, true);
+        if self.flags.has(Flag::Clustered) {
+            self.flags.set(Flag::Renamed, true);
             // only a count reaches a peer that has missed the report
             self.add_pending(self.part(), Counted::default(), false);
         }

@@ -20,6 +20,7 @@ use arcstr::ArcStr;
 
 use self::division::Division;
 pub use self::flags::Flag;
+use self::flags::Flags;
 pub use self::level::Timing;
 use super::Denials;
 use crate::algorithm::Meter;
@@ -56,8 +57,7 @@ pub struct Entry {
     pub tally: TallyId,
     /// See [`Steps::taken`].
     steps_taken: u8,
-    /// A bit for each [`Flag`].
-    flags: u8,
+    pub flags: Flags,
     shared: Option<Box<Shared>>,
 }
 
@@ -140,7 +140,7 @@ impl Entry {
             unreported: 0,
             tally: 0,
             steps_taken: steps.taken(),
-            flags: 0,
+            flags: Flags::default(),
             shared: None,
         };
         steps.since_division().iter().for_each(|step| entry.take_step(step));
@@ -150,7 +150,7 @@ impl Entry {
     /// Allocates the state that a node with peers needs.
     pub fn make_shared(&mut self) {
         self.shared.get_or_insert_default();
-        self.set(Flag::Clustered, true);
+        self.flags.set(Flag::Clustered, true);
     }
 
     /// Frees the state that few keys need, if it holds nothing.
@@ -216,7 +216,7 @@ impl Entry {
     /// counts.
     #[inline]
     pub fn known(&self) -> &Meter {
-        if self.has(Flag::MoreMeters) { self.stored().unwrap_or(&self.level) } else { &self.level }
+        if self.flags.has(Flag::MoreMeters) { self.stored().unwrap_or(&self.level) } else { &self.level }
     }
 
     /// The tokens that this node must hold to grant `need`. The node must leave its part of the `reserved` tokens, and
@@ -271,7 +271,7 @@ impl Entry {
         levels.own.covers(self.capacity())
             && levels.total.covers(whole)
             && self.level.span_left(now) == Nanos::ZERO
-            && (!self.has(Flag::MoreMeters) || self.level.level(&self.rule, whole, now).covers(whole))
+            && (!self.flags.has(Flag::MoreMeters) || self.level.level(&self.rule, whole, now).covers(whole))
     }
 
     /// Whether no search is waiting for a response, and a central store has all that it must hear of.

@@ -96,7 +96,7 @@ impl Entry {
     /// Takes the counts of the running stay out of the entry, and returns that stay. The level remains as it is.
     pub(super) fn take_running(&mut self) -> Ended {
         let (mut ended, part) = (self.running_stay(), self.part());
-        if self.has(Flag::Clustered) {
+        if self.flags.has(Flag::Clustered) {
             let slots = self.counter().slots().iter().filter(|slot| slot.part == part).copied();
             ended = ended.with_counts(slots, self.pending().filter(|pending| pending.part == part));
         }
@@ -124,10 +124,10 @@ impl Entry {
     /// Keeps the running stay, whose period the clock has just left. The caller begins another period in the level.
     pub(super) fn end_period(&mut self) {
         let ended = self.take_running();
-        self.set(Flag::Reopened, false);
+        self.flags.set(Flag::Reopened, false);
         // the top-up ends with the period, and one for the new period may have arrived early
         self.rule = Arc::clone(self.rule.plain());
-        self.set(Flag::Stale, true);
+        self.flags.set(Flag::Stale, true);
         self.edit_periods_only(|periods, _| {
             periods.end(&ended);
             periods.set_carried(Amount::ZERO);
@@ -175,7 +175,7 @@ mod tests {
         let rule = Arc::new(Rule::new("api", Origin::Configured, spec).expect("a rule"));
         let now = Now { at: Instant::START, wall: 1_000_000 };
         let mut entry = Entry::new(KeyId(1), Arc::clone(&rule), WHOLE, &Steps::new(WHOLE), now);
-        entry.set(Flag::Clustered, true);
+        entry.flags.set(Flag::Clustered, true);
         for (report, (stay, granted)) in (1..).zip([(0, 10), (5, 50), (5, 57)]) {
             let (part, counted) = (entry.part(), Counted::grant(granted));
             let slot = Slot { run: RunIndex(1), report, part, counted, ..Slot::default() };

@@ -41,7 +41,7 @@ impl Entry {
         let debt = -self.slice.level(&self.rule, at).min(Amount::ZERO);
         let whole = self.cold_if_any().and_then(|cold| cold.division.take_level(recount));
         self.slice.divide(&self.rule, at, share, whole.unwrap_or_else(|| self.level.clone()));
-        self.set(Flag::MoreMeters, self.stored().is_some());
+        self.flags.set(Flag::MoreMeters, self.stored().is_some());
         if let Some(owed) = self.cold().and_then(|cold| cold.division.owed(recount)).filter(|_| share == 0) {
             self.slice.spend(&self.rule, at, Amount::ZERO, owed.min(debt));
         }

@@ -87,7 +87,7 @@ impl Entry {
         self.slice.set_level(&self.rule, now, Amount::AMPLE);
         self.share_window();
         self.unreported = 0;
-        self.set(Flag::MoreMeters, false);
+        self.flags.set(Flag::MoreMeters, false);
         let Some(shared) = &mut self.shared else { return };
         shared.counter = Counter::default();
         shared.search.iter_mut().for_each(|search| search.forget_results());

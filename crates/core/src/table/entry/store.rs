@@ -74,7 +74,7 @@ impl Entry {
     pub fn meter_of(&self, used: StoreUsage, wall: u64, now: Now) -> Meter {
         let owed = self.account().map_or(0, |account| {
             // a node without peers replaces its count with this meter, which must not undo an import
-            let imported = if self.has(Flag::Clustered) { 0 } else { account.imported() };
+            let imported = if self.flags.has(Flag::Clustered) { 0 } else { account.imported() };
             account.uncounted(self.granted.cast_signed()).wrapping_add(imported)
         });
         // an expiring counter tells the time that is left, so it does not depend on the store's clock
@@ -109,7 +109,7 @@ impl Entry {
         }
         meter.set_span(self.level.span().unwrap_or_default());
         self.cold_mut().stored = Some(meter);
-        self.set(Flag::MoreMeters, true);
+        self.flags.set(Flag::MoreMeters, true);
         self.drop_spent_tokens(now);
     }
 
@@ -126,14 +126,14 @@ impl Entry {
     /// What is left of the whole limit according to a central store. Other nodes may then have spent tokens that this
     /// node's slice still holds.
     pub fn stored(&self) -> Option<&Meter> {
-        self.cold().filter(|_| self.has(Flag::MoreMeters))?.stored.as_ref()
+        self.cold().filter(|_| self.flags.has(Flag::MoreMeters))?.stored.as_ref()
     }
 
     /// Drops the store's level, so that decisions rest on the counts again.
     pub fn forget_stored(&mut self) {
-        if self.has(Flag::MoreMeters) {
+        if self.flags.has(Flag::MoreMeters) {
             self.cold_mut().stored = None;
-            self.set(Flag::MoreMeters, self.cold().is_some_and(|cold| cold.division.has_level()));
+            self.flags.set(Flag::MoreMeters, self.cold().is_some_and(|cold| cold.division.has_level()));
             self.edit_account(|account, _| account.set_adopted(false));
         }
     }

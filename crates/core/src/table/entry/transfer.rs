@@ -85,7 +85,7 @@ impl Entry {
         if amount > Amount::ZERO {
             self.take(Use { part, amount, floor: None }, Timing::Open, now);
             self.pay_for_base(amount, now);
-            if self.has(Flag::Clustered) {
+            if self.flags.has(Flag::Clustered) {
                 self.add_pending(part, slot.counted, true);
             }
         }
@@ -94,7 +94,7 @@ impl Entry {
     /// Adds a count that this node has made under the rule `of` to the usage, and to what it will report. A restored count
     /// only raises the usage that is in no slot.
     pub fn count_again(&mut self, own: Pending, of: &Arc<Rule>, now: Now) {
-        let (stay, has_peers) = (Numbered { rule: of, part: own.part }, self.has(Flag::Clustered));
+        let (stay, has_peers) = (Numbered { rule: of, part: own.part }, self.flags.has(Flag::Clustered));
         let is_in_running_row =
             self.rule.is_metered() && self.periods().row_of(stay).period() == self.running().period();
         if self.running().excludes(stay, now) && !(own.is_restored && is_in_running_row) {

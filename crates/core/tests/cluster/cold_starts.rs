@@ -1,0 +1,163 @@
+//! Metered usage after all nodes have stopped, if the node that starts first has an old disk or none.
+
+use spillgate_core::decision::LimitRef;
+use spillgate_core::limit::{Limits, RuleSpec};
+use spillgate_core::metering::Age;
+
+use crate::metering::{billed, monthly, rows};
+use crate::network::{Cluster, MS, SECOND, Snapshot, limits};
+
+/// Three nodes, and a fourth machine that has never run.
+fn three_of_four(limits: Limits) -> Cluster {
+    let mut cluster = Cluster::new(4, limits);
+    cluster.start_all(&vec![Snapshot::default(); 3]);
+    cluster
+}
+
+fn charge(cluster: &mut Cluster, i: usize, cost: u64) {
+    cluster.call(i, |node, now, _| node.charge(LimitRef::Named("api"), "k", cost, now)).unwrap();
+}
+
+fn refund(cluster: &mut Cluster, i: usize, tokens: u64) -> u64 {
+    cluster.call(i, |node, now, _| node.refund(LimitRef::Named("api"), "k", tokens, now)).unwrap().refunded
+}
+
+/// Stops a node, and gives the others time to drop its slots.
+fn stop(cluster: &mut Cluster, i: usize) -> Snapshot {
+    cluster.run(100 * MS);
+    let saved = cluster.saved(i);
+    cluster.leave(i);
+    cluster.run(3 * SECOND);
+    saved
+}
+
+/// Starts a node that begins a cluster at once.
+fn begin_alone(cluster: &mut Cluster, i: usize, saved: &Snapshot) {
+    cluster.isolate(i);
+    cluster.start_from(i, saved);
+    cluster.call(i, |node, now, output| node.set_discovering(false, now, output));
+    cluster.run(SECOND);
+}
+
+#[test]
+fn a_cluster_that_begins_on_a_new_disk_undoes_no_refund() {
+    for (order, pause) in [[0, 1, 2], [2, 1, 0], [1, 0, 2]].into_iter().flat_map(|order| [(order, 0), (order, SECOND)])
+    {
+        let cluster = &mut three_of_four(limits(monthly(10)));
+        charge(cluster, 0, 500);
+        let first = stop(cluster, 0);
+        assert_eq!(refund(cluster, 1, 300), 300);
+        charge(cluster, 2, 40);
+        let saved = [first, stop(cluster, 1), stop(cluster, 2)];
+        cluster.start(3);
+        cluster.run(SECOND);
+        charge(cluster, 3, 7);
+        for i in order {
+            cluster.start_from(i, &saved[i]);
+            cluster.run(pause);
+        }
+        cluster.run(2 * SECOND);
+        assert_eq!(billed(cluster, "k"), 247, "in the order {order:?}, {pause} ns apart");
+    }
+}
+
+#[test]
+fn a_cluster_that_begins_on_an_old_disk_gets_what_later_disks_have_in_no_slot() {
+    let cluster = &mut three_of_four(limits(monthly(33)));
+    charge(cluster, 0, 1);
+    let first = stop(cluster, 0);
+    charge(cluster, 1, 20);
+    let second = stop(cluster, 1);
+    cluster.start_from(1, &second);
+    cluster.run(10 * SECOND);
+    charge(cluster, 1, 300);
+    let saved = [stop(cluster, 1), stop(cluster, 2)];
+    cluster.start_from(0, &first);
+    cluster.run(SECOND);
+    charge(cluster, 0, 4);
+    cluster.start_from(1, &saved[0]);
+    cluster.start_from(2, &saved[1]);
+    cluster.run(3 * SECOND);
+    assert_eq!(rows(cluster, "k"), [(Age::Current, 304, false), (Age::Previous, 21, true)]);
+}
+
+#[test]
+fn two_clusters_that_begin_on_disks_of_one_count_its_tokens_once() {
+    for order in [[0, 1], [1, 0]] {
+        let cluster = &mut Cluster::formed(2, limits(monthly(10)));
+        charge(cluster, 0, 100);
+        let saved = [stop(cluster, 0), stop(cluster, 1)];
+        for i in order {
+            begin_alone(cluster, i, &saved[i]);
+            charge(cluster, i, 3);
+        }
+        cluster.heal();
+        cluster.run(2 * SECOND);
+        assert_eq!(billed(cluster, "k"), 106, "in the order {order:?}");
+    }
+}
+
+#[test]
+fn a_node_that_begins_a_cluster_beside_its_last_one_calls_no_row_final_and_brings_its_rows() {
+    let cluster = &mut Cluster::formed(3, limits(monthly(30)));
+    let saved = stop(cluster, 0);
+    begin_alone(cluster, 0, &saved);
+    charge(cluster, 0, 5);
+    charge(cluster, 1, 60);
+    cluster.run(10 * SECOND);
+    let alone = cluster.node(0).metering().rows("api", "k", cluster.present(0));
+    assert_eq!((alone[0].age, alone[0].used, alone[0].is_final), (Age::Previous, 5, false));
+    cluster.heal();
+    cluster.run(3 * SECOND);
+    assert_eq!(rows(cluster, "k"), [(Age::Previous, 65, true)]);
+}
+
+/// The nodes restart while they charge and refund, and then leave or crash one after another. They start in any order, and
+/// so does a node without a disk. A period may end at any of these times.
+#[test]
+fn random_cold_starts_neither_lose_a_charge_nor_undo_a_refund() {
+    spillgate_seeds::run(0..60, |seed| {
+        let cluster = &mut three_of_four(limits(RuleSpec { history: Some(2), ..monthly(22 + seed % 38) }));
+        (cluster.random.0, cluster.delay) = (seed, [(MS / 10, 0), (4 * MS, 8 * MS)][seed as usize % 2]);
+        let (mut expected, mut saved) = (0, vec![Snapshot::default(); 4]);
+        while let up @ [_, ..] = &cluster.up()[..] {
+            let i = up[cluster.random.below(up.len() as u64) as usize];
+            expected += use_tokens(cluster, i);
+            if cluster.node(i).origin().is_none() || cluster.random.below(3) == 0 {
+                continue;
+            }
+            saved[i] = cluster.saved(i);
+            if cluster.random.below(3) == 0 {
+                cluster.crash(i);
+            } else {
+                cluster.leave(i);
+            }
+            if up.len() > 1 && cluster.random.below(3) == 0 {
+                cluster.start_from(i, &saved[i]);
+                cluster.run(SECOND);
+            }
+        }
+        cluster.run(SECOND);
+        while let down @ [_, ..] = &Vec::from_iter((0..4).filter(|i| !cluster.up().contains(i)))[..] {
+            let i = down[cluster.random.below(down.len() as u64) as usize];
+            cluster.start_from(i, &saved[i]);
+            let pause = [0, 10 * MS, 3 * SECOND][cluster.random.below(3) as usize];
+            cluster.run(pause);
+            if pause >= SECOND {
+                expected += use_tokens(cluster, i);
+            }
+        }
+        cluster.run(3 * SECOND);
+        assert_eq!(billed(cluster, "k"), expected);
+    });
+}
+
+/// Charges some tokens at a node, refunds some of them, and lets some time pass. Returns the tokens that remain used.
+fn use_tokens(cluster: &mut Cluster, i: usize) -> u64 {
+    let (cost, back) = (1 + cluster.random.below(50), cluster.random.below(60));
+    charge(cluster, i, cost);
+    let pause = [0, 5 * MS, 700 * MS, 4 * SECOND][cluster.random.below(4) as usize];
+    cluster.run(pause);
+    let used = cluster.call(i, |node, now, _| node.metering().running("api", "k", None, now).unwrap().used);
+    cost - refund(cluster, i, back.min(cost).min(used))
+}
