@@ -1,7 +1,5 @@
 //! A period of a fixed or calendar window.
 
-use std::sync::Arc;
-
 use bincode::{Decode, Encode};
 
 use super::rule::Rule;
@@ -24,17 +22,6 @@ impl Period {
 }
 
 impl Rule {
-    /// Whether this rule is metered, and `other` has shorter periods or is not metered. Under `other`, the usage of this
-    /// rule's period would be dropped too early.
-    pub(crate) fn outlasts(&self, other: &Self) -> bool {
-        self.is_metered() && (!other.is_metered() || other.window() < self.window())
-    }
-
-    /// What a row shows of this rule, and for how long it is kept.
-    pub(crate) fn row_terms(&self) -> (Option<&Arc<str>>, bool, u64, u8) {
-        (self.plan(), self.rate().is_unlimited(), self.capacity() - self.extra(), self.history())
-    }
-
     /// The period with that number, see [`Self::part_at`].
     #[must_use]
     pub fn period(&self, number: u64) -> Period {

@@ -3,7 +3,7 @@
 //! | file | job |
 //! | --- | --- |
 //! | this one | adds ended stays, and changes their usage |
-//! | `moves.rs` | finds the row of a stay after a change of the calendar |
+//! | `moves.rs` | decides whether a stay moves or rests after a change of the calendar, and finds its row |
 //! | `carried.rs` | says which ended stays count against the running quota |
 //! | `retention.rs` | says which rows are listed, and drops the others |
 

@@ -1,4 +1,4 @@
-//! Finds the row of tokens after an administrator has changed the key's calendar.
+//! Decides whether tokens move or rest when an administrator changes the key's calendar, and finds their row.
 //!
 //! Tokens remain in the period in which their node has counted them. A [`Move`] says that they are listed in the row of
 //! another period. Nodes tell each other their moves, and a row follows from the counts and the moves alone. So all nodes list
@@ -17,6 +17,19 @@ use crate::limit::{Period, Rule};
 use crate::metering::Ended;
 use crate::time::Now;
 use crate::wire::{KeyItem, MOVES_KEPT, MOVES_MAX, MovedPeriod};
+
+impl Rule {
+    /// Whether usage under this rule rests instead of moving when the key gets the rule `other`. It does if this rule is
+    /// metered, and `other` has shorter periods or is not metered. Under `other`, the usage would be dropped too early.
+    pub(crate) fn outlasts(&self, other: &Self) -> bool {
+        self.is_metered() && (!other.is_metered() || other.window() < self.window())
+    }
+
+    /// What a row shows of this rule, and for how long it is kept.
+    pub(crate) fn row_terms(&self) -> (Option<&Arc<str>>, bool, u64, u8) {
+        (self.plan(), self.rate().is_unlimited(), self.capacity() - self.extra(), self.history())
+    }
+}
 
 /// The tokens in the row of one period go to the row of another.
 #[derive(Clone, Debug)]

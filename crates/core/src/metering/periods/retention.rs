@@ -1,6 +1,9 @@
 //! Says which rows are listed, and for how long. Drops the others.
 
+use std::sync::Arc;
+
 use super::{Numbered, Periods};
+use crate::amount::Amount;
 use crate::counts::Runs;
 use crate::limit::Period;
 use crate::metering::{Age, Ended, Row};
@@ -40,7 +43,7 @@ impl Periods {
     /// The wall-clock time at which the last of the present rows is dropped, if the key uses nothing more.
     pub fn all_kept_until(&self, running: Numbered<'_>) -> u64 {
         let rows = Rows { periods: self, running, all: self.merged(running, None) };
-        let own = running.rule.part_start(running.part.saturating_add(1 + u64::from(running.rule.history())));
+        let own = expiry(running, &Ended::new(Arc::clone(running.rule), running.part, Amount::ZERO));
         rows.all.iter().map(|row| rows.kept_until(row)).fold(own, u64::max)
     }
 
