@@ -47,10 +47,12 @@ impl Join {
             move || driver.node().records().chunks().for_each(|some| driver.node().renew_rules(&some, driver.now()));
         drop(tokio::task::spawn_blocking(name_keys));
         let (mut refused, mut hash_key, mut is_out) = (false, self.restored_key, false);
+        let mut cluster = None;
         loop {
             self.hold_beside_outdated(&mut is_held);
             self.log_staying_out(&mut is_out);
             self.follow_hash_key(&mut hash_key);
+            self.log_other_cluster(&mut cluster);
             sleep(LOOK_LATER).await;
             if self.driver.node().summary().members > 1 || self.cluster.others() == SeedReach::None {
                 self.control.began_alone.store(false, Relaxed);
@@ -96,6 +98,17 @@ impl Join {
         }
     }
 
+    /// Logs when the node has left its cluster for another. `own` is the id of the cluster that it was last seen in.
+    fn log_other_cluster(&self, own: &mut Option<u64>) {
+        let Some(origin) = self.driver.node().origin() else { return };
+        if own.replace(origin.lineage.cluster).is_some_and(|own| own != origin.lineage.cluster) {
+            tracing::warn!(
+                "this node has joined again and added its counts, because it has met a larger cluster, or a node with later usage \
+                on its disk"
+            );
+        }
+    }
+
     /// Warns if the node has taken over a table with another key of the hash. Only its metered keys are added to that table.
     fn follow_hash_key(&self, own: &mut Option<[u8; 16]>) {
         let Some(origin) = self.driver.node().origin() else { return };
@@ -120,7 +133,8 @@ impl Join {
             let (waited, others) = (waiting_since.elapsed(), self.cluster.others());
             let is_discovering = *is_held || waited < self.patience(others);
             if std::mem::replace(&mut was_discovering, is_discovering) != is_discovering {
-                if !is_discovering && others != SeedReach::None && self.driver.node().summary().members <= 1 {
+                let is_alone = self.driver.node().summary().members <= 1;
+                if !is_discovering && (others == SeedReach::Missing || others != SeedReach::None && is_alone) {
                     self.driver.node().metering().await_members(self.driver.now());
                 }
                 self.driver.set_discovering(is_discovering);

@@ -60,19 +60,31 @@ impl Lineage {
         self.included(other.cluster).is_some_and(|included| saved.saturating_add(USAGE_SAVED_WITHIN.0) <= included)
     }
 
-    /// Whether this cluster has begun after a disk was `saved`, and from nothing or from the slots of an earlier disk.
-    pub(crate) fn has_begun_without(&self, saved: u64) -> bool {
-        let is_earlier = |time: u64| (time & !WITH_SLOTS).saturating_add(USAGE_SAVED_WITHIN.0) < saved;
-        saved < self.cluster && self.has_begun_with_slots() && self.ancestors.iter().all(|(_, time)| is_earlier(*time))
+    /// Whether this cluster has begun after a disk of the lineage `other` was `saved`, and lacks that state. A cluster that has
+    /// begun from totals does not count, because those may include any slot.
+    pub(crate) fn has_begun_without(&self, other: &Self, saved: u64) -> bool {
+        let is_earlier =
+            |included: u64| self.has_slots_of(other) && included.saturating_add(USAGE_SAVED_WITHIN.0) < saved;
+        saved < self.cluster && self.has_begun_with_slots() && self.included(other.cluster).is_none_or(is_earlier)
     }
 
-    /// Whether this cluster and the `other` have both begun from slots, and this one includes all that the other began from.
+    /// Whether this cluster and the `other` have begun from slots, and this one has the later state of each ancestor that they
+    /// share. They must share one.
     pub(crate) fn supersedes(&self, other: &Self) -> bool {
-        let is_included = |(cluster, saved): &(u64, u64)| self.included(*cluster) >= Some(saved & !WITH_SLOTS);
-        !other.ancestors.is_empty()
+        let is_covered = |(cluster, saved): &(u64, u64)| match self.included(*cluster) {
+            Some(included) => included >= saved & !WITH_SLOTS,
+            None => saved & WITH_SLOTS != 0,
+        };
+        let is_related = other.ancestors.iter().any(|(cluster, _)| self.included(*cluster).is_some());
+        is_related
             && self.has_begun_with_slots()
             && other.has_begun_with_slots()
-            && other.ancestors.iter().all(is_included)
+            && other.ancestors.iter().all(is_covered)
+    }
+
+    /// Whether this cluster has begun from slots while the `other` was running.
+    pub(crate) fn has_begun_beside(&self, other: &Self) -> bool {
+        self.cluster > other.cluster && !self.ancestors.is_empty() && self.has_begun_with_slots()
     }
 
     /// Whether the cluster has kept the metered slots of its last ancestor, or has no ancestor.

@@ -76,11 +76,13 @@ impl Metering<'_> {
         rows
     }
 
-    /// Tells a joining node that its seeds have not responded. They may have later counts than its saved table, so no period
-    /// becomes final for `forget_after`.
+    /// Tells a joining node that some of its seeds have not responded. They may have later counts. So a cluster that this node
+    /// begins keeps all slots for a day. If the node is alone, no period of its saved table becomes final for `forget_after`.
     pub fn await_members(&self, now: Now) {
-        let cluster = &mut *self.0.lock();
-        cluster.replication.await_members(now.at.plus(cluster.peers.pace().forget_after));
+        if self.0.limits().iter().any(|(_, limit)| limit.rule().is_metered()) {
+            let cluster = &mut *self.0.lock();
+            cluster.replication.await_members(&cluster.peers, now);
+        }
     }
 
     fn finality(&self, limit: &str, now: Now) -> Finality {

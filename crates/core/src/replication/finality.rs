@@ -37,10 +37,14 @@ impl Replication {
         self.finality.wanted = self.finality.wanted.max(ends);
     }
 
-    /// Keeps all periods from becoming final before `until`, if the node is joining with a saved table.
-    pub fn await_members(&mut self, until: Instant) {
-        if self.has_previous_table() {
-            self.finality.awaits_members_until = until;
+    /// Notes that some seeds of a joining node have not responded. If it is alone and has a saved table, no period becomes final
+    /// for `forget_after`.
+    pub fn await_members(&mut self, peers: &Peers, now: Now) {
+        if self.has_previous_table() && peers.membership().members() == 1 {
+            self.finality.awaits_members_until = now.at.plus(peers.pace().forget_after);
+        }
+        if let Some(joining) = &mut self.joining {
+            joining.misses_seeds = true;
         }
     }
 

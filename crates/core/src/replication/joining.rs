@@ -37,6 +37,8 @@ pub(super) struct Joining {
     has_unsent_leases: bool,
     /// `None` unless the previous table has slots from this node's disk.
     pub saved_slots: Option<SavedSlots>,
+    /// Whether some seeds have not responded.
+    pub misses_seeds: bool,
     /// Whether this node's disk has any metered key.
     has_saved_usage: bool,
     /// The members that this node's disk names.
@@ -150,7 +152,7 @@ impl Replication {
     fn look_for_table(&mut self, joining: &mut Joining, peers: &mut Peers, table: &Table, now: Now) {
         let slots = joining.saved_slots.filter(|_| joining.has_saved_usage && joining.previous.is_none());
         let membership = peers.membership();
-        if let Some(outdated) = slots.and_then(|slots| Self::outdated_table(slots, &joining.last_members, peers, now)) {
+        if let Some(outdated) = slots.and_then(|slots| self.outdated_table(slots, &joining.last_members, peers, now)) {
             let mut joining_too = peers.live_members(now.at).filter(|(_, member)| member.status.table.is_none());
             if joining_too.all(|(peer, member)| membership.is_newer(peers[peer].node(), member)) {
                 drop(joining_too);
@@ -190,6 +192,10 @@ impl Replication {
             if joining.saved_slots.is_some() {
                 peers.membership_mut().note_last_members(&joining.last_members, now.at);
             }
+        }
+        if joining.misses_seeds {
+            // Their nodes may have disks, and no slot must be dropped before those are merged. No node has an empty id.
+            peers.membership_mut().note_absent(&RunId { node: "".into(), number: 0 }, now.at);
         }
         joining.stage = Stage::Adding(TableId { cluster: self.lineage.cluster, members: 0 }, Addition::Both);
     }

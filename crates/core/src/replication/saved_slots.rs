@@ -46,6 +46,9 @@ pub(super) struct MeteredAddition {
     /// Whether the previous table has begun from earlier disks than the cluster's, and has folded no slots that the cluster
     /// lacks. Its usage without slots is then outdated, except in the periods that it has closed.
     pub is_superseded: bool,
+    /// Whether the cluster has begun from a disk while the previous table's was running. An import into the previous table may
+    /// then have included that disk's usage.
+    pub is_replaced: bool,
 }
 
 /// The tokens of each row that the cluster has in slots, and a previous table only in its usage. That table has dropped the
@@ -110,6 +113,7 @@ impl Replication {
 
     /// The members' table, if the one with `slots` from this node's disk has to replace it. The disk names the `last_members`.
     pub(super) fn outdated_table(
+        &self,
         slots: SavedSlots,
         last_members: &[Arc<str>],
         peers: &Peers,
@@ -121,7 +125,7 @@ impl Replication {
         let has_slots = slots.have_all_slots && peers.do_all_save_slots();
         let is_young = Nanos(now.wall).since(Nanos(table.cluster)) < AWAY_MAX;
         let is_minority = 2 * peers.membership().count_joined(last_members) <= last_members.len();
-        (has_slots && is_young && is_minority && lineage.has_begun_without(slots.saved)).then_some(table)
+        (has_slots && is_young && is_minority && lineage.has_begun_without(&self.lineage, slots.saved)).then_some(table)
     }
 
     /// Prepares a table with `slots` from this node's disk to be the first of a cluster. Returns whether it keeps them.
@@ -160,6 +164,7 @@ impl Replication {
         let has_slots =
             self.lineage.has_slots_of(lineage) && (shares_runs || self.lineage.has_kept_slots_since(lineage));
         let has_folded_more = runs().any(|(run, of)| of.is_folded && of.highest > self.runs.highest(run));
+        let is_replaced = addition == Addition::Both && self.lineage.has_begun_beside(lineage);
         let is_superseded = addition == Addition::Both && self.lineage.supersedes(lineage) && !has_folded_more;
         let addition = if has_slots || is_superseded { Addition::Slots } else { addition };
         let comparable = slots.map(|SavedSlots { saved, .. }| {
@@ -172,6 +177,6 @@ impl Replication {
             runs().filter(|run| has_use && is_comparable(run)).map(|(run, _)| run).collect()
         });
         let highest = runs().map(|(run, of)| (run, of.highest)).collect();
-        MeteredAddition { addition, comparable, highest, is_superseded }
+        MeteredAddition { addition, comparable, highest, is_superseded, is_replaced }
     }
 }

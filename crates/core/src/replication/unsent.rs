@@ -79,10 +79,13 @@ impl Replication {
         if addition == Addition::Usage {
             entry.retain_slots(|_| false);
         }
-        let counts = all_counts(&entry, |slot| self.runs.may_lack(slot), now);
+        let is_import = |slot: &Slot| slot.is_restored && entry.counter().find(slot).is_some();
+        let has_import =
+            metered.is_replaced && entry.rule.is_metered() && entry.counter().slots().iter().any(is_import);
+        let counts = all_counts(&entry, |slot| self.runs.may_lack(slot) && !(has_import && is_import(slot)), now);
         let dropped = table.lock(*key).entry(*key).map(|own| DroppedSlots::find(&entry, own, &metered.highest));
         let (dropped, mut bases) = (dropped.unwrap_or_default(), Vec::new());
-        if addition != Addition::Slots {
+        if addition != Addition::Slots && !has_import {
             bases = entry.bases(now);
             for (part, tokens) in &mut bases {
                 *tokens = dropped.subtract_from(*tokens, &entry, Numbered { rule: &entry.rule, part: *part });
@@ -92,7 +95,7 @@ impl Replication {
         let is_raised = |row: &Ended| addition != Addition::Slots || metered.is_superseded && has_closed(row);
         let has_unreported = entry.has_announcement() || entry.unreported() != Default::default();
         let has_periods = entry.periods().ended().iter().any(|ended| is_raised(ended) || !ended.pending().is_empty());
-        let has_news = !counts.is_empty() || !bases.is_empty() || has_unreported || has_periods;
+        let has_news = !counts.is_empty() || !bases.is_empty() || has_unreported || has_periods || has_import;
         if let Some(name) = entry.name() {
             table.lock(*key).bring_name(*key, rule, &name, has_news || !self.unsent.is_empty(), now);
         }
@@ -113,6 +116,9 @@ impl Replication {
             let holder = shard.holder_of(key, Numbered { rule: &of.with_tag_of(rule), part: own.part }, now);
             shard.entry_for(holder, rule, now).count_again(own, &of, now);
             shard.note_urgent(holder);
+        }
+        if has_import {
+            repeat_import(shard.entry_for(key, rule, now), &entry, now);
         }
     }
 
@@ -239,6 +245,15 @@ impl Replication {
     /// these parts.
     pub fn restored_unsent(&self, number: usize) -> Option<Vec<u8>> {
         self.unsent.get(number).map(|part| part.bytes.clone())
+    }
+}
+
+/// Raises the cluster's `own` entry to the whole usage of a `previous` one, which has had an import. As slots and usage without
+/// slots, the import would be added to what it has included, or be hidden by it.
+fn repeat_import(own: &mut Entry, previous: &Entry, now: Now) {
+    let is_same_row = own.rule.is_metered() && own.running().period() == previous.running().period();
+    if is_same_row && own.reset().mark() <= previous.reset().mark() {
+        own.raise(previous.missing(now).ceil(), now);
     }
 }
 

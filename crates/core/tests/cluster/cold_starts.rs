@@ -2,7 +2,7 @@
 
 use spillgate_core::decision::LimitRef;
 use spillgate_core::limit::{Limits, RuleSpec};
-use spillgate_core::metering::Age;
+use spillgate_core::metering::{Age, Import};
 
 use crate::metering::{billed, monthly, rows};
 use crate::network::{Cluster, MS, SECOND, Snapshot, limits};
@@ -31,11 +31,14 @@ fn stop(cluster: &mut Cluster, i: usize) -> Snapshot {
     saved
 }
 
-/// Starts a node that begins a cluster at once.
+/// Starts a node that is cut off, and begins a cluster although its seeds don't respond.
 fn begin_alone(cluster: &mut Cluster, i: usize, saved: &Snapshot) {
     cluster.isolate(i);
-    cluster.start_from(i, saved);
-    cluster.call(i, |node, now, output| node.set_discovering(false, now, output));
+    cluster.boot(i, saved);
+    cluster.call(i, |node, now, output| {
+        node.metering().await_members(now);
+        node.set_discovering(false, now, output);
+    });
     cluster.run(SECOND);
 }
 
@@ -110,6 +113,51 @@ fn a_node_that_begins_a_cluster_beside_its_last_one_calls_no_row_final_and_bring
     cluster.heal();
     cluster.run(3 * SECOND);
     assert_eq!(rows(cluster, "k"), [(Age::Previous, 65, true)]);
+}
+
+/// Three nodes that have stopped one after another, and their disks. The last two have 4000 tokens in no slot. With the
+/// refund, 3740 are used.
+fn stopped_in_turn() -> (Cluster, Vec<Snapshot>) {
+    let mut cluster = three_of_four(limits(monthly(10)));
+    charge(&mut cluster, 0, 4000);
+    let first = stop(&mut cluster, 0);
+    assert_eq!(refund(&mut cluster, 1, 300), 300);
+    let second = stop(&mut cluster, 1);
+    charge(&mut cluster, 2, 40);
+    let saved = vec![first, second, stop(&mut cluster, 2), Snapshot::default()];
+    (cluster, saved)
+}
+
+#[test]
+fn a_node_that_begins_alone_and_restarts_keeps_its_usage_and_gets_that_of_the_last_disk() {
+    for first in [0, 3] {
+        let (mut cluster, saved) = stopped_in_turn();
+        let cluster = &mut cluster;
+        begin_alone(cluster, first, &saved[first]);
+        charge(cluster, first, 7);
+        let again = stop(cluster, first);
+        begin_alone(cluster, first, &again);
+        cluster.run(3 * SECOND);
+        cluster.heal();
+        cluster.start_from(2, &saved[2]);
+        cluster.run(2 * SECOND);
+        assert_eq!(billed(cluster, "k"), 3747, "node {first} has begun");
+    }
+}
+
+#[test]
+fn an_import_before_the_last_disk_is_back_is_neither_undone_nor_added_to_it() {
+    for (first, used, expected) in [(0, 5000, 5000), (3, 5000, 5000), (3, 100, 3740)] {
+        let (mut cluster, saved) = stopped_in_turn();
+        let cluster = &mut cluster;
+        begin_alone(cluster, first, &saved[first]);
+        let import = [Import { key: "k", plan: None, used }];
+        cluster.call(first, |node, now, _| node.metering().import("api", &import, now, &mut 0)).unwrap();
+        cluster.heal();
+        cluster.start_from(2, &saved[2]);
+        cluster.run(2 * SECOND);
+        assert_eq!(billed(cluster, "k"), expected, "node {first} has imported {used}");
+    }
 }
 
 /// The nodes restart while they charge and refund, and then leave or crash one after another. They start in any order, and

@@ -97,9 +97,10 @@ impl Spillgate {
         if process.ready {
             return;
         }
-        let meeting = !is_over && (world.is_discovering(node) || process.node.summary().members < 2);
+        let misses_seeds = world.is_discovering(node);
+        let meeting = !is_over && (misses_seeds || process.node.summary().members < 2);
         self.call(world, node, |node, now, out| {
-            if is_over && node.summary().members < 2 {
+            if is_over && (misses_seeds || node.summary().members < 2) {
                 node.metering().await_members(now);
             }
             node.set_discovering(meeting, now, out);
