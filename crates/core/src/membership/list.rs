@@ -191,7 +191,13 @@ impl List {
     /// The number of runs that were ended for their silence, and may come back.
     #[must_use]
     pub fn silent(&self, now: Instant) -> usize {
-        self.runs.values().filter(|(run, expiry)| run.state == RunState::Silent && *expiry > now).count()
+        self.silent_runs(now).count()
+    }
+
+    /// The node and the number of each run that was ended for its silence.
+    pub(crate) fn silent_runs(&self, now: Instant) -> impl Iterator<Item = (&Arc<str>, u64)> {
+        let silent = self.runs.iter().filter(move |(_, (run, expiry))| run.state == RunState::Silent && *expiry > now);
+        silent.map(|(node, (run, _))| (node, run.number))
     }
 
     /// Returns whether the side with the list `other` has to join the side with this list. After a long partition, both

@@ -37,6 +37,8 @@ pub(super) struct Joining {
     has_unsent_leases: bool,
     /// `None` unless the previous table has slots from this node's disk.
     pub saved_slots: Option<SavedSlots>,
+    /// The silent runs that this node's disk names, and has no report of.
+    pub silent_runs: Vec<RunId>,
     /// Whether some seeds have not responded.
     pub misses_seeds: bool,
     /// Whether this node's disk has any metered key.
@@ -191,6 +193,9 @@ impl Replication {
             }
             if joining.saved_slots.is_some() {
                 peers.membership_mut().note_last_members(&joining.last_members, now.at);
+                for run in &joining.silent_runs {
+                    peers.membership_mut().note_absent(run, now.at);
+                }
             }
         }
         if joining.misses_seeds {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use super::Replication;
 use crate::amount::Amount;
-use crate::counts::{AWAY_MAX, Addition, Lineage, Progress, RunIndex, Slot};
+use crate::counts::{AWAY_MAX, Addition, Lineage, Progress, RunId, RunIndex, Slot};
 use crate::limit::Period;
 use crate::membership::TableId;
 use crate::metering::Numbered;
@@ -81,13 +81,19 @@ impl DroppedSlots {
 }
 
 impl Replication {
-    /// The digest for saved slots. `before` is the digest from before the first of them was saved.
+    /// The digest for saved slots. `before` is the digest from before the first of them was saved. It also names the silent
+    /// runs of which this node has no report, so that the next cluster awaits them too.
     pub fn digest_to_save(&self, peers: &Peers, before: &[Progress], now: Now) -> SavedDigest {
         let complete_before =
             |of: &Progress| before.iter().find(|known| known.run == of.run).map(|known| known.complete);
         let progress =
             self.runs.progress(now.at).map(|of| Progress { complete: complete_before(&of).unwrap_or(0), ..of });
-        SavedDigest { progress: progress.collect(), have_all_slots: peers.do_all_save_slots() }
+        let silent = peers.membership().list().silent_runs(now.at);
+        let unreported = silent.map(|(node, number)| RunId { node: Arc::clone(node), number }).filter_map(|run| {
+            let has_reported = self.runs.find(&run).is_some_and(|run| self.runs.highest(run) > 0);
+            (!has_reported).then_some(Progress { run, complete: 0, highest: 0, forgotten_in: None, is_folded: false })
+        });
+        SavedDigest { progress: progress.chain(unreported).collect(), have_all_slots: peers.do_all_save_slots() }
     }
 
     /// Gives the slots of a part that was saved at the wall-clock time `saved` this node's indices of their runs. Drops them
@@ -108,6 +114,9 @@ impl Replication {
         if let Some((slots, SavedDigest { progress, have_all_slots })) = slots.zip(counters.digest.take()) {
             *slots = SavedSlots { saved, have_all_slots };
             self.runs.restore(&progress, self.own, now.at);
+            if let Some(joining) = &mut self.joining {
+                joining.silent_runs = progress.into_iter().filter(|of| of.highest == 0).map(|of| of.run).collect();
+            }
         }
     }
 
