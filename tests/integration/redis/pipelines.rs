@@ -3,7 +3,7 @@
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use crate::harness::daemon::{Daemon, until};
 use crate::harness::http1::check_bytes;
@@ -50,19 +50,28 @@ impl Distant {
     }
 }
 
+/// Holds replies back in memory. In a full socket, they could also hold up the acknowledgements of the requests.
 async fn relay(mut daemon: TcpStream, port: u16, mut passes: watch::Receiver<bool>) {
     let mut redis = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    daemon.set_nodelay(true).and(redis.set_nodelay(true)).unwrap();
     let ((mut requests, mut to_daemon), (mut replies, mut to_redis)) = (daemon.split(), redis.split());
-    let back = async {
+    let (hold, mut held) = mpsc::unbounded_channel();
+    let read = async {
         let mut bytes = vec![0; 16 << 10];
         while let Ok(n @ 1..) = replies.read(&mut bytes).await
+            && hold.send(bytes[..n].to_vec()).is_ok()
+        {}
+    };
+    let write = async {
+        while let Some(bytes) = held.recv().await
             && passes.wait_for(|passes| *passes).await.is_ok()
-            && to_daemon.write_all(&bytes[..n]).await.is_ok()
+            && to_daemon.write_all(&bytes).await.is_ok()
         {}
     };
     tokio::select! {
         _ = tokio::io::copy(&mut requests, &mut to_redis) => {}
-        () = back => {}
+        () = read => {}
+        () = write => {}
     }
 }
 
