@@ -82,7 +82,7 @@ impl Lineage {
             && other.ancestors.iter().all(is_covered)
     }
 
-    /// Whether this cluster has begun from slots while the `other` was running.
+    /// Whether this cluster has begun from slots, and later than the `other`.
     pub(crate) fn has_begun_beside(&self, other: &Self) -> bool {
         self.cluster > other.cluster && !self.ancestors.is_empty() && self.has_begun_with_slots()
     }

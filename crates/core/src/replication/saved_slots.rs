@@ -46,7 +46,7 @@ pub(super) struct MeteredAddition {
     /// Whether the previous table has begun from earlier disks than the cluster's, and has folded no slots that the cluster
     /// lacks. Its usage without slots is then outdated, except in the periods that it has closed.
     pub is_superseded: bool,
-    /// Whether the cluster has begun from a disk while the previous table's was running. An import into the previous table may
+    /// Whether the cluster has begun from a disk, and later than the previous table's. An import into the previous table may
     /// then have included that disk's usage.
     pub is_replaced: bool,
 }

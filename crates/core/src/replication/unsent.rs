@@ -80,8 +80,9 @@ impl Replication {
             entry.retain_slots(|_| false);
         }
         let is_import = |slot: &Slot| slot.is_restored && entry.counter().find(slot).is_some();
-        let has_import =
-            metered.is_replaced && entry.rule.is_metered() && entry.counter().slots().iter().any(is_import);
+        let has_import = metered.is_replaced
+            && entry.counter().slots().iter().any(is_import)
+            && table.lock(*key).find(*key, now).is_some_and(|own| run_in_same_row(own, &entry));
         let counts = all_counts(&entry, |slot| self.runs.may_lack(slot) && !(has_import && is_import(slot)), now);
         let dropped = table.lock(*key).entry(*key).map(|own| DroppedSlots::find(&entry, own, &metered.highest));
         let (dropped, mut bases) = (dropped.unwrap_or_default(), Vec::new());
@@ -248,11 +249,15 @@ impl Replication {
     }
 }
 
+/// Whether both entries are metered, and have the same running period.
+fn run_in_same_row(one: &Entry, other: &Entry) -> bool {
+    one.rule.is_metered() && other.rule.is_metered() && one.running().period() == other.running().period()
+}
+
 /// Raises the cluster's `own` entry to the whole usage of a `previous` one, which has had an import. As slots and usage without
 /// slots, the import would be added to what it has included, or be hidden by it.
 fn repeat_import(own: &mut Entry, previous: &Entry, now: Now) {
-    let is_same_row = own.rule.is_metered() && own.running().period() == previous.running().period();
-    if is_same_row && own.reset().mark() <= previous.reset().mark() {
+    if run_in_same_row(own, previous) && own.reset().mark() <= previous.reset().mark() {
         own.raise(previous.missing(now).ceil(), now);
     }
 }
