@@ -37,7 +37,7 @@ impl<'s> Recorder<'s> {
         }
         trace::note(&mut self.hash, seen);
         self.measure.note(seen);
-        // most observations are messages, arrivals and refusals, and no checker needs these
+        // most observations are messages, arrivals and refusals, and checkers need only the messages that meet a full link
         let of_interest = match seen {
             Observation::Sent { fate, .. } => *fate == Fate::Full,
             Observation::Offered(_) => false,

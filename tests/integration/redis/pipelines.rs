@@ -50,7 +50,7 @@ impl Distant {
     }
 }
 
-/// Holds replies back in memory. In a full socket, they could also hold up the acknowledgements of the requests.
+/// Holds replies back in memory, so that a full socket can't delay the requests.
 async fn relay(mut daemon: TcpStream, port: u16, mut passes: watch::Receiver<bool>) {
     let mut redis = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     daemon.set_nodelay(true).and(redis.set_nodelay(true)).unwrap();

@@ -1,6 +1,6 @@
 //! What a node owes a central store for one key, and what the store has told it.
 //!
-//! A check does not touch the account. So the account only keeps the number of grants that the store has counted, and its
+//! A grant does not touch the account. So the account only keeps the number of grants that the store has counted, and its
 //! methods take the number of all grants of this node as `granted`. Both numbers may wrap around.
 
 use super::{Compare, Episode, Receipt, StoreOp, StoreQuery, StoreReply, StoreUsage};
