@@ -20,6 +20,10 @@ const CUT_OFF_BYTES: u64 = 1 << 20;
 /// more seconds, and the peers hear nothing from each other until then. Gossip is only about one packet per tick, so it
 /// needs no window to limit it, and its first packet that arrives ends the silence.
 ///
+/// The first acknowledgement after a partition may be for a packet from before it. QUIC then takes the whole partition for
+/// a round trip, and paces one window per such round trip. So the window stays open for that long again, while new
+/// acknowledgements correct the estimate.
+///
 /// If packets are lost while others are acknowledged, which is what congestion looks like, Cubic alone decides.
 pub(crate) struct CubicUnlessCutOff(CubicConfig);
 
@@ -32,7 +36,7 @@ impl CubicUnlessCutOff {
 impl ControllerFactory for CubicUnlessCutOff {
     fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
         let cubic = Arc::new(self.0.clone()).build(now, current_mtu);
-        Box::new(Window { cubic, unconfirmed_since: None, cut_off_after: CUT_OFF, cut_off: false })
+        Box::new(Window { cubic, unconfirmed_since: None, cut_off_after: CUT_OFF, cut_off: false, recovers_at: None })
     }
 }
 
@@ -42,6 +46,19 @@ struct Window {
     unconfirmed_since: Option<Instant>,
     cut_off_after: Duration,
     cut_off: bool,
+    /// Until when the window stays open after the peer was cut off.
+    recovers_at: Option<Instant>,
+}
+
+impl Window {
+    /// Notes that the peer has acknowledged a packet that was `sent` at that time.
+    fn confirm(&mut self, now: Instant, sent: Instant) {
+        if std::mem::take(&mut self.cut_off) {
+            self.recovers_at = Some(now + now.saturating_duration_since(sent));
+        }
+        self.recovers_at.take_if(|at| now >= *at);
+        self.unconfirmed_since = None;
+    }
 }
 
 impl Controller for Window {
@@ -52,7 +69,7 @@ impl Controller for Window {
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &quinn_proto::RttEstimator) {
-        (self.unconfirmed_since, self.cut_off) = (None, false);
+        self.confirm(now, sent);
         self.cut_off_after = CUT_OFF.max(rtt.get() * CUT_OFF_TRIPS);
         self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
     }
@@ -71,7 +88,7 @@ impl Controller for Window {
 
     fn window(&self) -> u64 {
         let window = self.cubic.window();
-        if self.cut_off { window.max(CUT_OFF_BYTES) } else { window }
+        if self.cut_off || self.recovers_at.is_some() { window.max(CUT_OFF_BYTES) } else { window }
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
@@ -105,5 +122,18 @@ mod tests {
         window.on_sent(start + CUT_OFF + Duration::from_millis(1), u64::from(DATAGRAM), 3);
         assert_eq!((window.window(), window.clone_box().window()), (CUT_OFF_BYTES, CUT_OFF_BYTES));
         assert_eq!(window.initial_window(), cubic.initial_window());
+    }
+
+    #[test]
+    fn an_acknowledgement_from_before_a_partition_leaves_the_window_open_for_as_long_again() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let built = CubicUnlessCutOff::config().build(start, DATAGRAM);
+        let mut window = *built.into_any().downcast::<Window>().unwrap();
+        (0..=3).for_each(|second| window.on_sent(at(second), u64::from(DATAGRAM), second));
+        for (now, sent, is_open) in [(3, 0, true), (5, 4, true), (6, 5, false)] {
+            window.confirm(at(now), at(sent));
+            assert_eq!(window.window() == CUT_OFF_BYTES, is_open, "after {now} s");
+        }
     }
 }
