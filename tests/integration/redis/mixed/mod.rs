@@ -74,13 +74,15 @@ struct Trial {
     failures: Vec<String>,
 }
 
-fn limits() -> String {
+fn limits(layout: Layout) -> String {
+    // A count can wait for its peers only for this time. In a partition, each check beyond a node's share waits for all of it.
+    let confirm_wait = if layout == Layout::Fallback { "1s" } else { "5s" };
     let limit = |algorithm: &str| {
         let (period, shorter) =
             if algorithm == "calendar-window" { ("100 years", "50 years") } else { ("365d", "300d") };
         format!(
             "[[limit]]\nname = \"{algorithm}\"\nalgorithm = \"{algorithm}\"\nrate = \"{CAPACITY}/{period}\"\n\
-             accuracy = \"strict\"\nconfirm_wait = \"1s\"\nlease_ttl = \"1h\"\n\
+             accuracy = \"strict\"\nconfirm_wait = \"{confirm_wait}\"\nlease_ttl = \"1h\"\n\
              [[limit.plan]]\nname = \"gold\"\nrate = \"{GOLD}/{period}\"\n\
              [[limit.plan]]\nname = \"short\"\nrate = \"{GOLD}/{shorter}\"\n"
         )
@@ -93,7 +95,7 @@ impl Trial {
     async fn start(layout: Layout, seed: u64) -> Self {
         let (redis, mut relay, directory) = (Redis::start().await, Relay::new(seed), Arc::new(TempDir::new().unwrap()));
         let mode = if layout == Layout::Fallback { "timeout = \"5s\"" } else { ALWAYS };
-        let (limits, names) = (limits() + &redis.section(mode), &NAMES[..2 + seed as usize % 2]);
+        let (limits, names) = (limits(layout) + &redis.section(mode), &NAMES[..2 + seed as usize % 2]);
         let mut setups = behind(&mut relay, &directory, names, &limits).await;
         for setup in &mut setups {
             setup.node = format!("data_dir = {:?}", directory.path().join(&setup.name));
