@@ -32,7 +32,7 @@ use spillgate_core::limit::Limits;
 use spillgate_core::time::Nanos;
 use spillgate_toml::{Document, Place};
 
-pub use self::redis::{RedisMode, RedisSection, RedisUrl, RedisUrlError, Sentinels};
+pub use self::redis::{ClientCertificate, RedisMode, RedisSection, RedisUrl, RedisUrlError, Sentinels};
 pub use cluster::{
     CLUSTER_LISTEN_DEFAULT, CLUSTER_NAME_DEFAULT, ClusterSection, CredentialFiles, FORGET_AFTER_DEFAULT,
     GOSSIP_INTERVAL_DEFAULT, JOIN_TIMEOUT_DEFAULT, KEEP_ALIVE, STALE_AFTER_DEFAULT,

@@ -32,6 +32,17 @@ pub struct RedisSection {
     pub password_file: Option<PathBuf>,
     /// PEM file of the authorities that sign the server's certificate, for `rediss://`.
     pub ca_file: Option<PathBuf>,
+    /// The certificate that this node shows to Redis, for `rediss://`.
+    pub client_certificate: Option<ClientCertificate>,
+}
+
+/// The PEM files of a client certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientCertificate {
+    /// The certificate and its chain.
+    pub cert_file: PathBuf,
+    /// The certificate's private key.
+    pub key_file: PathBuf,
 }
 
 /// When Redis decides.
@@ -183,6 +194,10 @@ impl RedisUrl {
         self.sentinels.is_none() && self.nodes().iter().any(is_sentinel)
     }
 
+    fn has_tls(&self) -> bool {
+        self.nodes().iter().all(|node| matches!(node.addr(), ConnectionAddr::TcpTls { .. }))
+    }
+
     /// Returns whether a URL contains a password.
     #[must_use]
     pub fn has_password(&self) -> bool {
@@ -223,14 +238,30 @@ pub(super) fn read_redis(section: &Section<'_>, files: &mut Vec<NamedFile>) -> O
     let min_peers = section.count("min_peers").map_or(MIN_PEERS_DEFAULT, |n| n.value);
     let password_file = named(section, "password_file", files);
     let ca_file = named(section, "ca_file", files);
+    let client_certificate = read_client_certificate(section, files);
     let Placed { value: text, place } = section.text("url")?;
     match RedisUrl::parse(text) {
-        Ok(url) => Some(RedisSection { url, mode, timeout, min_peers, password_file, ca_file }),
+        Ok(url) if client_certificate.is_some() && !url.has_tls() => {
+            section.report(place, "url must begin with rediss, because cert_file is only for TLS");
+            None
+        }
+        Ok(url) => Some(RedisSection { url, mode, timeout, min_peers, password_file, ca_file, client_certificate }),
         Err(error) => {
             report(section, place, &error);
             None
         }
     }
+}
+
+fn read_client_certificate(section: &Section<'_>, files: &mut Vec<NamedFile>) -> Option<ClientCertificate> {
+    let (given, lacking) = match (named(section, "cert_file", files), named(section, "key_file", files)) {
+        (Some(cert_file), Some(key_file)) => return Some(ClientCertificate { cert_file, key_file }),
+        (None, None) => return None,
+        (Some(_), None) => ("cert_file", "key_file"),
+        (None, Some(_)) => ("key_file", "cert_file"),
+    };
+    section.report(section.place(given), &format!("{given} needs {lacking} too; both may name the same PEM file"));
+    None
 }
 
 fn named(section: &Section<'_>, key: &str, files: &mut Vec<NamedFile>) -> Option<PathBuf> {

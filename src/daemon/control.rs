@@ -210,7 +210,7 @@ impl Control for DaemonControl {
         match self.readiness.load(Relaxed) {
             _ if self.is_drained.load(Relaxed) => Readiness::Draining,
             JOINING => Readiness::Joining,
-            READY if !self.can_grant() || self.central.as_ref().is_some_and(Central::is_awaited) => Readiness::Joining,
+            READY if !self.can_grant() || self.driver.store_status().is_awaited => Readiness::Joining,
             READY => Readiness::Ready,
             _ => Readiness::Draining,
         }
@@ -253,8 +253,8 @@ impl Control for DaemonControl {
             records: self.driver.node().records().counts(),
             bytes: (self.traffic.sent.load(Relaxed), self.traffic.received.load(Relaxed)),
             frames_refused: self.traffic.refused.load(Relaxed),
-            mode: self.central.as_ref().map_or(Mode::Local, |c| c.view().mode),
-            redis: self.central.as_ref().map(Central::view),
+            mode: self.central.as_ref().map_or(Mode::Local, |c| c.view(&self.driver).mode),
+            redis: self.central.as_ref().map(|central| central.view(&self.driver)),
             disk: self.disk().map(Disk::sample),
             resp: (self.resp.open(), self.resp.commands().collect(), self.resp.errors()),
             limits_differing: self.cluster.as_ref().map(|c| {
@@ -273,7 +273,7 @@ impl Control for DaemonControl {
     }
 
     fn decider(&self) -> DeciderView {
-        let Some(view) = self.central.as_ref().map(Central::view) else {
+        let Some(view) = self.central.as_ref().map(|central| central.view(&self.driver)) else {
             return DeciderView { mode: Mode::Local.as_str(), store: None };
         };
         let store = Redis {

@@ -13,6 +13,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use spillgate_core::gossip::Pace;
 use spillgate_core::lease::{ENDED_MAX, LEASES_MAX};
 use spillgate_core::node::NodeConfig;
+use spillgate_core::store::When;
 use spillgate_core::view::ReplicaId;
 
 use super::CouldNotStart;
@@ -28,7 +29,7 @@ use crate::config::{
     HttpConfig, HttpTls, JOIN_TIMEOUT_DEFAULT, RedisMode, RedisSection, STALE_AFTER_DEFAULT,
 };
 use crate::driver::Driver;
-use crate::redis::{self, Central, When};
+use crate::redis::Central;
 use crate::storage::records::RecordLog;
 use crate::storage::snapshot::{Identity, Keyring, SnapshotFile};
 use crate::storage::usage::UsageLog;
@@ -59,20 +60,15 @@ pub(super) fn central(
     advertised: Option<SocketAddr>,
     driver: &Driver,
 ) -> anyhow::Result<Central> {
-    let (password, ca) = (section.password_file.as_deref(), section.ca_file.as_deref());
-    let target = redis::target(&section.url, password, ca, section.timeout.into())?;
     let cluster = config.cluster.as_ref();
     let name = cluster.map_or(CLUSTER_NAME_DEFAULT, |c| c.name.as_str()).to_owned();
     let own = advertised.map(|a| a.to_string());
     let others = cluster.is_some_and(|c| c.seeds.iter().any(|seed| Some(seed) != own.as_ref()));
     let when = match section.mode {
-        RedisMode::Always => When::Always {
-            patience: cluster.map_or(JOIN_TIMEOUT_DEFAULT, |c| c.join_timeout),
-            alone: cluster.is_none(),
-        },
+        RedisMode::Always => When::Always { patience: cluster.map_or(JOIN_TIMEOUT_DEFAULT, |c| c.join_timeout) },
         RedisMode::Fallback => When::CutOff { min_peers: section.min_peers, expected: others },
     };
-    Ok(Central::new(driver.clone(), name, section.url.to_string(), target, when))
+    Central::attach(driver, name, section, when)
 }
 
 /// The number of this run. It grows with each run, unless the clock is put back by more than the time between two runs.

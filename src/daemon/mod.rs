@@ -195,8 +195,7 @@ impl Daemon {
         tasks.spawn(sampling::run(self.driver.clone(), self.cluster.clone(), history, stopped.clone()));
         self.start_gossip(&mut tasks, &stopped);
         if let Some(central) = self.central.take() {
-            self.driver.set_central_store(Arc::new(central.clone()));
-            tasks.spawn(central.run(stopped.clone()));
+            tasks.spawn(central.run(self.driver.clone(), stopped.clone()));
         }
         tasks.spawn(systemd::tell_ready(self.control.clone(), stopped.clone()));
         let ended = wait(self.cluster.as_ref(), stop_signal).await;

@@ -12,7 +12,7 @@ use spillgate_core::store::{Settlement, StoreOp, StoreResult};
 use spillgate_core::time::Now;
 use tokio::time::{Instant, sleep};
 
-use super::{CentralStore, Driver};
+use super::Driver;
 
 /// The most imported keys that wait for the other decider at once, so that checks still get their turn.
 const IMPORTED_AT_ONCE: usize = 32;
@@ -131,8 +131,8 @@ impl Driver {
     pub async fn stored_state(&self, limit: LimitRef<'_>, key: &str) -> Result<Option<StoreResult>, CheckError> {
         let plan = self.last_plan(limit, key, false);
         let limit = limit.or_plan(plan.as_deref());
-        match self.active_store().filter(|store| store.has_all_counts()) {
-            Some(store) => store.carry_out(&request(limit, key, 0), StoreOp::Read).await,
+        match self.active_store().filter(|_| self.has_all_counts()) {
+            Some(store) => store.carry_out(self, &request(limit, key, 0), StoreOp::Read).await,
             None => Ok(None),
         }
     }
@@ -149,7 +149,7 @@ impl Driver {
     /// An import adds what the node's count lacks. So a grant that the node heard of only afterwards would come on top of
     /// the import, although the other decider has it below.
     pub async fn before_import(&self, limit: &str, keys: &[Import<'_>]) {
-        let stored = self.for_imports(limit, keys, StoreOp::ChargeLease, |_, _| {}).await;
+        let stored = self.for_imports(limit, keys, StoreOp::ChargeLease, |_| {}).await;
         if self.0.node.summary().members <= 1 {
             return;
         }
@@ -168,7 +168,8 @@ impl Driver {
 
     /// Must follow an import of usage. Raises the counts in the other decider too.
     pub async fn after_import(&self, limit: &str, keys: &[Import<'_>]) {
-        self.for_imports(limit, keys, StoreOp::Read, CentralStore::note_import).await;
+        let Some(store) = self.0.node.store() else { return };
+        self.for_imports(limit, keys, StoreOp::Read, |check| store.note_import(check, self.now())).await;
     }
 
     /// Passes each key with its imported usage to `first`, and then lets the other decider carry out `op` at no cost.
@@ -178,7 +179,7 @@ impl Driver {
         limit: &str,
         keys: &'a [Import<'a>],
         op: StoreOp,
-        first: fn(&(dyn CentralStore + 'static), &Check<'_>),
+        first: impl Fn(&Check<'_>) + Copy,
     ) -> Vec<(&'a Import<'a>, u64)> {
         let mut stored = Vec::new();
         let Some(store) = self.active_store() else { return stored };
@@ -189,9 +190,9 @@ impl Driver {
                     let limit = LimitRef::Named(limit).or_plan(import.plan.filter(|plan| !plan.is_empty()));
                     let plan = self.last_plan(limit, import.key, false).filter(|_| import.plan.is_none());
                     let check = request(limit.or_plan(plan.as_deref()), import.key, import.used);
-                    first(&**store, &check);
+                    first(&check);
                     // the import itself reports an invalid key, and the store hears later of what it misses now
-                    let result = store.carry_out(&Check { cost: 0, ..check }, op).await.ok()??;
+                    let result = store.carry_out(self, &Check { cost: 0, ..check }, op).await.ok()??;
                     Some((import, result.used))
                 });
             }
@@ -205,12 +206,12 @@ impl Driver {
         self.active_store().and_then(|_| self.0.node.limiter().last_plan(limit, key, changes, self.now()))
     }
 
-    /// Books a settlement that has waited for the other decider, see [`spillgate_core::node::Node::book_settlement`].
-    #[must_use]
-    pub fn book_settlement(&self, settlement: &Settlement, stored: Option<&StoreResult>) -> u64 {
-        let refunded = self.0.node.book_settlement(settlement, stored, self.now(), &mut &*self.0);
+    /// Books a settlement that has waited for the other decider, see [`spillgate_core::node::Store::book_settlement`].
+    pub fn book_settlement(&self, settlement: &Settlement, stored: Option<&StoreResult>) {
+        if let Some(store) = self.0.node.store() {
+            store.book_settlement(settlement, stored, self.now(), &mut &*self.0);
+        }
         self.hurry();
-        refunded
     }
 
     /// Lets the other decider carry out a request, and passes its result to `stored`. Calls `here` instead if there is
@@ -232,14 +233,15 @@ impl Driver {
         };
         let Some(store) = self.active_store() else { return here() };
         let mut abandoned = Abandoned(Some(|| _ = here()));
-        let result = store.carry_out(check, op).await;
+        let result = store.carry_out(self, check, op).await;
         abandoned.0 = None;
         self.hurry();
         result?.map_or_else(here, stored)
     }
 
+    /// Whether the other decider's counts are complete. They are not while other nodes decide by themselves.
     fn has_all_counts(&self) -> bool {
-        self.0.store.get().is_some_and(|store| store.has_all_counts())
+        !self.store_status().shares
     }
 
     /// Adds the tokens that only this node knows to be used, while other nodes decide without the store.
@@ -253,7 +255,9 @@ impl Driver {
     }
 
     fn note_done(&self, check: &Check<'_>, op: StoreOp) {
-        self.active_store().into_iter().for_each(|store| store.note_done_without(check, op));
+        if let Some(store) = self.0.node.store().filter(|_| !self.decides_alone()) {
+            store.note_done_without(check, op, self.now());
+        }
     }
 
     /// Tells the peers and the waiting requests that a key has got tokens back.

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef};
 use spillgate_core::limit::Limits;
 use spillgate_core::node::{Attempt, Node, NodeConfig, Outbox, Restored, Suspension};
+use spillgate_core::store::{Status, When};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::{Explanation, PeerView, ReplicaId};
 use spillgate_core::wire::DecodeError;
@@ -155,15 +156,22 @@ impl Driver {
         }
     }
 
-    /// Sets another decider, which decides whenever [`CentralStore::is_active`] says so. Only the first call has an effect.
-    pub fn set_central_store(&self, store: Arc<dyn CentralStore>) {
+    /// Sets another decider, and says when it decides. Only the first call has an effect.
+    pub fn set_central_store(&self, store: Arc<dyn CentralStore>, when: When) {
         if self.0.store.set(store).is_err() {
             tracing::error!("a second store was set and is ignored");
         }
+        self.0.node.attach_store(when, self.now());
     }
 
     fn active_store(&self) -> Option<&Arc<dyn CentralStore>> {
-        self.0.store.get().filter(|store| store.is_active())
+        self.0.store.get().filter(|_| self.0.node.limiter().store_decides())
+    }
+
+    /// How the node stands with the other decider.
+    #[must_use]
+    pub fn store_status(&self) -> Status {
+        self.0.node.store().map(|store| store.status()).unwrap_or_default()
     }
 
     /// Whether the node decides by itself now. If so, [`Driver::check`] returns the final decision.
@@ -175,7 +183,7 @@ impl Driver {
     /// Whether the other decider has as many requests as it can answer in time. Requests that can wait should do so.
     #[must_use]
     pub fn is_store_busy(&self) -> bool {
-        self.active_store().is_some_and(|store| !store.has_room())
+        self.active_store().is_some_and(|store| !store.has_room() && self.store_status().is_up)
     }
 
     /// The node itself, for calls that need no time.

@@ -6,7 +6,7 @@ use spillgate_core::decision::{Check, CheckError, Decision};
 use spillgate_core::node::Attempt;
 use spillgate_core::store::{StoreOp, StoreResult};
 
-use super::BatchError;
+use super::{BatchError, Driver};
 
 /// The decisions on checks, in the same order. `None` means that the node must decide that check.
 pub type StoreDecisions = Result<Vec<Option<Decision>>, BatchError>;
@@ -16,13 +16,11 @@ pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Another decider that can take the node's place, such as Redis.
 pub trait CentralStore: Send + Sync {
-    /// Whether it decides now. This is called for every check, so it must be cheap.
-    fn is_active(&self) -> bool;
-
     /// Decides `checks`, each by itself or, with `all`, all or none. Takes the tokens that it grants. `attempts` says
     /// for each check whether it was tried before.
     fn decide<'a>(
         &'a self,
+        driver: &'a Driver,
         checks: &'a [Check<'a>],
         attempts: &'a [Attempt],
         all: bool,
@@ -32,6 +30,7 @@ pub trait CentralStore: Send + Sync {
     /// node's counts, unless it is a refund. `None` means that the node must carry the request out.
     fn carry_out<'a>(
         &'a self,
+        _driver: &'a Driver,
         _check: &'a Check<'a>,
         _op: StoreOp,
     ) -> StoreFuture<'a, Result<Option<StoreResult>, CheckError>> {
@@ -42,17 +41,6 @@ pub trait CentralStore: Send + Sync {
     fn has_room(&self) -> bool {
         true
     }
-
-    /// Whether its counts are complete. They are not while other nodes decide by themselves.
-    fn has_all_counts(&self) -> bool {
-        true
-    }
-
-    /// Notes that the node has carried out a request in its place. The cost is what the request has changed.
-    fn note_done_without(&self, _check: &Check<'_>, _op: StoreOp) {}
-
-    /// Notes that an import has raised the key's usage at the node to the cost of `check`.
-    fn note_import(&self, _check: &Check<'_>) {}
 
     /// Notes that settlements wait for it, see [`spillgate_core::node::Node::take_settlements`].
     fn note_settlements(&self) {}

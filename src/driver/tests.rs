@@ -9,11 +9,13 @@ use super::*;
 struct Fixed(AtomicU64, Vec<Option<Decision>>);
 
 impl CentralStore for Fixed {
-    fn is_active(&self) -> bool {
-        true
-    }
-
-    fn decide<'a>(&'a self, _: &'a [Check<'a>], _: &'a [Attempt], _: bool) -> StoreFuture<'a, StoreDecisions> {
+    fn decide<'a>(
+        &'a self,
+        _: &'a Driver,
+        _: &'a [Check<'a>],
+        _: &'a [Attempt],
+        _: bool,
+    ) -> StoreFuture<'a, StoreDecisions> {
         self.0.fetch_add(1, Relaxed);
         Box::pin(async { Ok(self.1.clone()) })
     }
@@ -35,7 +37,8 @@ async fn a_granted_batch_is_not_charged_again_while_its_dry_run_waits() {
     let granted = driver.check(&check("api", 1)).unwrap();
     let open = Decision { reason: Some(Reason::Unconfirmed), confirm_wait: Nanos::SECOND, ..granted };
     let store = Arc::new(Fixed(AtomicU64::new(0), vec![Some(granted), Some(open)]));
-    driver.set_central_store(store.clone());
+    driver.set_central_store(store.clone(), When::Always { patience: Nanos::ZERO });
+    driver.set_suspended(Suspension::AwaitingStore, false);
 
     let decisions = driver.check_all(&[check("api", 1), check("dry", 1)], Nanos::ZERO).await.unwrap();
     assert!(decisions.iter().all(|decision| decision.allowed && decision.reason.is_none()), "{decisions:?}");

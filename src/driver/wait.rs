@@ -117,7 +117,8 @@ impl Driver {
     /// Decides once, through the other decider if it is active and can decide, and through the node otherwise.
     async fn decide(&self, check: &Check<'_>, attempt: Attempt) -> Result<Decision, CheckError> {
         if let Some(store) = self.active_store() {
-            let ruled = store.decide(std::slice::from_ref(check), &[attempt], false).await.map_err(|e| e.error)?;
+            let ruled =
+                store.decide(self, std::slice::from_ref(check), &[attempt], false).await.map_err(|e| e.error)?;
             if let Some(Some(decision)) = ruled.into_iter().next() {
                 return Ok(decision);
             }
@@ -170,7 +171,8 @@ impl Driver {
                 new.iter().copied().filter(|i| self.0.node.limiter().validate(&[held[*i].check]).is_ok()).collect();
             let checks: Vec<Check<'_>> = asked.iter().map(|i| held[*i].check).collect();
             let attempts = vec![Attempt::First; checks.len()];
-            let ruled = if asked.is_empty() { Ok(Vec::new()) } else { store.decide(&checks, &attempts, false).await };
+            let ruled =
+                if asked.is_empty() { Ok(Vec::new()) } else { store.decide(self, &checks, &attempts, false).await };
             // if the limits have changed meanwhile, the node reports that
             for (i, decision) in asked.into_iter().zip(ruled.unwrap_or_default()) {
                 held[i].outcome = decision.map(Ok);
@@ -213,7 +215,7 @@ impl Driver {
             self.0.node.limiter().validate(checks)?;
             let attempt = |i: usize| before.get(i).map_or(Attempt::First, |d| Attempt::Again(d.reason));
             let attempts: Vec<Attempt> = (0..checks.len()).map(attempt).collect();
-            let ruled = store.decide(checks, &attempts, true).await?;
+            let ruled = store.decide(self, checks, &attempts, true).await?;
             if let Some(mut decisions) = ruled.into_iter().collect::<Option<Vec<_>>>() {
                 if decisions.iter().any(|decision| !decision.allowed) {
                     self.0.node.limiter().rule_out(checks, &mut decisions);

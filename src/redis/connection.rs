@@ -6,14 +6,12 @@ use redis::aio::{ConnectionManager, ConnectionManagerConfig};
 use redis::cluster::ClusterClient;
 use redis::cluster_async::ClusterConnection;
 use redis::{
-    AsyncConnectionConfig, Client, Cmd, ConnectionInfo, ErrorKind, InfoDict, RedisConnectionInfo, RedisResult,
-    ServerErrorKind, TlsCertificates, Value,
+    AsyncConnectionConfig, Client, Cmd, ErrorKind, InfoDict, RedisConnectionInfo, RedisResult, ServerErrorKind, Value,
 };
 
 use super::RedisError;
 use super::script::{Call, Script};
-use super::sentinel::Finder;
-use crate::config::Sentinels;
+use super::target::Target;
 
 /// How long connecting may take, including all handshakes. No check waits for it.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
@@ -31,17 +29,6 @@ const UNDER_WAY_MAX: usize = 4096;
 const TIME_PER_QUERY: Duration = Duration::from_micros(500);
 /// The most redirections to follow for one request. A slot may move more than once.
 const REDIRECTIONS_MAX: u32 = 3;
-
-/// The addresses of Redis, with credentials and timeout.
-#[derive(Clone)]
-pub struct Target {
-    pub(super) nodes: Vec<ConnectionInfo>,
-    /// If given, the nodes are Sentinels.
-    pub(super) sentinels: Option<Sentinels>,
-    pub(super) tls: Option<TlsCertificates>,
-    /// How long a caller waits for Redis.
-    pub(super) timeout: Duration,
-}
 
 /// A connection. Clones share it.
 #[derive(Clone)]
@@ -133,12 +120,6 @@ impl Connection {
 }
 
 impl Target {
-    /// `None` if the nodes are no Sentinels.
-    pub(super) fn finder(&self) -> Option<Result<Finder, RedisError>> {
-        let sentinels = self.sentinels.as_ref()?;
-        Some(Finder::new(&self.nodes, sentinels, self.tls.as_ref()).map_err(RedisError::from))
-    }
-
     /// How long a report waits for its reply. No request waits for a report.
     pub(super) fn patience(&self) -> Duration {
         self.timeout.max(PATIENCE_LEAST)
@@ -147,13 +128,6 @@ impl Target {
     /// How many queries may be under way before pipelines send no more. The others' requests need room too.
     pub(super) fn queries_in_time(&self) -> usize {
         (self.timeout.div_duration_f64(TIME_PER_QUERY) as usize).min(UNDER_WAY_MAX / 2)
-    }
-
-    fn client(&self, node: &ConnectionInfo) -> RedisResult<Client> {
-        match &self.tls {
-            Some(tls) => Client::build_with_tls(node.clone(), tls.clone()),
-            None => Client::open(node.clone()),
-        }
     }
 
     fn cluster_client(&self) -> RedisResult<ClusterClient> {

@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use redis::{ErrorKind, ServerErrorKind};
 
+/// The alerts with which a server refuses a client's certificate, or its absence.
+const CLIENT_CERTIFICATE_ALERTS: [&str; 5] =
+    ["CertificateRequired", "UnknownCA", "DecryptError", "CertificateExpired", "BadCertificate"];
+
 /// Why Redis could not decide. The node then decides by itself.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RedisError {
@@ -13,6 +17,18 @@ pub enum RedisError {
     /// There is no connection to Redis.
     #[error("cannot be reached: {0}")]
     Unreachable(String),
+    /// The server's certificate is that of an authority, as most self-signed ones are.
+    #[error(
+        "shows a self-signed certificate that is marked as an authority (CA:TRUE); make it again with \
+         `-addext basicConstraints=CA:FALSE`, or let an authority sign it, and name that certificate in [redis] ca_file"
+    )]
+    SelfSigned,
+    /// No known authority has signed the server's certificate.
+    #[error("shows a certificate of an unknown authority: {0}; name that authority's certificate in [redis] ca_file")]
+    UnknownAuthority(String),
+    /// The server wants a client certificate, or another one.
+    #[error("asks for a client certificate that its authority has signed: {0}; see [redis] cert_file and key_file")]
+    ClientCertificate(String),
     /// Redis refused the password, the user or a command.
     #[error("does not let this node in: {0}; see [redis] url and password_file")]
     NotLetIn(String),
@@ -54,6 +70,12 @@ impl From<redis::RedisError> for RedisError {
             (_, Some("OOM")) => Self::OutOfMemory(text),
             (_, Some("WRONGTYPE" | "FOREIGN")) => Self::Foreign(text),
             (ErrorKind::Server(ServerErrorKind::ReadOnly), _) => Self::ReadOnly,
+            // the library passes on only the text of an error of TLS
+            _ if text.contains("CaUsedAsEndEntity") => Self::SelfSigned,
+            _ if text.contains("UnknownIssuer") => Self::UnknownAuthority(text),
+            _ if CLIENT_CERTIFICATE_ALERTS.iter().any(|alert| text.contains(&format!("alert: {alert}"))) => {
+                Self::ClientCertificate(text)
+            }
             // a script reports an error of a command that it calls under its own error code
             _ if text.contains("OOM ") => Self::OutOfMemory(text),
             _ if text.contains("READONLY ") => Self::ReadOnly,

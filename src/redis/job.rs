@@ -10,11 +10,11 @@ use tokio::task::unconstrained;
 
 use super::connection::Connection;
 use super::script::{self, Call};
-use super::{Central, Outcome, RedisError};
+use super::{Outcome, RedisError, Session};
 
 /// Queries that one script carries out.
 pub(super) struct Job {
-    pub(super) central: Central,
+    pub(super) session: Session,
     pub(super) call: Call,
     pub(super) queries: Vec<StoreQuery>,
 }
@@ -36,15 +36,15 @@ impl Job {
     fn prepare(self, connection: Connection) -> (Waiting, impl Future<Output = ()> + Send + 'static) {
         let (sender, receiver) = oneshot::channel();
         let work = async move {
-            self.central.0.under_way.fetch_add(self.queries.len(), Relaxed);
-            let script = self.central.0.scripts.of(&self.queries);
+            self.session.redis.under_way.fetch_add(self.queries.len(), Relaxed);
+            let script = self.session.redis.scripts.of(&self.queries);
             // requests that are sent again with the script's text would lose their order
             let reply = if script.is_stored.load(Relaxed) {
                 connection.run(script, &self.call).await
             } else {
                 connection.run_in_full(script, &self.call).await.inspect(|_| script.is_stored.store(true, Relaxed))
             };
-            self.central.0.under_way.fetch_sub(self.queries.len(), Relaxed);
+            self.session.redis.under_way.fetch_sub(self.queries.len(), Relaxed);
             let reply = reply.and_then(|reply| script::replies(&self.queries, reply).ok_or(RedisError::Reply));
             // the caller has another answer already, or has disconnected
             if let Err((job, reply)) = sender.send((self, reply)) {
@@ -54,13 +54,9 @@ impl Job {
         (Waiting(receiver), work)
     }
 
-    /// Notes that Redis may not have received the request, so that the node tells it again what it has granted.
-    ///
-    /// If the script ran and only its reply was lost, those few tokens count twice in Redis. Under a slow limit, the receipt
-    /// corrects that once Redis is back.
+    /// Notes that Redis may not have received the request.
     pub(super) fn undo_query(&self) {
-        self.queries.iter().for_each(|query| self.central.limiter().undo_query(query));
-        self.central.fall_behind();
+        self.queries.iter().for_each(|query| self.session.store().note_unanswered(query));
     }
 
     /// Handles a reply that nobody waits for. What Redis counted is set against what the node has done by itself
@@ -70,9 +66,10 @@ impl Job {
             self.undo_query();
             return;
         };
-        self.central.0.health.count(Outcome::Late);
-        self.central.note_counted(&self.queries, &replies);
-        self.central.fall_behind();
+        self.session.redis.outcomes.count(Outcome::Late);
+        for (query, reply) in self.queries.iter().zip(&replies) {
+            self.session.store().note_unapplied(query, reply, self.session.now());
+        }
     }
 }
 

@@ -5,13 +5,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision};
-use spillgate_core::node::Attempt;
-use spillgate_core::requests::Answer;
+use spillgate_core::node::{Attempt, Limiter};
 use spillgate_core::store::{StoreOp, StoreQuery, StoreReply, StoreResult};
 use tokio::time::{Instant, timeout_at};
 
 use super::job::{Job, Waiting, refuses};
-use super::{Central, Outcome, RedisError, script};
+use super::{Outcome, RedisError, Session, script};
 use crate::driver::{BatchError, StoreDecisions};
 
 /// The checks of a batch that Redis decides.
@@ -23,45 +22,59 @@ struct Batch<'a> {
     queries: Vec<StoreQuery>,
 }
 
-impl Central {
+impl Session {
     /// Carries out a request other than a check. Returns `None` if the node must handle it.
     pub(super) async fn change(&self, check: &Check<'_>, op: StoreOp) -> Result<Option<StoreResult>, CheckError> {
-        let Some(query) = self.query(check, op)? else { return Ok(None) };
-        let replies = self.ask(self.job([check.key], vec![query.clone()]), Instant::now() + self.0.target.timeout);
-        let Some(replies) = replies.await else { return Ok(None) };
-        self.0.health.count(Outcome::Allowed);
-        self.limiter().apply_change(self.answer(check.key, &query, &replies[0]), self.0.driver.now()).map(Some)
+        let (query, waiting) = {
+            let _sending = self.redis.sending.lock();
+            let Some(query) = self.query(check, op)? else { return Ok(None) };
+            (query.clone(), self.start(self.job([check.key], vec![query])))
+        };
+        let Some(replies) = self.wait(waiting, Instant::now() + self.redis.target.timeout).await else {
+            return Ok(None);
+        };
+        self.redis.outcomes.count(Outcome::Allowed);
+        self.store().apply_change((check.key, &query, &replies[0]), self.now()).map(Some)
     }
 
     /// Decides each check by itself. The result is `None` for a check that the node must decide.
     pub(super) async fn each(&self, checks: &[Check<'_>], attempts: &[Attempt]) -> StoreDecisions {
-        let deadline = Instant::now() + self.0.target.timeout;
+        let deadline = Instant::now() + self.redis.target.timeout;
         let mut decisions = vec![None; checks.len()];
         // the node reports the error if a limit has been removed meanwhile, and the other checks keep their decisions
         let query = |(index, check)| Some((index, self.query(check, StoreOp::Check).ok()??));
-        let asked: Vec<(usize, StoreQuery)> = checks.iter().enumerate().filter_map(query).collect();
-        let jobs = asked.iter().map(|(index, query)| self.job([checks[*index].key], vec![query.clone()])).collect();
-        let waiting: Vec<_> = self.start_all(jobs).into_iter().map(|waiting| self.wait(waiting, deadline)).collect();
+        let (asked, waiting) = {
+            let _sending = self.redis.sending.lock();
+            let asked: Vec<(usize, StoreQuery)> = checks.iter().enumerate().filter_map(query).collect();
+            let jobs = asked.iter().map(|(index, query)| self.job([checks[*index].key], vec![query.clone()]));
+            let waiting = self.start_all(jobs.collect());
+            (asked, waiting)
+        };
+        let waiting = waiting.into_iter().map(|waiting| self.wait(Some(waiting), deadline));
         for ((index, query), replies) in asked.iter().zip(join_all(waiting).await) {
             let Some(replies) = replies.filter(|replies| self.is_final(std::slice::from_ref(query), replies)) else {
                 continue;
             };
-            let answer = self.answer(checks[*index].key, query, &replies[0]);
-            decisions[*index] = self.limiter().apply_check(answer, attempts[*index], true, self.0.driver.now()).ok();
+            let answer = (checks[*index].key, query, &replies[0]);
+            decisions[*index] = self.store().apply_check(answer, attempts[*index], true, self.now()).ok();
         }
         Ok(decisions)
     }
 
     /// Decides all checks together, all or none. All results are `None` if the node must decide.
     pub(super) async fn all(&self, checks: &[Check<'_>], attempts: &[Attempt]) -> StoreDecisions {
-        let deadline = Instant::now() + self.0.target.timeout;
-        let mut batch = self.batch_of(checks)?;
-        let apart = self.connection().is_some_and(|c| c.is_cluster()) && batch.keys.iter().any(|k| *k != batch.keys[0]);
-        let replies = match batch.queries.is_empty() {
-            true => None,
-            false if apart => self.all_apart(&mut batch, deadline).await,
-            false => self.ask(self.job(batch.keys.iter().copied(), batch.queries.clone()), deadline).await,
+        let deadline = Instant::now() + self.redis.target.timeout;
+        let (mut batch, is_apart, waiting) = {
+            let _sending = self.redis.sending.lock();
+            let batch = self.batch_of(checks)?;
+            let is_cluster = self.connection().is_some_and(|connection| connection.is_cluster());
+            let is_apart = is_cluster && batch.keys.iter().any(|key| *key != batch.keys[0]);
+            let is_one_job = !is_apart && !batch.queries.is_empty();
+            let job = is_one_job.then(|| self.job(batch.keys.iter().copied(), batch.queries.clone()));
+            (batch, is_apart, job.and_then(|job| self.start(job)))
         };
+        let replies =
+            if is_apart { self.all_apart(&mut batch, deadline).await } else { self.wait(waiting, deadline).await };
         match replies.filter(|replies| self.is_final(&batch.queries, replies)) {
             Some(replies) => self.decisions(checks, attempts, &batch, &replies),
             None => Ok(vec![None; checks.len()]),
@@ -78,7 +91,7 @@ impl Central {
                 batch.keys.push(check.key);
                 batch.queries.push(query);
             } else {
-                let decision = self.limiter().decide_without_store(check, None, self.0.driver.now())?;
+                let decision = self.limiter().decide_without_store(check, None, self.now())?;
                 is_refused |= decision.is_some_and(|decision| !decision.allowed);
             }
             Ok(())
@@ -100,18 +113,18 @@ impl Central {
         batch: &Batch<'_>,
         replies: &[StoreReply],
     ) -> StoreDecisions {
-        let (limiter, now) = (self.limiter(), self.0.driver.now());
+        let (limiter, now) = (self.limiter(), self.now());
         let is_granted = !is_refused(&batch.queries, replies);
         let decide = |(index, (check, attempt)): (usize, (&Check<'_>, &Attempt))| {
             let decision = match batch.indices.binary_search(&index) {
                 Ok(i) => {
-                    let answer = self.answer(check.key, &batch.queries[i], &replies[i]);
-                    limiter.apply_check(answer, *attempt, is_granted, now)
+                    let answer = (check.key, &batch.queries[i], &replies[i]);
+                    self.store().apply_check(answer, *attempt, is_granted, now)
                 }
-                Err(_) if is_granted => self.0.driver.node().check(check, now, *attempt),
+                Err(_) if is_granted => self.driver.node().check(check, now, *attempt),
                 Err(_) => limiter.decide_without_store(check, Some(*attempt), now).and_then(|decision| {
                     // the key's rule has just changed
-                    let peek = || self.0.driver.node().check(&Check { cost: 0, ..*check }, now, *attempt);
+                    let peek = || self.driver.node().check(&Check { cost: 0, ..*check }, now, *attempt);
                     decision.map_or_else(|| peek().map(|peek| Decision { allowed: false, ..peek }), Ok)
                 }),
             };
@@ -126,8 +139,8 @@ impl Central {
     /// one key after another, and gives back what was granted if a later key is denied. Until then, other nodes see
     /// those tokens as spent.
     async fn all_apart(&self, batch: &mut Batch<'_>, deadline: Instant) -> Option<Vec<StoreReply>> {
-        self.0.health.count(Outcome::Split);
-        if !self.0.told_of_split.swap(true, Relaxed) {
+        self.redis.outcomes.count(Outcome::Split);
+        if !self.redis.told_of_split.swap(true, Relaxed) {
             tracing::warn!(
                 "a Redis Cluster decides checks of different keys one after another: a batch is decided at one moment \
                  only if all its checks have the same key"
@@ -137,12 +150,12 @@ impl Central {
         while let Some(first) = replies.iter().position(Option::is_none) {
             let group: Vec<usize> = (first..replies.len()).filter(|i| batch.keys[*i] == batch.keys[first]).collect();
             let queries: Vec<StoreQuery> = group.iter().map(|i| batch.queries[*i].clone()).collect();
-            let heard = self.ask(self.job(group.iter().map(|i| batch.keys[*i]), queries.clone()), deadline).await;
-            let Some(heard) = heard else {
+            let waiting = self.start(self.job(group.iter().map(|i| batch.keys[*i]), queries.clone()));
+            let Some(heard) = self.wait(waiting, deadline).await else {
                 // the job itself settles this group
                 for (i, (query, reply)) in batch.queries.iter().zip(&replies).enumerate() {
                     match reply {
-                        Some(reply) => self.limiter().note_counted(query, reply, self.0.driver.now()),
+                        Some(reply) => self.limiter().note_counted(query, reply, self.now()),
                         None if !group.contains(&i) => self.limiter().undo_query(query),
                         None => {}
                     }
@@ -159,7 +172,7 @@ impl Central {
             let mut granted = Vec::new();
             for ((key, query), reply) in batch.keys.iter().zip(&mut batch.queries).zip(&mut replies) {
                 if reply.taken > 0 {
-                    self.limiter().withdraw_grant(query, reply, self.0.driver.now());
+                    self.limiter().withdraw_grant(query, reply, self.now());
                     granted.push((Arc::clone(&query.rule), *key));
                 }
             }
@@ -172,64 +185,59 @@ impl Central {
     /// Counts the outcome of checks. Returns false if Redis has granted them, but this node's share must allow them too.
     fn is_final(&self, queries: &[StoreQuery], replies: &[StoreReply]) -> bool {
         let refused = is_refused(queries, replies);
-        self.0.health.count(if refused { Outcome::Denied } else { Outcome::Allowed });
-        let is_final = refused || !self.0.shares.load(Relaxed);
+        self.redis.outcomes.count(if refused { Outcome::Denied } else { Outcome::Allowed });
+        let is_final = refused || !self.store().status().shares;
         if !is_final {
-            self.note_counted(queries, replies);
+            let now = self.now();
+            queries.iter().zip(replies).for_each(|(query, reply)| self.limiter().note_counted(query, reply, now));
         }
         is_final
     }
 
-    pub(super) fn note_counted(&self, queries: &[StoreQuery], replies: &[StoreReply]) {
-        let now = self.0.driver.now();
-        queries.iter().zip(replies).for_each(|(query, reply)| self.limiter().note_counted(query, reply, now));
-    }
-
-    pub(super) fn answer<'a>(&self, key: &'a str, query: &'a StoreQuery, reply: &'a StoreReply) -> Answer<'a> {
-        Answer { key, query, reply, is_alone: self.0.alone.load(Relaxed) }
+    fn limiter(&self) -> &Limiter {
+        self.driver.node().limiter()
     }
 
     pub(super) fn query(&self, check: &Check<'_>, op: StoreOp) -> Result<Option<StoreQuery>, CheckError> {
-        self.limiter().store_query(check, op, self.episode(), self.0.driver.now())
+        self.store().query(check, op, self.now())
     }
 
     pub(super) fn job<'a>(&self, keys: impl IntoIterator<Item = &'a str>, queries: Vec<StoreQuery>) -> Job {
-        Job { central: self.clone(), call: script::call(&self.0.caller, keys, &queries), queries }
+        Job { session: self.clone(), call: script::call(&self.redis.caller, keys, &queries), queries }
     }
 
-    /// Sends a request, and waits for its reply until `deadline`. Returns `None` if there is none.
-    async fn ask(&self, job: Job, deadline: Instant) -> Option<Vec<StoreReply>> {
-        self.wait(self.start_all(vec![job]).pop()?, deadline).await
+    fn start(&self, job: Job) -> Option<Waiting> {
+        self.start_all(vec![job]).pop()
     }
 
     /// Sends requests and returns their future replies. Returns none if Redis counts as down.
     fn start_all(&self, jobs: Vec<Job>) -> Vec<Waiting> {
-        if let Some(connection) = self.connection().filter(|_| self.0.health.is_up()) {
+        if let Some(connection) = self.connection().filter(|_| self.store().status().is_up) {
             return Job::start_all(jobs, &connection);
         }
         for job in jobs {
-            self.0.health.count(Outcome::Skipped);
+            self.redis.outcomes.count(Outcome::Skipped);
             job.undo_query();
         }
         Vec::new()
     }
 
-    /// Waits for the reply until `deadline`. Returns `None` if the reply is late or an error.
-    async fn wait(&self, mut waiting: Waiting, deadline: Instant) -> Option<Vec<StoreReply>> {
-        let timeout = self.0.target.timeout;
+    /// Waits for the reply until `deadline`. Returns `None` if nothing was sent, or if the reply is late or an error.
+    async fn wait(&self, waiting: Option<Waiting>, deadline: Instant) -> Option<Vec<StoreReply>> {
+        let (mut waiting, timeout) = (waiting?, self.redis.target.timeout);
         let Ok(Ok((job, reply))) = timeout_at(deadline, &mut waiting.0).await else {
-            self.0.health.count(Outcome::Timeout);
-            self.0.health.failed(&RedisError::Timeout(timeout));
+            self.redis.outcomes.count(Outcome::Timeout);
+            self.note_failure(&RedisError::Timeout(timeout));
             return None;
         };
         match reply {
             Ok(replies) => {
-                self.0.health.request_well();
+                self.store().note_response();
                 Some(replies)
             }
             Err(error) => {
-                self.0.health.count(Outcome::Error);
-                self.0.health.failed(&error);
+                self.redis.outcomes.count(Outcome::Error);
+                self.note_failure(&error);
                 job.undo_query();
                 None
             }

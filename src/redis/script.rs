@@ -1,11 +1,12 @@
 //! The scripts that run in Redis, with their arguments and replies.
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use redis::{Cmd, RedisError, Value};
 use spillgate_core::limit::{Algorithm, Origin};
-use spillgate_core::store::{Compare, PARTS, StoreOp, StoreQuery, StoreReply, StoreUsage};
+use spillgate_core::store::{
+    Agreement, Compare, Decider, Heartbeat, PARTS, Presences, StoreOp, StoreQuery, StoreReply, StoreUsage,
+};
 use spillgate_core::time::Nanos;
 
 /// A script, with the hash under which Redis stores it.
@@ -52,8 +53,12 @@ pub(super) struct Caller {
 }
 
 /// The number of arguments for each request, and of words in its reply.
-const ARGUMENTS: usize = 35;
+const ARGUMENTS: usize = 38;
 const REPLY_WORDS: usize = 7;
+
+/// What a node tells the others through Redis: it decides by itself, or Redis decides for it.
+const BY_ITSELF: &str = "self";
+const BY_REDIS: &str = "redis";
 
 impl Call {
     fn command(&self, name: &str, script: &str, is_cluster: bool) -> Cmd {
@@ -224,13 +229,19 @@ fn request_arguments(query: &StoreQuery) -> [String; 6] {
     [op.to_owned(), cost, reserved, mark, part, granted]
 }
 
-fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 16] {
+fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 18] {
     let compare = match query.compare {
         Compare::Never => "never",
         Compare::IfMissing => "if_missing",
         Compare::Raise => "raise",
         Compare::Restore => "restore",
         Compare::Replace => "replace",
+    };
+    let (agreement, cluster_age) = match query.agreement {
+        Agreement::Never => ("never", 0),
+        Agreement::Unknown => ("unknown", 0),
+        Agreement::Later => ("later", 0),
+        Agreement::Now { began } => ("now", query.wall.saturating_sub(began) / 1000),
     };
     let parts = match query.known {
         StoreUsage::Sliding { parts, .. } => parts.map(|used| used.to_string()).join(","),
@@ -239,6 +250,8 @@ fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 16] {
     let ((window, used), receipt) = (known(query), query.receipt);
     [
         compare.to_owned(),
+        agreement.to_owned(),
+        cluster_age.to_string(),
         query.age.map_or(-1.0, |age| micros(age.0)).to_string(),
         (query.answered / 1000).to_string(),
         window.to_string(),
@@ -262,10 +275,10 @@ fn micros(nanos: u64) -> f64 {
     nanos as f64 / 1e3
 }
 
-/// The call that tells the other nodes how this node decides, and returns what they said. `last` is the
-/// [`Presences::at`] of the last reply.
-pub(super) fn presence_call(cluster: &str, node: &str, word: &str, last: Nanos) -> Call {
-    let arguments = vec![node.to_owned(), word.to_owned(), (last.0 / 1000).to_string()];
+/// The call that tells the other nodes how this node decides, and returns what they said.
+pub(super) fn presence_call(cluster: &str, node: &str, heartbeat: Heartbeat) -> Call {
+    let word = if heartbeat.decider == Decider::Store { BY_REDIS } else { BY_ITSELF };
+    let arguments = vec![node.to_owned(), word.to_owned(), (heartbeat.last.0 / 1000).to_string()];
     Call { keys: vec![register(cluster)], arguments, ..Call::default() }
 }
 
@@ -279,8 +292,8 @@ pub(super) fn trial_call(cluster: &str) -> Call {
     let mut arguments =
         vec![Algorithm::TokenBucket.as_str().to_owned(), "1".to_owned(), "1000000".to_owned(), "1".to_owned()];
     let [count, notes] = keys(cluster, &register(cluster), "trial");
-    arguments.resize(ARGUMENTS - 3, "0".to_owned());
-    arguments.extend([String::new(), count.clone(), notes.clone()]);
+    arguments.resize(ARGUMENTS - 4, "0".to_owned());
+    arguments.extend([String::new(), String::new(), count.clone(), notes.clone()]);
     Call { keys: vec![count], optional_keys: vec![notes], arguments }
 }
 
@@ -308,26 +321,27 @@ pub(super) fn replies(queries: &[StoreQuery], reply: Value) -> Option<Vec<StoreR
     queries.iter().zip(rest.chunks(REPLY_WORDS)).map(reply).collect()
 }
 
-/// The reply to a heartbeat.
-#[derive(Default)]
-pub(super) struct Presences {
-    /// When the register of nodes was made. It changes when Redis loses its data.
-    pub(super) made: String,
-    /// The time of the last heartbeat of this node that Redis remembers, or zero. It is by the clock of Redis, like `at`.
-    pub(super) previous: Nanos,
-    /// The time of this heartbeat, or `previous` if Redis has lost later heartbeats.
-    pub(super) at: Nanos,
-    /// For each other node, its last message, and how much older that is than this node's previous message.
-    pub(super) others: HashMap<String, (String, Nanos)>,
-}
-
+/// Reads the reply to a heartbeat.
 pub(super) fn presences(reply: Value) -> Result<Presences, RedisError> {
     let words: Vec<String> = redis::from_redis_value(reply)?;
     let told = |three: &[String]| {
         let micros: u64 = three[2].parse().ok()?;
-        Some((three[0].clone(), (three[1].clone(), Nanos(micros.saturating_mul(1000)))))
+        let decider = if three[1] == BY_REDIS { Decider::Store } else { Decider::Nodes };
+        Some((three[0].clone(), (decider, Nanos(micros.saturating_mul(1000)))))
     };
     let others = words.get(3..).unwrap_or_default().chunks_exact(3).filter_map(told).collect();
     let time = |index: usize| Nanos(words.get(index).and_then(|word| word.parse().ok()).unwrap_or(0)).times(1000);
     Ok(Presences { made: words.first().cloned().unwrap_or_default(), previous: time(1), at: time(2), others })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_trial_has_an_argument_for_each_field_of_the_script() {
+        let (_, fields) = include_str!("scripts/decide.lua").split_once("local FIELDS = {").unwrap();
+        let fields = fields.split_once('}').unwrap().0.matches(',').count();
+        assert_eq!(trial_call("c").arguments.len(), fields, "with fewer, the script would carry out nothing");
+    }
 }

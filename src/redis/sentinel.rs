@@ -1,79 +1,103 @@
 //! Asks Sentinels which server is the primary.
 
-use redis::sentinel::{SentinelClient, SentinelClientBuilder, SentinelServerType};
-use redis::{Client, ConnectionAddr, ConnectionInfo, ErrorKind, RedisResult, TlsCertificates, TlsMode};
+use std::collections::HashMap;
+use std::time::Duration;
+
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, RedisConnectionInfo};
 
 use super::RedisError;
+use super::target::Target;
 use crate::config::Sentinels;
 
-/// The Sentinels, with their open connections.
+/// How long a Sentinel may take to accept a connection, and to reply.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The Sentinels, with a connection to one of them. It never contacts the primary.
 pub(super) struct Finder {
-    primary: String,
-    /// One client for each set of credentials that the Sentinels may want, the last one that worked first.
-    clients: Vec<SentinelClient>,
+    sentinels: Sentinels,
+    /// Counts the candidates that were passed over. It selects the one to ask.
+    turn: usize,
+    connection: Option<MultiplexedConnection>,
 }
 
 impl Finder {
-    /// `nodes` are the Sentinels' addresses, with the credentials and the database of the primary.
-    pub(super) fn new(
-        nodes: &[ConnectionInfo],
-        sentinels: &Sentinels,
-        tls: Option<&TlsCertificates>,
-    ) -> RedisResult<Self> {
-        let settings = nodes.first().map(|node| node.redis_settings().clone()).unwrap_or_default();
-        let credentials = match (&sentinels.password, settings.password()) {
-            (Some(password), _) => vec![(sentinels.username.as_deref(), Some(password.as_str()))],
-            // Sentinels have no password, or often the one of the primary
-            (None, Some(password)) => vec![(None, None), (settings.username(), Some(password))],
-            (None, None) => vec![(None, None)],
-        };
-        let client = |(username, password): (Option<&str>, Option<&str>)| {
-            let mut builder = builder(nodes, &sentinels.primary, tls)?.set_client_to_redis_db(settings.db());
-            builder = settings.username().into_iter().fold(builder, |b, name| b.set_client_to_redis_username(name));
-            builder = settings.password().into_iter().fold(builder, |b, word| b.set_client_to_redis_password(word));
-            builder = username.into_iter().fold(builder, |b, name| b.set_client_to_sentinel_username(name));
-            password.into_iter().fold(builder, |b, word| b.set_client_to_sentinel_password(word)).build()
-        };
-        let clients = credentials.into_iter().map(client).collect::<RedisResult<_>>()?;
-        Ok(Self { primary: sentinels.primary.clone(), clients })
+    pub(super) const fn new(sentinels: Sentinels) -> Self {
+        Self { sentinels, turn: 0, connection: None }
     }
 
-    /// A client for the server that the Sentinels name, and that says itself that it is a primary.
-    pub(super) async fn primary(&mut self) -> Result<Client, RedisError> {
-        let mut failed = RedisError::NoPrimary(self.primary.clone());
-        for index in 0..self.clients.len() {
-            let error = match self.clients[index].async_get_client().await {
-                Ok(client) => {
-                    self.clients.swap(0, index);
-                    return Ok(client);
-                }
-                Err(error) => error,
-            };
-            let cause = match error.kind() {
-                ErrorKind::MasterNameNotFoundBySentinel => RedisError::NoPrimary(self.primary.clone()),
-                ErrorKind::InvalidClientConfig => RedisError::NoSentinel,
-                _ => error.into(),
-            };
-            // the library reports only the last Sentinel's error, so another one may have wanted the next credentials
-            if index == 0 || matches!(failed, RedisError::NotLetIn(_)) {
-                failed = cause;
+    /// Each Sentinel with each set of credentials that it may want.
+    fn candidates(&self, target: &Target) -> Vec<ConnectionInfo> {
+        let (none, of_primary) = (RedisConnectionInfo::default(), target.nodes[0].redis_settings());
+        let credentials = match (&self.sentinels.username, &self.sentinels.password) {
+            (Some(username), Some(password)) => vec![none.set_username(username).set_password(password)],
+            (None, Some(password)) => vec![none.set_password(password)],
+            // Sentinels have no password, or often the one of the primary
+            (_, None) if of_primary.password().is_some() => vec![none, of_primary.clone().set_db(0)],
+            (_, None) => vec![none],
+        };
+        let with = |node: &ConnectionInfo, settings: &RedisConnectionInfo| {
+            node.clone().set_redis_settings(settings.clone().set_skip_set_lib_name())
+        };
+        target.nodes.iter().flat_map(|node| credentials.iter().map(move |settings| with(node, settings))).collect()
+    }
+
+    /// The server that a Sentinel names as the primary, with the credentials of `target`.
+    ///
+    /// # Errors
+    /// The most telling [`RedisError`] of all Sentinels.
+    pub(super) async fn primary(&mut self, target: &Target) -> Result<ConnectionInfo, RedisError> {
+        let (candidates, mut errors) = (self.candidates(target), Vec::new());
+        for _ in &candidates {
+            let index = self.turn % candidates.len();
+            match self.ask(target, &candidates[index]).await {
+                Ok(address) => return Ok(target.nodes[0].clone().set_addr(address)),
+                Err(error) => errors.push((index, error)),
             }
+            self.pass_over();
         }
-        Err(failed)
+        let vagueness = |error: &RedisError| match error {
+            RedisError::Unreachable(_) | RedisError::Timeout(_) => 2,
+            RedisError::NotLetIn(_) => 1,
+            _ => 0,
+        };
+        // of equal errors, always the same one, so that the log does not repeat them
+        let telling = errors.into_iter().min_by_key(|(index, error)| (vagueness(error), *index));
+        Err(telling.map_or(RedisError::NoSentinel, |(_, error)| error))
+    }
+
+    /// Turns to the next candidate. The last one may be cut off from the others, and name an old primary.
+    pub(super) fn pass_over(&mut self) {
+        (self.turn, self.connection) = (self.turn.wrapping_add(1), None);
+    }
+
+    async fn ask(&mut self, target: &Target, sentinel: &ConnectionInfo) -> Result<ConnectionAddr, RedisError> {
+        let connection = match &mut self.connection {
+            Some(connection) => connection,
+            none => {
+                let config = AsyncConnectionConfig::new()
+                    .set_connection_timeout(Some(PATIENCE))
+                    .set_response_timeout(Some(PATIENCE));
+                none.insert(target.client(sentinel)?.get_multiplexed_async_connection_with_config(&config).await?)
+            }
+        };
+        let all: Vec<HashMap<String, String>> =
+            match redis::cmd("SENTINEL").arg("MASTERS").query_async(connection).await {
+                Err(error) if error.to_string().contains("unknown command") => return Err(RedisError::NoSentinel),
+                reply => reply?,
+            };
+        let found = all.iter().find_map(|fields| working_address(fields, &self.sentinels.primary));
+        let (host, port) = found.ok_or_else(|| RedisError::NoPrimary(self.sentinels.primary.clone()))?;
+        Ok(match sentinel.addr() {
+            ConnectionAddr::TcpTls { .. } => ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None },
+            _ => ConnectionAddr::Tcp(host, port),
+        })
     }
 }
 
-fn builder(nodes: &[ConnectionInfo], name: &str, tls: Option<&TlsCertificates>) -> RedisResult<SentinelClientBuilder> {
-    let addresses = nodes.iter().map(|node| node.addr().clone());
-    let builder = SentinelClientBuilder::new(addresses, name, SentinelServerType::Master)?;
-    if !nodes.iter().any(|node| matches!(node.addr(), ConnectionAddr::TcpTls { .. })) {
-        return Ok(builder);
-    }
-    let builder = builder.set_client_to_redis_tls_mode(TlsMode::Secure);
-    Ok(match tls {
-        Some(tls) => {
-            builder.set_client_to_redis_certificates(tls.clone()).set_client_to_sentinel_certificates(tls.clone())
-        }
-        None => builder,
-    })
+/// The host and the port in the `fields` of a primary, if it has that `name` and is not down.
+fn working_address(fields: &HashMap<String, String>, name: &str) -> Option<(String, u16)> {
+    let is_down = fields.get("flags")?.split(',').any(|flag| flag.ends_with("_down"));
+    let address = (fields.get("ip")?.clone(), fields.get("port")?.parse().ok()?);
+    (fields.get("name")? == name && !is_down).then_some(address)
 }

@@ -46,6 +46,14 @@ tls:
   # and localhost for the commands that you run in a pod.
   secretName: ""
 
+# Files for [redis] in `config`: a password, an authority, or a client certificate.
+redis:
+  # A secret whose keys appear as files in /etc/spillgate/redis. For a secret that cert-manager makes, write
+  #   ca_file = "/etc/spillgate/redis/ca.crt"
+  #   cert_file = "/etc/spillgate/redis/tls.crt"
+  #   key_file = "/etc/spillgate/redis/tls.key"
+  secretName: ""
+
 # Also answer Redis clients, on port 8472
 redisProtocol: false
 

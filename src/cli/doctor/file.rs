@@ -60,8 +60,9 @@ fn secrets(path: &Path, config: &Config) -> Check {
     let redis = config.redis.as_ref();
     let with_password = redis.filter(|redis| redis.url.has_password()).map(|_| path);
     let password = redis.and_then(|redis| redis.password_file.as_deref());
-    let files =
-        [of_cluster.map(|file| &**file), config.http.tls.as_ref().map(|tls| &*tls.key), password, with_password];
+    let of_redis = redis.and_then(|redis| redis.client_certificate.as_ref()).map(|files| &*files.key_file);
+    let of_api = config.http.tls.as_ref().map(|tls| &*tls.key);
+    let files = [of_cluster.map(|file| &**file), of_api, of_redis, password, with_password];
     let tokens = config.http.token_files().map(|(_, file)| file);
     let finding = |file: &Path| {
         let file = file.display();

@@ -61,10 +61,13 @@ fn status_text(Status { cluster, limits, granted, denied }: &Status) -> String {
 /// Returns a further line about Redis, if it is configured.
 fn redis_text(cluster: &Cluster) -> String {
     let Some(redis) = &cluster.redis else { return String::new() };
-    let error = redis.last_error.as_ref().map(|e| format!(": {}", printable(e))).unwrap_or_default();
+    let error = redis.last_error.as_ref().map(|e| format!(": {}", escaped(e))).unwrap_or_default();
     let [address, when, state, mode] = [&redis.address, &redis.mode, &redis.state, &cluster.mode].map(|t| printable(t));
     let line = format!("\nredis {address} ({when}) is {state}{error}; mode now {mode}");
     match redis.mode.as_str() {
+        "always" if cluster.cluster.is_none() && cluster.mode == "degraded" => {
+            format!("{line}\nuntil Redis is back, each node grants each limit in full, whatever its accuracy")
+        }
         "always" => line,
         _ => format!("{line}, switched over {} times and back {}", redis.switched_over, redis.switched_back),
     }

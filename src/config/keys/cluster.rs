@@ -115,4 +115,11 @@ pub(super) static REDIS: &[Key] = &[
         "PEM file of the authorities that sign the certificate of a rediss:// server. Default: the system's \
          authorities.",
     ),
+    key(
+        "cert_file",
+        Kind::Path,
+        "PEM file of a client certificate and its chain, for a rediss:// server that asks for one. Needs key_file. \
+         Default: none.",
+    ),
+    key("key_file", Kind::Path, "PEM file of the client certificate's private key. Default: none."),
 ];

@@ -7,11 +7,13 @@
 local FIELDS = {
   'algorithm', 'tokens', 'period', 'capacity', 'delay_max', 'enforced', 'counts_all', 'begins', 'ends', 'next_ends',
   'op', 'cost', 'reserved', 'mark', 'lease_part', 'lease_granted',
-  'compare', 'age', 'answered', 'window', 'used', 'parts', 'owed', 'reset', 'least', 'most_added',
+  'compare', 'agreement', 'cluster_age', 'age', 'answered', 'window', 'used', 'parts', 'owed', 'reset', 'least', 'most_added',
   'is_fallback', 'is_catching_up', 'node', 'account', 'server', 'sum', 'resting', 'merged', 'main', 'notes',
 }
 -- how much longer than necessary a key is kept, in milliseconds, so that small differences between clocks lose nothing
 local LINGER = 1000
+-- every node has reported a change to its peers within this time, in microseconds
+local QUIET = 2000000
 
 local function life_of(s, a)
   return select(2, s.algorithm.write(s, a))
@@ -78,6 +80,46 @@ local function compare(s, a, is_found, is_current)
   s.dirty = s.dirty or s.used ~= before
 end
 
+local function has_periods(a)
+  return a.algorithm == 'fixed-window' or a.algorithm == 'calendar-window'
+end
+
+local function set_agreed(s, a, at)
+  if s.notes.agreed ~= at then
+    s.notes.agreed = at
+    notes.keep(s.notes, life_of(s, a))
+  end
+end
+
+-- Takes the cluster's count in place of this one. See `Agreement` in the core.
+local function agree(s, a, is_found)
+  local n, algorithm = s.notes, s.algorithm
+  if not is_found then
+    -- this is written only if the request makes a count
+    n.agreed = a.agreement == 'never' and 0 or now
+    if a.agreement ~= 'now' then return end
+  end
+  if a.agreement == 'never' or a.agreement == 'unknown' and s.used >= 1 and n.changed < now - QUIET then
+    return set_agreed(s, a, 0)
+  end
+  if a.agreement ~= 'now' or n.changed > now - a.age - QUIET or has_periods(a) and a.window ~= s.number then return end
+  local of_cluster = algorithm.none(a)
+  algorithm.know(of_cluster, a)
+  -- the nodes and Redis refill a bucket from slightly different times on
+  local slack = 1 - HAIR + (string.find(a.algorithm, 'bucket') and a.tokens * 1000000 / a.period or 0)
+  local excess, is_comparable = s.used - of_cluster.used, n.agreed > 0 and n.agreed >= now - a.cluster_age
+  if excess > slack and not is_comparable then return end
+  if excess > slack then
+    lower(s, a)
+    algorithm.clear(s)
+  end
+  if math.abs(excess) > slack then
+    algorithm.know(s, a)
+    s.dirty = true
+  end
+  if not is_comparable then set_agreed(s, a, now) end
+end
+
 -- Version 0.2.0 has stored one count for all plans of a key, under the key `main`. A plan that has a count of its own
 -- begins with that count if it is of the plan's period.
 local function inherited(key, a)
@@ -88,8 +130,8 @@ local function inherited(key, a)
   return (is_same_calendar or (kind == 'window' or kind == 'parts') and tonumber(first) == a.period) and text
 end
 
--- Returns a stored count, unless its period rests at the node. The node keeps that usage, and reports it when the key
--- returns to the period. The field has "@BEGINS-ENDS" for each such period.
+-- Returns a stored count, unless the node has its usage in another row than the running one. The node reports that usage
+-- if the key returns to the period. The field has "@BEGINS-ENDS" for each such period.
 local function unless_resting(text, a)
   if a.resting == '' or type(text) ~= 'string' then return text end
   local kind, first, second = string.match(text, '^(%l+) (%S+) (%S+)')
@@ -128,14 +170,15 @@ local function read(key, a)
   if a.server > 0 then
     -- A node begins a new receipt with each period. Otherwise some lost tokens may have come back since, and are no
     -- longer in its total.
-    local missed, has_periods = notes.read_receipt(n, a), a.algorithm == 'fixed-window' or a.algorithm == 'calendar-window'
-    owe(s, a, has_periods and missed or math.min(missed, math.ceil(a.used)))
+    local missed = notes.read_receipt(n, a)
+    owe(s, a, has_periods(a) and missed or math.min(missed, math.ceil(a.used)))
   end
   if a.reset > n.mark then
     reset(s, a, a.reset)
     is_current = true
   end
   compare(s, a, is_found, is_current)
+  agree(s, a, is_found)
   return s
 end
 
@@ -150,8 +193,10 @@ local function run(s, a)
     if before > HAIR and a.cost > 0 and not is_reset_since then
       lower(s, a)
       algorithm.refund(s, a)
+      s.notes.refunded = a.lease_granted == 0 and now or s.notes.refunded
     end
-    return true, -math.ceil(before - s.used - HAIR)
+    local is_taken_back = is_reset_since or s.notes.refunded > (a.lease_granted - 1000) * 1000
+    return a.lease_granted == 0 or before + 1 > a.cost or is_taken_back, -math.ceil(before - s.used - HAIR)
   elseif a.op == 'check' or a.op == 'try' then
     local free = algorithm.free(s, a)
     -- a peek is refused only for a debt
@@ -187,7 +232,7 @@ for i = 1, #ARGV / #FIELDS do
   owe(s, a, a.owed)
   s.notes.sum = s.notes.sum + a.owed + math.ceil(imported - HAIR)
   local granted, taken = run(s, a)
-  refused = refused or a.op == 'try' or not granted and a.enforced == 1
+  refused = refused or a.op == 'try' or not granted and a.op == 'check' and a.enforced == 1
   results[i] = { state = s, granted = granted, taken = taken, is_reset = a.op == 'reset', usage = s.algorithm.tell(s) }
 end
 
@@ -206,6 +251,7 @@ for key, s in pairs(states) do
   local text, life = s.algorithm.write(s, a)
   if s.dirty then
     redis.call('SET', key, text, 'PX', string.format('%.0f', math.min(LIFE_MAX, math.ceil(life / 1000) + LINGER)))
+    n.changed = now
     n.written = a.is_fallback == 1 and now or n.written
   end
   if s.dirty and (a.is_fallback == 1 or n.has_receipt) or n.has_receipt and n.sum ~= n.sum_read then

@@ -8,6 +8,10 @@
 --   told     the total from which the count was restored after a loss of data
 --   told_at  when Redis had told that total
 --   kept     until when the hash is needed
+--   changed  when the count last changed
+--   agreed   when the count was last known to have no tokens that the cluster lacks, or 0
+--   refunded when a refund outside a lease last lowered the count
+-- Version 0.3.0 drops the last three, so a count that it has written is not lowered.
 -- Each other field is named after a node, and holds its receipt: "ACCOUNT SERVER SUM".
 local notes = {}
 
@@ -15,7 +19,7 @@ local notes = {}
 local NOTES_LIFE_LEAST = 60000000
 -- how long a credit waits for its grant, in microseconds
 local CREDIT_LIFE = 5000000
-local NOTES = { 'lowered', 'credit', 'mark', 'written', 'told', 'told_at', 'kept' }
+local NOTES = { 'lowered', 'credit', 'mark', 'written', 'told', 'told_at', 'kept', 'changed', 'agreed', 'refunded' }
 
 function notes.read(key)
   local text = redis.pcall('HGET', key, 'notes') or ''

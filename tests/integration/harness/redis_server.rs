@@ -56,7 +56,18 @@ impl Redis {
         Self::start_from(Some(config), &["--sentinel"], password, ca).await
     }
 
+    /// Starts a server with TLS whose certificate the test itself need not accept.
+    pub async fn start_unasked(arguments: &[&str]) -> Self {
+        Self::listen(None, arguments, None, Some(Vec::new())).await
+    }
+
     async fn start_from(config: Option<&str>, arguments: &[&str], password: Option<&str>, ca: Option<Vec<u8>>) -> Self {
+        let redis = Self::listen(config, arguments, password, ca).await;
+        redis.answers().await;
+        redis
+    }
+
+    async fn listen(config: Option<&str>, arguments: &[&str], password: Option<&str>, ca: Option<Vec<u8>>) -> Self {
         let arguments: Vec<String> = arguments.iter().map(|&a| a.to_owned()).collect();
         // another process may take the port in the meantime
         for _ in 0..10 {
@@ -66,9 +77,7 @@ impl Redis {
             let mut child = spawn(port, ca.is_some(), &arguments, directory.path());
             if listens(port, &mut child).await {
                 let password = password.map(str::to_owned);
-                let redis = Self { port, arguments, password, ca, directory, child };
-                redis.answers().await;
-                return redis;
+                return Self { port, arguments, password, ca, directory, child };
             }
         }
         panic!("redis-server does not start; is it installed?");

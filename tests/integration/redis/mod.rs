@@ -1,6 +1,8 @@
 //! Redis as the central store.
 
+mod agreement;
 mod always;
+mod certificates;
 mod changes;
 mod chaos;
 mod fallback;

@@ -1,5 +1,6 @@
 //! Tests a Redis user with exactly the rights that the documentation lists.
 
+use crate::harness::daemon::until;
 use crate::harness::redis_node::{ALWAYS, check, outcome, start};
 use crate::harness::redis_server::{Redis, RedisCluster};
 
@@ -48,4 +49,30 @@ async fn and_in_a_redis_cluster() {
         assert_eq!(check(&daemon, "api", &format!("k{key}"), 60).await["remaining"], 40);
     }
     assert_eq!((outcome(&daemon, "allowed").await, outcome(&daemon, "error").await), (10, 0));
+}
+
+/// A figure in the reply to `INFO`, or 0.
+async fn figure(redis: &Redis, name: &str) -> u64 {
+    let info: String = redis.ask(&["INFO", "everything"]).await;
+    let digits = info.split_once(name).and_then(|(_, rest)| rest.split(|c: char| !c.is_ascii_digit()).next());
+    digits.map_or(0, |digits| digits.parse().unwrap())
+}
+
+#[tokio::test]
+async fn a_node_with_sentinels_keeps_its_connection_to_the_primary_and_sends_no_forbidden_command() {
+    let primary = Redis::start().await;
+    allow(&primary, &documented().0).await;
+    let config = format!("sentinel monitor main 127.0.0.1 {} 1\n", primary.port);
+    let sentinel = Redis::start_sentinel(&config, None, None).await;
+    let url = format!("redis+sentinel://spillgate:word@127.0.0.1:{}/main", sentinel.port);
+    let _daemon = start("a", &format!("[redis]\nurl = \"{url}\"\n{ALWAYS}\n")).await;
+    let (connections, scripts) = ("total_connections_received:", "cmdstat_evalsha:calls=");
+    let (first, before, mut own) = (figure(&primary, scripts).await, figure(&primary, connections).await, 1);
+    until("the node has sent twelve more heartbeats", async || {
+        own += 1;
+        figure(&primary, scripts).await >= first + 24
+    })
+    .await;
+    assert_eq!(figure(&primary, connections).await, before + own, "only the connections of the test are new");
+    assert_eq!(figure(&primary, "errorstat_NOPERM:count=").await, 0);
 }

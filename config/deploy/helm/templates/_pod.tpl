@@ -39,6 +39,9 @@ securityContext:
 {{- if (.Values.tls).secretName }}
 - { name: tls, mountPath: /etc/spillgate/tls, readOnly: true }
 {{- end }}
+{{- if (.Values.redis).secretName }}
+- { name: redis-secret, mountPath: /etc/spillgate/redis, readOnly: true }
+{{- end }}
 {{- with .Values.extraVolumeMounts }}
 {{ toYaml . }}
 {{- end }}
@@ -47,6 +50,10 @@ securityContext:
 {{- define "spillgate.moreVolumes" -}}
 {{- with (.Values.tls).secretName }}
 - name: tls
+  secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+{{- end }}
+{{- with (.Values.redis).secretName }}
+- name: redis-secret
   secret: { secretName: {{ quote . }}, defaultMode: 0440 }
 {{- end }}
 {{- with .Values.extraVolumes }}

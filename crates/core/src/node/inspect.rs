@@ -43,7 +43,7 @@ impl Node {
             allowance: entry.capacity().as_f64(),
             weight: f64::from(share) / f64::from(WHOLE),
             demand: entry.slice.demand.rate(now.at),
-            bound: self.limiter.bound(rule),
+            bound: self.bound(rule),
             window: entry.known().window(rule, now),
             denied: entry.denials.last().map(Denial::reason),
             denied_age: now.at.since(entry.denials.last().map_or(Instant::START, Denial::at)),
@@ -84,7 +84,7 @@ impl Node {
     #[must_use]
     pub fn tallies(&self) -> Vec<(String, Tally, f64)> {
         let limits = self.limits();
-        let bound = |name: &str| limits.find(name).map_or(f64::NAN, |limit| self.limiter.bound(limit.rule()));
+        let bound = |name: &str| limits.find(name).map_or(f64::NAN, |limit| self.bound(limit.rule()));
         self.table().tallies().into_iter().map(|(name, tally)| (name.clone(), tally, bound(&name))).collect()
     }
 

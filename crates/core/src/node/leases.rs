@@ -101,7 +101,7 @@ impl Node {
 
     /// Books a settlement. `stored` is the store's result, or `None` if the store has not counted the settlement.
     /// Returns the tokens that the key's running count has got back.
-    pub fn book_settlement(
+    pub(super) fn book_settlement(
         &self,
         of: &Settlement,
         stored: Option<&StoreResult>,

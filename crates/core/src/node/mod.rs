@@ -11,7 +11,7 @@
 //! 2. the cluster
 //! 3. the shards of the table, in the order of their indices
 //! 4. the catalog of limits; the keys that need a search
-//! 5. a bucket of records
+//! 5. a bucket of records; the link to a central store
 
 mod audit;
 mod cluster;
@@ -25,11 +25,12 @@ mod recount;
 mod requests;
 mod saved_usage;
 mod snapshots;
+mod store;
 mod suspension;
 mod tick;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -38,6 +39,7 @@ use self::cluster::Cluster;
 pub use self::metering::Metering;
 pub use self::saved_usage::UsageCursor;
 pub use self::snapshots::{Origin, Restored, SavedParts};
+pub use self::store::{Backlog, Store};
 pub use self::suspension::Suspension;
 use crate::decision::LimitRef;
 use crate::gossip::Pace;
@@ -46,6 +48,7 @@ use crate::limit::Limits;
 pub use crate::outbox::Outbox;
 use crate::records::{Exchange, Records};
 pub use crate::requests::{Attempt, Limiter};
+use crate::store::Link;
 pub use crate::summary::ClusterSummary;
 pub use crate::table::{Table, Tally};
 use crate::time::{Instant, Now, WallClock};
@@ -160,6 +163,8 @@ pub struct Node {
     /// The cluster's time, as a [`WallClock`].
     wall: AtomicI64,
     cluster: Mutex<Cluster>,
+    /// How the node stands with a central store, if it has one.
+    link: OnceLock<Mutex<Link>>,
 }
 
 impl Node {
@@ -175,6 +180,7 @@ impl Node {
             exchange: Exchange::new(config.replica.clone()),
             wall: AtomicI64::new(0),
             cluster: Mutex::new(Cluster::new(&config)),
+            link: OnceLock::new(),
             replica: config.replica,
         }
     }

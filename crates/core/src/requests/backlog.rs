@@ -15,22 +15,6 @@ use crate::time::{Instant, Now};
 /// A search for keys to report locks a shard for this many entries at a time.
 const SEARCHED_PER_LOCK: usize = 4096;
 
-/// The state of a search for the keys to report.
-#[derive(Debug)]
-pub struct Backlog {
-    cursor: Cursor,
-    lost: Option<Instant>,
-}
-
-impl Backlog {
-    /// Begins a search. It also finds the keys about which the store has responded since `lost`, because the store may
-    /// have lost their counts.
-    #[must_use]
-    pub const fn new(lost: Option<Instant>) -> Self {
-        Self { cursor: Cursor::START, lost }
-    }
-}
-
 impl Limiter {
     /// Sets whether a central store is to decide. While it is, settlements wait for it, see
     /// [`crate::node::Node::take_settlements`]. When it no longer is, the node stops keeping entries for it.
@@ -42,7 +26,7 @@ impl Limiter {
 
     /// Returns whether counts have been merged since the last call, and the store has to hear of that.
     #[must_use]
-    pub fn take_merged(&self) -> bool {
+    pub(crate) fn take_merged(&self) -> bool {
         let has_merged = self.table.each_shard().fold(false, |any, mut shard| shard.take_merged() | any);
         if has_merged && !self.store_decides() {
             self.forget_urgency();
@@ -51,13 +35,13 @@ impl Limiter {
     }
 
     /// Lets decisions rest on the counts again, because the peers have reported what only the store knew.
-    pub fn forget_stored_levels(&self) {
+    pub(crate) fn forget_stored_levels(&self) {
         self.visit_all(Entry::forget_stored);
     }
 
     /// Must precede the return from a central store to the nodes. The store has granted without regard to the slices, so a
     /// node that has got less than its share holds tokens that the others have spent.
-    pub fn drop_spent_tokens(&self, now: Now) {
+    pub(crate) fn drop_spent_tokens(&self, now: Now) {
         for mut shard in self.table.each_shard() {
             shard.indices().for_each(|index| shard.at(index, now).drop_spent_tokens(now));
         }
@@ -81,7 +65,7 @@ impl Limiter {
 
     /// When the member that has been silent the longest sent its last message.
     #[must_use]
-    pub fn heard_all(&self) -> Instant {
+    pub(crate) fn heard_all(&self) -> Instant {
         self.summary.heard_all()
     }
 
@@ -94,7 +78,7 @@ impl Limiter {
     ///
     /// # Errors
     /// [`CheckError`].
-    pub fn owe_refund(
+    pub(crate) fn owe_refund(
         &self,
         (limit, key): (LimitRef<'_>, &str),
         tokens: u64,
@@ -111,7 +95,7 @@ impl Limiter {
     ///
     /// # Errors
     /// [`CheckError`].
-    pub fn owe_settlement(
+    pub(crate) fn owe_settlement(
         &self,
         of: (LimitRef<'_>, &str),
         unused: u64,
@@ -135,7 +119,7 @@ impl Limiter {
     ///
     /// # Errors
     /// [`CheckError`].
-    pub fn owe_reset(&self, of: (LimitRef<'_>, &str), episode: &Episode, now: Now) -> Result<(), CheckError> {
+    pub(crate) fn owe_reset(&self, of: (LimitRef<'_>, &str), episode: &Episode, now: Now) -> Result<(), CheckError> {
         self.with_account(of, episode, now, |entry| {
             if !self.clustered {
                 // the key may have had no entry
@@ -200,19 +184,21 @@ impl Limiter {
         Ok(())
     }
 
-    /// The next keys that the store has to hear of, each with its rule. `None` at the end of the table.
+    /// The next keys that the store has to hear of, each with its rule. `None` at the end of the table. They include the keys
+    /// about which the store has responded since `lost`, because the store may have lost their counts.
     #[must_use]
-    pub fn search_backlog(
+    pub(crate) fn search_backlog(
         &self,
-        backlog: &mut Backlog,
+        cursor: &mut Cursor,
+        lost: Option<Instant>,
         episode: &Episode,
         now: Now,
     ) -> Option<Vec<(Arc<Rule>, ArcStr)>> {
-        let mut shard = self.table.lock_shard(backlog.cursor.shard())?;
+        let mut shard = self.table.lock_shard(cursor.shard())?;
         let (heard, mut keys) = (self.silent_since(), Vec::new());
-        for index in backlog.cursor.advance(shard.len(), SEARCHED_PER_LOCK) {
+        for index in cursor.advance(shard.len(), SEARCHED_PER_LOCK) {
             let entry = shard.at(index, now);
-            if !entry.rule.is_concurrency() && entry.must_report(episode, heard, backlog.lost, now) {
+            if !entry.rule.is_concurrency() && entry.must_report(episode, heard, lost, now) {
                 keys.extend(entry.text.clone().map(|text| (Arc::clone(&entry.rule), text)));
             }
         }

@@ -32,7 +32,6 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
-pub use self::backlog::Backlog;
 pub use self::check::Attempt;
 pub(crate) use self::check::{count, reserved};
 pub(crate) use self::refund::{PendingRefund, Refunds};

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use super::Limiter;
 use super::check::{Attempt, Request, count, reserved};
 use super::response::Outcome;
-use crate::algorithm::Meter;
 use crate::amount::Amount;
 use crate::decision::{Check, CheckError, Decision, Reason, validate, validate_change};
 use crate::key::KeyId;
 use crate::limit::{Algorithm, Origin, Rule};
 use crate::slice::Steps;
 use crate::slice::share::WHOLE;
-use crate::store::{Compare, Episode, StoreOp, StoreQuery, StoreReply, StoreResult, StoreUsage, limit_of};
+use crate::store::{Agreement, Episode, StoreOp, StoreQuery, StoreReply, StoreResult, StoreUsage, limit_of};
 use crate::summary::ClusterSummary;
 use crate::table::{Entry, EntryIndex, Flag, Shard};
 use crate::time::Now;
@@ -64,32 +63,13 @@ impl Limiter {
             StoreOp::Refund | StoreOp::Reset => rule.is_slow() && !shard.is_full(),
             _ => op != StoreOp::Try && op != StoreOp::Read,
         };
-        let compare = match episode.replaces {
-            true if !episode.is_catching_up => Compare::Replace,
-            _ => Compare::Never,
+        let agreement = match episode.agreement {
+            _ if !rule.is_slow() || shard.has_evicted() => Agreement::Never,
+            agreement if shard.index_of(id).is_none() => agreement.min(Agreement::Unknown),
+            agreement => agreement,
         };
-        let mut query = StoreQuery {
-            key: id,
-            known: StoreUsage::of(&Meter::full(&rule, rule.whole(), now), &rule, now),
-            rule,
-            op,
-            cost,
-            reserved,
-            compare,
-            age: episode.heard.map(|heard| now.at.since(heard)),
-            answered: 0,
-            owed: 0,
-            reset: 0,
-            least: 0,
-            most_added: None,
-            imported: None,
-            merged: Vec::new(),
-            resting: Vec::new(),
-            mark: if op == StoreOp::Reset { now.wall_millis() + 1 } else { 0 },
-            receipt: None,
-            account: None,
-            episode,
-        };
+        let mut query =
+            StoreQuery { cost, reserved, agreement, ..StoreQuery::of_unused_key(id, rule, op, episode, now) };
         if needs_entry && op == StoreOp::Refund && shard.index_of(id).is_none() {
             // the key keeps the plan of its last check unless tokens are given back
             shard.entry_for(id, &query.rule, now).flags.set(Flag::Superseded, true);
@@ -177,7 +157,12 @@ impl Limiter {
     pub fn apply_change(&self, answer: Answer<'_>, now: Now) -> Result<StoreResult, CheckError> {
         let query = answer.query;
         let reason = if let StoreOp::ChargeRefused(reason) = query.op { Some(reason) } else { None };
-        let result = self.result_of(query, answer.reply, reason, now);
+        let mut result = self.result_of(query, answer.reply, reason, now);
+        let hears_peers = self.clustered && !answer.is_alone;
+        if hears_peers && matches!(query.op, StoreOp::RefundLease { .. }) && !answer.reply.granted {
+            // the bill must not keep an estimate because the store has lost it
+            result.refunded = query.cost;
+        }
         let mut shard = self.table.lock(query.key);
         let index = self.apply(&mut shard, answer, now)?;
         if query.op == StoreOp::Charge {

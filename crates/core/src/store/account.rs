@@ -3,7 +3,7 @@
 //! A grant does not touch the account. So the account only keeps the number of grants that the store has counted, and its
 //! methods take the number of all grants of this node as `granted`. Both numbers may wrap around.
 
-use super::{Compare, Episode, Receipt, StoreOp, StoreQuery, StoreReply, StoreUsage};
+use super::{Agreement, Compare, Episode, Receipt, StoreOp, StoreQuery, StoreReply, StoreUsage};
 use crate::algorithm::CLOCK_TOLERANCE;
 use crate::amount::Amount;
 use crate::limit::{Algorithm, Rule};
@@ -188,6 +188,9 @@ impl Account {
             (query.least, query.most_added) = (own.missing_before_refunds, Some(self.raised.unsigned_abs()));
         }
         query.compare = self.compare(&episode, has_receipt);
+        if own.is_stored || self.is_urgent || self.least.is_some() {
+            query.agreement = query.agreement.min(Agreement::Later);
+        }
         query.answered = self.answered.filter(|_| self.is_adopted).map_or(0, |(_, wall)| wall);
         query.imported = self.least;
         // a peer's reset matters here only if it separates the owed tokens from the earlier ones

@@ -6,15 +6,21 @@
 //!
 //! A query also makes up for the time without the store. It reports what this node has done by itself
 //! ([`StoreQuery::owed`], [`StoreQuery::reset`]). And it has the usage that the node knows of, in case the store has
-//! missed or lost some ([`StoreQuery::known`], [`Compare`]).
+//! missed or lost some ([`StoreQuery::known`], [`Compare`]). Whatever difference remains ends with an [`Agreement`].
+//!
+//! [`crate::node::Store`] has the calls. `account.rs` has the state of one key, and `link` that of the whole node.
 
 mod account;
+mod link;
 mod usage;
 
 use std::sync::Arc;
 
 pub(crate) use self::account::{Account, KeyCounts, Unreported};
+pub use self::link::{Changes, Decider, Heartbeat, Presences, Status, When};
+pub(crate) use self::link::{Link, Report, Surroundings};
 pub use self::usage::{PARTS, StoreUsage};
+use crate::algorithm::Meter;
 use crate::counts::Counted;
 use crate::decision::{Decision, LimitRef, Reason};
 use crate::key::KeyId;
@@ -81,7 +87,30 @@ pub enum Compare {
     Replace,
 }
 
-/// How a node and the store stand with each other. The driver keeps this up to date.
+/// Whether the store takes the cluster's count of a key in place of its own. That mends each difference between the two,
+/// whatever its cause. It applies only to slow limits, and only once the key has not changed for two seconds.
+///
+/// The store may have tokens that the cluster can't know: those of nodes outside it, of an earlier cluster, or of a key that
+/// the nodes have evicted. So the store lowers a count only if that has once been the same as the cluster's, and no such
+/// tokens can have been added since.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Agreement {
+    /// It does not, and the count may have tokens that the cluster lacks.
+    #[default]
+    Never,
+    /// It does not, because the node has no entry for the key. If the store has had a count for some time, the cluster has
+    /// forgotten it.
+    Unknown,
+    /// It does not yet, because some node may have yet to report.
+    Later,
+    /// It does.
+    Now {
+        /// The wall-clock time at which the cluster began.
+        began: u64,
+    },
+}
+
+/// How a node and the store stand with each other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Episode {
     /// Changes when what the node owes no longer matters, because the store will get the cluster's totals instead.
@@ -104,6 +133,8 @@ pub struct Episode {
     pub heartbeat: Option<Instant>,
     /// The length of the stages in which the node forgets a reset. `None` for a node without peers.
     pub reset_stage: Option<Nanos>,
+    /// Whether the store takes the cluster's counts.
+    pub agreement: Agreement,
 }
 
 impl Episode {
@@ -153,6 +184,10 @@ pub struct StoreQuery {
     pub known: StoreUsage,
     /// What to do with [`Self::known`].
     pub compare: Compare,
+    /// Whether the store takes [`Self::known`] in place of its own count.
+    pub agreement: Agreement,
+    /// The node's wall clock.
+    pub wall: u64,
     /// The age of [`Self::known`], if it comes from the peers. The store ignores a usage that is older than the key's
     /// last refund or reset.
     pub age: Option<Nanos>,
@@ -172,7 +207,8 @@ pub struct StoreQuery {
     pub(crate) imported: Option<u64>,
     /// The [`Rule::count_tag`] of each count that the node has merged into this one. The store deletes these counts.
     pub merged: Vec<u64>,
-    /// The key's periods that rest at this node. The store must not move their usage into the running period.
+    /// The key's periods whose usage rests at this node, or has moved to a period that has ended. The store must not move that
+    /// usage into the running period.
     pub resting: Vec<Period>,
     /// For [`StoreOp::Reset`], the lowest mark that the reset may get. Otherwise the last mark that the store has told.
     pub mark: u64,
@@ -184,10 +220,41 @@ pub struct StoreQuery {
     pub episode: Episode,
 }
 
+impl StoreQuery {
+    /// A query of no cost, about a key of which the node knows no usage.
+    pub(crate) fn of_unused_key(key: KeyId, rule: Arc<Rule>, op: StoreOp, episode: Episode, now: Now) -> Self {
+        Self {
+            key,
+            known: StoreUsage::of(&Meter::full(&rule, rule.whole(), now), &rule, now),
+            rule,
+            op,
+            cost: 0,
+            reserved: 0,
+            compare: if episode.replaces && !episode.is_catching_up { Compare::Replace } else { Compare::Never },
+            agreement: Agreement::Never,
+            wall: now.wall,
+            age: episode.heard.map(|heard| now.at.since(heard)),
+            answered: 0,
+            owed: 0,
+            reset: 0,
+            least: 0,
+            most_added: None,
+            imported: None,
+            merged: Vec::new(),
+            resting: Vec::new(),
+            mark: if op == StoreOp::Reset { now.wall_millis() + 1 } else { 0 },
+            receipt: None,
+            account: None,
+            episode,
+        }
+    }
+}
+
 /// A central store's response to one request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct StoreReply {
-    /// Whether there are enough tokens. True for all operations but checks.
+    /// For a check, whether there are enough tokens. For [`StoreOp::RefundLease`], false if the store has missed the lease's
+    /// grant: it has too few tokens, although no refund or reset has taken them. Otherwise true.
     pub granted: bool,
     /// The tokens that the request has taken. Negative if it has given tokens back.
     pub taken: i64,

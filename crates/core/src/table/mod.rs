@@ -171,6 +171,11 @@ impl Shard {
         self.steps.closed().is_some()
     }
 
+    /// Whether the shard has ever dropped a key that had usage.
+    pub const fn has_evicted(&self) -> bool {
+        self.evictions > 0
+    }
+
     /// Returns whether a count has been merged into another since the last call, and a central store has to hear of that.
     pub fn take_merged(&mut self) -> bool {
         std::mem::take(&mut self.has_merged)

@@ -1,20 +1,19 @@
 //! Tests with another decider in place of the node. It gets every check, and the checks of a pipeline together.
 
 use std::pin::Pin;
-use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use spillgate_core::decision::{Check, Decision, Reason};
-use spillgate_core::node::Attempt;
+use spillgate_core::node::{Attempt, Suspension};
+use spillgate_core::store::When;
 use tokio::sync::Notify;
 
 use super::*;
-use crate::driver::{CentralStore, StoreDecisions};
+use crate::driver::{CentralStore, Driver, StoreDecisions};
 
 /// Denies keys that begin with "no", leaves keys that begin with "own" to the node, and grants the rest.
 #[derive(Default)]
 struct Strict {
-    absent: AtomicBool,
     /// Whether it waits for `answers` before it decides.
     slow: bool,
     answers: Notify,
@@ -22,12 +21,9 @@ struct Strict {
 }
 
 impl CentralStore for Strict {
-    fn is_active(&self) -> bool {
-        !self.absent.load(SeqCst)
-    }
-
     fn decide<'a>(
         &'a self,
+        _: &'a Driver,
         checks: &'a [Check<'a>],
         _: &'a [Attempt],
         _: bool,
@@ -60,7 +56,8 @@ impl CentralStore for Strict {
 
 fn with_store(store: &Arc<Strict>) -> Arc<Resp> {
     let resp = resp(Readiness::Ready, None);
-    resp.api.driver.set_central_store(store.clone());
+    resp.api.driver.set_central_store(store.clone(), When::Always { patience: Nanos::ZERO });
+    resp.api.driver.set_suspended(Suspension::AwaitingStore, false);
     resp
 }
 
@@ -95,11 +92,13 @@ async fn a_held_check_is_decided_again() {
 
 #[tokio::test]
 async fn the_node_decides_at_once_while_the_referee_does_not() {
-    let store = Arc::new(Strict { absent: AtomicBool::new(true), ..Strict::default() });
-    let mut client = Client::of(&with_store(&store));
+    let store = Arc::new(Strict::default());
+    let resp = with_store(&store);
+    let (mut client, limiter) = (Client::of(&resp), resp.api.driver.node().limiter());
+    limiter.set_store_decides(false);
     client.ask("THROTTLE no 4 1 60", "*5\r\n:1\r\n:4\r\n:3\r\n:60\r\n:0\r\n").await;
     assert!(store.asked.lock().is_empty());
-    store.absent.store(false, SeqCst);
+    limiter.set_store_decides(true);
     client.ask("THROTTLE no 4 1 60", "*5\r\n:0\r\n:7\r\n:3\r\n:5\r\n:1\r\n").await;
 }
 

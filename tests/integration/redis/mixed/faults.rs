@@ -16,14 +16,15 @@ impl Trial {
             (Layout::Fallback, choice) => {
                 self.cut_all_off().await;
                 if choice >= 4 {
-                    self.lose_redis(Phase::Apart).await;
+                    self.lose_redis(Phase::Apart, None).await;
                     self.await_modes("redis").await;
                     self.phase = Phase::Redis;
                     self.traffic().await;
                 }
             }
-            (Layout::OnlyRedis, 2..=4) => self.lose_redis(Phase::Apart).await,
-            (Layout::Always, 1..=4) => self.lose_redis(Phase::Peers).await,
+            (Layout::OnlyRedis, 2..=4) => self.lose_redis(Phase::Apart, None).await,
+            (Layout::Always, 1..=3) => self.lose_redis(Phase::Peers, None).await,
+            (Layout::Always, 4) => return self.lose_redis_and_node().await,
             _ => return,
         }
         self.recover().await;
@@ -58,18 +59,30 @@ impl Trial {
         self.accounts.push(account);
         let index = self.accounts.len() - 1;
         let is_leased = self.send(index, Kind::Lease, Some(node)).await;
-        self.note(&format!("{} restarts", NAMES[node]));
-        let mut daemon = self.daemons.remove(node);
-        daemon.stop().await;
-        self.daemons.insert(node, daemon.restart().await);
+        self.restart(node).await;
         self.recover().await;
         if is_leased && self.send(index, Kind::Lease, Some(node)).await {
             self.send(index, Kind::Peek, Some(node)).await;
         }
     }
 
-    /// Redis refuses all scripts for a while, or crashes and comes back empty. `phase` is that of the time between.
-    async fn lose_redis(&mut self, phase: Phase) {
+    async fn restart(&mut self, node: usize) {
+        self.note(&format!("{} restarts", NAMES[node]));
+        let mut daemon = self.daemons.remove(node);
+        daemon.stop().await;
+        self.daemons.insert(node, daemon.restart().await);
+    }
+
+    /// A node restarts before it can tell Redis what it has done without it. Redis then has to take the cluster's counts.
+    async fn lose_redis_and_node(&mut self) {
+        self.lose_redis(Phase::Peers, Some(self.keys_made % self.daemons.len())).await;
+        self.recover().await;
+        self.await_all_counts().await;
+    }
+
+    /// Redis refuses all scripts for a while, or crashes and comes back empty. `phase` is that of the time between. At its end,
+    /// the node `restarting` restarts.
+    async fn lose_redis(&mut self, phase: Phase, restarting: Option<usize>) {
         if phase == Phase::Apart {
             // a node without peers knows only what Redis has told it
             self.send_everywhere(Kind::Touch).await;
@@ -86,6 +99,9 @@ impl Trial {
         self.traffic().await;
         if phase == Phase::Peers {
             self.send_everywhere(Kind::State).await;
+        }
+        if let Some(node) = restarting {
+            self.restart(node).await;
         }
         if crashes {
             self.redis.start_again().await;

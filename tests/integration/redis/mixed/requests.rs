@@ -40,13 +40,16 @@ impl Trial {
     pub(super) async fn states(&self, account: &Account) -> String {
         let mut lines = Vec::new();
         for daemon in self.daemons.iter().filter(|_| account.limit.is_string()) {
-            lines.push(format!("\n    {} has {}", daemon.name, state(daemon, account).await));
+            let (key, cluster) = (state(daemon, account).await, daemon.get("/v1/cluster").await);
+            lines.push(format!("\n    {} has {key}\n      and sees {}", daemon.name, cluster["members"]));
         }
         lines.concat()
     }
 
     pub(super) async fn request(&mut self, account: &mut Account, kind: Kind, node: usize) -> Outcome {
-        self.await_counts(account).await?;
+        if self.phase == Phase::Peers {
+            self.await_counts(account).await?;
+        }
         let cost = match kind {
             Kind::Peek | Kind::Touch | Kind::Reset | Kind::State => 0,
             Kind::Drain => account.remaining().max(1),
@@ -56,10 +59,8 @@ impl Trial {
         let is_passed_on = kind == Kind::Refund && self.phase != Phase::Redis && self.layout != Layout::OnlyRedis;
         let cost = if is_passed_on { cost.min(account.used) } else { cost };
         let (daemon, mut body, is_apart) = (&self.daemons[node], account.body(cost), self.phase == Phase::Apart);
-        if matches!(kind, Kind::Check | Kind::Lease | Kind::Drain) && self.phase == Phase::Peers {
-            // A search at the peers may be slow on a busy machine. A refusal comes only when its whole wait is over, and
-            // `confirm_wait` still gives its search a second.
-            body["wait_ms"] = json!(if cost <= account.left() { 5000 } else { 50 });
+        if matches!(kind, Kind::Check | Kind::Drain) {
+            self.allow_for_search(&mut body, cost <= account.left());
         }
         account.history.push(format!("{kind:?} {cost} at {}", daemon.name));
         match kind {
@@ -106,10 +107,26 @@ impl Trial {
         }
     }
 
-    /// While the nodes decide, waits until all have the key's count.
+    /// Lets a request wait for tokens from peers, which may be slow on a busy machine. A refusal comes only when its whole
+    /// wait is over, and `confirm_wait` still gives its search time.
+    fn allow_for_search(&self, body: &mut Value, is_due: bool) {
+        if self.phase == Phase::Peers {
+            body["wait_ms"] = json!(if is_due { 5000 } else { 50 });
+        }
+    }
+
+    /// Waits until all nodes respond with the right count of each key.
+    pub(super) async fn await_all_counts(&mut self) {
+        for account in &self.accounts {
+            let awaited = self.await_counts(account).await;
+            self.failures.extend(awaited.err().map(|wrong| format!("{account}\n    {wrong}")));
+        }
+    }
+
+    /// Waits until all nodes respond with the key's count.
     async fn await_counts(&self, account: &Account) -> Outcome {
         let deadline = Instant::now() + SPREAD_MAX;
-        for daemon in self.daemons.iter().filter(|_| self.phase == Phase::Peers) {
+        for daemon in &self.daemons {
             while let Err(wrong) = compare(&state(daemon, account).await, &json!({"used": account.used})) {
                 if Instant::now() > deadline {
                     return Err(format!("at {}: {wrong}", daemon.name));
@@ -173,7 +190,9 @@ impl Trial {
 
     async fn lease(&mut self, account: &mut Account, cost: i64, node: usize) -> Outcome {
         if account.leases.is_empty() || self.chance.random_ratio(1, 3) {
-            let response = post(&self.daemons[node], "leases", account.body(cost)).await?;
+            let mut body = account.body(cost);
+            self.allow_for_search(&mut body, cost <= account.left());
+            let response = post(&self.daemons[node], "leases", body).await?;
             let lease = |id: &str| Lease { id: id.to_owned(), node, cost, is_before_reset: false };
             account.leases.extend(response["lease"].as_str().map(lease));
             return self.compare_check(account, cost, &response);
@@ -201,8 +220,9 @@ impl Trial {
     async fn all_or_none(&mut self, account: &mut Account, cost: i64, node: usize) -> Outcome {
         let is_open = self.chance.random_ratio(3, 4);
         let fixed = json!({"limit": if is_open { "open" } else { "closed" }, "key": account.key});
-        let body = json!({"mode": "all", "checks": [account.body(cost), fixed, account.body(7)]});
-        let allowed = is_open && cost + 7 <= account.left();
+        let (mut first, allowed) = (account.body(cost), is_open && cost + 7 <= account.left());
+        self.allow_for_search(&mut first, allowed);
+        let body = json!({"mode": "all", "checks": [first, fixed, account.body(7)]});
         let response = post(&self.daemons[node], "checks", body).await?;
         compare(&response, &json!({"allowed": allowed}))?;
         if !allowed {

@@ -218,6 +218,16 @@ impl Periods {
         self.last_move(one.into, one.at).unwrap_or(one).into
     }
 
+    /// The other periods whose last tokens have moved to a row other than the `running` one.
+    pub fn moved_elsewhere(&self, running: Numbered<'_>) -> impl Iterator<Item = Period> {
+        let own = running.rule.is_metered().then(|| running.period());
+        let left = self.moves.iter().filter(|one| !one.is_in_place()).map(|one| one.from);
+        left.filter(move |from| {
+            let last = self.moves.iter().rfind(|one| one.from == *from && !one.is_in_place());
+            Some(*from) != own && last.is_some_and(|last| Some(self.destination(last)) != own)
+        })
+    }
+
     /// The wall-clock time since which the tokens in the row of `period` have been counted. That is the start of the period,
     /// unless tokens have moved into it.
     pub fn began(&self, period: Period) -> u64 {

@@ -1,140 +1,132 @@
-//! Decides how Redis and the node's counts are brought together after a time apart.
+//! Decides how the store's and the node's counts are brought together after a time apart.
 //!
-//! | what has happened | what Redis gets |
+//! | what has happened | what the store gets |
 //! | --- | --- |
 //! | it was away, and has its data | what each node has done meanwhile. Totals are compared once all nodes have reported |
 //! | it has lost its last writes, in a failover or a restart | the same, and what its receipts lack |
-//! | it has lost its data | the cluster's totals. A node that hears no peer has the last totals of Redis instead |
+//! | it has lost its data | the cluster's totals. A node that hears no peer has the store's last totals instead |
 //! | the nodes have decided, in fallback mode | the cluster's totals, in place of its own |
 
-use std::sync::atomic::Ordering::Relaxed;
+use super::presences::Presences;
+use crate::store::Episode;
+use crate::time::{Instant, Nanos};
 
-use spillgate_core::store::Episode;
-use spillgate_core::time::{Instant, Nanos};
-use spillgate_core::view::{PeerState, PeerView};
-
-use super::Central;
-use super::script::Presences;
-
-/// For this long after Redis is back, other nodes may still be reporting what they did without it. A node's total
+/// For this long after the store is back, other nodes may still be reporting what they did without it. A node's total
 /// includes these tokens, so they would count twice if it were compared.
 const CATCHING_UP: Nanos = Nanos::from_secs(3);
-/// A running peer has sent a heartbeat within this time after Redis is back.
+/// A running peer has sent a heartbeat within this time after the store is back.
 const RECONNECTED_WITHIN: Nanos = Nanos::from_secs(3);
 /// A peer reports a refund or a reset within this time.
 const REPORTED_WITHIN: Nanos = Nanos::from_millis(250);
-/// A request that Redis has carried out after a heartbeat may get its reply this long before the heartbeat does.
+/// A request that the store has carried out after a heartbeat may get its response this long before the heartbeat does.
 const OVERTAKEN_BY: Nanos = Nanos::SECOND;
 
 /// The episode, and what changes it next.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct Episodes {
     current: Episode,
+    /// Whether the store decides only at times, so that its counts may be out of date.
+    is_fallback: bool,
     /// When all nodes have reported, and the next round begins.
     caught_up: Option<Instant>,
-    /// Whether the node has adopted levels from Redis, because it has heard no peer.
-    was_alone: bool,
-    /// When the register of nodes was made, according to the last heartbeat.
+    /// The [`Presences::made`] of the last heartbeat.
     made: String,
-    /// The time of the last heartbeat, by the clock of Redis.
+    /// The time of the last heartbeat, by the store's clock.
     beat_at: Nanos,
-    /// When Redis last came back, or turned out to have lost data.
+    /// When the store last came back, or turned out to have lost data.
     returned: Option<Instant>,
+    /// The store may have lost what it has responded since this instant.
+    lost: Option<Instant>,
+}
+
+/// How a node stands with the store and its peers when a heartbeat succeeds.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Standing {
+    /// Whether the store was away before.
+    pub is_back: bool,
+    /// Whether the node has peers, and hears them all.
+    pub is_whole: bool,
+    /// Whether the node knows of other nodes' grants only from the store.
+    pub is_alone: bool,
 }
 
 impl Episodes {
-    pub(super) fn new(first: Episode) -> Self {
-        Self { current: first, ..Self::default() }
-    }
-}
-
-impl Central {
-    pub(super) fn episode(&self) -> Episode {
-        self.0.episodes.lock().current
+    pub fn new(is_fallback: bool, reset_stage: Option<Nanos>) -> Self {
+        Self { current: Episode { reset_stage, ..Episode::default() }, is_fallback, ..Self::default() }
     }
 
-    /// The time of the last heartbeat that Redis is known to have stored, by its own clock.
-    pub(super) fn last_beat(&self) -> Nanos {
-        self.0.episodes.lock().beat_at
+    pub const fn current(&self) -> Episode {
+        self.current
     }
 
-    /// Whether Redis has come back so recently that a running peer may have sent it no heartbeat yet.
-    pub(super) fn has_just_returned(&self, now: Instant) -> bool {
-        self.0.episodes.lock().returned.is_some_and(|at| now.since(at) < RECONNECTED_WITHIN)
+    /// The time of the last heartbeat that the store is known to have kept, by its own clock.
+    pub const fn last_beat(&self) -> Nanos {
+        self.beat_at
     }
 
-    /// Notes that Redis may have lost what it has answered since that instant.
-    pub(super) fn note_lost(&self, since: Instant) {
-        let lost = &mut *self.0.lost.lock();
-        *lost = Some(lost.map_or(since, |earlier| earlier.min(since)));
+    /// Whether the store has come back so recently that a running peer may have sent it no heartbeat yet.
+    pub fn has_just_returned(&self, now: Instant) -> bool {
+        self.returned.is_some_and(|at| now.since(at) < RECONNECTED_WITHIN)
     }
 
-    /// Notes that Redis has answered a heartbeat. `is_back` says whether it was away before.
-    pub(super) fn note_heartbeat(&self, is_back: bool, reply: &Presences) {
-        let (shared, now) = (&self.0, self.0.driver.now().at);
-        let is_whole = is_whole(&shared.driver.peers());
-        let episodes = &mut *shared.episodes.lock();
-        let is_remembered = std::mem::replace(&mut episodes.made, reply.made.clone()) == reply.made;
-        // Redis stores and replicates its writes in order, so it has all that it did before a heartbeat that it remembers
-        let forgotten = std::mem::replace(&mut episodes.beat_at, reply.at).since(reply.previous);
-        let (answered, episode) = (episodes.current.heartbeat.replace(now), &mut episodes.current);
-        if is_remembered && !is_back && forgotten == Nanos::ZERO {
-            return;
+    /// Notes that the store may have lost what it has responded since that instant.
+    pub fn note_lost(&mut self, since: Instant) {
+        self.lost = Some(self.lost.map_or(since, |earlier| earlier.min(since)));
+    }
+
+    /// Takes the earliest instant that [`Self::note_lost`] has got.
+    pub const fn take_lost(&mut self) -> Option<Instant> {
+        self.lost.take()
+    }
+
+    /// Notes that the store has responded to a heartbeat. Returns whether it may lack something that this node has.
+    pub fn note_heartbeat(&mut self, reply: &Presences, standing: Standing, now: Instant) -> bool {
+        let is_remembered = std::mem::replace(&mut self.made, reply.made.clone()) == reply.made;
+        // the store keeps and replicates its writes in order, so it has all that it did before a heartbeat that it remembers
+        let forgotten = std::mem::replace(&mut self.beat_at, reply.at).since(reply.previous);
+        let (answered, episode) = (self.current.heartbeat.replace(now), &mut self.current);
+        if is_remembered && !standing.is_back && forgotten == Nanos::ZERO {
+            return false;
         }
         episode.server += 1;
-        episodes.returned = Some(now);
+        self.returned = Some(now);
         match answered {
             Some(answered) if is_remembered => {
-                episode.is_catching_up = !shared.caller.is_fallback;
-                episodes.caught_up = episode.is_catching_up.then_some(now.plus(CATCHING_UP));
+                episode.is_catching_up = !self.is_fallback;
+                self.caught_up = episode.is_catching_up.then_some(now.plus(CATCHING_UP));
                 self.note_lost(answered.minus(forgotten.plus(OVERTAKEN_BY)));
             }
             _ => {
                 // each node of a whole cluster knows what all have granted, so the first one to ask reports the sum
-                episode.number += u32::from(is_whole);
-                episodes.caught_up = is_whole.then_some(now.plus(CATCHING_UP));
-                episode.round += u32::from(shared.alone.load(Relaxed));
+                episode.number += u32::from(standing.is_whole);
+                self.caught_up = standing.is_whole.then_some(now.plus(CATCHING_UP));
+                episode.round += u32::from(standing.is_alone);
                 (episode.is_catching_up, episode.restores, episode.first_server) = (false, true, episode.server);
                 self.note_lost(Instant::START);
             }
         }
-        shared.has_reported.store(false, Relaxed);
-        self.fall_behind();
+        true
     }
 
-    /// Keeps the episode up to date with the time and the peers.
-    pub(super) fn follow_peers(&self, peers: &[PeerView]) {
-        let (node, now) = (self.0.driver.node(), self.0.driver.now().at);
-        let (summary, reset_stage) = (node.summary(), node.reset_stage());
-        let has_counts = is_whole(peers) && summary.is_ready() && !summary.is_recounting && summary.members > 1;
-        let mut guard = self.0.episodes.lock();
-        let episodes = &mut *guard;
-        episodes.was_alone |= self.0.alone.load(Relaxed);
-        let (episode, mut is_back) = (&mut episodes.current, false);
+    /// Notes that the node has the counts that its peers have sent until `heard_all`.
+    pub fn note_counts(&mut self, heard_all: Instant, now: Instant) {
+        self.current.heard = Some(heard_all.min(now).minus(REPORTED_WITHIN));
+        self.current.replaces = self.is_fallback;
+    }
+
+    /// Begins the next round if that is due. Returns whether all nodes have had time to report since the store came back.
+    pub fn advance(&mut self, reset_stage: Option<Nanos>, now: Instant) -> bool {
+        let episode = &mut self.current;
         episode.reset_stage = reset_stage;
-        if has_counts && !(self.0.caller.is_fallback && self.limiter().store_decides()) {
-            episode.heard = Some(self.limiter().heard_all().min(now).minus(REPORTED_WITHIN));
-            is_back = std::mem::take(&mut episodes.was_alone);
-            episode.replaces = self.0.caller.is_fallback;
-        }
-        if episodes.caught_up.take_if(|at| now >= *at).is_some() {
+        if self.caught_up.take_if(|at| now >= *at).is_some() {
             (episode.is_catching_up, episode.restores, episode.round) = (false, false, episode.round + 1);
         }
-        drop(guard);
-        if is_back {
-            self.limiter().forget_stored_levels();
-        }
+        self.caught_up.is_none()
     }
 
-    /// Begins the episode in which Redis decides for a node that is cut off.
-    pub(super) fn begin_fallback(&self) {
-        self.0.episodes.lock().current.number += 1;
-        *self.0.lost.lock() = None;
-        self.fall_behind();
+    /// Begins the episode in which the store decides for a node that is cut off.
+    pub const fn begin_fallback(&mut self) {
+        self.current.number += 1;
+        self.lost = None;
     }
-}
-
-/// Whether the node has peers and hears them all.
-fn is_whole(peers: &[PeerView]) -> bool {
-    !peers.is_empty() && peers.iter().all(|peer| peer.state == PeerState::Alive)
 }

@@ -1,10 +1,10 @@
-//! Switches between Redis and the nodes in fallback mode.
+//! Switches between the store and the nodes in fallback mode.
 //!
 //! The store decides once the node has been cut off for [`CUT_OFF_AFTER`], and until the cluster has been back for
 //! [`BACK_AFTER`]. A connection that flaps switches nothing.
 
-use spillgate_core::time::Nanos;
-use spillgate_core::view::PeerState;
+use crate::time::Nanos;
+use crate::view::PeerState;
 
 /// How long a node must be cut off before the store decides. That is a little longer than `PRESENCE_BELIEVED`, so
 /// that a crashed peer is known to be gone by then, or two heartbeats later.
@@ -21,7 +21,7 @@ pub enum Decider {
     /// The nodes.
     Nodes,
     /// The central store.
-    Redis,
+    Store,
 }
 
 /// Who decides, and whether that is about to change.
@@ -39,9 +39,14 @@ impl Switch {
         Self { decider, other_since: None }
     }
 
+    /// Who decides now.
+    pub const fn decider(&self) -> Decider {
+        self.decider
+    }
+
     /// Notes whether the node is cut off at `now`. Returns the new decider if it changes.
     pub fn look(&mut self, now: Nanos, cut_off: bool) -> Option<Decider> {
-        let (wanted, patience) = if cut_off { (Decider::Redis, CUT_OFF_AFTER) } else { (Decider::Nodes, BACK_AFTER) };
+        let (wanted, patience) = if cut_off { (Decider::Store, CUT_OFF_AFTER) } else { (Decider::Nodes, BACK_AFTER) };
         if wanted == self.decider {
             self.other_since = None;
             return None;
@@ -70,7 +75,7 @@ pub const fn is_cut_off(alive: usize, expected: bool, min_peers: u64) -> bool {
 #[must_use]
 pub fn goes_on_without_store(state: PeerState, said: Option<Decider>) -> bool {
     match state {
-        PeerState::Alive => said != Some(Decider::Redis),
+        PeerState::Alive => said != Some(Decider::Store),
         _ => state == PeerState::Silent && said == Some(Decider::Nodes),
     }
 }
@@ -88,7 +93,7 @@ mod tests {
         assert_eq!(switch.look(ms(1199), false), None);
         assert_eq!(switch.look(ms(1200), true), None, "heard of in between");
         assert_eq!(switch.look(ms(2399), true), None);
-        assert_eq!(switch.look(ms(2400), true), Some(Decider::Redis));
+        assert_eq!(switch.look(ms(2400), true), Some(Decider::Store));
         assert_eq!(switch.look(ms(9000), true), None, "told once");
         assert_eq!(switch.look(ms(10_000), false), None);
         assert_eq!(switch.look(ms(10_999), true), None);
@@ -111,10 +116,10 @@ mod tests {
         for (state, said, goes_on) in [
             (P::Alive, None, true),
             (P::Alive, Some(D::Nodes), true),
-            (P::Alive, Some(D::Redis), false),
+            (P::Alive, Some(D::Store), false),
             (P::Silent, None, false),
             (P::Silent, Some(D::Nodes), true),
-            (P::Silent, Some(D::Redis), false),
+            (P::Silent, Some(D::Store), false),
         ] {
             assert_eq!(goes_on_without_store(state, said), goes_on, "{state:?} {said:?}");
         }

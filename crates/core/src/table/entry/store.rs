@@ -55,7 +55,8 @@ impl Entry {
             part: self.part(),
             reset: self.reset(),
         };
-        query.resting = self.periods().resting(self.running(), now).collect();
+        let (periods, running) = (self.periods(), self.running());
+        query.resting = periods.resting(running, now).chain(periods.moved_elsewhere(running)).collect();
         let (rule, granted) = (Arc::clone(&self.rule), self.granted.cast_signed());
         self.open_account(&query.episode, heard, now).complete_query(query, &rule, &own, granted, now);
     }

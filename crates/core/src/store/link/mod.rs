@@ -1,0 +1,265 @@
+//! How a node stands with the store: who decides, whether the store is up, and what it may have missed.
+//!
+//! [`Link`] takes events and touches no key. [`crate::node::Store`] passes it the events, and acts on the results.
+
+mod breaker;
+mod episodes;
+mod presences;
+mod switch;
+#[cfg(test)]
+mod tests;
+
+use self::breaker::Breaker;
+use self::episodes::{Episodes, Standing};
+use self::presences::Others;
+pub use self::presences::{Heartbeat, Presences};
+pub use self::switch::Decider;
+use self::switch::{Switch, is_cut_off};
+use super::{Agreement, Episode};
+use crate::time::{Instant, Nanos};
+use crate::view::{PeerState, PeerView};
+
+/// When the store decides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum When {
+    /// Always.
+    Always {
+        /// How long a starting node waits for the store before it is ready without it.
+        patience: Nanos,
+    },
+    /// While the node is cut off from its cluster.
+    CutOff {
+        /// The node is cut off while fewer peers than this are alive.
+        min_peers: u64,
+        /// Whether other nodes are configured, even if this node has not met any of them yet.
+        expected: bool,
+    },
+}
+
+/// How a node stands with the store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// Whether the store responds, so that the node may ask it.
+    pub is_up: bool,
+    /// Whether other nodes decide without the store. This node then grants only what its own share allows, too.
+    pub shares: bool,
+    /// Whether the store knows all that the other nodes grant, and the node hears of it in no other way.
+    pub is_alone: bool,
+    /// Whether the node should not get traffic yet. The store must decide each check but has yet to respond, and the time to
+    /// wait for that is not over.
+    pub is_awaited: bool,
+    /// How often deciding has switched to the store, and back to the nodes.
+    pub switches: (u64, u64),
+}
+
+/// What a node knows of its cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct Surroundings {
+    pub peers: Vec<PeerView>,
+    /// Whether the node has the counts of a cluster with other members.
+    pub has_table: bool,
+    /// When the member that has been silent the longest sent its last message.
+    pub heard_all: Instant,
+    /// The wall-clock time at which the cluster began.
+    pub began: u64,
+    /// See [`Episode::reset_stage`].
+    pub reset_stage: Option<Nanos>,
+}
+
+/// What has changed with [`crate::node::Store::tick`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// Who decides from now on, if that has changed.
+    pub decider: Option<Decider>,
+    /// Whether the starting node has stopped waiting for the store.
+    pub has_given_up: bool,
+    /// Whether the peers have reported what the node knew only from the store.
+    pub(crate) has_counts_again: bool,
+}
+
+/// A search for keys to report that has begun.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Report {
+    /// The store may have lost what it has responded since this instant.
+    pub lost: Option<Instant>,
+    /// The [`Episode::server`] that it is for.
+    server: u32,
+}
+
+/// How a node stands with the store.
+#[derive(Debug)]
+pub(crate) struct Link {
+    when: When,
+    breaker: Breaker,
+    switch: Switch,
+    episodes: Episodes,
+    others: Others,
+    agreement: Agreement,
+    shares: bool,
+    is_alone: bool,
+    /// Whether the node has adopted levels from the store since it last had its peers' counts.
+    was_alone: bool,
+    /// Until when a starting node waits for the store. It is [`Instant::NEVER`] before the first tick.
+    awaited_until: Option<Instant>,
+    /// Whether the table may have keys to report.
+    is_behind: bool,
+    /// Whether the table has been searched for such keys since the store came back.
+    has_reported: bool,
+    switches: (u64, u64),
+}
+
+impl Link {
+    /// `reset_stage` is `None` for a node without peers.
+    pub fn new(when: When, reset_stage: Option<Nanos>) -> Self {
+        let (decider, awaited_until) = match when {
+            When::Always { .. } => (Decider::Store, Some(Instant::NEVER)),
+            When::CutOff { .. } => (Decider::Nodes, None),
+        };
+        Self {
+            when,
+            breaker: Breaker::default(),
+            switch: Switch::new(decider),
+            episodes: Episodes::new(decider == Decider::Nodes, reset_stage),
+            others: Others::default(),
+            agreement: Agreement::default(),
+            shares: false,
+            is_alone: decider == Decider::Store && reset_stage.is_none(),
+            was_alone: false,
+            awaited_until,
+            is_behind: false,
+            has_reported: false,
+            switches: (0, 0),
+        }
+    }
+
+    pub const fn status(&self) -> Status {
+        let Self { shares, is_alone, switches, .. } = *self;
+        Status { is_up: self.breaker.is_up(), shares, is_alone, is_awaited: self.awaited_until.is_some(), switches }
+    }
+
+    pub const fn episode(&self) -> Episode {
+        Episode { agreement: self.agreement, ..self.episodes.current() }
+    }
+
+    pub const fn note_response(&mut self) {
+        self.breaker.note_response();
+    }
+
+    pub const fn note_failure(&mut self) {
+        self.breaker.note_failure();
+    }
+
+    /// Notes that the next response may come from another server.
+    pub const fn note_new_connection(&mut self) {
+        self.breaker.begin_again();
+    }
+
+    /// The next heartbeat. A node whose cluster is back tells the others in advance that it will decide by itself.
+    pub fn heartbeat(&self, peers: &[PeerView]) -> Heartbeat {
+        let is_coming_back = matches!(self.when, When::CutOff { .. }) && !self.is_cut_off(peers);
+        let decider = if self.breaker.is_up() && !is_coming_back { self.switch.decider() } else { Decider::Nodes };
+        Heartbeat { decider, last: self.episodes.last_beat() }
+    }
+
+    pub fn note_heartbeat(&mut self, reply: Presences, peers: &[PeerView], now: Instant) {
+        let is_back = !self.breaker.is_up() && !self.breaker.is_reachable();
+        let standing = Standing { is_back, is_whole: is_whole(peers), is_alone: self.is_alone };
+        if self.episodes.note_heartbeat(&reply, standing, now) {
+            (self.has_reported, self.is_behind) = (false, true);
+            self.agreement = self.agreement.min(Agreement::Later);
+        }
+        self.others.note_heartbeat(reply, peers, is_back, now);
+        self.breaker.note_heartbeat(self.has_reported);
+        if self.breaker.is_up() {
+            self.awaited_until = None;
+        }
+    }
+
+    /// Follows the time and the peers.
+    pub fn tick(&mut self, around: &Surroundings, now: Instant) -> Changes {
+        let (peers, is_fallback) = (&around.peers, matches!(self.when, When::CutOff { .. }));
+        self.was_alone |= self.is_alone;
+        // the store knows all that is used only if nobody grants without it
+        self.shares = is_fallback && self.others.has_one_without_store(peers, self.episodes.has_just_returned(now));
+        self.is_alone = !self.shares && !peers.iter().any(|peer| peer.state == PeerState::Alive);
+        let decider = if is_fallback { self.switch_if_due(peers, now) } else { None };
+        let has_counts =
+            around.has_table && is_whole(peers) && !(is_fallback && self.switch.decider() == Decider::Store);
+        if has_counts {
+            self.episodes.note_counts(around.heard_all, now);
+        }
+        let has_caught_up = self.episodes.advance(around.reset_stage, now);
+        self.agreement = if is_fallback || around.reset_stage.is_none() || self.others.has_stranger() {
+            Agreement::Never
+        } else if has_counts && has_caught_up && self.breaker.is_up() && self.others.are_only(peers) {
+            Agreement::Now { began: around.began }
+        } else {
+            Agreement::Later
+        };
+        let has_given_up = self.stop_waiting_if_due(now);
+        Changes { decider, has_given_up, has_counts_again: has_counts && std::mem::take(&mut self.was_alone) }
+    }
+
+    fn stop_waiting_if_due(&mut self, now: Instant) -> bool {
+        if let (Some(until), When::Always { patience }) = (&mut self.awaited_until, self.when) {
+            *until = now.plus(patience).min(*until);
+        }
+        self.awaited_until.take_if(|until| now >= *until).is_some()
+    }
+
+    fn switch_if_due(&mut self, peers: &[PeerView], now: Instant) -> Option<Decider> {
+        let decider = self.switch.look(now.since_start(), self.is_cut_off(peers))?;
+        if decider == Decider::Store {
+            self.episodes.begin_fallback();
+            self.is_behind = true;
+            self.switches.0 += 1;
+        } else {
+            self.switches.1 += 1;
+        }
+        Some(decider)
+    }
+
+    fn is_cut_off(&self, peers: &[PeerView]) -> bool {
+        let When::CutOff { min_peers, expected } = self.when else { return false };
+        let alive = peers.iter().filter(|peer| peer.state == PeerState::Alive).count();
+        is_cut_off(alive, expected || !peers.is_empty(), min_peers)
+    }
+
+    /// Notes that the node may owe the store something for a key that gets no further request.
+    pub const fn fall_behind(&mut self) {
+        self.is_behind = true;
+    }
+
+    /// Begins a search for keys to report, if one is due and the store can be reached.
+    pub fn begin_report(&mut self) -> Option<Report> {
+        if !self.breaker.is_reachable() || !std::mem::take(&mut self.is_behind) {
+            return None;
+        }
+        if self.switch.decider() == Decider::Nodes {
+            self.has_reported = true;
+            return None;
+        }
+        Some(Report { lost: self.episodes.take_lost(), server: self.episodes.current().server })
+    }
+
+    /// Returns whether the search may go on. If it may not, a later search repeats it.
+    pub fn continue_report(&mut self, report: Report) -> bool {
+        if !self.breaker.is_reachable() {
+            if let Some(since) = report.lost {
+                self.episodes.note_lost(since);
+            }
+            self.is_behind = true;
+        }
+        self.breaker.is_reachable()
+    }
+
+    /// Notes that the search has reached the end of the table.
+    pub const fn end_report(&mut self, report: Report) {
+        self.has_reported |= report.server == self.episodes.current().server;
+    }
+}
+
+/// Whether the node has peers and hears them all.
+fn is_whole(peers: &[PeerView]) -> bool {
+    !peers.is_empty() && peers.iter().all(|peer| peer.state == PeerState::Alive)
+}
