@@ -249,9 +249,10 @@ impl Replication {
     }
 }
 
-/// Whether both entries are metered, and have the same running period.
+/// Whether both entries are metered, and their running periods are equally long. One row then gets the usage of both, even if
+/// their billing days differ.
 fn run_in_same_row(one: &Entry, other: &Entry) -> bool {
-    one.rule.is_metered() && other.rule.is_metered() && one.running().period() == other.running().period()
+    one.rule.is_metered() && other.rule.is_metered() && one.rule.window() == other.rule.window()
 }
 
 /// Raises the cluster's `own` entry to the whole usage of a `previous` one, which has had an import. As slots and usage without

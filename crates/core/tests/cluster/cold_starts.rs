@@ -160,6 +160,27 @@ fn an_import_before_the_last_disk_is_back_is_neither_undone_nor_added_to_it() {
     }
 }
 
+#[test]
+fn an_import_under_another_calendar_than_that_of_the_last_disk_is_kept() {
+    let daily = RuleSpec { rate: "1000/d".parse().unwrap(), ..monthly(10) };
+    // the import for a month includes the month on the disk, and that for a day does not
+    for (spec, expected) in [(monthly(12), 5000), (daily, 5000 + 3740)] {
+        let (mut cluster, saved) = stopped_in_turn();
+        let cluster = &mut cluster;
+        let usual = std::mem::replace(&mut cluster.limits, limits(spec));
+        begin_alone(cluster, 3, &saved[3]);
+        let import = [Import { key: "k", plan: None, used: 5000 }];
+        cluster.call(3, |node, now, _| node.metering().import("api", &import, now, &mut 0)).unwrap();
+        cluster.limits = usual.clone();
+        cluster.heal();
+        cluster.start_from(2, &saved[2]);
+        cluster.run(2 * SECOND);
+        cluster.call(3, |node, now, _| node.set_limits(usual, now));
+        cluster.run(2 * SECOND);
+        assert_eq!(billed(cluster, "k"), expected);
+    }
+}
+
 /// The nodes restart while they charge and refund, and then leave or crash one after another. They start in any order, and
 /// so does a node without a disk. A period may end at any of these times.
 #[test]
