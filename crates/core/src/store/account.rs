@@ -4,7 +4,7 @@
 //! methods take the number of all grants of this node as `granted`. Both numbers may wrap around.
 
 use super::{Agreement, Compare, Episode, Receipt, StoreOp, StoreQuery, StoreReply, StoreUsage};
-use crate::algorithm::CLOCK_TOLERANCE;
+use crate::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::amount::Amount;
 use crate::limit::{Algorithm, Rule};
 use crate::reset::Reset;
@@ -55,6 +55,8 @@ pub struct Account {
     was_used: bool,
     /// Whether the node has adopted the usage in that response.
     is_adopted: bool,
+    /// What is left of the whole limit according to the store, if that is more recent than the peers' counts.
+    level: Option<Meter>,
     /// The server of the newest response.
     answered_by: u32,
     /// The [`Receipt::id`] and the [`Receipt::sum`].
@@ -108,7 +110,8 @@ impl Account {
         let newer = last.map_or(i64::MAX, |account| account.uncounted(granted).max(0));
         let owed = i64::try_from(unreported.tokens).unwrap_or(i64::MAX).min(newer);
         let reset = if episode.may_lack_reset(unreported.mark, now) { unreported.mark } else { 0 };
-        Self { counted: granted.wrapping_sub(owed), reset, ..Self::new(episode.number, episode.server, now) }
+        let level = last.and_then(|account| account.level.clone());
+        Self { counted: granted.wrapping_sub(owed), reset, level, ..Self::new(episode.number, episode.server, now) }
     }
 
     /// Begins an account that owes nothing, in the same episode as this one.
@@ -284,6 +287,23 @@ impl Account {
     /// Records whether the node decides by the usage in the newest response.
     pub const fn set_adopted(&mut self, is_adopted: bool) {
         self.is_adopted = is_adopted;
+    }
+
+    /// What is left of the whole limit according to the store, if that is more recent than the peers' counts.
+    pub const fn level(&self) -> Option<&Meter> {
+        self.level.as_ref()
+    }
+
+    pub const fn level_mut(&mut self) -> Option<&mut Meter> {
+        self.level.as_mut()
+    }
+
+    pub fn set_level(&mut self, level: Meter) {
+        self.level = Some(level);
+    }
+
+    pub fn drop_level(&mut self) {
+        self.level = None;
     }
 
     /// Records that the key has been reset with this mark. The grants before it are no longer owed.

@@ -182,7 +182,7 @@ impl Entry {
     pub(super) fn take_own(&mut self, used: Use, timing: Timing, now: Now) {
         self.take(used, timing, now);
         let cold = self.shared.as_mut().and_then(|shared| shared.cold.as_mut());
-        if let Some(stored) = cold.and_then(|cold| cold.stored.as_mut()) {
+        if let Some(stored) = cold.and_then(|cold| cold.account.as_mut()?.level_mut()) {
             let whole = self.rule.whole();
             stored.resize(&self.rule, whole, whole, now, -used.amount);
         }

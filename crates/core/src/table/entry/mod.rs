@@ -91,20 +91,17 @@ struct ColdState {
     credit: (Amount, Instant),
     /// For a bucket that was in debt, when it is full again.
     owes_until: Instant,
-    /// What a central store has counted.
+    /// What the node knows of a central store, and owes it.
     account: Option<Box<Account>>,
-    /// What is left of the whole limit according to a central store, if that is more recent than the peers' counts.
-    stored: Option<Meter>,
     /// At a node without peers, the tokens refunded since the entry was made. Other nodes have them in their slots.
     refunded: u64,
 }
 
 impl ColdState {
     fn is_empty(&self) -> bool {
-        let Self { pending, reset, named_at, division, credit, owes_until, account, stored, refunded } = self;
-        let has_store = account.is_some() || stored.is_some();
+        let Self { pending, reset, named_at, division, credit, owes_until, account, refunded } = self;
         let has_counts = !pending.is_empty() || !division.is_empty() || credit.0 != Amount::ZERO || *refunded > 0;
-        !has_store && !has_counts && reset.mark() == 0 && *named_at == 0 && *owes_until == Instant::START
+        account.is_none() && !has_counts && reset.mark() == 0 && *named_at == 0 && *owes_until == Instant::START
     }
 }
 

@@ -92,7 +92,10 @@ impl Entry {
         shared.counter = Counter::default();
         shared.search.iter_mut().for_each(|search| search.forget_results());
         if let Some(cold) = &mut shared.cold {
-            (cold.division, cold.stored, cold.credit.0) = (Division::default(), None, Amount::ZERO);
+            (cold.division, cold.credit.0) = (Division::default(), Amount::ZERO);
+            if let Some(account) = &mut cold.account {
+                account.drop_level();
+            }
             cold.pending.clear();
         }
     }

@@ -109,7 +109,7 @@ impl Entry {
             self.slice.set_level(rule, now, own);
         }
         meter.set_span(self.level.span().unwrap_or_default());
-        self.cold_mut().stored = Some(meter);
+        self.edit_account(|account, _| account.set_level(meter));
         self.flags.set(Flag::MoreMeters, true);
         self.drop_spent_tokens(now);
     }
@@ -127,13 +127,13 @@ impl Entry {
     /// What is left of the whole limit according to a central store. Other nodes may then have spent tokens that this
     /// node's slice still holds.
     pub fn stored(&self) -> Option<&Meter> {
-        self.cold().filter(|_| self.flags.has(Flag::MoreMeters))?.stored.as_ref()
+        self.cold().filter(|_| self.flags.has(Flag::MoreMeters))?.account.as_ref()?.level()
     }
 
     /// Drops the store's level, so that decisions rest on the counts again.
     pub fn forget_stored(&mut self) {
         if self.flags.has(Flag::MoreMeters) {
-            self.cold_mut().stored = None;
+            self.edit_account(|account, _| account.drop_level());
             self.flags.set(Flag::MoreMeters, self.cold().is_some_and(|cold| cold.division.has_level()));
             self.edit_account(|account, _| account.set_adopted(false));
         }

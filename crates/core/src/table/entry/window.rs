@@ -4,6 +4,7 @@ use super::Entry;
 use crate::algorithm::Span;
 use crate::counts::Counted;
 use crate::limit::Rule;
+use crate::store::Account;
 use crate::time::{Nanos, Now};
 
 impl Entry {
@@ -42,7 +43,8 @@ impl Entry {
         let Some(span) = self.level.span() else { return };
         self.slice.set_span(span);
         if let Some(cold) = self.shared.as_mut().and_then(|shared| shared.cold.as_mut()) {
-            cold.division.level_mut().into_iter().chain(&mut cold.stored).for_each(|meter| meter.set_span(span));
+            let stored = cold.account.as_deref_mut().and_then(Account::level_mut);
+            cold.division.level_mut().into_iter().chain(stored).for_each(|meter| meter.set_span(span));
         }
     }
 
