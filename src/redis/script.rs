@@ -237,12 +237,13 @@ fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 18] {
         Compare::Restore => "restore",
         Compare::Replace => "replace",
     };
-    let (agreement, cluster_age) = match query.agreement {
-        Agreement::Never => ("never", 0),
-        Agreement::Unknown => ("unknown", 0),
-        Agreement::Later => ("later", 0),
-        Agreement::Now { began } => ("now", query.wall.saturating_sub(began) / 1000),
+    let agreement = match query.agreement {
+        Agreement::Never | Agreement::Later => "later",
+        Agreement::Unknown => "unknown",
+        Agreement::Now => "now",
     };
+    // in microseconds, because the script would round a larger number
+    let cluster = if query.agreement == Agreement::Never { 0 } else { query.episode.cluster / 1000 };
     let parts = match query.known {
         StoreUsage::Sliding { parts, .. } => parts.map(|used| used.to_string()).join(","),
         _ => String::new(),
@@ -251,7 +252,7 @@ fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 18] {
     [
         compare.to_owned(),
         agreement.to_owned(),
-        cluster_age.to_string(),
+        cluster.to_string(),
         query.age.map_or(-1.0, |age| micros(age.0)).to_string(),
         (query.answered / 1000).to_string(),
         window.to_string(),

@@ -7,7 +7,7 @@
 local FIELDS = {
   'algorithm', 'tokens', 'period', 'capacity', 'delay_max', 'enforced', 'counts_all', 'begins', 'ends', 'next_ends',
   'op', 'cost', 'reserved', 'mark', 'lease_part', 'lease_granted',
-  'compare', 'agreement', 'cluster_age', 'age', 'answered', 'window', 'used', 'parts', 'owed', 'reset', 'least', 'most_added',
+  'compare', 'agreement', 'cluster', 'age', 'answered', 'window', 'used', 'parts', 'owed', 'reset', 'least', 'most_added',
   'is_fallback', 'is_catching_up', 'node', 'account', 'server', 'sum', 'resting', 'merged', 'main', 'notes',
 }
 -- how much longer than necessary a key is kept, in milliseconds, so that small differences between clocks lose nothing
@@ -84,9 +84,9 @@ local function has_periods(a)
   return a.algorithm == 'fixed-window' or a.algorithm == 'calendar-window'
 end
 
-local function set_agreed(s, a, at)
-  if s.notes.agreed ~= at then
-    s.notes.agreed = at
+local function set_agreed(s, a, cluster)
+  if s.notes.agreed ~= cluster then
+    s.notes.agreed = cluster
     notes.keep(s.notes, life_of(s, a))
   end
 end
@@ -94,22 +94,22 @@ end
 -- Takes the cluster's count in place of this one. See `Agreement` in the core.
 local function agree(s, a, is_found)
   local n, algorithm = s.notes, s.algorithm
+  -- version 0.3.0 notes only when it has lowered a count
+  local changed = math.max(n.changed, n.lowered)
   if not is_found then
     -- this is written only if the request makes a count
-    n.agreed = a.agreement == 'never' and 0 or now
-    if a.agreement ~= 'now' then return end
+    n.agreed = a.cluster
+  elseif a.agreement == 'unknown' and s.used >= 1 and changed < now - QUIET then
+    set_agreed(s, a, 0)
   end
-  if a.agreement == 'never' or a.agreement == 'unknown' and s.used >= 1 and n.changed < now - QUIET then
-    return set_agreed(s, a, 0)
-  end
-  if a.agreement ~= 'now' or n.changed > now - a.age - QUIET or has_periods(a) and a.window ~= s.number then return end
+  if a.agreement ~= 'now' or changed > now - a.age - QUIET or has_periods(a) and a.window ~= s.number then return end
   local of_cluster = algorithm.none(a)
   algorithm.know(of_cluster, a)
   -- the nodes and Redis refill a bucket from slightly different times on
   local slack = 1 - HAIR + (string.find(a.algorithm, 'bucket') and a.tokens * 1000000 / a.period or 0)
-  local excess, is_comparable = s.used - of_cluster.used, n.agreed > 0 and n.agreed >= now - a.cluster_age
-  if excess > slack and not is_comparable then return end
+  local excess = s.used - of_cluster.used
   if excess > slack then
+    if n.agreed ~= a.cluster then return end
     lower(s, a)
     algorithm.clear(s)
   end
@@ -117,7 +117,7 @@ local function agree(s, a, is_found)
     algorithm.know(s, a)
     s.dirty = true
   end
-  if not is_comparable then set_agreed(s, a, now) end
+  set_agreed(s, a, a.cluster)
 end
 
 -- Version 0.2.0 has stored one count for all plans of a key, under the key `main`. A plan that has a count of its own
@@ -164,6 +164,7 @@ local function read(key, a)
   local is_found, n = s and true or false, notes.read(a.notes)
   s = s or algorithm.none(a)
   -- a peek must not convert a count that a plan has yet to inherit
+  s.used_before = s.used
   s.algorithm, s.notes, s.dirty = algorithm, n, s.moved and a.cost > 0 or is_found and not own
   a.known_at = math.max(a.answered, a.age >= 0 and now - a.age or 0)
   local is_current = n.lowered <= a.known_at
@@ -252,6 +253,7 @@ for key, s in pairs(states) do
   if s.dirty then
     redis.call('SET', key, text, 'PX', string.format('%.0f', math.min(LIFE_MAX, math.ceil(life / 1000) + LINGER)))
     n.changed = now
+    if s.used > s.used_before + HAIR and n.agreed ~= a.cluster then set_agreed(s, a, 0) end
     n.written = a.is_fallback == 1 and now or n.written
   end
   if s.dirty and (a.is_fallback == 1 or n.has_receipt) or n.has_receipt and n.sum ~= n.sum_read then

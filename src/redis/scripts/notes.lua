@@ -9,7 +9,7 @@
 --   told_at  when Redis had told that total
 --   kept     until when the hash is needed
 --   changed  when the count last changed
---   agreed   when the count was last known to have no tokens that the cluster lacks, or 0
+--   agreed   the id of the cluster that has all tokens of the count, or 0
 --   refunded when a refund outside a lease last lowered the count
 -- Version 0.3.0 drops the last three, so a count that it has written is not lowered.
 -- Each other field is named after a node, and holds its receipt: "ACCOUNT SERVER SUM".

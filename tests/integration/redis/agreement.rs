@@ -9,10 +9,13 @@ use tempfile::TempDir;
 
 use super::rollback::{QUOTA, all_have};
 use crate::harness::daemon::{Daemon, Setup, meet, until};
-use crate::harness::nodes::member;
+use crate::harness::nodes::{meet_behind, member};
 use crate::harness::redis_node::{ALWAYS, LIMITS, all_decide, check, start};
 use crate::harness::redis_server::Redis;
+use crate::harness::relay::Relay;
 
+/// For `[cluster]`. A node that stalls on a busy machine would count as cut off, and Redis keeps the counts of such a node.
+pub const PATIENT: &str = "stale_after = \"2s\"";
 const SLOW_LIMITS: [&str; 6] =
     ["token-bucket", "leaky-bucket", "fixed-window", "sliding-window", "expiring-counter", "calendar-window"];
 
@@ -20,7 +23,8 @@ async fn cluster_with(redis: &Redis) -> Vec<Daemon> {
     let (directory, mut daemons) = (Arc::new(TempDir::new().unwrap()), Vec::<Daemon>::new());
     for name in ["a", "b"] {
         let seeds = daemons.iter().map(|daemon| daemon.cluster.unwrap().to_string()).collect();
-        let setup = member(&directory, name, &format!("{LIMITS}{}", redis.section(ALWAYS)));
+        let mut setup = member(&directory, name, &format!("{LIMITS}{}", redis.section(ALWAYS)));
+        setup.cluster = PATIENT.to_owned();
         // under the default name, the cluster has the same keys in Redis as a node without one
         daemons.push(Daemon::start(&directory, Setup { cluster_name: "spillgate".to_owned(), seeds, ..setup }).await);
     }
@@ -41,6 +45,9 @@ async fn falsify(redis: &Redis, (limit, key): (&str, &str), from: &str, to: &str
 /// Waits until Redis has lowered the count of a new key. By then it would have lowered those of the earlier keys too.
 async fn await_agreement(redis: &Redis, daemons: &[Daemon]) {
     check(&daemons[0], QUOTA, "witness", 20).await;
+    // a node that has just stopped may have kept the count from belonging to the cluster at first
+    falsify(redis, (QUOTA, "witness"), "20", "10").await;
+    all_have(daemons, &[("witness", 40)]).await;
     falsify(redis, (QUOTA, "witness"), "20", "50").await;
     all_have(daemons, &[("witness", 40)]).await;
 }
@@ -100,6 +107,60 @@ async fn the_counts_of_an_earlier_cluster_and_of_a_node_outside_the_cluster_stay
     for key in ["earlier", "outside"] {
         assert_eq!(check(&daemons[1], QUOTA, key, 0).await["remaining"], 25, "{key}");
     }
+}
+
+#[tokio::test]
+async fn the_counts_of_another_cluster_with_the_same_names_stay() {
+    let redis = Redis::start().await;
+    let (one, other) = (cluster_with(&redis).await, cluster_with(&redis).await);
+    check(&one[0], QUOTA, "k", 5).await;
+    check(&other[0], QUOTA, "k", 30).await;
+    drop(other);
+    await_agreement(&redis, &one).await;
+    assert_eq!(check(&one[1], QUOTA, "k", 0).await["remaining"], 25);
+}
+
+#[tokio::test]
+async fn the_counts_of_a_node_that_dies_while_it_is_cut_off_stay() {
+    let (redis, mut relay) = (Redis::start().await, Relay::new(1));
+    let mut daemons = meet_behind(&mut relay, &["a", "b"], &format!("{LIMITS}{}", redis.section(ALWAYS))).await;
+    all_decide(&daemons, "redis").await;
+    check(&daemons[0], QUOTA, "k", 5).await;
+    relay.split(&["a"], &["b"]);
+    let mut cut_off = daemons.pop().unwrap();
+    until("b does not hear a", async || cut_off.peers("alive").await.is_empty()).await;
+    // a node looks at its peers every 50 ms. From then on, a grant makes the count of a new key belong to no cluster
+    let mut tries = 0;
+    until("b knows that it is cut off", async || {
+        tries += 1;
+        check(&cut_off, QUOTA, &format!("try{tries}"), 1).await;
+        let notes = format!("spillgate:test:notes{{try{tries}}}:{QUOTA}");
+        redis.ask::<String>(&["HGET", &notes, "notes"]).await.split(' ').nth(8) == Some("0")
+    })
+    .await;
+    check(&cut_off, QUOTA, "k", 30).await;
+    cut_off.kill().await;
+    relay.heal();
+    let restarted = cut_off.restart().await;
+    relay.place("b", restarted.cluster.unwrap());
+    daemons.push(restarted);
+    meet(&daemons).await;
+    await_agreement(&redis, &daemons).await;
+    assert_eq!(check(&daemons[0], QUOTA, "k", 0).await["remaining"], 25);
+}
+
+#[tokio::test]
+async fn a_count_that_an_older_version_has_just_lowered_is_not_raised() {
+    let redis = Redis::start().await;
+    let daemons = cluster_with(&redis).await;
+    check(&daemons[0], QUOTA, "k", 50).await;
+    await_agreement(&redis, &daemons).await;
+    // what version 0.3.0 writes for a refund that its peers have yet to hear of; the time lies ahead, so that it stays recent
+    let ahead = (redis.ask::<(u64, u64)>(&["TIME"]).await.0 + 600) * 1_000_000;
+    let notes = format!("spillgate:spillgate:notes{{k}}:{QUOTA}");
+    assert_eq!(redis.ask::<u64>(&["HSET", &notes, "notes", &format!("{ahead} 0 0 0 0 0 {ahead}")]).await, 0);
+    falsify(&redis, (QUOTA, "k"), "50", "0").await;
+    assert_eq!(check(&daemons[1], QUOTA, "k", 1).await["remaining"], 59);
 }
 
 #[tokio::test]

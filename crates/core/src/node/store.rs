@@ -120,12 +120,12 @@ impl Store<'_> {
     #[must_use]
     pub fn tick(&self, now: Now) -> Changes {
         let (node, limiter, summary) = (self.node, &self.node.limiter, self.node.summary());
-        let began = node.lock().replication.lineage().cluster;
+        let cluster = node.lock().replication.lineage().cluster;
         let around = Surroundings {
             peers: node.peers(now.at),
             has_table: summary.is_ready() && !summary.is_recounting && summary.members > 1,
             heard_all: limiter.heard_all(),
-            began,
+            cluster,
             reset_stage: node.reset_stage(),
         };
         let changes = self.link.lock().tick(&around, now.at);

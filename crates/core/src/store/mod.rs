@@ -90,12 +90,13 @@ pub enum Compare {
 /// Whether the store takes the cluster's count of a key in place of its own. That mends each difference between the two,
 /// whatever its cause. It applies only to slow limits, and only once the key has not changed for two seconds.
 ///
-/// The store may have tokens that the cluster can't know: those of nodes outside it, of an earlier cluster, or of a key that
-/// the nodes have evicted. So the store lowers a count only if that has once been the same as the cluster's, and no such
-/// tokens can have been added since.
+/// The store may have tokens that the cluster can't know: those of an earlier cluster, of nodes outside it or cut off from it,
+/// or of a key that the nodes have evicted. So the store notes with a count which cluster has all its tokens, and lowers it
+/// only for that cluster. The note begins with the count, or when the count is no higher than the cluster's. It ends when
+/// anybody else raises the count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Agreement {
-    /// It does not, and the count may have tokens that the cluster lacks.
+    /// It does not, and the cluster may never hear of the tokens that the query adds.
     #[default]
     Never,
     /// It does not, because the node has no entry for the key. If the store has had a count for some time, the cluster has
@@ -104,10 +105,7 @@ pub enum Agreement {
     /// It does not yet, because some node may have yet to report.
     Later,
     /// It does.
-    Now {
-        /// The wall-clock time at which the cluster began.
-        began: u64,
-    },
+    Now,
 }
 
 /// How a node and the store stand with each other.
@@ -135,6 +133,8 @@ pub struct Episode {
     pub reset_stage: Option<Nanos>,
     /// Whether the store takes the cluster's counts.
     pub agreement: Agreement,
+    /// Identifies the node's cluster. It is the wall-clock time at which that began.
+    pub cluster: u64,
 }
 
 impl Episode {
@@ -186,8 +186,6 @@ pub struct StoreQuery {
     pub compare: Compare,
     /// Whether the store takes [`Self::known`] in place of its own count.
     pub agreement: Agreement,
-    /// The node's wall clock.
-    pub wall: u64,
     /// The age of [`Self::known`], if it comes from the peers. The store ignores a usage that is older than the key's
     /// last refund or reset.
     pub age: Option<Nanos>,
@@ -232,7 +230,6 @@ impl StoreQuery {
             reserved: 0,
             compare: if episode.replaces && !episode.is_catching_up { Compare::Replace } else { Compare::Never },
             agreement: Agreement::Never,
-            wall: now.wall,
             age: episode.heard.map(|heard| now.at.since(heard)),
             answered: 0,
             owed: 0,

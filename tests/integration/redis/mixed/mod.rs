@@ -99,6 +99,9 @@ impl Trial {
         let mut setups = behind(&mut relay, &directory, names, &limits).await;
         for setup in &mut setups {
             setup.node = format!("data_dir = {:?}", directory.path().join(&setup.name));
+            if layout == Layout::Always {
+                setup.cluster = super::agreement::PATIENT.to_owned();
+            }
         }
         let mut daemons = Vec::new();
         if layout == Layout::OnlyRedis {

@@ -60,8 +60,8 @@ pub(crate) struct Surroundings {
     pub has_table: bool,
     /// When the member that has been silent the longest sent its last message.
     pub heard_all: Instant,
-    /// The wall-clock time at which the cluster began.
-    pub began: u64,
+    /// See [`Episode::cluster`].
+    pub cluster: u64,
     /// See [`Episode::reset_stage`].
     pub reset_stage: Option<Nanos>,
 }
@@ -95,6 +95,7 @@ pub(crate) struct Link {
     episodes: Episodes,
     others: Others,
     agreement: Agreement,
+    cluster: u64,
     shares: bool,
     is_alone: bool,
     /// Whether the node has adopted levels from the store since it last had its peers' counts.
@@ -122,6 +123,7 @@ impl Link {
             episodes: Episodes::new(decider == Decider::Nodes, reset_stage),
             others: Others::default(),
             agreement: Agreement::default(),
+            cluster: 0,
             shares: false,
             is_alone: decider == Decider::Store && reset_stage.is_none(),
             was_alone: false,
@@ -138,7 +140,7 @@ impl Link {
     }
 
     pub const fn episode(&self) -> Episode {
-        Episode { agreement: self.agreement, ..self.episodes.current() }
+        Episode { agreement: self.agreement, cluster: self.cluster, ..self.episodes.current() }
     }
 
     pub const fn note_response(&mut self) {
@@ -168,7 +170,7 @@ impl Link {
             (self.has_reported, self.is_behind) = (false, true);
             self.agreement = self.agreement.min(Agreement::Later);
         }
-        self.others.note_heartbeat(reply, peers, is_back, now);
+        self.others.note_heartbeat(reply, is_back);
         self.breaker.note_heartbeat(self.has_reported);
         if self.breaker.is_up() {
             self.awaited_until = None;
@@ -189,10 +191,11 @@ impl Link {
             self.episodes.note_counts(around.heard_all, now);
         }
         let has_caught_up = self.episodes.advance(around.reset_stage, now);
-        self.agreement = if is_fallback || around.reset_stage.is_none() || self.others.has_stranger() {
+        self.cluster = around.cluster;
+        self.agreement = if is_fallback || around.reset_stage.is_none() || self.others.has_stranger(peers) {
             Agreement::Never
-        } else if has_counts && has_caught_up && self.breaker.is_up() && self.others.are_only(peers) {
-            Agreement::Now { began: around.began }
+        } else if has_counts && has_caught_up && self.breaker.is_up() && self.others.all_ask_store(peers) {
+            Agreement::Now
         } else {
             Agreement::Later
         };

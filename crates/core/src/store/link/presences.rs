@@ -3,11 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::switch::{Decider, PRESENCE_BELIEVED, goes_on_without_store};
-use crate::time::{Instant, Nanos};
+use crate::time::Nanos;
 use crate::view::{PeerState, PeerView};
-
-/// A node that joins or leaves uses the store for less than this time without being a live peer.
-const STRANGER_AFTER: Nanos = Nanos::from_secs(2);
 
 /// What a node tells the store in a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,19 +35,16 @@ pub(super) struct Others {
     recent: BTreeMap<String, Decider>,
     /// The nodes whose heartbeats were recent before the store last went away.
     running: BTreeSet<String>,
-    /// Since when each heartbeat has shown a node that is no live peer, and when the last one did.
-    strangers: Option<(Instant, Instant)>,
+    /// Whether the last heartbeat was the first since the store was away. It also shows the nodes that have stopped meanwhile.
+    is_outdated: bool,
 }
 
 impl Others {
     /// Takes the response to a heartbeat. `is_back` says whether the store was away before.
-    pub fn note_heartbeat(&mut self, reply: Presences, peers: &[PeerView], is_back: bool, now: Instant) {
+    pub fn note_heartbeat(&mut self, reply: Presences, is_back: bool) {
         let recent = reply.others.into_iter().filter(|(_, (_, before))| *before < PRESENCE_BELIEVED);
         self.recent = recent.map(|(node, (decider, _))| (node, decider)).collect();
-        let alive: BTreeSet<&str> =
-            peers.iter().filter(|peer| peer.state == PeerState::Alive).map(|peer| &*peer.replica.node).collect();
-        let since = self.strangers.filter(|_| !is_back).map_or(now, |(since, _)| since);
-        self.strangers = self.recent.keys().any(|node| !alive.contains(&**node)).then_some((since, now));
+        self.is_outdated = is_back;
     }
 
     /// Whether a peer grants tokens without the store. After the store `has_just_returned`, a peer that has yet to reconnect
@@ -67,14 +61,15 @@ impl Others {
         })
     }
 
-    /// Whether a node has used the store for some time whose counts this node does not get.
-    pub fn has_stranger(&self) -> bool {
-        self.strangers.is_some_and(|(since, last)| last.since(since) >= STRANGER_AFTER)
+    /// Whether a node uses the store that is no live peer. That node may not hear this one either.
+    pub fn has_stranger(&self, peers: &[PeerView]) -> bool {
+        let is_heard =
+            |peer: &&PeerView| peer.state == PeerState::Alive && self.recent.contains_key(&*peer.replica.node);
+        !self.is_outdated && peers.iter().filter(is_heard).count() < self.recent.len()
     }
 
-    /// Whether the store decides for all `peers`, and no other node uses it.
-    pub fn are_only(&self, peers: &[PeerView]) -> bool {
-        self.strangers.is_none()
-            && peers.iter().all(|peer| self.recent.get(&*peer.replica.node) == Some(&Decider::Store))
+    /// Whether the store decides for all `peers`.
+    pub fn all_ask_store(&self, peers: &[PeerView]) -> bool {
+        peers.iter().all(|peer| self.recent.get(&*peer.replica.node) == Some(&Decider::Store))
     }
 }

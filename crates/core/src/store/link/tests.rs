@@ -3,7 +3,6 @@ use crate::view::ReplicaId;
 
 const STEP: Nanos = Nanos::from_millis(50);
 const ALWAYS: When = When::Always { patience: Nanos::from_secs(5) };
-const AGREED: Agreement = Agreement::Now { began: 7 };
 
 /// A node with the peer `b`, and a store that responds with `reply`.
 struct Trial {
@@ -28,7 +27,7 @@ impl Trial {
         };
         let (now, reset_stage) = (Instant::START, Some(Nanos::SECOND));
         let around =
-            Surroundings { peers: vec![peer], has_table: true, heard_all: Instant::NEVER, began: 7, reset_stage };
+            Surroundings { peers: vec![peer], has_table: true, heard_all: Instant::NEVER, cluster: 7, reset_stage };
         let mut trial = Self { link: Link::new(when, reset_stage), around, reply: Presences::default(), now };
         trial.hear("b", Decider::Store);
         trial
@@ -55,13 +54,13 @@ impl Trial {
 #[test]
 fn the_store_takes_the_counts_of_a_cluster_once_all_nodes_have_had_time_to_report() {
     let mut trial = Trial::new(ALWAYS);
-    assert_eq!([trial.run(2900), trial.run(200)], [Agreement::Later, AGREED]);
+    assert_eq!([trial.run(2900), trial.run(200)], [Agreement::Later, Agreement::Now]);
     (0..3).for_each(|_| trial.link.note_failure());
-    assert_eq!([trial.run(2900), trial.run(200)], [Agreement::Later, AGREED]);
+    assert_eq!([trial.run(2900), trial.run(200)], [Agreement::Later, Agreement::Now]);
     trial.hear("b", Decider::Nodes);
     assert_eq!(trial.run(100), Agreement::Later, "b owes the store its grants");
     trial.hear("b", Decider::Store);
-    assert_eq!(trial.run(100), AGREED);
+    assert_eq!(trial.run(100), Agreement::Now);
 }
 
 #[test]
@@ -69,11 +68,13 @@ fn the_store_keeps_its_counts_while_a_node_uses_it_that_is_no_live_peer() {
     let mut trial = Trial::new(ALWAYS);
     trial.run(4000);
     trial.hear("c", Decider::Store);
-    assert_eq!([trial.run(1900), trial.run(200)], [Agreement::Later, Agreement::Never]);
+    assert_eq!(trial.run(50), Agreement::Never);
     trial.reply.others.remove("c");
-    assert_eq!(trial.run(100), AGREED);
+    assert_eq!(trial.run(100), Agreement::Now);
     trial.around.peers[0].state = PeerState::Silent;
-    assert_eq!([trial.run(1900), trial.run(200)], [Agreement::Later, Agreement::Never]);
+    assert_eq!(trial.run(50), Agreement::Never, "b is cut off");
+    trial.reply.others.remove("b");
+    assert_eq!(trial.run(50), Agreement::Later, "b has crashed");
 }
 
 #[test]
