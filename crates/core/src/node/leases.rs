@@ -93,7 +93,7 @@ impl Node {
         self.call_leases(now, outbox, |leases, cx| leases.note_done(cx, request, tokens, now))
     }
 
-    /// The settlements that a central store has to count. [`Self::book_settlement`] must follow for each.
+    /// The settlements that a central store has to count. [`super::Store::book_settlement`] must follow for each.
     #[must_use]
     pub fn take_settlements(&self) -> Vec<Settlement> {
         self.lock().leases.take_settlements()
