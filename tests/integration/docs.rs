@@ -174,7 +174,10 @@ async fn the_commands_that_the_pages_show_work() {
 #[tokio::test]
 async fn the_configurations_and_scenarios_that_the_pages_show_are_good() {
     let directory = TempDir::new().unwrap();
-    for named in ["app.token", "admin.token", "read.token", "api.pem", "api.key", "clients.pem"] {
+    let tokens = ["app.token", "admin.token", "read.token"];
+    for named in
+        tokens.into_iter().chain(["api.pem", "api.key", "clients.pem", "redis-ca.pem", "redis.pem", "redis.key"])
+    {
         fs::write(directory.path().join(named), "text").unwrap();
     }
     let mut found = 0;
