@@ -17,11 +17,17 @@ from urllib.parse import quote
 HERE = Path(__file__).resolve().parent
 PATIENCE = 30
 TOKEN = "the-access-token-of-these-tests-0123456789"
+RETURNED_PORTS = set()
 
 
 def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
+    """A port that was free a moment ago. No port is returned twice, because its server may start much later."""
+    while True:
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            port = listener.getsockname()[1]
+        if port not in RETURNED_PORTS:
+            RETURNED_PORTS.add(port)
+            return port
 
 
 def until(what, look):
