@@ -114,7 +114,8 @@ async fn usage_is_listed_exactly_and_sorted_and_a_key_has_its_earlier_periods() 
     let keys_are = |keys: &str| {
         format!("[...document.querySelectorAll('#usage-list a')].map((a) => a.text[0]).join('') === '{keys}'")
     };
-    wait(&mut browser, &keys_are("bc<")).await;
+    // the list may be filled before the page is shown, and hidden cells have no tabs between them
+    wait(&mut browser, &format!("{} && !document.querySelector('#content').hidden", keys_are("bc<"))).await;
     assert_eq!(browser.evaluate("document.querySelector('#usage-limit').length").await, 2);
     assert!(text(&mut browser, "#usage-list tr").await.starts_with("b\tgold\t12,345,678\t90,000,000\t13 %\t"));
     browser.evaluate("document.querySelector('#usage [value=percent]').focus()").await;
