@@ -153,17 +153,17 @@ impl Replication {
     /// Begins a cluster, asks for a copy, or waits for another node to begin one.
     fn look_for_table(&mut self, joining: &mut Joining, peers: &mut Peers, table: &Table, now: Now) {
         let slots = joining.saved_slots.filter(|_| joining.has_saved_usage && joining.previous.is_none());
-        let membership = peers.membership();
+        // a peer that has just come up may have a table, or a later disk
+        let (membership, may_begin) = (peers.membership(), !peers.awaits_a_list(now.at));
         if let Some(outdated) = slots.and_then(|slots| self.outdated_table(slots, &joining.last_members, peers, now)) {
             let mut joining_too = peers.live_members(now.at).filter(|(_, member)| member.status.table.is_none());
-            if joining_too.all(|(peer, member)| membership.is_newer(peers[peer].node(), member)) {
+            if may_begin && joining_too.all(|(peer, member)| membership.is_newer(peers[peer].node(), member)) {
                 drop(joining_too);
                 let members = u16::try_from(membership.members()).unwrap_or(u16::MAX);
                 joining.outranking_members = members.max(outdated.members.saturating_add(1));
                 self.bootstrap(joining, peers, table, now);
             }
-        // a peer that has just come up may have a table
-        } else if membership.should_bootstrap(peers.pace().stale_after, now.at) && !peers.awaits_a_list(now.at) {
+        } else if may_begin && membership.should_bootstrap(peers.pace().stale_after, now.at) {
             self.bootstrap(joining, peers, table, now);
         } else {
             joining.ask_for_copy(peers, now);
