@@ -133,7 +133,9 @@ impl Refunds {
                     let (uncounted, hops) = (refund.uncounted.min(COST_MAX), refund.hops - 1);
                     peers[next].queue_for_key(*key, rule, KeyItem::Refund(Refund { uncounted, hops, ..*refund }))
                 }
-                None if pending.is_refilled(&mut limiter.table.lock(*key), now) => {}
+                // the slice of a silent member may lack the rest
+                None if limiter.summary.get().silent == 0
+                    && pending.is_refilled(&mut limiter.table.lock(*key), now) => {}
                 None => pending.give_up(peers),
             }
         }

@@ -230,3 +230,25 @@ fn a_single_node_drops_full_keys_and_counts_no_loss() {
     cluster.run(61 * SECOND);
     assert_eq!(cluster.node(0).table().len(), 0);
 }
+
+#[test]
+fn a_refund_of_all_tokens_during_a_partition_also_returns_the_part_of_a_token_that_a_peer_lacks() {
+    // a share that is lent or returned takes a part of the used tokens along
+    for (borrowed, used) in [0, 57, 99].into_iter().flat_map(|borrowed| (1..=3).map(move |used| (borrowed, used))) {
+        let mut cluster = Cluster::formed(2, limits(limit(Algorithm::TokenBucket, "100/365d", Accuracy::Strict)));
+        assert!(cluster.request(0, KEY, borrowed, SECOND).allowed);
+        assert_eq!(refund(&mut cluster, 0, borrowed), borrowed);
+        for _ in 0..used {
+            cluster.run(100 * MS);
+            assert!(cluster.request(0, KEY, 1, 0).allowed);
+        }
+        cluster.run(10 * SECOND);
+        cluster.isolate(0);
+        cluster.run(SECOND);
+        assert_eq!(refund(&mut cluster, 0, used), used);
+        assert!(cluster.request(0, KEY, 30, 0).allowed);
+        cluster.heal();
+        cluster.run(5 * SECOND);
+        assert_eq!(drain(&mut cluster, 0), 70, "{borrowed} borrowed, {used} used");
+    }
+}
