@@ -132,7 +132,6 @@ fn a_crash_is_noticed_and_a_new_run_takes_the_place_of_the_old() {
         one.meets(other);
     }
     let (old, port) = (a.id(), a.cluster().local_addr());
-    let to_old = b.cluster().shared.mesh.registry.session(&old).unwrap().connection;
     a.crash();
     for node in [&b, &c] {
         node.sees(&Event::Dead(old.clone()));
@@ -149,8 +148,19 @@ fn a_crash_is_noticed_and_a_new_run_takes_the_place_of_the_old() {
         node.sees(&Event::Message(again.id(), b"new".to_vec()));
     }
     assert_eq!(again.inbox.ups(), 2);
-    // the new run ended the old connections, so no peer had to wait for a timeout
-    let reason = to_old.close_reason();
+}
+
+/// So no peer has to wait for a timeout.
+#[test]
+fn a_new_run_resets_the_connections_of_the_old() {
+    // b is not started, so that it has no other reason to close the connection
+    let (mut a, b) = (Setup::new("a").start(), Setup::new("b").bind());
+    let port = a.cluster().local_addr();
+    let Ok(to_old) = b.runtime().block_on(b.cluster().shared.mesh.call(port)) else { panic!("a has refused b") };
+    a.crash();
+    let _again = Setup { incarnation: 2, listen: port, ..Setup::new("a") }.start();
+    until("the connection has ended", || to_old.connection.send_datagram(vec![0; 100].into()).is_err());
+    let reason = to_old.connection.close_reason();
     assert!(matches!(reason, Some(quinn::ConnectionError::Reset)), "{reason:?}");
 }
 
