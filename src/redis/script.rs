@@ -53,7 +53,7 @@ pub(super) struct Caller {
 }
 
 /// The number of arguments for each request, and of words in its reply.
-const ARGUMENTS: usize = 38;
+const ARGUMENTS: usize = 39;
 const REPLY_WORDS: usize = 7;
 
 /// What a node tells the others through Redis: it decides by itself, or Redis decides for it.
@@ -229,7 +229,7 @@ fn request_arguments(query: &StoreQuery) -> [String; 6] {
     [op.to_owned(), cost, reserved, mark, part, granted]
 }
 
-fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 18] {
+fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 19] {
     let compare = match query.compare {
         Compare::Never => "never",
         Compare::IfMissing => "if_missing",
@@ -237,11 +237,7 @@ fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 18] {
         Compare::Restore => "restore",
         Compare::Replace => "replace",
     };
-    let agreement = match query.agreement {
-        Agreement::Never | Agreement::Later => "later",
-        Agreement::Unknown => "unknown",
-        Agreement::Now => "now",
-    };
+    let agreement = if query.agreement == Agreement::Now { "now" } else { "later" };
     // in microseconds, because the script would round a larger number
     let cluster = if query.agreement == Agreement::Never { 0 } else { query.episode.cluster / 1000 };
     let parts = match query.known {
@@ -253,6 +249,7 @@ fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 18] {
         compare.to_owned(),
         agreement.to_owned(),
         cluster.to_string(),
+        (query.episode.evicted.0 / 1000).to_string(),
         query.age.map_or(-1.0, |age| micros(age.0)).to_string(),
         (query.answered / 1000).to_string(),
         window.to_string(),
@@ -279,7 +276,8 @@ fn micros(nanos: u64) -> f64 {
 /// The call that tells the other nodes how this node decides, and returns what they said.
 pub(super) fn presence_call(cluster: &str, node: &str, heartbeat: Heartbeat) -> Call {
     let word = if heartbeat.decider == Decider::Store { BY_REDIS } else { BY_ITSELF };
-    let arguments = vec![node.to_owned(), word.to_owned(), (heartbeat.last.0 / 1000).to_string()];
+    let last = (heartbeat.last.0 / 1000).to_string();
+    let arguments = vec![node.to_owned(), word.to_owned(), last, flag(heartbeat.has_evicted)];
     Call { keys: vec![register(cluster)], arguments, ..Call::default() }
 }
 
@@ -330,9 +328,10 @@ pub(super) fn presences(reply: Value) -> Result<Presences, RedisError> {
         let decider = if three[1] == BY_REDIS { Decider::Store } else { Decider::Nodes };
         Some((three[0].clone(), (decider, Nanos(micros.saturating_mul(1000)))))
     };
-    let others = words.get(3..).unwrap_or_default().chunks_exact(3).filter_map(told).collect();
+    let others = words.get(4..).unwrap_or_default().chunks_exact(3).filter_map(told).collect();
     let time = |index: usize| Nanos(words.get(index).and_then(|word| word.parse().ok()).unwrap_or(0)).times(1000);
-    Ok(Presences { made: words.first().cloned().unwrap_or_default(), previous: time(1), at: time(2), others })
+    let made = words.first().cloned().unwrap_or_default();
+    Ok(Presences { made, previous: time(1), at: time(2), evicted: time(3), others })
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@
 local FIELDS = {
   'algorithm', 'tokens', 'period', 'capacity', 'delay_max', 'enforced', 'counts_all', 'begins', 'ends', 'next_ends',
   'op', 'cost', 'reserved', 'mark', 'lease_part', 'lease_granted',
-  'compare', 'agreement', 'cluster', 'age', 'answered', 'window', 'used', 'parts', 'owed', 'reset', 'least', 'most_added',
-  'is_fallback', 'is_catching_up', 'node', 'account', 'server', 'sum', 'resting', 'merged', 'main', 'notes',
+  'compare', 'agreement', 'cluster', 'evicted', 'age', 'answered', 'window', 'used', 'parts', 'owed', 'reset', 'least',
+  'most_added', 'is_fallback', 'is_catching_up', 'node', 'account', 'server', 'sum', 'resting', 'merged', 'main', 'notes',
 }
 -- how much longer than necessary a key is kept, in milliseconds, so that small differences between clocks lose nothing
 local LINGER = 1000
@@ -99,7 +99,7 @@ local function agree(s, a, is_found)
   if not is_found then
     -- this is written only if the request makes a count
     n.agreed = a.cluster
-  elseif a.agreement == 'unknown' and s.used >= 1 and changed < now - QUIET then
+  elseif changed < a.evicted then
     set_agreed(s, a, 0)
   end
   if a.agreement ~= 'now' or changed > now - a.age - QUIET or has_periods(a) and a.window ~= s.number then return end

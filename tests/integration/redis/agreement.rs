@@ -20,11 +20,16 @@ const SLOW_LIMITS: [&str; 6] =
     ["token-bucket", "leaky-bucket", "fixed-window", "sliding-window", "expiring-counter", "calendar-window"];
 
 async fn cluster_with(redis: &Redis) -> Vec<Daemon> {
+    cluster_of_size(redis, "").await
+}
+
+/// `max_keys` is a line for `[node]`.
+async fn cluster_of_size(redis: &Redis, max_keys: &str) -> Vec<Daemon> {
     let (directory, mut daemons) = (Arc::new(TempDir::new().unwrap()), Vec::<Daemon>::new());
     for name in ["a", "b"] {
         let seeds = daemons.iter().map(|daemon| daemon.cluster.unwrap().to_string()).collect();
         let mut setup = member(&directory, name, &format!("{LIMITS}{}", redis.section(ALWAYS)));
-        setup.cluster = PATIENT.to_owned();
+        (setup.node, setup.cluster) = (max_keys.to_owned(), PATIENT.to_owned());
         // under the default name, the cluster has the same keys in Redis as a node without one
         daemons.push(Daemon::start(&directory, Setup { cluster_name: "spillgate".to_owned(), seeds, ..setup }).await);
     }
@@ -76,11 +81,18 @@ async fn a_count_that_is_too_high_or_too_low_becomes_that_of_the_cluster() {
 async fn a_refund_during_an_outage_counts_although_its_node_has_restarted() {
     let mut redis = Redis::start().await;
     let mut daemons = cluster_with(&redis).await;
-    check(&daemons[1], QUOTA, "k", 50).await;
+    let refunds = [("token-bucket", "all", 50), (QUOTA, "k", 45)];
+    for (limit, key, _) in refunds {
+        check(&daemons[1], limit, key, 50).await;
+    }
     redis.ask::<()>(&["SAVE"]).await;
     redis.kill().await;
     all_decide(&daemons, "degraded").await;
-    daemons[1].post("/v1/refund", json!({"limit": QUOTA, "key": "k", "cost": 45})).await.unwrap();
+    for (limit, key, cost) in refunds {
+        daemons[1].post("/v1/refund", json!({"limit": limit, "key": key, "cost": cost})).await.unwrap();
+    }
+    let state = async || daemons[0].get("/v1/keys/token-bucket/all").await;
+    until("a has dropped the key without usage", async || state().await["replicas"] == json!([])).await;
     let mut refunding = daemons.pop().unwrap();
     refunding.stop().await;
     redis.start_again().await;
@@ -88,6 +100,31 @@ async fn a_refund_during_an_outage_counts_although_its_node_has_restarted() {
     meet(&daemons).await;
     all_decide(&daemons, "redis").await;
     all_have(&daemons, &[("k", 55)]).await;
+    until("all is refunded", async || check(&daemons[1], "token-bucket", "all", 0).await["remaining"] == 60).await;
+}
+
+#[tokio::test]
+async fn the_counts_of_evicted_keys_stay_after_the_nodes_have_restarted() {
+    const KEYS: u64 = 1100;
+    let redis = Redis::start().await;
+    let mut daemons = cluster_of_size(&redis, "max_keys = 1000").await;
+    for key in 0..KEYS {
+        check(&daemons[0], "token-bucket", &key.to_string(), 20).await;
+    }
+    let is_noted = async || redis.ask::<bool>(&["HEXISTS", "spillgate:spillgate:nodes", "(evicted)"]).await;
+    until("Redis has heard of the evictions", is_noted).await;
+    for _ in 0..daemons.len() {
+        let mut daemon = daemons.remove(0);
+        daemon.stop().await;
+        daemon.setup.node.clear();
+        daemons.push(daemon.restart().await);
+        meet(&daemons).await;
+    }
+    all_decide(&daemons, "redis").await;
+    await_agreement(&redis, &daemons).await;
+    for key in 0..KEYS {
+        assert_eq!(check(&daemons[0], "token-bucket", &key.to_string(), 0).await["remaining"], 40, "{key}");
+    }
 }
 
 #[tokio::test]

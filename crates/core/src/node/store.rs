@@ -97,8 +97,8 @@ impl Store<'_> {
     /// The next heartbeat.
     #[must_use]
     pub fn heartbeat(&self, now: Now) -> Heartbeat {
-        let peers = self.node.peers(now.at);
-        self.link.lock().heartbeat(&peers)
+        let (peers, has_evicted) = (self.node.peers(now.at), self.node.table().evictions() > 0);
+        self.link.lock().heartbeat(&peers, has_evicted)
     }
 
     /// Takes the response to a heartbeat. Returns whether the store has been down until now, and no longer is.

@@ -63,11 +63,7 @@ impl Limiter {
             StoreOp::Refund | StoreOp::Reset => rule.is_slow() && !shard.is_full(),
             _ => op != StoreOp::Try && op != StoreOp::Read,
         };
-        let agreement = match episode.agreement {
-            _ if !rule.is_slow() || shard.has_evicted() => Agreement::Never,
-            agreement if shard.index_of(id).is_none() => agreement.min(Agreement::Unknown),
-            agreement => agreement,
-        };
+        let agreement = if rule.is_slow() && !shard.has_evicted() { episode.agreement } else { Agreement::Never };
         let mut query =
             StoreQuery { cost, reserved, agreement, ..StoreQuery::of_unused_key(id, rule, op, episode, now) };
         if needs_entry && op == StoreOp::Refund && shard.index_of(id).is_none() {

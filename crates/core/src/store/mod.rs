@@ -93,15 +93,12 @@ pub enum Compare {
 /// The store may have tokens that the cluster can't know: those of an earlier cluster, of nodes outside it or cut off from it,
 /// or of a key that the nodes have evicted. So the store notes with a count which cluster has all its tokens, and lowers it
 /// only for that cluster. The note begins with the count, or when the count is no higher than the cluster's. It ends when
-/// anybody else raises the count.
+/// anybody else raises the count, and when a node evicts keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Agreement {
     /// It does not, and the cluster may never hear of the tokens that the query adds.
     #[default]
     Never,
-    /// It does not, because the node has no entry for the key. If the store has had a count for some time, the cluster has
-    /// forgotten it.
-    Unknown,
     /// It does not yet, because some node may have yet to report.
     Later,
     /// It does.
@@ -135,6 +132,8 @@ pub struct Episode {
     pub agreement: Agreement,
     /// Identifies the node's cluster. It is the wall-clock time at which that began.
     pub cluster: u64,
+    /// See [`Presences::evicted`].
+    pub evicted: Nanos,
 }
 
 impl Episode {

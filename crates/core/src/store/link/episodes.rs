@@ -85,6 +85,7 @@ impl Episodes {
         // the store keeps and replicates its writes in order, so it has all that it did before a heartbeat that it remembers
         let forgotten = std::mem::replace(&mut self.beat_at, reply.at).since(reply.previous);
         let (answered, episode) = (self.current.heartbeat.replace(now), &mut self.current);
+        episode.evicted = episode.evicted.max(reply.evicted);
         if is_remembered && !standing.is_back && forgotten == Nanos::ZERO {
             return false;
         }

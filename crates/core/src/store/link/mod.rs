@@ -157,10 +157,10 @@ impl Link {
     }
 
     /// The next heartbeat. A node whose cluster is back tells the others in advance that it will decide by itself.
-    pub fn heartbeat(&self, peers: &[PeerView]) -> Heartbeat {
+    pub fn heartbeat(&self, peers: &[PeerView], has_evicted: bool) -> Heartbeat {
         let is_coming_back = matches!(self.when, When::CutOff { .. }) && !self.is_cut_off(peers);
         let decider = if self.breaker.is_up() && !is_coming_back { self.switch.decider() } else { Decider::Nodes };
-        Heartbeat { decider, last: self.episodes.last_beat() }
+        Heartbeat { decider, last: self.episodes.last_beat(), has_evicted }
     }
 
     pub fn note_heartbeat(&mut self, reply: Presences, peers: &[PeerView], now: Instant) {

@@ -13,6 +13,8 @@ pub struct Heartbeat {
     pub decider: Decider,
     /// The [`Presences::at`] of the last response.
     pub last: Nanos,
+    /// Whether this node has ever dropped a key that had usage.
+    pub has_evicted: bool,
 }
 
 /// The store's response to a heartbeat.
@@ -24,6 +26,9 @@ pub struct Presences {
     pub previous: Nanos,
     /// The time of this heartbeat, or `previous` if the store has lost later heartbeats.
     pub at: Nanos,
+    /// The time of the last heartbeat of any node that [has evicted](Heartbeat::has_evicted) keys, or zero. The cluster may
+    /// have forgotten the counts that are older. The store remembers this for the nodes that start later.
+    pub evicted: Nanos,
     /// For each other node, who decides for it, and how much older that message is than this node's previous one.
     pub others: BTreeMap<String, (Decider, Nanos)>,
 }

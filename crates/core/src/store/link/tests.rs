@@ -97,11 +97,14 @@ fn a_node_that_is_cut_off_keeps_to_its_share_until_its_peer_asks_the_store_too()
     let mut trial = Trial::new(When::CutOff { min_peers: 1, expected: true });
     trial.hear("b", Decider::Nodes);
     trial.run(4000);
-    assert_eq!(trial.link.heartbeat(&trial.around.peers).decider, Decider::Nodes);
+    assert_eq!(trial.link.heartbeat(&trial.around.peers, false).decider, Decider::Nodes);
     trial.around.peers[0].state = PeerState::Silent;
     trial.run(1300);
     let status = Status { is_up: true, shares: true, switches: (1, 0), ..Status::default() };
-    assert_eq!((trial.link.status(), trial.link.heartbeat(&trial.around.peers).decider), (status, Decider::Store));
+    assert_eq!(
+        (trial.link.status(), trial.link.heartbeat(&trial.around.peers, false).decider),
+        (status, Decider::Store)
+    );
     trial.hear("b", Decider::Store);
     trial.run(50);
     assert_eq!(trial.link.status(), Status { shares: false, is_alone: true, ..status });
