@@ -1,23 +1,16 @@
 //! Runs beside the checks: sends heartbeats, and lets the node switch between Redis and its peers.
 
-use std::time::Duration;
-
-use spillgate_core::store::{Decider, Presences};
+use spillgate_core::store::{BEAT_EVERY, Decider, PROBE_EVERY, Presences, TICK_EVERY};
+use spillgate_redis::presences;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::connection::Connection;
-use super::{RedisError, Session, script};
+use super::{RedisError, Session};
 
-/// Time between heartbeats while Redis is up.
-const BEAT_EVERY: Duration = Duration::from_millis(250);
-/// Time between heartbeats while Redis is not known to be up.
-const PROBE_EVERY: Duration = Duration::from_millis(50);
 /// After this many failed heartbeats in a row, the node connects anew, because the client library may be stuck.
 const BEATS_LOST_MAX: u32 = 20;
 /// After this many late replies in a row, a starting node no longer waits for Redis before it grants.
 const BEATS_LATE_MAX: u32 = 3;
-/// How often the node checks who should decide.
-const TICK_EVERY: Duration = Duration::from_millis(50);
 
 impl Session {
     pub(super) async fn beat(&self) {
@@ -67,30 +60,29 @@ impl Session {
                     }
                 }
             }
-            sleep(if was_up && store.status().is_up { BEAT_EVERY } else { PROBE_EVERY }).await;
+            sleep(if was_up && store.status().is_up { BEAT_EVERY } else { PROBE_EVERY }.into()).await;
         }
     }
 
     async fn beat_once(&self, connection: &Connection) -> Result<Presences, RedisError> {
-        let (scripts, cluster, timeout) = (&self.redis.scripts, &self.redis.caller.cluster, self.redis.target.timeout);
-        let run = async |script, call| match tokio::time::timeout(timeout, connection.run(script, &call)).await {
+        let (scripts, caller, timeout) = (&self.redis.scripts, &self.redis.caller, self.redis.target.timeout);
+        let run = async |call| match tokio::time::timeout(timeout, connection.run(scripts.of(&call), &call)).await {
             Ok(reply) => reply,
             Err(_) => Err(RedisError::Timeout(timeout)),
         };
         // Redis may accept heartbeats and still refuse checks; the others must not believe then that Redis decides here
-        let trial = run(&scripts.token_bucket, script::trial_call(cluster)).await;
+        let trial = run(caller.trial()).await;
         let mut heartbeat = self.store().heartbeat(self.now());
         if trial.is_err() {
             heartbeat.decider = Decider::Nodes;
         }
-        let call = script::presence_call(cluster, &self.driver.node().replica().node, heartbeat);
-        let reply = run(&scripts.presence, call).await?;
+        let words = run(caller.heartbeat(heartbeat)).await?;
         trial?;
-        Ok(script::presences(reply)?)
+        Ok(presences(&words))
     }
 
     pub(super) async fn tick(&self) {
-        let (mut ticks, address) = (interval(TICK_EVERY), self.redis.section.url.to_string());
+        let (mut ticks, address) = (interval(TICK_EVERY.into()), self.redis.section.url.to_string());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;

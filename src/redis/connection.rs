@@ -8,9 +8,10 @@ use redis::cluster_async::ClusterConnection;
 use redis::{
     AsyncConnectionConfig, Client, Cmd, ErrorKind, InfoDict, RedisConnectionInfo, RedisResult, ServerErrorKind, Value,
 };
+use spillgate_redis::Call;
 
 use super::RedisError;
-use super::script::{Call, Script};
+use super::script::{StoredScript, in_full};
 use super::target::Target;
 
 /// How long connecting may take, including all handshakes. No check waits for it.
@@ -94,12 +95,10 @@ impl Connection {
     ///
     /// # Errors
     /// [`RedisError`]. Redis may have run the script all the same, unless the error says otherwise.
-    pub(super) async fn run(&self, script: &Script, call: &Call) -> Result<Value, RedisError> {
+    pub(super) async fn run(&self, script: &StoredScript, call: &Call) -> Result<Vec<String>, RedisError> {
         match self.send(&script.by_hash(call, self.is_cluster())).await {
-            Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoScript) => {
-                self.run_in_full(script, call).await
-            }
-            reply => Ok(reply?),
+            Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoScript) => self.run_in_full(call).await,
+            reply => words(reply?),
         }
     }
 
@@ -107,8 +106,8 @@ impl Connection {
     ///
     /// # Errors
     /// As for [`Self::run`].
-    pub(super) async fn run_in_full(&self, script: &Script, call: &Call) -> Result<Value, RedisError> {
-        Ok(self.send(&script.in_full(call, self.is_cluster())).await?)
+    pub(super) async fn run_in_full(&self, call: &Call) -> Result<Vec<String>, RedisError> {
+        words(self.send(&in_full(call, self.is_cluster())).await?)
     }
 
     async fn send(&self, command: &Cmd) -> RedisResult<Value> {
@@ -117,6 +116,11 @@ impl Connection {
             Self::Cluster(connection) => command.query_async(&mut connection.clone()).await,
         }
     }
+}
+
+/// The words in the reply of a script.
+fn words(reply: Value) -> Result<Vec<String>, RedisError> {
+    redis::from_redis_value(reply).map_err(|_| RedisError::Reply)
 }
 
 impl Target {

@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use spillgate_core::store::{StoreQuery, StoreReply};
+use spillgate_redis::{Call, replies};
 use tokio::sync::oneshot;
 use tokio::task::unconstrained;
 
 use super::connection::Connection;
-use super::script::{self, Call};
 use super::{Outcome, RedisError, Session};
 
 /// Queries that one script carries out.
@@ -37,15 +37,15 @@ impl Job {
         let (sender, receiver) = oneshot::channel();
         let work = async move {
             self.session.redis.under_way.fetch_add(self.queries.len(), Relaxed);
-            let script = self.session.redis.scripts.of(&self.queries);
+            let script = self.session.redis.scripts.of(&self.call);
             // requests that are sent again with the script's text would lose their order
             let reply = if script.is_stored.load(Relaxed) {
                 connection.run(script, &self.call).await
             } else {
-                connection.run_in_full(script, &self.call).await.inspect(|_| script.is_stored.store(true, Relaxed))
+                connection.run_in_full(&self.call).await.inspect(|_| script.is_stored.store(true, Relaxed))
             };
             self.session.redis.under_way.fetch_sub(self.queries.len(), Relaxed);
-            let reply = reply.and_then(|reply| script::replies(&self.queries, reply).ok_or(RedisError::Reply));
+            let reply = reply.and_then(|words| replies(&self.queries, &words).ok_or(RedisError::Reply));
             // the caller has another answer already, or has disconnected
             if let Err((job, reply)) = sender.send((self, reply)) {
                 job.come_late(reply);

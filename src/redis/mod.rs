@@ -24,6 +24,7 @@ use spillgate_core::decision::{Check, CheckError};
 use spillgate_core::node::{Attempt, Store};
 use spillgate_core::store::{StoreOp, StoreResult, When};
 use spillgate_core::time::Now;
+use spillgate_redis::Caller;
 use tokio::sync::{Notify, watch};
 
 use crate::config::RedisSection;
@@ -35,7 +36,7 @@ pub use outcomes::Outcome;
 
 use connection::Connection;
 use outcomes::Outcomes;
-use script::{Caller, Scripts};
+use script::Scripts;
 use target::Target;
 
 /// Who decides.
@@ -122,7 +123,7 @@ impl Central {
     /// A file of `section` can't be used. The error names the file.
     pub fn attach(driver: &Driver, cluster: String, section: &RedisSection, when: When) -> anyhow::Result<Self> {
         target::warn_of_public_secrets(section);
-        let (replica, is_fallback) = (driver.node().replica().to_string(), matches!(when, When::CutOff { .. }));
+        let (replica, is_fallback) = (driver.node().replica().clone(), matches!(when, When::CutOff { .. }));
         let central = Self(Arc::new(Shared {
             section: section.clone(),
             caller: Caller { cluster, replica, is_fallback },

@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision};
 use spillgate_core::node::{Attempt, Limiter};
-use spillgate_core::store::{StoreOp, StoreQuery, StoreReply, StoreResult};
-use tokio::time::{Instant, timeout_at};
+use spillgate_core::store::{REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::job::{Job, Waiting, refuses};
-use super::{Outcome, RedisError, Session, script};
+use super::{Outcome, RedisError, Session};
 use crate::driver::{BatchError, StoreDecisions};
 
 /// The checks of a batch that Redis decides.
@@ -34,7 +34,11 @@ impl Session {
             return Ok(None);
         };
         self.redis.outcomes.count(Outcome::Allowed);
-        self.store().apply_change((check.key, &query, &replies[0]), self.now()).map(Some)
+        let result = self.store().apply_change((check.key, &query, &replies[0]), self.now())?;
+        if result.is_doubtful {
+            sleep(REPORTED_WITHIN.into()).await;
+        }
+        Ok(Some(result))
     }
 
     /// Decides each check by itself. The result is `None` for a check that the node must decide.
@@ -203,7 +207,7 @@ impl Session {
     }
 
     pub(super) fn job<'a>(&self, keys: impl IntoIterator<Item = &'a str>, queries: Vec<StoreQuery>) -> Job {
-        Job { session: self.clone(), call: script::call(&self.redis.caller, keys, &queries), queries }
+        Job { session: self.clone(), call: self.redis.caller.call(keys, &queries), queries }
     }
 
     fn start(&self, job: Job) -> Option<Waiting> {

@@ -79,8 +79,7 @@ impl Leases {
         self.at_store.values_mut().filter_map(Option::take).collect()
     }
 
-    /// Books a settlement that has waited for a central store. A charge that the store has counted is in this node's
-    /// counts already. Returns the tokens that the key's running count has got back.
+    /// Books a settlement that has waited for a central store. Returns the tokens that the key's running count has got back.
     pub fn book_settlement(
         &mut self,
         cx: &mut Context<'_>,
@@ -88,10 +87,13 @@ impl Leases {
         stored: Option<&StoreResult>,
         now: Now,
     ) -> u64 {
-        let due = match stored {
-            Some(stored) => Counted { granted: 0, refunded: stored.refunded },
-            None if of.op.takes() => Counted::grant(of.cost),
-            None => Counted { granted: 0, refunded: of.cost },
+        let due = match (stored, self.registry.get(of.lease)) {
+            (Some(stored), _) if !of.op.takes() && !stored.is_doubtful => {
+                Counted { granted: 0, refunded: stored.refunded }
+            }
+            // the period may have ended meanwhile
+            (_, Some(lease)) => due(cx, lease, of.unbooked, now).1,
+            (_, None) => Counted::default(),
         };
         self.at_store.remove(&of.lease);
         let refunded = self.count_booking(cx, of.lease, of.unbooked, due, now);

@@ -51,6 +51,8 @@ pub struct SavedParts<'a> {
     lease: Option<LeaseId>,
     /// How far the table has been searched for unsent counts, and how many restored parts with such counts were saved.
     unsent: (Cursor, usize),
+    /// How far the table has been searched for debts to a central store.
+    debts: Cursor,
     /// Whether the part with the members has yet to come.
     lacks_members: bool,
 }
@@ -69,7 +71,8 @@ impl SavedParts<'_> {
             if !self.node.table().save(&mut self.cursor, (KEYS_MAX, self.with_metered), now, |key, rule, used| {
                 part.add_key(key, rule, used)
             }) {
-                return self.next_leases(now).or_else(|| self.next_unsent(now)).or_else(|| self.next_members(now));
+                let next = self.next_leases(now).or_else(|| self.next_unsent(now));
+                return next.or_else(|| self.next_debts(now)).or_else(|| self.next_members(now));
             }
             if let Some(bytes) = part.with_keys(&self.node.replica) {
                 return Some(bytes);
@@ -101,6 +104,13 @@ impl SavedParts<'_> {
         }
         *restored += 1;
         node.lock().replication.restored_unsent(*restored - 1)
+    }
+
+    /// Debts follow the unsent counts.
+    fn next_debts(&mut self, now: Now) -> Option<Vec<u8>> {
+        let store = self.node.store()?;
+        let debts = std::iter::from_fn(|| store.next_debts(&mut self.debts, now)).find(|debts| !debts.is_empty())?;
+        Some(PartBuilder::new(now.wall).with_debts(&debts))
     }
 
     /// The members come last.
@@ -143,7 +153,15 @@ impl Node {
     #[must_use]
     pub const fn saved_parts(&self) -> SavedParts<'_> {
         let (cursor, lacks_members) = (Cursor::START, self.limiter.is_clustered());
-        SavedParts { node: self, cursor, with_metered: true, lease: None, unsent: (cursor, 0), lacks_members }
+        SavedParts {
+            node: self,
+            cursor,
+            with_metered: true,
+            lease: None,
+            unsent: (cursor, 0),
+            debts: cursor,
+            lacks_members,
+        }
     }
 
     /// Restores the lineage of a snapshot that was begun when the wall clock showed `saved`. Must be called before the
@@ -161,6 +179,14 @@ impl Node {
     /// [`DecodeError`]; nothing was changed then.
     pub fn restore(&self, bytes: &[u8], now: Now) -> Result<Restored, DecodeError> {
         let (part, leases, unsent) = saved::decode_all(bytes)?;
+        if let Some(store) = self.store() {
+            for (rule, debt) in part.debts() {
+                let rule = part.rule(rule, &self.table().catalog());
+                if let Some(rule) = rule {
+                    store.inherit(&rule, &debt, now);
+                }
+            }
+        }
         let (cluster, mut restored) = (&mut *self.lock(), Restored::default());
         if let Some(unsent) = unsent {
             cluster.replication.restore_unsent(part.wall, bytes, unsent.has_leases, now);

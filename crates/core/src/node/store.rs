@@ -10,8 +10,8 @@ use crate::decision::{Check, CheckError, Decision};
 use crate::limit::Rule;
 use crate::requests::Answer;
 use crate::store::{
-    Changes, Decider, Episode, Heartbeat, Link, Presences, Report, Settlement, Status, StoreOp, StoreQuery, StoreReply,
-    StoreResult, Surroundings, When, limit_of,
+    Changes, Debt, Decider, Episode, Heartbeat, Link, Presences, Report, Settlement, Status, StoreOp, StoreQuery,
+    StoreReply, StoreResult, Surroundings, When, limit_of,
 };
 use crate::table::Cursor;
 use crate::time::Now;
@@ -120,9 +120,13 @@ impl Store<'_> {
     #[must_use]
     pub fn tick(&self, now: Now) -> Changes {
         let (node, limiter, summary) = (self.node, &self.node.limiter, self.node.summary());
-        let cluster = node.lock().replication.lineage().cluster;
+        let (cluster, has_joined) = {
+            let replication = &node.lock().replication;
+            (replication.lineage().cluster, replication.has_table())
+        };
         let around = Surroundings {
             peers: node.peers(now.at),
+            has_joined,
             has_table: summary.is_ready() && !summary.is_recounting && summary.members > 1,
             heard_all: limiter.heard_all(),
             cluster,
@@ -240,6 +244,19 @@ impl Store<'_> {
                 let _ = limiter.owe_settlement(key, of.cost, refunded, &self.episode(), now);
             }
             self.fall_behind();
+        }
+    }
+
+    /// The debts of the next keys after `cursor`, for a snapshot. `None` at the end of the table, and unless the store is down.
+    pub(super) fn next_debts(&self, cursor: &mut Cursor, now: Now) -> Option<Vec<(Arc<Rule>, Debt)>> {
+        let episode = Some(self.link.lock()).filter(|link| link.is_in_outage())?.episode();
+        self.node.limiter.search_debts(cursor, &self.node.replica().to_string(), &episode, now)
+    }
+
+    /// Takes over a debt from a snapshot.
+    pub(super) fn inherit(&self, rule: &Arc<Rule>, debt: &Debt, now: Now) {
+        if self.node.limiter.store_decides() {
+            self.node.limiter.inherit_debt(rule, debt, &self.episode(), now);
         }
     }
 

@@ -14,6 +14,7 @@ use crate::lease::Want;
 use crate::leasing::{Context, Leases, rounding};
 use crate::limit::{COST_MAX, Rule};
 use crate::requests::lend::cut;
+use crate::requests::needed;
 use crate::slice::share::{Share, WHOLE, part_of, share_for};
 use crate::table::{Entry, Shard};
 use crate::time::{Instant, Nanos, Now};
@@ -89,7 +90,7 @@ fn entry_of<'a>(
 
 /// The tokens of this node's slice that a peer's turn may take, and the tokens of the whole limit that it must leave.
 fn free_and_kept(entry: &Entry, wanted: &Wanted, now: Now) -> (Amount, Amount) {
-    let kept = entry.needed(Amount::ZERO, wanted.reserved);
+    let kept = needed(entry, Amount::ZERO, wanted.reserved);
     (entry.levels(now).own - kept, kept.scaled(WHOLE, entry.slice.share().max(1)))
 }
 
@@ -208,7 +209,7 @@ fn turn(
         // the tokens of this node go to the earlier turns
         Amount::tokens(cost)
     } else {
-        (entry.needed(Amount::tokens(cost), reserved) - levels.own).max(Amount::ZERO)
+        (needed(entry, Amount::tokens(cost), reserved) - levels.own).max(Amount::ZERO)
     };
     if has_window(rule) {
         // A new window has tokens for many turns. Peers must leave those for the requests behind this turn too, or they

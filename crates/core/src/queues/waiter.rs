@@ -9,6 +9,7 @@ use crate::key::KeyId;
 use crate::lease::{LeaseId, Terms};
 use crate::leasing::Context;
 use crate::limit::Rule;
+use crate::requests::needed;
 use crate::table::Table;
 use crate::time::{Instant, Nanos, Now};
 use crate::waiting::{SOONEST, next};
@@ -193,7 +194,7 @@ impl Waiter {
         let entry = shard.at(index, now);
         let (rule, reserved) = (Arc::clone(&entry.rule), entry.rule.reserved(check.priority)?);
         let all = Amount::tokens(check.cost + reserved);
-        let refilled_in = entry.wait_for(entry.needed(Amount::tokens(check.cost), reserved), now);
+        let refilled_in = entry.wait_for(needed(entry, Amount::tokens(check.cost), reserved), now);
         // the shares of silent members are out of reach
         let heard = summary.members.saturating_sub(summary.silent);
         let is_in_reach = all <= rule.whole().scaled(heard.into(), summary.members.max(1).into());

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use super::Replication;
 use super::reports::SILENT_BACKLOG_MAX;
 use crate::amount::Amount;
-use crate::counts::{Progress, Slot};
+use crate::counts::{Count, Progress, Slot};
 use crate::key::KeyId;
+use crate::limit::Rule;
 use crate::membership::Stage;
 use crate::metering::Numbered;
 use crate::peers::{Gap, Link, PeerIndex, Peers, Wanted};
-use crate::table::{Entry, Table, Urgency};
+use crate::table::{Entry, Table, Urgency, with_merged_stays};
 use crate::time::Now;
 use crate::wire::{Copied, CopiedPeriod, CopyHead, Item, KeyItem, SLOTS_MAX};
 
@@ -101,7 +102,7 @@ impl Replication {
             Wanted::Own(after) => slot.run == self.own && slot.report > *after,
             Wanted::Ended(gaps) => gaps.iter().any(|gap| slot.run == gap.run && slot.report > gap.after),
         };
-        let mut counts = entry.ended_counts(is_wanted, now);
+        let mut counts = ended_counts(entry, is_wanted, now);
         let running = entry.counter().slots().iter().filter(|slot| is_wanted(slot));
         counts.extend(running.map(|slot| (Arc::clone(&entry.rule), entry.count_of(slot, now))));
         if !counts.is_empty() {
@@ -113,7 +114,7 @@ impl Replication {
         // the level of a concurrency limit follows from its leases
         if matches!(wanted, Wanted::Copy) && !entry.rule.is_concurrency() {
             entry.retain_slots(|slot| !self.runs.is_folded(slot.run));
-            let merged = link.merges_stays().then(|| entry.with_merged_stays(now)).flatten();
+            let merged = link.merges_stays().then(|| with_merged_stays(entry, now)).flatten();
             self.send_entry(link, merged.as_ref().unwrap_or(entry), now);
         }
     }
@@ -173,4 +174,14 @@ fn send_name(link: &mut Link, entry: &Entry) {
 /// Splits slots into lists that fit into an item. There is always at least one list.
 fn in_items(mut slots: Vec<Slot>) -> impl Iterator<Item = Vec<Slot>> {
     (0..slots.len().div_ceil(SLOTS_MAX).max(1)).map(move |_| slots.split_off(slots.len().saturating_sub(SLOTS_MAX)))
+}
+
+/// The slots of ended stays for which `is_wanted` returns true, as counts, each with its stay's rule.
+pub(super) fn ended_counts(entry: &Entry, is_wanted: impl Fn(&Slot) -> bool, now: Now) -> Vec<(Arc<Rule>, Count)> {
+    let mut counts = Vec::new();
+    for ended in entry.periods().ended() {
+        let slots = ended.slots().iter().filter(|slot| is_wanted(slot));
+        counts.extend(slots.map(|slot| (Arc::clone(ended.rule()), entry.count_of(slot, now))));
+    }
+    counts
 }

@@ -6,14 +6,14 @@ use crdts::Dot;
 
 use super::{Replication, reset_stage};
 use crate::amount::Amount;
-use crate::counts::{Count, Reporter, RunIndex, Runs, Slot};
+use crate::counts::{Count, Counted, Reporter, RunIndex, Runs, Slot};
 use crate::key::KeyId;
 use crate::limit::Rule;
 use crate::metering::Numbered;
 use crate::peers::{Encoded, Flow, Gap, PeerIndex, Peers};
-use crate::table::{Entry, Shard, Table, Timing, Urgency};
+use crate::table::{Entry, Flag, Shard, Table, Timing, Urgency};
 use crate::time::{Instant, Nanos, Now};
-use crate::wire::{KeyItem, Reports};
+use crate::wire::{KeyItem, Name, Reports};
 
 /// The interval between two reports of all grants.
 const REPORT_ALL_EVERY: Nanos = Nanos::from_millis(500);
@@ -94,7 +94,7 @@ impl Replication {
                     continue;
                 }
             }
-            if let Some(name) = entry.name_to_report(self.own) {
+            if let Some(name) = name_to_report(entry, self.own) {
                 // before the name, or each peer would make a move of its own for a newly named plan
                 entry.edit_periods_only(|periods, _| {
                     periods.report_moves(|one| sender.send((key, one.target().rule), &one.item()));
@@ -205,7 +205,7 @@ impl Replication {
         let rule =
             &if peers[peer].merges_stays() { shard.in_last_stay(key, rule, count.slot.part) } else { Arc::clone(rule) };
         let stay = Numbered { rule, part: count.slot.part };
-        let holder = shard.holder_of(key, stay, now);
+        let holder = shard.holder_of_slot(key, stay, &count.slot, now);
         // each of a key's counts has its own resets, so the mark says nothing of another one
         let (has_moved, key) = (holder != key, holder);
         let index = shard.index_for(key, rule, now);
@@ -221,11 +221,11 @@ impl Replication {
             entry.count(&count, rule, complete, closed.map_or(Timing::Open, Timing::PeerClosed), peers.debtors(), now);
         }
         visit(entry);
-        let (level, tally, has_announcement) = (entry.levels(now).total, entry.tally, entry.has_announcement());
+        let (level, tally, is_announcing) = (entry.levels(now).total, entry.tally, has_announcement(entry));
         if !entry.rule.is_sliced() && level < before {
             shard.tallies().note_debt(tally, -level);
         }
-        if has_announcement {
+        if is_announcing {
             shard.note_urgent(key);
         }
         Some(level > before)
@@ -267,4 +267,18 @@ impl<'a> Sender<'a> {
             }
         }
     }
+}
+
+/// The name if the peers may lack it. `own` is this node's run. A key's text goes with each run's first count of a
+/// period.
+fn name_to_report(entry: &mut Entry, own: RunIndex) -> Option<Name> {
+    let is_first = entry.rule.is_metered() && !entry.counter().slots().iter().any(|slot| slot.run == own);
+    let is_late = || entry.periods().ended().iter().any(|ended| !ended.pending().is_empty());
+    let is_first = is_first || is_late();
+    (entry.flags.set(Flag::Renamed, false) || is_first).then(|| entry.name()).flatten()
+}
+
+/// Whether the entry has a pending count of zero tokens. Such a count tells the peers of a window's later end or of a reset.
+pub fn has_announcement(entry: &Entry) -> bool {
+    entry.pending().any(|pending| pending.counted == Counted::default())
 }

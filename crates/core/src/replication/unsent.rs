@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use super::catch_up::ended_counts;
+use super::reports::has_announcement;
 use super::saved_slots::{DroppedSlots, MeteredAddition};
 use super::{Replication, reset_stage};
 use crate::amount::Amount;
@@ -94,7 +96,7 @@ impl Replication {
         }
         let has_closed = |row: &Ended| !row.is_open() && (began..=now.wall).contains(&row.period().ends);
         let is_raised = |row: &Ended| addition != Addition::Slots || metered.is_superseded && has_closed(row);
-        let has_unreported = entry.has_announcement() || entry.unreported() != Default::default();
+        let has_unreported = has_announcement(&entry) || entry.unreported() != Default::default();
         let has_periods = entry.periods().ended().iter().any(|ended| is_raised(ended) || !ended.pending().is_empty());
         let has_news = !counts.is_empty() || !bases.is_empty() || has_unreported || has_periods || has_import;
         if let Some(name) = entry.name() {
@@ -114,9 +116,7 @@ impl Replication {
         self.add_brought(peers, table, Brought { key, rule, reset, is_reset_unreported, began, bases, counts }, now);
         let mut shard = table.lock(key);
         for (of, own) in own_counts(&entry, is_raised, &dropped) {
-            let holder = shard.holder_of(key, Numbered { rule: &of.with_tag_of(rule), part: own.part }, now);
-            shard.entry_for(holder, rule, now).count_again(own, &of, now);
-            shard.note_urgent(holder);
+            shard.count_unreported(key, rule, own, &of, now);
         }
         if has_import {
             repeat_import(shard.entry_for(key, rule, now), &entry, now);
@@ -145,7 +145,8 @@ impl Replication {
         }
         for (of, count) in counts {
             self.runs.note(count.slot.run, count.slot.report);
-            let holder = shard.holder_of(key, Numbered { rule: &of.with_tag_of(rule), part: count.slot.part }, now);
+            let stay = Numbered { rule: &of.with_tag_of(rule), part: count.slot.part };
+            let holder = shard.holder_of_slot(key, stay, &count.slot, now);
             let entry = shard.entry_for(holder, rule, now);
             if missed.is_none() || entry.cancelled_until(&of, count.slot.part, now) <= began {
                 let complete = self.runs.complete(count.slot.run);
@@ -266,7 +267,7 @@ fn repeat_import(own: &mut Entry, previous: &Entry, now: Now) {
 /// The slots of all periods for which `is_wanted` returns true, as counts, each with the rule under which it was made. Together,
 /// the counts of a bucket claim no more tokens than the bucket is missing.
 fn all_counts(entry: &Entry, is_wanted: impl Fn(&Slot) -> bool, now: Now) -> Vec<(Arc<Rule>, Count)> {
-    let (mut counts, mut missing) = (entry.ended_counts(&is_wanted, now), entry.missing_before_refunds(now));
+    let (mut counts, mut missing) = (ended_counts(entry, &is_wanted, now), entry.missing_before_refunds(now));
     let mut running: Vec<&Slot> = entry.counter().slots().iter().filter(|slot| is_wanted(slot)).collect();
     running.sort_by_key(|slot| slot.counted.net());
     for slot in running {

@@ -8,9 +8,10 @@ use arcstr::ArcStr;
 use super::Limiter;
 use crate::decision::{CheckError, LimitRef};
 use crate::limit::Rule;
-use crate::store::Episode;
-use crate::table::{Cursor, Entry};
+use crate::store::{Debt, Episode, limit_of};
+use crate::table::{AtStore, Cursor, Entry};
 use crate::time::{Instant, Now};
+use crate::wire::saved::KEYS_MAX;
 
 /// A search for keys to report locks a shard for this many entries at a time.
 const SEARCHED_PER_LOCK: usize = 4096;
@@ -43,7 +44,7 @@ impl Limiter {
     /// node that has got less than its share holds tokens that the others have spent.
     pub(crate) fn drop_spent_tokens(&self, now: Now) {
         for mut shard in self.table.each_shard() {
-            shard.indices().for_each(|index| shard.at(index, now).drop_spent_tokens(now));
+            shard.indices().for_each(|index| AtStore(shard.at(index, now)).drop_spent_tokens(now));
         }
     }
 
@@ -178,10 +179,33 @@ impl Limiter {
         if rule.has_counts() && !rule.is_concurrency() {
             let index = shard.locate(id, limit, key, now)?;
             let entry = shard.at(index, now);
-            entry.open_account(episode, self.silent_since(), now);
+            AtStore(entry).open_account(episode, self.silent_since(), now);
             change(entry);
         }
         Ok(())
+    }
+
+    /// The debts of the next keys, each with its rule. `None` at the end of the table. `owner` names this process.
+    pub(crate) fn search_debts(
+        &self,
+        cursor: &mut Cursor,
+        owner: &str,
+        episode: &Episode,
+        now: Now,
+    ) -> Option<Vec<(Arc<Rule>, Debt)>> {
+        let (mut shard, mut debts) = (self.table.lock_shard(cursor.shard())?, Vec::new());
+        for index in cursor.advance(shard.len(), KEYS_MAX) {
+            let entry = shard.at(index, now);
+            debts.extend(AtStore(entry).debt(owner, episode, now).map(|debt| (Arc::clone(&entry.rule), debt)));
+        }
+        Some(debts)
+    }
+
+    /// Takes over the debt of an earlier process. Nothing is owed for a limit that has been removed meanwhile.
+    pub(crate) fn inherit_debt(&self, rule: &Arc<Rule>, debt: &Debt, episode: &Episode, now: Now) {
+        let _ = self.with_account((limit_of(rule), &debt.key), episode, now, |entry| {
+            AtStore(entry).inherit(debt.clone(), episode, now)
+        });
     }
 
     /// The next keys that the store has to hear of, each with its rule. `None` at the end of the table. They include the keys
@@ -198,7 +222,7 @@ impl Limiter {
         let (heard, mut keys) = (self.silent_since(), Vec::new());
         for index in cursor.advance(shard.len(), SEARCHED_PER_LOCK) {
             let entry = shard.at(index, now);
-            if !entry.rule.is_concurrency() && entry.must_report(episode, heard, lost, now) {
+            if !entry.rule.is_concurrency() && AtStore(entry).must_report(episode, heard, lost, now) {
                 keys.extend(entry.text.clone().map(|text| (Arc::clone(&entry.rule), text)));
             }
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::Limiter;
 use super::concurrency::peek;
+use super::decide::needed;
 use super::decide::{decide, decide_behind, delay};
 use super::response::{Outcome, banned, fixed, refilled_in};
 use crate::amount::Amount;
@@ -208,10 +209,10 @@ impl Limiter {
         }
         let delay = if reason.is_none() && cost > 0 { delay(entry, before) } else { Nanos::ZERO };
         if reason.is_some_and(Reason::awaits_peers) && plan.ahead == 0 && summary.may_grant() && !summary.is_closed {
-            self.request_search(entry, entry.needed(Amount::tokens(cost + plan.earlier), reserved), now.at);
+            self.request_search(entry, needed(entry, Amount::tokens(cost + plan.earlier), reserved), now.at);
         } else if reason.is_none() && cost > 0 && summary.members > 1 && entry.rule.is_sliced() {
             if attempt != Attempt::First {
-                end_need(entry, entry.needed(Amount::tokens(cost + plan.earlier), reserved));
+                end_need(entry, needed(entry, Amount::tokens(cost + plan.earlier), reserved));
             }
             let demand = || entry.slice.demand.rate(now.at);
             // don't prefetch the tokens of a small limit, because the next request may arrive at another node

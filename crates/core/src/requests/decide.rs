@@ -45,7 +45,7 @@ pub(super) fn decide(
     if !summary.may_grant() {
         return Err(Reason::Unavailable);
     }
-    let amount = entry.needed(need, reserved);
+    let amount = needed(entry, need, reserved);
     let own = match entry.stored() {
         // other nodes may have spent tokens that this slice holds
         Some(_) if rule.is_sliced() => levels.own.min(part_of(levels.total, entry.slice.share())),
@@ -145,7 +145,7 @@ pub(super) fn decide_behind(
 ) -> Result<Amount, Reason> {
     let (rule, all) = (&entry.rule, Amount::tokens(cost.saturating_add(ahead)));
     let is_final = cost == 0 || matches!(result, Err(Reason::TooLarge | Reason::Partition | Reason::Unavailable));
-    if is_final || levels.own.covers(entry.needed(all, reserved)) {
+    if is_final || levels.own.covers(needed(entry, all, reserved)) {
         return result;
     }
     // Under a fast limit, the level lacks the grants that peers have not reported yet. A node without a share can't blame the
@@ -181,4 +181,17 @@ pub(super) fn delay(entry: &Entry, level: Amount) -> Nanos {
     // an overdrawn slice may have lent all of its share, and would never drain
     let longest = rule.spec().max_delay.map_or(rule.window(), |most| most.min(rule.window()));
     rule.fill().time_for(capacity, capacity - level).min(longest)
+}
+
+/// The tokens that this node must hold to grant `need`. The node must leave its part of the `reserved` tokens, and
+/// the queue of a leaky bucket must stay within `max_delay`.
+#[inline]
+pub fn needed(entry: &Entry, need: Amount, reserved: u64) -> Amount {
+    let held = match Amount::tokens(reserved) {
+        all if reserved == 0 || !entry.rule.is_sliced() => all,
+        all => entry.slice.part_of(all),
+    };
+    let Some(most) = entry.rule.spec().max_delay else { return need + held };
+    let capacity = entry.capacity();
+    (need + held).max(capacity - entry.rule.fill().refilled(capacity, most.min(entry.rule.window())))
 }

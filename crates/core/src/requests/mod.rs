@@ -34,6 +34,7 @@ use parking_lot::Mutex;
 
 pub use self::check::Attempt;
 pub(crate) use self::check::{count, reserved};
+pub(crate) use self::decide::needed;
 pub(crate) use self::refund::{PendingRefund, Refunds};
 pub(crate) use self::response::banned;
 pub(crate) use self::search::Searcher;

@@ -1,6 +1,7 @@
 //! What a decision tells the caller: the remaining tokens, when to retry, and when the limit is full again.
 
 use super::Limiter;
+use super::decide::needed;
 use crate::amount::Amount;
 use crate::decision::{Decision, Reason};
 use crate::limit::Rule;
@@ -142,7 +143,7 @@ impl Limiter {
     #[inline(never)]
     fn wait_for(&self, entry: &Entry, cost: u64, reserved: u64, now: Now, summary: ClusterSummary) -> Nanos {
         let (rule, need, all) = (&entry.rule, Amount::tokens(cost), Amount::tokens(cost + reserved));
-        let own = entry.wait_for(entry.needed(need, reserved), now);
+        let own = entry.wait_for(needed(entry, need, reserved), now);
         // a peer that has been silent for some time is expected to stay silent for as long again
         let silent = if summary.silent > 0 { now.at.since(self.summary.heard_all()) } else { Nanos::ZERO };
         if entry.capacity() == rule.whole() && own > Nanos::ZERO {

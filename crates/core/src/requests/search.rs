@@ -9,6 +9,7 @@ use crate::amount::Amount;
 use crate::key::KeyId;
 use crate::limit::Rule;
 use crate::peers::{PeerIndex, Peers};
+use crate::replication::has_announcement;
 use crate::replication::{Replication, reset_stage};
 use crate::slice::policy;
 use crate::slice::portion::Portion;
@@ -66,7 +67,7 @@ impl<'a> Searcher<'a> {
             let entry = shard.entry_for(key, rule, now);
             let is_current = entry.follow_reset(piece.reset, reset_stage(self.peers), now);
             take_piece(entry, piece, rule, is_current, now);
-            if entry.has_announcement() {
+            if has_announcement(entry) {
                 shard.note_urgent(key);
             }
             shard.note_surplus(key, now);

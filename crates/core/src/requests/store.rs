@@ -13,7 +13,7 @@ use crate::slice::Steps;
 use crate::slice::share::WHOLE;
 use crate::store::{Agreement, Episode, StoreOp, StoreQuery, StoreReply, StoreResult, StoreUsage, limit_of};
 use crate::summary::ClusterSummary;
-use crate::table::{Entry, EntryIndex, Flag, Shard};
+use crate::table::{AtStore, Entry, EntryIndex, Flag, Shard};
 use crate::time::Now;
 
 /// A store's response, with the request that it answers.
@@ -73,7 +73,9 @@ impl Limiter {
         if needs_entry || shard.index_of(id).is_some() {
             let (index, rule) = locate(&mut shard, (id, key), &query.rule, false, now)?;
             query.rule = rule;
-            shard.at(index, now).complete_query(&mut query, self.silent_since(), now);
+            AtStore(shard.at(index, now)).complete_query(&mut query, self.silent_since(), now);
+        } else if let Some(resumed) = shard.preview_resumed(id, &query.rule, now) {
+            query.known = StoreUsage::of(resumed.known(), &query.rule, now);
         }
         Ok(Some(query))
     }
@@ -154,13 +156,17 @@ impl Limiter {
         let query = answer.query;
         let reason = if let StoreOp::ChargeRefused(reason) = query.op { Some(reason) } else { None };
         let mut result = self.result_of(query, answer.reply, reason, now);
-        let hears_peers = self.clustered && !answer.is_alone;
-        if hears_peers && matches!(query.op, StoreOp::RefundLease { .. }) && !answer.reply.granted {
-            // the bill must not keep an estimate because the store has lost it
-            result.refunded = query.cost;
-        }
         let mut shard = self.table.lock(query.key);
         let index = self.apply(&mut shard, answer, now)?;
+        // a node that hears none of its peers would never learn of their refunds
+        let knows_usage = self.clustered && (!answer.is_alone || self.summary.get().silent == 0);
+        let is_short =
+            matches!(query.op, StoreOp::Refund | StoreOp::RefundLease { .. }) && result.refunded < query.cost;
+        if let Some(index) = index.filter(|_| knows_usage && is_short) {
+            let entry = shard.at(index, now);
+            let has_more = entry.missing(now).covers(Amount::tokens(result.refunded + 1));
+            result.is_doubtful = has_more && (entry.rule.is_slow() || entry.rule.is_metered());
+        }
         if query.op == StoreOp::Charge {
             index.into_iter().for_each(|index| shard.at_touched(index).slice.demand.add(now.at, query.cost));
             let tally = shard.catalog().tally(&query.rule);
@@ -198,7 +204,7 @@ impl Limiter {
         Ok(Some(decision))
     }
 
-    /// Makes the store's change to this node's counts, unless it is a refund. Returns the key's entry, if it has one.
+    /// Makes the store's change to this node's counts, unless it is a refund or a settlement. Returns the key's entry, if it has one.
     fn apply(&self, shard: &mut Shard, answer: Answer<'_>, now: Now) -> Result<Option<EntryIndex>, CheckError> {
         let Answer { key, query, reply, is_alone } = answer;
         let (id, limit, is_reset) = (query.key, limit_of(&query.rule), query.op == StoreOp::Reset);
@@ -235,22 +241,23 @@ impl Limiter {
         let adopted = if self.clustered { entry.stored() } else { Some(entry.known()) };
         let adopted = adopted.filter(|_| is_alone).cloned();
         let granted_before = entry.granted.cast_signed();
-        let account = entry.open_account(&query.episode, self.silent_since(), now);
+        let mut at_store = AtStore(entry);
+        let account = at_store.open_account(&query.episode, self.silent_since(), now);
         let is_newest = account.note_counted(query, reply, granted.cast_signed(), granted_before, now.at);
         if let StoreUsage::Window { number, .. } = reply.used {
-            entry.adopt_window(number, now);
+            at_store.adopt_window(number, now);
         }
-        if granted > 0 {
+        if granted > 0 && query.op != StoreOp::ChargeLease {
             let levels = entry.levels(now);
             shard.grant(index, granted, Amount::tokens(granted), levels, self.summary.get().members, now);
         }
         if is_alone {
-            let entry = shard.at(index, now);
+            let mut at_store = AtStore(shard.at(index, now));
             let refund = if is_reset { 0 } else { reply.taken.min(0) };
             // a newer response has included this one's grant
             let meter =
-                if is_newest { Some(entry.meter_of(reply.used.less(refund), reply.wall, now)) } else { adopted };
-            meter.into_iter().for_each(|meter| entry.align(meter, self.clustered, now));
+                if is_newest { Some(at_store.meter_of(reply.used.less(refund), reply.wall, now)) } else { adopted };
+            meter.into_iter().for_each(|meter| at_store.align(meter, self.clustered, now));
         }
         Ok(Some(index))
     }
@@ -269,7 +276,7 @@ impl Limiter {
         }
         let refunded = reply.taken.min(0).unsigned_abs();
         let used = rule.capacity().saturating_sub_signed(levels.total.floor());
-        StoreResult { decision, used, level: levels.total.as_f64(), refunded, wall: reply.wall }
+        StoreResult { decision, used, level: levels.total.as_f64(), refunded, is_doubtful: false, wall: reply.wall }
     }
 }
 

@@ -3,7 +3,7 @@
 //! A grant does not touch the account. So the account only keeps the number of grants that the store has counted, and its
 //! methods take the number of all grants of this node as `granted`. Both numbers may wrap around.
 
-use super::{Agreement, Compare, Episode, Receipt, StoreOp, StoreQuery, StoreReply, StoreUsage};
+use super::{Agreement, Compare, Debt, Episode, Receipt, StoreOp, StoreQuery, StoreReply, StoreUsage};
 use crate::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::amount::Amount;
 use crate::limit::{Algorithm, Rule};
@@ -67,6 +67,8 @@ pub struct Account {
     receipt_ends: Instant,
     /// The server of the newest query.
     server: u32,
+    /// What an earlier process has left for this one to report.
+    inherited: Option<Box<Debt>>,
 }
 
 /// What a node has done with a key before an episode, and neither its peers nor the store may know.
@@ -172,16 +174,23 @@ impl Account {
             // the other tokens were granted in a window that has ended
             self.counted = granted.wrapping_sub(most_owed);
         }
-        let has_periods = matches!(rule.algorithm(), Algorithm::FixedWindow | Algorithm::CalendarWindow);
-        let (has_receipt, part) = (episode.server > 0 && rule.is_slow(), if has_periods { own.part } else { 0 });
+        let (has_receipt, part) = (episode.server > 0 && rule.is_slow(), receipt_part(rule, own.part));
         query.receipt = has_receipt.then(|| self.next_receipt(&episode, part, now.at));
+        self.inherited.take_if(|debt| debt.part != part);
+        if let Some(debt) = &self.inherited {
+            query.receipt = Some(Receipt { id: debt.id, server: debt.server, sum: debt.sum });
+            query.receipt_owner = Some(debt.owner.clone());
+        }
         query.owed = self.owed(granted);
         self.under_way = self.uncounted(granted);
         self.has_lowered |= query.op.lowers();
         (self.questions, self.server) = (self.questions + 1, episode.server);
+        if own.is_stored || self.is_urgent {
+            query.agreement = query.agreement.min(Agreement::Later);
+        }
         // An import must reach the store as a change of its own. As a part of the total, it would be in no receipt, and
         // another node's newer total could replace it.
-        let raised = if own.is_stored { 0 } else { self.raised };
+        let raised = if own.is_stored || query.agreement == Agreement::Now { 0 } else { self.raised };
         let unreported = self.uncounted(granted).wrapping_add(raised).wrapping_add(self.over_refunded);
         (query.account, query.known) = (Some(self.id), own.known.less(unreported));
         // the period of an import may have ended meanwhile
@@ -191,9 +200,6 @@ impl Account {
             (query.least, query.most_added) = (own.missing_before_refunds, Some(self.raised.unsigned_abs()));
         }
         query.compare = self.compare(&episode, has_receipt);
-        if own.is_stored || self.is_urgent || self.least.is_some() {
-            query.agreement = query.agreement.min(Agreement::Later);
-        }
         query.answered = self.answered.filter(|_| self.is_adopted).map_or(0, |(_, wall)| wall);
         query.imported = self.least;
         // a peer's reset matters here only if it separates the owed tokens from the earlier ones
@@ -206,6 +212,33 @@ impl Account {
             query.reset = query.reset.max(mark);
         }
         query.mark = if query.op == StoreOp::Reset { query.mark.max(mark.saturating_add(1)) } else { self.mark };
+    }
+
+    /// What a snapshot has to keep while the store is down, if this node owes it a refund or a reset. `owner` names this
+    /// process, and `part` is the running period.
+    pub fn debt(
+        &self,
+        (owner, key): (&str, &str),
+        part: u64,
+        episode: &Episode,
+        granted: i64,
+        now: Instant,
+    ) -> Option<Debt> {
+        if !self.is_urgent || !self.has_lowered {
+            return None;
+        }
+        let debt = self.inherited.as_deref().cloned().unwrap_or_else(|| {
+            let Receipt { id, sum, .. } = self.clone().next_receipt(episode, part, now);
+            Debt { key: key.to_owned(), part, owner: owner.to_owned(), id, server: episode.server + 1, sum, reset: 0 }
+        });
+        let sum = debt.sum.filter(|_| self.reset == 0).map(|sum| sum.wrapping_add(self.uncounted(granted)));
+        Some(Debt { sum, reset: self.reset, ..debt })
+    }
+
+    /// Takes over the debt of an earlier process. The next query reports it.
+    pub fn inherit(&mut self, debt: Debt) {
+        (self.reset, self.is_urgent, self.has_lowered) = (debt.reset, true, true);
+        self.inherited = Some(Box::new(debt));
     }
 
     /// The receipt for the next query. `part` is the running period.
@@ -263,6 +296,7 @@ impl Account {
         if reply.mark >= self.reset || self.reset == query.reset {
             self.reset = 0;
         }
+        self.inherited.take_if(|_| query.receipt_owner.is_some());
         if query.imported == self.least {
             self.forget_imports();
         }
@@ -275,7 +309,7 @@ impl Account {
         if is_newest {
             (self.answered, self.is_adopted) = (Some((now, reply.wall)), false);
             (self.answered_by, self.mark) = (server, reply.mark);
-            if query.receipt.is_some_and(|receipt| receipt.id == self.receipt.0) {
+            if query.receipt_owner.is_none() && query.receipt.is_some_and(|receipt| receipt.id == self.receipt.0) {
                 self.receipt.1 = reply.receipt;
                 self.receipt_ends = now.plus(reply.receipt_life.since(RECEIPT_MARGIN));
             }
@@ -376,6 +410,11 @@ impl Account {
     const fn forget_imports(&mut self) {
         (self.least, self.raised, self.adds_raised, self.over_refunded) = (None, 0, false, 0);
     }
+}
+
+/// The period that a receipt belongs to while the window is in that `part`. 0 for a rule without periods.
+pub fn receipt_part(rule: &Rule, part: u64) -> u64 {
+    if matches!(rule.algorithm(), Algorithm::FixedWindow | Algorithm::CalendarWindow) { part } else { 0 }
 }
 
 #[cfg(test)]

@@ -11,12 +11,14 @@
 //! [`crate::node::Store`] has the calls. `account.rs` has the state of one key, and `link` that of the whole node.
 
 mod account;
+mod debt;
 mod link;
 mod usage;
 
 use std::sync::Arc;
 
-pub(crate) use self::account::{Account, KeyCounts, Unreported};
+pub(crate) use self::account::{Account, KeyCounts, Unreported, receipt_part};
+pub(crate) use self::debt::Debt;
 pub use self::link::{Changes, Decider, Heartbeat, Presences, Status, When};
 pub(crate) use self::link::{Link, Report, Surroundings};
 pub use self::usage::{PARTS, StoreUsage};
@@ -27,6 +29,15 @@ use crate::key::KeyId;
 use crate::lease::LeaseId;
 use crate::limit::{Origin, Period, Rule};
 use crate::time::{Instant, Nanos, Now};
+
+/// The time between two heartbeats while the store is up.
+pub const BEAT_EVERY: Nanos = Nanos::from_millis(250);
+/// The time between two heartbeats while the store is not known to be up.
+pub const PROBE_EVERY: Nanos = Nanos::from_millis(50);
+/// The time between two calls of [`crate::node::Store::tick`].
+pub const TICK_EVERY: Nanos = Nanos::from_millis(50);
+/// A peer reports a refund or a reset within this time.
+pub const REPORTED_WITHIN: Nanos = Nanos::from_millis(250);
 
 /// What a request does with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +50,7 @@ pub enum StoreOp {
     Charge,
     /// Like [`Self::Charge`], for a check that was refused for this reason.
     ChargeRefused(Reason),
-    /// Like [`Self::Charge`], for what a lease has cost beyond its estimate.
+    /// Like [`Self::Charge`], for what a lease has cost beyond its estimate. The node counts it when it books the settlement.
     ChargeLease,
     /// Gives the cost back, at most the tokens that are used.
     Refund,
@@ -134,6 +145,8 @@ pub struct Episode {
     pub cluster: u64,
     /// See [`Presences::evicted`].
     pub evicted: Nanos,
+    /// When the store last responded to a heartbeat before its last outage, by its own clock. Zero if it has had none.
+    pub outage: Nanos,
 }
 
 impl Episode {
@@ -211,6 +224,8 @@ pub struct StoreQuery {
     pub mark: u64,
     /// `None` if the store keeps no receipt for the key.
     pub receipt: Option<Receipt>,
+    /// The earlier process of this node whose receipt that is. `None` if it is this process's own.
+    pub receipt_owner: Option<String>,
     /// The id of the account that the query belongs to. `None` if the key has no entry.
     pub(crate) account: Option<u64>,
     /// The episode in which the query was made.
@@ -240,6 +255,7 @@ impl StoreQuery {
             resting: Vec::new(),
             mark: if op == StoreOp::Reset { now.wall_millis() + 1 } else { 0 },
             receipt: None,
+            receipt_owner: None,
             account: None,
             episode,
         }
@@ -249,8 +265,7 @@ impl StoreQuery {
 /// A central store's response to one request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct StoreReply {
-    /// For a check, whether there are enough tokens. For [`StoreOp::RefundLease`], false if the store has missed the lease's
-    /// grant: it has too few tokens, although no refund or reset has taken them. Otherwise true.
+    /// For a check, whether there are enough tokens. Otherwise true.
     pub granted: bool,
     /// The tokens that the request has taken. Negative if it has given tokens back.
     pub taken: i64,
@@ -277,6 +292,10 @@ pub struct StoreResult {
     pub used: u64,
     /// The tokens that the request has given back.
     pub refunded: u64,
+    /// Whether the store has given back less than was asked, although the node knows of more used tokens. Either the store
+    /// lacks these, or a peer has just given them back. The caller waits for [`REPORTED_WITHIN`], and then refunds what the
+    /// node still has.
+    pub is_doubtful: bool,
     /// The store's wall clock, see [`StoreReply::wall`].
     pub wall: u64,
 }

@@ -9,8 +9,10 @@
 use std::collections::BTreeMap;
 
 use super::entry::Entry;
+use crate::amount::Amount;
 use crate::key::KeyId;
 use crate::limit::{LimitId, Rule};
+use crate::metering::Ended;
 use crate::time::Now;
 
 /// How many keys of a limit are compared.
@@ -94,7 +96,7 @@ impl Eviction {
         let newest = Some(entries.len() - 1).filter(|at| entries[*at].rule.is_metered());
         let drawn = (0..SAMPLES_MAX).filter_map(|_| self.draw(entries, true)).chain(newest);
         let rank =
-            |entry: &Entry| (entry.rule.source().settings.is_some() || entry.rule.extra() > 0, entry.billed_tokens());
+            |entry: &Entry| (entry.rule.source().settings.is_some() || entry.rule.extra() > 0, billed_tokens(entry));
         drawn.min_by_key(|at| rank(&entries[*at])).unwrap_or(0)
     }
 
@@ -132,4 +134,10 @@ impl Eviction {
     fn bit(&self, key: KeyId) -> (usize, u8) {
         ((key.0 >> 3) as usize % self.moved.len(), 1 << (key.0 % 8))
     }
+}
+
+/// The tokens of the running period and of all ended ones, if the entry [is billed](Entry::is_billed).
+pub(super) fn billed_tokens(entry: &Entry) -> Amount {
+    let running = entry.rule.is_metered().then(|| entry.running_stay().used());
+    running.into_iter().chain(entry.periods().ended().iter().map(Ended::used)).sum()
 }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::eviction::billed_tokens;
 use super::{Cursor, Entry, EntryIndex, Flag, Shard, Table};
 use crate::amount::Amount;
 use crate::decision::LimitRef;
@@ -156,7 +157,7 @@ impl Table {
             for entry in cursor.advance(shard.len(), WALKED_PER_LOCK).map(|index| &shard.entries[index]) {
                 let plan = entry.rule.asked_plan().cloned();
                 match all.get_mut(entry.rule.limit()) {
-                    _ if entry.billed_tokens().ceil() == 0 => {}
+                    _ if billed_tokens(entry).ceil() == 0 => {}
                     Some(keys) => *keys.entry(plan).or_default() += 1,
                     None => _ = all.insert(entry.rule.limit().to_owned(), [(plan, 1)].into()),
                 }

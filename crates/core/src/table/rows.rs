@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::{Entry, EntryIndex, Flag, Shard};
 use crate::amount::Amount;
+use crate::counts::{Pending, Slot};
 use crate::key::KeyId;
 use crate::limit::{Period, Rule};
 use crate::metering::{Move, Numbered};
@@ -28,10 +29,44 @@ impl Shard {
         counts.find(|count| self.find(*count, now).is_some_and(has_stay)).unwrap_or(id)
     }
 
+    /// Like [`Self::holder_of`], for a `slot` of that stay. A known slot remains in the count that has it, even if its run has
+    /// merged its own counts since.
+    pub fn holder_of_slot(&mut self, id: KeyId, of: Numbered<'_>, slot: &Slot, now: Now) -> KeyId {
+        if !self.catalog.has_own_counts() || !of.rule.is_metered() {
+            return id;
+        }
+        let has_slot =
+            |entry: &&Entry| entry.counter().find(slot).is_some() || entry.periods().with_slot(slot).is_some();
+        let known = self.entries_of_key(id, of.rule).map(|index| &self.entries[index]).find(has_slot);
+        known.map(|entry| entry.key).unwrap_or_else(|| self.holder_of(id, of, now))
+    }
+
     /// The period of the row that has the tokens of a `stay` of the count `id`.
     pub fn row_of(&self, id: KeyId, stay: Numbered<'_>) -> Period {
         let any = self.entries_of_key(id, stay.rule).next();
         any.map_or(stay, |index| self.entries[index].periods().row_of(stay)).period()
+    }
+
+    /// Adds what a joining node has counted under the rule `of` to the cluster's count `id`, which has `rule`.
+    ///
+    /// The node may have been charged before it heard of a new calendar. The members may have moved that stay into a row that
+    /// has ended and been billed. The charge then goes to the running period.
+    pub fn count_unreported(&mut self, id: KeyId, rule: &Arc<Rule>, own: Pending, of: &Arc<Rule>, now: Now) {
+        let stay = Numbered { rule: &of.with_tag_of(rule), part: own.part };
+        let is_charge = of.is_metered() && !own.is_restored && own.counted.refunded == 0;
+        let is_late = is_charge && (self.row_of(id, stay).ends..stay.period().ends).contains(&now.wall);
+        let holder = if is_late { id } else { self.holder_of(id, stay, now) };
+        let index = self.index_for(holder, rule, now);
+        if is_late {
+            self.leave_ended_row(index, now);
+        }
+        let entry = self.at(index, now);
+        if is_late && entry.rule.is_metered() {
+            entry.count_again(Pending { part: entry.part(), ..own }, &Arc::clone(&entry.rule), now);
+        } else {
+            entry.count_again(own, of, now);
+        }
+        self.note_urgent(holder);
     }
 
     /// The rule `of` with the last stay that the count `id` has had in the period `part`. Version 0.3.0 names no stays.
@@ -145,7 +180,7 @@ impl Shard {
     }
 
     /// The entry that the count `id` would get under `rule`, if another count has tokens of its period.
-    pub(super) fn preview_resumed(&self, id: KeyId, rule: &Arc<Rule>, now: Now) -> Option<Entry> {
+    pub fn preview_resumed(&self, id: KeyId, rule: &Arc<Rule>, now: Now) -> Option<Entry> {
         if !rule.is_metered() || !self.catalog.has_own_counts() {
             return None;
         }

@@ -9,7 +9,7 @@ use crate::amount::Amount;
 use crate::counts::Runs;
 use crate::key::{KeyHash, KeyId};
 use crate::limit::Rule;
-use crate::metering::{Ended, Move, Numbered};
+use crate::metering::{Ended, Move, Numbered, Periods};
 use crate::time::{Nanos, Now};
 use crate::wire::saved::{KEYS_MAX, PERIODS_MAX};
 use crate::wire::usage::{
@@ -30,12 +30,15 @@ impl Table {
         let Some(mut shard) = self.lock_shard(cursor.shard()) else { return false };
         for index in cursor.advance(shard.len(), most) {
             let entry = shard.at(index, now);
+            // a central store's level includes the grants of silent peers, whose own counts would be added to it
+            let meter = if entry.rule.is_metered() { entry.level() } else { entry.known() };
             // tokens that the level carries from another row must not be restored into the running one
-            let level = entry.levels(now).total + entry.periods().foreign(entry.running(), now);
+            let level =
+                meter.level(&entry.rule, entry.rule.whole(), now) + entry.periods().foreign(entry.running(), now);
             // the level of a concurrency limit follows from its leases
             let is_wanted = !entry.rule.is_concurrency() && (with_metered || !entry.rule.is_metered());
             if !level.covers(entry.rule.whole()) && is_wanted {
-                save(entry.key, &entry.rule, usage::used(entry.known(), &entry.rule, now, level));
+                save(entry.key, &entry.rule, usage::used(meter, &entry.rule, now, level));
             }
         }
         true
@@ -160,7 +163,7 @@ impl Shard {
         let carrier = carrier.and_then(|(run, report)| Some((builder.number_run(run, runs)?, report)));
         let ((mut rows, periods), mut name) = (saved_stays(entry, builder, runs), entry.name());
         let mut counter = SavedCounter { carrier, periods, ..SavedCounter::default() };
-        if let Some(merged) = entry.with_merged_stays(now) {
+        if let Some(merged) = with_merged_stays(entry, now) {
             counter.stays = std::mem::replace(&mut rows, saved_stays(&merged, builder, runs).0);
             name = name.map(|name| Name { moves: entry.periods().moved_periods(entry.running()), ..name });
         }
@@ -220,4 +223,13 @@ fn saved_stays(entry: &Entry, builder: &mut UsageBuilder, runs: &Runs) -> (Vec<S
     let ended = entry.periods().ended().iter().rev();
     let ended = ended.map(|ended| builder.period((ended.rule(), ended.part()), ended.used(), ended.slots(), runs));
     [running].into_iter().chain(ended).unzip()
+}
+
+/// The entry as version 0.3.0 would have it, with one stay for each row. `None` if that is no different.
+pub fn with_merged_stays(entry: &Entry, now: Now) -> Option<Entry> {
+    entry.periods().moves().iter().any(|one| !one.is_in_place()).then(|| {
+        let mut merged = entry.clone();
+        merged.edit_periods(now, Periods::merge_stays);
+        merged
+    })
 }

@@ -1,5 +1,5 @@
 //! The binary format of snapshots. A part of a snapshot holds some keys with their usage, some leases, some counts
-//! that were not sent, or the names of the cluster's members.
+//! that were not sent, some debts to a central store, or the names of the cluster's members.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use crate::counts::{ANCESTORS_MAX, Count, Lineage, RunId, RunIndex};
 use crate::key::KeyId;
 use crate::lease::Record;
 use crate::limit::{Catalog, Rule, WireRule, describe, describe_source};
+use crate::store::Debt;
 use crate::view::ReplicaId;
 
 /// The longest part accepted, in bytes: enough for [`KEYS_MAX`] keys with the counters of a thousand nodes.
@@ -33,7 +34,8 @@ pub struct Part {
     /// to.
     ///
     /// The [sources](super::WireSource) of the rules come last. A snapshot of version 0.2.0 has none. Each is
-    /// encoded as text, and has its rule's index in place of an incarnation.
+    /// encoded as text, and has its rule's index in place of an incarnation. Debts to a central store are
+    /// encoded in the same way, with a number that is no rule's index. So older versions skip them.
     pub replicas: Vec<(String, u64)>,
     /// The rules of the part's keys.
     pub rules: Vec<WireRule>,
@@ -43,6 +45,17 @@ pub struct Part {
 
 /// The text of a rule's source begins with this character, which no node's name has. Each further character is one byte.
 const SOURCE_MARK: char = '\0';
+/// The number of a debt in [`Part::replicas`].
+const DEBT_NUMBER: u64 = u64::MAX;
+
+/// Encodes a value as a text for [`Part::replicas`].
+fn to_text(value: &impl Encode) -> String {
+    std::iter::once(SOURCE_MARK).chain(crate::records::encode(value).into_iter().map(char::from)).collect()
+}
+
+fn from_text<T: Decode<()>>(text: &str) -> Option<T> {
+    crate::records::decode(&Vec::from_iter(text.chars().skip(1).map(|byte| byte as u8))).ok()
+}
 
 impl Part {
     /// The names and numbers in [`Self::replicas`], without the sources of rules.
@@ -56,11 +69,15 @@ impl Part {
         has_only_names.then(|| self.runs().iter().map(|(name, _)| name.as_str().into()).collect())
     }
 
+    /// The debts to a central store, each with the index of its rule.
+    pub(crate) fn debts(&self) -> impl Iterator<Item = (u16, Debt)> {
+        self.replicas.iter().filter(|(_, number)| *number == DEBT_NUMBER).filter_map(|(text, _)| from_text(text))
+    }
+
     /// The rule with that index. `None` if there is none, or if it is invalid.
     pub(crate) fn rule(&self, index: u16, catalog: &Catalog) -> Option<Arc<Rule>> {
         let source = self.replicas[self.runs().len()..].iter().find(|(_, of)| *of == u64::from(index));
-        let bytes = source.map(|(text, _)| text.chars().skip(1).map(|byte| byte as u8).collect::<Vec<u8>>());
-        let source = bytes.and_then(|bytes| crate::records::decode(&bytes).ok());
+        let source = source.and_then(|(text, _)| from_text(text));
         catalog.described(self.rules.get(usize::from(index))?, source.as_ref())
     }
 }
@@ -187,12 +204,20 @@ impl PartBuilder {
         encode_part(&self.part)
     }
 
+    /// Encodes debts to a central store, each with its rule.
+    pub fn with_debts(mut self, debts: &[(Arc<Rule>, Debt)]) -> Vec<u8> {
+        for (rule, debt) in debts {
+            let numbered = (self.number_rule(rule), debt);
+            self.part.replicas.push((to_text(&numbered), DEBT_NUMBER));
+        }
+        encode_part(&self.finish())
+    }
+
     fn finish(mut self) -> Part {
         for (source, index) in
             self.rules.iter().zip(0..).filter_map(|(rule, index)| Some((describe_source(rule)?, index)))
         {
-            let bytes = crate::records::encode(&source).into_iter().map(char::from);
-            self.part.replicas.push((std::iter::once(SOURCE_MARK).chain(bytes).collect(), index));
+            self.part.replicas.push((to_text(&source), index));
         }
         self.part
     }

@@ -73,6 +73,28 @@ fn a_node_that_hears_of_a_new_billing_day_after_that_day_moves_the_usage_as_the_
 }
 
 #[test]
+fn a_charge_at_a_new_node_that_has_not_heard_of_a_new_billing_day_changes_no_final_row() {
+    for hears_before_joining in [false, true] {
+        let cluster = &mut Cluster::new(3, limits(monthly(10)));
+        cluster.start_all(&vec![Snapshot::default(); 2]);
+        assert!(cluster.check(0, "k", 100).allowed);
+        cluster.run(100 * MS);
+        let limit = Limit::new("api", monthly(23), &[]).unwrap().with_changed_at(EPOCH + cluster.now);
+        let changed = Limits::new([limit]).unwrap();
+        let hear = |cluster: &mut Cluster, i| cluster.call(i, |node, now, _| node.set_limits(changed.clone(), now));
+        (0..2).for_each(|i| hear(cluster, i));
+        cluster.run(4 * SECOND);
+        assert_eq!(rows(cluster, "k"), [(Age::Previous, 100, true)]);
+        cluster.start(2);
+        cluster.call(2, |node, now, _| node.charge(LimitRef::Named("api"), "k", 7, now)).unwrap();
+        cluster.run(if hears_before_joining { 0 } else { SECOND });
+        hear(cluster, 2);
+        cluster.run(2 * SECOND);
+        assert_eq!(rows(cluster, "k"), [(Age::Current, 7, false), (Age::Previous, 100, true)]);
+    }
+}
+
+#[test]
 fn a_reset_that_arrives_after_the_end_of_its_period_leaves_the_next_period_alone() {
     let cluster = &mut Cluster::formed(2, limits(monthly(23)));
     assert!(cluster.check(0, "k", 100).allowed);

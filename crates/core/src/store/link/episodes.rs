@@ -8,7 +8,7 @@
 //! | the nodes have decided, in fallback mode | the cluster's totals, in place of its own |
 
 use super::presences::Presences;
-use crate::store::Episode;
+use crate::store::{Episode, REPORTED_WITHIN};
 use crate::time::{Instant, Nanos};
 
 /// For this long after the store is back, other nodes may still be reporting what they did without it. A node's total
@@ -16,8 +16,6 @@ use crate::time::{Instant, Nanos};
 const CATCHING_UP: Nanos = Nanos::from_secs(3);
 /// A running peer has sent a heartbeat within this time after the store is back.
 const RECONNECTED_WITHIN: Nanos = Nanos::from_secs(3);
-/// A peer reports a refund or a reset within this time.
-const REPORTED_WITHIN: Nanos = Nanos::from_millis(250);
 /// A request that the store has carried out after a heartbeat may get its response this long before the heartbeat does.
 const OVERTAKEN_BY: Nanos = Nanos::SECOND;
 
@@ -83,13 +81,14 @@ impl Episodes {
     pub fn note_heartbeat(&mut self, reply: &Presences, standing: Standing, now: Instant) -> bool {
         let is_remembered = std::mem::replace(&mut self.made, reply.made.clone()) == reply.made;
         // the store keeps and replicates its writes in order, so it has all that it did before a heartbeat that it remembers
-        let forgotten = std::mem::replace(&mut self.beat_at, reply.at).since(reply.previous);
+        let last_beat = std::mem::replace(&mut self.beat_at, reply.at);
+        let forgotten = last_beat.since(reply.previous);
         let (answered, episode) = (self.current.heartbeat.replace(now), &mut self.current);
         episode.evicted = episode.evicted.max(reply.evicted);
         if is_remembered && !standing.is_back && forgotten == Nanos::ZERO {
             return false;
         }
-        episode.server += 1;
+        (episode.server, episode.outage) = (episode.server + 1, last_beat);
         self.returned = Some(now);
         match answered {
             Some(answered) if is_remembered => {

@@ -56,6 +56,8 @@ pub struct Status {
 #[derive(Clone, Debug)]
 pub(crate) struct Surroundings {
     pub peers: Vec<PeerView>,
+    /// Whether the node has joined a cluster or begun one.
+    pub has_joined: bool,
     /// Whether the node has the counts of a cluster with other members.
     pub has_table: bool,
     /// When the member that has been silent the longest sent its last message.
@@ -143,6 +145,11 @@ impl Link {
         Episode { agreement: self.agreement, cluster: self.cluster, ..self.episodes.current() }
     }
 
+    /// Whether the store is to decide all the time, and does not respond to heartbeats.
+    pub const fn is_in_outage(&self) -> bool {
+        matches!(self.when, When::Always { .. }) && !self.breaker.is_up() && !self.breaker.is_reachable()
+    }
+
     pub const fn note_response(&mut self) {
         self.breaker.note_response();
     }
@@ -192,9 +199,10 @@ impl Link {
         }
         let has_caught_up = self.episodes.advance(around.reset_stage, now);
         self.cluster = around.cluster;
-        self.agreement = if is_fallback || around.reset_stage.is_none() || self.others.has_stranger(peers) {
+        let is_apart = self.others.has_one_cut_off(peers) || !around.has_joined;
+        self.agreement = if is_fallback || around.reset_stage.is_none() || is_apart {
             Agreement::Never
-        } else if has_counts && has_caught_up && self.breaker.is_up() && self.others.all_ask_store(peers) {
+        } else if has_counts && has_caught_up && self.breaker.is_up() && self.others.are_peers_that_ask_store(peers) {
             Agreement::Now
         } else {
             Agreement::Later

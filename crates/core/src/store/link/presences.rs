@@ -42,6 +42,8 @@ pub(super) struct Others {
     running: BTreeSet<String>,
     /// Whether the last heartbeat was the first since the store was away. It also shows the nodes that have stopped meanwhile.
     is_outdated: bool,
+    /// The peers that have fallen silent while they went on using the store, and have not been heard since.
+    cut_off: BTreeSet<String>,
 }
 
 impl Others {
@@ -66,15 +68,24 @@ impl Others {
         })
     }
 
-    /// Whether a node uses the store that is no live peer. That node may not hear this one either.
-    pub fn has_stranger(&self, peers: &[PeerView]) -> bool {
-        let is_heard =
-            |peer: &&PeerView| peer.state == PeerState::Alive && self.recent.contains_key(&*peer.replica.node);
-        !self.is_outdated && peers.iter().filter(is_heard).count() < self.recent.len()
+    /// Whether a peer uses the store although this node does not hear it. That peer may not hear this node either. It still
+    /// counts after the members have forgotten it.
+    pub fn has_one_cut_off(&mut self, peers: &[PeerView]) -> bool {
+        for peer in peers.iter().filter(|_| !self.is_outdated) {
+            let node = &*peer.replica.node;
+            if peer.state == PeerState::Alive {
+                self.cut_off.remove(node);
+            } else if peer.state == PeerState::Silent && self.recent.contains_key(node) {
+                self.cut_off.insert(node.to_owned());
+            }
+        }
+        self.cut_off.retain(|node| self.recent.contains_key(node));
+        !self.cut_off.is_empty()
     }
 
-    /// Whether the store decides for all `peers`.
-    pub fn all_ask_store(&self, peers: &[PeerView]) -> bool {
-        peers.iter().all(|peer| self.recent.get(&*peer.replica.node) == Some(&Decider::Store))
+    /// Whether the store decides for all `peers`, and no other node uses it.
+    pub fn are_peers_that_ask_store(&self, peers: &[PeerView]) -> bool {
+        let asks_store = |peer: &PeerView| self.recent.get(&*peer.replica.node) == Some(&Decider::Store);
+        self.recent.len() == peers.len() && peers.iter().all(asks_store)
     }
 }

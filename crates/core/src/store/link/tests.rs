@@ -26,8 +26,14 @@ impl Trial {
             revision: None,
         };
         let (now, reset_stage) = (Instant::START, Some(Nanos::SECOND));
-        let around =
-            Surroundings { peers: vec![peer], has_table: true, heard_all: Instant::NEVER, cluster: 7, reset_stage };
+        let around = Surroundings {
+            peers: vec![peer],
+            has_joined: true,
+            has_table: true,
+            heard_all: Instant::NEVER,
+            cluster: 7,
+            reset_stage,
+        };
         let mut trial = Self { link: Link::new(when, reset_stage), around, reply: Presences::default(), now };
         trial.hear("b", Decider::Store);
         trial
@@ -68,11 +74,14 @@ fn the_store_keeps_its_counts_while_a_node_uses_it_that_is_no_live_peer() {
     let mut trial = Trial::new(ALWAYS);
     trial.run(4000);
     trial.hear("c", Decider::Store);
-    assert_eq!(trial.run(50), Agreement::Never);
+    assert_eq!(trial.run(50), Agreement::Later, "c is starting, or is no member");
     trial.reply.others.remove("c");
     assert_eq!(trial.run(100), Agreement::Now);
     trial.around.peers[0].state = PeerState::Silent;
     assert_eq!(trial.run(50), Agreement::Never, "b is cut off");
+    let peers = std::mem::take(&mut trial.around.peers);
+    assert_eq!(trial.run(50), Agreement::Never, "b is cut off and forgotten");
+    trial.around.peers = peers;
     trial.reply.others.remove("b");
     assert_eq!(trial.run(50), Agreement::Later, "b has crashed");
 }

@@ -39,18 +39,6 @@ impl Entry {
         self.pending().filter(|pending| !pending.is_restored).fold(Counted::default(), |sum, p| sum.plus(p.counted))
     }
 
-    /// Adds `cost` to the unreported tokens, and returns how many were unreported before.
-    #[inline(always)]
-    pub(super) fn add_unreported(&mut self, cost: u64) -> u64 {
-        let before = u64::from(self.unreported);
-        match u32::try_from(before + cost) {
-            Ok(sum) => self.unreported = sum,
-            Err(_) if self.keeps_pending() => self.add_pending(self.part(), Counted::grant(cost), false),
-            Err(_) => {}
-        }
-        before
-    }
-
     pub(super) fn add_pending(&mut self, part: u64, counted: Counted, is_restored: bool) {
         let all = &mut self.cold_mut().pending;
         match all.iter_mut().find(|pending| pending.part == part && !pending.is_restored && !is_restored) {
@@ -261,21 +249,6 @@ impl Entry {
         if tokens > 0 && !self.flags.has(Flag::Clustered) {
             self.cold_mut().refunded = self.counted_alone().refunded.saturating_add(tokens);
         }
-    }
-
-    /// Moves the counts from the rule `before` to the entry's rule.
-    pub(super) fn convert_counts(&mut self, before: &Rule, now: Now) {
-        let (rules, wholes) = ((before, &*self.rule), (before.whole(), self.rule.whole()));
-        self.level.convert(rules, wholes, now);
-        let part = self.level.uses().0;
-        let Some(shared) = &mut self.shared else { return };
-        if let Some(next) = shared.cold.as_mut().and_then(|cold| cold.division.level_mut()) {
-            next.convert(rules, wholes, now);
-        }
-        if !before.has_same_parts(&self.rule) {
-            self.convert_parts(part);
-        }
-        self.forget_stored();
     }
 
     /// Assigns all slots and unreported counts to that part of the window.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Entry, Flag, Levels};
 use crate::algorithm::Meter;
 use crate::amount::Amount;
-use crate::counts::Count;
+use crate::counts::{Count, Counted};
 use crate::limit::Rule;
 use crate::metering::Numbered;
 use crate::slice::Step;
@@ -173,7 +173,13 @@ impl Entry {
             self.take_own(Use { part: self.part(), amount, floor }, timing, now);
         }
         self.granted = self.granted.saturating_add(cost);
-        self.add_unreported(cost)
+        let before = u64::from(self.unreported);
+        match u32::try_from(before + cost) {
+            Ok(sum) => self.unreported = sum,
+            Err(_) if self.keeps_pending() => self.add_pending(self.part(), Counted::grant(cost), false),
+            Err(_) => {}
+        }
+        before
     }
 
     /// Applies a count of this node. A central store will receive the count too, so this node's copy of the store's

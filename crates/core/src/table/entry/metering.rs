@@ -2,9 +2,9 @@
 
 use super::{Entry, Flag};
 use crate::amount::Amount;
-use crate::counts::{Counted, RunIndex};
+use crate::counts::Counted;
 use crate::limit::Period;
-use crate::metering::{Ended, Row};
+use crate::metering::Row;
 use crate::time::Now;
 use crate::wire::Name;
 
@@ -12,12 +12,6 @@ impl Entry {
     /// Whether the entry has usage that is kept for billing.
     pub fn is_billed(&self) -> bool {
         self.rule.is_metered() || !self.periods().ended().is_empty()
-    }
-
-    /// The tokens of the running period and of all ended ones, if the entry [is billed](Self::is_billed).
-    pub fn billed_tokens(&self) -> Amount {
-        let running = self.rule.is_metered().then(|| self.running_stay().used());
-        running.into_iter().chain(self.periods().ended().iter().map(Ended::used)).sum()
     }
 
     /// The rows of a metered key, the newest first. None of them is marked as final.
@@ -29,15 +23,6 @@ impl Entry {
     pub fn name(&self) -> Option<Name> {
         let text = self.text.as_ref().filter(|_| self.is_billed())?.to_string();
         Some(Name { text, named_at: self.named_at(), moves: Vec::new() })
-    }
-
-    /// The name if the peers may lack it. `own` is this node's run. A key's text goes with each run's first count of a
-    /// period.
-    pub fn name_to_report(&mut self, own: RunIndex) -> Option<Name> {
-        let is_first = self.rule.is_metered() && !self.counter().slots().iter().any(|slot| slot.run == own);
-        let is_late = || self.periods().ended().iter().any(|ended| !ended.pending().is_empty());
-        let is_first = is_first || is_late();
-        (self.flags.set(Flag::Renamed, false) || is_first).then(|| self.name()).flatten()
     }
 
     /// Makes the next report tell the peers the key's name and its moves. The caller must list the key for a report.

@@ -22,6 +22,7 @@ use self::division::Division;
 pub use self::flags::Flag;
 use self::flags::Flags;
 pub use self::level::Timing;
+pub use self::store::AtStore;
 use super::Denials;
 use crate::algorithm::Meter;
 use crate::amount::Amount;
@@ -216,19 +217,6 @@ impl Entry {
         if self.flags.has(Flag::MoreMeters) { self.stored().unwrap_or(&self.level) } else { &self.level }
     }
 
-    /// The tokens that this node must hold to grant `need`. The node must leave its part of the `reserved` tokens, and
-    /// the queue of a leaky bucket must stay within `max_delay`.
-    #[inline]
-    pub fn needed(&self, need: Amount, reserved: u64) -> Amount {
-        let held = match Amount::tokens(reserved) {
-            all if reserved == 0 || !self.rule.is_sliced() => all,
-            all => self.slice.part_of(all),
-        };
-        let Some(most) = self.rule.spec().max_delay else { return need + held };
-        let capacity = self.capacity();
-        (need + held).max(capacity - self.rule.fill().refilled(capacity, most.min(self.rule.window())))
-    }
-
     /// Applies another rule, which has been the key's since the wall-clock time `since`. The share remains the same. So do
     /// the used tokens, unless they are metered and their period becomes shorter.
     pub fn set_rule(&mut self, rule: Arc<Rule>, since: u64, now: Now) {
@@ -249,7 +237,16 @@ impl Entry {
         if *before == *self.rule {
             return;
         }
-        self.convert_counts(&before, now);
+        let (rules, wholes) = ((&*before, &*self.rule), (before.whole(), self.rule.whole()));
+        self.level.convert(rules, wholes, now);
+        let cold = self.shared.as_mut().and_then(|shared| shared.cold.as_mut());
+        if let Some(next) = cold.and_then(|cold| cold.division.level_mut()) {
+            next.convert(rules, wholes, now);
+        }
+        if !before.has_same_parts(&self.rule) {
+            self.convert_parts(self.part());
+        }
+        self.forget_stored();
         if self.rule.is_inline_counter() && self.rule.capacity() > before.capacity() {
             // peers that had nothing to give have more tokens now
             self.shared.iter_mut().flat_map(|shared| &mut shared.search).for_each(|search| search.forget_results());

@@ -7,7 +7,7 @@ use crdts::CvRDT as _;
 use super::level::Use;
 use super::{Entry, Flag, Timing};
 use crate::amount::Amount;
-use crate::counts::{Count, Slot};
+use crate::counts::Slot;
 use crate::limit::Rule;
 use crate::metering::{Ended, Numbered, Periods};
 use crate::time::Now;
@@ -146,21 +146,12 @@ impl Entry {
             self.shared.get_or_insert_default().counter.merge(slots);
         }
     }
-
-    /// The slots of ended stays for which `is_wanted` returns true, as counts, each with its stay's rule.
-    pub fn ended_counts(&self, is_wanted: impl Fn(&Slot) -> bool, now: Now) -> Vec<(Arc<Rule>, Count)> {
-        let mut counts = Vec::new();
-        for ended in self.periods().ended() {
-            let slots = ended.slots().iter().filter(|slot| is_wanted(slot));
-            counts.extend(slots.map(|slot| (Arc::clone(ended.rule()), self.count_of(slot, now))));
-        }
-        counts
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::counts::Count;
     use crate::counts::{Counted, RunIndex};
     use crate::key::KeyId;
     use crate::limit::{Algorithm, Origin, RuleSpec};
@@ -180,7 +171,7 @@ mod tests {
             let (part, counted) = (entry.part(), Counted::grant(granted));
             let slot = Slot { run: RunIndex(1), report, part, counted, ..Slot::default() };
             entry.count(&Count { slot, ..Count::default() }, &rule.with_stay(stay), 0, Timing::Open, 2, now);
-            assert_eq!(entry.billed_tokens(), Amount::tokens(granted));
+            assert_eq!(crate::table::eviction::billed_tokens(&entry), Amount::tokens(granted));
         }
     }
 }

@@ -6,7 +6,6 @@ use crate::algorithm::{Meter, is_far_ahead};
 use crate::amount::Amount;
 use crate::counts::Counted;
 use crate::limit::Rule;
-use crate::slice::share::Share;
 use crate::slice::{Change, Step, Steps};
 use crate::time::Now;
 
@@ -29,14 +28,12 @@ impl Entry {
 
     pub(super) fn take_step(&mut self, step: &Step) {
         let share = step.portion.share(self.key, &self.rule);
+        let Step { recount, at, .. } = *step;
         match step.change {
-            Change::Close => self.slice.close(&self.rule, step.at, share),
-            Change::Widen => self.slice.widen(&self.rule, step.at, share),
-            Change::Divide => self.divide(step, share),
+            Change::Close => return self.slice.close(&self.rule, at, share),
+            Change::Widen => return self.slice.widen(&self.rule, at, share),
+            Change::Divide => {}
         }
-    }
-
-    fn divide(&mut self, &Step { recount, at, .. }: &Step, share: Share) {
         self.roll(at);
         let debt = -self.slice.level(&self.rule, at).min(Amount::ZERO);
         let whole = self.cold_if_any().and_then(|cold| cold.division.take_level(recount));

@@ -34,11 +34,18 @@ impl Entry {
     }
 
     /// Resets the key if `mark` is newer than the last reset. Returns false if a count or a piece that carries `mark`
-    /// was made before the last reset.
+    /// was made before the last reset. A metered key loses only the usage of the period in which the reset was made.
     pub fn follow_reset(&mut self, mark: u64, stage: Nanos, now: Now) -> bool {
         if mark > self.reset().mark() {
             let reset = Reset::new(mark, stage, now.at);
-            self.fill_period_at(reset.last().made(), now);
+            let (made, running) = (reset.last().made(), self.running().period());
+            // if this node's clock is behind, the period of the reset has yet to begin
+            let is_ahead = (running.ends..running.ends.saturating_add(CLOCK_TOLERANCE.0)).contains(&made);
+            if !self.rule.is_metered() || !is_ahead && made >= self.periods().began(running).min(now.wall) {
+                self.fill(now);
+            } else {
+                self.edit_periods(now, |periods, running| periods.reset(running, made, now));
+            }
             self.cold_mut().reset = reset;
             self.edit_account(|account, granted| account.note_reset(mark, granted));
         }
@@ -66,18 +73,6 @@ impl Entry {
         let row = (self.rule.is_metered() && of.has_periods()).then(|| periods.row_of(stay).period());
         let is_spared = row.is_some_and(|row| !periods.is_hit_by_reset(self.running(), row, last.made(), now));
         if is_spared { 0 } else { Nanos::from_millis(last.mark).0 }
-    }
-
-    /// Fills the key as of the wall-clock time `made`. A metered key loses only the usage of the period at that time.
-    fn fill_period_at(&mut self, made: u64, now: Now) {
-        let running = self.running().period();
-        // if this node's clock is behind, the period of the reset has yet to begin
-        let is_ahead = (running.ends..running.ends.saturating_add(CLOCK_TOLERANCE.0)).contains(&made);
-        if !self.rule.is_metered() || !is_ahead && made >= self.periods().began(running).min(now.wall) {
-            self.fill(now);
-        } else {
-            self.edit_periods(now, |periods, running| periods.reset(running, made, now));
-        }
     }
 
     /// Fills the key, and drops its counts.

@@ -12,7 +12,7 @@ use crate::algorithm::usage::Reading;
 use crate::amount::Amount;
 use crate::counts::{Counted, Pending, Slot};
 use crate::limit::Rule;
-use crate::metering::{Numbered, Periods};
+use crate::metering::Numbered;
 use crate::reset::Reset;
 use crate::time::{Nanos, Now};
 use crate::wire::Copied;
@@ -51,15 +51,6 @@ impl Entry {
         self.update_carried(Timing::Open, now);
         let rule = Arc::clone(&self.rule);
         own.into_iter().for_each(|own| self.count_again(own, &rule, now));
-    }
-
-    /// This entry as version 0.3.0 would have it, with one stay for each row. `None` if that is no different.
-    pub fn with_merged_stays(&self, now: Now) -> Option<Self> {
-        self.periods().moves().iter().any(|one| !one.is_in_place()).then(|| {
-            let mut merged = self.clone();
-            merged.edit_periods(now, Periods::merge_stays);
-            merged
-        })
     }
 
     /// Sets the level to the level from a snapshot. The slice gets its share of the restored level.

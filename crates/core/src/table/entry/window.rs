@@ -5,7 +5,7 @@ use crate::algorithm::Span;
 use crate::counts::Counted;
 use crate::limit::Rule;
 use crate::store::Account;
-use crate::time::{Nanos, Now};
+use crate::time::Now;
 
 impl Entry {
     /// Begins a window if the key has an expiring counter and none is running. Returns whether it did.
@@ -72,12 +72,6 @@ impl Entry {
         theirs.is_running()
     }
 
-    /// Whether the entry has a pending count of zero tokens. Such a count tells the peers of a window's later end
-    /// ([`Self::merge_window`]) or of a reset ([`Self::repeat_reset`]).
-    pub fn has_announcement(&self) -> bool {
-        self.cold().is_some_and(|cold| cold.pending.iter().any(|pending| pending.counted == Counted::default()))
-    }
-
     /// Finds the part of this entry's window for tokens that were `counted` in `part` under the rule `of`. Returns
     /// `None` if an expiring counter has no running window for the tokens.
     pub(super) fn part_for(&mut self, part: u64, of: &Rule, counted: Counted, now: Now) -> Option<u64> {
@@ -95,15 +89,5 @@ impl Entry {
             self.begin_window(now);
         }
         Some(self.part()).filter(|part| Span(*part).is_running())
-    }
-
-    /// Makes the window of an expiring counter end with that of a central store, in `left` milliseconds.
-    pub fn adopt_window(&mut self, left: u64, now: Now) {
-        let Some(own) = self.level.span().filter(|_| left > 0) else { return };
-        // the store's response is late by a varying time, so the same window never has exactly the same end
-        if Nanos::from_millis(left).since(own.left(now)).times(2) >= self.rule.window() {
-            self.set_window(own.to_ended());
-        }
-        self.set_window(Span::ending_in(left, now));
     }
 }

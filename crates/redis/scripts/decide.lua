@@ -7,8 +7,9 @@
 local FIELDS = {
   'algorithm', 'tokens', 'period', 'capacity', 'delay_max', 'enforced', 'counts_all', 'begins', 'ends', 'next_ends',
   'op', 'cost', 'reserved', 'mark', 'lease_part', 'lease_granted',
-  'compare', 'agreement', 'cluster', 'evicted', 'age', 'answered', 'window', 'used', 'parts', 'owed', 'reset', 'least',
-  'most_added', 'is_fallback', 'is_catching_up', 'node', 'account', 'server', 'sum', 'resting', 'merged', 'main', 'notes',
+  'compare', 'agreement', 'cluster', 'evicted', 'outage', 'age', 'answered', 'window', 'used', 'parts', 'owed',
+  'reset', 'least', 'most_added', 'is_fallback', 'is_catching_up', 'node', 'account', 'server', 'sum',
+  'resting', 'merged', 'main', 'notes',
 }
 -- how much longer than necessary a key is kept, in milliseconds, so that small differences between clocks lose nothing
 local LINGER = 1000
@@ -25,12 +26,14 @@ local function lower(s, a)
   s.notes.lowered, s.dirty = now, true
 end
 
-local function reset(s, a, mark)
+-- Gives all tokens back, except the `kept` ones.
+local function reset(s, a, mark, kept)
   lower(s, a)
   -- in a receipt, a reset counts as a refund. So the nodes can repeat their lost changes in any order
-  s.notes.sum = s.notes.sum - math.ceil(s.used - HAIR)
+  s.notes.sum = s.notes.sum - math.ceil(s.used - kept - HAIR)
   s.algorithm.clear(s)
-  s.notes.mark, s.notes.told_at, s.notes.credit = mark, now, 0
+  s.algorithm.add(s, kept)
+  s.notes.mark, s.notes.told_at, s.notes.credit, s.notes.fresh = mark, now, 0, kept
 end
 
 local function owe(s, a, tokens)
@@ -96,8 +99,8 @@ local function agree(s, a, is_found)
   local n, algorithm = s.notes, s.algorithm
   -- version 0.3.0 notes only when it has lowered a count
   local changed = math.max(n.changed, n.lowered)
-  if not is_found then
-    -- this is written only if the request makes a count
+  if not is_found or s.moved and n.kept == 0 then
+    -- This is written only if the request makes a count, or takes one over from a fast limit, which has no notes.
     n.agreed = a.cluster
   elseif changed < a.evicted then
     set_agreed(s, a, 0)
@@ -168,6 +171,7 @@ local function read(key, a)
   s.algorithm, s.notes, s.dirty = algorithm, n, s.moved and a.cost > 0 or is_found and not own
   a.known_at = math.max(a.answered, a.age >= 0 and now - a.age or 0)
   local is_current = n.lowered <= a.known_at
+  if n.resumed < a.outage then n.resumed, n.fresh = now, 0 end
   if a.server > 0 then
     -- A node begins a new receipt with each period. Otherwise some lost tokens may have come back since, and are no
     -- longer in its total.
@@ -175,7 +179,8 @@ local function read(key, a)
     owe(s, a, has_periods(a) and missed or math.min(missed, math.ceil(a.used)))
   end
   if a.reset > n.mark then
-    reset(s, a, a.reset)
+    -- a reset that was made during an outage spares what the other nodes have reported since
+    reset(s, a, a.reset, n.resumed > a.reset * 1000 and math.min(n.fresh, s.used) or 0)
     is_current = true
   end
   compare(s, a, is_found, is_current)
@@ -187,17 +192,15 @@ end
 local function run(s, a)
   local algorithm, before = s.algorithm, s.used
   if a.op == 'reset' then
-    reset(s, a, math.max(a.mark, s.notes.mark + 1))
+    reset(s, a, math.max(a.mark, s.notes.mark + 1), 0)
     return true, -math.ceil(before - HAIR)
   elseif a.op == 'refund' then
     local is_reset_since = a.lease_granted > 0 and s.notes.mark > a.lease_granted
     if before > HAIR and a.cost > 0 and not is_reset_since then
       lower(s, a)
       algorithm.refund(s, a)
-      s.notes.refunded = a.lease_granted == 0 and now or s.notes.refunded
     end
-    local is_taken_back = is_reset_since or s.notes.refunded > (a.lease_granted - 1000) * 1000
-    return a.lease_granted == 0 or before + 1 > a.cost or is_taken_back, -math.ceil(before - s.used - HAIR)
+    return true, -math.ceil(before - s.used - HAIR)
   elseif a.op == 'check' or a.op == 'try' then
     local free = algorithm.free(s, a)
     -- a peek is refused only for a debt
@@ -232,6 +235,7 @@ for i = 1, #ARGV / #FIELDS do
   owe(s, a, imported)
   owe(s, a, a.owed)
   s.notes.sum = s.notes.sum + a.owed + math.ceil(imported - HAIR)
+  s.notes.fresh = math.max(0, s.notes.fresh + a.owed)
   local granted, taken = run(s, a)
   refused = refused or a.op == 'try' or not granted and a.op == 'check' and a.enforced == 1
   results[i] = { state = s, granted = granted, taken = taken, is_reset = a.op == 'reset', usage = s.algorithm.tell(s) }
@@ -244,7 +248,8 @@ for _, r in ipairs(results) do
     r.taken = 0
   end
   s.dirty = s.dirty or r.taken ~= 0
-  s.notes.sum = s.notes.sum + (r.is_reset and 0 or r.taken)
+  local changed = r.is_reset and 0 or r.taken
+  s.notes.sum, s.notes.fresh = s.notes.sum + changed, math.max(0, s.notes.fresh + changed)
 end
 
 for key, s in pairs(states) do

@@ -10,8 +10,9 @@
 --   kept     until when the hash is needed
 --   changed  when the count last changed
 --   agreed   the id of the cluster that has all tokens of the count, or 0
---   refunded when a refund outside a lease last lowered the count
--- Version 0.3.0 drops the last three, so a count that it has written is not lowered.
+--   resumed  when a node without peers first asked for the count after an outage of Redis
+--   fresh    the tokens that have been added since
+-- Version 0.3.0 drops the last four, so a count that it has written is not lowered.
 -- Each other field is named after a node, and holds its receipt: "ACCOUNT SERVER SUM".
 local notes = {}
 
@@ -19,7 +20,9 @@ local notes = {}
 local NOTES_LIFE_LEAST = 60000000
 -- how long a credit waits for its grant, in microseconds
 local CREDIT_LIFE = 5000000
-local NOTES = { 'lowered', 'credit', 'mark', 'written', 'told', 'told_at', 'kept', 'changed', 'agreed', 'refunded' }
+local NOTES = {
+  'lowered', 'credit', 'mark', 'written', 'told', 'told_at', 'kept', 'changed', 'agreed', 'resumed', 'fresh',
+}
 
 function notes.read(key)
   local text = redis.pcall('HGET', key, 'notes') or ''

@@ -1,0 +1,14 @@
+//! The scripts that spillgate runs in Redis, with their arguments and replies.
+//!
+//! The daemon sends each [`Call`] to a real Redis, and the simulator sends it to a [`Model`]. Both run the same scripts. This
+//! crate has no socket and no clock.
+
+mod call;
+mod model;
+mod reply;
+mod script;
+
+pub use call::{Call, Caller};
+pub use model::Model;
+pub use reply::{presences, replies};
+pub use script::Script;

@@ -1,0 +1,87 @@
+//! The texts of the scripts.
+
+use spillgate_core::limit::Algorithm;
+use spillgate_core::store::StoreQuery;
+
+/// A script that runs in Redis. A request under one limit has a script with only that limit's algorithm, which is faster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Script {
+    /// Carries out a request under a token bucket.
+    TokenBucket,
+    /// The same for a leaky bucket.
+    LeakyBucket,
+    /// The same for a fixed window.
+    FixedWindow,
+    /// The same for a sliding window.
+    SlidingWindow,
+    /// The same for an expiring counter.
+    ExpiringCounter,
+    /// The same for a calendar window.
+    CalendarWindow,
+    /// Carries out several requests under any algorithms, all or none.
+    Several,
+    /// Carries out a heartbeat.
+    Presence,
+}
+
+macro_rules! deciding {
+    ($($algorithm:literal),+) => {
+        concat!(
+            include_str!("../scripts/shared.lua"),
+            $(include_str!(concat!("../scripts/", $algorithm, ".lua")),)+
+            include_str!("../scripts/notes.lua"),
+            include_str!("../scripts/decide.lua")
+        )
+    };
+}
+
+impl Script {
+    /// Every script. A script cast to `usize` is its index here.
+    pub const ALL: [Self; 8] = [
+        Self::TokenBucket,
+        Self::LeakyBucket,
+        Self::FixedWindow,
+        Self::SlidingWindow,
+        Self::ExpiringCounter,
+        Self::CalendarWindow,
+        Self::Several,
+        Self::Presence,
+    ];
+
+    /// The script's source, in Lua 5.1.
+    #[must_use]
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::TokenBucket => deciding!("token_bucket"),
+            Self::LeakyBucket => deciding!("leaky_bucket"),
+            Self::FixedWindow => deciding!("fixed_window"),
+            Self::SlidingWindow => deciding!("sliding_window"),
+            Self::ExpiringCounter => deciding!("expiring_counter"),
+            Self::CalendarWindow => deciding!("calendar_window"),
+            Self::Several => deciding!(
+                "token_bucket",
+                "leaky_bucket",
+                "fixed_window",
+                "sliding_window",
+                "expiring_counter",
+                "calendar_window"
+            ),
+            Self::Presence => include_str!("../scripts/presence.lua"),
+        }
+    }
+
+    /// The script that carries out `queries`.
+    pub(crate) fn of(queries: &[StoreQuery]) -> Self {
+        let [query] = queries else { return Self::Several };
+        match query.rule.algorithm() {
+            Algorithm::TokenBucket => Self::TokenBucket,
+            Algorithm::LeakyBucket => Self::LeakyBucket,
+            Algorithm::FixedWindow => Self::FixedWindow,
+            Algorithm::SlidingWindow => Self::SlidingWindow,
+            Algorithm::ExpiringCounter => Self::ExpiringCounter,
+            Algorithm::CalendarWindow => Self::CalendarWindow,
+            // never asked: the nodes keep leases themselves
+            Algorithm::Concurrency => Self::Several,
+        }
+    }
+}
