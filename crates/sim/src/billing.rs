@@ -55,6 +55,17 @@ pub enum BillingEvent<'a> {
         /// Whether a lease was settled for nothing. Another node may count that, and later.
         is_settlement: bool,
     },
+    /// The node has read a customer's count in Redis.
+    Compared {
+        /// The customer's number.
+        customer: u32,
+        /// The count in Redis.
+        stored: u64,
+        /// The usage of the customer's running period at the node.
+        used: u64,
+        /// The length of that period, in nanoseconds.
+        period: u64,
+    },
     /// An administrator has changed the limit, or the settings of a customer.
     Changed,
     /// The node lists these rows, and no others. A node that is joining lists nothing.

@@ -387,6 +387,8 @@ impl<S: Strategy> Run<'_, S> {
             }
             EventKind::Links(change, lasts) => world.change_links(change, *lasts),
             EventKind::Heal => world.restore_links(None),
+            // the model of Redis follows the scenario by itself
+            EventKind::Redis(_) => {}
             EventKind::Suspect { node, by, lasts } => {
                 for one in by.iter().filter(|one| *one != node) {
                     world.suspect(*one, *node, *lasts);

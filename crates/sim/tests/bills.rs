@@ -1,5 +1,7 @@
 //! Runs swarms with a metered limit, which the checker `bills` judges.
 
+use std::path::Path;
+
 use spillgate_sim::report::{coverage, coverage_table};
 use spillgate_sim::run::{RunResult, run_all};
 use spillgate_sim::scenario::Scenario;
@@ -81,4 +83,37 @@ fn nodes_that_hear_of_a_change_at_different_times_list_the_same_rows() {
 #[test]
 fn random_actions_in_faults_leave_each_token_in_one_row() {
     spillgate_seeds::run(0..60, |seed| assert_eq!(violations(&run_swarm(ALL, 5, &[seed])), [""; 0]));
+}
+
+/// Runs these seeds of a scenario in the project.
+fn run_file(path: &str, seeds: &[u64]) -> Vec<RunResult> {
+    let scenario = Scenario::load(&Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect("it can be read");
+    run_all(&scenario, &scenario.strategies, seeds, seeds.len().min(2), &|_| {})
+}
+
+#[test]
+fn a_slot_counts_once_although_its_node_has_merged_two_counts() {
+    assert_eq!(violations(&run_file("tests/found/slot-in-two-counts.toml", &[346])), [""; 0]);
+}
+
+const WITH_REDIS: &str = "../../simulations/swarm-redis.toml";
+
+#[test]
+fn the_first_seeds_with_redis_lose_no_token_and_the_checker_judges_enough_of_them() {
+    let results = run_file(WITH_REDIS, &Vec::from_iter(0..40));
+    assert_eq!(violations(&results), [""; 0]);
+    let (judged, table) = (coverage(&results), coverage_table(&results));
+    println!("{table}");
+    for (rule, runs) in
+        [("no token is lost", 100.0), ("Redis lacks no token", 30.0), ("Redis has no other token", 10.0)]
+    {
+        let one = judged.iter().find(|one| one.rule == rule).expect("the checker has that rule");
+        assert!(one.runs.percent() >= runs, "too little is judged by \"{rule}\"\n{table}");
+    }
+}
+
+/// The first 40 seeds run in the test of the floors.
+#[test]
+fn random_faults_of_redis_leave_each_token_in_one_row_and_in_redis() {
+    spillgate_seeds::run(40..50, |seed| assert_eq!(violations(&run_file(WITH_REDIS, &[seed])), [""; 0]));
 }

@@ -9,7 +9,7 @@ use spillgate_sim::scenario::Scenario;
 use spillgate_sim::strategy;
 
 /// Scenarios that take a fraction of a second each.
-const QUICK: [&str; 14] = [
+const QUICK: [&str; 15] = [
     "calendar-month",
     "crash-restart",
     "expiring-counter",
@@ -22,6 +22,7 @@ const QUICK: [&str; 14] = [
     "partition-even",
     "partition-minority",
     "rateguard-one-of-five",
+    "redis-fallback",
     "sigcomm-load-change",
     "sigcomm-two-limiters",
 ];
@@ -80,7 +81,7 @@ fn every_shipped_scenario_can_be_read_says_what_to_expect_and_claims_it() {
         assert!(told.contains("xpect"), "{name} does not say what to expect");
         // a swarm has no claims: the checkers decide
         let claims = |strategy: &str| scenario.expects.iter().any(|e| e.strategies.iter().any(|s| s == strategy));
-        assert!(name == "swarm" || (claims("strict") && claims("bounded")), "{name} claims nothing");
+        assert!(scenario.swarm.is_some() || (claims("strict") && claims("bounded")), "{name} claims nothing");
     }
     for name in PROMISED {
         assert!(names.iter().any(|n| n == name), "{name} is not shipped");

@@ -105,6 +105,10 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
             Box::new(same_records::SameRecords::new(scenario)),
         ];
     }
+    if scenario.redis.is_some() && !scenario.has_leases() {
+        // the checkers of the limits assume that all tokens come from slices
+        return vec![Box::new(memory::Memory::new(scenario)), Box::new(same_records::SameRecords::new(scenario))];
+    }
     if scenario.has_leases() {
         return vec![
             Box::new(holders::NeverMore::new(scenario, strategy)),

@@ -1,6 +1,7 @@
 //! Tests that each checker catches a fault in the nodes of a real run.
 
 mod broken;
+mod redis;
 
 use std::collections::BTreeSet;
 
@@ -170,9 +171,13 @@ fn scenario(text: &str) -> Scenario {
 }
 
 fn violations(mutation: Mutation, text: &str, strategy: &'static str) -> Vec<Violation> {
+    violations_of_seed(mutation, text, strategy, 1)
+}
+
+fn violations_of_seed(mutation: Mutation, text: &str, strategy: &'static str, seed: u64) -> Vec<Violation> {
     let scenario = scenario(text);
     let options = Options { checkers: all(&scenario, strategy), observers: Vec::new() };
-    run_prepared(Broken::with(mutation, strategy, &scenario), strategy, &scenario, 1, options).violations
+    run_prepared(Broken::with(mutation, strategy, &scenario), strategy, &scenario, seed, options).violations
 }
 
 #[test]

@@ -6,6 +6,7 @@ use spillgate_toml::{Table, one_of};
 use super::lasting;
 use super::links::{Network, Profile, read_profile};
 use super::nodes::{Endpoint, Nodes};
+use super::redis::{self, RedisFault};
 
 /// Something that happens at a certain time.
 #[derive(Clone, Debug, PartialEq)]
@@ -51,6 +52,8 @@ pub enum EventKind {
         /// How long they are told so.
         lasts: Nanos,
     },
+    /// Redis fails.
+    Redis(RedisFault),
 }
 
 /// A change of links.
@@ -75,7 +78,7 @@ pub enum LinkState {
     Changed(Profile),
 }
 
-const KINDS: [&str; 13] = [
+const KINDS: [&str; 16] = [
     "join",
     "leave",
     "crash",
@@ -89,6 +92,9 @@ const KINDS: [&str; 13] = [
     "network",
     "heal",
     "suspect",
+    redis::KINDS[0],
+    redis::KINDS[1],
+    redis::KINDS[2],
 ];
 
 pub(super) fn read_events(root: &Table<'_>, nodes: &Nodes, network: &Network) -> Vec<TimedEvent> {
@@ -98,6 +104,9 @@ pub(super) fn read_events(root: &Table<'_>, nodes: &Nodes, network: &Network) ->
         table.require("kind", &one_of(&KINDS));
         let at = lasting(&table, "at").unwrap_or(Nanos::ZERO);
         let Some(kind) = table.choice("kind", &KINDS) else { continue };
+        if redis::KINDS.contains(&KINDS[kind]) && !root.has("redis") {
+            table.report("kind", &format!("the event \"{}\" needs a [redis] section", KINDS[kind]));
+        }
         let kinds = read_event_kinds(&table, KINDS[kind], nodes, network);
         let stagger = lasting(&table, "stagger").unwrap_or(Nanos::ZERO);
         table.close();
@@ -149,6 +158,7 @@ fn read_event_kinds(table: &Table<'_>, kind: &str, nodes: &Nodes, network: &Netw
             each(&|node| EventKind::Suspect { node, by: by.clone(), lasts })
         }
         "heal" => vec![EventKind::Heal],
+        _ if redis::KINDS.contains(&kind) => vec![EventKind::Redis(redis::read_fault(table, kind))],
         _ => {
             let lasts = lasts();
             read_change(table, kind, nodes, network).map(|c| EventKind::Links(c, lasts)).into_iter().collect()

@@ -21,6 +21,7 @@ mod links;
 mod nodes;
 mod published;
 mod recorded;
+mod redis;
 mod requests;
 mod swarm;
 
@@ -40,6 +41,7 @@ pub use links::{LinkRule, Membership, Network, Profile, Spread as Latency};
 pub use nodes::{Endpoint, NodeSpec, Nodes, STORE};
 pub use published::{Figure, Published};
 pub use recorded::TraceRow;
+pub use redis::{Redis, RedisFault};
 pub use requests::{Arrivals, Cost, KeyChoice, NodeChoice, Phases, Retry, Shape, Workload};
 pub use spillgate_toml::{Problem, Problems};
 pub use swarm::Swarm;
@@ -86,6 +88,8 @@ pub struct Scenario {
     pub change_every: Option<Nanos>,
     /// The customers of a metered limit. With them, the nodes have disks and exchange records.
     pub billing: Option<Billing>,
+    /// The Redis of the nodes. Only spillgate's own strategies use it.
+    pub redis: Option<Redis>,
     /// The cluster.
     pub nodes: Nodes,
     /// The limits; at least one.
@@ -251,6 +255,7 @@ fn read_scenario(name: &str, root: &Table<'_>, read: &ReadFile<'_>) -> Option<Sc
     let nodes = nodes::read_nodes(root);
     let limits = limits::read_limits(root);
     let billing = billing::read_billing(root, &limits);
+    let redis = redis::read_redis(root);
     let mut keys = Keys::default();
     let workloads = requests::read_workloads(root, &nodes, &limits, &mut keys, duration, read);
     let network = links::read_network(root, &nodes);
@@ -275,6 +280,7 @@ fn read_scenario(name: &str, root: &Table<'_>, read: &ReadFile<'_>) -> Option<Sc
         sample_every,
         change_every,
         billing,
+        redis,
         nodes,
         limits,
         keys,

@@ -29,6 +29,8 @@ pub struct Swarm {
     pub algorithm: Option<Algorithm>,
     /// What the customers of a metered limit and their administrator may do. If it is empty, there is no such limit.
     pub billing: Vec<Action>,
+    /// Whether the nodes have a Redis, whose mode and faults are drawn too.
+    pub has_redis: bool,
     /// The names of the strategies to run.
     pub strategies: Vec<&'static str>,
 }
@@ -64,6 +66,7 @@ pub(super) fn read_swarm(name: &str, root: &Table<'_>) -> Option<Scenario> {
         rate_max: table.count("rate_max", 10, 1_000_000).unwrap_or(2000),
         algorithm: table.choice("algorithm", &Algorithm::ALL.map(Algorithm::as_str)).map(|i| Algorithm::ALL[i]),
         billing: billing::read_actions(&table, "billing").unwrap_or_default(),
+        has_redis: table.flag("redis").unwrap_or(false),
         strategies: strategies.iter().map(|s| s.name).collect(),
     };
     table.close();

@@ -48,7 +48,7 @@ impl Agreement {
                 }
             }
         }
-        if !self.same.judges(list.at, is_reliable && is_complete && knowledge.is_calm(list), 0.0) {
+        if !self.same.judges(list.at, is_reliable && is_complete && knowledge.is_calm(list.at), 0.0) {
             return Ok(());
         }
         // a row does not become final at all nodes in the same instant

@@ -151,9 +151,9 @@ impl<'s> Knowledge<'s> {
         self.changed.is_some_and(|changed| at <= self.same_records_from(changed))
     }
 
-    /// Whether no fault and no change can still be on its way at the time of `list`.
-    pub fn is_calm(&self, list: List<'_>) -> bool {
-        self.state.has_divided(list.at) && self.has_same_records(list.at)
+    /// Whether no fault and no change can still be on its way at this time.
+    pub fn is_calm(&self, at: Nanos) -> bool {
+        self.state.has_divided(at) && self.has_same_records(at)
     }
 
     /// The wall-clock time of the oldest change that some node may not have heard of.

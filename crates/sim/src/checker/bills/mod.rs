@@ -6,6 +6,7 @@
 mod agreement;
 mod knowledge;
 mod ledger;
+mod stored;
 
 use std::collections::BTreeMap;
 
@@ -14,6 +15,7 @@ use spillgate_core::time::Nanos;
 use self::agreement::Agreement;
 use self::knowledge::Knowledge;
 use self::ledger::{Grant, GrantId, Posting, rows_by_grant};
+use self::stored::Stored;
 use super::tally::{Tally, Unit};
 use super::{Checker, Finding};
 use crate::billing::{BillingEvent, UsageRow};
@@ -37,6 +39,7 @@ pub(super) struct Bills<'s> {
     billing: &'s Billing,
     knowledge: Knowledge<'s>,
     agreement: Agreement,
+    stored: Stored,
     grants: BTreeMap<GrantId, Grant>,
     /// The latest time that any node's wall clock has shown.
     latest_wall: u64,
@@ -54,6 +57,7 @@ impl<'s> Bills<'s> {
             billing,
             knowledge: Knowledge::new(scenario, billing),
             agreement: Agreement::new(scenario),
+            stored: Stored::new(scenario),
             grants: BTreeMap::new(),
             latest_wall: 0,
             listed: (Nanos::ZERO, 0),
@@ -82,6 +86,11 @@ impl<'s> Bills<'s> {
                 }
             }
             BillingEvent::Listed(rows) => self.judge(List { at, node, rows }),
+            BillingEvent::Compared { customer, stored, used, period } => {
+                if let Err(what) = self.stored.judge(&self.knowledge, at, (stored, used), period) {
+                    self.found.get_or_insert(Finding { at, key: Some(format!("{BILLED_LIMIT}/{customer}")), what });
+                }
+            }
             BillingEvent::Changed | BillingEvent::Evicted | BillingEvent::Saved => {}
         }
     }
@@ -175,7 +184,7 @@ impl<'s> Bills<'s> {
             return Err("in a shorter period than before".to_owned());
         }
         // until then, a node may hear of an earlier change that has taken the grant to another row
-        if self.knowledge.is_calm(list) {
+        if self.knowledge.is_calm(list.at) {
             grant.shortest = row.ends - row.starts;
         }
         if self.knowledge.has_clock_jumps {
@@ -238,7 +247,9 @@ impl Checker for Bills<'_> {
     }
 
     fn tallies(&self) -> Vec<&Tally> {
-        vec![&self.once, &self.kept, &self.agreement.same, &self.agreement.finality]
+        let of_redis =
+            [&self.stored.at_least, &self.stored.at_most].into_iter().filter(|_| self.scenario.redis.is_some());
+        [&self.once, &self.kept, &self.agreement.same, &self.agreement.finality].into_iter().chain(of_redis).collect()
     }
 
     fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {

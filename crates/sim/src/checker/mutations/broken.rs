@@ -7,6 +7,7 @@ use spillgate_core::decision::Decision;
 use spillgate_core::membership::Stage;
 use spillgate_core::node::Outbox;
 use spillgate_core::records::{decode, encode};
+use spillgate_core::store::Agreement;
 use spillgate_core::view::ReplicaId;
 use spillgate_core::wire::{self, Item, KeyItem, Piece};
 
@@ -58,6 +59,8 @@ pub(super) enum Mutation {
     Nameless,
     /// A node takes the grants in a count, but not the refunds.
     CountsNoRefunds,
+    /// Redis neither takes the cluster's counts, nor hears of the periods whose usage has moved.
+    NeverAgrees,
 }
 
 /// The first byte of a request for records.
@@ -79,6 +82,9 @@ impl Broken {
         }
         let mut sound = Spillgate::new(name, &scenario);
         sound.denies_when_unavailable = how == SaysNo;
+        if how == NeverAgrees {
+            sound.alter_query = |query| (query.agreement, query.resting) = (Agreement::Never, Vec::new());
+        }
         Self { sound, how }
     }
 }
@@ -145,21 +151,21 @@ impl Strategy for Broken {
         self.sound.arrival(world, request);
     }
 
-    fn deliver(
-        &mut self,
-        world: &mut World<'_, PeerMessage>,
-        from: Endpoint,
-        to: Endpoint,
-        (run, topic, bytes): &PeerMessage,
-    ) {
+    fn deliver(&mut self, world: &mut World<'_, PeerMessage>, from: Endpoint, to: Endpoint, message: &PeerMessage) {
+        let PeerMessage::Core(run, topic, bytes) = message else { return self.sound.deliver(world, from, to, message) };
         if *topic == Topic::Records {
-            return self.sound.deliver(world, from, to, &(*run, *topic, tamper_with_pull(self.how, bytes).into()));
+            return self.sound.deliver(
+                world,
+                from,
+                to,
+                &PeerMessage::Core(*run, *topic, tamper_with_pull(self.how, bytes).into()),
+            );
         }
         let (header, items) = wire::decode(bytes).expect("the core's own messages are well-formed");
         let items = items.flat_map(|item| tamper(self.how, item.expect("and so are its items")));
         let mut encoded = Vec::new();
         items.for_each(|item| wire::append_item(&item, &mut encoded));
-        self.sound.deliver(world, from, to, &(*run, *topic, wire::encode(&header, &encoded).into()));
+        self.sound.deliver(world, from, to, &PeerMessage::Core(*run, *topic, wire::encode(&header, &encoded).into()));
     }
 
     fn timer(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint, token: u64) {

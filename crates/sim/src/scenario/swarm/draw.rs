@@ -2,6 +2,7 @@
 
 mod billing;
 mod outages;
+mod redis;
 
 use std::fmt::Write as _;
 
@@ -67,6 +68,9 @@ pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
     draw.line(format_args!("\n[[event]]\nat = \"{healed}ms\"\nkind = \"heal\""));
     if !swarm.billing.is_empty() {
         draw.billing(&swarm.billing);
+    }
+    if swarm.has_redis {
+        draw.redis();
     }
     draw.text
 }

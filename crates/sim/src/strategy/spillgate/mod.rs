@@ -8,6 +8,7 @@ mod holders;
 mod processes;
 mod reach;
 mod records;
+mod redis;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Accuracy, Limits};
 use spillgate_core::node::{Attempt, Node, Outbox};
+use spillgate_core::store::{StoreOp, StoreQuery};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
 
@@ -23,6 +25,7 @@ use self::answers::Standing;
 use self::billing::Callers;
 use self::disk::Disk;
 use self::holders::Holder;
+use self::redis::{Client, RedisMessage, Server, Task};
 use super::Strategy;
 use super::sides::{Side, Sides};
 use crate::observe::{Fault, Observation, Reason, Request, Verdict};
@@ -39,6 +42,11 @@ const DUE: u64 = 2;
 const CHANGE: u64 = 3;
 /// The timer for the next write to the disk.
 const SAVE: u64 = 4;
+/// The timers for the next heartbeat to Redis, and for the next look at who decides.
+const BEAT: u64 = 5;
+const REDIS_TICK: u64 = 6;
+/// The timer of a call to Redis is this plus the number of the call.
+const FIRST_TIMEOUT: u64 = 7;
 
 /// A leaving node waits at most this long until its peers have its counts.
 const LAST_WORD_MAX: Nanos = Nanos::from_secs(3);
@@ -49,8 +57,12 @@ const SHARDS_MAX: usize = 256;
 /// The answer of a node that keeps no more leases.
 const TOO_MANY: Verdict = Verdict::denied(Reason::Unanswered);
 
-/// A message of the core, with the number of the process that sent it.
-pub(crate) type PeerMessage = (u64, Topic, Arc<[u8]>);
+#[derive(Clone, Debug)]
+pub(crate) enum PeerMessage {
+    /// A message of the core, with the number of the process that sent it.
+    Core(u64, Topic, Arc<[u8]>),
+    Redis(Arc<RedisMessage>),
+}
 
 /// Which method of the core receives a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +85,8 @@ struct Process {
     patience: Instant,
     leaving: bool,
     standing: Standing,
+    /// `None` without Redis, and once the process leaves.
+    redis: Option<Client>,
 }
 
 /// All nodes.
@@ -86,6 +100,7 @@ pub(crate) struct Spillgate {
     callers: Callers,
     /// The disk of each node. Empty if the nodes have none.
     disks: Vec<Disk>,
+    server: Option<Server>,
     sides: Sides,
     watched: Vec<(LimitIndex, KeyIndex)>,
     /// Whether limits are cut into slices. Under `gossip` they are not.
@@ -96,6 +111,8 @@ pub(crate) struct Spillgate {
     join_timeout: Nanos,
     /// Whether a node that can't decide denies the request. Only a test of the checkers sets this.
     pub(crate) denies_when_unavailable: bool,
+    /// Changes each query on its way to Redis. Only a test of the checkers sets this.
+    pub(crate) alter_query: fn(&mut StoreQuery),
 }
 
 /// What the core wants to send and to answer after a call.
@@ -143,6 +160,7 @@ impl Strategy for Spillgate {
             holders: BTreeMap::new(),
             callers: Callers::default(),
             disks: nodes.all.iter().filter(|_| scenario.billing.is_some()).map(|_| Disk::default()).collect(),
+            server: scenario.redis.map(|_| Server::new(scenario)),
             sides: Sides::new(nodes.all.len()),
             sliced: name != "gossip",
             watched: scenario.watched(),
@@ -155,20 +173,19 @@ impl Strategy for Spillgate {
             max_keys: nodes.max_keys,
             join_timeout: nodes.join_timeout,
             denies_when_unavailable: false,
+            alter_query: |_| {},
         }
     }
 
     fn arrival(&mut self, world: &mut World<'_, PeerMessage>, request: &Request) {
         let scenario = world.scenario();
-        let check = Check {
-            limit: LimitRef::Named(scenario.limits[request.limit].name()),
-            key: scenario.keys.text(request.key),
-            cost: request.cost,
-            priority: "normal",
-        };
-        let wait = scenario.workloads.get(usize::from(request.workload)).map_or(Nanos::ZERO, |w| w.wait);
+        let (check, wait) = (check_of(scenario, request), wait_of(scenario, request));
         if scenario.has_leases() {
             return self.acquire(world, request, check, wait);
+        }
+        if self.asks_redis(request.node) {
+            let task = Task::Check { request: *request, attempt: Attempt::First, since: world.clock(request.node).at };
+            return self.ask(world, request.node, (&check, StoreOp::Check), task);
         }
         let process = self.processes[request.node].as_mut().expect("requests are sent to nodes that run");
         let now = time(world, request.node, &process.node);
@@ -185,13 +202,11 @@ impl Strategy for Spillgate {
         }
     }
 
-    fn deliver(
-        &mut self,
-        world: &mut World<'_, PeerMessage>,
-        from: Endpoint,
-        to: Endpoint,
-        (run, topic, bytes): &PeerMessage,
-    ) {
+    fn deliver(&mut self, world: &mut World<'_, PeerMessage>, from: Endpoint, to: Endpoint, message: &PeerMessage) {
+        let (run, topic, bytes) = match message {
+            PeerMessage::Core(run, topic, bytes) => (run, topic, bytes),
+            PeerMessage::Redis(message) => return self.deliver_redis(world, (from, to), message),
+        };
         let (peer, scenario) = (self.id(from, *run), world.scenario());
         self.call(world, to, |node, now, out| {
             // a message that the node can't accept is dropped, as in the daemon
@@ -210,6 +225,7 @@ impl Strategy for Spillgate {
     fn timer(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint, token: u64) {
         match token {
             billing::ACT => self.act(world),
+            billing::COMPARE => self.compare_with_redis(world),
             _ if node == world.store() => self.work(world, token),
             TICK => {
                 self.processes[node].iter().for_each(|process| process.node.set_clock(world.clock(node)));
@@ -223,6 +239,9 @@ impl Strategy for Spillgate {
                 world.timer(node, disk::SAVE_EVERY, SAVE);
             }
             CHANGE => self.change_records(world, node),
+            BEAT => self.beat(world, node),
+            REDIS_TICK => self.tick_redis(world, node),
+            FIRST_TIMEOUT.. => self.time_out(world, node, token - FIRST_TIMEOUT),
             _ => {
                 let now = world.clock(node).at.plus(Nanos(1000));
                 if let Some(process) = &mut self.processes[node] {
@@ -242,6 +261,7 @@ impl Strategy for Spillgate {
             Fault::Up(node) => self.start(world, node),
             Fault::Crashed(node) | Fault::Gone(node) => self.end(world, node),
             Fault::Leaving(node) => {
+                self.detach_redis(world, node);
                 self.save(world, node, true);
                 let now = world.clock(node).at;
                 let Some(process) = &mut self.processes[node] else { return };
@@ -325,6 +345,7 @@ impl Spillgate {
         }
         self.carry(world, at, out);
         self.tell_slices(world, at);
+        self.settle_in_redis(world, at);
     }
 
     /// Reports the members that the node counts, if they have changed.
@@ -382,7 +403,7 @@ impl Spillgate {
         }
         let own = world.incarnation(from);
         for (to, topic, bytes) in out.messages {
-            let message = Message::stream(bytes.len(), (own, topic, bytes.into()));
+            let message = Message::stream(bytes.len(), PeerMessage::Core(own, topic, bytes.into()));
             let Some(to) = to else {
                 (0..world.nodes()).filter(|to| *to != from).for_each(|to| world.send(from, to, message.clone()));
                 continue;
@@ -394,6 +415,16 @@ impl Spillgate {
             }
         }
     }
+}
+
+fn check_of<'s>(scenario: &'s Scenario, request: &Request) -> Check<'s> {
+    let (limit, key) = (LimitRef::Named(scenario.limits[request.limit].name()), scenario.keys.text(request.key));
+    Check { limit, key, cost: request.cost, priority: "normal" }
+}
+
+/// How long the client of a request waits for tokens.
+fn wait_of(scenario: &Scenario, request: &Request) -> Nanos {
+    scenario.workloads.get(usize::from(request.workload)).map_or(Nanos::ZERO, |workload| workload.wait)
 }
 
 /// The cluster's time at a node. As in the daemon, it follows the machine's wall clock with each tick.

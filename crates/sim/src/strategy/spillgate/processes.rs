@@ -35,6 +35,7 @@ impl Spillgate {
         let patience = if alone { self.join_timeout.min(ALONE_MAX) } else { self.join_timeout };
         let core = Node::new(config, self.limits.clone());
         core.set_clock(world.clock(node));
+        let redis = world.scenario().redis.map(|redis| self.attach_redis(world, node, &core, redis));
         if let Some(billing) = &world.scenario().billing {
             self.disks[node].restore(&core, billing, time(world, node, &core));
             world.timer(node, disk::SAVE_EVERY, SAVE);
@@ -48,6 +49,7 @@ impl Spillgate {
             patience: world.clock(node).at.plus(patience),
             leaving: false,
             standing: Standing::default(),
+            redis,
         });
         if clustered {
             self.route_traffic(world, node);
@@ -61,6 +63,7 @@ impl Spillgate {
     /// Ends a process, and reports what dies with it.
     pub(super) fn end(&mut self, world: &mut World<'_, PeerMessage>, node: Endpoint) {
         let Some(Process { node: dying, .. }) = self.processes[node].take() else { return };
+        self.callers.give_up_on(node);
         if let Some(disk) = self.disks.get_mut(node) {
             disk.save_records(&dying);
         }

@@ -34,7 +34,7 @@ impl Draw {
         }
     }
 
-    fn event(&mut self, at: u64, kind: &str, keys: std::fmt::Arguments<'_>) {
+    pub(super) fn event(&mut self, at: u64, kind: &str, keys: std::fmt::Arguments<'_>) {
         self.line(format_args!("\n[[event]]\nat = \"{at}ms\"\nkind = \"{kind}\"\n{keys}"));
     }
 

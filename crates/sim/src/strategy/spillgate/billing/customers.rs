@@ -1,12 +1,16 @@
 //! The requests of the customers. A customer's key is its number.
 
+use std::sync::Arc;
+
 use spillgate_core::decision::{Check, LimitRef};
 use spillgate_core::lease::{Change, LeaseId, LeaseRequest, Terms};
 use spillgate_core::metering::Row;
 use spillgate_core::node::{Attempt, Node};
+use spillgate_core::store::StoreOp;
 use spillgate_core::time::{Nanos, Now};
 
-use super::super::{Out, PeerMessage, Spillgate};
+use super::super::redis::{Ruling, Task};
+use super::super::{Out, PeerMessage, Spillgate, time};
 use super::administrator::{PLANS, Settings};
 use super::{one_of, tell};
 use crate::billing::{BillingEvent, GRANTS_MAX, cost_of};
@@ -25,6 +29,96 @@ pub(super) struct Customer {
     refundable: Vec<(u32, Option<&'static str>)>,
     /// The grant that is a lease and has not been settled.
     leased: Option<u32>,
+    /// The node at which its last request waits for Redis. It sends no other meanwhile.
+    pub waits_at: Option<Endpoint>,
+}
+
+/// What a customer wants of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wish {
+    Check,
+    Charge,
+    /// Settles the customer's lease, or takes one if it has none.
+    Lease,
+    /// Refunds the customer's last check or charge, if the node has it in the period to which the refund would go.
+    Refund,
+    /// Reads the customer's count in Redis.
+    Compare,
+}
+
+/// A request of a customer.
+#[derive(Clone, Debug)]
+pub(in super::super) struct Order {
+    wish: Wish,
+    customer: u32,
+    /// The grant that it asks for or gives back.
+    grant: u32,
+    /// The plan that it names.
+    plan: Option<&'static str>,
+    key: String,
+    /// The plan of the key's last check, where that applies and Redis needs it.
+    last_plan: Option<Arc<str>>,
+}
+
+impl Order {
+    fn check(&self) -> Check<'_> {
+        let limit = LimitRef::Named(BILLED_LIMIT).or_plan(self.plan).or_plan(self.last_plan.as_deref());
+        let cost = if self.wish == Wish::Compare { 0 } else { cost_of(self.grant) };
+        Check { limit, key: &self.key, cost, priority: "normal" }
+    }
+
+    /// Whether the customer sends it to this node. Nothing is sent to a node at which the limit is not metered.
+    pub fn suits(&self, node: &Node, now: Now) -> bool {
+        match self.wish {
+            Wish::Refund => is_refundable(node, &self.key, self.plan, cost_of(self.grant), now),
+            _ => period(node, &self.key, self.plan, now).is_some(),
+        }
+    }
+
+    /// Does the node's part of a check, a charge or a lease. Returns whether the tokens are granted.
+    fn grant(&self, node: &Node, ruling: Option<Ruling>, now: Now, out: &mut Out) -> bool {
+        let check = self.check();
+        let decision = match (ruling, self.wish) {
+            (Some(Ruling::Changed(_)), _) => return true,
+            (Some(Ruling::Decided(decision)), _) => Ok(decision),
+            (None, Wish::Charge) => {
+                let is_charged = node.charge(check.limit, check.key, check.cost, now).is_ok();
+                note_done(node, &check, StoreOp::Charge, now);
+                return is_charged;
+            }
+            (None, _) => node.check(&check, now, Attempt::First),
+        };
+        let terms = Terms { id: lease_of(self.customer, self.grant), ..Terms::default() };
+        let request = LeaseRequest { check, wait: Nanos::ZERO, terms };
+        decision.is_ok_and(|decision| {
+            decision.allowed && (self.wish != Wish::Lease || node.reserve(&request, &decision, now, out).is_ok())
+        })
+    }
+
+    /// Does the node's part of a refund.
+    fn refund(&self, node: &Node, ruling: Option<Ruling>, now: Now) -> bool {
+        let check = self.check();
+        let shares = node.store().is_some_and(|store| store.status().shares);
+        let done = match ruling {
+            Some(Ruling::Changed(stored)) if !shares && stored.is_doubtful => {
+                node.refund_known(check.limit, check.key, check.cost, now)
+            }
+            Some(Ruling::Changed(stored)) if !shares => node.refund(check.limit, check.key, stored.refunded, now),
+            _ => node.refund(check.limit, check.key, check.cost, now),
+        };
+        let Ok(done) = done else { return false };
+        if ruling.is_none() {
+            note_done(node, &Check { cost: done.refunded, ..check }, StoreOp::Refund, now);
+        }
+        true
+    }
+}
+
+/// Notes a request that the node has carried out although Redis is to decide.
+fn note_done(node: &Node, check: &Check<'_>, op: StoreOp, now: Now) {
+    if let Some(store) = node.store().filter(|_| node.limiter().store_decides()) {
+        store.note_done_without(check, op, now);
+    }
 }
 
 impl Customer {
@@ -61,75 +155,74 @@ impl Spillgate {
         self.callers.customers[customer as usize].plan = world.random().happens(0.75).then_some(plan);
     }
 
-    pub(super) fn send_check(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, customer: u32) {
-        let grant = self.ask_for_grant(world, at, customer, |node, check, now, _| {
-            node.check(check, now, Attempt::First).is_ok_and(|decision| decision.allowed)
-        });
+    pub(super) fn send(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, customer: u32, wish: Wish) {
         let own = &mut self.callers.customers[customer as usize];
-        own.refundable.extend(grant.map(|grant| (grant, own.plan)));
-    }
-
-    pub(super) fn send_charge(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, customer: u32) {
-        let grant = self.ask_for_grant(world, at, customer, |node, check, now, _| {
-            node.charge(check.limit, check.key, check.cost, now).is_ok()
-        });
-        let own = &mut self.callers.customers[customer as usize];
-        own.refundable.extend(grant.map(|grant| (grant, own.plan)));
-    }
-
-    /// Settles the customer's lease, or takes one if it has none.
-    pub(super) fn send_lease(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, customer: u32) {
-        let Customer { leased, grants, .. } = self.callers.customers[customer as usize];
-        if let Some(grant) = leased {
-            return self.settle(world, at, customer, grant);
+        let wanted = match (wish, own.leased) {
+            _ if own.waits_at.is_some() => None,
+            (Wish::Lease, Some(grant)) => return self.settle(world, at, customer, grant),
+            (Wish::Refund, _) => own.refundable.pop(),
+            _ => Some((own.grants, own.plan)),
+        };
+        let (Some((grant, plan)), Some(process)) = (wanted, &self.processes[at]) else { return };
+        let mut order = Order { wish, customer, grant, plan, key: customer.to_string(), last_plan: None };
+        if self.asks_redis(at) {
+            let (node, now) = (&process.node, time(world, at, &process.node));
+            if !order.suits(node, now) {
+                return;
+            }
+            if matches!(wish, Wish::Charge | Wish::Refund) {
+                order.last_plan = node.limiter().last_plan(order.check().limit, &order.key, true, now);
+            }
         }
-        let terms = Terms { id: lease_of(customer, grants), ..Terms::default() };
-        let leased = self.ask_for_grant(world, at, customer, |node, check, now, out| {
-            let request = LeaseRequest { check: *check, wait: Nanos::ZERO, terms };
-            let decision = node.check(check, now, Attempt::First);
-            decision.is_ok_and(|decision| decision.allowed && node.reserve(&request, &decision, now, out).is_ok())
-        });
-        self.callers.customers[customer as usize].leased = leased;
+        let op = match wish {
+            Wish::Check | Wish::Lease => StoreOp::Check,
+            Wish::Charge => StoreOp::Charge,
+            Wish::Refund => StoreOp::Refund,
+            Wish::Compare => StoreOp::Read,
+        };
+        self.callers.customers[customer as usize].waits_at = Some(at);
+        self.ask(world, at, (&order.check(), op), Task::Order(order.clone()));
     }
 
-    /// Asks for the customer's next grant with `send`, and returns its number if the node has counted it. Nothing is sent
-    /// to a node at which the limit is not metered.
-    fn ask_for_grant(
+    /// Does the node's part of an order, and reports the result. `ruling` is that of Redis, if it has carried the order out.
+    pub(in super::super) fn finish_order(
         &mut self,
         world: &mut World<'_, PeerMessage>,
         at: Endpoint,
-        customer: u32,
-        send: impl FnOnce(&Node, &Check<'_>, Now, &mut Out) -> bool,
-    ) -> Option<u32> {
-        let Customer { plan, grants: grant, .. } = self.callers.customers[customer as usize];
-        let (key, limit) = (customer.to_string(), LimitRef::Named(BILLED_LIMIT).or_plan(plan));
-        let check = Check { limit, key: &key, cost: cost_of(grant), priority: "normal" };
-        let mut granted_at = None;
+        order: &Order,
+        ruling: Option<Ruling>,
+    ) {
+        let (&Order { wish, customer, grant, plan, ref key, .. }, mut told) = (order, None);
         self.call(world, at, |node, now, out| {
-            granted_at =
-                period(node, &key, plan, now).filter(|_| send(node, &check, now, out)).map(|period| (now, period));
+            let event = match (wish, ruling) {
+                (Wish::Compare, Some(Ruling::Changed(stored))) => {
+                    let running = node.metering().running(BILLED_LIMIT, key, plan.or(Some("")), now).ok();
+                    running.map(|row| {
+                        let period = row.period.ends - row.period.starts;
+                        BillingEvent::Compared { customer, stored: stored.used, used: row.used, period }
+                    })
+                }
+                (Wish::Compare, _) => None,
+                (Wish::Refund, _) => (order.suits(node, now) && order.refund(node, ruling, now)).then(|| {
+                    node.flush(now, out);
+                    BillingEvent::Refunded { customer, grant, is_settlement: false }
+                }),
+                _ => period(node, key, plan, now)
+                    .filter(|_| order.grant(node, ruling, now, out))
+                    .map(|period| BillingEvent::Granted { customer, grant, is_settlement: false, period }),
+            };
+            told = event.map(|event| (now, event));
         });
-        let (now, period) = granted_at?;
-        tell(world, at, now, BillingEvent::Granted { customer, grant, is_settlement: false, period });
-        self.callers.customers[customer as usize].grants += 1;
-        Some(grant)
-    }
-
-    /// Refunds the customer's last check or charge, if the node has it in the period to which the refund would go.
-    pub(super) fn send_refund(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, customer: u32) {
-        let Some((grant, plan)) = self.callers.customers[customer as usize].refundable.pop() else { return };
-        let (key, cost, mut refunded_at) = (customer.to_string(), cost_of(grant), None);
-        self.call(world, at, |node, now, out| {
-            if is_refundable(node, &key, plan, cost, now)
-                && node.refund(LimitRef::Named(BILLED_LIMIT).or_plan(plan), &key, cost, now).is_ok()
-            {
-                refunded_at = Some(now);
-                node.flush(now, out);
-            }
-        });
-        if let Some(now) = refunded_at {
-            tell(world, at, now, BillingEvent::Refunded { customer, grant, is_settlement: false });
+        let own = &mut self.callers.customers[customer as usize];
+        own.waits_at = None;
+        let Some((now, event)) = told else { return };
+        tell(world, at, now, event);
+        match wish {
+            Wish::Check | Wish::Charge => own.refundable.push((grant, plan)),
+            Wish::Lease => own.leased = Some(grant),
+            Wish::Refund | Wish::Compare => return,
         }
+        own.grants += 1;
     }
 
     /// Settles a lease for nothing, for its estimate, or for its estimate and the customer's next grant. The customer gives

@@ -7,7 +7,8 @@ use spillgate_core::node::Node;
 use spillgate_core::time::{Nanos, Now};
 
 pub(super) use self::administrator::{follow_records, with_billed_limit};
-use self::customers::Customer;
+pub(super) use self::customers::Order;
+use self::customers::{Customer, Wish};
 use super::{PeerMessage, Spillgate, time};
 use crate::billing::{BillingEvent, UsageRow};
 use crate::observe::Observation;
@@ -16,6 +17,8 @@ use crate::world::World;
 
 /// The store's timer for the next action. Its other timers have the numbers of requests.
 pub(super) const ACT: u64 = u64::MAX;
+/// The store's timer for comparing the counts of Redis with those of a node.
+pub(super) const COMPARE: u64 = u64::MAX - 1;
 /// How many customers are active at the same time. One that has had all its grants makes room for a new one.
 const ACTIVE: usize = 4;
 /// How often a node lists its rows at a sample, while requests come. A list brings the entries up to date, so lists at
@@ -37,6 +40,16 @@ impl Callers {
     pub fn begin(&mut self, world: &mut World<'_, PeerMessage>) {
         if world.scenario().billing.is_some() && !std::mem::replace(&mut self.has_begun, true) {
             world.timer(world.store(), world.scenario().start().since(world.now()).plus(Nanos(1000)), ACT);
+            if world.scenario().redis.is_some() {
+                world.timer(world.store(), world.scenario().probe_at(0).since(world.now()), COMPARE);
+            }
+        }
+    }
+
+    /// Lets the customers go on that wait for a process that has ended.
+    pub fn give_up_on(&mut self, node: Endpoint) {
+        for customer in &mut self.customers {
+            customer.waits_at.take_if(|at| *at == node);
         }
     }
 
@@ -77,15 +90,25 @@ impl Spillgate {
         }
         let customer = self.callers.pick(world);
         match one_of(world, &billing.actions) {
-            Action::Check => self.send_check(world, node, customer),
-            Action::Charge => self.send_charge(world, node, customer),
-            Action::Refund => self.send_refund(world, node, customer),
-            Action::Lease => self.send_lease(world, node, customer),
+            Action::Check => self.send(world, node, customer, Wish::Check),
+            Action::Charge => self.send(world, node, customer, Wish::Charge),
+            Action::Refund => self.send(world, node, customer, Wish::Refund),
+            Action::Lease => self.send(world, node, customer, Wish::Lease),
             Action::NamePlan => self.name_plan(world, customer),
             action @ (Action::BillingDay | Action::Upgrade | Action::Downgrade) => {
                 self.change_settings(world, node, customer, action);
             }
             action @ (Action::ChangeLimit | Action::Mistake) => self.change_limit(world, node, action),
+        }
+    }
+
+    /// Lets one node ask Redis for the count of each customer.
+    pub(super) fn compare_with_redis(&mut self, world: &mut World<'_, PeerMessage>) {
+        let is_asked = |at: &Endpoint| self.asks_redis(*at) && world.stage().cluster.nodes[*at].serving;
+        let nodes: Vec<Endpoint> = (0..world.nodes()).filter(is_asked).collect();
+        for customer in (0..self.callers.customers.len() as u32).filter(|_| !nodes.is_empty()) {
+            let node = one_of(world, &nodes);
+            self.send(world, node, customer, Wish::Compare);
         }
     }
 

@@ -1,0 +1,37 @@
+//! Tests that the checker `bills` finds each way in which Redis drifts from a cluster whose counts it does not take.
+
+use super::{Mutation, violations_of_seed};
+
+/// Customers with these `actions` use a limit in Redis, while these `events` happen.
+fn scenario(actions: &str, events: &str) -> String {
+    format!(
+        "duration = '7s'\nsettle = '12s'\nsample_every = '500ms'\n[nodes]\ncount = 3\n[redis]\nmode = 'always'\n[[limit]]\nrate = '10/s'\n\
+         [[workload]]\nrate = '1/s'\n[billing]\nevery = '50ms'\nperiod = '1d'\nactions = [{actions}]\n{events}"
+    )
+}
+
+fn assert_is_found(text: &str) {
+    let found = |mutation| Vec::from_iter((1..=2).flat_map(|seed| violations_of_seed(mutation, text, "strict", seed)));
+    assert_eq!(found(Mutation::Sound), []);
+    let found = found(Mutation::NeverAgrees);
+    assert!(found.iter().any(|violation| violation.what.contains("Redis has")), "{found:?}");
+}
+
+#[test]
+fn a_period_that_does_not_begin_at_zero_after_a_new_billing_day_is_found() {
+    assert_is_found(&scenario("'check', 'check', 'check', 'billing-day'", ""));
+}
+
+#[test]
+fn settlements_that_redis_loses_with_its_data_are_found() {
+    let restart = |at| format!("[[event]]\nat = '{at}s'\nkind = 'redis-restart'\nfor = '300ms'\nloses = 'all'\n");
+    let slow = "[network]\nlatency = '40ms'\n[[network.link]]\nfrom = '*'\nto = 'store'\nlatency = '1ms'\n";
+    assert_is_found(&scenario("'lease'", &([2, 4, 6].map(restart).concat() + slow)));
+}
+
+#[test]
+fn a_refund_that_is_lost_because_its_node_restarts_during_an_outage_is_found() {
+    let outage = "[[event]]\nat = '4s'\nkind = 'redis-restart'\nfor = '3s'\n";
+    let restart = "[[event]]\nat = '6s'\nkind = 'restart'\nnode = 'n1'\nfor = '100ms'\n";
+    assert_is_found(&scenario("'check', 'refund'", &format!("{outage}{restart}")));
+}

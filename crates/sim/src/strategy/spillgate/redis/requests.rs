@@ -1,0 +1,159 @@
+//! Lets Redis carry out requests, and the node if Redis can't.
+
+use spillgate_core::decision::{Check, Decision};
+use spillgate_core::node::{Attempt, Node};
+use spillgate_core::store::{Settlement, StoreOp, StoreQuery, StoreReply, StoreResult, limit_of};
+use spillgate_core::time::{Instant, Nanos, Now};
+use spillgate_core::waiting;
+
+use super::super::billing::Order;
+use super::super::{PeerMessage, Spillgate, check_of, wait_of};
+use super::store_of;
+use crate::observe::Request;
+use crate::scenario::Endpoint;
+use crate::world::World;
+
+/// The longest pause between two attempts of a request that waits, as in the daemon.
+const PAUSE_MAX: Nanos = Nanos::from_millis(250);
+
+/// What waits for a reply of Redis.
+#[derive(Debug)]
+pub(in super::super) enum Task {
+    Heartbeat {
+        was_up: bool,
+    },
+    /// A key of the backlog.
+    Report,
+    /// A request of a workload, which has come at the instant `since`.
+    Check {
+        request: Request,
+        attempt: Attempt,
+        since: Instant,
+    },
+    Order(Order),
+    Settlement(Settlement),
+}
+
+/// What Redis has made of a request.
+#[derive(Clone, Copy, Debug)]
+pub(in super::super) enum Ruling {
+    Decided(Decision),
+    Changed(StoreResult),
+}
+
+/// Applies a reply that has come in time. Returns `None` if the node must still carry the request out.
+pub(super) fn apply(node: &Node, answer: (&str, &StoreQuery, &StoreReply), task: &Task, now: Now) -> Option<Ruling> {
+    let (store, (_, query, reply)) = (store_of(node), answer);
+    if !matches!(task, Task::Report) {
+        store.note_response();
+    }
+    if matches!(task, Task::Order(order) if !order.suits(node, now)) {
+        // the limit has changed meanwhile, and the customer gives up
+        store.note_unapplied(query, reply, now);
+        return None;
+    }
+    if query.op != StoreOp::Check {
+        return store.apply_change(answer, now).ok().map(Ruling::Changed);
+    }
+    if reply.granted && store.status().shares {
+        node.limiter().note_counted(query, reply, now);
+        return None;
+    }
+    let attempt = if let Task::Check { attempt, .. } = task { *attempt } else { Attempt::First };
+    store.apply_check(answer, attempt, true, now).ok().map(Ruling::Decided)
+}
+
+impl Spillgate {
+    /// Whether Redis is to decide the requests at this node.
+    pub(in super::super) fn asks_redis(&self, at: Endpoint) -> bool {
+        self.processes[at].as_ref().is_some_and(|own| own.redis.is_some() && own.node.limiter().store_decides())
+    }
+
+    /// Lets Redis carry out `op`, if it is to decide and is up. The `task` is finished afterwards, or at once without Redis.
+    pub(in super::super) fn ask(
+        &mut self,
+        world: &mut World<'_, PeerMessage>,
+        at: Endpoint,
+        (check, op): (&Check<'_>, StoreOp),
+        task: Task,
+    ) {
+        if self.asks_redis(at)
+            && let Some((node, _, now)) = self.client(world, at)
+            && let Ok(Some(query)) = store_of(node).query(check, op, now)
+        {
+            if store_of(node).status().is_up {
+                return self.send_query(world, at, (check.key.to_owned(), query), task);
+            }
+            store_of(node).note_unanswered(&query);
+        }
+        self.finish(world, at, task, None);
+    }
+
+    /// Lets Redis count each settlement that the node has to book.
+    pub(in super::super) fn settle_in_redis(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint) {
+        let Some((node, ..)) = self.client(world, at) else { return };
+        for settlement in node.take_settlements() {
+            let Settlement { rule, key, op, cost, .. } = settlement.clone();
+            let check = Check { limit: limit_of(&rule), key: &key, cost, priority: "normal" };
+            self.ask(world, at, (&check, op), Task::Settlement(settlement));
+        }
+    }
+
+    /// Makes the next attempt of a request that waits.
+    pub(in super::super) fn try_again(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, task: Task) {
+        if let Task::Check { request, .. } = &task {
+            self.ask(world, at, (&check_of(world.scenario(), request), StoreOp::Check), task);
+        }
+    }
+
+    /// Finishes a task. Without a `ruling` of Redis, the node carries its request out.
+    pub(super) fn finish(
+        &mut self,
+        world: &mut World<'_, PeerMessage>,
+        at: Endpoint,
+        task: Task,
+        ruling: Option<Ruling>,
+    ) {
+        match task {
+            Task::Heartbeat { was_up } => self.beat_later(world, at, was_up),
+            Task::Report => self.report_backlog(world, at),
+            Task::Check { request, attempt, since } => {
+                let (check, mut decided) = (check_of(world.scenario(), &request), None);
+                self.call(world, at, |node, now, _| {
+                    decided = match ruling {
+                        Some(Ruling::Decided(decision)) => Some(decision),
+                        _ => node.check(&check, now, attempt).ok(),
+                    };
+                });
+                let decision = decided.expect("limit, key and cost were checked when the scenario was read");
+                self.answer_or_hold(world, request, since, &decision);
+            }
+            Task::Order(order) => self.finish_order(world, at, &order, ruling),
+            Task::Settlement(settlement) => self.call(world, at, |node, now, out| {
+                let stored = if let Some(Ruling::Changed(result)) = &ruling { Some(result) } else { None };
+                store_of(node).book_settlement(&settlement, stored, now, out);
+            }),
+        }
+    }
+
+    /// Answers a request that has come at `since`, or holds it for another attempt.
+    fn answer_or_hold(
+        &mut self,
+        world: &mut World<'_, PeerMessage>,
+        request: Request,
+        since: Instant,
+        decision: &Decision,
+    ) {
+        let wait = wait_of(world.scenario(), &request);
+        if let Some((_, client, now)) = self.client(world, request.node).filter(|_| decision.reason.is_some())
+            && let Some(next) = waiting::next(&[*decision], since, wait, now.at)
+        {
+            let number = client.set_timer(world, request.node, next.since(now.at).clamp(Nanos(1000), PAUSE_MAX));
+            client
+                .held
+                .insert(number, (Task::Check { request, attempt: Attempt::Again(decision.reason), since }, None));
+        } else {
+            self.answer(world, &request, decision);
+        }
+    }
+}
