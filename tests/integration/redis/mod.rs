@@ -8,6 +8,8 @@ mod chaos;
 mod fallback;
 mod faults;
 mod mixed;
+mod model;
+mod outages;
 mod pipelines;
 mod resp;
 mod rollback;
