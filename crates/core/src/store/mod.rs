@@ -11,14 +11,12 @@
 //! [`crate::node::Store`] has the calls. `account.rs` has the state of one key, and `link` that of the whole node.
 
 mod account;
-mod debt;
 mod link;
 mod usage;
 
 use std::sync::Arc;
 
 pub(crate) use self::account::{Account, KeyCounts, Unreported, receipt_part};
-pub(crate) use self::debt::Debt;
 pub use self::link::{Changes, Decider, Heartbeat, Presences, Status, When};
 pub(crate) use self::link::{Link, Report, Surroundings};
 pub use self::usage::{PARTS, StoreUsage};
@@ -29,6 +27,7 @@ use crate::key::KeyId;
 use crate::lease::LeaseId;
 use crate::limit::{Origin, Period, Rule};
 use crate::time::{Instant, Nanos, Now};
+pub(crate) use crate::wire::debt::Debt;
 
 /// The time between two heartbeats while the store is up.
 pub const BEAT_EVERY: Nanos = Nanos::from_millis(250);

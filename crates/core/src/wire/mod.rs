@@ -7,6 +7,7 @@
 //! Each item is preceded by its length. A node skips the items and the trailing fields that it doesn't know, so that it
 //! can share limits with nodes of the next version.
 
+pub(crate) mod debt;
 mod items;
 mod keys;
 pub mod saved;

@@ -7,13 +7,13 @@ use bincode::config::{Configuration, Limit};
 use bincode::{Decode, Encode};
 
 pub use super::LastReset;
+use super::debt::Debt;
 use super::{COUNT_MAX, DecodeError, at_most, is_slot, validate_lease, within};
 use crate::algorithm::usage::Used;
 use crate::counts::{ANCESTORS_MAX, Count, Lineage, RunId, RunIndex};
 use crate::key::KeyId;
 use crate::lease::Record;
 use crate::limit::{Catalog, Rule, WireRule, describe, describe_source};
-use crate::store::Debt;
 use crate::view::ReplicaId;
 
 /// The longest part accepted, in bytes: enough for [`KEYS_MAX`] keys with the counters of a thousand nodes.

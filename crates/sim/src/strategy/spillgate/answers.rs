@@ -2,6 +2,7 @@
 
 use spillgate_core::decision::{self, Decision};
 use spillgate_core::node::ClusterSummary;
+use spillgate_core::store::StoreResult;
 use spillgate_core::time::Nanos;
 
 use super::{PeerMessage, Spillgate};
@@ -20,6 +21,13 @@ impl Standing {
         self.had_share = summary.has_share.then_some(at).or(self.had_share);
         self.was_ready = summary.is_ready().then_some(at).or(self.was_ready);
     }
+}
+
+/// What Redis has made of a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Ruling {
+    Decided(Decision),
+    Changed(StoreResult),
 }
 
 impl Spillgate {

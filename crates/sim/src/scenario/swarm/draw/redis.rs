@@ -12,7 +12,7 @@ impl Draw {
         let latency = self.magnitude(50, 5000);
         self.line(format_args!("\n[[network.link]]\nfrom = \"*\"\nto = \"store\"\nlatency = \"{latency}us\""));
         // mostly, the way to Redis loses nothing even if the links between the nodes do
-        if latency % 4 > 0 {
+        if !latency.is_multiple_of(4) {
             self.line(format_args!("loss = \"0%\""));
         }
         for _ in 0..self.random.between(0, 3) {

@@ -9,7 +9,7 @@ use spillgate_core::node::{Attempt, Node};
 use spillgate_core::store::StoreOp;
 use spillgate_core::time::{Nanos, Now};
 
-use super::super::redis::{Ruling, Task};
+use super::super::answers::Ruling;
 use super::super::{Out, PeerMessage, Spillgate, time};
 use super::administrator::{PLANS, Settings};
 use super::{one_of, tell};
@@ -61,7 +61,7 @@ pub(in super::super) struct Order {
 }
 
 impl Order {
-    fn check(&self) -> Check<'_> {
+    pub fn check(&self) -> Check<'_> {
         let limit = LimitRef::Named(BILLED_LIMIT).or_plan(self.plan).or_plan(self.last_plan.as_deref());
         let cost = if self.wish == Wish::Compare { 0 } else { cost_of(self.grant) };
         Check { limit, key: &self.key, cost, priority: "normal" }
@@ -181,7 +181,7 @@ impl Spillgate {
             Wish::Compare => StoreOp::Read,
         };
         self.callers.customers[customer as usize].waits_at = Some(at);
-        self.ask(world, at, (&order.check(), op), Task::Order(order.clone()));
+        self.ask_for_order(world, at, &order, op);
     }
 
     /// Does the node's part of an order, and reports the result. `ruling` is that of Redis, if it has carried the order out.

@@ -15,9 +15,10 @@ use spillgate_core::store::{
 use spillgate_core::time::{Nanos, Now};
 use spillgate_redis::{Call, Caller, presences, replies};
 
-pub(super) use self::requests::{Ruling, Task};
+pub(super) use self::requests::Task;
 use self::server::Connection;
 pub(super) use self::server::Server;
+use super::answers::Ruling;
 use super::{BEAT, FIRST_TIMEOUT, PeerMessage, REDIS_TICK, Spillgate, time};
 use crate::scenario::{Endpoint, Redis};
 use crate::world::{Message, World};

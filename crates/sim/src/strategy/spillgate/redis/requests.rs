@@ -2,10 +2,11 @@
 
 use spillgate_core::decision::{Check, Decision};
 use spillgate_core::node::{Attempt, Node};
-use spillgate_core::store::{Settlement, StoreOp, StoreQuery, StoreReply, StoreResult, limit_of};
+use spillgate_core::store::{Settlement, StoreOp, StoreQuery, StoreReply, limit_of};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::waiting;
 
+use super::super::answers::Ruling;
 use super::super::billing::Order;
 use super::super::{PeerMessage, Spillgate, check_of, wait_of};
 use super::store_of;
@@ -32,13 +33,6 @@ pub(in super::super) enum Task {
     },
     Order(Order),
     Settlement(Settlement),
-}
-
-/// What Redis has made of a request.
-#[derive(Clone, Copy, Debug)]
-pub(in super::super) enum Ruling {
-    Decided(Decision),
-    Changed(StoreResult),
 }
 
 /// Applies a reply that has come in time. Returns `None` if the node must still carry the request out.
@@ -87,6 +81,17 @@ impl Spillgate {
             store_of(node).note_unanswered(&query);
         }
         self.finish(world, at, task, None);
+    }
+
+    /// Like [`Self::ask`], for the request of a customer.
+    pub(in super::super) fn ask_for_order(
+        &mut self,
+        world: &mut World<'_, PeerMessage>,
+        at: Endpoint,
+        order: &Order,
+        op: StoreOp,
+    ) {
+        self.ask(world, at, (&order.check(), op), Task::Order(order.clone()));
     }
 
     /// Lets Redis count each settlement that the node has to book.

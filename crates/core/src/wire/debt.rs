@@ -1,6 +1,6 @@
-//! The refunds and resets that a process leaves to the next one, because it stops while the store is down.
+//! The refunds and resets that a process leaves to the next one, because it stops while its central store is down.
 //!
-//! A debt is the [`Receipt`](super::Receipt) that the store would have if it had heard of everything. The store makes up for
+//! A debt is the [`Receipt`](crate::store::Receipt) that the store would have if it had heard of everything. The store makes up for
 //! the difference to its own copy, once. So no harm is done if the store has got these changes after the snapshot was written.
 
 use bincode::{Decode, Encode};
@@ -14,12 +14,12 @@ pub struct Debt {
     pub part: u64,
     /// The process that has begun the receipt.
     pub owner: String,
-    /// The [`Receipt::id`](super::Receipt::id).
+    /// The [`Receipt::id`](crate::store::Receipt::id).
     pub id: u64,
-    /// The [`Episode::server`](super::Episode::server) that the owner would have met next.
+    /// The [`Episode::server`](crate::store::Episode::server) that the owner would have met next.
     pub server: u32,
     /// The sum of all changes. `None` after a reset, because the key's restored usage has all that was counted since.
     pub sum: Option<i64>,
-    /// See [`StoreQuery::reset`](super::StoreQuery::reset).
+    /// See [`StoreQuery::reset`](crate::store::StoreQuery::reset).
     pub reset: u64,
 }
