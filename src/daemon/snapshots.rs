@@ -104,7 +104,8 @@ impl Snapshots {
     fn replace(&self, origin: &Origin, with_metered: bool) -> io::Result<bool> {
         let node = self.driver.node();
         let head = self.file.identity().with_origin(origin, self.driver.now().wall, &self.keyring);
-        let mut parts = if with_metered { node.saved_parts() } else { node.saved_parts().without_metered() };
+        let parts = if with_metered { node.saved_parts() } else { node.saved_parts().without_metered() };
+        let mut parts = if self.is_stopping.load(Relaxed) { parts.at_stop() } else { parts };
         let next_part = || {
             self.directory.note_progress(Part::Snapshot);
             parts.next(self.driver.now())

@@ -20,9 +20,6 @@ const IMPORTED_AT_ONCE: usize = 32;
 const REPORTS_AWAITED: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// A method of the node that makes a refund.
-type NodeRefund = fn(&Node, LimitRef<'_>, &str, u64, Now) -> Result<Refunded, CheckError>;
-
 /// Carries a request out at the node if its caller goes before the store has responded. Without a store, the request
 /// would have been done by then.
 struct Abandoned<F: FnOnce()>(Option<F>);
@@ -84,24 +81,20 @@ impl Driver {
 
     async fn refund_by(
         &self,
-        call: NodeRefund,
+        call: fn(&Node, LimitRef<'_>, &str, u64, Now) -> Result<Refunded, CheckError>,
         limit: LimitRef<'_>,
         key: &str,
         cost: u64,
     ) -> Result<Refunded, CheckError> {
         let plan = self.last_plan(limit, key, true);
         let limit = limit.or_plan(plan.as_deref());
-        let refund = |call: NodeRefund, cost| {
-            call(&self.0.node, limit, key, cost, self.now()).inspect(|_| self.pass_on(limit, key))
-        };
-        let note_done = |done: &Refunded| self.note_done(&request(limit, key, done.refunded), StoreOp::Refund);
-        let here = || refund(call, cost).inspect(note_done);
-        let stored = |result: StoreResult| match result.refunded {
-            _ if !self.has_all_counts() => refund(call, cost),
-            _ if result.is_doubtful => refund(Node::refund_known, cost),
+        let refund = |cost| call(&self.0.node, limit, key, cost, self.now()).inspect(|_| self.pass_on(limit, key));
+        let here = || refund(cost).inspect(|done| self.note_done(&request(limit, key, done.refunded), StoreOp::Refund));
+        let stored = |result: StoreResult| match self.has_all_counts() {
             // a refund of nothing must not make its plan the key's
-            0 => Ok(refunded(&result)),
-            tokens => refund(call, tokens).map(|_| refunded(&result)),
+            true if result.refunded == 0 => Ok(refunded(&result)),
+            true => refund(result.refunded).map(|_| refunded(&result)),
+            false => refund(cost),
         };
         self.change(&request(limit, key, cost), StoreOp::Refund, stored, here).await
     }

@@ -35,10 +35,10 @@ impl Session {
         };
         self.redis.outcomes.count(Outcome::Allowed);
         let result = self.store().apply_change((check.key, &query, &replies[0]), self.now())?;
-        if result.is_doubtful {
+        if result.doubt.is_some() {
             sleep(REPORTED_WITHIN.into()).await;
         }
-        Ok(Some(result))
+        Ok(Some(self.store().resolve_doubt(result, self.now())))
     }
 
     /// Decides each check by itself. The result is `None` for a check that the node must decide.

@@ -8,7 +8,7 @@ local FIELDS = {
   'algorithm', 'tokens', 'period', 'capacity', 'delay_max', 'enforced', 'counts_all', 'begins', 'ends', 'next_ends',
   'op', 'cost', 'reserved', 'mark', 'lease_part', 'lease_granted',
   'compare', 'agreement', 'cluster', 'evicted', 'outage', 'age', 'answered', 'window', 'used', 'parts', 'owed',
-  'reset', 'least', 'most_added', 'is_fallback', 'is_catching_up', 'node', 'account', 'server', 'sum',
+  'debt', 'reset', 'least', 'most_added', 'is_fallback', 'is_catching_up', 'node', 'account', 'server', 'sum',
   'resting', 'merged', 'main', 'notes',
 }
 -- how much longer than necessary a key is kept, in milliseconds, so that small differences between clocks lose nothing
@@ -158,6 +158,33 @@ local function delete_merged(a)
   end
 end
 
+-- Repeats what Redis has lost of the node's changes, and makes the node's reset. Also adds the debt of the node's earlier
+-- process. Returns whether it has made a reset.
+local function catch_up(s, a)
+  local n, missed, is_new = s.notes, 0, false
+  -- A node begins a new receipt with each period. Otherwise some tokens may have come back since, and are no longer in its
+  -- total.
+  local function still_used(tokens) return has_periods(a) and tokens or math.min(tokens, math.ceil(a.used)) end
+  if n.resumed < a.outage then n.resumed, n.fresh = now, 0 end
+  -- if another node has reset the key since the outage began, the refunded tokens are back already
+  local is_reset_since = a.outage > 0 and n.mark * 1000 > a.outage and n.mark > math.max(a.mark, a.reset)
+  if is_reset_since and a.is_catching_up == 1 then a.owed = math.max(0, a.owed) end
+  if a.server > 0 then missed, is_new = notes.read_receipt(n, a) end
+  owe(s, a, still_used(missed))
+  local resets = a.reset > n.mark
+  if resets then
+    -- a reset that was made during an outage spares what the other nodes have reported since
+    reset(s, a, a.reset, n.resumed > a.reset * 1000 and math.min(n.fresh, s.used) or 0)
+  end
+  if is_new and a.debt ~= 'none' then
+    local debt = still_used(is_reset_since and math.max(0, a.debt) or a.debt)
+    owe(s, a, debt)
+    n.sum, n.fresh = n.sum + debt, math.max(0, n.fresh + debt)
+    notes.keep(n, life_of(s, a))
+  end
+  return resets
+end
+
 -- Reads a key, and makes up for the time in which the node was without Redis. Returns nil for a foreign value.
 local function read(key, a)
   local algorithm, own = algorithms[a.algorithm], unless_resting(redis.call('GET', key), a)
@@ -171,19 +198,7 @@ local function read(key, a)
   s.algorithm, s.notes, s.dirty = algorithm, n, s.moved and a.cost > 0 or is_found and not own
   a.known_at = math.max(a.answered, a.age >= 0 and now - a.age or 0)
   local is_current = n.lowered <= a.known_at
-  if n.resumed < a.outage then n.resumed, n.fresh = now, 0 end
-  if a.server > 0 then
-    -- A node begins a new receipt with each period. Otherwise some lost tokens may have come back since, and are no
-    -- longer in its total.
-    local missed = notes.read_receipt(n, a)
-    owe(s, a, has_periods(a) and missed or math.min(missed, math.ceil(a.used)))
-  end
-  if a.reset > n.mark then
-    -- a reset that was made during an outage spares what the other nodes have reported since
-    reset(s, a, a.reset, n.resumed > a.reset * 1000 and math.min(n.fresh, s.used) or 0)
-    is_current = true
-  end
-  compare(s, a, is_found, is_current)
+  compare(s, a, is_found, catch_up(s, a) or is_current)
   agree(s, a, is_found)
   return s
 end

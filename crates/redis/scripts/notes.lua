@@ -36,7 +36,8 @@ function notes.read(key)
   return n
 end
 
--- Reads the node's receipt. Returns by how much it is behind the node's own sum, once after each failover.
+-- Reads the node's receipt. Returns by how much it is behind the node's own sum, once after each failover. Also
+-- returns whether it is that one time.
 function notes.read_receipt(n, a)
   if n.is_elsewhere then return 0 end
   local account, server, sum = string.match(redis.call('HGET', n.key, a.node) or '', '^(%S+) (%S+) (%S+)$')
@@ -44,12 +45,13 @@ function notes.read_receipt(n, a)
   n.sum, n.server = is_own and tonumber(sum) or 0, is_own and tonumber(server) or 0
   local is_new = a.server > n.server
   n.server, n.has_receipt, n.sum_read = math.max(n.server, a.server), true, n.sum
-  if not is_new or a.sum == 'none' then return 0 end
+  -- an earlier process can't know whether Redis has lost all its data, after which the totals have its changes
+  if not is_new or a.sum == 'none' or a.debt ~= 'none' and not is_own then return 0, is_new end
   local missed = a.sum - n.sum
   n.sum = a.sum
   -- the difference includes a lost reset, so no other node may repeat that
   if missed ~= 0 and a.op ~= 'reset' then n.mark = math.max(n.mark, a.mark) end
-  return missed
+  return missed, true
 end
 
 -- Keeps the hash for at least `life` microseconds.

@@ -8,7 +8,7 @@ use spillgate_core::view::ReplicaId;
 use crate::script::Script;
 
 /// The number of arguments for each request.
-const ARGUMENTS: usize = 40;
+const ARGUMENTS: usize = 41;
 
 /// What a node tells the others through Redis: it decides by itself, or Redis decides for it.
 const BY_ITSELF: &str = "self";
@@ -156,7 +156,7 @@ fn request_arguments(query: &StoreQuery) -> [String; 6] {
     [op.to_owned(), cost, reserved, mark, part, granted]
 }
 
-fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 20] {
+fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 21] {
     let compare = match query.compare {
         Compare::Never => "never",
         Compare::IfMissing => "if_missing",
@@ -171,26 +171,29 @@ fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 20] {
         StoreUsage::Sliding { parts, .. } => parts.map(|used| used.to_string()).join(","),
         _ => String::new(),
     };
-    let ((window, used), receipt) = (known(query), query.receipt);
+    let ((window, used), receipt, debt) = (known(query), query.receipt, query.inherited.as_ref());
+    let outage = debt.map_or(query.episode.outage.0, |debt| debt.saved);
     [
         compare.to_owned(),
         agreement.to_owned(),
         cluster.to_string(),
         (query.episode.evicted.0 / 1000).to_string(),
         // in a cluster, a reset cancels all grants that were made before their node had heard of it
-        (if query.episode.reset_stage.is_none() { query.episode.outage.0 / 1000 } else { 0 }).to_string(),
+        (if query.episode.reset_stage.is_none() { outage / 1000 } else { 0 }).to_string(),
         query.age.map_or(-1.0, |age| micros(age.0)).to_string(),
         (query.answered / 1000).to_string(),
         window.to_string(),
         used,
         parts,
         query.owed.to_string(),
+        debt.map_or_else(|| "none".to_owned(), |debt| debt.owed.to_string()),
         query.reset.to_string(),
         query.least.to_string(),
         query.most_added.map_or_else(|| "any".to_owned(), |most| most.to_string()),
         flag(caller.is_fallback),
         flag(query.episode.is_catching_up),
-        receipt.map_or_else(String::new, |_| query.receipt_owner.clone().unwrap_or_else(|| caller.replica.to_string())),
+        receipt
+            .map_or_else(String::new, |_| debt.map_or_else(|| caller.replica.to_string(), |debt| debt.owner.clone())),
         // the script would read digits alone as a number, and round it
         receipt.map_or_else(String::new, |receipt| format!("a{}", receipt.id)),
         receipt.map_or(0, |receipt| receipt.server).to_string(),

@@ -40,8 +40,8 @@ pub fn presences(words: &[String]) -> Presences {
         let decider = if three[1] == BY_REDIS { Decider::Store } else { Decider::Nodes };
         Some((three[0].clone(), (decider, Nanos(micros.saturating_mul(1000)))))
     };
-    let others = words.get(4..).unwrap_or_default().chunks_exact(3).filter_map(told).collect();
+    let others = words.get(5..).unwrap_or_default().chunks_exact(3).filter_map(told).collect();
     let time = |index: usize| Nanos(words.get(index).and_then(|word| word.parse().ok()).unwrap_or(0)).times(1000);
     let made = words.first().cloned().unwrap_or_default();
-    Presences { made, previous: time(1), at: time(2), evicted: time(3), others }
+    Presences { made, previous: time(1), at: time(2), evicted: time(3), outage: time(4), others }
 }

@@ -72,8 +72,8 @@ async fn run_in_both(redis: &Redis, model: &mut Model, call: &Call) -> (Vec<Stri
     let modelled = model.run(call, wall).unwrap();
     if call.script == Script::Presence {
         // Redis lists the other nodes in any order
-        let others = |words: &[String]| BTreeSet::from_iter(words[4..].chunks(3).map(<[_]>::to_vec));
-        assert_eq!((&modelled[..4], others(&modelled)), (&real[..4], others(&real)), "{call:?}");
+        let others = |words: &[String]| BTreeSet::from_iter(words[5..].chunks(3).map(<[_]>::to_vec));
+        assert_eq!((&modelled[..5], others(&modelled)), (&real[..5], others(&real)), "{call:?}");
     } else {
         assert_eq!(modelled, real, "{call:?}");
     }

@@ -1,6 +1,7 @@
 //! Nodes without peers refund and reset while Redis is down. Redis gets each change once.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tempfile::TempDir;
@@ -85,20 +86,60 @@ async fn refunds_and_resets_of_a_cluster_of_one_node_outlast_its_restarts() {
     change_and_restart(true).await;
 }
 
+async fn post(daemon: &Daemon, route: &str, key: &str, cost: u64) {
+    let mut body = json!({"limit": QUOTA, "key": key});
+    if cost > 0 {
+        body["cost"] = json!(cost);
+    }
+    daemon.post(&format!("/v1/{route}"), body).await.unwrap();
+}
+
 #[tokio::test]
-async fn a_reset_that_comes_late_spares_what_another_node_has_counted_since() {
+async fn late_changes_spare_what_another_node_has_done_since() {
+    for is_other_new in [false, true] {
+        let mut redis = Redis::start().await;
+        let mut daemons = vec![with_disk(&redis, false).await, start("b", &redis.section(ALWAYS)).await];
+        check(&daemons[1], QUOTA, "reset", 50).await;
+        check(&daemons[0], QUOTA, "refund", 50).await;
+        stop_with_data(&mut redis, &daemons).await;
+        post(&daemons[0], "reset", "reset", 0).await;
+        post(&daemons[0], "charge", "reset", 2).await;
+        post(&daemons[0], "refund", "refund", 40).await;
+        let mut late = daemons.remove(0);
+        late.stop().await;
+        if is_other_new {
+            daemons[0].stop().await;
+            // Redis itself notices an outage of a second
+            let failed = Instant::now();
+            until("the outage has lasted", async || failed.elapsed() > Duration::from_millis(1100)).await;
+        }
+        redis.start_again().await;
+        if is_other_new {
+            daemons[0] = start("c", &redis.section(ALWAYS)).await;
+        }
+        all_decide(&daemons, "redis").await;
+        post(&daemons[0], "reset", "refund", 0).await;
+        for key in ["reset", "refund"] {
+            check(&daemons[0], QUOTA, key, 5).await;
+        }
+        daemons.insert(0, late.restart().await);
+        all_decide(&daemons, "redis").await;
+        all_have(&daemons, &[("reset", 53), ("refund", 55)]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_stops_before_it_notices_an_outage_leaves_only_its_refund_to_a_redis_without_data() {
     let mut redis = Redis::start().await;
-    let mut daemons = vec![with_disk(&redis, false).await, start("b", &redis.section(ALWAYS)).await];
-    check(&daemons[1], QUOTA, "k", 50).await;
-    stop_with_data(&mut redis, &daemons).await;
-    daemons[0].post("/v1/reset", json!({"limit": QUOTA, "key": "k"})).await.unwrap();
-    let mut resetting = daemons.remove(0);
-    resetting.stop().await;
-    check(&daemons[0], QUOTA, "k", 2).await;
+    let (mut refunding, other) = (with_disk(&redis, false).await, start("b", &redis.section(ALWAYS)).await);
+    check(&refunding, QUOTA, "k", 30).await;
+    check(&other, QUOTA, "k", 10).await;
+    redis.kill().await;
+    post(&refunding, "refund", "k", 5).await;
+    refunding.stop().await;
     redis.start_again().await;
+    until("Redis has the total again", async || !redis.ask::<Vec<String>>(&["KEYS", "*:{k}:*"]).await.is_empty()).await;
+    let daemons = [refunding.restart().await, other];
     all_decide(&daemons, "redis").await;
-    check(&daemons[0], QUOTA, "k", 5).await;
-    daemons.push(resetting.restart().await);
-    all_decide(&daemons, "redis").await;
-    all_have(&daemons, &[("k", 53)]).await;
+    all_have(&daemons, &[("k", 25)]).await;
 }

@@ -88,9 +88,7 @@ impl Leases {
         now: Now,
     ) -> u64 {
         let due = match (stored, self.registry.get(of.lease)) {
-            (Some(stored), _) if !of.op.takes() && !stored.is_doubtful => {
-                Counted { granted: 0, refunded: stored.refunded }
-            }
+            (Some(stored), _) if !of.op.takes() => Counted { granted: 0, refunded: stored.refunded },
             // the period may have ended meanwhile
             (_, Some(lease)) => due(cx, lease, of.unbooked, now).1,
             (_, None) => Counted::default(),

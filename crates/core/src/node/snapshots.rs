@@ -47,6 +47,8 @@ pub struct SavedParts<'a> {
     cursor: Cursor,
     /// Whether the parts include the running periods of metered keys.
     with_metered: bool,
+    /// Whether the process carries out no request after this snapshot.
+    is_last: bool,
     /// The last lease that was saved.
     lease: Option<LeaseId>,
     /// How far the table has been searched for unsent counts, and how many restored parts with such counts were saved.
@@ -62,6 +64,12 @@ impl SavedParts<'_> {
     #[must_use]
     pub const fn without_metered(self) -> Self {
         Self { with_metered: false, ..self }
+    }
+
+    /// Marks the snapshot as one of a process that stops. It then has all refunds and resets that a central store may lack.
+    #[must_use]
+    pub const fn at_stop(self) -> Self {
+        Self { is_last: true, ..self }
     }
 
     /// The next part, encoded. `None` at the end of the table. Locks one shard for at most [`KEYS_MAX`] keys.
@@ -109,7 +117,8 @@ impl SavedParts<'_> {
     /// Debts follow the unsent counts.
     fn next_debts(&mut self, now: Now) -> Option<Vec<u8>> {
         let store = self.node.store()?;
-        let debts = std::iter::from_fn(|| store.next_debts(&mut self.debts, now)).find(|debts| !debts.is_empty())?;
+        let debts = std::iter::from_fn(|| store.next_debts(&mut self.debts, self.is_last, now))
+            .find(|debts| !debts.is_empty())?;
         Some(PartBuilder::new(now.wall).with_debts(&debts))
     }
 
@@ -157,6 +166,7 @@ impl Node {
             node: self,
             cursor,
             with_metered: true,
+            is_last: false,
             lease: None,
             unsent: (cursor, 0),
             debts: cursor,

@@ -199,6 +199,13 @@ impl Store<'_> {
         self.node.limiter.apply_change(Answer { key, query, reply, is_alone: self.status().is_alone }, now)
     }
 
+    /// Returns a `result` without its [`StoreResult::doubt`], and with the tokens that the cluster's count gives back.
+    #[must_use]
+    pub fn resolve_doubt(&self, result: StoreResult, now: Now) -> StoreResult {
+        let refundable = result.doubt.map_or(0, |doubt| self.node.limiter.refundable(doubt, now));
+        StoreResult { refunded: result.refunded.max(refundable), doubt: None, ..result }
+    }
+
     /// Notes a response that has come too late. What the store has counted is set against what the node has done by itself.
     pub fn note_unapplied(&self, query: &StoreQuery, reply: &StoreReply, now: Now) {
         self.node.limiter.note_counted(query, reply, now);
@@ -247,9 +254,10 @@ impl Store<'_> {
         }
     }
 
-    /// The debts of the next keys after `cursor`, for a snapshot. `None` at the end of the table, and unless the store is down.
-    pub(super) fn next_debts(&self, cursor: &mut Cursor, now: Now) -> Option<Vec<(Arc<Rule>, Debt)>> {
-        let episode = Some(self.link.lock()).filter(|link| link.is_in_outage())?.episode();
+    /// The debts of the next keys after `cursor`, for a snapshot. `None` at the end of the table. Only the last snapshot of a
+    /// process has debts while the store responds, because the process may still report them under the same receipt.
+    pub(super) fn next_debts(&self, cursor: &mut Cursor, is_last: bool, now: Now) -> Option<Vec<(Arc<Rule>, Debt)>> {
+        let episode = Some(self.link.lock()).filter(|link| link.keeps_debts(is_last))?.episode();
         self.node.limiter.search_debts(cursor, &self.node.replica().to_string(), &episode, now)
     }
 

@@ -11,7 +11,7 @@ use crate::key::KeyId;
 use crate::limit::{Algorithm, Origin, Rule};
 use crate::slice::Steps;
 use crate::slice::share::WHOLE;
-use crate::store::{Agreement, Episode, StoreOp, StoreQuery, StoreReply, StoreResult, StoreUsage, limit_of};
+use crate::store::{Agreement, Doubt, Episode, StoreOp, StoreQuery, StoreReply, StoreResult, StoreUsage, limit_of};
 use crate::summary::ClusterSummary;
 use crate::table::{AtStore, Entry, EntryIndex, Flag, Shard};
 use crate::time::Now;
@@ -165,7 +165,9 @@ impl Limiter {
         if let Some(index) = index.filter(|_| knows_usage && is_short) {
             let entry = shard.at(index, now);
             let has_more = entry.missing(now).covers(Amount::tokens(result.refunded + 1));
-            result.is_doubtful = has_more && (entry.rule.is_slow() || entry.rule.is_metered());
+            if has_more && (entry.rule.is_slow() || entry.rule.is_metered()) {
+                result.doubt = Some(AtStore(entry).doubt(query.cost, now));
+            }
         }
         if query.op == StoreOp::Charge {
             index.into_iter().for_each(|index| shard.at_touched(index).slice.demand.add(now.at, query.cost));
@@ -173,6 +175,17 @@ impl Limiter {
             count(&mut shard, tally, &result.decision, Attempt::First, query.rule.spec().enforce);
         }
         Ok(result)
+    }
+
+    /// The tokens that a refund in doubt gives back: those that were used then, and that no peer has given back since.
+    pub(crate) fn refundable(&self, then: Doubt, now: Now) -> u64 {
+        let since = self.table.lock(then.key).find(then.key, now).map(|entry| AtStore(entry).doubt(then.cost, now));
+        match since {
+            Some(since) if since.mark > then.mark => 0,
+            Some(since) => then.used.saturating_sub(since.refunded.saturating_sub(then.refunded)).min(then.cost),
+            // the count has been merged into another
+            None => then.used.min(then.cost),
+        }
     }
 
     /// Decides a check for which [`Self::store_query`] has no query, and takes nothing. With `attempt`, the decision is
@@ -276,7 +289,7 @@ impl Limiter {
         }
         let refunded = reply.taken.min(0).unsigned_abs();
         let used = rule.capacity().saturating_sub_signed(levels.total.floor());
-        StoreResult { decision, used, level: levels.total.as_f64(), refunded, is_doubtful: false, wall: reply.wall }
+        StoreResult { decision, used, level: levels.total.as_f64(), refunded, doubt: None, wall: reply.wall }
     }
 }
 

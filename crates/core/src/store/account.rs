@@ -179,7 +179,7 @@ impl Account {
         self.inherited.take_if(|debt| debt.part != part);
         if let Some(debt) = &self.inherited {
             query.receipt = Some(Receipt { id: debt.id, server: debt.server, sum: debt.sum });
-            query.receipt_owner = Some(debt.owner.clone());
+            query.inherited = Some(Debt::clone(debt));
         }
         query.owed = self.owed(granted);
         self.under_way = self.uncounted(granted);
@@ -222,17 +222,17 @@ impl Account {
         part: u64,
         episode: &Episode,
         granted: i64,
-        now: Instant,
+        now: Now,
     ) -> Option<Debt> {
         if !self.is_urgent || !self.has_lowered {
             return None;
         }
         let debt = self.inherited.as_deref().cloned().unwrap_or_else(|| {
-            let Receipt { id, sum, .. } = self.clone().next_receipt(episode, part, now);
-            Debt { key: key.to_owned(), part, owner: owner.to_owned(), id, server: episode.server + 1, sum, reset: 0 }
+            let Receipt { id, sum, .. } = self.clone().next_receipt(episode, part, now.at);
+            let (key, owner, server) = (key.to_owned(), owner.to_owned(), episode.server + 1);
+            Debt { key, part, owner, id, server, sum, owed: 0, saved: now.wall, reset: 0 }
         });
-        let sum = debt.sum.filter(|_| self.reset == 0).map(|sum| sum.wrapping_add(self.uncounted(granted)));
-        Some(Debt { sum, reset: self.reset, ..debt })
+        Some(Debt { owed: debt.owed.wrapping_add(self.uncounted(granted)), reset: self.reset, ..debt })
     }
 
     /// Takes over the debt of an earlier process. The next query reports it.
@@ -296,7 +296,7 @@ impl Account {
         if reply.mark >= self.reset || self.reset == query.reset {
             self.reset = 0;
         }
-        self.inherited.take_if(|_| query.receipt_owner.is_some());
+        self.inherited.take_if(|_| query.inherited.is_some());
         if query.imported == self.least {
             self.forget_imports();
         }
@@ -309,7 +309,7 @@ impl Account {
         if is_newest {
             (self.answered, self.is_adopted) = (Some((now, reply.wall)), false);
             (self.answered_by, self.mark) = (server, reply.mark);
-            if query.receipt_owner.is_none() && query.receipt.is_some_and(|receipt| receipt.id == self.receipt.0) {
+            if query.inherited.is_none() && query.receipt.is_some_and(|receipt| receipt.id == self.receipt.0) {
                 self.receipt.1 = reply.receipt;
                 self.receipt_ends = now.plus(reply.receipt_life.since(RECEIPT_MARGIN));
             }
@@ -341,8 +341,9 @@ impl Account {
     }
 
     /// Records that the key has been reset with this mark. The grants before it are no longer owed.
-    pub const fn note_reset(&mut self, mark: u64, granted: i64) {
+    pub fn note_reset(&mut self, mark: u64, granted: i64) {
         (self.counted, self.reset) = (granted.wrapping_sub(self.under_way), mark);
+        self.inherited = None;
         self.forget_imports();
     }
 

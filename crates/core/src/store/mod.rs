@@ -27,7 +27,7 @@ use crate::key::KeyId;
 use crate::lease::LeaseId;
 use crate::limit::{Origin, Period, Rule};
 use crate::time::{Instant, Nanos, Now};
-pub(crate) use crate::wire::debt::Debt;
+pub use crate::wire::debt::Debt;
 
 /// The time between two heartbeats while the store is up.
 pub const BEAT_EVERY: Nanos = Nanos::from_millis(250);
@@ -144,7 +144,7 @@ pub struct Episode {
     pub cluster: u64,
     /// See [`Presences::evicted`].
     pub evicted: Nanos,
-    /// When the store last responded to a heartbeat before its last outage, by its own clock. Zero if it has had none.
+    /// When the store last responded to a heartbeat before its last outage, by its own clock.
     pub outage: Nanos,
 }
 
@@ -223,8 +223,8 @@ pub struct StoreQuery {
     pub mark: u64,
     /// `None` if the store keeps no receipt for the key.
     pub receipt: Option<Receipt>,
-    /// The earlier process of this node whose receipt that is. `None` if it is this process's own.
-    pub receipt_owner: Option<String>,
+    /// If the receipt is that of an earlier process of this node, what that process has left to report.
+    pub inherited: Option<Debt>,
     /// The id of the account that the query belongs to. `None` if the key has no entry.
     pub(crate) account: Option<u64>,
     /// The episode in which the query was made.
@@ -254,7 +254,7 @@ impl StoreQuery {
             resting: Vec::new(),
             mark: if op == StoreOp::Reset { now.wall_millis() + 1 } else { 0 },
             receipt: None,
-            receipt_owner: None,
+            inherited: None,
             account: None,
             episode,
         }
@@ -291,12 +291,23 @@ pub struct StoreResult {
     pub used: u64,
     /// The tokens that the request has given back.
     pub refunded: u64,
-    /// Whether the store has given back less than was asked, although the node knows of more used tokens. Either the store
-    /// lacks these, or a peer has just given them back. The caller waits for [`REPORTED_WITHIN`], and then refunds what the
-    /// node still has.
-    pub is_doubtful: bool,
+    /// If there is one, the caller waits for [`REPORTED_WITHIN`], and then calls [`crate::node::Store::resolve_doubt`].
+    pub doubt: Option<Doubt>,
     /// The store's wall clock, see [`StoreReply::wall`].
     pub wall: u64,
+}
+
+/// The store has given back less than was asked, although the node knows of more used tokens. Either the store lacks these, or a
+/// peer has just given them back. The fields are the node's counts at the time of the response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Doubt {
+    pub(crate) key: KeyId,
+    pub(crate) cost: u64,
+    pub(crate) used: u64,
+    /// The sum of all refunds that the node knows of.
+    pub(crate) refunded: u64,
+    /// The mark of the last reset.
+    pub(crate) mark: u64,
 }
 
 /// The difference between a lease's cost and its estimate. The store has to count it before the node books it.

@@ -1,7 +1,7 @@
 //! The refunds and resets that a process leaves to the next one, because it stops while its central store is down.
 //!
-//! A debt is the [`Receipt`](crate::store::Receipt) that the store would have if it had heard of everything. The store makes up for
-//! the difference to its own copy, once. So no harm is done if the store has got these changes after the snapshot was written.
+//! A debt comes with the [`Receipt`](crate::store::Receipt) of its process, for a later server than that process has met. The store
+//! compares a receipt only once for each server. So no harm is done if it has got the debt before, from either process.
 
 use bincode::{Decode, Encode};
 
@@ -18,8 +18,12 @@ pub struct Debt {
     pub id: u64,
     /// The [`Episode::server`](crate::store::Episode::server) that the owner would have met next.
     pub server: u32,
-    /// The sum of all changes. `None` after a reset, because the key's restored usage has all that was counted since.
+    /// The [`Receipt::sum`](crate::store::Receipt::sum).
     pub sum: Option<i64>,
+    /// See [`StoreQuery::owed`](crate::store::StoreQuery::owed).
+    pub owed: i64,
+    /// The wall-clock time at which the debt was first saved. A later reset makes its refunds void.
+    pub saved: u64,
     /// See [`StoreQuery::reset`](crate::store::StoreQuery::reset).
     pub reset: u64,
 }

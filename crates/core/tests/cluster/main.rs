@@ -12,6 +12,7 @@ mod counters;
 mod crashes;
 mod crowds;
 mod disk;
+mod doubts;
 mod expiring;
 mod fairness;
 mod faults;

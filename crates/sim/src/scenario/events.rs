@@ -105,7 +105,7 @@ pub(super) fn read_events(root: &Table<'_>, nodes: &Nodes, network: &Network) ->
         let at = lasting(&table, "at").unwrap_or(Nanos::ZERO);
         let Some(kind) = table.choice("kind", &KINDS) else { continue };
         if redis::KINDS.contains(&KINDS[kind]) && !root.has("redis") {
-            table.report("kind", &format!("the event \"{}\" needs a [redis] section", KINDS[kind]));
+            table.report("kind", "the scenario has no [redis] section");
         }
         let kinds = read_event_kinds(&table, KINDS[kind], nodes, network);
         let stagger = lasting(&table, "stagger").unwrap_or(Nanos::ZERO);

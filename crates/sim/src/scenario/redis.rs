@@ -36,9 +36,12 @@ pub(super) fn read_redis(root: &Table<'_>) -> Option<Redis> {
     let (is_wanted, table) = (root.has("redis"), root.table("redis"));
     let redis = Redis {
         is_fallback: table.choice("mode", &MODES).is_none_or(|mode| MODES[mode] == "fallback"),
-        timeout: lasting(&table, "timeout").unwrap_or(Nanos::from_millis(20)).max(Nanos::from_millis(1)),
+        timeout: lasting(&table, "timeout").unwrap_or(Nanos::from_millis(20)),
         min_peers: table.count("min_peers", 1, 1000).unwrap_or(1),
     };
+    if redis.timeout < Nanos::from_millis(1) {
+        table.report("timeout", &format!("timeout {} must be at least 1ms", redis.timeout));
+    }
     table.close();
     is_wanted.then_some(redis)
 }

@@ -84,11 +84,11 @@ impl Episodes {
         let last_beat = std::mem::replace(&mut self.beat_at, reply.at);
         let forgotten = last_beat.since(reply.previous);
         let (answered, episode) = (self.current.heartbeat.replace(now), &mut self.current);
-        episode.evicted = episode.evicted.max(reply.evicted);
+        (episode.evicted, episode.outage) = (episode.evicted.max(reply.evicted), episode.outage.max(reply.outage));
         if is_remembered && !standing.is_back && forgotten == Nanos::ZERO {
             return false;
         }
-        (episode.server, episode.outage) = (episode.server + 1, last_beat);
+        (episode.server, episode.outage) = (episode.server + 1, episode.outage.max(last_beat));
         self.returned = Some(now);
         match answered {
             Some(answered) if is_remembered => {

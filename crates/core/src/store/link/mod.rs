@@ -145,9 +145,9 @@ impl Link {
         Episode { agreement: self.agreement, cluster: self.cluster, ..self.episodes.current() }
     }
 
-    /// Whether the store is to decide all the time, and does not respond to heartbeats.
-    pub const fn is_in_outage(&self) -> bool {
-        matches!(self.when, When::Always { .. }) && !self.breaker.is_up() && !self.breaker.is_reachable()
+    /// Whether a snapshot has to keep what the node owes. `is_last` says whether the process stops.
+    pub const fn keeps_debts(&self, is_last: bool) -> bool {
+        matches!(self.when, When::Always { .. }) && (is_last || !self.breaker.is_up() && !self.breaker.is_reachable())
     }
 
     pub const fn note_response(&mut self) {

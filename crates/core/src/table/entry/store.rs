@@ -6,7 +6,8 @@ use super::{Entry, Flag};
 use crate::algorithm::{Meter, Span};
 use crate::amount::Amount;
 use crate::limit::Rule;
-use crate::store::{Account, Debt, Episode, KeyCounts, StoreQuery, StoreUsage, Unreported, receipt_part};
+use crate::metering::Ended;
+use crate::store::{Account, Debt, Doubt, Episode, KeyCounts, StoreQuery, StoreUsage, Unreported, receipt_part};
 use crate::time::{Instant, Nanos, Now};
 
 /// A key's entry, for the steps that only a central store needs.
@@ -159,7 +160,15 @@ impl AtStore<'_> {
     pub fn debt(&self, owner: &str, episode: &Episode, now: Now) -> Option<Debt> {
         let (entry, key) = (&*self.0, self.0.text.as_deref().filter(|_| self.0.rule.is_slow())?);
         let part = receipt_part(&entry.rule, entry.part());
-        entry.account()?.debt((owner, key), part, episode, entry.granted.cast_signed(), now.at)
+        entry.account()?.debt((owner, key), part, episode, entry.granted.cast_signed(), now)
+    }
+
+    /// This node's counts of the key, for a refund of `cost` tokens that is in doubt.
+    pub fn doubt(&self, cost: u64, now: Now) -> Doubt {
+        let entry = &*self.0;
+        let slots = entry.periods().ended().iter().flat_map(Ended::slots).chain(entry.counter().slots());
+        let refunded = slots.fold(entry.unreported(), |sum, slot| sum.plus(slot.counted)).refunded;
+        Doubt { key: entry.key, cost, used: entry.missing(now).ceil(), refunded, mark: entry.reset().mark() }
     }
 
     /// Takes over the debt of an earlier process, unless its period has ended.

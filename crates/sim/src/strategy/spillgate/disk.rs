@@ -76,7 +76,8 @@ impl Disk {
         }
         self.writes += 1;
         if is_stopping || self.writes.is_multiple_of(WRITES_PER_SNAPSHOT) {
-            let mut parts = if is_stopping { node.saved_parts() } else { node.saved_parts().without_metered() };
+            let mut parts =
+                if is_stopping { node.saved_parts().at_stop() } else { node.saved_parts().without_metered() };
             self.snapshot = File { head, parts: std::iter::from_fn(|| parts.next(now)).collect() };
         }
         true

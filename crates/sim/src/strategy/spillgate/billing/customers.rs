@@ -100,9 +100,6 @@ impl Order {
         let check = self.check();
         let shares = node.store().is_some_and(|store| store.status().shares);
         let done = match ruling {
-            Some(Ruling::Changed(stored)) if !shares && stored.is_doubtful => {
-                node.refund_known(check.limit, check.key, check.cost, now)
-            }
             Some(Ruling::Changed(stored)) if !shares => node.refund(check.limit, check.key, stored.refunded, now),
             _ => node.refund(check.limit, check.key, check.cost, now),
         };

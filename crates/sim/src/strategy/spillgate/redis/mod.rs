@@ -281,7 +281,7 @@ impl Spillgate {
         if words.is_none() {
             note_failure(node, &task, now);
         }
-        if matches!(ruling, Some(Ruling::Changed(result)) if result.is_doubtful) {
+        if matches!(ruling, Some(Ruling::Changed(result)) if result.doubt.is_some()) {
             let number = client.set_timer(world, at, REPORTED_WITHIN);
             client.held.insert(number, (task, ruling));
         } else {

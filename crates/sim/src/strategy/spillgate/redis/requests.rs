@@ -8,7 +8,7 @@ use spillgate_core::waiting;
 
 use super::super::answers::Ruling;
 use super::super::billing::Order;
-use super::super::{PeerMessage, Spillgate, check_of, wait_of};
+use super::super::{PeerMessage, Spillgate, check_of, time, wait_of};
 use super::store_of;
 use crate::observe::Request;
 use crate::scenario::Endpoint;
@@ -119,6 +119,12 @@ impl Spillgate {
         task: Task,
         ruling: Option<Ruling>,
     ) {
+        let ruling = match (ruling, &self.processes[at]) {
+            (Some(Ruling::Changed(result)), Some(process)) => {
+                Some(Ruling::Changed(store_of(&process.node).resolve_doubt(result, time(world, at, &process.node))))
+            }
+            _ => ruling,
+        };
         match task {
             Task::Heartbeat { was_up } => self.beat_later(world, at, was_up),
             Task::Report => self.report_backlog(world, at),
