@@ -4,8 +4,8 @@
 -- KEYS[1]: the register of nodes. ARGV: this node's id, how it decides, the time of its last message with a reply, and
 -- whether it has evicted keys.
 -- Reply: when the register was made; the time of this node's previous message, or 0; the time of its message that is
--- stored now; the time of the last message of a node that has evicted keys, or 0; when the last outage began; and then for
--- each other node its id, its message, and how much older that is. All times are in microseconds.
+-- stored now; the time of the last message of a node that has evicted keys, or 0; when the last outage began, or 0; and
+-- then for each other node its id, its message, and how much older that is. All times are in microseconds.
 
 local clock = redis.call('TIME')
 local now = clock[1] * 1000000 + clock[2]
@@ -32,7 +32,7 @@ previous = previous or '0'
 local stored = (tonumber(previous) or 0) < tonumber(ARGV[3]) and previous or string.format('%.17g', now)
 if stored ~= previous then redis.call('HSET', KEYS[1], ARGV[1], ARGV[2] .. ' ' .. stored) end
 local heard = tonumber(string.match(redis.call('HGET', KEYS[1], MADE) or '', ' (%S+)$') or '') or now
-local outage = now - heard <= SILENCE and kept(OUTAGE) or string.format('%.17g', heard)
+local outage = now - heard > SILENCE and string.format('%.17g', heard) or kept(OUTAGE) or '0'
 local made = keep(MADE, kept(MADE) or string.format('%.17g', now))
 local evicted = ARGV[4] == '1' and string.format('%.17g', now) or kept(EVICTED)
 local reply = { made, previous, stored, evicted and keep(EVICTED, evicted) or '0', keep(OUTAGE, outage) }

@@ -11,7 +11,7 @@ fn scenario(actions: &str, events: &str) -> String {
 }
 
 fn assert_is_found(text: &str) {
-    let found = |mutation| Vec::from_iter((1..=2).flat_map(|seed| violations_of_seed(mutation, text, "strict", seed)));
+    let found = |mutation| Vec::from_iter((1..=3).flat_map(|seed| violations_of_seed(mutation, text, "strict", seed)));
     assert_eq!(found(Mutation::Sound), []);
     let found = found(Mutation::NeverAgrees);
     assert!(found.iter().any(|violation| violation.what.contains("Redis has")), "{found:?}");
@@ -19,7 +19,7 @@ fn assert_is_found(text: &str) {
 
 #[test]
 fn a_period_that_does_not_begin_at_zero_after_a_new_billing_day_is_found() {
-    assert_is_found(&scenario("'check', 'check', 'check', 'billing-day'", ""));
+    assert_is_found(&scenario("'check', 'billing-day', 'billing-day'", ""));
 }
 
 #[test]
