@@ -165,8 +165,11 @@ fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 21] {
         Compare::Replace => "replace",
     };
     let agreement = if query.agreement == Agreement::Now { "now" } else { "later" };
+    // A report keeps the count with its cluster. After a loss of data, the reports may add a grant twice, and a node can't
+    // tell a peer that restarts from one that is cut off.
+    let is_apart = query.agreement == Agreement::Never && query.op != StoreOp::Read;
     // in microseconds, because the script would round a larger number
-    let cluster = if query.agreement == Agreement::Never { 0 } else { query.episode.cluster / 1000 };
+    let cluster = if is_apart { 0 } else { query.episode.cluster / 1000 };
     let parts = match query.known {
         StoreUsage::Sliding { parts, .. } => parts.map(|used| used.to_string()).join(","),
         _ => String::new(),
