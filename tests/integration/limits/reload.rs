@@ -219,7 +219,11 @@ async fn nodes_with_different_rules_for_a_limit_say_so_until_they_are_the_same()
     for daemon in &daemons[..2] {
         until("it is noticed", async || seen(daemon).await == [(json!("c"), json!(["api"]))]).await;
         assert_eq!(gauge(daemon).await, 1.0);
+        until("it is logged", async || daemon.logged("different rules for these limits") > 0).await;
         assert_eq!(daemon.logged("different rules for these limits"), 1, "{}", daemon.log());
+    }
+    // the first node that changes differs from the second, too
+    for daemon in &daemons[..2] {
         write(daemon, &limit(200));
         daemon.post("/v1/reload", json!({})).await.unwrap();
     }
