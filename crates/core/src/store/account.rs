@@ -214,7 +214,7 @@ impl Account {
         query.mark = if query.op == StoreOp::Reset { query.mark.max(mark.saturating_add(1)) } else { self.mark };
     }
 
-    /// What a snapshot has to keep while the store is down, if this node owes it a refund or a reset. `owner` names this
+    /// What a snapshot has to keep if this node owes the store a refund or a reset. `owner` names this
     /// process, and `part` is the running period.
     pub fn debt(
         &self,

@@ -103,7 +103,7 @@ pub enum Compare {
 /// The store may have tokens that the cluster can't know: those of an earlier cluster, of nodes outside it or cut off from it,
 /// or of a key that the nodes have evicted. So the store notes with a count which cluster has all its tokens, and lowers it
 /// only for that cluster. The note begins with the count, or when the count is no higher than the cluster's. It ends when
-/// anybody else raises the count, and when a node evicts keys.
+/// another cluster raises the count, when a request at a cut-off node does, and when a node evicts keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Agreement {
     /// It does not, and the cluster may never hear of the tokens that the query adds.

@@ -29,7 +29,7 @@ pub struct Presences {
     /// The time of the last heartbeat of any node that [has evicted](Heartbeat::has_evicted) keys, or zero. The cluster may
     /// have forgotten the counts that are older. The store remembers this for the nodes that start later.
     pub evicted: Nanos,
-    /// The time of the last heartbeat before the last second without any, or of the first heartbeat.
+    /// When the store's last outage began, or zero. An outage is more than a second without a heartbeat of any node.
     pub outage: Nanos,
     /// For each other node, who decides for it, and how much older that message is than this node's previous one.
     pub others: BTreeMap<String, (Decider, Nanos)>,
