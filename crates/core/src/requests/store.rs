@@ -166,7 +166,8 @@ impl Limiter {
             let entry = shard.at(index, now);
             let has_more = entry.missing(now).covers(Amount::tokens(result.refunded + 1));
             if has_more && (entry.rule.is_slow() || entry.rule.is_metered()) {
-                result.doubt = Some(AtStore(entry).doubt(query.cost, now));
+                result.doubt =
+                    Some(Doubt { is_of_lease: query.op != StoreOp::Refund, ..AtStore(entry).doubt(query.cost, now) });
             }
         }
         if query.op == StoreOp::Charge {
@@ -182,6 +183,8 @@ impl Limiter {
         let since = self.table.lock(then.key).find(then.key, now).map(|entry| AtStore(entry).doubt(then.cost, now));
         match since {
             Some(since) if since.mark > then.mark => 0,
+            // only this node gives the lease's tokens back, so the refunds of peers are for other tokens
+            Some(since) if then.is_of_lease => then.used.min(since.used).min(then.cost),
             Some(since) => then.used.saturating_sub(since.refunded.saturating_sub(then.refunded)).min(then.cost),
             // the count has been merged into another
             None => then.used.min(then.cost),

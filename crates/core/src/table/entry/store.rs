@@ -168,7 +168,8 @@ impl AtStore<'_> {
         let entry = &*self.0;
         let slots = entry.periods().ended().iter().flat_map(Ended::slots).chain(entry.counter().slots());
         let refunded = slots.fold(entry.unreported(), |sum, slot| sum.plus(slot.counted)).refunded;
-        Doubt { key: entry.key, cost, used: entry.missing(now).ceil(), refunded, mark: entry.reset().mark() }
+        let (used, mark) = (entry.missing(now).ceil(), entry.reset().mark());
+        Doubt { key: entry.key, cost, used, refunded, is_of_lease: false, mark }
     }
 
     /// Takes over the debt of an earlier process, unless its period has ended.
