@@ -124,6 +124,12 @@ impl Counter {
         self.0.iter().find(|known| known.is_same(slot))
     }
 
+    /// The grants minus the refunds that both this counter and these `slots` have, without restored slots.
+    pub fn net_in_common(&self, slots: &[Slot]) -> Amount {
+        let in_both = |slot: &Slot| Some(slot.counted.since(slot.counted.since(self.find(slot)?.counted)).net());
+        slots.iter().filter(|slot| !slot.is_restored).filter_map(in_both).sum()
+    }
+
     /// Removes the slots for which `keep` returns false.
     pub fn retain(&mut self, keep: impl Fn(&Slot) -> bool) {
         if !self.0.iter().all(&keep) {

@@ -24,6 +24,8 @@ pub struct Reporter<'a> {
     pub serial: &'a mut u32,
     /// When the member that has been silent the longest sent its last message.
     pub heard: Instant,
+    /// Whether the run has left its cluster. The members may have folded its slots, so these must not grow.
+    pub has_left: bool,
 }
 
 impl Reporter<'_> {

@@ -124,8 +124,11 @@ impl Ended {
     }
 
     /// Adds the usage and the counts of `other`. The larger top-up remains.
+    ///
+    /// A slot that both have counts once. A node can get it for two counts of a key, while it lacks the plan of one of them.
     pub(super) fn add(&mut self, other: &Self) {
-        self.used += other.used;
+        let in_common = self.open.as_ref().map(|open| open.counter.net_in_common(other.slots()));
+        self.used += other.used - in_common.unwrap_or_default();
         self.keep(other.slots().iter().copied(), other.pending().iter().copied());
         self.rule = self.rule.with_extra(self.rule.extra().max(other.rule.extra()));
     }

@@ -330,9 +330,7 @@ impl Replication {
                 entry.key = table.hash(entry.rule.limit(), entry.rule.origin(), text).count(entry.rule.count_tag());
             }
             if entry.has_history() {
-                // later changes have been applied to an outdated table, and the members have made their own moves
-                entry.roll(now);
-                entry.edit_periods(now, |periods, _| periods.forget_moves_after(joining.saved));
+                table.lock(entry.key).forget_outdated_moves(&mut entry, joining.saved, now);
             }
             if let Some(runs) = &metered.comparable {
                 entry.retain_slots(|slot| runs.contains(&slot.run));

@@ -83,7 +83,8 @@ impl Replication {
         }
         let may_drop = !shard.is_closed() && urgency != Urgency::All && now.at >= self.levels_current_from;
         let (report, heard) = (self.runs.complete(self.own) + 1, peers.membership().heard_all());
-        let mut reporter = Reporter { run: self.own, report, serial: &mut self.serial, heard };
+        let has_left = peers.membership().has_left();
+        let mut reporter = Reporter { run: self.own, report, serial: &mut self.serial, heard, has_left };
         let mut sender = Sender::new(peers, &self.runs);
         for (key, listed) in keys {
             let Some(entry) = shard.find(key, now) else { continue };

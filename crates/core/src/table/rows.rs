@@ -10,7 +10,7 @@ use crate::amount::Amount;
 use crate::counts::{Pending, Slot};
 use crate::key::KeyId;
 use crate::limit::{Period, Rule};
-use crate::metering::{Move, Numbered};
+use crate::metering::{Ended, Move, Numbered};
 use crate::time::Now;
 
 impl Shard {
@@ -83,6 +83,20 @@ impl Shard {
         let has_news = self.add_moves(index, moves, now);
         self.gather_rows(index, now);
         has_news
+    }
+
+    /// Takes the moves out of a `previous` entry that it has made after the wall-clock time `saved`, when its table was outdated.
+    /// The members have made their own. A move remains if they don't know the period that it leaves.
+    pub fn forget_outdated_moves(&self, previous: &mut Entry, saved: u64, now: Now) {
+        let mut known = Vec::new();
+        for own in self.entries_of_key(previous.key, &previous.rule).map(|index| &self.entries[index]) {
+            known.extend(own.rule.is_metered().then(|| own.running().period()));
+            known.extend(own.periods().ended().iter().map(Ended::period));
+            known.extend(own.periods().moves().iter().flat_map(|one| [one.from, one.target().period()]));
+        }
+        previous.roll(now);
+        previous
+            .edit_periods(now, |periods, _| periods.retain_moves(|one| one.at <= saved || !known.contains(&one.from)));
     }
 
     fn add_moves(&mut self, index: EntryIndex, moves: &[Move], now: Now) -> bool {

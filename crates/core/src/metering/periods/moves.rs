@@ -145,9 +145,9 @@ impl Periods {
         self.add_moves(running, &moves)
     }
 
-    /// Forgets the moves that were made after the wall-clock time `until`.
-    pub fn forget_moves_after(&mut self, until: u64) {
-        self.moves = self.moves.iter().filter(|one| one.at <= until).cloned().collect();
+    /// Forgets the moves for which `keep` returns false.
+    pub fn retain_moves(&mut self, keep: impl Fn(&Move) -> bool) {
+        self.moves = self.moves.iter().filter(|one| keep(one)).cloned().collect();
     }
 
     /// The rule of the last move into the row of `period`.
@@ -256,7 +256,10 @@ impl Periods {
             let period = self.row_of(stay.numbered()).period();
             let position = rows.iter().position(|(known, _)| *known == period).unwrap_or_else(|| {
                 let is_running = running.rule.is_metered() && running.period() == period;
-                let row = if is_running { running } else { self.rule_by_moves(period).unwrap_or(stay.numbered()) };
+                // nodes may differ on the plan of a stay without tokens
+                let last_used = || self.ended.iter().rfind(|one| one.is_used() && one.period() == period);
+                let by_stays = || last_used().unwrap_or(stay).numbered();
+                let row = if is_running { running } else { self.rule_by_moves(period).unwrap_or_else(by_stays) };
                 let moved_out = self.moves.iter().rfind(|one| one.from == period && !one.is_in_place());
                 let number = match is_running && self.row_of(running).period() == period {
                     true => running.rule.stay(),

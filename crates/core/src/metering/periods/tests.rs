@@ -117,6 +117,31 @@ fn a_late_count_is_added_once_however_often_it_arrives() {
 }
 
 #[test]
+fn a_slot_that_two_counts_of_a_key_have_is_added_once() {
+    let rule = rule(10);
+    let (mut own, mut other, running) = (having_used(&rule, &[(0, 5)]), Periods::default(), period_at(&rule, 10));
+    own.count(running, period_at(&rule, 0), slot(1, 30), None);
+    for later in [slot(1, 40), slot(2, 200)] {
+        other.count(running, period_at(&rule, 0), later, None);
+    }
+    own.merge(running, &other);
+    assert_eq!(listed(&own, &rule, 10), [(0, 245, Age::Previous)]);
+}
+
+#[test]
+fn a_row_has_the_rate_of_its_last_stay_with_tokens() {
+    let rule = rule(10);
+    let spec = RuleSpec { rate: "5/10s".parse().expect("a rate"), ..rule.spec().clone() };
+    let other = Arc::new(Rule::new("api", Origin::Configured, spec).expect("a rule"));
+    let (mut periods, running) = (Periods::default(), period_at(&rule, 10));
+    for (number, (of, granted)) in (1..).zip([(&other, 0), (&rule, 7), (&other, 0)]) {
+        periods.count(running, period_at(&of.with_stay(number.into()), 0), slot(number, granted), None);
+    }
+    let rows = periods.rows(&stay(running, 0), at(10));
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| (row.used, row.capacity))), [(7, Some(1000))]);
+}
+
+#[test]
 fn restored_usage_only_raises_what_is_in_no_slot() {
     let rule = rule(10);
     let (mut periods, running) = (having_used(&rule, &[(0, 5)]), period_at(&rule, 10));
@@ -134,7 +159,8 @@ fn a_refund_that_precedes_its_grant_is_reported_once_and_cancels_the_grant() {
     let refund = Counted { granted: 0, refunded: 9 };
     periods.count_own(running, &rule, Pending { part: 0, counted: refund, is_restored: false }, true);
     let (mut serial, mut sent) = (0, Vec::new());
-    let mut reporter = Reporter { run: RunIndex(0), report: 1, serial: &mut serial, heard: Instant::START };
+    let mut reporter =
+        Reporter { run: RunIndex(0), report: 1, serial: &mut serial, heard: Instant::START, has_left: false };
     for _ in 0..2 {
         periods.report(&mut reporter, |_, slot| sent.push((slot.part, slot.counted)));
     }

@@ -83,7 +83,7 @@ impl Entry {
         let cold = self.shared.as_mut().and_then(|shared| shared.cold.as_mut());
         let earlier = cold.map(|cold| std::mem::take(&mut cold.pending)).unwrap_or_default();
         for Pending { part, counted, is_restored } in earlier.into_iter().chain(last) {
-            let begins_slot = is_restored || self.flags.set(Flag::BeginsSlot, false);
+            let begins_slot = is_restored || self.flags.set(Flag::BeginsSlot, false) || reporter.has_left;
             let shared = self.shared.get_or_insert_default();
             let is_own = |slot: &&Slot| slot.run == reporter.run && slot.part == part && !slot.is_restored;
             let known = shared.counter.slots().iter().rfind(is_own).filter(|_| !begins_slot).copied();

@@ -50,6 +50,7 @@ impl Entry {
             return;
         }
         let (amount, resumed) = self.edit_periods_only(|periods, running| periods.update_carried(running, now));
+        let amount = amount - self.counter().net_in_common(resumed.as_ref().map_or(&[], Ended::slots));
         if amount != Amount::ZERO {
             self.take(Use { part: self.part(), amount, floor: None }, timing, now);
         }
@@ -151,26 +152,57 @@ impl Entry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::counts::Count;
-    use crate::counts::{Counted, RunIndex};
+    use crate::counts::{Count, Counted, Reporter, RunIndex};
     use crate::key::KeyId;
     use crate::limit::{Algorithm, Origin, RuleSpec};
     use crate::slice::Steps;
     use crate::slice::share::WHOLE;
     use crate::time::Instant;
 
+    const NOW: Now = Now { at: Instant::START, wall: 1_000_000 };
+
+    /// The entry of a monthly key at a node with peers.
+    fn monthly() -> (Entry, Arc<Rule>) {
+        let spec = RuleSpec::new(Algorithm::CalendarWindow, "1000/month".parse().expect("a rate"));
+        let rule = Arc::new(Rule::new("api", Origin::Configured, spec).expect("a rule"));
+        let mut entry = Entry::new(KeyId(1), Arc::clone(&rule), WHOLE, &Steps::new(WHOLE), NOW);
+        entry.flags.set(Flag::Clustered, true);
+        (entry, rule)
+    }
+
+    /// The members fold the slots of a run that has left. They would add a slot whole that has grown since.
+    #[test]
+    fn a_run_that_has_left_counts_in_new_slots() {
+        let ((mut entry, _), mut serial) = (monthly(), 0);
+        for (report, (granted, has_left)) in (1..).zip([(10, false), (20, false), (5, true)]) {
+            entry.add_pending(entry.part(), Counted::grant(granted), false);
+            let mut reporter = Reporter { run: RunIndex(1), report, serial: &mut serial, heard: NOW.at, has_left };
+            entry.report(&mut reporter, NOW, |_, _| {});
+        }
+        assert_eq!(Vec::from_iter(entry.counter().slots().iter().map(|slot| slot.counted.granted)), [30, 5]);
+    }
+
+    #[test]
+    fn a_slot_that_two_counts_have_in_the_running_period_counts_once() {
+        let [mut own, other] = [30, 40].map(|granted| {
+            let (mut entry, rule) = monthly();
+            let slot =
+                Slot { run: RunIndex(1), part: entry.part(), counted: Counted::grant(granted), ..Slot::default() };
+            entry.count(&Count { slot, ..Count::default() }, &rule, 0, Timing::Open, 2, NOW);
+            entry
+        });
+        own.merge_count(other, 1, NOW);
+        assert_eq!(own.missing(NOW), Amount::tokens(40));
+    }
+
     /// Version 0.3.0 names no stays, so a node that has copied its table has all slots in the first stay.
     #[test]
     fn a_slot_counts_once_if_a_later_count_names_another_stay() {
-        let spec = RuleSpec::new(Algorithm::CalendarWindow, "1000/month".parse().expect("a rate"));
-        let rule = Arc::new(Rule::new("api", Origin::Configured, spec).expect("a rule"));
-        let now = Now { at: Instant::START, wall: 1_000_000 };
-        let mut entry = Entry::new(KeyId(1), Arc::clone(&rule), WHOLE, &Steps::new(WHOLE), now);
-        entry.flags.set(Flag::Clustered, true);
+        let (mut entry, rule) = monthly();
         for (report, (stay, granted)) in (1..).zip([(0, 10), (5, 50), (5, 57)]) {
             let (part, counted) = (entry.part(), Counted::grant(granted));
             let slot = Slot { run: RunIndex(1), report, part, counted, ..Slot::default() };
-            entry.count(&Count { slot, ..Count::default() }, &rule.with_stay(stay), 0, Timing::Open, 2, now);
+            entry.count(&Count { slot, ..Count::default() }, &rule.with_stay(stay), 0, Timing::Open, 2, NOW);
             assert_eq!(crate::table::eviction::billed_tokens(&entry), Amount::tokens(granted));
         }
     }
