@@ -124,9 +124,10 @@ impl Cluster {
         // a cluster, and can bring its counts only as slots.
         let membership = self.peers.membership();
         let may_close = membership.is_settled() && !membership.list().has_silent(now.at) && membership.members() > 1;
-        let closed_until = if may_close { self.replication.complete_until() } else { 0 };
+        let complete_until = if limiter.is_clustered() { self.replication.complete_until() } else { u64::MAX };
+        let closed_until = if may_close { complete_until } else { 0 };
         let (members, mut last_end) = (membership.members(), 0);
-        let sweep = Sweep { runs: self.replication.runs(), members, closed_until, now };
+        let sweep = Sweep { runs: self.replication.runs(), members, closed_until, complete_until, now };
         let searcher = Searcher::new(&mut self.peers, &self.replication);
         self.sweeper.advance(limiter.table(), sweep, |entry| {
             searcher.time_out(entry, now.at);

@@ -31,6 +31,8 @@ pub struct Sweep<'a> {
     pub members: usize,
     /// No more counts can arrive for a period that has ended by this wall-clock time.
     pub closed_until: u64,
+    /// No member can have moved a period that has ended by this wall-clock time without this node's knowledge.
+    pub complete_until: u64,
     pub now: Now,
 }
 
@@ -104,9 +106,9 @@ impl Shard {
             entry.retain_slots(|slot| !sweep.runs.is_folded(slot.run));
         }
         if entry.has_history() {
-            let may_expire = self.left_periods.is_trusted(sweep.now.at);
+            let expire_until = if self.left_periods.is_trusted(sweep.now.at) { sweep.complete_until } else { 0 };
             entry.edit_periods(sweep.now, |periods, running| {
-                periods.prune(running, sweep.runs, sweep.closed_until, may_expire, sweep.now);
+                periods.prune(running, sweep.runs, sweep.closed_until, expire_until, sweep.now);
             });
         }
         self.move_future_rows(renewed, sweep.now);
@@ -200,8 +202,13 @@ mod tests {
 
     /// Sweeps the shard at the given second, and returns the number of visits.
     fn visits(shard: &mut Shard, second: u64) -> usize {
-        let sweep =
-            Sweep { runs: &Runs::default(), members: 1, closed_until: 0, now: Now::at(Nanos::from_secs(second)) };
+        let sweep = Sweep {
+            runs: &Runs::default(),
+            members: 1,
+            closed_until: 0,
+            complete_until: u64::MAX,
+            now: Now::at(Nanos::from_secs(second)),
+        };
         let first = Some(shard.begin_sweep(sweep));
         std::iter::successors(first, |end| shard.sweep_next(*end, sweep, |_| {})).count() - 1
     }

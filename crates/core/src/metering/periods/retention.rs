@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Numbered, Periods};
 use crate::amount::Amount;
 use crate::counts::Runs;
-use crate::limit::Period;
+use crate::limit::{HISTORY_MAX, Period};
 use crate::metering::{Age, Ended, Row};
 use crate::time::Now;
 
@@ -19,7 +19,11 @@ impl Periods {
         let is_own_row = |known: &&Ended| self.row_of(known.numbered()).period() == known.period();
         let alike = || self.ended.iter().filter(|known| known.has_length_of(ended)).filter(is_own_row);
         let oldest = alike().next().filter(|oldest| {
-            alike().count() as u64 > history_of(running, oldest) && expiry(running, oldest) <= period.starts
+            // a silent member may have moved its tokens into a longer period
+            let may_have_moved = oldest.is_open() && self.ended.len() < HISTORY_MAX.into();
+            let is_old =
+                alike().count() as u64 > history_of(running, oldest) && expiry(running, oldest) <= period.starts;
+            is_old && !may_have_moved
         });
         if let Some(oldest) = oldest.map(Ended::period).filter(|_| ended.is_used() || ended.is_open()) {
             self.take(|row, _| row == oldest);
@@ -48,12 +52,12 @@ impl Periods {
     }
 
     /// Drops what no node needs any more. No count can arrive for a period that has ended by `closed_until`. Rows that are
-    /// too old are dropped if `may_expire` is true.
-    pub fn prune(&mut self, running: Numbered<'_>, runs: &Runs, closed_until: u64, may_expire: bool, now: Now) {
+    /// too old are dropped if they have ended by `expire_until`.
+    pub fn prune(&mut self, running: Numbered<'_>, runs: &Runs, closed_until: u64, expire_until: u64, now: Now) {
         self.retain_slots(|ends, slot| ends > closed_until || !runs.is_stable(slot) || runs.may_return(slot.run));
         let rows = Rows { periods: self, running, all: self.merged(running, None) };
         let is_needed = |row: &&Ended| {
-            !may_expire || row.period().ends > now.wall || (row.is_open() || row.is_used()) && !rows.is_old(row, now)
+            row.period().ends > now.wall.min(expire_until) || (row.is_open() || row.is_used()) && !rows.is_old(row, now)
         };
         let needed: Vec<Period> = rows.all.iter().filter(is_needed).map(Ended::period).collect();
         if needed.len() < rows.all.len() {

@@ -53,9 +53,9 @@ fn a_period_is_listed_until_as_many_have_passed_as_the_limit_keeps() {
     assert_eq!(listed(&periods, &rule, 29), [(10, 7, Age::Previous), (0, 5, Age::Earlier)]);
     assert_eq!(listed(&periods, &rule, 30), [(10, 7, Age::Earlier)]);
     assert_eq!(periods.all_kept_until(period_at(&rule, 30)), at(60).wall);
-    periods.prune(period_at(&rule, 40), &Runs::default(), 0, false, at(40));
+    periods.prune(period_at(&rule, 40), &Runs::default(), 0, 0, at(40));
     assert_eq!(periods.ended().len(), 2, "nothing expires while the clock may be wrong");
-    periods.prune(period_at(&rule, 40), &Runs::default(), 0, true, at(40));
+    periods.prune(period_at(&rule, 40), &Runs::default(), 0, u64::MAX, at(40));
     assert!(periods.is_empty());
 }
 
@@ -65,6 +65,17 @@ fn a_period_that_ends_under_a_wrong_clock_erases_no_row_and_many_take_no_more_ro
     let periods = having_used(&rule, &[(0, 5), (1, 7), (9000, 1)]);
     assert_eq!(listed(&periods, &rule, 25), [(90_000, 1, Age::Current), (10, 7, Age::Previous), (0, 5, Age::Earlier)]);
     assert_eq!(having_used(&rule, &Vec::from_iter((0..100).map(|part| (part, 1)))).ended().len(), 3);
+}
+
+#[test]
+fn an_old_period_can_still_move_until_all_members_have_reported_beyond_it() {
+    let (short, long, mut periods) = (rule(1), rule(1000), Periods::default());
+    for part in 0..10 {
+        periods.end(&Ended::new(Arc::clone(&short), part, Amount::TOKEN).with_counts([slot(part as u32, 1)], []));
+    }
+    periods.prune(period_at(&short, 10), &Runs::default(), 0, 0, at(10));
+    periods.add_moves(period_at(&long, 10), &[Move::new(1, short.period(0), period_at(&long, 0))]);
+    assert_eq!(listed(&periods, &long, 100)[0], (0, 1, Age::Current));
 }
 
 #[test]
