@@ -50,7 +50,8 @@ impl Shard {
     /// Adds what a joining node has counted under the rule `of` to the cluster's count `id`, which has `rule`.
     ///
     /// The node may have been charged before it heard of a new calendar. The members may have moved that stay into a row that
-    /// has ended and been billed. The charge then goes to the running period.
+    /// has ended and been billed. The charge then goes to the running period. If that is shorter, it begins a later stay in
+    /// its own period.
     pub fn count_unreported(&mut self, id: KeyId, rule: &Arc<Rule>, own: Pending, of: &Arc<Rule>, now: Now) {
         let stay = Numbered { rule: &of.with_tag_of(rule), part: own.part };
         let is_charge = of.is_metered() && !own.is_restored && own.counted.refunded == 0;
@@ -61,10 +62,12 @@ impl Shard {
             self.leave_ended_row(index, now);
         }
         let entry = self.at(index, now);
-        if is_late && entry.rule.is_metered() {
-            entry.count_again(Pending { part: entry.part(), ..own }, &Arc::clone(&entry.rule), now);
-        } else {
+        if !is_late {
             entry.count_again(own, of, now);
+        } else if of.outlasts(&entry.rule) {
+            entry.count_again(own, &of.with_stay(entry.periods().next_time(0)), now);
+        } else {
+            entry.count_again(Pending { part: entry.part(), ..own }, &Arc::clone(&entry.rule), now);
         }
         self.note_urgent(holder);
     }

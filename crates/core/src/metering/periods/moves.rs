@@ -166,8 +166,11 @@ impl Periods {
     /// A move that states the plan of a row, if a peer has counted in `stay` under another plan and no move decides between
     /// the two. One of the nodes has missed a change. `is_ended` is false if `stay` is the running one.
     pub fn move_for_dispute(&self, running: Numbered<'_>, stay: Numbered<'_>, is_ended: bool) -> Option<Move> {
+        if !stay.rule.is_metered() {
+            return None;
+        }
         let own = if is_ended { self.find(stay)?.numbered() } else { running };
-        let differs = own.rule.is_metered() && stay.rule.is_metered() && own.rule.row_terms() != stay.rule.row_terms();
+        let differs = own.rule.is_metered() && own.rule.row_terms() != stay.rule.row_terms();
         (differs && self.rule_by_moves(own.period()).is_none()).then(|| Move::new(0, own.period(), own))
     }
 

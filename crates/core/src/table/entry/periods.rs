@@ -76,16 +76,13 @@ impl Entry {
             self.take_carried(before, now);
         }
         // the stay that has just ended may have the slot, if it was copied from a node of version 0.3.0
-        if let Some(ended) = self.periods().with_slot(slot) {
-            return Some((Arc::clone(ended.rule()), ended.part()));
-        }
-        let is_other =
-            self.running().excludes(stay, now) && !self.counter().slots().iter().any(|known| known.is_same(slot));
+        let holder = self.periods().with_slot(slot).map(|ended| (Arc::clone(ended.rule()), ended.part()));
+        let is_other = holder.is_some() || self.running().excludes(stay, now) && self.counter().find(slot).is_none();
         if let Some(in_place) = self.periods().move_for_dispute(self.running(), stay, is_other) {
             self.edit_periods_only(|periods, running| periods.add_moves(running, &[in_place]));
             self.rename();
         }
-        is_other.then(|| (Arc::clone(of), slot.part))
+        holder.or_else(|| is_other.then(|| (Arc::clone(of), slot.part)))
     }
 
     /// The running stay, without its counts.
