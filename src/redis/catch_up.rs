@@ -30,7 +30,18 @@ impl Session {
                 Some(backlog) => self.report_backlog(backlog).await,
                 None => Duration::ZERO,
             };
-            sleep(LOOK_EVERY.max(searched * PAUSE_FACTOR)).await;
+            self.pause_until(Instant::now() + searched * PAUSE_FACTOR).await;
+        }
+    }
+
+    /// Pauses for [`LOOK_EVERY`] at least. An outage ends the pause, because requests wait only 2 s for the report that follows.
+    async fn pause_until(&self, until: Instant) {
+        loop {
+            let was_up = self.store().status().is_up;
+            sleep(LOOK_EVERY).await;
+            if Instant::now() >= until || was_up && !self.store().status().is_up {
+                return;
+            }
         }
     }
 
