@@ -6,7 +6,7 @@ use std::sync::Arc;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason};
 use spillgate_core::limit::{Limit, Origin};
 use spillgate_core::time::Nanos;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 
 use super::problem::{Kind, Problem};
 use super::request::{CheckRequest, Mode};
@@ -33,6 +33,11 @@ impl Api {
             Readiness::Ready | Readiness::Joining => Ok(()),
             Readiness::Draining => Err(draining()),
         }
+    }
+
+    /// A permit to hold during a charge, a refund or a reset. A draining node takes these until it leaves its cluster.
+    pub(super) fn admit_change(&self) -> Result<SemaphorePermit<'_>, Problem> {
+        self.driver.admit_change().ok_or_else(draining)
     }
 
     /// One of the [`Api::hold_permits`], if any is free.

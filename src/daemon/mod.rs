@@ -208,6 +208,7 @@ impl Daemon {
         if let Some(cluster) = &self.cluster {
             // first, because the process may be killed while it waits for its peers
             let _ = tokio::time::timeout(SAVE_FIRST_MAX, self.save_all()).await;
+            self.driver.end_changes().await;
             self.driver.leave();
             gossip::settle(&self.driver, SETTLE_MAX).await;
             cluster.leave().await;

@@ -10,10 +10,15 @@ use spillgate_core::metering::Import;
 use spillgate_core::node::Node;
 use spillgate_core::store::{Settlement, StoreOp, StoreResult};
 use spillgate_core::time::Now;
-use tokio::time::{Instant, sleep};
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Driver;
 
+/// More charges, refunds and resets than can ever be under way.
+pub(super) const CHANGES_MAX: u32 = 1 << 28;
+/// How long a node that is about to leave its cluster waits for those that are.
+const CHANGES_AWAITED: Duration = Duration::from_secs(1);
 /// The most imported keys that wait for the other decider at once, so that checks still get their turn.
 const IMPORTED_AT_ONCE: usize = 32;
 /// How long an import waits for the peers' reports, and how often it looks. The reports of a crashed node never come.
@@ -35,6 +40,17 @@ const fn request<'a>(limit: LimitRef<'a>, key: &'a str, cost: u64) -> Check<'a> 
 }
 
 impl Driver {
+    /// A permit to hold during a charge, a refund or a reset. `None` if the node's peers would no longer hear of it.
+    pub fn admit_change(&self) -> Option<SemaphorePermit<'_>> {
+        self.0.changes.try_acquire().ok()
+    }
+
+    /// Admits no further changes, and waits for those under way. Must precede [`Driver::leave`].
+    pub async fn end_changes(&self) {
+        let _all = timeout(CHANGES_AWAITED, self.0.changes.acquire_many(CHANGES_MAX)).await;
+        self.0.changes.close();
+    }
+
     /// Charges a cost that is known only afterwards, in full. Returns the tokens that are left, which may be below zero.
     ///
     /// # Errors

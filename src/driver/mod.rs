@@ -27,7 +27,7 @@ use spillgate_core::store::{Status, When};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::{Explanation, PeerView, ReplicaId};
 use spillgate_core::wire::DecodeError;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 
 use clock::Clock;
 
@@ -83,6 +83,8 @@ struct Shared {
     woken: Notify,
     /// Whether the node is stopping. It then holds no more answers.
     closing: AtomicBool,
+    /// Has a permit for each charge, refund or reset that may be under way. It is closed once the node leaves its cluster.
+    changes: Semaphore,
     durations: Durations,
     store: OnceLock<Arc<dyn CentralStore>>,
     transport: OnceLock<Box<dyn Transport>>,
@@ -138,6 +140,7 @@ impl Driver {
             is_resting: AtomicBool::new(false),
             woken: Notify::new(),
             closing: AtomicBool::new(false),
+            changes: Semaphore::new(counts::CHANGES_MAX as usize),
             durations: Durations::default(),
             store: OnceLock::new(),
             transport: OnceLock::new(),

@@ -75,6 +75,7 @@ fn replayed_if(is_replayed: bool, mut response: Response<Body>) -> Response<Body
 pub async fn charge(State(api): Shared, request: Request<Body>) -> Answered {
     let (id, body) = (idempotency_key(request.headers()), body::read(request).await?);
     let (id, target) = (id?, request::tokens(&body, CAPACITY_MAX)?);
+    let _admitted = api.admit_change()?;
     let turn = take_turn(&api, id.as_deref(), &target, false).await?;
     let (Target { limit, key, cost }, done) = (&target, turn.as_ref().and_then(|turn| turn.done));
     let charged = api.driver.charge(limit.as_ref(), key, if done.is_some() { 0 } else { *cost }).await;
@@ -102,6 +103,7 @@ pub async fn refund(State(api): Shared, Extension(rights): Extension<Rights>, re
 async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, target: &Target<'_>) -> Answered {
     let (limit, key) = (target.limit.as_ref(), &target.key);
     api.refuse_if_protected(limit, rights)?;
+    let _admitted = api.admit_change()?;
     let turn = take_turn(api, idempotency_key, target, true).await?;
     let done = turn.as_ref().and_then(|turn| turn.done);
     let refunded = match turn {
@@ -120,7 +122,7 @@ async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, tar
 ///
 /// Under a limit with `protect_usage`, this needs an administrator's access token.
 #[utoipa::path(post, path = "/v1/reset", request_body = request::ResetBody<'_>,
-    responses((status = 200, body = Refunded), (status = 404)))]
+    responses((status = 200, body = Refunded), (status = 404), (status = 503)))]
 pub async fn reset(State(api): Shared, Extension(rights): Extension<Rights>, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let Target { limit, key, .. } = request::reset(&body)?;
@@ -129,6 +131,7 @@ pub async fn reset(State(api): Shared, Extension(rights): Extension<Rights>, req
 
 async fn fill(api: &Api, rights: Rights, limit: LimitRef<'_>, key: &str) -> Answered {
     api.refuse_if_protected(limit, rights)?;
+    let _admitted = api.admit_change()?;
     let was_banned = super::bans::is_banned(api, limit, key);
     let refunded = api.driver.reset(limit, key).await.map_err(|error| api.problem(&error))?;
     if was_banned {

@@ -59,6 +59,19 @@ async fn until_used(daemon: &Daemon, key: &str, used: u64) {
 }
 
 #[tokio::test]
+async fn the_peers_have_each_charge_that_a_stopping_node_has_accepted() {
+    let mut daemons = start_cluster(3, QUOTA).await;
+    let charge = json!({"limit": "api", "key": "k", "cost": 1});
+    daemons[0].post("/v1/charge", charge.clone()).await.unwrap();
+    daemons[0].signal("TERM");
+    let mut accepted = 1;
+    while daemons[0].runs() {
+        accepted += u64::from(daemons[0].post("/v1/charge", charge.clone()).await.is_ok());
+    }
+    until_used(&daemons[1], "k", accepted).await;
+}
+
+#[tokio::test]
 async fn usage_is_imported_topped_up_and_listed_in_pages_at_any_node() {
     let daemons = start_cluster(3, QUOTA).await;
     let usage: Vec<Value> = (1..=250).map(|n| json!({"key": format!("k/{n:03}"), "used": 4 * n})).collect();
