@@ -26,21 +26,16 @@ impl Session {
     /// Reports what the node owes, whenever Redis can be reached.
     pub(super) async fn catch_up(&self) {
         loop {
+            let returns = self.store().returns();
             let searched = match self.store().begin_report() {
                 Some(backlog) => self.report_backlog(backlog).await,
                 None => Duration::ZERO,
             };
-            self.pause_until(Instant::now() + searched * PAUSE_FACTOR).await;
-        }
-    }
-
-    /// Pauses for [`LOOK_EVERY`] at least. An outage ends the pause, because requests wait only 2 s for the report that follows.
-    async fn pause_until(&self, until: Instant) {
-        loop {
-            let was_up = self.store().status().is_up;
+            let until = Instant::now() + searched * PAUSE_FACTOR;
             sleep(LOOK_EVERY).await;
-            if Instant::now() >= until || was_up && !self.store().status().is_up {
-                return;
+            // after an outage, the node asks Redis again within 2 s, whether or not it has reported
+            while Instant::now() < until && self.store().returns() == returns {
+                sleep(LOOK_EVERY).await;
             }
         }
     }

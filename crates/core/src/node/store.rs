@@ -69,6 +69,12 @@ impl Store<'_> {
         self.link.lock().status()
     }
 
+    /// How often the store has come back, or has turned out to have lost data.
+    #[must_use]
+    pub fn returns(&self) -> u32 {
+        self.episode().server
+    }
+
     /// Notes that a connection has begun or ended, so that the next response may come from another server.
     pub fn note_new_connection(&self) {
         self.link.lock().note_new_connection();
