@@ -126,8 +126,11 @@ impl Cluster {
         let may_close = membership.is_settled() && !membership.list().has_silent(now.at) && membership.members() > 1;
         let complete_until = if limiter.is_clustered() { self.replication.complete_until() } else { u64::MAX };
         let closed_until = if may_close { complete_until } else { 0 };
+        // a member that is silent for longer is ended, and the side that joins again copies the other's table
+        let ended_before = Nanos(now.wall).since(self.peers.pace().forget_after.times(2));
+        let expire_until = complete_until.max(ended_before.0);
         let (members, mut last_end) = (membership.members(), 0);
-        let sweep = Sweep { runs: self.replication.runs(), members, closed_until, complete_until, now };
+        let sweep = Sweep { runs: self.replication.runs(), members, closed_until, expire_until, now };
         let searcher = Searcher::new(&mut self.peers, &self.replication);
         self.sweeper.advance(limiter.table(), sweep, |entry| {
             searcher.time_out(entry, now.at);

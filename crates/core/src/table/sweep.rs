@@ -31,8 +31,8 @@ pub struct Sweep<'a> {
     pub members: usize,
     /// No more counts can arrive for a period that has ended by this wall-clock time.
     pub closed_until: u64,
-    /// No member can have moved a period that has ended by this wall-clock time without this node's knowledge.
-    pub complete_until: u64,
+    /// Only rows that have ended by this wall-clock time may expire. A silent member may have moved the tokens of a later one.
+    pub expire_until: u64,
     pub now: Now,
 }
 
@@ -106,7 +106,7 @@ impl Shard {
             entry.retain_slots(|slot| !sweep.runs.is_folded(slot.run));
         }
         if entry.has_history() {
-            let expire_until = if self.left_periods.is_trusted(sweep.now.at) { sweep.complete_until } else { 0 };
+            let expire_until = if self.left_periods.is_trusted(sweep.now.at) { sweep.expire_until } else { 0 };
             entry.edit_periods(sweep.now, |periods, running| {
                 periods.prune(running, sweep.runs, sweep.closed_until, expire_until, sweep.now);
             });
@@ -206,7 +206,7 @@ mod tests {
             runs: &Runs::default(),
             members: 1,
             closed_until: 0,
-            complete_until: u64::MAX,
+            expire_until: u64::MAX,
             now: Now::at(Nanos::from_secs(second)),
         };
         let first = Some(shard.begin_sweep(sweep));

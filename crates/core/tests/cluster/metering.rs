@@ -201,6 +201,17 @@ fn only_the_periods_of_the_history_are_kept_and_then_the_key_is_dropped() {
 }
 
 #[test]
+fn old_periods_are_dropped_although_half_of_the_members_are_gone_for_good() {
+    let spec = RuleSpec { history: Some(1), ..limit(Algorithm::FixedWindow, "100/s", Accuracy::Strict) };
+    let cluster = &mut Cluster::formed(2, limits(spec));
+    cluster.crash(1);
+    cluster.run(FORGET + 2 * SECOND);
+    assert!(cluster.check(0, "k", 1).allowed);
+    cluster.run(2 * FORGET + 4 * SECOND);
+    assert!(cluster.node(0).table().is_empty());
+}
+
+#[test]
 fn a_changed_limit_reaches_keys_that_are_only_in_a_snapshot() {
     let with = |algorithm, [rate, gold, vip]: [&str; 3]| {
         let vip = OverrideSpec { key: "vip*".into(), rate: vip.parse().ok(), burst: None };
