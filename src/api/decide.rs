@@ -35,7 +35,9 @@ impl Api {
         }
     }
 
-    /// A permit to hold during a charge, a refund or a reset. A draining node takes these until it leaves its cluster.
+    /// A permit to hold during a charge, a refund or a reset.
+    ///
+    /// A draining node accepts such requests until it leaves its cluster.
     pub(super) fn admit_change(&self) -> Result<SemaphorePermit<'_>, Problem> {
         self.driver.admit_change().ok_or_else(draining)
     }

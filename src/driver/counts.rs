@@ -15,9 +15,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Driver;
 
-/// More charges, refunds and resets than can ever be under way.
+/// The number of permits for charges, refunds and resets. It is so large that no request lacks one.
 pub(super) const CHANGES_MAX: u32 = 1 << 28;
-/// How long a node that is about to leave its cluster waits for those that are.
+/// How long a node waits for the changes under way before it leaves its cluster.
 const CHANGES_AWAITED: Duration = Duration::from_secs(1);
 /// The most imported keys that wait for the other decider at once, so that checks still get their turn.
 const IMPORTED_AT_ONCE: usize = 32;

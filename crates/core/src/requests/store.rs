@@ -183,7 +183,7 @@ impl Limiter {
         let since = self.table.lock(then.key).find(then.key, now).map(|entry| AtStore(entry).doubt(then.cost, now));
         match since {
             Some(since) if since.mark > then.mark => 0,
-            // callers refund only what they have taken, so the refunds of peers are not for the lease's tokens
+            // this assumes that no refund outside the lease has given the lease's tokens back
             Some(since) if then.is_of_lease => then.used.min(since.used).min(then.cost),
             Some(since) => then.used.saturating_sub(since.refunded.saturating_sub(then.refunded)).min(then.cost),
             // the count has been merged into another

@@ -88,8 +88,10 @@ impl Shard {
         has_news
     }
 
-    /// Takes the moves out of a `previous` entry that it has made after the wall-clock time `saved`, when its table was outdated.
-    /// The members have made their own. A move remains if they don't know the period that it leaves.
+    /// Removes the moves that a joining node's `previous` entry has made after the wall-clock time `saved`.
+    ///
+    /// Its table was outdated by then, and the members have made their own moves. A move remains if the members don't know
+    /// its source period, because they have made no move for that period.
     pub fn forget_outdated_moves(&self, previous: &mut Entry, saved: u64, now: Now) {
         let mut known = Vec::new();
         for own in self.entries_of_key(previous.key, &previous.rule).map(|index| &self.entries[index]) {
