@@ -31,8 +31,9 @@ impl Leases {
         // a refund that two nodes have booked hides the tokens of the key's other leases, until one booking is taken back
         let is_hidden =
             self.booked_twice.range((lease.key, LeaseId(0))..).next().is_some_and(|(key, _)| *key == lease.key);
-        // so does a peer's refund of tokens that a silent member has granted
-        let is_hidden = is_hidden || lease.rule.is_metered() && cx.limiter.summary().get().silent > 0;
+        // so does a peer's refund of tokens that a silent member has granted, unless a central store has counted both
+        let lacks_counts = cx.limiter.summary().get().silent > 0 && !cx.limiter.store_decides_alone();
+        let is_hidden = is_hidden || lease.rule.is_metered() && lacks_counts;
         let may_lack_grant = is_hidden || is_substitute && awaits_counts(cx, record, now);
         if is_substitute && leaves_correction(cx, lease)
             || may_lack_grant && is_too_full(cx, lease, unbooked.refunded, now)

@@ -139,6 +139,7 @@ impl Store<'_> {
             reset_stage: node.reset_stage(),
         };
         let changes = self.link.lock().tick(&around, now.at);
+        limiter.set_alone_with_store(self.status().is_alone);
         if changes.decider == Some(Decider::Nodes) {
             limiter.drop_spent_tokens(now);
         }

@@ -62,13 +62,15 @@ pub struct Limiter {
     forget_after: Nanos,
     /// Whether a central store is to decide.
     store_decides: AtomicBool,
+    /// See [`Self::store_decides_alone`].
+    is_alone_with_store: AtomicBool,
 }
 
 impl Limiter {
     pub(crate) fn new(table: Table, clustered: bool, forget_after: Nanos) -> Self {
         let summary = SharedSummary::new(clustered);
-        let (has_wanted, store_decides) = Default::default();
-        Self { table, summary, wanted: Mutex::default(), has_wanted, clustered, forget_after, store_decides }
+        let (wanted, has_wanted, store_decides, is_alone_with_store) = Default::default();
+        Self { table, summary, wanted, has_wanted, clustered, forget_after, store_decides, is_alone_with_store }
     }
 
     #[inline(always)]
