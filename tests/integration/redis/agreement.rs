@@ -66,7 +66,7 @@ async fn billed(daemon: &Daemon) -> u64 {
 async fn a_count_that_is_too_high_or_too_low_becomes_that_of_the_cluster() {
     let redis = Redis::start().await;
     let daemons = cluster_with(&redis).await;
-    let counts = SLOW_LIMITS.map(|limit| [(limit, "50"), (limit, "5")]).concat();
+    let counts = SLOW_LIMITS.map(|limit| ["50", "21", "19", "5"].map(|wrong| (limit, wrong))).concat();
     for (limit, wrong) in &counts {
         check(&daemons[0], limit, wrong, 20).await;
         falsify(&redis, (limit, wrong), "20", wrong).await;
