@@ -87,7 +87,13 @@ impl Cluster {
                     replication.copy_key((peers, peer), table, (key.count(rule.count_tag()), &rule), about, now);
                     return None;
                 }
-                let (key, rule) = table.localize(key, rule, now);
+                let (tag, (key, rule)) = (rule.count_tag(), table.localize(key, rule, now));
+                if let KeyItem::Count(count) = &about
+                    && rule.is_metered()
+                    && rule.count_tag() == tag
+                {
+                    table.lock(key).resume_with_peer(key, &rule, count.slot.part, now);
+                }
                 return self.take_key_item(limiter, peer, (key, &rule), about, now).then_some(key);
             }
             Item::CountedUntil(until) => replication.take_counted_until(peers, peer, until),

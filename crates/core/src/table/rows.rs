@@ -198,6 +198,16 @@ impl Shard {
         self.index_of(id).is_some() || self.preview_resumed(id, rule, now).is_some()
     }
 
+    /// Begins the count `id` if it takes over tokens of another count, and a peer counts in its running period `part`.
+    ///
+    /// A new slice pays its share of the tokens that it takes over. Later, those would include the peer's grants, which the
+    /// peer's slice has paid.
+    pub fn resume_with_peer(&mut self, id: KeyId, rule: &Arc<Rule>, part: u64, now: Now) {
+        if self.index_of(id).is_none() && self.is_known(id, rule, now) && part == rule.part_at(now.wall) {
+            self.index_for(id, rule, now);
+        }
+    }
+
     /// The entry that the count `id` would get under `rule`, if another count has tokens of its period.
     pub fn preview_resumed(&self, id: KeyId, rule: &Arc<Rule>, now: Now) -> Option<Entry> {
         if !rule.is_metered() || !self.catalog.has_own_counts() {

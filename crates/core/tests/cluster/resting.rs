@@ -67,6 +67,21 @@ fn a_key_that_returns_has_its_usage_again_and_its_top_up_once() {
 }
 
 #[test]
+fn requests_that_name_a_resting_plan_get_exactly_its_rest_at_any_node() {
+    let cluster = &mut Cluster::formed(3, with_plans());
+    set_plan(cluster, Some("gold"), None);
+    charge(cluster, 1, 700);
+    set_plan(cluster, None, None);
+    for (i, cost, is_allowed) in [(0, 90, true), (1, 210, true), (2, 1, false)] {
+        cluster.run(SECOND);
+        let check = Check { limit: LimitRef::Plan("api", "gold"), key: "k", cost, priority: "normal" };
+        let first = cluster.ask(i, &check);
+        let decision = cluster.wait(i, &[check], &[first], 500 * MS).map_or(first, |ticket| cluster.answer(ticket)[0]);
+        assert_eq!(decision.allowed, is_allowed, "{cost} at node {i}");
+    }
+}
+
+#[test]
 fn a_mistaken_change_of_the_limit_can_be_undone() {
     let mistakes = [
         RuleSpec { rate: "1000/2s".parse().unwrap(), ..monthly(50) },
