@@ -116,6 +116,9 @@ impl Checker for Ledger<'_> {
                     format!("{apart} pairs of nodes do not count each other as members, without a reason")
                 });
             }
+            Observation::Sides { at, sides, .. } if sides > 1 && !self.state.may_part(at) => {
+                self.find(at, None, |_| "a running node is forgotten without a reason".to_owned());
+            }
             _ => {}
         }
     }

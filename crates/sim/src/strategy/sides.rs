@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use spillgate_core::membership::List;
+use spillgate_core::membership::{List, Run, RunState};
 
 use crate::scenario::Endpoint;
 
@@ -89,6 +89,9 @@ impl Sides {
     }
 
     /// How many sides there are, each with its own whole limit. This counts nodes of which every two are apart.
+    ///
+    /// A node that leaves during a long partition is a side too, although it grants no more. The other side has forgotten
+    /// it, and grants again what only that node has counted.
     pub fn count(&self) -> usize {
         let mut first: Vec<Endpoint> = Vec::new();
         for node in (0..self.all.len()).filter(|node| self.all[*node].as_ref().is_some_and(Side::may_grant)) {
@@ -96,7 +99,11 @@ impl Sides {
                 first.push(node);
             }
         }
-        first.len()
+        let granting = || self.all.iter().flatten().filter(|side| side.may_grant());
+        let is_stranded = |side: &Side| {
+            !side.may_grant() && side.cluster.is_some() && granting().all(|other| other.has_forgotten(side))
+        };
+        first.len() + usize::from(!first.is_empty() && self.all.iter().flatten().any(is_stranded))
     }
 
     /// How many nodes have a share.
@@ -121,6 +128,10 @@ impl Side {
 
     fn has_ended(&self, other: &Self) -> bool {
         self.list.has_ended(&other.name, other.run)
+    }
+
+    fn has_forgotten(&self, other: &Self) -> bool {
+        self.list.run(&other.name) == Some(Run { number: other.run, state: RunState::Silent })
     }
 
     fn knows(&self, other: &Self) -> bool {
