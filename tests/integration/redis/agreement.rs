@@ -16,7 +16,7 @@ use crate::harness::relay::Relay;
 
 /// For `[cluster]`. A node that stalls on a busy machine would count as cut off, and Redis keeps the counts of such a node.
 pub const PATIENT: &str = "stale_after = \"2s\"";
-const SLOW_LIMITS: [&str; 6] =
+pub const SLOW_LIMITS: [&str; 6] =
     ["token-bucket", "leaky-bucket", "fixed-window", "sliding-window", "expiring-counter", "calendar-window"];
 
 async fn cluster_with(redis: &Redis) -> Vec<Daemon> {

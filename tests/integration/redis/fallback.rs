@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
+use super::agreement::SLOW_LIMITS;
 use crate::harness::daemon::{Daemon, Setup, meet, until};
 use crate::harness::nodes::{all_see, at_rest, behind, exhaust, meet_behind, member, spend, start_behind};
-use crate::harness::redis_node::{check, metric, mode, outcome};
+use crate::harness::redis_node::{LIMITS, check, metric, mode, outcome};
 use crate::harness::redis_server::Redis;
 use crate::harness::relay::{Path, Relay};
 
@@ -195,6 +196,18 @@ async fn a_node_that_is_cut_off_from_others_who_go_on_keeps_to_its_share() {
     all_decide(&daemons, "local").await;
     let left = 94.0 - (alone + both) as f64;
     all_see(&daemons, "k", left).await;
+}
+
+#[tokio::test]
+async fn redis_gets_back_what_it_has_granted_beyond_the_share_of_a_node_that_is_cut_off() {
+    let (redis, mut relay) = (Redis::start().await, Relay::new(3));
+    let daemons = meet_behind(&mut relay, &["a", "b", "c"], &format!("{LIMITS}{}", redis.section(FALLBACK))).await;
+    relay.split(&["a", "b"], &["c"]);
+    asks_beside_others(&daemons[2]).await;
+    for limit in SLOW_LIMITS {
+        let counted = daemons[2].post("/v1/count", json!({"limit": limit, "key": "k", "cost": 40})).await.unwrap();
+        assert_eq!((&counted["allowed"], &counted["used"]), (&json!(false), &json!(40)), "{limit}");
+    }
 }
 
 /// While Redis is paused, no node can report there that it still runs. The nodes go on all the same.

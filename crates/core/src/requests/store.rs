@@ -90,11 +90,17 @@ impl Limiter {
     /// Notes a response that the node does not apply, because it has handled the request by itself or is about to. The
     /// next query makes up for any difference between the two results.
     pub fn note_counted(&self, query: &StoreQuery, reply: &StoreReply, now: Now) {
-        if let Some(entry) = self.table.lock(query.key).find_untouched(query.key) {
+        if let Some(entry) = self.table.lock(query.key).find(query.key, now) {
             entry.edit_account(|account, granted| {
                 let is_void = query.op == StoreOp::Reset || account.is_reset_after(reply) && query.reset == 0;
                 account.note_counted(query, reply, if is_void { 0 } else { reply.taken }, granted, now.at);
             });
+            // the store takes tokens back only into the window that a query names
+            if let StoreUsage::Window { number, .. } = reply.used
+                && reply.taken > 0
+            {
+                AtStore(entry).adopt_window_if_none(number, now);
+            }
         }
     }
 
