@@ -215,7 +215,7 @@ impl Store<'_> {
 
     /// Notes a response that has come too late. What the store has counted is set against what the node has done by itself.
     pub fn note_unapplied(&self, query: &StoreQuery, reply: &StoreReply, now: Now) {
-        self.node.limiter.note_counted(query, reply, now);
+        self.node.limiter.note_late(query, reply, now);
         self.fall_behind();
     }
 

@@ -5,13 +5,16 @@ use std::sync::Arc;
 use super::Limiter;
 use super::check::{Attempt, Request, count, reserved};
 use super::response::Outcome;
+use crate::algorithm::Span;
 use crate::amount::Amount;
 use crate::decision::{Check, CheckError, Decision, Reason, validate, validate_change};
 use crate::key::KeyId;
 use crate::limit::{Algorithm, Origin, Rule};
 use crate::slice::Steps;
 use crate::slice::share::WHOLE;
-use crate::store::{Agreement, Doubt, Episode, StoreOp, StoreQuery, StoreReply, StoreResult, StoreUsage, limit_of};
+use crate::store::{
+    Account, Agreement, Doubt, Episode, StoreOp, StoreQuery, StoreReply, StoreResult, StoreUsage, limit_of,
+};
 use crate::summary::ClusterSummary;
 use crate::table::{AtStore, Entry, EntryIndex, Flag, Shard};
 use crate::time::Now;
@@ -87,21 +90,29 @@ impl Limiter {
         }
     }
 
-    /// Notes a response that the node does not apply, because it has handled the request by itself or is about to. The
-    /// next query makes up for any difference between the two results.
+    /// Notes a response that the node does not apply, because it is about to handle the request by itself. The next query
+    /// makes up for any difference between the two results.
     pub fn note_counted(&self, query: &StoreQuery, reply: &StoreReply, now: Now) {
-        if let Some(entry) = self.table.lock(query.key).find(query.key, now) {
-            entry.edit_account(|account, granted| {
-                let is_void = query.op == StoreOp::Reset || account.is_reset_after(reply) && query.reset == 0;
-                account.note_counted(query, reply, if is_void { 0 } else { reply.taken }, granted, now.at);
-            });
-            // the store takes tokens back only into the window that a query names
-            if let StoreUsage::Window { number, .. } = reply.used
-                && reply.taken > 0
-            {
-                AtStore(entry).adopt_window_if_none(number, now);
-            }
+        // the store takes tokens back only into the window that a query names
+        if self.note_late(query, reply, now) > 0
+            && let StoreUsage::Window { number, .. } = reply.used
+            && let Some(entry) = self.table.lock(query.key).find(query.key, now)
+            && !entry.level().span().is_some_and(Span::is_running)
+        {
+            AtStore(entry).adopt_window(number, now);
         }
+    }
+
+    /// Like [`Self::note_counted`], for a response whose window may have ended since. Returns the tokens that the store has
+    /// taken, unless a reset cancels them.
+    pub(crate) fn note_late(&self, query: &StoreQuery, reply: &StoreReply, now: Now) -> i64 {
+        let note = |account: &mut Account, granted| {
+            let is_void = query.op == StoreOp::Reset || account.is_reset_after(reply) && query.reset == 0;
+            let taken = if is_void { 0 } else { reply.taken };
+            account.note_counted(query, reply, taken, granted, now.at);
+            taken
+        };
+        self.table.lock(query.key).find_untouched(query.key).and_then(|entry| entry.edit_account(note)).unwrap_or(0)
     }
 
     /// Notes that this node does not make the grant in `reply`, so that its next query gives the tokens back. Changes

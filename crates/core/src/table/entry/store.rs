@@ -156,13 +156,6 @@ impl AtStore<'_> {
         self.0.set_window(Span::ending_in(left, now));
     }
 
-    /// Like [`Self::adopt_window`], but a running window stays, because the response may be old.
-    pub fn adopt_window_if_none(&mut self, left: u64, now: Now) {
-        if !self.0.level.span().is_some_and(Span::is_running) {
-            self.adopt_window(left, now);
-        }
-    }
-
     /// What this node owes the store for the key, if that includes a refund or a reset. `owner` names this process.
     pub fn debt(&self, owner: &str, episode: &Episode, now: Now) -> Option<Debt> {
         let (entry, key) = (&*self.0, self.0.text.as_deref().filter(|_| self.0.rule.is_slow())?);
