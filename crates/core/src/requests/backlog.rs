@@ -64,7 +64,7 @@ impl Limiter {
         self.store_decides.load(Relaxed)
     }
 
-    /// Whether a central store decides for all nodes, and this node hears none of them. Its count is then the true one.
+    /// Whether a central store is up and decides for all nodes, and this node hears none of them. Its count is then the true one.
     pub(crate) fn store_decides_alone(&self) -> bool {
         self.store_decides() && self.is_alone_with_store.load(Relaxed)
     }
