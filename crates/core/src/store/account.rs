@@ -175,6 +175,11 @@ impl Account {
             self.counted = granted.wrapping_sub(most_owed);
         }
         let (has_receipt, part) = (episode.server > 0 && rule.is_slow(), receipt_part(rule, own.part));
+        let is_past = |(_, wall): (Instant, u64)| receipt_part(rule, rule.part_at(wall)) < part;
+        if self.owed(granted) < 0 && !self.is_urgent && self.answered.is_some_and(is_past) {
+            // the node has withdrawn a grant that the store made in a window that has ended
+            self.counted = granted.wrapping_sub(self.under_way);
+        }
         query.receipt = has_receipt.then(|| self.next_receipt(&episode, part, now.at));
         self.inherited.take_if(|debt| debt.part != part);
         if let Some(debt) = &self.inherited {

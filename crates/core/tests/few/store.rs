@@ -48,6 +48,21 @@ fn a_late_grant_of_the_store_counts_even_if_the_key_was_idle() {
     }
 }
 
+#[test]
+fn a_grant_that_the_node_does_not_make_goes_back_only_to_its_own_window() {
+    let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 40, priority: "normal" };
+    let spec = RuleSpec::new(Algorithm::FixedWindow, "100/s".parse().unwrap());
+    for (pause, owed) in [(Nanos::ZERO, -40), (Nanos::SECOND, 0)] {
+        let mut cluster = Cluster::new(3, &Limits::new([Limit::new("api", spec.clone(), &[]).unwrap()]).unwrap());
+        let asked = cluster.call(0, |node, now, _| {
+            let asked = query(node, &check, 1, now);
+            node.limiter().note_counted(&asked, &reply(&asked, 40, now), now);
+            query(node, &check, 1, Now { at: now.at.plus(pause), wall: now.wall + pause.0 })
+        });
+        assert_eq!(asked.owed, owed);
+    }
+}
+
 /// The store adds `owed` to what other nodes have reported, so `owed` must not be too low.
 #[test]
 fn a_node_owes_the_store_at_least_the_tokens_used_here() {
