@@ -108,7 +108,7 @@ local function agree(s, a, is_found)
   if a.agreement ~= 'now' or changed > now - a.age - QUIET or has_periods(a) and a.window ~= s.number then return end
   local of_cluster = algorithm.none(a)
   algorithm.know(of_cluster, a)
-  -- the nodes and Redis refill a bucket from slightly different times on, but a whole token is a difference
+  -- the nodes and Redis refill a bucket from slightly different times on
   local slack = 0.5 + (string.find(a.algorithm, 'bucket') and a.tokens * 1000000 / a.period or 0)
   local excess = s.used - of_cluster.used
   if excess > slack then

@@ -315,7 +315,8 @@ pub enum Observation<'a> {
         /// How many pairs of these nodes are apart: one of the two does not count the other as a member. Each then has
         /// a share of its own whole limit.
         apart: usize,
-        /// How many sides there are, each with its own whole limit. Every two nodes of different sides are apart.
+        /// How many sides there are, each with its own whole limit. Every two nodes of different sides are apart,
+        /// or one of them is leaving and the other has forgotten it.
         sides: usize,
         /// How often a node has taken its first share before all nodes that it counts as members had heard of it.
         too_early: usize,

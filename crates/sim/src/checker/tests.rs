@@ -86,6 +86,9 @@ fn nodes_that_are_apart_have_one_limit_for_each_side_and_need_a_reason() {
     assert_eq!(found(&[sides(0, 0), cut, sides(1000, 1), Observation::Decided(&over)]), ["ledger"], "too soon");
     assert_eq!(found(&[sides(8000, 1), Observation::Decided(&over)]), ["ledger"], "for nothing");
     assert_eq!(found(&[cut, sides(1000, 1), Observation::Decided(&over)]), [""; 0], "they had not met");
+    let leaving = Observation::Sides { at: Nanos::from_millis(8000), with_share: 2, apart: 0, sides: 2, too_early: 0 };
+    assert_eq!(found(&[cut, leaving, Observation::Decided(&over)]), [""; 0]);
+    assert_eq!(found(&[leaving, Observation::Decided(&over)]), ["ledger"], "forgotten for nothing");
 }
 
 #[test]
