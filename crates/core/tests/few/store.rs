@@ -14,10 +14,21 @@ fn query(node: &Node, check: &Check<'_>, number: u32, now: Now) -> StoreQuery {
     node.limiter().store_query(check, StoreOp::Check, Episode { number, ..Episode::default() }, now).unwrap().unwrap()
 }
 
+/// The usage of `tokens` that were all granted just now.
+fn used_now(query: &StoreQuery, tokens: u32) -> StoreUsage {
+    match query.known {
+        StoreUsage::Bucket(_) => StoreUsage::Bucket(tokens.into()),
+        StoreUsage::Window { number, .. } => StoreUsage::Window { number, current: tokens.into() },
+        StoreUsage::Sliding { number, .. } => {
+            StoreUsage::Sliding { number, parts: std::array::from_fn(|ago| if ago == 0 { tokens.into() } else { 0 }) }
+        }
+    }
+}
+
 /// The response of a store that has granted `taken` tokens of an unused key. It refuses if that is 0.
 fn reply(query: &StoreQuery, taken: u32, now: Now) -> StoreReply {
     let used = match query.known {
-        StoreUsage::Window { number, .. } => StoreUsage::Window { number, current: taken.into() },
+        StoreUsage::Window { .. } => used_now(query, taken),
         other => other,
     };
     StoreReply {
@@ -117,6 +128,27 @@ fn the_last_level_of_a_store_that_has_failed_refuses_no_tokens_that_a_search_has
             cluster.pass(Nanos::from_millis(500));
         }
         assert!(cluster.take(1, cost).allowed, "{cost} after {grants:?}");
+    }
+}
+
+#[test]
+fn a_node_with_the_whole_share_does_not_pay_what_the_store_has_granted_to_its_peer() {
+    for algorithm in [Algorithm::TokenBucket, Algorithm::FixedWindow, Algorithm::SlidingWindow] {
+        let mut cluster = Cluster::new(2, &limits(algorithm, 1000));
+        assert!(cluster.take(0, 1000).allowed);
+        cluster.call(0, |node, now, _| node.reset(LimitRef::Named("api"), "k", now)).unwrap();
+        cluster.pass(Nanos::from_millis(100));
+        for (i, used) in [(1, 10), (0, 20)] {
+            let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 10, priority: "normal" };
+            cluster.call(i, |node, now, _| {
+                let query = &query(node, &check, 1, now);
+                let reply = &StoreReply { used: used_now(query, used), ..reply(query, 10, now) };
+                let answer = Answer { key: "k", query, reply, is_alone: true };
+                node.limiter().apply_check(answer, Attempt::First, true, now).unwrap();
+            });
+        }
+        cluster.pass(Nanos::SECOND);
+        assert!(cluster.take(0, 980).allowed, "{algorithm:?}");
     }
 }
 

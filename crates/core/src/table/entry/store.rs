@@ -126,7 +126,9 @@ impl AtStore<'_> {
         let (level, rest) = (meter.level(rule, whole, now), whole - self.0.slice.capacity(rule));
         // after an outage, a fast bucket in the store looks refilled until the peers have reported their grants
         let least = if is_fast_bucket(rule) { (level - rest).min(Amount::ZERO) } else { level - rest };
-        let own = if rest == Amount::ZERO { level } else { self.0.slice.level(rule, now).max(least) };
+        // a peer without a share pays its grants as a debt, which only a fast bucket refills by itself
+        let is_whole = rest == Amount::ZERO && is_fast_bucket(rule);
+        let own = if is_whole { level } else { self.0.slice.level(rule, now).max(least) };
         if own != self.0.slice.level(rule, now) {
             self.0.slice.set_level(rule, now, own);
         }
