@@ -210,6 +210,42 @@ async fn redis_gets_back_what_it_has_granted_beyond_the_share_of_a_node_that_is_
     }
 }
 
+#[tokio::test]
+async fn a_lease_that_two_cut_off_nodes_settle_counts_once() {
+    let (redis, mut relay) = (Redis::start().await, Relay::new(3));
+    let daemons = meet_behind(&mut relay, &["a", "b"], &format!("{LIMITS}{}", redis.section(FALLBACK))).await;
+    let has_used = async |daemon: &Daemon, limit: &str, key: usize, used: u64| {
+        let route = format!("/v1/keys/{limit}/{key}");
+        until(&format!("{route} has used {used}"), async || daemon.get(&route).await["used"] == used).await;
+    };
+    // the key is the number of the node that settles first
+    let (cases, mut routes) = (SLOW_LIMITS.map(|limit| [(limit, 0), (limit, 1)]).concat(), Vec::new());
+    for (limit, key) in &cases {
+        let body = json!({"limit": limit, "key": key.to_string(), "cost": 20});
+        let leased = daemons[0].post("/v1/leases", body).await.unwrap();
+        routes.push(format!("/v1/leases/{}", leased["lease"].as_str().unwrap()));
+        has_used(&daemons[1], limit, *key, 20).await;
+        until("b knows the lease", async || daemons[1].client().get(&routes[routes.len() - 1]).await.is_ok()).await;
+    }
+    relay.split(&["a"], &["b"]);
+    all_ask(&daemons).await;
+    let settled = cases.iter().zip(&routes).map(async |((limit, key), route)| {
+        for (node, left) in [(*key, 3), (1 - key, 0)] {
+            daemons[node].post(&format!("{route}/settle"), json!({"cost": 3})).await.unwrap();
+            has_used(&daemons[node], limit, *key, left).await;
+        }
+    });
+    futures_util::future::join_all(settled).await;
+    relay.heal();
+    meet(&daemons).await;
+    all_decide(&daemons, "local").await;
+    for (limit, key) in cases {
+        for daemon in &daemons {
+            has_used(daemon, limit, key, 3).await;
+        }
+    }
+}
+
 /// While Redis is paused, no node can report there that it still runs. The nodes go on all the same.
 #[tokio::test]
 async fn a_redis_that_stood_still_gives_nobody_the_share_of_others() {

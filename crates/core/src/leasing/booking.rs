@@ -20,12 +20,17 @@ use crate::time::{Nanos, Now};
 
 /// A refund for another node's lease waits for the counts of the lease's grant, until the lease is this old.
 const COUNTS_AWAITED: Nanos = Nanos::from_secs(60);
+/// A member that was silent has sent its records of leases within this time.
+const RECORDS_AWAITED: Nanos = Nanos::from_secs(2);
 
 impl Leases {
     /// Charges or refunds the part of a lease's cost that has not been booked. Only the lease's keeper may call this.
     /// While a central store decides, the booking waits until the store has counted it.
     pub(super) fn book(&mut self, cx: &mut Context<'_>, id: LeaseId, now: Now) {
-        let Some(lease) = self.registry.get(id).filter(|_| !self.at_store.contains_key(&id)) else { return };
+        if self.at_store.contains_key(&id) || self.book_shortfall(cx, id, now) {
+            return;
+        }
+        let Some(lease) = self.registry.get(id) else { return };
         let (unbooked, record) = (lease.unbooked(now.at), &lease.record);
         let is_substitute = record.run != cx.peers.membership().run_id();
         // a refund that two nodes have booked hides the tokens of the key's other leases, until one booking is taken back
@@ -51,6 +56,26 @@ impl Leases {
         let settlement = Settlement { lease: id, rule, key: Arc::clone(&record.key), op, cost, unbooked };
         self.at_store.insert(id, Some(settlement));
         self.outcomes.has_settlements = true;
+    }
+
+    /// Handles the rest of a refund that a central store has cut short, and returns false if the lease has none.
+    ///
+    /// A silent member may have made the same refund. If the rest counted as booked, the correction would charge it although
+    /// nobody has refunded it. So it stays open until the members' records have arrived. What is still open then, a caller
+    /// has refunded already.
+    fn book_shortfall(&mut self, cx: &mut Context<'_>, id: LeaseId, now: Now) -> bool {
+        let Some(lease) = self.registry.get_mut(id) else { return false };
+        let (Some(until), unbooked) = (lease.short_until, lease.unbooked(now.at)) else { return false };
+        if due(cx, lease, unbooked, now).1.refunded == 0 {
+            return false;
+        }
+        if cx.limiter.summary().get().silent > 0 {
+            lease.short_until = Some(now.at);
+        } else if now.at.since(until) >= RECORDS_AWAITED {
+            lease.short_until = None;
+            self.count_booking(cx, id, unbooked, Counted::default(), now);
+        }
+        true
     }
 
     /// Notes in each lease of a metered key whether a reset has cancelled its tokens. This node has just reset the key's
@@ -95,7 +120,13 @@ impl Leases {
             (_, None) => Counted::default(),
         };
         self.at_store.remove(&of.lease);
-        let refunded = self.count_booking(cx, of.lease, of.unbooked, due, now);
+        let is_short = stored.is_some() && !of.op.takes() && due.refunded < of.cost;
+        let stays_open =
+            is_short && (of.rule.is_slow() || of.rule.is_metered()) && cx.limiter.summary().get().silent > 0;
+        if let Some(lease) = self.registry.get_mut(of.lease).filter(|_| stays_open) {
+            lease.short_until = Some(now.at);
+        }
+        let refunded = self.count_booking(cx, of.lease, if stays_open { due } else { of.unbooked }, due, now);
         self.review(cx, of.lease, now);
         refunded
     }

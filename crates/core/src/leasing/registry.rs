@@ -34,6 +34,8 @@ pub struct Lease {
     pub source: Option<RunId>,
     /// The rule and the part of the metered stay in which this node has charged a cost above the estimate.
     pub charged_in: Option<(Arc<Rule>, u64)>,
+    /// If a central store has refunded less than was due while a member was silent: the last time that a member was silent.
+    pub short_until: Option<Instant>,
     /// Whether this node has granted the lease.
     is_own: bool,
     /// Whether the lease counts as held, and whether slices pay for it. Slices may go on paying for an expired lease
@@ -51,9 +53,23 @@ pub struct Lease {
 impl Lease {
     /// A lease that the node forgets at `until`.
     pub const fn new(record: Record, key: KeyId, rule: Arc<Rule>, until: Instant, is_own: bool) -> Self {
-        let (source, charged_in, due, known_since) = (None, None, None, Instant::START);
-        let (is_held, is_paid) = (false, false);
-        Self { record, key, rule, until, source, charged_in, is_own, is_held, is_paid, logged: 0, due, known_since }
+        let (source, charged_in, short_until, due, known_since) = (None, None, None, None, Instant::START);
+        let (is_held, is_paid, logged) = (false, false, 0);
+        Self {
+            record,
+            key,
+            rule,
+            until,
+            source,
+            charged_in,
+            short_until,
+            is_own,
+            is_held,
+            is_paid,
+            logged,
+            due,
+            known_since,
+        }
     }
 
     pub const fn is_own(&self) -> bool {
