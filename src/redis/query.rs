@@ -193,7 +193,7 @@ impl Session {
         let is_final = refused || !self.store().status().shares;
         if !is_final {
             let now = self.now();
-            queries.iter().zip(replies).for_each(|(query, reply)| self.limiter().note_counted(query, reply, now));
+            queries.iter().zip(replies).for_each(|(query, reply)| self.store().note_provisional(query, reply, now));
         }
         is_final
     }

@@ -207,6 +207,13 @@ async fn redis_gets_back_what_it_has_granted_beyond_the_share_of_a_node_that_is_
     for limit in SLOW_LIMITS {
         let counted = daemons[2].post("/v1/count", json!({"limit": limit, "key": "k", "cost": 40})).await.unwrap();
         assert_eq!((&counted["allowed"], &counted["used"]), (&json!(false), &json!(40)), "{limit}");
+        assert_eq!(check(&daemons[2], limit, "idle", 40).await["allowed"], false);
+    }
+    relay.split(&["a"], &["b"]);
+    all_ask(&daemons).await;
+    for limit in SLOW_LIMITS {
+        let is_unused = async || check(&daemons[1], limit, "idle", 0).await["remaining"] == 60;
+        until(&format!("Redis has no token of {limit}"), is_unused).await;
     }
 }
 

@@ -171,8 +171,8 @@ impl Store<'_> {
     /// The query that lets the store carry out `op` with the key and the cost of `check`. `None` if the result does not depend
     /// on a count that the store keeps.
     ///
-    /// Each query must end with [`Self::apply_check`], [`Self::apply_change`], [`Self::note_unapplied`] or
-    /// [`Self::note_unanswered`].
+    /// Each query must end with [`Self::apply_check`], [`Self::apply_change`], [`Self::note_provisional`],
+    /// [`Self::note_unapplied`] or [`Self::note_unanswered`].
     ///
     /// # Errors
     /// [`CheckError`].
@@ -212,6 +212,13 @@ impl Store<'_> {
     pub fn resolve_doubt(&self, result: StoreResult, now: Now) -> StoreResult {
         let refundable = result.doubt.map_or(0, |doubt| self.node.limiter.refundable(doubt, now));
         StoreResult { refunded: result.refunded.max(refundable), doubt: None, ..result }
+    }
+
+    /// Notes a grant of the store that the node's share has to allow too. If it does not, the next report gives the tokens
+    /// back.
+    pub fn note_provisional(&self, query: &StoreQuery, reply: &StoreReply, now: Now) {
+        self.node.limiter.note_counted(query, reply, now);
+        self.fall_behind();
     }
 
     /// Notes a response that has come too late. What the store has counted is set against what the node has done by itself.

@@ -110,6 +110,9 @@ impl Limiter {
             let is_void = query.op == StoreOp::Reset || account.is_reset_after(reply) && query.reset == 0;
             let taken = if is_void { 0 } else { reply.taken };
             account.note_counted(query, reply, taken, granted, now.at);
+            if taken > 0 {
+                account.note_unapplied_grant();
+            }
             taken
         };
         self.table.lock(query.key).find_untouched(query.key).and_then(|entry| entry.edit_account(note)).unwrap_or(0)

@@ -47,6 +47,8 @@ pub struct Account {
     has_lowered: bool,
     /// Whether this node has made a refund, a reset or an import without the store. The entry must stay until the store has it.
     is_urgent: bool,
+    /// Whether the store has made a grant that this node may not make. The entry must stay until the store has it back.
+    may_withdraw: bool,
     /// When the newest response arrived, and the store's wall clock in it.
     answered: Option<(Instant, u64)>,
     /// The [`StoreReply::mark`] in that response.
@@ -145,9 +147,9 @@ impl Account {
         self.is_urgent
     }
 
-    /// Whether no query waits for a response, and the store has heard of all refunds, resets and imports.
-    pub const fn is_settled(&self) -> bool {
-        self.questions == 0 && !self.is_urgent
+    /// Whether no query waits for a response, and the store has heard of all refunds, resets, imports and withdrawn grants.
+    pub const fn is_settled(&self, granted: i64) -> bool {
+        self.questions == 0 && !self.is_urgent && !(self.may_withdraw && self.uncounted(granted) < 0)
     }
 
     /// Whether a store that has lost what it did since `lost` may lack the key. A store that has lost all its data also lacks
@@ -308,6 +310,7 @@ impl Account {
         self.merged.retain(|tag| !query.merged.contains(tag));
         let has_news = self.reset > 0 || self.least.is_some() || !self.merged.is_empty();
         self.is_urgent &= has_news || self.uncounted(granted) < 0;
+        self.may_withdraw &= self.uncounted(granted) < 0;
         self.round = if is_catching_up { self.round } else { Some(round) };
         let is_later = |(_, wall): (Instant, u64)| (1..CLOCK_TOLERANCE.0).contains(&wall.saturating_sub(reply.wall));
         let is_newest = server > self.answered_by || !self.answered.is_some_and(is_later);
@@ -321,6 +324,11 @@ impl Account {
             self.was_used = reply.used != reply.used.less(1);
         }
         is_newest
+    }
+
+    /// Records that the node decides by itself on a request that the store has granted.
+    pub const fn note_unapplied_grant(&mut self) {
+        self.may_withdraw = true;
     }
 
     /// Records whether the node decides by the usage in the newest response.
@@ -402,9 +410,9 @@ impl Account {
         self.is_urgent = true;
     }
 
-    /// Lets the key's entry go although the store has not heard of its refunds, resets and imports.
+    /// Lets the key's entry go although the store has not heard of its refunds, resets, imports and withdrawn grants.
     pub const fn forget_urgency(&mut self) {
-        self.is_urgent = false;
+        (self.is_urgent, self.may_withdraw) = (false, false);
     }
 
     /// The [`StoreQuery::least`] at present.
@@ -445,9 +453,9 @@ mod tests {
     #[test]
     fn a_refund_is_owed_at_once_and_a_reset_cancels_all_that_was_owed() {
         let mut account = begun(None, 1, 30, 100);
-        assert!(account.is_settled());
+        assert!(account.is_settled(100));
         account.note_given_back(50, 100);
-        assert_eq!((account.owed(100), account.is_settled()), (-20, false));
+        assert_eq!((account.owed(100), account.is_settled(100)), (-20, false));
         account.note_reset(7, 100);
         assert_eq!(account.owed(103), 3);
     }

@@ -60,6 +60,18 @@ fn a_late_grant_of_the_store_counts_even_if_the_key_was_idle() {
 }
 
 #[test]
+fn an_idle_key_stays_until_the_store_has_a_withdrawn_grant_back() {
+    let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 40, priority: "normal" };
+    let mut cluster = Cluster::new(3, &limits(Algorithm::TokenBucket, 300));
+    cluster.call(0, |node, now, _| {
+        let asked = query(node, &check, 1, now);
+        node.limiter().note_counted(&asked, &reply(&asked, 40, now), now);
+    });
+    cluster.pass(Nanos::from_secs(30));
+    assert_eq!(cluster.call(0, |node, now, _| query(node, &check, 1, now)).owed, -40);
+}
+
+#[test]
 fn a_grant_that_the_node_does_not_make_goes_back_only_to_its_own_window() {
     let check = Check { limit: LimitRef::Named("api"), key: "k", cost: 40, priority: "normal" };
     let spec = RuleSpec::new(Algorithm::FixedWindow, "100/s".parse().unwrap());

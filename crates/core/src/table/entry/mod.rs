@@ -270,6 +270,6 @@ impl Entry {
 
     /// Whether no search is waiting for a response, and a central store has all that it must hear of.
     pub fn is_answered(&self) -> bool {
-        self.search().is_idle() && self.account().is_none_or(Account::is_settled)
+        self.search().is_idle() && self.account().is_none_or(|account| account.is_settled(self.granted.cast_signed()))
     }
 }

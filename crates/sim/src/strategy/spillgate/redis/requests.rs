@@ -50,7 +50,7 @@ pub(super) fn apply(node: &Node, answer: (&str, &StoreQuery, &StoreReply), task:
         return store.apply_change(answer, now).ok().map(Ruling::Changed);
     }
     if reply.granted && store.status().shares {
-        node.limiter().note_counted(query, reply, now);
+        store.note_provisional(query, reply, now);
         return None;
     }
     let attempt = if let Task::Check { attempt, .. } = task { *attempt } else { Attempt::First };
