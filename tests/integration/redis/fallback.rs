@@ -220,35 +220,39 @@ async fn redis_gets_back_what_it_has_granted_beyond_the_share_of_a_node_that_is_
 #[tokio::test]
 async fn a_lease_that_two_cut_off_nodes_settle_counts_once() {
     let (redis, mut relay) = (Redis::start().await, Relay::new(3));
-    let daemons = meet_behind(&mut relay, &["a", "b"], &format!("{LIMITS}{}", redis.section(FALLBACK))).await;
-    let has_used = async |daemon: &Daemon, limit: &str, key: usize, used: u64| {
+    let daemons = meet_behind(&mut relay, &["a", "b", "c"], &format!("{LIMITS}{}", redis.section(FALLBACK))).await;
+    let has_used = async |node: usize, limit: &str, key: &str, used: u64| {
         let route = format!("/v1/keys/{limit}/{key}");
-        until(&format!("{route} has used {used}"), async || daemon.get(&route).await["used"] == used).await;
+        until(&format!("{route} has used {used}"), async || daemons[node].get(&route).await["used"] == used).await;
     };
-    // the key is the number of the node that settles first
-    let (cases, mut routes) = (SLOW_LIMITS.map(|limit| [(limit, 0), (limit, 1)]).concat(), Vec::new());
-    for (limit, key) in &cases {
-        let body = json!({"limit": limit, "key": key.to_string(), "cost": 20});
-        let leased = daemons[0].post("/v1/leases", body).await.unwrap();
-        routes.push(format!("/v1/leases/{}", leased["lease"].as_str().unwrap()));
-        has_used(&daemons[1], limit, *key, 20).await;
-        until("b knows the lease", async || daemons[1].client().get(&routes[routes.len() - 1]).await.is_ok()).await;
+    let mut cases = SLOW_LIMITS.map(|limit| [(limit, "ab", [0, 1]), (limit, "ba", [1, 0])]).concat();
+    cases.extend([("calendar-window", "bc", [1, 2]), ("calendar-window", "cb", [2, 1])]);
+    let mut routes = Vec::new();
+    for (limit, key, _) in &cases {
+        let leased = daemons[0].post("/v1/leases", json!({"limit": limit, "key": key, "cost": 15})).await.unwrap();
+        let route = format!("/v1/leases/{}", leased["lease"].as_str().unwrap());
+        for (node, daemon) in daemons.iter().enumerate() {
+            has_used(node, limit, key, 15).await;
+            until("the lease is known", async || daemon.post(&format!("{route}/renew"), json!({})).await.is_ok()).await;
+        }
+        routes.push(route);
     }
-    relay.split(&["a"], &["b"]);
+    relay.split(&["a"], &["b", "c"]);
+    relay.split(&["b"], &["c"]);
     all_ask(&daemons).await;
-    let settled = cases.iter().zip(&routes).map(async |((limit, key), route)| {
-        for (node, left) in [(*key, 3), (1 - key, 0)] {
-            daemons[node].post(&format!("{route}/settle"), json!({"cost": 3})).await.unwrap();
-            has_used(&daemons[node], limit, *key, left).await;
+    let settled = cases.iter().zip(&routes).map(async |((limit, key, nodes), route)| {
+        for (node, left) in nodes.iter().zip([3, 0]) {
+            daemons[*node].post(&format!("{route}/settle"), json!({"cost": 3})).await.unwrap();
+            has_used(*node, limit, key, left).await;
         }
     });
     futures_util::future::join_all(settled).await;
     relay.heal();
     meet(&daemons).await;
     all_decide(&daemons, "local").await;
-    for (limit, key) in cases {
-        for daemon in &daemons {
-            has_used(daemon, limit, key, 3).await;
+    for (limit, key, _) in cases {
+        for node in 0..daemons.len() {
+            has_used(node, limit, key, 3).await;
         }
     }
 }

@@ -20,8 +20,6 @@ use crate::time::{Nanos, Now};
 
 /// A refund for another node's lease waits for the counts of the lease's grant, until the lease is this old.
 const COUNTS_AWAITED: Nanos = Nanos::from_secs(60);
-/// A member that was silent has sent its records of leases within this time.
-const RECORDS_AWAITED: Nanos = Nanos::from_secs(2);
 
 impl Leases {
     /// Charges or refunds the part of a lease's cost that has not been booked. Only the lease's keeper may call this.
@@ -36,8 +34,9 @@ impl Leases {
         // a refund that two nodes have booked hides the tokens of the key's other leases, until one booking is taken back
         let is_hidden =
             self.booked_twice.range((lease.key, LeaseId(0))..).next().is_some_and(|(key, _)| *key == lease.key);
-        // so does a peer's refund of tokens that a silent member has granted, unless a central store has counted both
-        let lacks_counts = cx.limiter.summary().get().silent > 0 && !cx.limiter.store_decides_alone();
+        // So does a peer's refund of tokens that a silent member has granted, unless a central store has counted both. And a
+        // member that returns may send its refund of this lease before the record of it.
+        let lacks_counts = self.may_lack_records(cx, now) && !cx.limiter.store_decides_alone();
         let is_hidden = is_hidden || lease.rule.is_metered() && lacks_counts;
         let may_lack_grant = is_hidden || is_substitute && awaits_counts(cx, record, now);
         if is_substitute && leaves_correction(cx, lease)
@@ -64,18 +63,22 @@ impl Leases {
     /// nobody has refunded it. So it stays open until the members' records have arrived. What is still open then, a caller
     /// has refunded already.
     fn book_shortfall(&mut self, cx: &mut Context<'_>, id: LeaseId, now: Now) -> bool {
-        let Some(lease) = self.registry.get_mut(id) else { return false };
-        let (Some(until), unbooked) = (lease.short_until, lease.unbooked(now.at)) else { return false };
+        let may_lack_records = self.may_lack_records(cx, now);
+        let Some(lease) = self.registry.get_mut(id).filter(|lease| lease.is_short) else { return false };
+        let unbooked = lease.unbooked(now.at);
         if due(cx, lease, unbooked, now).1.refunded == 0 {
             return false;
         }
-        if cx.limiter.summary().get().silent > 0 {
-            lease.short_until = Some(now.at);
-        } else if now.at.since(until) >= RECORDS_AWAITED {
-            lease.short_until = None;
+        if !may_lack_records {
+            lease.is_short = false;
             self.count_booking(cx, id, unbooked, Counted::default(), now);
         }
         true
+    }
+
+    /// Whether a member is silent, or has only just returned.
+    fn may_lack_records(&self, cx: &Context<'_>, now: Now) -> bool {
+        cx.limiter.summary().get().silent > 0 || now.at < self.records_awaited_until
     }
 
     /// Notes in each lease of a metered key whether a reset has cancelled its tokens. This node has just reset the key's
@@ -121,11 +124,8 @@ impl Leases {
         };
         self.at_store.remove(&of.lease);
         let is_short = stored.is_some() && !of.op.takes() && due.refunded < of.cost;
-        let stays_open =
-            is_short && (of.rule.is_slow() || of.rule.is_metered()) && cx.limiter.summary().get().silent > 0;
-        if let Some(lease) = self.registry.get_mut(of.lease).filter(|_| stays_open) {
-            lease.short_until = Some(now.at);
-        }
+        let stays_open = is_short && (of.rule.is_slow() || of.rule.is_metered()) && self.may_lack_records(cx, now);
+        self.registry.get_mut(of.lease).into_iter().for_each(|lease| lease.is_short = stays_open);
         let refunded = self.count_booking(cx, of.lease, if stays_open { due } else { of.unbooked }, due, now);
         self.review(cx, of.lease, now);
         refunded

@@ -60,6 +60,8 @@ pub struct Leases {
     outcomes: Outcomes,
     /// After a pause of the process, the peers' renewals may be unread until this instant.
     behind_until: Instant,
+    /// After a member was silent, its records may be on their way until this instant.
+    records_awaited_until: Instant,
     /// For each limit, how many leases have expired while this node was their keeper.
     expired: BTreeMap<TallyId, u64>,
     /// The leases whose bookings wait for a central store, each with its settlement until the driver takes that.

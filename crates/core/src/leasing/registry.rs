@@ -34,8 +34,8 @@ pub struct Lease {
     pub source: Option<RunId>,
     /// The rule and the part of the metered stay in which this node has charged a cost above the estimate.
     pub charged_in: Option<(Arc<Rule>, u64)>,
-    /// If a central store has refunded less than was due while a member was silent: the last time that a member was silent.
-    pub short_until: Option<Instant>,
+    /// Whether a central store has refunded less than was due, and the rest is still open.
+    pub is_short: bool,
     /// Whether this node has granted the lease.
     is_own: bool,
     /// Whether the lease counts as held, and whether slices pay for it. Slices may go on paying for an expired lease
@@ -53,8 +53,8 @@ pub struct Lease {
 impl Lease {
     /// A lease that the node forgets at `until`.
     pub const fn new(record: Record, key: KeyId, rule: Arc<Rule>, until: Instant, is_own: bool) -> Self {
-        let (source, charged_in, short_until, due, known_since) = (None, None, None, None, Instant::START);
-        let (is_held, is_paid, logged) = (false, false, 0);
+        let (source, charged_in, due, known_since) = (None, None, None, Instant::START);
+        let (is_short, is_held, is_paid, logged) = (false, false, false, 0);
         Self {
             record,
             key,
@@ -62,7 +62,7 @@ impl Lease {
             until,
             source,
             charged_in,
-            short_until,
+            is_short,
             is_own,
             is_held,
             is_paid,

@@ -17,6 +17,8 @@ use crate::wire::KeyItem;
 
 /// A lease that waits for its keeper or for a silent node is reviewed this often.
 const REVIEW_EVERY: Nanos = Nanos::from_millis(100);
+/// A member that was silent has sent its records within this time.
+const RECORDS_AWAITED: Nanos = Nanos::SECOND;
 /// The most leases that one tick reviews.
 const REVIEWED_PER_TICK: usize = 4096;
 /// Leases are not queued for a peer that has left this many bytes unconfirmed. The peer gets their latest states once
@@ -111,6 +113,9 @@ impl Leases {
         let lagging = members.saturating_sub(1 + peers.live_members(now.at).filter(is_current).count());
         if lagging > std::mem::replace(&mut self.lagging, lagging) {
             self.registry.note_lagging(now.at);
+        }
+        if cx.limiter.summary().get().silent > 0 {
+            self.records_awaited_until = now.at.plus(RECORDS_AWAITED);
         }
         for _ in 0..REVIEWED_PER_TICK {
             let Some(id) = self.registry.next_due(now.at) else { break };
