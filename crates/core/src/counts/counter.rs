@@ -4,10 +4,12 @@
 //! slot changes the key's level.
 
 use std::convert::Infallible;
+use std::sync::LazyLock;
 
 use bincode::{Decode, Encode};
 use crdts::{CmRDT, CvRDT};
 
+use super::slots::Slots;
 use crate::amount::Amount;
 use crate::time::{Instant, Nanos};
 
@@ -100,51 +102,64 @@ pub struct Count {
 ///
 /// `crdts::PNCounter` keeps its counts in two trees, which take several hundred bytes for each key. This counter merges
 /// in the same way, and takes no more memory than its slots.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Counter(Box<[Slot]>);
+#[derive(Clone, Debug, Default)]
+pub struct Counter(Slots);
 
 impl Counter {
     /// The slots, the oldest first.
-    pub fn slots(&self) -> &[Slot] {
-        &self.0
+    #[inline]
+    pub fn slots(&self) -> impl DoubleEndedIterator<Item = Slot> + Clone {
+        self.0.iter()
+    }
+
+    /// Whether there is no slot.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.len() == 0
     }
 
     /// The time since a slot last changed. Zero if there are none.
     pub fn changed_ago(&self, now: Instant) -> Nanos {
-        now.since(self.0.iter().map(Slot::changed_at).max().unwrap_or(now))
+        now.since(self.slots().map(|slot| slot.changed_at()).max().unwrap_or(now))
     }
 
     /// Whether any run has refunded tokens.
     pub fn has_refunds(&self) -> bool {
-        self.0.iter().any(|slot| slot.counted.refunded > 0)
+        self.slots().any(|slot| slot.counted.refunded > 0)
     }
 
     /// Finds the slot with the same run and serial number as `slot`.
-    pub fn find(&self, slot: &Slot) -> Option<&Slot> {
-        self.0.iter().find(|known| known.is_same(slot))
+    pub fn find(&self, slot: &Slot) -> Option<Slot> {
+        self.slots().find(|known| known.is_same(slot))
     }
 
-    /// The grants minus the refunds that both this counter and these `slots` have, without restored slots.
-    pub fn net_in_common(&self, slots: &[Slot]) -> Amount {
-        let in_both = |slot: &Slot| Some(slot.counted.since(slot.counted.since(self.find(slot)?.counted)).net());
-        slots.iter().filter(|slot| !slot.is_restored).filter_map(in_both).sum()
+    /// The grants minus the refunds that both counters have, without restored slots.
+    pub fn net_in_common(&self, other: &Self) -> Amount {
+        let in_both = |slot: Slot| Some(slot.counted.since(slot.counted.since(self.find(&slot)?.counted)).net());
+        other.slots().filter(|slot| !slot.is_restored).filter_map(in_both).sum()
     }
 
     /// Removes the slots for which `keep` returns false.
     pub fn retain(&mut self, keep: impl Fn(&Slot) -> bool) {
-        if !self.0.iter().all(&keep) {
-            self.0 = self.0.iter().copied().filter(keep).collect();
+        if !self.slots().all(|slot| keep(&slot)) {
+            self.0 = Slots::new(self.slots().filter(keep).collect());
         }
     }
 
     /// Assigns all slots to the given part of a window.
     pub fn move_to(&mut self, part: u64) {
-        self.0.iter_mut().for_each(|slot| slot.part = part);
+        self.0 = Slots::new(self.slots().map(|slot| Slot { part, ..slot }).collect());
     }
 
     /// The grants minus the refunds in the given part of a window, without restored slots.
     pub fn net_in(&self, part: u64) -> Amount {
-        self.0.iter().filter(|slot| slot.part == part && !slot.is_restored).map(|slot| slot.counted.net()).sum()
+        self.slots().filter(|slot| slot.part == part && !slot.is_restored).map(|slot| slot.counted.net()).sum()
+    }
+
+    /// A counter without slots.
+    pub fn empty() -> &'static Self {
+        static EMPTY: LazyLock<Counter> = LazyLock::new(Counter::default);
+        &EMPTY
     }
 }
 
@@ -174,13 +189,10 @@ impl CmRDT for Counter {
 
     /// Keeps the larger of the known and the given counts.
     fn apply(&mut self, slot: Slot) {
-        match self.0.iter_mut().find(|known| known.is_same(&slot)) {
-            Some(known) => {
-                let counted = known.counted.plus(slot.counted.since(known.counted));
-                *known = Slot { counted, ..if slot.report >= known.report { slot } else { *known } };
-            }
-            None => self.0 = self.0.iter().copied().chain([slot]).collect(),
-        }
+        let Some(index) = self.slots().position(|known| known.is_same(&slot)) else { return self.0.push(slot) };
+        let known = self.0.get(index);
+        let counted = known.counted.plus(slot.counted.since(known.counted));
+        self.0.set(index, Slot { counted, ..if slot.report >= known.report { slot } else { known } });
     }
 }
 
@@ -192,10 +204,10 @@ impl CvRDT for Counter {
     }
 
     fn merge(&mut self, other: Self) {
-        if self.0.is_empty() {
+        if self.is_empty() {
             *self = other;
         } else {
-            other.0.into_iter().for_each(|slot| self.apply(slot));
+            other.slots().for_each(|slot| self.apply(slot));
         }
     }
 }
@@ -230,7 +242,7 @@ mod tests {
     fn merged(all: &[&[Slot]]) -> Vec<Slot> {
         let mut counter = Counter::default();
         all.iter().for_each(|slots| counter.merge(slots.iter().copied().collect()));
-        let mut slots = counter.slots().to_vec();
+        let mut slots: Vec<Slot> = counter.slots().collect();
         slots.sort_by_key(|slot| (slot.run, slot.serial));
         slots
     }

@@ -7,6 +7,7 @@ mod counter;
 mod lineage;
 mod report;
 mod runs;
+mod slots;
 
 pub(crate) use self::counter::Counter;
 pub use self::counter::{Count, Counted, RunIndex, Slot};

@@ -70,8 +70,9 @@ impl Ended {
         self.rule.period(self.part)
     }
 
-    pub fn slots(&self) -> &[Slot] {
-        self.open.as_ref().map_or(&[], |open| open.counter.slots())
+    /// The slots that peers may still need or send.
+    pub fn counter(&self) -> &Counter {
+        self.open.as_ref().map_or(Counter::empty(), |open| &open.counter)
     }
 
     /// This node's counts of the period that it has not reported.
@@ -91,14 +92,14 @@ impl Ended {
 
     /// The usage that is in no slot, because it comes from a disk, from an import or from slots that were dropped.
     pub fn base(&self) -> Amount {
-        let slots = self.slots().iter().filter(|slot| !slot.is_restored).map(|slot| slot.counted.net());
+        let slots = self.counter().slots().filter(|slot| !slot.is_restored).map(|slot| slot.counted.net());
         let own = self.pending().iter().filter(|pending| !pending.is_restored).map(|pending| pending.counted.net());
         (self.used - slots.chain(own).sum()).max(Amount::ZERO)
     }
 
     /// The copy for a joining node.
     pub fn copy(&self) -> CopiedPeriod {
-        let slots = self.slots().iter().map(|slot| Slot { changed: 0, ..*slot }).collect();
+        let slots = self.counter().slots().map(|slot| Slot { changed: 0, ..slot }).collect();
         CopiedPeriod { part: self.part, used: self.used, slots }
     }
 
@@ -116,7 +117,7 @@ impl Ended {
         let part = self.part;
         let counter: Counter = slots.into_iter().map(|slot| Slot { part, ..slot }).collect();
         let pending: Vec<_> = pending.into_iter().map(|pending| Pending { part, ..pending }).collect();
-        if !counter.slots().is_empty() || !pending.is_empty() {
+        if !counter.is_empty() || !pending.is_empty() {
             let open = self.open.get_or_insert_default();
             open.counter.merge(counter);
             open.pending.extend(pending);
@@ -127,16 +128,15 @@ impl Ended {
     ///
     /// A slot that both have counts once. A node can get it for two counts of a key, while it lacks the plan of one of them.
     pub(super) fn add(&mut self, other: &Self) {
-        let in_common = self.open.as_ref().map(|open| open.counter.net_in_common(other.slots()));
-        self.used += other.used - in_common.unwrap_or_default();
-        self.keep(other.slots().iter().copied(), other.pending().iter().copied());
+        self.used += other.used - self.counter().net_in_common(other.counter());
+        self.keep(other.counter().slots(), other.pending().iter().copied());
         self.rule = self.rule.with_extra(self.rule.extra().max(other.rule.extra()));
     }
 
     /// Applies another run's count. `increase` is what the count adds if its slot is unknown. A restored slot only raises
     /// the `base` of the stay's row.
     pub(super) fn count(&mut self, slot: Slot, increase: Option<Counted>, base: Amount) {
-        let known = self.open.as_ref().and_then(|open| open.counter.find(&slot)).map(|known| known.counted);
+        let known = self.counter().find(&slot).map(|known| known.counted);
         self.used += match known {
             Some(_) if slot.is_restored => Amount::ZERO,
             None if slot.is_restored => (slot.counted.net() - base).max(Amount::ZERO),
@@ -185,7 +185,7 @@ impl Ended {
     pub(super) fn retain_slots(&mut self, keep: impl Fn(&Slot) -> bool) {
         let Some(open) = &mut self.open else { return };
         open.counter.retain(keep);
-        self.open.take_if(|open| open.counter.slots().is_empty() && open.pending.is_empty());
+        self.open.take_if(|open| open.counter.is_empty() && open.pending.is_empty());
     }
 
     /// Forgets the usage, because the key was reset during the period.

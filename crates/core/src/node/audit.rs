@@ -92,10 +92,10 @@ impl Audit<'_> {
             for index in shard.indices() {
                 let entry = shard.at(index, now);
                 let mut counted = entry.unreported();
-                for slot in entry.counter().slots().iter().filter(|slot| !slot.is_restored) {
+                for slot in entry.counter().slots().filter(|slot| !slot.is_restored) {
                     let Some(run) = cluster.replication.runs().id(slot.run) else { continue };
                     let unknown =
-                        others.iter().map(|other| slot.counted.since(other.audit().known(entry.key, run, slot)));
+                        others.iter().map(|other| slot.counted.since(other.audit().known(entry.key, run, &slot)));
                     counted = counted.plus(unknown.min_by_key(|c| (c.granted, c.refunded)).unwrap_or(slot.counted));
                 }
                 if counted != Counted::default() {
@@ -120,7 +120,7 @@ impl Audit<'_> {
             return slot.counted;
         }
         let mut shard = self.0.table().lock(key);
-        let slots = shard.find_untouched(key).map(|entry| entry.counter().slots()).unwrap_or_default();
-        slots.iter().find(|own| (own.run, own.serial) == (run, slot.serial)).map(|own| own.counted).unwrap_or_default()
+        let own = shard.find_untouched(key).and_then(|entry| entry.counter().find(&Slot { run, ..*slot }));
+        own.map(|own| own.counted).unwrap_or_default()
     }
 }

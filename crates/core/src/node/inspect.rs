@@ -55,7 +55,7 @@ impl Node {
     fn replica_counts(&self, cluster: &Cluster, entry: &Entry, now: Now) -> Vec<ReplicaCount> {
         let mut own = if self.limiter.is_clustered() { entry.unreported() } else { entry.counted_alone() };
         let mut others: BTreeMap<ReplicaId, (Counted, Instant)> = BTreeMap::new();
-        for slot in entry.counter().slots().iter().filter(|slot| !slot.is_restored) {
+        for slot in entry.counter().slots().filter(|slot| !slot.is_restored) {
             let Some(replica) = cluster.replication.runs().id(slot.run).map(|run| cluster.peers.process_of(run)) else {
                 continue;
             };

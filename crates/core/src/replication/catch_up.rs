@@ -103,8 +103,8 @@ impl Replication {
             Wanted::Ended(gaps) => gaps.iter().any(|gap| slot.run == gap.run && slot.report > gap.after),
         };
         let mut counts = ended_counts(entry, is_wanted, now);
-        let running = entry.counter().slots().iter().filter(|slot| is_wanted(slot));
-        counts.extend(running.map(|slot| (Arc::clone(&entry.rule), entry.count_of(slot, now))));
+        let running = entry.counter().slots().filter(&is_wanted);
+        counts.extend(running.map(|slot| (Arc::clone(&entry.rule), entry.count_of(&slot, now))));
         if !counts.is_empty() {
             send_name(link, entry);
         }
@@ -180,8 +180,8 @@ fn in_items(mut slots: Vec<Slot>) -> impl Iterator<Item = Vec<Slot>> {
 pub(super) fn ended_counts(entry: &Entry, is_wanted: impl Fn(&Slot) -> bool, now: Now) -> Vec<(Arc<Rule>, Count)> {
     let mut counts = Vec::new();
     for ended in entry.periods().ended() {
-        let slots = ended.slots().iter().filter(|slot| is_wanted(slot));
-        counts.extend(slots.map(|slot| (Arc::clone(ended.rule()), entry.count_of(slot, now))));
+        let slots = ended.counter().slots().filter(&is_wanted);
+        counts.extend(slots.map(|slot| (Arc::clone(ended.rule()), entry.count_of(&slot, now))));
     }
     counts
 }

@@ -273,7 +273,7 @@ impl<'a> Sender<'a> {
 /// The name if the peers may lack it. `own` is this node's run. A key's text goes with each run's first count of a
 /// period.
 fn name_to_report(entry: &mut Entry, own: RunIndex) -> Option<Name> {
-    let is_first = entry.rule.is_metered() && !entry.counter().slots().iter().any(|slot| slot.run == own);
+    let is_first = entry.rule.is_metered() && !entry.counter().slots().any(|slot| slot.run == own);
     let is_late = || entry.periods().ended().iter().any(|ended| !ended.pending().is_empty());
     let is_first = is_first || is_late();
     (entry.flags.set(Flag::Renamed, false) || is_first).then(|| entry.name()).flatten()

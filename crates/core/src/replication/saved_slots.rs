@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use super::Replication;
 use crate::amount::Amount;
-use crate::counts::{AWAY_MAX, Addition, Lineage, Progress, RunId, RunIndex, Slot};
+use crate::counts::{AWAY_MAX, Addition, Counter, Lineage, Progress, RunId, RunIndex, Slot};
 use crate::limit::Period;
 use crate::membership::TableId;
 use crate::metering::Numbered;
@@ -62,11 +62,11 @@ impl DroppedSlots {
         let is_kept =
             |slot: &Slot| previous.counter().find(slot).is_some() || previous.periods().with_slot(slot).is_some();
         let was_known = |slot: &Slot| highest.get(&slot.run).is_some_and(|report| slot.report <= *report);
-        let is_dropped = |slot: &&Slot| !slot.is_restored && was_known(slot) && !is_kept(slot);
-        let ended = own.periods().ended().iter().map(|ended| (ended.numbered(), ended.slots()));
-        let running = own.rule.is_metered().then(|| (own.running(), own.counter().slots()));
-        let in_row = |(stay, slots): (Numbered<'_>, &[Slot])| {
-            let dropped = slots.iter().filter(is_dropped).filter(|slot| slot.part == stay.part);
+        let is_dropped = |slot: &Slot| !slot.is_restored && was_known(slot) && !is_kept(slot);
+        let ended = own.periods().ended().iter().map(|ended| (ended.numbered(), ended.counter()));
+        let running = own.rule.is_metered().then(|| (own.running(), own.counter()));
+        let in_row = |(stay, counter): (Numbered<'_>, &Counter)| {
+            let dropped = counter.slots().filter(is_dropped).filter(|slot| slot.part == stay.part);
             (previous.periods().row_of(stay).period(), dropped.map(|slot| slot.counted.net()).sum())
         };
         Self(ended.chain(running).map(in_row).collect())

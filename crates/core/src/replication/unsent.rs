@@ -83,7 +83,7 @@ impl Replication {
         }
         let is_import = |slot: &Slot| slot.is_restored && entry.counter().find(slot).is_some();
         let has_import = metered.is_replaced
-            && entry.counter().slots().iter().any(is_import)
+            && entry.counter().slots().any(|slot| is_import(&slot))
             && table.lock(*key).find(*key, now).is_some_and(|own| run_in_same_row(own, &entry));
         let counts = all_counts(&entry, |slot| self.runs.may_lack(slot) && !(has_import && is_import(slot)), now);
         let dropped = table.lock(*key).entry(*key).map(|own| DroppedSlots::find(&entry, own, &metered.highest));
@@ -268,10 +268,10 @@ fn repeat_import(own: &mut Entry, previous: &Entry, now: Now) {
 /// the counts of a bucket claim no more tokens than the bucket is missing.
 fn all_counts(entry: &Entry, is_wanted: impl Fn(&Slot) -> bool, now: Now) -> Vec<(Arc<Rule>, Count)> {
     let (mut counts, mut missing) = (ended_counts(entry, &is_wanted, now), entry.missing_before_refunds(now));
-    let mut running: Vec<&Slot> = entry.counter().slots().iter().filter(|slot| is_wanted(slot)).collect();
+    let mut running: Vec<Slot> = entry.counter().slots().filter(is_wanted).collect();
     running.sort_by_key(|slot| slot.counted.net());
     for slot in running {
-        counts.push((Arc::clone(&entry.rule), Count { missing, ..entry.count_of(slot, now) }));
+        counts.push((Arc::clone(&entry.rule), Count { missing, ..entry.count_of(&slot, now) }));
         missing = (missing - slot.counted.net()).max(Amount::ZERO);
     }
     counts

@@ -117,7 +117,7 @@ fn decide_beyond_slice(
     // in use, the peers may have spent the whole overshoot before the guest came.
     let may_overdraw = match summary.has_share {
         true => is_unanswered,
-        false => entry.counter().slots().is_empty() && levels.total.covers(amount) && summary.has_lender && !is_over,
+        false => entry.counter().is_empty() && levels.total.covers(amount) && summary.has_lender && !is_over,
     };
     if may_overdraw && levels.own - amount >= -overdraft(rule, levels, summary) {
         return Ok(need);

@@ -119,8 +119,7 @@ impl<'a> Searcher<'a> {
         if names.is_empty() {
             return false;
         }
-        let mut slots: Vec<_> =
-            entry.counter().slots().iter().filter(|slot| slot.run != self.replication.own()).collect();
+        let mut slots: Vec<_> = entry.counter().slots().filter(|slot| slot.run != self.replication.own()).collect();
         slots.sort_by_key(|slot| std::cmp::Reverse(slot.changed));
         let grantors = slots.iter().filter_map(|slot| self.replication.runs().id(slot.run));
         names.extend(grantors.map(|run| &*run.node).take(LAST_GRANTORS));

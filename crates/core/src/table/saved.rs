@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::{Cursor, Entry, Flag, Shard, Table};
 use crate::algorithm::usage::{self, Reading, Used};
 use crate::amount::Amount;
-use crate::counts::Runs;
+use crate::counts::{Counter, Runs};
 use crate::key::{KeyHash, KeyId};
 use crate::limit::Rule;
 use crate::metering::{Ended, Move, Numbered, Periods};
@@ -196,7 +196,7 @@ impl Shard {
         let is_tracked = std::mem::take(&mut self.unsaved.is_tracked);
         let entry = self.entry_under(key, rule, now);
         level.into_iter().for_each(|level| entry.restore(level, now));
-        entry.restore_counter(*reset, running.slots(), now);
+        entry.restore_counter(*reset, running.counter(), now);
         entry.edit_periods(now, |periods, running| {
             periods.add_moves(running, moves);
             ended.iter().for_each(|ended| periods.add(running, ended));
@@ -214,14 +214,14 @@ impl Shard {
 
 /// The running stay of an entry, and then its ended ones, the newest first.
 fn saved_stays(entry: &Entry, builder: &mut UsageBuilder, runs: &Runs) -> (Vec<SavedPeriod>, Vec<PeriodCounter>) {
-    let (used, slots) = if entry.rule.is_metered() {
-        (entry.running_stay().used(), entry.counter().slots())
+    let (used, counter) = if entry.rule.is_metered() {
+        (entry.running_stay().used(), entry.counter())
     } else {
-        (Amount::ZERO, &[][..])
+        (Amount::ZERO, Counter::empty())
     };
-    let running = builder.period((&entry.rule, entry.part()), used, slots, runs);
+    let running = builder.period((&entry.rule, entry.part()), used, counter, runs);
     let ended = entry.periods().ended().iter().rev();
-    let ended = ended.map(|ended| builder.period((ended.rule(), ended.part()), ended.used(), ended.slots(), runs));
+    let ended = ended.map(|ended| builder.period((ended.rule(), ended.part()), ended.used(), ended.counter(), runs));
     [running].into_iter().chain(ended).unzip()
 }
 

@@ -12,7 +12,7 @@ use super::{
     validate_name, validate_source, within,
 };
 use crate::amount::Amount;
-use crate::counts::{Progress, RunId, RunIndex, Runs, Slot};
+use crate::counts::{Counter, Progress, RunId, RunIndex, Runs, Slot};
 use crate::limit::{Period, Rule, WireRule, WireSource, describe, describe_source};
 use crate::records::{decode, encode};
 
@@ -166,11 +166,11 @@ impl UsageBuilder {
         &mut self,
         (rule, part): (&Arc<Rule>, u64),
         used: Amount,
-        slots: &[Slot],
+        counter: &Counter,
         runs: &Runs,
     ) -> (SavedPeriod, PeriodCounter) {
-        let numbered = |slot: &Slot| Some(Slot { run: self.number_run(slot.run, runs)?, part: 0, changed: 0, ..*slot });
-        let slots: Vec<Slot> = slots.iter().filter(|slot| slot.part == part).filter_map(numbered).collect();
+        let numbered = |slot: Slot| Some(Slot { run: self.number_run(slot.run, runs)?, part: 0, changed: 0, ..slot });
+        let slots: Vec<Slot> = counter.slots().filter(|slot| slot.part == part).filter_map(numbered).collect();
         self.slots += slots.len();
         (SavedPeriod { rule: self.number_rule(rule), part, used }, PeriodCounter { excess: used.excess(), slots })
     }

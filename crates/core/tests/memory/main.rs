@@ -3,6 +3,8 @@
 
 mod heap;
 
+use std::collections::VecDeque;
+
 use heap::Counting;
 use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::gossip::Pace;
@@ -30,11 +32,11 @@ const PEER_BYTES: usize = 120 + 4 * 32 + 3 * 64;
 const NODE_BYTES: usize = 1 << 20;
 
 #[derive(Default)]
-struct Messages(Vec<Vec<u8>>);
+struct Messages(Vec<(ReplicaId, Vec<u8>)>);
 
 impl Outbox for Messages {
-    fn send(&mut self, _: &ReplicaId, bytes: Vec<u8>) {
-        self.0.push(bytes);
+    fn send(&mut self, to: &ReplicaId, bytes: Vec<u8>) {
+        self.0.push((to.clone(), bytes));
     }
 
     fn answer(&mut self, _: u64, _: Vec<Decision>) {}
@@ -48,10 +50,41 @@ fn node(name: &str, clustered: bool) -> Node {
     // almost no refill, so that `remaining` is exact
     let spec = RuleSpec { burst: Some(1000), ..RuleSpec::new(Algorithm::TokenBucket, "1/365d".parse().unwrap()) };
     let gossip = RuleSpec { accuracy: Accuracy::Gossip, ..spec.clone() };
-    Node::new(
-        config,
-        Limits::new([("api", spec), ("told", gossip)].map(|(n, s)| Limit::new(n, s, &[]).unwrap())).unwrap(),
-    )
+    let monthly = RuleSpec::new(Algorithm::CalendarWindow, "1M/month".parse().unwrap());
+    let limits = [("api", spec), ("told", gossip), ("month", monthly)];
+    Node::new(config, Limits::new(limits.map(|(n, s)| Limit::new(n, s, &[]).unwrap())).unwrap())
+}
+
+/// Makes `call` at the node `from`, and delivers the messages that follow from it.
+fn exchange(nodes: &[Node], from: &Node, now: Now, call: impl FnOnce(&mut Messages)) {
+    let mut messages = Messages::default();
+    call(&mut messages);
+    let mut queue = VecDeque::from([(from, messages)]);
+    while let Some((from, messages)) = queue.pop_front() {
+        for (to, bytes) in messages.0 {
+            let (to, mut responses) = (nodes.iter().find(|node| *node.replica() == to).unwrap(), Messages::default());
+            to.receive(from.replica(), &bytes, now, &mut responses).unwrap();
+            queue.push_back((to, responses));
+        }
+    }
+}
+
+fn tick(nodes: &[Node], now: Now) {
+    for node in nodes {
+        exchange(nodes, node, now, |out| node.tick(now, out));
+    }
+}
+
+/// Nodes that have met each other at the time 0.
+fn cluster(members: usize) -> Vec<Node> {
+    let nodes: Vec<Node> = (0..members).map(|i| node(&format!("n{i}"), true)).collect();
+    for one in &nodes {
+        for other in nodes.iter().filter(|other| other.replica() != one.replica()) {
+            exchange(&nodes, one, at(0), |out| one.peer_up(other.replica(), at(0), out));
+        }
+        exchange(&nodes, one, at(0), |out| one.set_discovering(false, at(0), out));
+    }
+    nodes
 }
 
 fn ask(node: &Node, limit: &str, key: &str, cost: u64, now: Now) -> Decision {
@@ -68,6 +101,7 @@ fn at(ms: u64) -> Now {
 fn a_flood_of_keys_stays_within_the_table_and_evicts_no_busy_key() {
     alone();
     with_a_peer();
+    behind_a_load_balancer();
 }
 
 fn alone() {
@@ -94,33 +128,14 @@ fn alone() {
 fn with_a_peer() {
     heap::restart_peak();
     let before = heap::live();
-    let (a, b) = (node("a", true), node("b", true));
-    let deliver = |mut messages: Messages, mut from, mut to, now| {
-        while !messages.0.is_empty() {
-            let mut answers = Messages::default();
-            messages
-                .0
-                .iter()
-                .for_each(|bytes| Node::receive(to, Node::replica(from), bytes, now, &mut answers).unwrap());
-            (messages, from, to) = (answers, to, from);
-        }
-    };
-    for (one, other) in [(&a, &b), (&b, &a)] {
-        let mut messages = Messages::default();
-        one.peer_up(other.replica(), at(0), &mut messages);
-        one.set_discovering(false, at(0), &mut messages);
-        deliver(messages, one, other, at(0));
-    }
+    let nodes = cluster(2);
+    let (a, b) = (&nodes[0], &nodes[1]);
     for round in 0..100 {
         let now = at(500 * (round + 1));
-        for (one, other) in [(&a, &b), (&b, &a)] {
-            let mut messages = Messages::default();
-            one.tick(now, &mut messages);
-            deliver(messages, one, other, now);
-        }
+        tick(&nodes, now);
         assert!(a.summary().has_share && b.summary().has_share);
         for i in 0..MAX_KEYS / 10 {
-            assert!(ask(&a, "told", &format!("{round}-{i}"), 1, now).allowed);
+            assert!(ask(a, "told", &format!("{round}-{i}"), 1, now).allowed);
         }
     }
     let peak = heap::peak() - before;
@@ -131,4 +146,20 @@ fn with_a_peer() {
         "{} keys in the table",
         b.table().len()
     );
+}
+
+/// Each of ten nodes grants for each key of a monthly quota, so each node keeps ten slots for a key.
+fn behind_a_load_balancer() {
+    const KEYS: usize = 4000;
+    let nodes = cluster(10);
+    (1..=10).for_each(|round| tick(&nodes, at(500 * round)));
+    let before = heap::live();
+    for (node, round) in nodes.iter().zip(11..) {
+        (0..KEYS).for_each(|i| assert!(ask(node, "month", &format!("user:{i}"), 1, at(500 * round)).allowed));
+        tick(&nodes, at(500 * round));
+    }
+    (21..=30).for_each(|round| tick(&nodes, at(500 * round)));
+    assert!(nodes.iter().all(|node| ask(node, "month", "user:0", 0, at(15_000)).used == 10));
+    let bytes = (heap::live() - before) / nodes.len() / KEYS;
+    assert!(bytes <= 500, "a key takes {bytes} bytes");
 }

@@ -104,7 +104,7 @@ impl Periods {
 
     /// The ended stay that has a slot of the same run and serial number.
     pub fn with_slot(&self, slot: &Slot) -> Option<&Ended> {
-        self.ended.iter().find(|ended| ended.slots().iter().any(|known| known.is_same(slot)))
+        self.ended.iter().find(|ended| ended.counter().find(slot).is_some())
     }
 
     /// The ends of the periods that the count has stays in, or has moved tokens into.
@@ -119,7 +119,7 @@ impl Periods {
         assert!(stays.is_sorted_by(|a, b| a < b), "ended stays are out of order, or one is there twice: {stays:?}");
         assert!(self.moves.len() <= MOVES_KEPT, "a disk can't keep {} moves", self.moves.len());
         for ended in &self.ended {
-            let slots = ended.slots().iter().map(|slot| slot.part);
+            let slots = ended.counter().slots().map(|slot| slot.part);
             let mut parts = slots.chain(ended.pending().iter().map(|own| own.part));
             assert!(parts.all(|part| part == ended.part()), "a period has counts of another: {ended:?}");
         }

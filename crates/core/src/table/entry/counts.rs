@@ -1,6 +1,6 @@
 //! A key's counter: reports this node's counts, and takes in those of other runs.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use crdts::CmRDT as _;
 
@@ -18,8 +18,7 @@ const PARTS_AHEAD_MAX: u64 = 32;
 impl Entry {
     /// The slots of the level's parts. Those of ended periods are in [`Self::periods`].
     pub fn counter(&self) -> &Counter {
-        static NONE: LazyLock<Counter> = LazyLock::new(Counter::default);
-        self.shared.as_ref().map_or_else(|| &*NONE, |shared| &shared.counter)
+        self.shared.as_ref().map_or_else(|| Counter::empty(), |shared| &shared.counter)
     }
 
     /// Whether peers or a central store have yet to hear of this node's new counts.
@@ -85,8 +84,8 @@ impl Entry {
         for Pending { part, counted, is_restored } in earlier.into_iter().chain(last) {
             let begins_slot = is_restored || self.flags.set(Flag::BeginsSlot, false) || reporter.has_left;
             let shared = self.shared.get_or_insert_default();
-            let is_own = |slot: &&Slot| slot.run == reporter.run && slot.part == part && !slot.is_restored;
-            let known = shared.counter.slots().iter().rfind(is_own).filter(|_| !begins_slot).copied();
+            let is_own = |slot: &Slot| slot.run == reporter.run && slot.part == part && !slot.is_restored;
+            let known = shared.counter.slots().rfind(is_own).filter(|_| !begins_slot);
             let slot = known.unwrap_or_else(|| reporter.new_slot(part, is_restored));
             let slot = Slot { counted: slot.counted.plus(counted), report: reporter.report, ..slot }.changed(now.at);
             shared.counter.apply(slot);
@@ -114,7 +113,7 @@ impl Entry {
 
     /// See [`Count::missing`].
     pub fn missing_before_refunds(&self, now: Now) -> Amount {
-        let refunds = self.counter().slots().iter().filter(|_| self.rule.is_slow()).map(|slot| slot.counted.refunded);
+        let refunds = self.counter().slots().filter(|_| self.rule.is_slow()).map(|slot| slot.counted.refunded);
         self.missing(now) + refunds.map(Amount::tokens).sum()
     }
 
@@ -271,14 +270,14 @@ impl Entry {
     pub fn is_counted(&self, runs: &Runs, now: Now) -> bool {
         // without the slots, a count that repeats a refunded grant could not be told from a new one
         let is_recent = |slot: &Slot| self.rule.is_slow() && now.at.since(slot.changed_at()) < self.rule.window();
-        let is_done = |slot: &Slot| {
+        let is_done = |slot: Slot| {
             let may_go = !self.rule.algorithm().windowed() || self.level.span().is_some();
-            runs.is_stable(slot) && may_go && !(slot.counted.refunded > 0 && is_recent(slot))
+            runs.is_stable(&slot) && may_go && !(slot.counted.refunded > 0 && is_recent(&slot))
         };
         self.pending().next().is_none()
             && !self.reset().is_needed(&self.rule, now)
             && self.level.span().is_none_or(|span| span.is_past(&self.rule, now))
             && self.credit(now) == Amount::ZERO
-            && self.counter().slots().iter().all(is_done)
+            && self.counter().slots().all(is_done)
     }
 }

@@ -7,6 +7,7 @@ use crdts::CvRDT as _;
 use super::level::Use;
 use super::{Entry, Flag, Timing};
 use crate::amount::Amount;
+use crate::counts::Counter;
 use crate::counts::Slot;
 use crate::limit::Rule;
 use crate::metering::{Ended, Numbered, Periods};
@@ -50,7 +51,7 @@ impl Entry {
             return;
         }
         let (amount, resumed) = self.edit_periods_only(|periods, running| periods.update_carried(running, now));
-        let amount = amount - self.counter().net_in_common(resumed.as_ref().map_or(&[], Ended::slots));
+        let amount = amount - self.counter().net_in_common(resumed.as_ref().map_or(Counter::empty(), Ended::counter));
         if amount != Amount::ZERO {
             self.take(Use { part: self.part(), amount, floor: None }, timing, now);
         }
@@ -95,7 +96,7 @@ impl Entry {
     pub(super) fn take_running(&mut self) -> Ended {
         let (mut ended, part) = (self.running_stay(), self.part());
         if self.flags.has(Flag::Clustered) {
-            let slots = self.counter().slots().iter().filter(|slot| slot.part == part).copied();
+            let slots = self.counter().slots().filter(|slot| slot.part == part);
             ended = ended.with_counts(slots, self.pending().filter(|pending| pending.part == part));
         }
         self.unreported = 0;
@@ -139,8 +140,8 @@ impl Entry {
         for own in other.pending() {
             self.add_pending(part, own.counted, own.is_restored);
         }
-        if !other.slots().is_empty() {
-            let slots = other.slots().iter().map(|slot| Slot { part, ..*slot }).collect();
+        if !other.counter().is_empty() {
+            let slots = other.counter().slots().map(|slot| Slot { part, ..slot }).collect();
             self.shared.get_or_insert_default().counter.merge(slots);
         }
     }
@@ -176,7 +177,7 @@ mod tests {
             let mut reporter = Reporter { run: RunIndex(1), report, serial: &mut serial, heard: NOW.at, has_left };
             entry.report(&mut reporter, NOW, |_, _| {});
         }
-        assert_eq!(Vec::from_iter(entry.counter().slots().iter().map(|slot| slot.counted.granted)), [30, 5]);
+        assert_eq!(Vec::from_iter(entry.counter().slots().map(|slot| slot.counted.granted)), [30, 5]);
     }
 
     #[test]

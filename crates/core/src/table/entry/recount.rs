@@ -113,7 +113,7 @@ impl Entry {
         }
         // peers whose clocks are ahead have sent slots for future parts; these slots apply once their part begins
         let has_begun = |part: u64| before < part && part <= present;
-        let due: Vec<_> = self.counter().slots().iter().filter(|slot| has_begun(slot.part)).copied().collect();
+        let due: Vec<_> = self.counter().slots().filter(|slot| has_begun(slot.part)).collect();
         for slot in due {
             let amount = if slot.is_restored { self.beyond_base(&slot, now) } else { slot.counted.net() };
             self.take(Use { part: slot.part, amount, floor: None }, super::Timing::Open, now);

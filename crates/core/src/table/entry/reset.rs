@@ -6,7 +6,7 @@ use super::division::Division;
 use super::{Entry, Flag};
 use crate::algorithm::{CLOCK_TOLERANCE, Meter};
 use crate::amount::Amount;
-use crate::counts::{Counted, Counter, Slot};
+use crate::counts::{Counted, Counter};
 use crate::limit::Rule;
 use crate::metering::Numbered;
 use crate::reset::Reset;
@@ -53,9 +53,9 @@ impl Entry {
     }
 
     /// Restores the `last` reset from a node's disk, and the `slots` that the restored level includes.
-    pub fn restore_counter(&mut self, last: LastReset, slots: &[Slot], now: Now) {
-        if !slots.is_empty() {
-            self.shared.get_or_insert_default().counter = slots.iter().map(|slot| slot.changed(now.at)).collect();
+    pub fn restore_counter(&mut self, last: LastReset, counter: &Counter, now: Now) {
+        if !counter.is_empty() {
+            self.shared.get_or_insert_default().counter = counter.slots().map(|slot| slot.changed(now.at)).collect();
         }
         if last.mark > self.reset().mark() {
             self.cold_mut().reset = Reset::restored(last, now.at);

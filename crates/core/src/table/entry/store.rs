@@ -6,7 +6,6 @@ use super::{Entry, Flag};
 use crate::algorithm::{Meter, Span};
 use crate::amount::Amount;
 use crate::limit::Rule;
-use crate::metering::Ended;
 use crate::store::{Account, Debt, Doubt, Episode, KeyCounts, StoreQuery, StoreUsage, Unreported, receipt_part};
 use crate::time::{Instant, Nanos, Now};
 
@@ -168,7 +167,8 @@ impl AtStore<'_> {
     /// This node's counts of the key, for a refund of `cost` tokens that is in doubt.
     pub fn doubt(&self, cost: u64, now: Now) -> Doubt {
         let entry = &*self.0;
-        let slots = entry.periods().ended().iter().flat_map(Ended::slots).chain(entry.counter().slots());
+        let slots =
+            entry.periods().ended().iter().flat_map(|ended| ended.counter().slots()).chain(entry.counter().slots());
         let refunded = slots.fold(entry.unreported(), |sum, slot| sum.plus(slot.counted)).refunded;
         let (used, mark) = (entry.missing(now).ceil(), entry.reset().mark());
         Doubt { key: entry.key, cost, used, refunded, is_of_lease: false, mark }

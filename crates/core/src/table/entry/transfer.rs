@@ -29,7 +29,7 @@ impl Entry {
         Copied {
             level,
             reset: self.reset().copy(&self.rule, now),
-            slots: self.counter().slots().iter().map(|slot| Slot { changed: 0, ..*slot }).collect(),
+            slots: self.counter().slots().map(|slot| Slot { changed: 0, ..slot }).collect(),
         }
     }
 

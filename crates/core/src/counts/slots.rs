@@ -1,0 +1,203 @@
+//! Stores the slots of a key in little memory.
+//!
+//! Behind a load balancer, every node grants for every key, so each node keeps a slot for each member. Most slots are
+//! **plain**: they belong to the same part of a window, have no refunds, and their numbers are small. A plain slot takes
+//! 16 bytes instead of 48. One slot that is not plain makes all slots of its key take the full size.
+
+use super::{Counted, RunIndex, Slot};
+
+/// The time of a plain slot is exact if it is at most this many tenths of a second (27 minutes) before the newest slot's.
+const EXACT_FOR: u32 = 1 << 14;
+/// An earlier time may be rounded down to a multiple of this many tenths of a second (2 minutes).
+const COARSE_UNIT: u32 = 1200;
+
+/// A list of slots.
+#[derive(Clone, Debug)]
+pub(super) enum Slots {
+    Plain(Common, Box<[PlainSlot]>),
+    Full(Box<[Slot]>),
+}
+
+/// What the plain slots of a key store only once.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Common {
+    part: u32,
+    /// The time that [`PlainSlot::changed`] is relative to. A multiple of `COARSE_UNIT`, so no time is rounded twice.
+    origin: u32,
+}
+
+/// See [`Slot`] for the fields.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PlainSlot {
+    serial: u32,
+    granted: u32,
+    report: u32,
+    run: u16,
+    /// Tenths of a second after [`Common::origin`]. A negative value counts in `COARSE_UNIT`.
+    changed: i16,
+}
+
+const _: () = assert!(size_of::<PlainSlot>() == 16);
+
+impl Common {
+    /// Returns `None` if the slot is not plain, or does not have these values in common with the others.
+    fn pack(self, slot: &Slot) -> Option<PlainSlot> {
+        if slot.part != u64::from(self.part) || slot.counted.refunded > 0 || slot.is_restored {
+            return None;
+        }
+        let after = i64::from(slot.changed) - i64::from(self.origin);
+        Some(PlainSlot {
+            serial: slot.serial,
+            granted: slot.counted.granted.try_into().ok()?,
+            report: slot.report.try_into().ok()?,
+            run: slot.run.0.try_into().ok()?,
+            changed: (if after < 0 { after.div_euclid(COARSE_UNIT.into()) } else { after }).try_into().ok()?,
+        })
+    }
+
+    #[inline]
+    fn unpack(self, plain: PlainSlot) -> Slot {
+        let unit = if plain.changed < 0 { COARSE_UNIT.cast_signed() } else { 1 };
+        Slot {
+            run: RunIndex(plain.run.into()),
+            serial: plain.serial,
+            part: self.part.into(),
+            counted: Counted::grant(plain.granted.into()),
+            report: plain.report.into(),
+            is_restored: false,
+            changed: self.origin.saturating_add_signed(i32::from(plain.changed) * unit),
+        }
+    }
+}
+
+impl Default for Slots {
+    fn default() -> Self {
+        Self::Plain(Common::default(), Box::default())
+    }
+}
+
+impl Slots {
+    /// Stores the slots in the smallest form that they fit into.
+    pub fn new(slots: Vec<Slot>) -> Self {
+        let newest = slots.iter().map(|slot| slot.changed).max().unwrap_or(0);
+        let common = Common {
+            part: slots.first().and_then(|slot| slot.part.try_into().ok()).unwrap_or(0),
+            origin: newest.saturating_sub(EXACT_FOR) / COARSE_UNIT * COARSE_UNIT,
+        };
+        let mut plain = Vec::with_capacity(slots.len());
+        plain.extend(slots.iter().map_while(|slot| common.pack(slot)));
+        if plain.len() == slots.len() { Self::Plain(common, plain.into()) } else { Self::Full(slots.into()) }
+    }
+
+    #[inline]
+    pub fn len(&self) -> usize {
+        match self {
+            Self::Plain(_, slots) => slots.len(),
+            Self::Full(slots) => slots.len(),
+        }
+    }
+
+    /// # Panics
+    /// If `index` is out of bounds.
+    #[inline]
+    pub fn get(&self, index: usize) -> Slot {
+        match self {
+            Self::Plain(common, slots) => common.unpack(slots[index]),
+            Self::Full(slots) => slots[index],
+        }
+    }
+
+    #[inline]
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = Slot> + Clone {
+        (0..self.len()).map(|index| self.get(index))
+    }
+
+    /// Replaces the slot at `index`.
+    pub fn set(&mut self, index: usize, slot: Slot) {
+        match self {
+            Self::Full(slots) => slots[index] = slot,
+            Self::Plain(common, slots) => {
+                if let Some(plain) = common.pack(&slot) {
+                    slots[index] = plain;
+                } else {
+                    let mut all: Vec<Slot> = self.iter().collect();
+                    all[index] = slot;
+                    *self = Self::new(all);
+                }
+            }
+        }
+    }
+
+    /// Appends a slot.
+    pub fn push(&mut self, slot: Slot) {
+        if let Self::Plain(common, slots) = self
+            && let Some(plain) = common.pack(&slot)
+        {
+            *slots = [slots, &[plain][..]].concat().into();
+        } else {
+            *self = Self::new(self.iter().chain([slot]).collect());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const DAY: u32 = 864_000;
+
+    fn plain(run: u32, changed: u32) -> Slot {
+        Slot { run: RunIndex(run), part: 683, counted: Counted::grant(7), report: 9, changed, ..Slot::default() }
+    }
+
+    /// Mostly `usual` numbers, and sometimes one on either side of `bound`.
+    fn number(usual: std::ops::Range<u64>, bound: u64) -> impl Strategy<Value = u64> {
+        prop_oneof![30 => usual, 1 => bound - 1..=bound]
+    }
+
+    fn slot() -> impl Strategy<Value = Slot> {
+        let id = (number(0..9, 1 << 16), any::<u32>(), number(683..684, 1 << 32), prop::bool::weighted(0.02));
+        let counts = (number(0..1000, 1 << 32), number(0..1, 1), number(0..1000, 1 << 32));
+        let changed = prop_oneof![0..100_000u32, 0..50 * DAY];
+        (id, counts, changed).prop_map(|((run, serial, part, is_restored), (granted, refunded, report), changed)| {
+            let (run, counted) = (RunIndex(run as u32), Counted { granted, refunded });
+            Slot { run, serial, part, counted, report, is_restored, changed }
+        })
+    }
+
+    proptest! {
+        /// A vector of full slots is the model. Only an old time may differ from it.
+        #[test]
+        fn both_forms_return_what_was_stored(changes in proptest::collection::vec((0..12usize, slot()), 1..30)) {
+            let (mut slots, mut model, mut newest) = (Slots::default(), Vec::new(), 0);
+            for (index, slot) in changes {
+                if index < model.len() {
+                    slots.set(index, slot);
+                    model[index] = slot;
+                } else {
+                    slots.push(slot);
+                    model.push(slot);
+                }
+                newest = slot.changed.max(newest);
+                prop_assert_eq!(slots.len(), model.len());
+                for (found, stored) in slots.iter().zip(&model) {
+                    let is_old = newest - stored.changed > EXACT_FOR;
+                    let rounded = Slot { changed: stored.changed / COARSE_UNIT * COARSE_UNIT, ..*stored };
+                    prop_assert!(found == *stored || is_old && found == rounded, "{found:?} for {stored:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_slots_of_a_month_stay_plain_until_one_has_a_refund() {
+        let mut slots = Slots::default();
+        (0..10).for_each(|run| slots.push(plain(run, 400 * DAY)));
+        (0..31).for_each(|day| slots.set(3, plain(3, (400 + day) * DAY)));
+        assert!(matches!(slots, Slots::Plain(..)), "{slots:?}");
+        slots.set(3, Slot { counted: Counted { granted: 7, refunded: 1 }, ..slots.get(3) });
+        assert!(matches!(slots, Slots::Full(_)), "{slots:?}");
+    }
+}
