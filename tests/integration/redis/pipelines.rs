@@ -3,24 +3,27 @@
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{RwLockWriteGuard, mpsc, watch};
 
 use crate::harness::daemon::{Daemon, until};
 use crate::harness::http1::check_bytes;
 use crate::harness::pipeline::{Commands, bodies, post};
 use crate::harness::redis_node::{outcome, start};
 use crate::harness::redis_server::Redis;
+use crate::harness::seeds;
 
 /// A daemon whose requests reach Redis at once, while the replies can be held back.
 struct Distant {
     daemon: Daemon,
     redis: Redis,
     replies_pass: watch::Sender<bool>,
+    _without_random_tests: RwLockWriteGuard<'static, ()>,
 }
 
 impl Distant {
     /// Returns with the replies held back.
     async fn start() -> Self {
+        let without_random_tests = seeds::exclude().await;
         let (redis, listener) = (Redis::start().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
         let (port, address, (replies_pass, passes)) =
             (redis.port, listener.local_addr().unwrap(), watch::channel(true));
@@ -34,7 +37,7 @@ impl Distant {
         let section = format!("[resp]\nlisten = \"127.0.0.1:0\"\n[redis]\n{redis_section}\n");
         let daemon = start("a", &section).await;
         replies_pass.send_replace(false);
-        Self { daemon, redis, replies_pass }
+        Self { daemon, redis, replies_pass, _without_random_tests: without_random_tests }
     }
 
     /// Lets the replies pass as soon as Redis has counted these tokens of `key`.
