@@ -85,6 +85,7 @@ pub const MEASURES: &[&str] = &[
     "queue_utilisation_percent",
     "bytes_per_node_second",
     "frames_per_node_second",
+    "frames_per_check",
     "bound_max",
     "bound_exceeded",
     "offered",

@@ -10,6 +10,7 @@ use super::concurrency::peek;
 use super::decide::needed;
 use super::decide::{decide, decide_behind, delay};
 use super::response::{Outcome, banned, fixed, refilled_in};
+use super::throttle;
 use crate::amount::Amount;
 use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, validate, validate_change};
 use crate::key::KeyId;
@@ -220,7 +221,8 @@ impl Limiter {
                 && !is_small(entry.rule.capacity(), summary.members.into());
             // if requests queue here, tokens from peers shorten the queue
             let is_low = is_low || delay > Nanos::ZERO;
-            if is_low && !summary.is_closed && entry.search().may_begin(now.at) {
+            let may_begin = || entry.search().may_begin(now.at) && throttle::allows_prefetch(entry, summary, now.at);
+            if is_low && !summary.is_closed && may_begin() {
                 self.request_search(entry, Amount::ZERO, now.at);
             }
         }
@@ -229,6 +231,8 @@ impl Limiter {
         if plan.ahead > 0 && !decision.allowed && reason == Some(Reason::OverLimit) {
             let all = plan.ahead.saturating_add(outcome.cost + reserved);
             decision.retry_after = decision.retry_after.max(refilled_in(entry, all, now));
+        } else if reason == Some(Reason::OverLimit) && cost > 0 && request.ahead.is_none() {
+            throttle::note_refusal(entry, &mut decision, Amount::tokens(outcome.cost + reserved), summary, now.at);
         }
         entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at);
         let (tally, enforced) = (entry.tally, entry.rule.spec().enforce);
@@ -329,7 +333,12 @@ pub(super) fn plan(
     let (reserved, levels) = (reserved(&entry.rule, check.priority)?, entry.levels(now));
     let result = decide(entry, levels, check.cost + earlier, reserved, now, summary);
     let ahead = request.ahead.unwrap_or_else(|| queued.before(request.id, reserved));
+    let is_throttled = || {
+        let need = Amount::tokens(check.cost + earlier + reserved);
+        request.attempt == Attempt::First && throttle::refuses(entry, need, summary, now.at)
+    };
     let result = match ahead {
+        0 if result == Err(Reason::Unconfirmed) && is_throttled() => Err(Reason::OverLimit),
         0 => result,
         _ => decide_behind(entry, levels, (check.cost + earlier, reserved), ahead, result, summary),
     };

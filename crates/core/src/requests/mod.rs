@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | `check.rs`, `batch.rs` | one check or charge, and several checks together |
 //! | `decide.rs` | whether a request is granted |
+//! | `throttle.rs` | when a request for an empty bucket is refused without a search |
 //! | `response.rs`, `concurrency.rs` | what a decision tells the caller |
 //! | `store.rs`, `backlog.rs` | requests that a central store carries out; what the node has done without it |
 //! | `search.rs`, `lend.rs` | asking peers for tokens; giving and returning them |
@@ -27,6 +28,7 @@ mod small;
 mod store;
 #[cfg(test)]
 pub(crate) mod tests;
+mod throttle;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 

@@ -13,6 +13,7 @@ use crate::replication::has_announcement;
 use crate::replication::{Replication, reset_stage};
 use crate::slice::policy;
 use crate::slice::portion::Portion;
+use crate::slice::throttle::{SPREAD_WITHIN, Throttle};
 use crate::table::{Entry, Flag, Levels, Shard};
 use crate::time::{Instant, Nanos, Now};
 use crate::wire::{KeyItem, Piece};
@@ -147,7 +148,11 @@ impl<'a> Searcher<'a> {
             return true;
         }
         if batch == 0 {
-            search.note_failure(are_all.then_some(level), now.at);
+            if let Some(held) = search.note_failure(are_all.then_some(level), now.at) {
+                // a level that lacks the tokens too has not drifted upwards, and it includes the pieces in transit
+                let held = if total < need { held.max(total) } else { held };
+                self.begin_throttle(entry, held, trip, now.at);
+            }
             self.end(entry, trip, now.at);
             // after a pause of this process, all peers seem silent until their messages have been read
             if self.peers.live_members(now.at).count() + 1 < membership.members() {
@@ -160,6 +165,22 @@ impl<'a> Searcher<'a> {
         let next: Vec<PeerIndex> = (0..batch).map(|i| partners[first.wrapping_add(i) % partners.len()]).collect();
         self.ask(entry, &next, false, now);
         true
+    }
+
+    /// Notes that a search has failed, and that all slices together hold `held`.
+    ///
+    /// A window needs no throttle, because its level is exact. Nor does a bucket that refills a token for each member within a
+    /// round `trip`. Its searches are fewer than its tokens anyway, and an estimate would be out of date at once.
+    fn begin_throttle(&self, entry: &mut Entry, held: Amount, trip: Nanos, now: Instant) {
+        let members = self.peers.membership().members();
+        if entry.rule.algorithm().windowed() || entry.rule.rate().time_for(members as u64) <= trip {
+            return;
+        }
+        let own = self.replication.own();
+        let is_spread =
+            entry.counter().slots().any(|slot| slot.run != own && now.since(slot.changed_at()) < SPREAD_WITHIN);
+        let throttle = Throttle::new(&entry.rule, members, held, entry.granted, is_spread, now);
+        *entry.search_mut().throttle_mut() = Some(throttle);
     }
 
     /// Asks `peers` for the tokens that the entry's search needs. If `are_likely` is true and these peers can't help,

@@ -9,6 +9,7 @@ pub(crate) mod portion;
 mod search;
 pub mod share;
 mod steps;
+pub(crate) mod throttle;
 
 pub use self::demand::Demand;
 pub use self::search::Search;

@@ -1,5 +1,6 @@
 //! A node's search for tokens at its peers.
 
+use super::throttle::Throttle;
 use crate::amount::Amount;
 use crate::time::{Instant, Nanos};
 
@@ -69,6 +70,8 @@ pub struct Search {
     /// once until `next`.
     lacked: bool,
     pause: Nanos,
+    /// What the slices of a bucket hold, if a search has found too few tokens in them.
+    throttle: Option<Throttle>,
 }
 
 impl Search {
@@ -90,10 +93,19 @@ impl Search {
         self.next
     }
 
-    /// When a search for a request last failed.
+    /// When a search for a request last failed, or the throttle last refused a request in its place.
     #[must_use]
-    pub const fn failed(&self) -> Option<Instant> {
-        self.failed
+    pub fn failed(&self) -> Option<Instant> {
+        self.failed.max(self.throttle.map(|throttle| throttle.refused_at()))
+    }
+
+    /// What follows from the last failed search. `None` unless the key is a bucket that has been empty.
+    pub(crate) const fn throttle(&self) -> Option<&Throttle> {
+        self.throttle.as_ref()
+    }
+
+    pub(crate) const fn throttle_mut(&mut self) -> &mut Option<Throttle> {
+        &mut self.throttle
     }
 
     /// Whether the search has asked all peers more than once.
@@ -229,11 +241,12 @@ impl Search {
     }
 
     /// Notes what all nodes hold, after the last peer has responded. `level` is what this node holds, or `None` if some
-    /// members could not be asked.
-    pub fn note_failure(&mut self, level: Option<Amount>, now: Instant) {
+    /// members could not be asked. Returns what all nodes hold, if that is known and a request still lacks tokens.
+    pub fn note_failure(&mut self, level: Option<Amount>, now: Instant) -> Option<Amount> {
         self.failed = (self.need > Amount::ZERO).then_some(now).or(self.failed);
         let seen = level.map_or(Amount::AMPLE, |level| level + self.left);
         self.held = self.seen.replace(seen).map_or(Amount::AMPLE, |before| before.max(seen));
+        level.filter(|level| self.need > (*level).max(Amount::ZERO)).map(|_| seen)
     }
 
     /// Whether no search is running or requested.
@@ -302,7 +315,7 @@ impl Search {
     /// Forgets what earlier searches have found, so that the next one may begin at once.
     pub fn forget_results(&mut self) {
         (self.next, self.pause, self.seen) = (Instant::START, Nanos::ZERO, None);
-        (self.lacked, self.is_incomplete, self.late) = (false, false, 0);
+        (self.lacked, self.is_incomplete, self.late, self.throttle) = (false, false, 0, None);
     }
 
     /// Ends the search. The pause until the next one grows with each failure, up to `longest`.

@@ -39,6 +39,7 @@ mod reservations;
 mod resting;
 mod shares;
 mod snapshots;
+mod throttled;
 mod unsent;
 mod waiting;
 

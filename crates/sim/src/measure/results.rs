@@ -164,6 +164,7 @@ impl Measures {
             "queue_utilisation_percent" => self.admitted.sum as f64 / self.queueing.tokens as f64 * 100.0,
             "bytes_per_node_second" => self.per_node_second(self.traffic.sum),
             "frames_per_node_second" => self.per_node_second(self.traffic.count),
+            "frames_per_check" => part(self.traffic.count),
             "bound_max" => most(|l| l.bound_max),
             "bound_exceeded" => most(|l| l.bound_exceeded),
             "offered" => self.offered.sum as f64,

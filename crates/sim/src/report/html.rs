@@ -46,13 +46,14 @@ pub fn html(results: &[RunResult]) -> String {
 
 /// Columns of the table: heading, measure, and whether the sentence has the value, too. Narrow windows hide those
 /// columns.
-const COLUMNS: [(&str, &str, bool); 6] = [
+const COLUMNS: [(&str, &str, bool); 7] = [
     ("overshoot, tokens", "overshoot", true),
     ("overshoot, % of capacity", "overshoot_percent", true),
     ("forgotten, tokens", "forgotten", true),
     ("utilisation, %", "utilisation_percent", true),
     ("convergence p99, ms", "convergence_p99_ms", false),
     ("bytes/s per node", "bytes_per_node_second", false),
+    ("messages per check", "frames_per_check", false),
 ];
 
 fn table(out: &mut String, scenarios: &[&[RunResult]]) {

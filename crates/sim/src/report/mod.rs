@@ -22,7 +22,7 @@ pub use html::html;
 pub use rivals::{Rival, SPILLGATE_STRATEGIES, rivals};
 
 /// Columns of the terminal's table: heading, measure and number of decimals.
-const COLUMNS: [(&str, &str, usize); 9] = [
+const COLUMNS: [(&str, &str, usize); 10] = [
     ("over tokens", "overshoot", 1),
     ("over %", "overshoot_percent", 1),
     ("forgotten", "forgotten", 0),
@@ -32,6 +32,7 @@ const COLUMNS: [(&str, &str, usize); 9] = [
     ("conv p99 ms", "convergence_p99_ms", 1),
     ("wait p99 ms", "wait_p99_ms", 1),
     ("B/node/s", "bytes_per_node_second", 0),
+    ("msgs/check", "frames_per_check", 2),
 ];
 
 /// A table for the terminal. Each scenario has one line per run, and then the designs that outdo spillgate. All

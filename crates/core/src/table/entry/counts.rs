@@ -164,6 +164,9 @@ impl Entry {
             counter.retain(|old| old.run != slot.run || old.report > complete);
         }
         counter.apply(slot);
+        if let Some(throttle) = self.throttle_mut() {
+            throttle.note_count(amount);
+        }
         if part <= present {
             let used = if is_bucket {
                 Use::of_bucket(self.after_credit(amount, now), count, &self.rule, of, members)
@@ -236,6 +239,9 @@ impl Entry {
             }
         }
         self.add_refunded_alone(tokens);
+        if let Some(throttle) = self.throttle_mut() {
+            throttle.note_count(-Amount::tokens(tokens));
+        }
         tokens
     }
 

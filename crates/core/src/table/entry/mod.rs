@@ -32,6 +32,7 @@ use crate::limit::{Rule, TallyId};
 use crate::metering::Periods;
 use crate::reset::Reset;
 use crate::slice::share::Share;
+use crate::slice::throttle::Throttle;
 use crate::slice::{Search, Slice, Steps};
 use crate::store::Account;
 use crate::time::{Instant, Nanos, Now};
@@ -180,6 +181,11 @@ impl Entry {
         self.shared.get_or_insert_default().search.get_or_insert_default()
     }
 
+    /// See [`Search::throttle`].
+    pub fn throttle_mut(&mut self) -> Option<&mut Throttle> {
+        self.shared.as_mut()?.search.as_mut()?.throttle_mut().as_mut()
+    }
+
     /// Records whether the key is on the shard's list of keys with a borrowed share, and returns the previous value.
     pub fn set_has_surplus(&mut self, has_surplus: bool) -> bool {
         std::mem::replace(&mut self.shared.get_or_insert_default().has_surplus, has_surplus)
@@ -247,6 +253,9 @@ impl Entry {
             self.convert_parts(self.part());
         }
         self.forget_stored();
+        if self.search().throttle().is_some() {
+            *self.search_mut().throttle_mut() = None;
+        }
         if self.rule.is_inline_counter() && self.rule.capacity() > before.capacity() {
             // peers that had nothing to give have more tokens now
             self.shared.iter_mut().flat_map(|shared| &mut shared.search).for_each(|search| search.forget_results());

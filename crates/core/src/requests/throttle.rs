@@ -1,0 +1,63 @@
+//! Refuses the requests for an empty bucket without a search. [`crate::slice::throttle`] explains the rules.
+
+use crate::amount::Amount;
+use crate::decision::Decision;
+use crate::slice::share::WHOLE;
+use crate::slice::throttle::{Throttle, margin};
+use crate::summary::ClusterSummary;
+use crate::table::Entry;
+use crate::time::{Instant, Nanos};
+
+/// The key's throttle, unless its estimate may lack the counts of a silent peer, of a recount or of a central store.
+fn throttle(entry: &Entry, summary: ClusterSummary) -> Option<&Throttle> {
+    entry.search().throttle().filter(|_| summary.silent == 0 && !summary.is_recounting && entry.stored().is_none())
+}
+
+/// Whether this node has less than half of an equal share, although such a share would hold two tokens. Its own slice would
+/// grant too little, so it waits for no margin. Each search that succeeds also enlarges its share.
+fn has_too_little_share(entry: &Entry, members: u16) -> bool {
+    let halves = 2 * u64::from(members);
+    entry.rule.capacity() >= halves && u64::from(entry.slice.share()) * halves < u64::from(WHOLE)
+}
+
+/// The time until this node searches for `need` tokens of the whole limit.
+fn search_in(entry: &Entry, throttle: &Throttle, need: Amount, has_margin: bool, members: u16, now: Instant) -> Nanos {
+    let has_margin = has_margin && !has_too_little_share(entry, members);
+    let wanted = if has_margin { need + margin(&entry.rule, members, need) } else { need };
+    throttle.time_for(&entry.rule, wanted, entry.granted, now)
+}
+
+/// Whether a new request that lacks `need` tokens is refused without a search.
+#[inline(never)]
+pub(super) fn refuses(entry: &Entry, need: Amount, summary: ClusterSummary, now: Instant) -> bool {
+    throttle(entry, summary).is_some_and(|throttle| {
+        search_in(entry, throttle, need, throttle.is_paused(now), summary.members, now) > Nanos::ZERO
+    })
+}
+
+/// Whether a node whose slice is nearly empty may ask its peers in advance.
+#[inline(never)]
+pub(super) fn allows_prefetch(entry: &Entry, summary: ClusterSummary, now: Instant) -> bool {
+    throttle(entry, summary)
+        .is_none_or(|throttle| search_in(entry, throttle, Amount::TOKEN, true, summary.members, now) == Nanos::ZERO)
+}
+
+/// Notes that a request for `need` tokens is refused as over the limit. Postpones its retry until the other nodes would
+/// search for it too, because a load balancer may send the retry to any of them.
+#[inline(never)]
+pub(super) fn note_refusal(
+    entry: &mut Entry,
+    refused: &mut Decision,
+    need: Amount,
+    summary: ClusterSummary,
+    now: Instant,
+) {
+    let Some(mut throttle) = throttle(entry, summary).copied() else { return };
+    let rule = &entry.rule;
+    let pause = throttle.note_refusal(rule, margin(rule, summary.members, need), now);
+    let retry_after = throttle.time_for(rule, need, entry.granted, now).max(pause).max(refused.retry_after);
+    *entry.search_mut().throttle_mut() = Some(throttle);
+    if !refused.allowed {
+        refused.retry_after = retry_after;
+    }
+}

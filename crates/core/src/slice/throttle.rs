@@ -1,0 +1,100 @@
+//! What a node remembers of an empty bucket, so that requests beyond the limit cause no search.
+//!
+//! A failed search has asked all peers, so it has shown how many tokens all slices hold. From then on, the node adds the
+//! refill and subtracts the grants that it hears of. It searches again when that estimate has enough tokens. So the number
+//! of searches follows the tokens that come back, and not the requests.
+//!
+//! The key's level can't serve as the estimate. Slices lose refill while they are full and while pieces are in transit,
+//! and the level does not. So the level of a key that stays empty rises above what the slices hold.
+//!
+//! If the requests come to several nodes, each refusal also begins a [`pause`]. During the pause, a search waits for a
+//! [`margin`] of further tokens. A refused request is told to retry after the pause, when no node has one any more.
+
+use crate::amount::Amount;
+use crate::limit::Rule;
+use crate::time::{Instant, Nanos};
+
+/// See [`margin`].
+const MARGIN_PER_MEMBER: u64 = 2;
+const MARGIN_REFILLED_WITHIN: Nanos = Nanos::from_secs(2);
+/// The header `Retry-After` has whole seconds, so a pause up to this length does not change it.
+const PAUSE_MAX: Nanos = Nanos::SECOND;
+/// A key's requests come to several nodes if a peer has granted some within this time.
+pub const SPREAD_WITHIN: Nanos = Nanos::from_secs(5);
+/// An estimate expires when the bucket has refilled this many tokens for each member. Only a search lets the shares follow
+/// the demand, so a node must search now and then.
+const EXPIRES_AFTER_PER_MEMBER: u64 = 32;
+
+/// An estimate of the tokens in all slices of a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Throttle {
+    /// When the search failed.
+    since: Instant,
+    expires: Instant,
+    /// What all slices held at that time, less what peers have granted since then, plus all refunds.
+    held: Amount,
+    /// How many tokens this node had granted under the key at that time.
+    granted: u64,
+    /// Whether the requests came to several nodes. Otherwise this node soon has the whole share, and needs no pause.
+    is_spread: bool,
+    /// When the last request was refused, and the pause that began then.
+    refused_at: Instant,
+    pause: Nanos,
+}
+
+impl Throttle {
+    /// Begins with the tokens that a search has found `held` in all slices. This node has `granted` tokens so far.
+    pub fn new(rule: &Rule, members: usize, held: Amount, granted: u64, is_spread: bool, now: Instant) -> Self {
+        let expires = now.plus(rule.rate().time_for(EXPIRES_AFTER_PER_MEMBER * members as u64));
+        Self { since: now, expires, held, granted, is_spread, refused_at: now, pause: Nanos::ZERO }
+    }
+
+    /// Notes a peer's grant, or any refund if `amount` is negative.
+    pub fn note_count(&mut self, amount: Amount) {
+        self.held -= amount;
+    }
+
+    /// Notes that a request with that [`margin`] is refused, and returns the length of the pause that begins.
+    pub fn note_refusal(&mut self, rule: &Rule, margin: Amount, now: Instant) -> Nanos {
+        self.refused_at = now;
+        self.pause = if self.is_spread { pause(rule, margin) } else { Nanos::ZERO };
+        self.pause
+    }
+
+    pub const fn refused_at(&self) -> Instant {
+        self.refused_at
+    }
+
+    pub fn is_paused(&self, now: Instant) -> bool {
+        now < self.refused_at.plus(self.pause)
+    }
+
+    /// The time until all slices together hold `wanted`, or until the estimate expires. This node has `granted` tokens so far.
+    pub fn time_for(&self, rule: &Rule, wanted: Amount, granted: u64, now: Instant) -> Nanos {
+        let refill = rule.fill().refilled(rule.whole(), now.since(self.since));
+        let held = self.held + refill - Amount::tokens(granted.saturating_sub(self.granted));
+        if held.covers(wanted) {
+            return Nanos::ZERO;
+        }
+        rule.fill().time_for(rule.whole(), wanted - held).min(self.expires.since(now))
+    }
+}
+
+/// How many tokens the slices must hold beyond a request's `need` before that request may search during a pause.
+///
+/// With two tokens for each member, most slices reach a whole token by themselves, and grant without a message. The margin
+/// is smaller if it would take long to refill, or if slices would overflow. A limit with a reserve has no margin, because a
+/// request with a high priority would wait for it too.
+pub fn margin(rule: &Rule, members: u16, need: Amount) -> Amount {
+    if !rule.spec().reserve.is_empty() {
+        return Amount::ZERO;
+    }
+    let refilled = rule.fill().refilled(rule.whole(), MARGIN_REFILLED_WITHIN).floor().unsigned_abs();
+    let tokens = Amount::tokens((MARGIN_PER_MEMBER * u64::from(members)).min(refilled));
+    tokens.min((rule.whole() - need).scaled(1, 2)).max(Amount::ZERO)
+}
+
+/// The length of a pause. The bucket refills no more than the `margin` in it, so a client that waits loses no tokens.
+fn pause(rule: &Rule, margin: Amount) -> Nanos {
+    rule.fill().time_for(rule.whole(), margin).min(PAUSE_MAX)
+}

@@ -1,0 +1,150 @@
+//! Tests of keys whose requests go far beyond their limit: what these cost, and what the customer still gets.
+
+use spillgate_core::decision::{Check, LimitRef, Reason};
+use spillgate_core::limit::{Accuracy, Algorithm, RuleSpec};
+use spillgate_core::time::Nanos;
+
+use crate::network::{Cluster, MS, Random, SECOND, limit, limits};
+
+const NODES: usize = 10;
+const CHECK: Check<'static> = Check { limit: LimitRef::Named("api"), key: "k", cost: 1, priority: "normal" };
+
+fn bucket(rate: &str) -> RuleSpec {
+    limit(Algorithm::TokenBucket, rate, Accuracy::Strict)
+}
+
+/// A cluster in which the key has no tokens left.
+fn emptied(spec: RuleSpec) -> Cluster {
+    let mut cluster = Cluster::formed(NODES, limits(spec));
+    cluster.delay = (MS / 4, MS / 4);
+    (0..).take_while(|n| cluster.request(n % NODES, "k", 1, 0).allowed).count();
+    cluster
+}
+
+impl Cluster {
+    fn any_node(&mut self) -> usize {
+        self.random.below(NODES as u64) as usize
+    }
+
+    /// Sends `rate` requests a second to random nodes. Returns how many each node has granted, and the number of messages.
+    fn flood(&mut self, rate: u64, seconds: u64) -> ([u64; NODES], u64) {
+        let (mut granted, before) = ([0; NODES], self.sent.0);
+        self.answers.clear();
+        for _ in 0..rate * seconds {
+            let node = self.any_node();
+            let first = self.ask(node, &CHECK);
+            granted[node] += u64::from(first.allowed);
+            self.wait(node, &[CHECK], &[first], 0);
+            self.run(SECOND / rate);
+        }
+        self.run(50 * MS);
+        for (_, node, _, decisions) in &self.answers {
+            granted[*node] += u64::from(decisions[0].allowed);
+        }
+        (granted, self.sent.0 - before)
+    }
+}
+
+#[test]
+fn further_requests_cause_no_messages_and_the_customer_gets_the_rate() {
+    let sliding = |rate| limit(Algorithm::SlidingWindow, rate, Accuracy::Strict);
+    let buckets = [("600/m", 10), ("100/s", 100), ("10/s", 10), ("2/s", 2), ("60/m", 1)];
+    for (spec, rate) in buckets.map(|(rate, tokens)| (bucket(rate), tokens)).into_iter().chain([(sliding("10/s"), 10)])
+    {
+        let (name, mut cluster) = (format!("{} {:?}", spec.rate, spec.algorithm), emptied(spec));
+        cluster.flood(8 * rate, 10);
+        let [(few_granted, few), (many_granted, many)] = [8, 32].map(|times| cluster.flood(times * rate, 30));
+        let further = many.saturating_sub(few) as f64 / (24 * rate * 30) as f64;
+        assert!(further <= 0.5, "{name}: {few} messages, then {many}");
+        for granted in [few_granted, many_granted].map(|at_nodes| at_nodes.iter().sum::<u64>()) {
+            assert!(granted * 10 >= 30 * rate * 9, "{name}: {granted} granted");
+        }
+    }
+}
+
+#[test]
+fn a_node_with_a_small_share_is_not_starved() {
+    let mut cluster = Cluster::formed(NODES, limits(bucket("100/s")));
+    for _ in 0..1000 {
+        cluster.request(0, "k", 1, 0);
+        cluster.run(2 * MS);
+    }
+    cluster.flood(800, 5);
+    let (granted, _) = cluster.flood(800, 10);
+    assert!(granted.iter().all(|granted| *granted >= 40), "of 100 for each node: {granted:?}");
+}
+
+#[test]
+fn random_retries_after_a_flood_are_granted_at_any_node() {
+    spillgate_seeds::run(0..40, |seed| {
+        let rates = [("600/m", 10), ("100/s", 100), ("10/s", 10), ("60/m", 1), ("5/m", 1)];
+        let (rate, tokens) = rates[seed as usize % rates.len()];
+        let mut cluster = emptied(bucket(rate));
+        cluster.random = Random(seed);
+        let times = 3 + cluster.random.below(10);
+        cluster.flood(times * tokens, 5);
+        let request = |cluster: &mut Cluster| {
+            let node = cluster.any_node();
+            cluster.request(node, "k", 1, 0)
+        };
+        for _ in 0..5 {
+            let refused = (0..).map(|_| request(&mut cluster)).find(|decision| !decision.allowed).unwrap();
+            cluster.run(refused.retry_after.as_millis_ceil() * MS);
+            assert_eq!(request(&mut cluster).reason, None, "{rate}, after {}", refused.retry_after);
+        }
+    });
+}
+
+#[test]
+fn a_client_that_obeys_retry_after_gets_the_rate_and_waits_a_second_at_most() {
+    for (rate, tokens) in [("600/m", 10), ("10/s", 10), ("100/s", 100)] {
+        let mut cluster = emptied(bucket(rate));
+        let (end, mut granted) = (cluster.now + 20 * SECOND, 0);
+        while cluster.now < end {
+            let node = cluster.any_node();
+            let decision = cluster.request(node, "k", 1, 0);
+            assert!(decision.retry_after <= Nanos::SECOND, "{rate}: {}", decision.retry_after);
+            granted += u64::from(decision.allowed);
+            cluster.run(decision.retry_after.as_millis_ceil() * MS);
+        }
+        assert!(granted * 10 >= 20 * tokens * 9, "{rate}: {granted} granted");
+    }
+}
+
+#[test]
+fn a_key_whose_requests_come_to_one_node_has_no_pause() {
+    let mut cluster = Cluster::formed(NODES, limits(bucket("600/m")));
+    for _ in 0..1500 {
+        let retry_after = cluster.request(0, "k", 1, 0).retry_after;
+        assert!(retry_after <= Nanos::from_millis(330), "{retry_after}");
+        cluster.run(5 * MS);
+    }
+}
+
+#[test]
+fn a_request_that_may_wait_gets_the_next_token_of_a_flooded_key() {
+    let mut cluster = emptied(bucket("600/m"));
+    cluster.flood(100, 5);
+    for node in 0..NODES {
+        assert_eq!(cluster.request(node, "k", 1, 500 * MS).reason, None, "at node {node}");
+    }
+}
+
+#[test]
+fn a_refund_a_reset_and_a_higher_limit_end_the_refusals_at_once() {
+    let changes: [fn(&mut Cluster); 3] = [
+        |cluster| _ = cluster.call(3, |node, now, _| node.refund(CHECK.limit, "k", 1, now)).unwrap(),
+        |cluster| _ = cluster.call(3, |node, now, _| node.reset(CHECK.limit, "k", now)).unwrap(),
+        |cluster| {
+            (0..NODES).for_each(|i| _ = cluster.call(i, |node, now, _| node.set_limits(limits(bucket("6/h")), now)))
+        },
+    ];
+    for (change, node) in changes.into_iter().flat_map(|change| (0..NODES).map(move |node| (change, node))) {
+        let mut cluster = emptied(bucket("5/h"));
+        cluster.flood(50, 2);
+        assert_eq!(cluster.ask(node, &CHECK).reason, Some(Reason::OverLimit));
+        change(&mut cluster);
+        cluster.run(400 * MS);
+        assert_eq!(cluster.request(node, "k", 1, 0).reason, None, "at node {node}");
+    }
+}
