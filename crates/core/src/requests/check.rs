@@ -221,7 +221,7 @@ impl Limiter {
                 && !is_small(entry.rule.capacity(), summary.members.into());
             // if requests queue here, tokens from peers shorten the queue
             let is_low = is_low || delay > Nanos::ZERO;
-            let may_begin = || entry.search().may_begin(now.at) && throttle::allows_prefetch(entry, summary, now.at);
+            let may_begin = || entry.search().may_begin(now.at) && throttle::allows_prefetch(entry, summary, now);
             if is_low && !summary.is_closed && may_begin() {
                 self.request_search(entry, Amount::ZERO, now.at);
             }
@@ -232,7 +232,7 @@ impl Limiter {
             let all = plan.ahead.saturating_add(outcome.cost + reserved);
             decision.retry_after = decision.retry_after.max(refilled_in(entry, all, now));
         } else if reason == Some(Reason::OverLimit) && cost > 0 && request.ahead.is_none() {
-            throttle::note_refusal(entry, &mut decision, Amount::tokens(outcome.cost + reserved), summary, now.at);
+            throttle::note_refusal(entry, &mut decision, Amount::tokens(outcome.cost + reserved), summary, now);
         }
         entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at);
         let (tally, enforced) = (entry.tally, entry.rule.spec().enforce);
@@ -335,7 +335,7 @@ pub(super) fn plan(
     let ahead = request.ahead.unwrap_or_else(|| queued.before(request.id, reserved));
     let is_throttled = || {
         let need = Amount::tokens(check.cost + earlier + reserved);
-        request.attempt == Attempt::First && throttle::refuses(entry, need, summary, now.at)
+        request.attempt == Attempt::First && throttle::refuses(entry, need, summary, now)
     };
     let result = match ahead {
         0 if result == Err(Reason::Unconfirmed) && is_throttled() => Err(Reason::OverLimit),

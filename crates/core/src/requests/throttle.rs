@@ -6,7 +6,7 @@ use crate::slice::share::WHOLE;
 use crate::slice::throttle::{Throttle, margin};
 use crate::summary::ClusterSummary;
 use crate::table::Entry;
-use crate::time::{Instant, Nanos};
+use crate::time::{Nanos, Now};
 
 /// The key's throttle, unless its estimate may lack the counts of a silent peer, of a recount or of a central store.
 fn throttle(entry: &Entry, summary: ClusterSummary) -> Option<&Throttle> {
@@ -21,23 +21,23 @@ fn has_too_little_share(entry: &Entry, members: u16) -> bool {
 }
 
 /// The time until this node searches for `need` tokens of the whole limit.
-fn search_in(entry: &Entry, throttle: &Throttle, need: Amount, has_margin: bool, members: u16, now: Instant) -> Nanos {
+fn search_in(entry: &Entry, throttle: &Throttle, need: Amount, has_margin: bool, members: u16, now: Now) -> Nanos {
     let has_margin = has_margin && !has_too_little_share(entry, members);
     let wanted = if has_margin { need + margin(&entry.rule, members, need) } else { need };
-    throttle.time_for(&entry.rule, wanted, entry.granted, now)
+    throttle.time_for(&entry.rule, wanted, entry.granted, entry.levels(now).total, now.at)
 }
 
 /// Whether a new request that lacks `need` tokens is refused without a search.
 #[inline(never)]
-pub(super) fn refuses(entry: &Entry, need: Amount, summary: ClusterSummary, now: Instant) -> bool {
+pub(super) fn refuses(entry: &Entry, need: Amount, summary: ClusterSummary, now: Now) -> bool {
     throttle(entry, summary).is_some_and(|throttle| {
-        search_in(entry, throttle, need, throttle.is_paused(now), summary.members, now) > Nanos::ZERO
+        search_in(entry, throttle, need, throttle.is_paused(now.at), summary.members, now) > Nanos::ZERO
     })
 }
 
 /// Whether a node whose slice is nearly empty may ask its peers in advance.
 #[inline(never)]
-pub(super) fn allows_prefetch(entry: &Entry, summary: ClusterSummary, now: Instant) -> bool {
+pub(super) fn allows_prefetch(entry: &Entry, summary: ClusterSummary, now: Now) -> bool {
     throttle(entry, summary)
         .is_none_or(|throttle| search_in(entry, throttle, Amount::TOKEN, true, summary.members, now) == Nanos::ZERO)
 }
@@ -45,18 +45,17 @@ pub(super) fn allows_prefetch(entry: &Entry, summary: ClusterSummary, now: Insta
 /// Notes that a request for `need` tokens is refused as over the limit. Postpones its retry until the other nodes would
 /// search for it too, because a load balancer may send the retry to any of them.
 #[inline(never)]
-pub(super) fn note_refusal(
-    entry: &mut Entry,
-    refused: &mut Decision,
-    need: Amount,
-    summary: ClusterSummary,
-    now: Instant,
-) {
+pub(super) fn note_refusal(entry: &mut Entry, refused: &mut Decision, need: Amount, summary: ClusterSummary, now: Now) {
     let Some(mut throttle) = throttle(entry, summary).copied() else { return };
     let rule = &entry.rule;
-    let pause = throttle.note_refusal(rule, margin(rule, summary.members, need), now);
-    let retry_after = throttle.time_for(rule, need, entry.granted, now).max(pause).max(refused.retry_after);
+    let pause = throttle.note_refusal(rule, margin(rule, summary.members, need), now.at);
+    let retry_after = throttle
+        .time_for(rule, need, entry.granted, entry.levels(now).total, now.at)
+        .max(pause)
+        .max(refused.retry_after);
     *entry.search_mut().throttle_mut() = Some(throttle);
+    // the level may have tokens that this node does not search for yet
+    refused.remaining = refused.remaining.min(need.ceil().saturating_sub(1));
     if !refused.allowed {
         refused.retry_after = retry_after;
     }

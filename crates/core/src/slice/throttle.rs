@@ -24,6 +24,9 @@ pub const SPREAD_WITHIN: Nanos = Nanos::from_secs(5);
 /// An estimate expires when the bucket has refilled this many tokens for each member. Only a search lets the shares follow
 /// the demand, so a node must search now and then.
 const EXPIRES_AFTER_PER_MEMBER: u64 = 32;
+/// For this long, an estimate holds against a level that has the tokens. The estimate may be the one that is wrong, because a
+/// search misses pieces in transit, and peers may get a higher limit later than this node.
+const OUTRANKS_LEVEL_FOR: Nanos = Nanos::from_secs(5);
 
 /// An estimate of the tokens in all slices of a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,28 +72,36 @@ impl Throttle {
         now < self.refused_at.plus(self.pause)
     }
 
-    /// The time until all slices together hold `wanted`, or until the estimate expires. This node has `granted` tokens so far.
-    pub fn time_for(&self, rule: &Rule, wanted: Amount, granted: u64, now: Instant) -> Nanos {
-        let refill = rule.fill().refilled(rule.whole(), now.since(self.since));
-        let held = self.held + refill - Amount::tokens(granted.saturating_sub(self.granted));
-        if held.covers(wanted) {
-            return Nanos::ZERO;
-        }
-        rule.fill().time_for(rule.whole(), wanted - held).min(self.expires.since(now))
+    /// The time until all slices together may hold `wanted`. This node has `granted` tokens so far, and the key has that `level`.
+    pub fn time_for(&self, rule: &Rule, wanted: Amount, granted: u64, level: Amount, now: Instant) -> Nanos {
+        let (fill, whole) = (rule.fill(), rule.whole());
+        let time_from =
+            |held: Amount| if held.covers(wanted) { Nanos::ZERO } else { fill.time_for(whole, wanted - held) };
+        let held = self.held + fill.refilled(whole, now.since(self.since));
+        let by_estimate = time_from(held - Amount::tokens(granted.saturating_sub(self.granted)));
+        // the level of a limit with rare tokens hardly drifts
+        let outranks_for = if tokens_soon(rule) == 0 { Nanos::ZERO } else { OUTRANKS_LEVEL_FOR };
+        let by_level = time_from(level).max(self.since.plus(outranks_for).since(now));
+        by_estimate.min(by_level).min(self.expires.since(now))
     }
+}
+
+/// The whole tokens that the bucket refills within `MARGIN_REFILLED_WITHIN`.
+fn tokens_soon(rule: &Rule) -> u64 {
+    rule.fill().refilled(rule.whole(), MARGIN_REFILLED_WITHIN).floor().unsigned_abs()
 }
 
 /// How many tokens the slices must hold beyond a request's `need` before that request may search during a pause.
 ///
 /// With two tokens for each member, most slices reach a whole token by themselves, and grant without a message. The margin
 /// is smaller if it would take long to refill, or if slices would overflow. A limit with a reserve has no margin, because a
-/// request with a high priority would wait for it too.
+/// request with a high priority would wait for it too. Nor has a limit with `max_delay`, which uses only a part of its
+/// capacity.
 pub fn margin(rule: &Rule, members: u16, need: Amount) -> Amount {
-    if !rule.spec().reserve.is_empty() {
+    if !rule.spec().reserve.is_empty() || rule.spec().max_delay.is_some() {
         return Amount::ZERO;
     }
-    let refilled = rule.fill().refilled(rule.whole(), MARGIN_REFILLED_WITHIN).floor().unsigned_abs();
-    let tokens = Amount::tokens((MARGIN_PER_MEMBER * u64::from(members)).min(refilled));
+    let tokens = Amount::tokens((MARGIN_PER_MEMBER * u64::from(members)).min(tokens_soon(rule)));
     tokens.min((rule.whole() - need).scaled(1, 2)).max(Amount::ZERO)
 }
 

@@ -148,3 +148,36 @@ fn a_refund_a_reset_and_a_higher_limit_end_the_refusals_at_once() {
         assert_eq!(cluster.request(node, "k", 1, 0).reason, None, "at node {node}");
     }
 }
+
+#[test]
+fn a_refused_request_reports_no_remaining_token() {
+    let mut cluster = emptied(bucket("600/m"));
+    cluster.flood(100, 5);
+    let decisions: Vec<_> = (0..5 * NODES).map(|n| cluster.ask(n % NODES, &CHECK)).collect();
+    let refused = decisions.iter().filter(|decision| decision.reason == Some(Reason::OverLimit));
+    assert_eq!(refused.map(|decision| decision.remaining).max(), Some(0));
+}
+
+#[test]
+fn a_limit_that_is_raised_node_by_node_locks_no_node_out() {
+    let mut cluster = emptied(bucket("20/h"));
+    let raise =
+        |cluster: &mut Cluster, i| _ = cluster.call(i, |node, now, _| node.set_limits(limits(bucket("200/h")), now));
+    raise(&mut cluster, 0);
+    let first = (0..).take_while(|_| cluster.request(0, "k", 1, 0).allowed).count();
+    (1..NODES).for_each(|i| raise(&mut cluster, i));
+    cluster.run(SECOND);
+    let rest = (0..).take_while(|_| cluster.request(0, "k", 1, 0).allowed).count();
+    assert_eq!(first + rest, 180, "{first} before the peers had the new limit");
+}
+
+#[test]
+fn a_leaky_bucket_with_a_short_queue_has_no_pause() {
+    let leaky = limit(Algorithm::LeakyBucket, "10/s", Accuracy::Strict);
+    let mut cluster = emptied(RuleSpec { burst: Some(40), max_delay: Some(Nanos::from_millis(100)), ..leaky });
+    cluster.flood(100, 5);
+    for n in 0..5 * NODES {
+        let retry_after = cluster.request(n % NODES, "k", 1, 0).retry_after;
+        assert!(retry_after < Nanos::SECOND, "{retry_after}");
+    }
+}
