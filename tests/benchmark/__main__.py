@@ -20,6 +20,7 @@ import gateways
 import gossip
 import growth
 import leases
+import network
 import nodes
 import page
 import settings
@@ -27,8 +28,9 @@ import shared
 import usage
 from host import Setup, machine, run
 
-MODULES = (checks, clients, core, gateways, gossip, growth, leases, customers, settings, usage, nodes, shared)
+MODULES = (network, checks, clients, core, gateways, gossip, growth, leases, customers, settings, usage, nodes, shared)
 PARTS = {part.__name__: part.measure for part in MODULES}
+NEED_ONLY_THE_DAEMON = {"clients", "customers", "gossip", "growth", "network", "nodes", "settings", "usage"}
 PAGE = page.ROOT / "docs/internals/benchmarks.md"
 PROFILE = os.environ.get("SPILLGATE_BENCH_PROFILE", "dist")
 
@@ -42,10 +44,10 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "--nodes", type=int, action="append", metavar="N", help="a cluster size for `nodes`; repeatable"
     )
-    parser.add_argument("--spillgate", type=Path, metavar="PATH", help="for `clients`, `usage`: this daemon, no build")
+    parser.add_argument("--spillgate", type=Path, metavar="PATH", help="use this daemon, and build nothing")
     args = parser.parse_args()
-    if args.spillgate and not (args.parts and set(args.parts) <= {"clients", "usage"}):
-        parser.error("--spillgate is only for the parts `clients` and `usage`")
+    if args.spillgate and not (args.parts and set(args.parts) <= NEED_ONLY_THE_DAEMON):
+        parser.error(f"--spillgate is only for the parts {', '.join(sorted(NEED_ONLY_THE_DAEMON))}")
     if unknown := set(args.parts) - set(PARTS):
         parser.error(f"no part is called {', '.join(sorted(unknown))}")
     return args
