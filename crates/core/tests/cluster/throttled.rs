@@ -135,9 +135,7 @@ fn a_refund_a_reset_and_a_higher_limit_end_the_refusals_at_once() {
     let changes: [fn(&mut Cluster); 3] = [
         |cluster| _ = cluster.call(3, |node, now, _| node.refund(CHECK.limit, "k", 1, now)).unwrap(),
         |cluster| _ = cluster.call(3, |node, now, _| node.reset(CHECK.limit, "k", now)).unwrap(),
-        |cluster| {
-            (0..NODES).for_each(|i| _ = cluster.call(i, |node, now, _| node.set_limits(limits(bucket("6/h")), now)))
-        },
+        |cluster| (0..NODES).for_each(|i| cluster.call(i, |node, now, _| node.set_limits(limits(bucket("6/h")), now))),
     ];
     for (change, node) in changes.into_iter().flat_map(|change| (0..NODES).map(move |node| (change, node))) {
         let mut cluster = emptied(bucket("5/h"));
@@ -162,7 +160,7 @@ fn a_refused_request_reports_no_remaining_token() {
 fn a_limit_that_is_raised_node_by_node_locks_no_node_out() {
     let mut cluster = emptied(bucket("20/h"));
     let raise =
-        |cluster: &mut Cluster, i| _ = cluster.call(i, |node, now, _| node.set_limits(limits(bucket("200/h")), now));
+        |cluster: &mut Cluster, i| cluster.call(i, |node, now, _| node.set_limits(limits(bucket("200/h")), now));
     raise(&mut cluster, 0);
     let first = (0..).take_while(|_| cluster.request(0, "k", 1, 0).allowed).count();
     (1..NODES).for_each(|i| raise(&mut cluster, i));
