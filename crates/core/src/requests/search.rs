@@ -149,8 +149,8 @@ impl<'a> Searcher<'a> {
         }
         if batch == 0 {
             if let Some(held) = search.note_failure(are_all.then_some(level), now.at) {
-                // a level that lacks the tokens too has not drifted upwards, and it includes the pieces in transit
-                let held = if total < need { held.max(total) } else { held };
+                // a level below one token has hardly drifted, and it includes the fractions in transit
+                let held = if total < need && need <= Amount::TOKEN { held.max(total) } else { held };
                 self.begin_throttle(entry, held, trip, now.at);
             }
             self.end(entry, trip, now.at);

@@ -48,11 +48,13 @@ pub(super) fn allows_prefetch(entry: &Entry, summary: ClusterSummary, now: Now) 
 pub(super) fn note_refusal(entry: &mut Entry, refused: &mut Decision, need: Amount, summary: ClusterSummary, now: Now) {
     let Some(mut throttle) = throttle(entry, summary).copied() else { return };
     let rule = &entry.rule;
-    let pause = throttle.note_refusal(rule, margin(rule, summary.members, need), now.at);
-    let retry_after = throttle
-        .time_for(rule, need, entry.granted, entry.levels(now).total, now.at)
-        .max(pause)
-        .max(refused.retry_after);
+    let pause = throttle.note_refusal(rule, summary.members, need, now.at);
+    let mut wait = throttle.time_for(rule, need, entry.granted, entry.levels(now).total, now.at);
+    if wait > Nanos::ZERO && entry.slice.share() < WHOLE {
+        // pieces are not refilled on their way here
+        wait = wait.plus(Nanos::from_millis(summary.trip_ms.max(1).into()));
+    }
+    let retry_after = wait.max(pause).max(refused.retry_after);
     *entry.search_mut().throttle_mut() = Some(throttle);
     // the level may have tokens that this node does not search for yet
     refused.remaining = refused.remaining.min(need.ceil().saturating_sub(1));

@@ -57,10 +57,10 @@ impl Throttle {
         self.held -= amount;
     }
 
-    /// Notes that a request with that [`margin`] is refused, and returns the length of the pause that begins.
-    pub fn note_refusal(&mut self, rule: &Rule, margin: Amount, now: Instant) -> Nanos {
+    /// Notes that a request for `need` tokens is refused, and returns the length of the pause that begins.
+    pub fn note_refusal(&mut self, rule: &Rule, members: u16, need: Amount, now: Instant) -> Nanos {
         self.refused_at = now;
-        self.pause = if self.is_spread { pause(rule, margin) } else { Nanos::ZERO };
+        self.pause = if self.is_spread { pause(rule, members, need) } else { Nanos::ZERO };
         self.pause
     }
 
@@ -73,6 +73,7 @@ impl Throttle {
     }
 
     /// The time until all slices together may hold `wanted`. This node has `granted` tokens so far, and the key has that `level`.
+    /// Zero if the estimate has expired.
     pub fn time_for(&self, rule: &Rule, wanted: Amount, granted: u64, level: Amount, now: Instant) -> Nanos {
         let (fill, whole) = (rule.fill(), rule.whole());
         let time_from =
@@ -82,7 +83,7 @@ impl Throttle {
         // the level of a limit with rare tokens hardly drifts
         let outranks_for = if tokens_soon(rule) == 0 { Nanos::ZERO } else { OUTRANKS_LEVEL_FOR };
         let by_level = time_from(level).max(self.since.plus(outranks_for).since(now));
-        by_estimate.min(by_level).min(self.expires.since(now))
+        if now < self.expires { by_estimate.min(by_level) } else { Nanos::ZERO }
     }
 }
 
@@ -105,7 +106,9 @@ pub fn margin(rule: &Rule, members: u16, need: Amount) -> Amount {
     tokens.min((rule.whole() - need).scaled(1, 2)).max(Amount::ZERO)
 }
 
-/// The length of a pause. The bucket refills no more than the `margin` in it, so a client that waits loses no tokens.
-fn pause(rule: &Rule, margin: Amount) -> Nanos {
-    rule.fill().time_for(rule.whole(), margin).min(PAUSE_MAX)
+/// The length of a pause: the time in which an equal share refills a token. The bucket refills no more than the [`margin`] in
+/// it, so a client that waits loses no tokens.
+fn pause(rule: &Rule, members: u16, need: Amount) -> Nanos {
+    let tokens = margin(rule, members, need).min(Amount::tokens(members.into()));
+    rule.fill().time_for(rule.whole(), tokens).min(PAUSE_MAX)
 }
