@@ -91,6 +91,7 @@ def start_nodes(setup: Setup, on: list[list[str]], stack: contextlib.ExitStack) 
         )
         nodes.append(stack.enter_context(Server([*on[machine], program, "serve", "--config", file], None)))
     for node, words in zip(nodes, on, strict=False):
+        # mypy can't infer the type of a lambda with a default argument
         node.wait_until(lambda words=words: succeeds([*words, program, "check", "api", "ready"]))  # type: ignore[misc]
     return nodes[0]
 

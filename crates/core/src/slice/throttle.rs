@@ -8,7 +8,8 @@
 //! and the level does not. So the level of a key that stays empty rises above what the slices hold.
 //!
 //! If the requests come to several nodes, each refusal also begins a [`pause`]. During the pause, a search waits for a
-//! [`margin`] of further tokens. A refused request is told to retry after the pause, when no node has one any more.
+//! [`margin`] of further tokens. A refused request is told to retry after the pause. The earlier pauses of
+//! other nodes have ended by then.
 
 use crate::amount::Amount;
 use crate::limit::Rule;
