@@ -13,11 +13,13 @@ fn throttle(entry: &Entry, summary: ClusterSummary) -> Option<&Throttle> {
     entry.search().throttle().filter(|_| summary.silent == 0 && !summary.is_recounting && entry.stored().is_none())
 }
 
-/// Whether this node has less than half of an equal share, although such a share would hold two tokens. Its own slice would
-/// grant too little, so it waits for no margin. Each search that succeeds also enlarges its share.
+/// Whether this node has less than half of an equal share. Its own slice would grant too little, so it waits for no margin.
+/// Each search that succeeds also enlarges its share.
+///
+/// An equal share must hold three tokens. Otherwise the peer that gives one would have too little, and would search in turn.
 fn has_too_little_share(entry: &Entry, members: u16) -> bool {
-    let halves = 2 * u64::from(members);
-    entry.rule.capacity() >= halves && u64::from(entry.slice.share()) * halves < u64::from(WHOLE)
+    let members = u64::from(members);
+    entry.rule.capacity() >= 3 * members && u64::from(entry.slice.share()) * 2 * members < u64::from(WHOLE)
 }
 
 /// The time until this node searches for `need` tokens of the whole limit.

@@ -9,13 +9,15 @@
 //!
 //! If the requests come to several nodes, each refusal also begins a [`pause`]. During the pause, a search waits for a
 //! [`margin`] of further tokens. A refused request is told to retry after the pause. The earlier pauses of
-//! other nodes have ended by then.
+//! other nodes have ended by then. Under a slow limit, the grants of peers extend a pause, because they show that the requests
+//! go on. Otherwise pauses would often end at a node that sees few requests, and its searches would empty all slices.
 
 use crate::amount::Amount;
 use crate::limit::Rule;
+use crate::replication::REPORT_SLOW_WITHIN;
 use crate::time::{Instant, Nanos};
 
-/// See [`margin`].
+/// See [`margin`]. With one token, a check far beyond 100/s causes 40 % more messages on ten nodes.
 const MARGIN_PER_MEMBER: u64 = 2;
 const MARGIN_REFILLED_WITHIN: Nanos = Nanos::from_secs(2);
 /// The header `Retry-After` has whole seconds, so a pause up to this length does not change it.
@@ -23,7 +25,7 @@ const PAUSE_MAX: Nanos = Nanos::SECOND;
 /// A key's requests come to several nodes if a peer has granted some within this time.
 pub const SPREAD_WITHIN: Nanos = Nanos::from_secs(5);
 /// An estimate expires when the bucket has refilled this many tokens for each member. Only a search lets the shares follow
-/// the demand, so a node must search now and then.
+/// the demand, so a node must search now and then. That raises the fairness of 15/s on ten nodes from 0.86 to 0.90.
 const EXPIRES_AFTER_PER_MEMBER: u64 = 32;
 /// For this long, an estimate holds against a level that has the tokens. The estimate may be the one that is wrong, because a
 /// search misses pieces in transit, and peers may get a higher limit later than this node.
@@ -44,13 +46,14 @@ pub struct Throttle {
     /// When the last request was refused, and the pause that began then.
     refused_at: Instant,
     pause: Nanos,
+    paused_until: Instant,
 }
 
 impl Throttle {
     /// Begins with the tokens that a search has found `held` in all slices. This node has `granted` tokens so far.
     pub fn new(rule: &Rule, members: usize, held: Amount, granted: u64, is_spread: bool, now: Instant) -> Self {
         let expires = now.plus(rule.rate().time_for(EXPIRES_AFTER_PER_MEMBER * members as u64));
-        Self { since: now, expires, held, granted, is_spread, refused_at: now, pause: Nanos::ZERO }
+        Self { since: now, expires, held, granted, is_spread, refused_at: now, pause: Nanos::ZERO, paused_until: now }
     }
 
     /// Notes a peer's grant, or any refund if `amount` is negative.
@@ -58,10 +61,20 @@ impl Throttle {
         self.held -= amount;
     }
 
+    /// Notes that a peer has granted tokens. A pause that is under way begins anew from the time of that grant. That time is
+    /// known only under a slow limit, whose grants are reported promptly. If a report takes over 100 ms, the pause ends that
+    /// much later than the retry that a refused client was told.
+    pub fn extend_pause(&mut self, rule: &Rule, now: Instant) {
+        if rule.is_slow() && self.is_paused(now) {
+            self.paused_until = self.paused_until.max(now.plus(self.pause.since(REPORT_SLOW_WITHIN.times(2))));
+        }
+    }
+
     /// Notes that a request for `need` tokens is refused, and returns the length of the pause that begins.
     pub fn note_refusal(&mut self, rule: &Rule, members: u16, need: Amount, now: Instant) -> Nanos {
         self.refused_at = now;
         self.pause = if self.is_spread { pause(rule, members, need) } else { Nanos::ZERO };
+        self.paused_until = now.plus(self.pause);
         self.pause
     }
 
@@ -70,7 +83,7 @@ impl Throttle {
     }
 
     pub fn is_paused(&self, now: Instant) -> bool {
-        now < self.refused_at.plus(self.pause)
+        now < self.paused_until
     }
 
     /// The time until all slices together may hold `wanted`. This node has `granted` tokens so far, and the key has that `level`.

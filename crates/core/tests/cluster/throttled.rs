@@ -48,7 +48,7 @@ impl Cluster {
 #[test]
 fn further_requests_cause_no_messages_and_the_customer_gets_the_rate() {
     let sliding = |rate| limit(Algorithm::SlidingWindow, rate, Accuracy::Strict);
-    let buckets = [("600/m", 10), ("100/s", 100), ("10/s", 10), ("2/s", 2), ("60/m", 1)];
+    let buckets = [("600/m", 10), ("100/s", 100), ("20/s", 20), ("10/s", 10), ("2/s", 2), ("60/m", 1)];
     for (spec, rate) in buckets.map(|(rate, tokens)| (bucket(rate), tokens)).into_iter().chain([(sliding("10/s"), 10)])
     {
         let (name, mut cluster) = (format!("{} {:?}", spec.rate, spec.algorithm), emptied(spec));
@@ -60,6 +60,17 @@ fn further_requests_cause_no_messages_and_the_customer_gets_the_rate() {
             assert!(granted * 10 >= 30 * rate * 9, "{name}: {granted} granted");
         }
     }
+}
+
+/// Two requests a second leave long gaps at each node.
+#[test]
+fn twice_a_slow_limit_costs_at_most_twice_its_grants_from_a_full_bucket() {
+    let (_, from_full) = Cluster::formed(NODES, limits(bucket("600/m"))).flood(10, 30);
+    let mut cluster = emptied(bucket("600/m"));
+    cluster.flood(20, 10);
+    let (granted, messages) = cluster.flood(20, 30);
+    assert!(granted.iter().sum::<u64>() >= 270, "{granted:?}");
+    assert!(messages <= 2 * from_full, "{messages} messages, and {from_full} for the grants alone");
 }
 
 #[test]
@@ -147,6 +158,23 @@ fn a_refund_a_reset_and_a_higher_limit_end_the_refusals_at_once() {
     }
 }
 
+/// The estimate outranks the level of such a limit, so it must follow these changes by itself.
+#[test]
+fn a_refund_and_a_reset_end_the_refusals_under_a_fast_limit() {
+    let changes: [fn(&mut Cluster); 2] = [
+        |cluster| _ = cluster.call(3, |node, now, _| node.refund(CHECK.limit, "k", 100, now)).unwrap(),
+        |cluster| _ = cluster.call(3, |node, now, _| node.reset(CHECK.limit, "k", now)).unwrap(),
+    ];
+    for change in changes {
+        let mut cluster = emptied(bucket("600/m"));
+        let large = |cluster: &mut Cluster| cluster.request(5, "k", 80, 0).reason;
+        assert_eq!(large(&mut cluster), Some(Reason::OverLimit));
+        change(&mut cluster);
+        cluster.run(400 * MS);
+        assert_eq!(large(&mut cluster), None);
+    }
+}
+
 #[test]
 fn a_refused_request_reports_no_remaining_token() {
     let mut cluster = emptied(bucket("600/m"));
@@ -173,7 +201,8 @@ fn a_limit_that_is_raised_node_by_node_locks_no_node_out() {
 fn a_leaky_bucket_with_a_short_queue_has_no_pause() {
     let leaky = limit(Algorithm::LeakyBucket, "10/s", Accuracy::Strict);
     let mut cluster = emptied(RuleSpec { burst: Some(40), max_delay: Some(Nanos::from_millis(100)), ..leaky });
-    cluster.flood(100, 5);
+    let granted = cluster.flood(100, 10).0.iter().sum::<u64>();
+    assert!(granted >= 90, "{granted} granted");
     for n in 0..5 * NODES {
         let retry_after = cluster.request(n % NODES, "k", 1, 0).retry_after;
         assert!(retry_after < Nanos::SECOND, "{retry_after}");

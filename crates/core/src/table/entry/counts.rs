@@ -166,6 +166,9 @@ impl Entry {
         counter.apply(slot);
         if let Some(throttle) = self.throttle_mut() {
             throttle.note_count(amount);
+            if amount > Amount::ZERO {
+                throttle.extend_pause(of, now.at);
+            }
         }
         if part <= present {
             let used = if is_bucket {
