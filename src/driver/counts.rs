@@ -280,7 +280,7 @@ impl Driver {
     fn pass_on(&self, limit: LimitRef<'_>, key: &str) {
         self.send_changes();
         self.0.node.retry_key(limit, key, self.now(), &mut &*self.0);
-        self.wake_if_urgent();
+        self.hurry();
     }
 }
 

@@ -30,7 +30,7 @@ impl Drop for Waiting<'_> {
         shared.waiting.lock().remove(&self.ticket);
         if let Some(request) = self.request {
             shared.node.abandon(request, self.driver.now(), &mut &*shared);
-            self.driver.wake_if_urgent();
+            self.driver.hurry();
         }
     }
 }
@@ -82,7 +82,7 @@ impl Driver {
     /// # Errors
     /// [`CheckError`] if the limit has been removed meanwhile.
     pub fn reserve(&self, request: &LeaseRequest<'_>, decision: &Decision) -> Result<(), CheckError> {
-        self.0.node.reserve(request, decision, self.now(), &mut &*self.0)
+        self.0.node.reserve(request, decision, self.now(), &mut &*self.0).inspect(|()| self.hurry())
     }
 
     /// Renews, releases or settles a lease. If it `may_wait`, it waits for a lease that is on its way from a peer, and

@@ -8,6 +8,7 @@ mod durations;
 mod leases;
 mod once;
 mod records;
+mod rest;
 mod room;
 mod store;
 #[cfg(test)]
@@ -78,9 +79,7 @@ struct Shared {
     /// When [`Driver::run_urgent`] wakes up by itself, in nanoseconds since the start.
     alarm: AtomicU64,
     room: room::Room,
-    /// Whether the next tick is postponed, and the signal that a request has ended that.
-    is_resting: AtomicBool,
-    woken: Notify,
+    rest: rest::State,
     /// Whether the node is stopping. It then holds no more answers.
     closing: AtomicBool,
     /// Has a permit for each charge, refund or reset that may be under way. It is closed once the node leaves its cluster.
@@ -137,8 +136,7 @@ impl Driver {
             alarm: AtomicU64::new(u64::MAX),
             room: room::Room::default(),
             under_way: once::UnderWay::default(),
-            is_resting: AtomicBool::new(false),
-            woken: Notify::new(),
+            rest: rest::State::default(),
             closing: AtomicBool::new(false),
             changes: Semaphore::new(counts::CHANGES_MAX as usize),
             durations: Durations::default(),
@@ -225,9 +223,7 @@ impl Driver {
 
     /// Must follow each decision. Ends the node's rest, so that a grant is reported in time.
     fn hurry(&self) {
-        if self.0.is_resting.load(Relaxed) && self.0.is_resting.swap(false, Relaxed) {
-            self.0.woken.notify_one();
-        }
+        self.0.rest.end();
         self.wake_if_urgent();
     }
 
@@ -258,6 +254,7 @@ impl Driver {
     pub fn set_limits(&self, limits: Limits) {
         self.0.node.set_limits(limits, self.now());
         self.0.node.retry_all(self.now(), &mut &*self.0);
+        self.wake_if_busy();
     }
 
     /// The peers as this node sees them.
@@ -269,16 +266,19 @@ impl Driver {
     /// Notes that a peer is up.
     pub fn peer_up(&self, peer: &ReplicaId) {
         self.0.node.peer_up(peer, self.now(), &mut &*self.0);
+        self.wake_if_busy();
     }
 
     /// Notes that membership considers a peer dead.
     pub fn peer_dead(&self, peer: &ReplicaId) {
         self.0.node.peer_dead(peer, self.now());
+        self.wake_if_busy();
     }
 
     /// Notes that a peer's process has ended for good.
     pub fn peer_ended(&self, peer: &ReplicaId) {
         self.0.node.peer_ended(peer, self.now(), &mut &*self.0);
+        self.wake_if_busy();
     }
 
     /// Sets whether nodes that this node has not met may be about to come up. Until they can't, no member begins a
@@ -299,6 +299,7 @@ impl Driver {
     pub fn receive(&self, from: &ReplicaId, bytes: &[u8]) -> Result<(), DecodeError> {
         let heard = self.0.node.receive(from, bytes, self.now(), &mut &*self.0);
         self.wake_if_urgent();
+        self.wake_if_busy();
         heard
     }
 
@@ -315,18 +316,6 @@ impl Driver {
         self.0.node.set_clock(self.0.clock.look());
         self.0.node.tick(self.now(), &mut &*self.0);
         self.wake_if_urgent();
-    }
-
-    /// Postpones the next tick for as long as the node allows, or until a request comes. Returns whether a request came.
-    pub async fn rest(&self) -> bool {
-        // first, because a request may come while the node is being asked
-        self.0.is_resting.store(true, Relaxed);
-        let is_woken = match self.0.node.may_rest() {
-            Some(time) => tokio::time::timeout(time.into(), self.0.woken.notified()).await.is_ok(),
-            None => false,
-        };
-        self.0.is_resting.store(false, Relaxed);
-        is_woken
     }
 
     /// Does what can't wait for the next tick, until dropped: asks peers for tokens, and tries waiting requests again
@@ -357,5 +346,6 @@ impl Driver {
     pub fn leave(&self) {
         self.0.node.flush(self.now(), &mut &*self.0);
         self.0.node.leave(self.now(), &mut &*self.0);
+        self.wake_if_busy();
     }
 }

@@ -60,6 +60,7 @@ impl Driver {
     /// Sends changed records and urgent counts to the peers at once.
     pub fn send_changes(&self) {
         self.0.node.flush(self.now(), &mut &*self.0);
+        self.wake_if_busy();
     }
 
     /// Handles a peer's message about records. Returns whether a limit has changed, and why something was refused.
@@ -75,6 +76,9 @@ impl Driver {
                 self.0.node.retry_key(LimitRef::Named(limit), key, self.now(), &mut &*self.0);
                 self.wake_if_urgent();
             }
+        }
+        if !news.is_empty() {
+            self.wake_if_busy();
         }
         self.0.unsaved.changes.lock().add(news);
         refused.map_or(Ok(()), Err)
@@ -101,6 +105,7 @@ impl Driver {
     fn keep_ban(&self, record: Record) {
         self.0.unsaved.changes.lock().add(vec![record]);
         self.0.unsaved.ban_added.notify_one();
+        self.0.rest.end();
     }
 
     /// Waits until [`Self::take_unsaved`] may have a ban that no caller waits to be saved.

@@ -110,7 +110,7 @@ impl Driver {
         if !self.0.node.wait(ticket, checks, &refused, wait, self.now()) {
             return refused;
         }
-        self.wake_if_urgent();
+        self.hurry();
         answer.await.unwrap_or(refused)
     }
 

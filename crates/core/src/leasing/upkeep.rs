@@ -169,6 +169,11 @@ impl Leases {
         }
     }
 
+    /// Whether [`Self::tick`] has to look at a lease by that time.
+    pub fn is_review_due(&self, by: Instant) -> bool {
+        self.registry.next_due(by).is_some()
+    }
+
     /// Whether changes wait for the next tick.
     pub const fn has_batch(&self) -> bool {
         self.batch.sent != self.registry.last_logged()

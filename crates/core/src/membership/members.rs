@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::Peer;
 
-/// The other members by name. A member can also be found by its [`Place`], without comparing names. Each tick looks up
-/// the member of every link many times.
+/// The other members by name. A member can also be found by its [`Place`], without comparing names. Each call looks up
+/// the member of every link many times. Without places, 60 nodes on two cores are ready after 15 s instead of 13 s.
 #[derive(Debug, Default)]
 pub(super) struct Members {
     sorted: Vec<(Arc<str>, Peer)>,

@@ -251,6 +251,13 @@ impl Membership {
         }
     }
 
+    /// Records that the run `run` of `node` has owed this node no response before `since`.
+    pub fn await_response(&mut self, node: &str, place: &Place, run: u64, since: Instant) {
+        if let Some(peer) = self.peers.get_mut_at(node, place).filter(|peer| peer.status.run == run) {
+            peer.heard = peer.heard.max(since);
+        }
+    }
+
     /// When the member that has been silent the longest sent its last message.
     pub fn heard_all(&self) -> Instant {
         self.peers.values().map(|peer| peer.heard).min().unwrap_or(Instant::NEVER)

@@ -31,9 +31,6 @@ use crate::time::{Instant, Nanos, Now};
 /// How long a node may take to close, at first; see [`super::Status::patience`]. A node doubles its patience after each
 /// round in which it could not close in time.
 pub(super) const PATIENCE: Nanos = Nanos::SECOND;
-/// In a large cluster, a node's patience is at least this long for each member. A step of a recount takes longer there, and
-/// each further round costs every node several messages to every other.
-const PATIENCE_PER_MEMBER: Nanos = Nanos::from_millis(50);
 const PATIENCE_MAX: Nanos = Nanos::from_secs(64);
 /// The least time between a division and a recount that no change of members has caused.
 const RECOUNT_PAUSE: Nanos = Nanos::from_secs(2);
@@ -83,7 +80,6 @@ impl Membership {
         debug_assert_eq!(self.phase, Phase::Changed);
         (self.own.ended, self.own.ancestors, self.phase) = (ended, ancestors, Phase::Prepared);
         self.own.capacities = capacities;
-        self.own.patience = self.own.patience.max(PATIENCE_PER_MEMBER.times(self.members() as u64).as_millis_ceil());
         self.own.recount += 1;
     }
 

@@ -26,12 +26,10 @@ const EARLY: Nanos = Nanos::from_secs(3);
 /// A node that has stepped out stays out for at least this long, so that the others can recount. Nodes that don't hear each
 /// other may step out together, and would then all come back at once.
 const OUT_AT_LEAST: Nanos = Nanos::SECOND;
-/// In a small cluster, a node tells its peers of a member that has been silent for this long.
+/// A node tells its peers of a member that has been silent for this long.
 const UNHEARD_AFTER: Nanos = Nanos::SECOND;
-/// In a large cluster it waits this long for each member. A recount can delay responses by seconds there. Telling all
-/// peers of each delay would keep the cluster overloaded for good.
-const UNHEARD_AFTER_PER_MEMBER: Nanos = Nanos::from_millis(50);
 /// A node without a table waits this long for each pair of members, because all may be starting and still have to connect.
+/// Without that wait, 60 nodes on two cores are ready after 17 s instead of 13 s.
 const UNHEARD_AFTER_PER_PAIR: Nanos = Nanos::from_millis(4);
 
 /// What a node tells its peers, so that they can tell a dead member from a broken link.
@@ -193,12 +191,8 @@ impl Membership {
 
     /// The silence after which a member counts as unheard.
     fn unheard_after(&self) -> Nanos {
-        let members = self.members() as u64;
-        let large = match self.own.table {
-            Some(_) => UNHEARD_AFTER_PER_MEMBER.times(members),
-            None => UNHEARD_AFTER_PER_PAIR.times(members * (members - 1) / 2),
-        };
-        UNHEARD_AFTER.max(large).min(Nanos(self.forget_after.0 / 3))
+        let connecting = if self.own.table.is_some() { 0 } else { self.members() * (self.members() - 1) / 2 };
+        UNHEARD_AFTER.max(UNHEARD_AFTER_PER_PAIR.times(connecting as u64)).min(Nanos(self.forget_after.0 / 3))
     }
 
     fn heard_peers(&self, now: Instant) -> impl Iterator<Item = &Peer> {

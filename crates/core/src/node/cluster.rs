@@ -13,7 +13,7 @@ use crate::replication::Replication;
 use crate::requests::{Limiter, Refunds, SmallLimits};
 use crate::summary::ClusterSummary;
 use crate::table::{Sweeper, Table};
-use crate::time::{Instant, Now, WallClock};
+use crate::time::{Instant, Nanos, Now, WallClock};
 
 /// The parts of a node that checks don't need. Each part keeps its own fields private.
 #[derive(Debug)]
@@ -32,6 +32,8 @@ pub(super) struct Cluster {
     /// Whether the slices have changed since the waiting requests were last retried.
     pub must_retry: bool,
     pub last_tick: Option<Now>,
+    /// For how long the node was allowed to sleep after the last tick.
+    pub allowed_sleep: Nanos,
     /// When the node last looked for borrowed shares to return.
     pub last_return: Instant,
     /// The names of the members in the last snapshot, whether this process has restored it or written it.
@@ -55,6 +57,7 @@ impl Cluster {
             is_leaving: false,
             must_retry: false,
             last_tick: None,
+            allowed_sleep: Nanos::ZERO,
             last_return: Instant::START,
             saved_members: Vec::new(),
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::cluster::Cluster;
 use super::{Node, Outbox};
-use crate::replication::{REPORT_SLOW_WITHIN, Replication};
+use crate::replication::Replication;
 use crate::requests::{Limiter, Searcher, lend};
 use crate::table::{Entry, Sweep, Urgency};
 use crate::time::{Nanos, Now};
@@ -33,24 +33,6 @@ impl Node {
         self.retry_due(now, outbox);
     }
 
-    /// If the node has nothing to do, returns for how long the next [`Self::tick`] may be postponed. A request ends that
-    /// time.
-    #[must_use]
-    pub fn may_rest(&self) -> Option<Nanos> {
-        let cluster = self.lock();
-        let (peers, replication) = (&cluster.peers, &cluster.replication);
-        // Messages drive a recount. Only a small cluster can afford to notice its timeouts sooner.
-        let is_patient = !peers.are_watched() || peers.all().next().is_none();
-        let is_idle = (peers.membership().is_settled() || is_patient && !replication.is_adding())
-            && !cluster.is_leaving
-            && cluster.refunds.is_empty()
-            && !cluster.queues.has_queues()
-            && !cluster.leases.has_batch()
-            && !cluster.sweeper.is_under_way();
-        let rest = peers.idle_for().filter(|_| is_idle && self.table().is_idle());
-        rest.map(|rest| rest.min(REPORT_SLOW_WITHIN))
-    }
-
     /// Sends refunds, resets and changed records at once, instead of with the next tick.
     pub fn flush(&self, now: Now, outbox: &mut impl Outbox) {
         self.exchange.flush(|to: Option<&_>, bytes| outbox.send_records(to, bytes));
@@ -71,7 +53,7 @@ impl Cluster {
         self.rejoin_after_pause(limiter, now);
         let pace = self.peers.pace();
         let passed = self.last_tick.replace(now).map_or(Nanos::ZERO, |last| now.at.since(last.at));
-        if passed >= pace.stale_after {
+        if passed >= pace.stale_after.plus(std::mem::take(&mut self.allowed_sleep)) {
             self.peers.excuse_silence(passed);
             self.replication.note_missed_counts(now.at);
             if limiter.is_clustered() {

@@ -75,13 +75,8 @@ const fn micros(time: Nanos) -> u64 {
 impl Channel {
     /// Queues an item.
     pub fn queue(&mut self, item: &Item) {
-        self.queue_with(|items| wire::append_item(item, items));
-    }
-
-    /// Queues the item that `append` encodes.
-    pub fn queue_with(&mut self, append: impl FnOnce(&mut Vec<u8>)) {
         let before = self.items.len();
-        append(&mut self.items);
+        wire::append_item(item, &mut self.items);
         self.backlog += self.items.len() - before;
         if self.items.len() >= MESSAGE_BYTES {
             self.full.push_back(std::mem::take(&mut self.items));
@@ -121,6 +116,11 @@ impl Channel {
     /// Whether this node waits for a response or a confirmation from the peer.
     fn is_waiting(&self) -> bool {
         self.awaited.is_some() || !self.kept.is_empty()
+    }
+
+    /// Whether neither side waits for the other, except for the response to a probe of the `last_tick`.
+    pub fn is_quiet(&self, last_tick: Instant) -> bool {
+        !self.owes_response && !self.is_due && self.kept.is_empty() && self.awaited.is_none_or(|at| at == last_tick)
     }
 
     /// Whether items wait to be sent.
@@ -182,7 +182,9 @@ impl Channel {
     pub fn next(&mut self, reports: Reports, probing: Probing, now: Now) -> Vec<u8> {
         let (echo, came) = self.echo;
         let (at, echo) = (micros(now.at.since_start()), (echo, micros(now.at.since(came))));
-        let is_probe = self.is_waiting() || self.backlog > 0 || now.at.since(self.sent_at) >= probing.resting;
+        // one exchange shows both ends that an idle link works, so a response needs none
+        let is_turn = now.at.since(self.sent_at) >= probing.resting && (probing.is_constant() || !self.owes_response);
+        let is_probe = self.is_waiting() || self.backlog > 0 || is_turn;
         let header = Header { number: 0, taken: self.taken, is_probe, at, echo, wall: now.wall / 1000, reports };
         if is_probe {
             // a peer that probes all the time should have sent a message since its last one

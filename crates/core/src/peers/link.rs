@@ -11,22 +11,7 @@ use crate::limit::{Catalog, Rule, WireRule, WireSource};
 use crate::membership::{Essentials, Hearing, List, Membership, Peer, Place, first_run};
 use crate::time::{Instant, Nanos};
 use crate::view::ReplicaId;
-use crate::wire::{Item, KeyItem, Revision, append_item};
-
-/// An item of a report as it was encoded for the last peer. Links usually have the same numbers for its rule and its run,
-/// so that all peers get the same bytes.
-#[derive(Debug, Default)]
-pub struct Encoded {
-    numbers: Option<(u16, Option<RunIndex>)>,
-    bytes: Vec<u8>,
-}
-
-impl Encoded {
-    /// Must be called before the next item.
-    pub const fn clear(&mut self) {
-        self.numbers = None;
-    }
-}
+use crate::wire::{Item, KeyItem, Revision};
 
 /// The link to one process of a peer.
 #[derive(Debug)]
@@ -245,25 +230,6 @@ impl Link {
         };
         self.names.name_runs(slots.iter_mut().map(|slot| &mut slot.run), runs, &mut self.channel);
         self.queue_for_key(key, rule, about);
-    }
-
-    /// Like [`Self::queue_slots`], for a count or a name that other peers get too.
-    pub fn queue_for_report(&mut self, of: (KeyId, &Arc<Rule>), about: &KeyItem, runs: &Runs, encoded: &mut Encoded) {
-        let mut run = if let KeyItem::Count(count) = about { Some(count.slot.run) } else { None };
-        self.names.name_runs(run.iter_mut(), runs, &mut self.channel);
-        let rule = self.names.name_rule(of.1, &mut self.channel);
-        if encoded.numbers.replace((rule, run)) != Some((rule, run)) {
-            let mut about = about.clone();
-            if let (KeyItem::Count(count), Some(run)) = (&mut about, run) {
-                count.slot.run = run;
-            }
-            encoded.bytes.clear();
-            append_item(
-                &Item::Key { key: of.0.key_hash(of.1.count_tag()).to_bytes(), rule, about },
-                &mut encoded.bytes,
-            );
-        }
-        self.channel.queue_with(|items| items.extend_from_slice(&encoded.bytes));
     }
 
     /// Tells the peer that it has been sent these reports.

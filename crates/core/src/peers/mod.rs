@@ -20,7 +20,7 @@ use std::sync::Arc;
 use self::channel::Probing;
 pub use self::feed::{Flow, Gap, Wanted};
 use self::gone::GoneLinks;
-pub use self::link::{Encoded, Link};
+pub use self::link::Link;
 use crate::clock::Votes;
 use crate::counts::RunId;
 use crate::gossip::Pace;
@@ -269,6 +269,11 @@ impl Peers {
     pub fn idle_for(&self) -> Option<Nanos> {
         let is_idle = self.links.iter().all(|link| !link.channel.has_items() && !link.feed.has_walks());
         is_idle.then(|| self.probing().waiting)
+    }
+
+    /// Whether all links are [quiet](channel::Channel::is_quiet).
+    pub fn are_quiet(&self, last_tick: Instant) -> bool {
+        self.links.iter().all(|link| link.channel.is_quiet(last_tick))
     }
 
     /// How many nodes may have overdrawn their slices. This is the number of members now or at the last division,

@@ -12,7 +12,8 @@ use crate::time::{Instant, Nanos};
 use crate::view::BrokenLink;
 
 /// A node updates its list of unheard members at most once in this time multiplied by the number of members. When many
-/// nodes start at once, that list changes all the time, and each change goes to all peers.
+/// nodes start at once, that list changes all the time, and each change goes to all peers. With a fixed 100 ms,
+/// 60 nodes on two cores are ready after 16 s instead of 13 s.
 const HEARING_PAUSE_PER_MEMBER: Nanos = Nanos::from_millis(20);
 
 impl Peers {
@@ -26,10 +27,12 @@ impl Peers {
     /// tick.
     pub fn watch(&mut self, now: Instant) -> bool {
         if !self.are_watched() {
-            // a member that owes this node no response counts as heard
-            let is_answered = |link: &&Link| link.channel.heard().is_some() && link.channel.awaited().is_none();
-            for link in self.links.iter().filter(is_answered) {
-                self.membership.hear(&link.replica.node, &link.place, link.run, now);
+            // a member counts as heard until it owes this node a response
+            for link in self.links.iter().filter(|link| link.channel.heard().is_some()) {
+                match link.channel.awaited() {
+                    None => self.membership.hear(&link.replica.node, &link.place, link.run, now),
+                    Some(since) => self.membership.await_response(&link.replica.node, &link.place, link.run, since),
+                }
             }
         }
         if now.since(self.hearing_updated) < self.hearing_pause() {

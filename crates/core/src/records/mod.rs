@@ -136,6 +136,11 @@ impl Records {
         self.idle.1.fetch_min(of_bucket.end, Relaxed);
     }
 
+    /// Whether [`Self::expire`] has work by that wall-clock time, in milliseconds.
+    pub(crate) fn is_expiry_due(&self, by: u64) -> bool {
+        self.idle.1.load(Relaxed) <= by
+    }
+
     /// The value that applies to `subject` now.
     #[must_use]
     pub fn get(&self, subject: Subject<'_>, now: Now) -> Option<Value> {

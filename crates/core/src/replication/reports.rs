@@ -10,7 +10,7 @@ use crate::counts::{Count, Counted, Reporter, RunIndex, Runs, Slot};
 use crate::key::KeyId;
 use crate::limit::Rule;
 use crate::metering::Numbered;
-use crate::peers::{Encoded, Flow, Gap, PeerIndex, Peers};
+use crate::peers::{Flow, Gap, PeerIndex, Peers};
 use crate::table::{Entry, Flag, Shard, Table, Timing, Urgency};
 use crate::time::{Instant, Nanos, Now};
 use crate::wire::{KeyItem, Name, Reports};
@@ -245,18 +245,16 @@ impl Replication {
 struct Sender<'a> {
     peers: &'a mut Peers,
     runs: &'a Runs,
-    encoded: Encoded,
     has_sent: bool,
 }
 
 impl<'a> Sender<'a> {
     fn new(peers: &'a mut Peers, runs: &'a Runs) -> Self {
-        Self { peers, runs, encoded: Encoded::default(), has_sent: false }
+        Self { peers, runs, has_sent: false }
     }
 
     fn send(&mut self, (key, rule): (KeyId, &Arc<Rule>), item: &KeyItem) {
         self.has_sent = true;
-        self.encoded.clear();
         for peer in self.peers.all() {
             let link = &mut self.peers[peer];
             match (link.feed().flow(), item) {
@@ -264,7 +262,7 @@ impl<'a> Sender<'a> {
                 (Flow::CatchingUp, KeyItem::Count(count)) => {
                     link.queue_slots(key, rule, KeyItem::Count(Count { increase: None, ..*count }), self.runs);
                 }
-                _ => link.queue_for_report((key, rule), item, self.runs, &mut self.encoded),
+                _ => link.queue_slots(key, rule, item.clone(), self.runs),
             }
         }
     }

@@ -38,9 +38,9 @@ impl DirtyKeys {
         }
     }
 
-    /// Whether all listed keys can wait for the next regular report.
-    pub fn can_wait(&self) -> bool {
-        self.0[..Urgency::Regular as usize].iter().all(Vec::is_empty)
+    /// Whether a key with the given urgency is listed, or a more urgent one.
+    pub fn has(&self, urgency: Urgency) -> bool {
+        self.0[..=urgency as usize].iter().any(|keys| !keys.is_empty())
     }
 
     /// Removes and returns the keys with the given urgency and the more urgent keys, each with its own urgency. The most

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use super::hasher::Hasher;
-use super::{Entry, Shard, ShardIndex, Tally};
+use super::{Entry, Shard, ShardIndex, Tally, Urgency};
 use crate::decision::LimitRef;
 use crate::key::{KeyHash, KeyId};
 use crate::limit::{Catalog, Limits, Origin, Rule};
@@ -139,9 +139,9 @@ impl Table {
         self.each_shard().map(take).fold(false, |any, has_changed| any | has_changed)
     }
 
-    /// Whether no count waits for a report other than the regular one, and no share to be returned.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.each_shard().all(|shard| shard.dirty.can_wait() && shard.surplus.is_empty())
+    /// Whether no count with that `urgency` or a higher one waits for a report, and no share waits to be returned.
+    pub(crate) fn is_idle(&self, urgency: Urgency) -> bool {
+        self.each_shard().all(|shard| !shard.dirty.has(urgency) && shard.surplus.is_empty())
     }
 
     /// The number of keys.

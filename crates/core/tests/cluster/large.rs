@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use spillgate_core::decision::{Check, LimitRef, Reason};
 use spillgate_core::limit::{Accuracy, Algorithm, OnPartition, Origin, Rule, RuleSpec};
+use spillgate_core::node::Rest;
 use spillgate_core::slice::share::WHOLE;
 use spillgate_core::view::PeerState;
 
@@ -40,6 +41,40 @@ fn a_node_at_rest_sends_no_more_in_a_larger_cluster() {
             assert_eq!((usize::from(summary.members), summary.silent), (nodes, 0));
             assert!(cluster.node(i).may_rest().is_some());
         }
+    }
+}
+
+#[test]
+fn an_idle_node_sleeps_and_takes_that_for_no_pause() {
+    let mut cluster = strict(20, Algorithm::TokenBucket, "1000/s");
+    cluster.run(2 * SECOND);
+    let before = cluster.ticks;
+    cluster.run(20 * SECOND);
+    let each_second = (cluster.ticks - before) as f64 / 20.0 / 20.0;
+    // two ticks, and a few more when the probes of two nodes cross
+    assert!(each_second <= 4.0, "{each_second} ticks a second");
+    // after a pause, a node reports even the grants that have been refilled
+    let before = cluster.sent.1;
+    cluster.run(20 * SECOND);
+    let (at_rest, before) = (cluster.sent.1 - before, cluster.sent.1);
+    for _ in 0..10 {
+        assert!(cluster.check(0, "k", 1).allowed);
+        cluster.run(2 * SECOND);
+    }
+    assert!(cluster.sent.1 - before <= at_rest * 21 / 20, "{} bytes, {at_rest} at rest", cluster.sent.1 - before);
+}
+
+#[test]
+fn a_sleeping_node_confirms_a_report_and_reports_its_own_grant_in_time() {
+    let mut cluster = strict(20, Algorithm::FixedWindow, "9000/d");
+    for node in 0..5 {
+        cluster.run(3 * SECOND + 70 * MS);
+        assert!(matches!(cluster.node(node).may_rest(), Some(Rest::Sleep(_))));
+        assert!(cluster.check(node, "k", 1).allowed);
+        cluster.run(70 * MS);
+        assert_eq!(cluster.check(19, "k", 0).remaining, 8999 - node as u64);
+        cluster.run(200 * MS);
+        assert_eq!(cluster.node(node).summary().silent, 0);
     }
 }
 

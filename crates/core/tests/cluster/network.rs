@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use spillgate_core::decision::Decision;
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits, RuleSpec};
-use spillgate_core::node::{Node, NodeConfig, Outbox};
+use spillgate_core::node::{Node, NodeConfig, Outbox, Rest};
 use spillgate_core::records::{Record, Source};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::view::ReplicaId;
@@ -100,6 +100,8 @@ pub struct Cluster {
     pub answers: Vec<(u64, usize, u64, Vec<Decision>)>,
     /// Messages and bytes sent so far.
     pub sent: (u64, u64),
+    /// The ticks of all nodes so far.
+    pub ticks: u64,
     pub limits: Limits,
     pub max_keys: usize,
     pub forget_after: u64,
@@ -128,6 +130,7 @@ impl Cluster {
             wires: BTreeMap::new(),
             incarnations: 0,
             tickets: 0,
+            ticks: 0,
         }
     }
 
@@ -342,6 +345,9 @@ impl Cluster {
             node.ask_peers(now, &mut output);
         }
         let from = node.replica().clone();
+        if self.machines[i].ticks > self.now + TICK && self.sleep(i).is_none() {
+            self.machines[i].ticks = self.now + TICK;
+        }
         self.answers.extend(output.answers.into_iter().map(|(ticket, decisions)| (self.now, i, ticket, decisions)));
         for (to, bytes) in output.messages {
             self.sent = (self.sent.0 + 1, self.sent.1 + bytes.len() as u64);
@@ -354,6 +360,13 @@ impl Cluster {
             }
         }
         result
+    }
+
+    /// For how long the node may sleep.
+    fn sleep(&self, i: usize) -> Option<u64> {
+        // the question takes time, and a small cluster never sleeps
+        let rest = (self.machines.len() > 5).then(|| self.node(i).may_rest()).flatten();
+        if let Some(Rest::Sleep(time)) = rest { Some(time.0) } else { None }
     }
 
     /// The next event: a tick, a message, or a waiting request that is due.
@@ -386,6 +399,8 @@ impl Cluster {
                 self.machines[i].ticks = at + TICK;
                 self.node(i).set_clock(self.clock(i));
                 self.call(i, Node::tick);
+                self.machines[i].ticks = at + self.sleep(i).unwrap_or(TICK);
+                self.ticks += 1;
                 match self.machines[i].ends_by {
                     Some(latest) if at >= latest || self.node(i).has_left(self.present(i).at) => self.end(i),
                     None if !self.node(i).summary().has_share => self.update_meeting(i),

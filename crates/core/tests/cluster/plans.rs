@@ -15,12 +15,16 @@ const HOUR: i64 = 3600 * SECOND.cast_signed();
 
 /// Three nodes with 10 tokens a day, 20 for `vip`, and the plans `Gold` with 100 a month and `free`.
 fn cluster() -> Cluster {
+    cluster_of(3)
+}
+
+fn cluster_of(nodes: usize) -> Cluster {
     let vip = OverrideSpec { key: "vip".into(), rate: "20/d".parse().ok(), burst: None };
     let mut api = Limit::new("api", limit(Algorithm::CalendarWindow, "10/d", Accuracy::Strict), &[vip]).unwrap();
     for (name, rate) in [("Gold", "100/month"), ("free", "unlimited")] {
         api.add_plan(&PlanSpec { name: name.into(), rate: rate.parse().ok(), burst: None }).unwrap();
     }
-    Cluster::formed(3, Limits::new([api]).unwrap())
+    Cluster::formed(nodes, Limits::new([api]).unwrap())
 }
 
 fn request(cluster: &mut Cluster, i: usize, key: &str, plan: Option<&str>, cost: u64) -> Decision {
@@ -117,4 +121,17 @@ fn a_flood_of_bans_from_an_application_leaves_room_for_bans_by_hand() {
         assert_eq!(ban(LimitRef::Inline(&login), "0"), Ok(()));
         assert_eq!(ban(LimitRef::Named("api"), "next"), Ok(()));
     });
+}
+
+#[test]
+fn settings_end_in_time_at_nodes_that_sleep() {
+    for lasts in (3000..3500).step_by(100) {
+        let mut cluster = cluster_of(7);
+        let gold = KeySettings { plan: Some("Gold".into()), ..KeySettings::default() };
+        let expires_at = cluster.present(0).wall_millis() + lasts;
+        set(&mut cluster, "k", gold, Some(expires_at));
+        assert_eq!(request(&mut cluster, 0, "k", None, 1).capacity, 100);
+        cluster.run((expires_at + 20 - cluster.present(0).wall_millis()) * MS);
+        assert!((0..7).all(|i| cluster.check(i, "k", 0).capacity == 10), "after {lasts} ms");
+    }
 }

@@ -158,7 +158,7 @@ fn read_bandwidth(table: &Table<'_>) -> Option<u64> {
 
 pub(super) fn read_membership(root: &Table<'_>) -> Membership {
     let table = root.table("membership");
-    // chitchat sends messages every 100 ms, and nodes dial every 250 ms; real nodes noticed a crash after 1.0 to 1.6 s
+    // membership has a round every 250 ms, after which nodes dial; real nodes noticed a crash after 1.0 to 1.6 s
     let news = table.durations("news").unwrap_or((Nanos::from_millis(100), Nanos::from_millis(350)));
     let death = table.durations("death").unwrap_or((Nanos::from_millis(1000), Nanos::from_millis(1600)));
     table.close();

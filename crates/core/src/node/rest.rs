@@ -1,0 +1,61 @@
+//! Decides for how long an idle node needs no tick.
+
+use super::Node;
+use super::cluster::Cluster;
+use crate::replication::REPORT_SLOW_WITHIN;
+use crate::table::Urgency;
+use crate::time::{Nanos, Now};
+
+/// The longest time between two ticks of a node that sleeps.
+const SLEEP_MAX: Nanos = Nanos::from_millis(500);
+
+/// For how long the next [`Node::tick`] may be postponed. Any request ends that time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rest {
+    /// The time is so short that whatever a peer's message causes can wait for its end.
+    Short(Nanos),
+    /// The caller must ask again after each other call of the node, and tick soon unless the node may still sleep.
+    Sleep(Nanos),
+}
+
+impl Node {
+    /// If the node has nothing to do, returns for how long the next [`Self::tick`] may be postponed. The node does not take
+    /// that time for a pause of the process.
+    #[must_use]
+    pub fn may_rest(&self) -> Option<Rest> {
+        let mut cluster = self.lock();
+        let short = cluster.peers.idle_for().filter(|_| cluster.is_idle())?;
+        let sleep = SLEEP_MAX.min(Nanos(cluster.peers.pace().forget_after.0 / 8));
+        if cluster.last_tick.is_some_and(|last| self.may_sleep(&cluster, last, sleep)) {
+            cluster.allowed_sleep = sleep;
+            return Some(Rest::Sleep(sleep));
+        }
+        self.table().is_idle(Urgency::Soon).then(|| Rest::Short(short.min(REPORT_SLOW_WITHIN)))
+    }
+
+    /// Whether nothing is due within `sleep` after the `last_tick`. The members of a small cluster probe each other all the
+    /// time, so they never sleep.
+    fn may_sleep(&self, cluster: &Cluster, last_tick: Now, sleep: Nanos) -> bool {
+        !cluster.peers.are_watched()
+            && cluster.peers.membership().is_settled()
+            && cluster.peers.are_quiet(last_tick.at)
+            && !cluster.leases.is_review_due(last_tick.at.plus(sleep))
+            && !self.records.is_expiry_due(last_tick.wall_millis() + sleep.as_millis_ceil())
+            // a central store's responses reach the table without a call that could end the sleep
+            && self.store().is_none()
+            && self.table().is_idle(Urgency::Regular)
+    }
+}
+
+impl Cluster {
+    fn is_idle(&self) -> bool {
+        // Messages drive a recount. Only a small cluster can afford to notice its timeouts sooner.
+        let is_patient = !self.peers.are_watched() || self.peers.all().next().is_none();
+        (self.peers.membership().is_settled() || is_patient && !self.replication.is_adding())
+            && !self.is_leaving
+            && self.refunds.is_empty()
+            && !self.queues.has_queues()
+            && !self.leases.has_batch()
+            && !self.sweeper.is_under_way()
+    }
+}
