@@ -26,7 +26,7 @@ pub struct ClusterConfig {
     pub seeds: Vec<String>,
     /// Proves that this node belongs to the cluster.
     pub credentials: Credentials,
-    /// The time between gossip rounds. Membership uses the same interval, but at least 100 ms and at most 1 s. At 100
+    /// The time between gossip rounds. Membership uses the same interval, but at least 250 ms and at most 1 s. At 250
     /// ms, it detects a crash after about a second.
     pub gossip_interval: Duration,
     /// The largest message that this node accepts, in bytes.

@@ -60,7 +60,7 @@ use identity::tls::Tls;
 use roster::Roster;
 
 /// The shortest and the longest time between rounds of membership, whatever the gossip interval is.
-const MEMBERSHIP_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const MEMBERSHIP_INTERVAL_MIN: Duration = connections::watchdog::POLL_INTERVAL;
 const MEMBERSHIP_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How many membership messages, and how many events of connections, can wait to be processed.
 const QUEUE: usize = 1024;

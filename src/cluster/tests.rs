@@ -167,9 +167,7 @@ fn a_new_run_resets_the_connections_of_the_old() {
 #[test]
 fn a_crash_is_noticed_in_a_cluster_that_leaves_exchanges_out() {
     let mut first = Setup::new("first").start();
-    let others: Vec<Node> = (0..=super::connections::pacing::FEW_PEERS + 1)
-        .map(|n| Setup::new(&format!("n{n}")).seed(&first).start())
-        .collect();
+    let others: Vec<Node> = (0..6).map(|n| Setup::new(&format!("n{n}")).seed(&first).start()).collect();
     until("all have met", || others.iter().all(|node| node.cluster().shared.mesh.peers_up() == others.len()));
     let id = first.id();
     first.crash();

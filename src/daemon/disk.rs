@@ -20,6 +20,8 @@ use crate::telemetry::metrics::DiskSample;
 const RETRY_EVERY: Duration = Duration::from_secs(2);
 /// The same for the snapshot, which costs more, unless `snapshot_interval` is shorter.
 const RETRY_SNAPSHOT_EVERY: Duration = Duration::from_secs(10);
+/// How often the directory is listed if no report asks for that. Each listing wakes the programs that watch the directory.
+const LIST_EVERY: Duration = Duration::from_secs(60);
 /// After the disk has not answered for this long, reports name the files that were found before.
 const LIST_PATIENCE: Duration = Duration::from_millis(500);
 /// After the disk has not answered for this long, a node that stops gives up a file.
@@ -80,7 +82,8 @@ impl Disk {
     pub(super) fn start(mut log: RecordLog, limits: Arc<LiveLimits>, snapshots: Snapshots) -> io::Result<Self> {
         let (directory, snapshots) = (Arc::clone(&snapshots.directory), Arc::new(snapshots));
         let regular = Pauses { usual: RETRY_EVERY, after_failure: RETRY_EVERY };
-        let listing = Writer::start(&directory, Part::Directory, regular, list_files(Arc::clone(&directory)))?;
+        let rare = Pauses { usual: LIST_EVERY, ..regular };
+        let listing = Writer::start(&directory, Part::Directory, rare, list_files(Arc::clone(&directory)))?;
         listing.write_soon();
 
         let (driver, is_read) = (snapshots.driver.clone(), !log.is_unread());

@@ -70,6 +70,9 @@ async fn tell_forgotten(driver: &Driver) {
     let mut silent: Vec<ReplicaId> = Vec::new();
     loop {
         sleep(Duration::from_secs(1)).await;
+        if silent.is_empty() && driver.node().summary().silent == 0 {
+            continue;
+        }
         let peers = driver.peers();
         // the peer may also have been replaced by a newer run of its node
         for peer in silent.iter().filter(|peer| peers.iter().all(|known| known.replica.node != peer.node)) {

@@ -12,14 +12,18 @@ use super::control::DaemonControl;
 use crate::cluster::{Cluster, SeedReach};
 use crate::driver::Driver;
 
-/// How long a node without seeds waits for others to find it.
-const ALONE_MAX: Duration = Duration::from_secs(1);
+/// How long a node waits for others to find it, if it has no seeds or has met them all. A running cluster may have lost all
+/// its seeds at once. Its other nodes dial these seeds, but the seeds don't know them.
+const FOUND_WITHIN: Duration = Duration::from_secs(1);
 /// How long a majority of the last members waits for seeds that don't answer. One that runs answers within this time.
 const MAJORITY_WAIT: Duration = Duration::from_secs(3);
 /// How often to check whether the node may grant. A look costs more in a larger cluster, and is rarer there.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// How often to check whether peers refuse this node.
 const LOOK_LATER: Duration = Duration::from_millis(250);
+/// The same for a node that has its share. Peers refuse such a node only after it was cut off for longer than this. A node
+/// that steps out stays out for longer too, so the log does not miss that.
+const LOOK_AT_REST: Duration = Duration::from_millis(900);
 
 /// The task that joins the cluster.
 pub(super) struct Join {
@@ -53,7 +57,7 @@ impl Join {
             self.log_staying_out(&mut is_out);
             self.follow_hash_key(&mut hash_key);
             self.log_other_cluster(&mut cluster);
-            sleep(LOOK_LATER).await;
+            sleep(if self.driver.node().summary().has_share { LOOK_AT_REST } else { LOOK_LATER }).await;
             if self.driver.node().summary().members > 1 || self.cluster.others() == SeedReach::None {
                 self.control.began_alone.store(false, Relaxed);
             }
@@ -173,8 +177,7 @@ impl Join {
             // a seed that has just been connected is not a member yet, and one that refuses may be repaired
             SeedReach::Connected | SeedReach::Refusing if is_alone => self.seeds_timeout,
             _ if self.cluster.may_gain_peers() => self.timeout,
-            _ if !is_alone => Duration::ZERO,
-            _ if self.alone => self.timeout.min(ALONE_MAX),
+            _ if !is_alone || self.alone => self.timeout.min(FOUND_WITHIN),
             _ => self.timeout,
         }
     }

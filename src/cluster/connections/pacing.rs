@@ -7,16 +7,15 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// A node with at most this many peers skips no exchange.
-pub(crate) const FEW_PEERS: usize = 4;
-/// The time between two exchanges, for each peer. So the bytes per second don't depend on the number of peers.
-const GAP_PER_PEER: Duration = Duration::from_millis(10);
-/// The shortest time between two exchanges. It is a little less than a round.
-const GAP_MIN: Duration = Duration::from_millis(90);
+use super::watchdog::POLL_INTERVAL;
+
+/// The time between two exchanges, for each peer. So the bytes per second don't depend on the number of peers. A node with
+/// up to four peers skips no exchange. Among 50 nodes, one exchange a second is a quarter of an idle node's work.
+const GAP_PER_PEER: Duration = Duration::from_millis(18);
 /// The longest time between two exchanges. With a longer one, chitchat would take most nodes for dead.
 const GAP_MAX: Duration = Duration::from_secs(1);
 /// The longest time between two exchanges while an update spreads. It then reaches a hundred nodes within two seconds.
-const BUSY_GAP_MAX: Duration = Duration::from_millis(190);
+const BUSY_GAP_MAX: Duration = Duration::from_millis(160);
 /// How long an update is assumed to take until all nodes have it, and how long a new connection delays updates.
 const BUSY_FOR: Duration = Duration::from_secs(3);
 
@@ -24,12 +23,13 @@ const BUSY_FOR: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(crate) struct Pacing(Mutex<Times>);
 
-/// When each event last happened.
 #[derive(Default)]
 struct Times {
+    /// When each event last happened.
     updated: Option<Instant>,
     connected: Option<Instant>,
-    begun: Option<Instant>,
+    /// When the next exchange may begin. Exchanges begin in rounds, so this may be up to a round ago.
+    next: Option<Instant>,
 }
 
 impl Pacing {
@@ -46,15 +46,16 @@ impl Pacing {
 
     /// Returns whether a node with that many peers may begin an exchange now.
     pub(crate) fn may_begin(&self, peers: usize, now: Instant) -> bool {
-        let Times { updated, connected, begun } = &mut *self.0.lock();
+        let Times { updated, connected, next } = &mut *self.0.lock();
         let is_recent = |at: &Option<Instant>| at.is_some_and(|at| now - at < BUSY_FOR);
         let longest = if is_recent(updated) && !is_recent(connected) { BUSY_GAP_MAX } else { GAP_MAX };
-        let gap = (GAP_PER_PEER * peers as u32).clamp(GAP_MIN, longest);
-        let may_begin = peers <= FEW_PEERS || begun.is_none_or(|at| now - at >= gap);
-        if may_begin {
-            *begun = Some(now);
+        let gap = (GAP_PER_PEER * peers as u32).min(longest);
+        let round_began = now.checked_sub(POLL_INTERVAL).unwrap_or(now);
+        let due = next.map_or(round_began, |next| next.max(round_began));
+        if due <= now {
+            *next = Some(due + gap);
         }
-        may_begin
+        due <= now
     }
 }
 
@@ -64,7 +65,7 @@ mod tests {
 
     #[test]
     fn a_node_at_rest_begins_fewer_exchanges_in_a_larger_cluster() {
-        let begun_in_a_second = |peers, has_news, has_connected| {
+        let begun_in_two_seconds = |peers, has_news, has_connected| {
             let (pacing, start) = (Pacing::default(), Instant::now());
             if has_news {
                 pacing.note_update(start);
@@ -72,10 +73,10 @@ mod tests {
             if has_connected {
                 pacing.note_connection(start);
             }
-            (0..30).filter(|n| pacing.may_begin(peers, start + Duration::from_millis(n / 3 * 100))).count()
+            (0..24).filter(|n| pacing.may_begin(peers, start + POLL_INTERVAL * (n / 3))).count()
         };
-        assert_eq!([4, 10, 50, 100].map(|peers| begun_in_a_second(peers, false, false)), [30, 10, 2, 1]);
-        assert_eq!([4, 100].map(|peers| begun_in_a_second(peers, true, false)), [30, 5]);
-        assert_eq!([4, 100].map(|peers| begun_in_a_second(peers, true, true)), [30, 1]);
+        assert_eq!([4, 10, 50, 100].map(|peers| begun_in_two_seconds(peers, false, false)), [24, 12, 3, 3]);
+        assert_eq!([4, 100].map(|peers| begun_in_two_seconds(peers, true, false)), [24, 13]);
+        assert_eq!([4, 100].map(|peers| begun_in_two_seconds(peers, true, true)), [24, 3]);
     }
 }

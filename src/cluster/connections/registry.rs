@@ -136,9 +136,9 @@ impl Registry {
         self.read(|peers| peers.by_replica.values().filter_map(|peer| peer.best().cloned()).collect())
     }
 
-    /// Returns all connections.
-    pub(crate) fn all_sessions(&self) -> Vec<Session> {
-        self.read(|peers| peers.by_replica.values().flat_map(|peer| peer.sessions.iter().cloned()).collect())
+    /// Calls `map` for all connections, and collects the results. `map` must not use the registry.
+    pub(crate) fn map_all<T, C: FromIterator<T>>(&self, map: impl FnMut(&Session) -> T) -> C {
+        self.read(|peers| peers.by_replica.values().flat_map(|peer| &peer.sessions).map(map).collect())
     }
 
     /// Returns whether there is a connected replica whose messages aren't delivered. Such a replica is about to come

@@ -3,10 +3,11 @@
 //! QUIC's idle timeout would find them too. But a short one needs keep-alives on every connection, so a node at rest
 //! would work more in a larger cluster.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::close_code;
+use super::registry::Registry;
 use super::session::Session;
 
 /// The time between two calls of [`Watchdog::poll`].
@@ -19,7 +20,7 @@ const LOST_POLLS: u32 = 20;
 
 /// What the last poll found, by the id of each connection.
 #[derive(Default)]
-pub(crate) struct Watchdog(HashMap<usize, Watch>);
+pub(crate) struct Watchdog(BTreeMap<usize, Watch>);
 
 #[derive(Clone, Copy, Default)]
 struct Watch {
@@ -39,7 +40,7 @@ impl Watch {
 
 impl Watchdog {
     /// Polls all connections, and closes those that are lost.
-    pub(crate) fn poll(&mut self, sessions: &[Session]) {
+    pub(crate) fn poll(&mut self, registry: &Registry) {
         let poll = |Session { connection, .. }: &Session| {
             let (stats, last) = (connection.stats(), self.0.get(&connection.stable_id()).copied().unwrap_or_default());
             let sent = stats.frame_tx.stream + stats.frame_tx.datagram + stats.frame_tx.ping;
@@ -50,7 +51,7 @@ impl Watchdog {
             }
             (connection.stable_id(), watch)
         };
-        self.0 = sessions.iter().map(poll).collect();
+        self.0 = registry.map_all(poll);
     }
 
     /// Returns whether the peer has left something without a response for about a second.

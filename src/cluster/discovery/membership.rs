@@ -28,11 +28,11 @@ use crate::cluster::connections::watchdog::{POLL_INTERVAL, Watchdog};
 use crate::cluster::error::ClusterError;
 use crate::cluster::roster::{Change, Roster};
 
-/// After a silence of this many mean heartbeat intervals, a node counts as dead. With [`SAMPLES`] and a round every 100
-/// ms, a crash was detected after 1.0 to 1.6 s in clusters of 2 to 12 nodes.
-const PHI: f64 = 16.0;
+/// After this many mean intervals without a heartbeat, chitchat suspects a node. That takes about a second in a small
+/// cluster, and three seconds among 50 nodes.
+const PHI: f64 = 7.0;
 /// How many heartbeat intervals the mean covers. In a larger cluster, heartbeats arrive over more paths, several per
-/// round. With few samples, chitchat's prior, which counts as five intervals of one round, keeps the mean from
+/// round. With few samples, chitchat's prior, which counts as five intervals of half a round, keeps the mean from
 /// shrinking too much.
 const SAMPLES: usize = 10;
 /// Chitchat stops spreading news of a dead node after half of this time, and forgets the node after all of it.
@@ -72,8 +72,9 @@ impl Membership {
         let ended = chitchat.termination_watcher();
         tokio::pin!(ended);
         let (mut alive, mut watchdog, mut dialed) = (Liveness::default(), Watchdog::default(), HashMap::new());
+        // these stay in step with the rounds of chitchat, so that the thread wakes up once for both
         let mut polls = tokio::time::interval(POLL_INTERVAL);
-        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut forget = tokio::time::interval(FORGET_INTERVAL);
         loop {
             tokio::select! {
@@ -81,7 +82,12 @@ impl Membership {
                     let reason = result.err().map_or_else(|| "it ended".into(), |error| error.to_string());
                     return ClusterError::MembershipStopped { reason };
                 }
-                Some(event) = events.recv() => self.on_session(event, &chitchat),
+                Some(event) = events.recv() => {
+                    self.on_session(event, &chitchat);
+                    if events.is_empty() {
+                        self.update_alive(&mut alive, &live.borrow(), &watchdog);
+                    }
+                }
                 Ok(()) = live.changed() => self.update_alive(&mut alive, &live.borrow_and_update(), &watchdog),
                 rules = self.agreement.changed() => {
                     chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(RULES, &rules)).await;
@@ -90,8 +96,10 @@ impl Membership {
                     chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(NOTICE, &notice)).await;
                 }
                 _ = polls.tick() => {
-                    watchdog.poll(&self.mesh.registry.all_sessions());
-                    self.update_alive(&mut alive, &live.borrow(), &watchdog);
+                    watchdog.poll(&self.mesh.registry);
+                    if alive.has_suspects() {
+                        self.update_alive(&mut alive, &live.borrow(), &watchdog);
+                    }
                     self.dial_missing();
                     chitchat.with_chitchat(|chitchat| self.dial_suspects(chitchat, &mut dialed)).await;
                 }
@@ -117,7 +125,7 @@ impl Membership {
                 PHI,
                 SAMPLES,
                 self.interval * 20,
-                self.interval,
+                self.interval / 2,
                 DEAD_GRACE,
             ),
             marked_for_deletion_grace_period: DEAD_GRACE,

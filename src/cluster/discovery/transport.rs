@@ -47,9 +47,16 @@ impl Socket for MeshSocket {
         's: 'a,
         Self: 'a,
     {
-        // without a connection, the message only causes a dial
-        let may_skip = matches!(message, ChitchatMessage::Syn { .. }) && self.mesh.registry.session_at(to).is_some();
-        if !may_skip || self.mesh.pacing.may_begin(self.mesh.peers_up(), std::time::Instant::now()) {
+        let is_needed = match &message {
+            // without a connection, the message only causes a dial
+            ChitchatMessage::Syn { .. } if self.mesh.registry.session_at(to).is_some() => {
+                self.mesh.pacing.may_begin(self.mesh.peers_up(), std::time::Instant::now())
+            }
+            // the last message of an exchange has only what the peer lacks, and no heartbeats
+            ChitchatMessage::Ack { delta } => *delta != Default::default(),
+            _ => true,
+        };
+        if is_needed {
             self.mesh.send_membership(to, message.serialize_to_vec());
         }
         Box::pin(std::future::ready(Ok(())))

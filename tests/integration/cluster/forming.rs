@@ -35,6 +35,17 @@ async fn spreading_time(daemons: &[Daemon], rounds: u64) -> Duration {
     times[times.len() / 2]
 }
 
+/// The seeds of a running cluster may have restarted together. They would grant the whole limit again.
+#[tokio::test]
+async fn seeds_that_have_met_each_other_wait_a_second_for_a_running_cluster() {
+    for daemon in start_cluster(2, HUNDRED).await {
+        until("the log says that the node is ready", async || daemon.logged("after_ms=") > 0).await;
+        let log = daemon.log();
+        let waited = log.split("after_ms=").nth(1).and_then(|rest| rest.split_whitespace().next());
+        assert!(waited.unwrap().parse::<u64>().unwrap() >= 1000, "{log}");
+    }
+}
+
 #[tokio::test]
 async fn a_charge_is_known_everywhere_within_a_few_ticks() {
     let daemons = start_cluster(3, HUNDRED).await;
