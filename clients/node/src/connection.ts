@@ -1,7 +1,6 @@
 import type { Socket } from 'node:net';
-import { clearInterval, setInterval } from 'node:timers';
-import { setImmediate as turn } from 'node:timers/promises';
 import type { Endpoint } from './endpoint.js';
+import { clearInterval, setInterval, turn } from './timers.js';
 import { Reader, type Response } from './wire.js';
 
 /** How long a request that nobody waits for may take, in milliseconds. */

@@ -1,6 +1,6 @@
-import { setImmediate } from 'node:timers';
 import { Connection, type Owner, type Request } from './connection.js';
 import type { Endpoint } from './endpoint.js';
+import { turn } from './timers.js';
 
 /** The most batches that are under way at once. With more than one, a check that waits for a peer doesn't stop all later ones. */
 const BATCHES_MAX = 4;
@@ -111,7 +111,7 @@ export class Pool implements Owner {
   #schedule(): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    setImmediate(this.#flush);
+    void turn().then(this.#flush);
   }
 
   readonly #flush = (): void => {
