@@ -5,7 +5,9 @@ import ssl
 
 import pytest
 from conftest import make_certificates
+from limits.storage import storage_from_string
 
+import spillgate.limits  # noqa: F401
 from spillgate import AsyncClient, Client, SpillgateError
 
 CONFIG = "[http]\ntoken_file = 'token'\ntls = { cert = 'api.pem', key = 'api.key', client_ca = 'ca.pem' }"
@@ -42,3 +44,16 @@ def test_with_a_token_or_a_certificate_and_after_a_restart(kind, daemon, tmp_pat
         with_certificate.close()
     with pytest.raises(ValueError, match="tls needs one like https"):
         kind(tls=trusting)
+
+
+@pytest.mark.parametrize("scheme", ["spillgate", "spillgate+https", "async+spillgate", "async+spillgate+https"])
+def test_the_storage_for_limits(scheme, daemon, tmp_path, run, monkeypatch):
+    make_certificates(tmp_path)
+    (tmp_path / "token").write_text(TOKEN)
+    (tmp_path / "a.toml").write_text(CONFIG)
+    node = daemon("--config", str(tmp_path / "a.toml"))
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+    options = {} if scheme.endswith("https") else {"tls": ssl.create_default_context()}
+    storage = storage_from_string(f"{scheme}://{node.address}", token=TOKEN, timeout=20, unavailable="error", **options)
+    counted = storage.incr("k", 3600)
+    assert (run(counted) if scheme.startswith("async") else counted) == 1

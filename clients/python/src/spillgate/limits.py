@@ -1,7 +1,8 @@
 """Storages for the package `limits`, which slowapi and Flask-Limiter use.
 
 After the import of this module, these packages accept `storage_uri="spillgate://127.0.0.1:8470"`. The strategies for
-asyncio take a storage from `async+spillgate://127.0.0.1:8470`.
+asyncio take a storage from `async+spillgate://127.0.0.1:8470`. The option `tls`, or `+https` at the end of the
+scheme, turns TLS on.
 """
 
 from typing import Any, TypeVar, cast
@@ -23,7 +24,7 @@ C = TypeVar("C", Client, AsyncClient)
 class SpillgateStorage(
     storage.Storage, storage.MovingWindowSupport, storage.SlidingWindowCounterSupport, TimestampedSlidingWindow
 ):
-    STORAGE_SCHEME = ["spillgate"]
+    STORAGE_SCHEME = ["spillgate", "spillgate+https"]
 
     def __init__(self, uri: str, wrap_exceptions: bool = False, **options: Any) -> None:
         """Accept `spillgate://host:port` or `spillgate:///path/to/socket`, `key_prefix` and a client's options."""
@@ -89,7 +90,7 @@ class SpillgateStorage(
 class AsyncSpillgateStorage(
     aio.Storage, aio.MovingWindowSupport, aio.SlidingWindowCounterSupport, TimestampedSlidingWindow
 ):
-    STORAGE_SCHEME = ["async+spillgate"]
+    STORAGE_SCHEME = ["async+spillgate", "async+spillgate+https"]
 
     def __init__(self, uri: str, wrap_exceptions: bool = False, **options: Any) -> None:
         """Accept what SpillgateStorage does, with the scheme `async+spillgate`."""
@@ -156,7 +157,8 @@ def connect(
     kind: type[C], uri: str, *, key_prefix: str = "", unavailable: Unavailable = "allow", **options: Any
 ) -> tuple[C, Strategies]:
     address = urlsplit(uri)
-    url = f"http://{address.netloc}" if address.netloc else f"unix:{address.path}"
+    scheme = "https" if address.scheme.endswith("+https") or options.get("tls") else "http"
+    url = f"{scheme}://{address.netloc}" if address.netloc else f"unix:{address.path}"
     # the strategies decide while no daemon answers; a misspelt value is passed on, for the client to refuse
     client = kind(url, unavailable="error" if unavailable in ("allow", "deny") else unavailable, **options)
     return client, Strategies(key_prefix, unavailable)
