@@ -1,5 +1,5 @@
 // A Cloudflare Worker in front of an origin. It passes on the requests that spillgate allows.
-import { check, keyHeader } from './spillgate.js';
+import { addHeaders, check, keyHeader } from './spillgate.js';
 
 export default {
   /**
@@ -13,7 +13,7 @@ export default {
     const { allowed, headers } = await check(env, header, request.headers.get('cf-connecting-ip') ?? '', {}, context?.waitUntil.bind(context));
     const answer = allowed ? await fetch(request) : new Response('Too many requests\n', { status: 429 });
     const response = new Response(answer.body, answer);
-    for (const [field, value] of Object.entries(headers)) response.headers.set(field, value);
+    addHeaders(response, headers);
     return response;
   },
 };

@@ -1,5 +1,5 @@
 // Asks a remote spillgate whether to allow a request. Cloudflare, Fastly and AWS run this file unchanged.
-/* global clearTimeout */
+/* global clearTimeout, TextDecoder */
 
 /**
  * @typedef {object} Settings
@@ -146,6 +146,16 @@ function logRarely(message, subject = message) {
   console.error(message);
 }
 
+/**
+ * Adds the headers of a decision to a response. Those of a limit at the origin stay, because that limit may have refused.
+ * @param {Response} response @param {Record<string, string>} headers
+ */
+export function addHeaders(response, headers) {
+  for (const [name, value] of Object.entries(headers)) {
+    if (!response.headers.has(name)) response.headers.set(name, value);
+  }
+}
+
 /** The name of the header to count by, in lower case. @param {Settings} settings */
 export function keyHeader(settings) {
   return settings.SPILLGATE_KEY_HEADER?.trim().toLowerCase();
@@ -162,14 +172,31 @@ export function timeout({ SPILLGATE_TIMEOUT: setting }) {
 
 // The keys have the same form as those of spillgate's own rules for gateways.
 
-/** A value from the client, quoted if it looks like an address, and hashed if it is long. @param {string} value */
+const KEY_BYTES_MAX = 1024;
+const HASH_DIGITS = 64;
+
+/** A value from the client, quoted if it could pass for another key, and shortened if it is too long. @param {string} value */
 async function text(value) {
-  // spillgate would also refuse half of a surrogate pair
-  if (value.length > 300 || /\p{Surrogate}/u.test(value)) {
-    const digest = await crypto.subtle.digest('SHA-256', new TextEncoder().encode(value));
-    return Array.from(new Uint8Array(digest), (byte) => byte.toString(16).padStart(2, '0')).join('');
+  const key = value.includes('"') || isAddress(value.replace(/(\/64)+$/, '')) ? `"${value.replace(/[\\"]/g, '\\$&')}"` : value;
+  // this also replaces half of a surrogate pair, which spillgate would refuse
+  const bytes = new TextEncoder().encode(key);
+  const decode = (/** @type {Uint8Array} */ part) => new TextDecoder('utf-8', { ignoreBOM: true }).decode(part);
+  if (bytes.length <= KEY_BYTES_MAX) return decode(bytes);
+  const digest = new Uint8Array(await crypto.subtle.digest('SHA-256', bytes));
+  let end = KEY_BYTES_MAX - HASH_DIGITS - 1;
+  // not within a character
+  while ((bytes[end] ?? 0) >> 6 === 2) end--;
+  return `${decode(bytes.subarray(0, end))}#${Array.from(digest, (byte) => byte.toString(16).padStart(2, '0')).join('')}`;
+}
+
+/** @param {string} value */
+function isAddress(value) {
+  if (!value.includes(':')) return /^((25[0-5]|(2[0-4]|1\d|[1-9]?)\d)\.){4}$/.test(`${value}.`);
+  try {
+    return /^[\da-f.:]+$/i.test(value) && new URL(`http://[${value}]`).hostname !== '';
+  } catch {
+    return false;
   }
-  return /["|]|^[\da-f.:/]*[.:][\da-f.:/]*$/i.test(value) ? `"${value.replace(/[\\"]/g, '\\$&')}"` : value;
 }
 
 /** The beginnings of IPv6 addresses that end with one of IPv4: from a listener for both, and from NAT64. */

@@ -1,7 +1,7 @@
 // A Fastly Compute program in front of the backend `origin`. It asks the backend `spillgate`.
 import { ConfigStore } from 'fastly:config-store';
 import { SecretStore } from 'fastly:secret-store';
-import { check, keyHeader } from '../spillgate.js';
+import { addHeaders, check, keyHeader } from '../spillgate.js';
 
 /** @returns {Promise<import('../spillgate.js').Settings>} */
 async function read() {
@@ -25,7 +25,7 @@ async function answer({ request, client }) {
   const header = field && request.headers.get(field);
   const { allowed, headers } = await check(settings, header, client.address, { backend: 'spillgate' });
   const response = allowed ? await fetch(request, { backend: 'origin' }) : new Response('Too many requests\n', { status: 429 });
-  for (const [name, value] of Object.entries(headers)) response.headers.set(name, value);
+  addHeaders(response, headers);
   return response;
 }
 

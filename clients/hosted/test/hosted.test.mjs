@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { Buffer } from 'node:buffer';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
@@ -9,7 +10,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { setImmediate as turn, setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
-import { compute, daemon } from '../../node/test/daemon.mjs';
+import { compute, daemon, daemonWith } from '../../node/test/daemon.mjs';
 import { LIMIT, outages, TIMEOUT } from '../../node/test/outage.mjs';
 
 const token = 'secret';
@@ -30,7 +31,10 @@ async function listen(t, server) {
 
 /** Runs the Worker in workerd, and returns a function that requests a page of the origin through it. */
 async function worker(t, url, unavailable, timeout) {
-  const origin = await listen(t, http.createServer((_, response) => response.end('from the origin')));
+  const origin = await listen(t, http.createServer(({ headers }, response) => {
+    if (headers['x-refuse']) response.writeHead(429, { ratelimit: '"login";a=0' });
+    response.end('from the origin');
+  }));
   const free = createServer();
   const port = await listen(t, free);
   free.close();
@@ -70,6 +74,21 @@ test('Cloudflare: passes on what is allowed, refuses the rest', async (t) => {
     assert.ok(Number(answers[2].headers['retry-after']) > 0);
   }
   assert.equal((await get({ 'cf-connecting-ip': '2001:db8:0:0:5::9' })).status, 429, 'of the same network');
+  assert.equal((await get({ 'x-api-key': 'bob', 'x-refuse': 'yes' })).headers.ratelimit, '"login";a=0', 'a limit at the origin');
+});
+
+test('a header is counted under the key that a rule uses', async (t) => {
+  const rule = '[[rule]]\nname = "web"\nlimits = [{ limit = "api", key = ["header:x-user"] }]';
+  const [{ url }, { check }] = [await daemonWith(t, rule, '--limit', 'api=1/d'), await import('../spillgate.js')];
+  const values = [
+    'auth0|42', 'a"b\\', '1.2', 'cafe.bad', 'a:b', '192.0.2.1', '192.0.2.01', '192.0.2.256', '2001:DB8::/64', '::ffff:192.0.2.1', '1::2::3',
+    'x'.repeat(301), 'x'.repeat(1024), 'x'.repeat(1025), `"${'x'.repeat(1021)}`, 'é'.repeat(600),
+  ];
+  for (const value of values) {
+    assert.equal((await fetch(`${url}/v1/allow/web`, { headers: { 'x-user': Buffer.from(value).toString('latin1') } })).ok, true);
+    const settings = { SPILLGATE_URL: url, SPILLGATE_LIMIT: 'api', SPILLGATE_TIMEOUT: '20s' };
+    assert.equal((await check(settings, value, '192.0.2.9')).allowed, false, value.slice(0, 30));
+  }
 });
 
 test('Cloudflare: decides as told while spillgate can\'t', async (t) => {
