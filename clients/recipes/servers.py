@@ -59,9 +59,9 @@ def running(command, **options):
 
 
 @contextmanager
-def daemon(ports, limit="api=5/h", token=None):
+def daemon(ports, limit="api=5/h", token=None, more=()):
     """Runs a daemon on the ports `http` and `resp`."""
-    command = [os.environ["SPILLGATE"], "serve", "--limit", limit]
+    command = [os.environ["SPILLGATE"], "serve", "--limit", limit, *more]
     command += ["--http", f"127.0.0.1:{ports['http']}", "--resp", f"127.0.0.1:{ports['resp']}"]
     with tempfile.NamedTemporaryFile("w") as file:
         print(token, file=file, flush=True)
@@ -127,8 +127,9 @@ class Application:
             (directory / name).write_text(re.sub("|".join(ports), lambda port: str(ports[port[0]]), code))
         self.log = directory / "log"
         environment = {name: value for name, value in os.environ.items() if name != "SPILLGATE_TOKEN"}
-        # a token that was read from a file often ends with a newline
-        environment |= {"PWD": str(directory)} | ({"SPILLGATE_TOKEN": f"{token}\n"} if token else {})
+        environment |= {"PWD": str(directory)}
+        # a file has two tokens during a rotation
+        environment |= {"SPILLGATE_TOKEN": f"{token}\r\nthe-next-token\r\n"} if token else {}
         if recipe.build:
             subprocess.run(recipe.build, cwd=directory, check=True)
         log = stack.enter_context(self.log.open("ab"))

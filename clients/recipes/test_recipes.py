@@ -4,13 +4,14 @@ import hashlib
 import json
 import os
 import signal
+import subprocess
 import unittest
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from servers import TOKEN, Application, daemon, free_port, relay, request, until
+from servers import TOKEN, Application, daemon, files_on_page, free_port, relay, request, until
 
 ODD_KEYS = [
     *("", "0", " ", "a b", "null", "WAIT", "a/../b?c=%41&d", "a\r\nPING\r\n", "a\0b", "zoë 🦀", "\\", '"'),
@@ -32,6 +33,8 @@ class Recipe:
     servers: tuple
     # edits that take the key from the query, and give a busy machine time to answer
     edits: dict
+    # further edits that put the limit `daily` around the limit `api`
+    stacking: dict
 
     @classmethod
     def setUpClass(cls):
@@ -63,6 +66,14 @@ class Recipe:
         self.assertEqual(refused.headers["ratelimit"], f'"api";a=0;w={wait};r=0;t={wait}')
         policy = '"api";q=5;w=3600' if self.protocol == "http" else '"api";q=5'
         self.assertEqual({response.headers["ratelimit-policy"] for response in (*allowed, refused)}, {policy})
+
+    def test_stacked_limits_show_the_inner_one_that_has_refused(self):
+        with ExitStack() as stack:
+            app = Application(type(self), stack, self.edits | self.stacking)
+            with daemon(app.daemon_ports, "api=1/h", more=("--limit", "daily=2/d")):
+                responses = [app.get() for _ in range(3)]
+        shown = [(response.status, response.headers["ratelimit"].split(";")[0]) for response in responses]
+        self.assertEqual(shown, [(200, '"api"'), (429, '"api"'), (429, '"daily"')])
 
     def test_a_key_that_is_never_allowed_is_not_told_to_retry(self):
         with self.daemon(limit="api=0/s"):
@@ -152,6 +163,7 @@ class Go(Recipe, unittest.TestCase):
         "clientAddress, hello": 'func(r *http.Request) string { return r.FormValue("key") }, hello',
         "250 *": "20000 *",
     }
+    stacking = {'RateLimit("api", ': 'RateLimit("daily", clientAddress, RateLimit("api", ', "hello)))": "hello))))"}
 
 
 class Java(Recipe, unittest.TestCase):
@@ -164,6 +176,10 @@ class Java(Recipe, unittest.TestCase):
     build = ("javac", f"-J{quick}", "-cp", path, "Main.java", "RateLimits.java", "SpillgateFilter.java")
     servers = (["java", quick, "-cp", path, "Main"],)
     edits = {"getRemoteAddr()": 'getParameter("key")', "ofMillis(250)": "ofMillis(20000)"}
+    stacking = {
+        "var filter =": 'event.getServletContext().addFilter("daily", new SpillgateFilter("daily", request -> "all"))'
+        '.addMappingForUrlPatterns(null, false, "/*"); var filter ='
+    }
 
 
 class Ruby(Recipe, unittest.TestCase):
@@ -171,6 +187,19 @@ class Ruby(Recipe, unittest.TestCase):
     # in this environment, Rack::Lint checks each response
     servers = (["rackup", "--server", "puma", "--env", "development", "--host", "127.0.0.1", "--port", "8080"],)
     edits = {"request.ip": 'request.params["key"]', "0.25": "20"}
+    stacking = {'use Spillgate, "api"': 'use Spillgate, "daily", ->(_) { "all" }\nuse Spillgate, "api"'}
+
+    def test_a_forked_worker_opens_its_own_connection(self):
+        ports, accepting = {"http": free_port(), "resp": free_port()}, free_port()
+        code = files_on_page("ruby")["spillgate.rb"].replace("8470", str(accepting)).replace("0.25", "20")
+        code += """
+            app = Spillgate.new(->(_) { [200, {}, []] }, "api", ->(_) { "k" })
+            puts app.call({})[0]
+            Process.wait(fork { puts app.call({})[0] })
+            puts app.call({})[0]"""
+        with relay(accepting, ports["http"]) as connections, daemon(ports, "api=2/h"):
+            statuses = subprocess.check_output(["ruby", "-e", code], text=True).split()
+        self.assertEqual((statuses, len(connections)), (["200", "200", "429"], 2))
 
 
 class Php(Recipe, unittest.TestCase):
@@ -183,3 +212,11 @@ class Php(Recipe, unittest.TestCase):
         ["/usr/sbin/haproxy", "-f", "haproxy.cfg"],
     )
     edits = {"$request->getServerParams()['REMOTE_ADDR']": "$_GET['key']", "0.25": "20"}
+    stacking = {
+        "$responses) {}": "$responses, private $limit = 'api') {}",
+        "check('api', $_GET": "check($this->limit, $_GET",
+        "(new RateLimit(new Psr17Factory()))->process": """(new RateLimit(new Psr17Factory(), 'daily'))->process""",
+        "return new Response(200": """static $depth = 0;
+            if ($depth++ == 0) return (new RateLimit(new Psr17Factory()))->process($request, $this);
+            return new Response(200""",
+    }

@@ -25,7 +25,10 @@ fn client(daemon: &Daemon, unavailable: Unavailable) -> Client {
 }
 
 async fn serve(client: Client) -> String {
-    let app = Router::new().route("/", get(async || "ok")).layer(RateLimit::new(client, by_key));
+    listen(Router::new().route("/", get(async || "ok")).layer(RateLimit::new(client, by_key))).await
+}
+
+async fn listen(app: Router) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async { axum::serve(listener, app).await });
@@ -61,6 +64,14 @@ async fn axum() {
     assert_eq!(ask(&url, "ann").await.status(), StatusCode::OK);
     assert_eq!(ask(&denying, "ann").await.status(), StatusCode::TOO_MANY_REQUESTS);
     assert_eq!(ask(&failing, "ann").await.status(), StatusCode::SERVICE_UNAVAILABLE);
+}
+
+#[tokio::test]
+async fn the_headers_of_an_inner_limit_stay() {
+    let daemon = Daemon::start("api=3/h:3");
+    let refuse = async || (StatusCode::TOO_MANY_REQUESTS, [("ratelimit", "\"login\";a=0")]);
+    let app = Router::new().route("/", get(refuse)).layer(RateLimit::new(client(&daemon, Unavailable::Error), by_key));
+    assert_eq!(ask(&listen(app).await, "ann").await.headers()["ratelimit"], "\"login\";a=0");
 }
 
 #[tokio::test]

@@ -134,10 +134,11 @@ fn refusal<R: Default>(grpc: bool, status: StatusCode, grpc_status: &'static str
     response
 }
 
+/// Adds the daemon's headers to a response. Those of an inner layer stay, because its limit may have refused.
 pub(crate) fn copy(told: &HeaderMap, headers: &mut HeaderMap) {
     for name in ["ratelimit", "ratelimit-policy"] {
         if let Some(value) = told.get(name) {
-            headers.insert(name, value.clone());
+            headers.entry(name).or_insert_with(|| value.clone());
         }
     }
 }
