@@ -12,7 +12,7 @@ http:
       service: app
     spillgate:
       entryPoints: [spillgate]
-      rule: PathPrefix(`/`)
+      rule: PathPrefix(`/v1/allow/`)
       priority: 1000000     # routers that name no entry point listen on this one, too
       service: spillgate-or-yes
 
