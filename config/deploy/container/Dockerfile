@@ -3,6 +3,9 @@
 FROM rust:1.95-alpine AS build
 # hadolint ignore=DL3018
 RUN apk add --no-cache ca-certificates make musl-dev
+# On 64-bit Arm, jemalloc's configure script can't link against musl with outline atomics. Some kernels there have pages of 64 KiB.
+ENV CFLAGS_aarch64_unknown_linux_musl=-mno-outline-atomics \
+    AARCH64_UNKNOWN_LINUX_MUSL_JEMALLOC_SYS_WITH_LG_PAGE=16
 WORKDIR /src
 COPY . .
 RUN cargo build --locked --profile dist --bin spillgate
