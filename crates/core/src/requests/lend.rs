@@ -103,7 +103,8 @@ fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, now: Now) -> KeyItem
     // demand has not ended while a request waits for this node's search
     let ended = if is_short && !entry.search().is_idle() { 0.0 } else { entry.slice.demand.ended(now.at) };
     let demand = entry.slice.demand.recent(now.at);
-    let own = Giver { demand, ended, share: entry.slice.share(), level, trip, is_short, gives_last };
+    let is_paused = entry.search().throttle().is_some_and(|throttle| throttle.is_paused(now.at));
+    let own = Giver { demand, ended, share: entry.slice.share(), level, trip, is_short, gives_last, is_paused };
     match policy::to_give(&entry.rule, &own, &ask) {
         (0, _) => KeyItem::Nothing { left: level.max(-DEBT_MAX) },
         (share, amount) => {

@@ -161,6 +161,8 @@ pub struct Giver {
     pub is_short: bool,
     /// Whether the giver gives its last tokens even if it lacks tokens itself.
     pub gives_last: bool,
+    /// Whether the giver refuses requests, and is in the pause of its throttle.
+    pub is_paused: bool,
 }
 
 /// The priority of a node when several nodes search for the last tokens of a key. The node with the highest rank gets
@@ -180,6 +182,8 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     // the demand has moved to the peer if it is beginning at the peer and has ended at this node
     let has_moved = ask.demand < own.ended / 4.0;
     let (demand, own_demand) = if has_moved { (own.ended, 0.0) } else { (demand, own.demand) };
+    // a node that refuses requests needs its share, however few of them it has just seen
+    let own_demand = if own.is_paused { own_demand.max(demand) } else { own_demand };
     // under a slow limit or for a large request, keeping a token for an expected request would deny the one that the
     // peer has now
     // in a window, a fraction of a token never grows, so it is of no use to this node
@@ -195,7 +199,8 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     // keep the whole tokens that will be requested here within a round trip
     let kept = Amount::tokens((expected * own.trip.as_secs_f64()) as u64);
     let has_plenty = level > kept + Amount::TOKEN && level > capacity.scaled(1, PLENTY);
-    let least = if has_plenty { 0.1 * theirs } else { theirs.max(0.7 * share) };
+    // searches are rare during a pause, so each must even out the shares
+    let least = if has_plenty || own.is_paused { 0.1 * theirs } else { theirs.max(0.7 * share) };
     let spare = match (own.is_short, own.gives_last) {
         (false, _) => level - kept,
         (true, true) => level,
@@ -242,6 +247,17 @@ mod tests {
             trip: Nanos::from_millis(1),
             is_short: demand > 0.0,
             gives_last: false,
+            is_paused: false,
+        }
+    }
+
+    #[test]
+    fn a_paused_node_evens_out_the_shares_and_keeps_its_half() {
+        let ask = Ask { demand: 300.0, share: WHOLE / 12, need: Amount::TOKEN };
+        for demand in [0.0, 300.0] {
+            let own = Giver { is_paused: true, ..giver(demand, WHOLE / 4, 0) };
+            let (share, _) = to_give(&rule(Algorithm::TokenBucket), &own, &ask);
+            assert!(share.abs_diff(WHOLE / 12) <= 2, "{share} with a demand of {demand}");
         }
     }
 

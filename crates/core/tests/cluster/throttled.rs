@@ -64,13 +64,16 @@ fn further_requests_cause_no_messages_and_the_customer_gets_the_rate() {
 
 /// Two requests a second leave long gaps at each node.
 #[test]
-fn twice_a_slow_limit_costs_at_most_twice_its_grants_from_a_full_bucket() {
+fn a_flood_under_a_slow_limit_costs_at_most_twice_its_grants_from_a_full_bucket() {
     let (_, from_full) = Cluster::formed(NODES, limits(bucket("600/m"))).flood(10, 30);
     let mut cluster = emptied(bucket("600/m"));
     cluster.flood(20, 10);
     let (granted, messages) = cluster.flood(20, 30);
     assert!(granted.iter().sum::<u64>() >= 270, "{granted:?}");
     assert!(messages <= 2 * from_full, "{messages} messages, and {from_full} for the grants alone");
+    // the estimates expire meanwhile, and the searches that follow must leave each node its share
+    let (_, messages) = cluster.flood(80, 30);
+    assert!(messages <= 2 * from_full, "{messages} messages later, and {from_full} for the grants alone");
 }
 
 #[test]
