@@ -20,6 +20,8 @@ use crate::cluster::Inbox;
 const UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Queued messages are written together until they have this many bytes.
 const BATCH_BYTES: usize = 64 << 10;
+/// A connection keeps this much of a buffer after a larger message.
+const BUFFER_BYTES_KEPT: usize = 2 << 10;
 /// How many messages, and how many messages about records, may wait to be sent. Further ones are dropped. Their senders
 /// notice that and repeat them.
 const QUEUED_MAX: usize = 2048;
@@ -187,7 +189,6 @@ impl Reader {
                 return;
             }
             // the buffer grows with the received bytes, not with the announced length
-            bytes.clear();
             let whole = (&mut stream).take(length.into()).read_to_end(&mut bytes).await;
             if whole.is_err() || bytes.len() != length as usize {
                 return;
@@ -202,6 +203,7 @@ impl Reader {
                 let _ = self.receivers.events.send(SessionEvent::Outdated(self.session.clone(), reason)).await;
                 return;
             }
+            empty(&mut bytes);
         }
     }
 
@@ -276,10 +278,16 @@ async fn write_messages(connection: Connection, mut messages: mpsc::Receiver<Vec
         if stream.write_all(&bytes).await.is_err() {
             return;
         }
-        bytes.clear();
+        empty(&mut bytes);
         let Some(message) = messages.recv().await else { return };
         append(&mut bytes, &message);
     }
+}
+
+/// Empties a buffer, and frees most of it. Otherwise each connection would keep the memory of its largest message.
+fn empty(bytes: &mut Vec<u8>) {
+    bytes.clear();
+    bytes.shrink_to(BUFFER_BYTES_KEPT);
 }
 
 /// Appends a message behind its length. No message is longer than 4 GiB.
