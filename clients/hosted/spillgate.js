@@ -1,4 +1,4 @@
-// Asks a remote spillgate whether to allow a request. Cloudflare, Fastly and AWS run this file unchanged.
+// Asks a remote spillgate whether to allow a request. Cloudflare, Fastly, Akamai and AWS run this file unchanged.
 /* global clearTimeout, TextDecoder */
 
 /**
@@ -36,7 +36,22 @@ const healths = new Map();
 
 /** @typedef {{ answeredAt: number, hangsUntil: number }} Health */
 
-class Silence extends Error {}
+/** The daemon has not answered in time. */
+export class Silence extends Error {}
+
+/** @typedef {{ status: number, body: string, header: (name: string) => string | null | undefined }} Answer */
+
+/** What this file needs from the platform. One without the web's APIs replaces these. */
+export const platform = {
+  send,
+  /** Whether a request may be started that the response to the client does not wait for. */
+  canProbe: true,
+  log: (/** @type {string} */ message) => { console.error(message); },
+  /** @type {(text: string) => Uint8Array<ArrayBuffer>} */
+  encode: (text) => new TextEncoder().encode(text),
+  decode: (/** @type {Uint8Array} */ bytes) => new TextDecoder('utf-8', { ignoreBOM: true }).decode(bytes),
+  sha256: (/** @type {Uint8Array<ArrayBuffer>} */ bytes) => crypto.subtle.digest('SHA-256', bytes),
+};
 
 /**
  * @param {Settings} settings
@@ -56,12 +71,12 @@ export async function check(settings, header, address, options = {}, waitUntil =
       headers: { 'content-type': 'application/json', authorization: `Bearer ${settings.SPILLGATE_TOKEN?.trim().split(/\s/)[0]}` },
       body: JSON.stringify({ limit: settings.SPILLGATE_LIMIT.trim(), key }),
     };
-    const { response, body } = await ask(url.includes('://') ? url : `https://${url}`, request, timeout(settings), options, waitUntil);
-    if (response.status !== 200) throw new Error(`status ${response.status}: ${body}`);
+    const { status, body, header: field } = await ask(url.includes('://') ? url : `https://${url}`, request, timeout(settings), options, waitUntil);
+    if (status !== 200) throw new Error(`status ${status}: ${body}`);
     const allowed = JSON.parse(body)?.allowed;
     if (typeof allowed !== 'boolean') throw new Error(`the response is no decision: ${body.slice(0, 100)}`);
-    const names = ['ratelimit', 'ratelimit-policy', 'retry-after'].filter((name) => response.headers.has(name));
-    return { allowed, headers: Object.fromEntries(names.map((name) => [name, response.headers.get(name) ?? ''])) };
+    const names = ['ratelimit', 'ratelimit-policy', 'retry-after'].filter((name) => field(name));
+    return { allowed, headers: Object.fromEntries(names.map((name) => [name, field(name) ?? ''])) };
   } catch (error) {
     return undecided(settings, error);
   }
@@ -76,8 +91,9 @@ async function ask(url, request, millis, options, waitUntil) {
   healths.set(url, health);
   const probe = () => {
     health.hangsUntil = Date.now() + HANG;
+    if (!platform.canProbe) return;
     // A connection that fails ends the hang too, because it costs requests no wait.
-    const probing = send(`${url}/healthz`, options, HANG).catch((error) => error).then((outcome) => {
+    const probing = platform.send(`${url}/healthz`, options, HANG).catch((error) => error).then((outcome) => {
       if (!(outcome instanceof Silence)) health.hangsUntil = 0;
     });
     waitUntil?.(probing);
@@ -89,7 +105,7 @@ async function ask(url, request, millis, options, waitUntil) {
     throw new Silence('no answer since a timeout');
   }
   try {
-    const answer = await send(`${url}/v1/check`, { ...request, ...options }, millis);
+    const answer = await platform.send(`${url}/v1/check`, { ...request, ...options }, millis);
     health.answeredAt = Date.now();
     return answer;
   } catch (error) {
@@ -99,12 +115,16 @@ async function ask(url, request, millis, options, waitUntil) {
   }
 }
 
-/** Returns a response and its body, or throws `Silence` after the timeout. @param {string} url @param {object} request @param {number} millis */
+/**
+ * Returns the response, or throws `Silence` after the timeout.
+ * @param {string} url @param {object} request @param {number} millis @returns {Promise<Answer>}
+ */
 async function send(url, request, millis) {
   // Fastly Compute can't abort a request.
   const Controller = Reflect.get(globalThis, 'AbortController');
   const stop = Controller && new Controller();
-  const answer = fetch(url, { ...stop && { signal: stop.signal }, ...request }).then(async (response) => ({ response, body: await response.text() }));
+  const answer = fetch(url, { ...stop && { signal: stop.signal }, ...request })
+    .then(async (got) => ({ status: got.status, body: await got.text(), header: (/** @type {string} */ name) => got.headers.get(name) }));
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   let timer;
   /** @type {Promise<never>} */
@@ -143,7 +163,7 @@ export function undecided(settings, cause) {
 function logRarely(message, subject = message) {
   if (Date.now() < (loggedAt.get(subject) ?? -Infinity) + LOG_PAUSE) return;
   loggedAt.set(subject, Date.now());
-  console.error(message);
+  platform.log(message);
 }
 
 /**
@@ -179,10 +199,9 @@ const HASH_DIGITS = 64;
 async function text(value) {
   const key = value.includes('"') || isAddress(value.replace(/(\/64)+$/, '')) ? `"${value.replace(/[\\"]/g, '\\$&')}"` : value;
   // this also replaces half of a surrogate pair, which spillgate would refuse
-  const bytes = new TextEncoder().encode(key);
-  const decode = (/** @type {Uint8Array} */ part) => new TextDecoder('utf-8', { ignoreBOM: true }).decode(part);
+  const [bytes, { decode }] = [platform.encode(key), platform];
   if (bytes.length <= KEY_BYTES_MAX) return decode(bytes);
-  const digest = new Uint8Array(await crypto.subtle.digest('SHA-256', bytes));
+  const digest = new Uint8Array(await platform.sha256(bytes));
   let end = KEY_BYTES_MAX - HASH_DIGITS - 1;
   // not within a character
   while ((bytes[end] ?? 0) >> 6 === 2) end--;
@@ -191,12 +210,31 @@ async function text(value) {
 
 /** @param {string} value */
 function isAddress(value) {
-  if (!value.includes(':')) return /^((25[0-5]|(2[0-4]|1\d|[1-9]?)\d)\.){4}$/.test(`${value}.`);
-  try {
-    return /^[\da-f.:]+$/i.test(value) && new URL(`http://[${value}]`).hostname !== '';
-  } catch {
-    return false;
-  }
+  return isIpv4(value) || groupsOf(value) !== undefined;
+}
+
+/** @param {string} value */
+function isIpv4(value) {
+  return /^((25[0-5]|(2[0-4]|1\d|[1-9]?)\d)\.){4}$/.test(`${value}.`);
+}
+
+/** The eight groups of an IPv6 address, without leading zeros. `undefined` for any other text. @param {string} address */
+function groupsOf(address) {
+  const last = address.slice(address.lastIndexOf(':') + 1);
+  const [a = 0, b = 0, c = 0, d = 0] = last.split('.').map(Number);
+  const hex = isIpv4(last) ? `${address.slice(0, -last.length)}${(a << 8 | b).toString(16)}:${(c << 8 | d).toString(16)}` : address;
+  const [head = [], tail, more] = hex.split('::').map((part) => part ? part.split(':') : []);
+  const missing = 8 - head.length - (tail?.length ?? 0);
+  if (more || (tail ? missing < 1 : missing !== 0)) return undefined;
+  const groups = [...head, ...Array(missing).fill('0'), ...tail ?? []];
+  return groups.every((group) => /^[\da-f]{1,4}$/i.test(group)) ? groups.map((group) => parseInt(group, 16).toString(16)) : undefined;
+}
+
+/** The usual form of an IPv6 address: `::` replaces the first of its longest runs of zeros. @param {string[]} groups */
+function shortest(groups) {
+  const text = groups.join(':');
+  const [longest] = (text.match(/\b0(:0)+\b/g) ?? []).sort((one, other) => other.length - one.length);
+  return longest ? text.replace(new RegExp(`:?\\b${longest}\\b:?`), '::') : text;
 }
 
 /** The beginnings of IPv6 addresses that end with one of IPv4: from a listener for both, and from NAT64. */
@@ -204,14 +242,12 @@ const WITH_IPV4 = /^(0:0:0:0:0:ffff|64:ff9b:0:0:0:0):/;
 
 /** The address, or the /64 of an IPv6 address, because one client has all of that. @param {string} address */
 function network(address) {
-  if (!address.includes(':')) return address || 'unknown';
-  const shortest = new URL(`http://[${address}]`).hostname.slice(1, -1);
-  const [head = [], tail = []] = shortest.split('::').map((part) => part.split(':').filter(Boolean));
-  const groups = [...head, ...Array(8 - head.length - tail.length).fill('0'), ...tail];
+  const groups = groupsOf(address);
+  if (!groups) return address || 'unknown';
   if (WITH_IPV4.test(groups.join(':'))) {
     return groups.slice(6).map((group) => parseInt(group, 16)).flatMap((bytes) => [bytes >> 8, bytes & 255]).join('.');
   }
   // in NAT64's addresses for local use, the place of the IPv4 address varies
-  if (shortest.startsWith('64:ff9b:1:')) return shortest;
-  return `${groups.slice(0, 4).join(':').replace(/(:?\b0)+$/, '')}::/64`;
+  if (groups.join(':').startsWith('64:ff9b:1:')) return shortest(groups);
+  return `${shortest([...groups.slice(0, 4), '0', '0', '0', '0'])}/64`;
 }

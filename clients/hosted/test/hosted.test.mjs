@@ -77,17 +77,22 @@ test('Cloudflare: passes on what is allowed, refuses the rest', async (t) => {
   assert.equal((await get({ 'x-api-key': 'bob', 'x-refuse': 'yes' })).headers.ratelimit, '"login";a=0', 'a limit at the origin');
 });
 
-test('a header is counted under the key that a rule uses', async (t) => {
+test('a header and an address are counted under the keys that a rule uses', async (t) => {
   const rule = '[[rule]]\nname = "web"\nlimits = [{ limit = "api", key = ["header:x-user"] }]';
   const [{ url }, { check }] = [await daemonWith(t, rule, '--limit', 'api=1/d'), await import('../spillgate.js')];
+  const settings = { SPILLGATE_URL: url, SPILLGATE_LIMIT: 'api', SPILLGATE_TIMEOUT: '20s' };
   const values = [
     'auth0|42', 'a"b\\', '1.2', 'cafe.bad', 'a:b', '192.0.2.1', '192.0.2.01', '192.0.2.256', '2001:DB8::/64', '::ffff:192.0.2.1', '1::2::3',
     'x'.repeat(301), 'x'.repeat(1024), 'x'.repeat(1025), `"${'x'.repeat(1021)}`, 'é'.repeat(600),
   ];
   for (const value of values) {
     assert.equal((await fetch(`${url}/v1/allow/web`, { headers: { 'x-user': Buffer.from(value).toString('latin1') } })).ok, true);
-    const settings = { SPILLGATE_URL: url, SPILLGATE_LIMIT: 'api', SPILLGATE_TIMEOUT: '20s' };
     assert.equal((await check(settings, value, '192.0.2.9')).allowed, false, value.slice(0, 30));
+  }
+  const addresses = ['2001:0DB8:0:0:1::2', '0:0:5:6:7::', '::1', '1:0:0:4:5:6:7:8', '::ffff:192.0.2.7', '64:ff9b:1:0:0:5:0:0', '64:ff9b:1:0:4::8'];
+  for (const address of addresses) {
+    assert.equal((await fetch(`${url}/v1/allow/web`, { headers: { 'x-forwarded-for': address } })).ok, true, address);
+    assert.equal((await check(settings, undefined, address)).allowed, false, address);
   }
 });
 
