@@ -176,7 +176,7 @@ fn a_member_that_lies_about_its_name_or_cluster_is_refused() {
 }
 
 #[test]
-fn a_member_that_talks_nonsense_is_not_up_and_does_no_harm() {
+fn a_member_that_talks_nonsense_does_no_harm() {
     let a = Setup::new("a").start();
     let connection = a.runtime().block_on(async {
         let connection = pretend(&a, "odd", &hello("odd")).await;
@@ -193,5 +193,8 @@ fn a_member_that_talks_nonsense_is_not_up_and_does_no_harm() {
     until("it said goodbye, among the nonsense, and was let go", || connection.close_reason().is_some());
     let b = Setup::new("b").seed(&a).start();
     a.meets(&b);
-    assert_eq!(a.inbox.events().len(), 1, "{:?}", a.inbox.events());
+    b.send(&a, b"unharmed".to_vec());
+    a.sees(&Event::Message(b.id(), b"unharmed".to_vec()));
+    assert_eq!(a.messages(), [b"unharmed"]);
+    until("only b is up", || a.cluster().shared.mesh.peers_up() == 1);
 }

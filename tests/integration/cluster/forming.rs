@@ -39,10 +39,12 @@ async fn spreading_time(daemons: &[Daemon], rounds: u64) -> Duration {
 #[tokio::test]
 async fn seeds_that_have_met_each_other_wait_a_second_for_a_running_cluster() {
     for daemon in start_cluster(2, HUNDRED).await {
-        until("the log says that the node is ready", async || daemon.logged("after_ms=") > 0).await;
+        until("the log says that the node is ready", async || daemon.logged("joined the cluster and ready") > 0).await;
         let log = daemon.log();
-        let waited = log.split("after_ms=").nth(1).and_then(|rest| rest.split_whitespace().next());
-        assert!(waited.unwrap().parse::<u64>().unwrap() >= 1000, "{log}");
+        let line = log.lines().find(|line| line.contains("joined the cluster and ready")).unwrap();
+        let after = line.split("after_ms").nth(1).unwrap().trim_start_matches(['"', ':']);
+        let waited: u64 = after.split(|c: char| !c.is_ascii_digit()).next().unwrap().parse().unwrap();
+        assert!(waited >= 1000, "{line}");
     }
 }
 
