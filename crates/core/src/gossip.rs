@@ -5,6 +5,8 @@ use crate::time::Nanos;
 /// The shortest interval of probes. A node that waits for a peer sends one every quarter of `stale_after`, so
 /// `stale_after` must be at least four times this.
 pub const KEEP_ALIVE: Nanos = Nanos::from_millis(50);
+/// Grants under slow limits are reported within this time.
+pub(crate) const REPORT_SLOW_WITHIN: Nanos = Nanos::from_millis(50);
 
 /// Intervals and timeouts.
 #[derive(Clone, Copy, Debug)]

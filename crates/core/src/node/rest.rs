@@ -2,7 +2,7 @@
 
 use super::Node;
 use super::cluster::Cluster;
-use crate::replication::REPORT_SLOW_WITHIN;
+use crate::gossip::REPORT_SLOW_WITHIN;
 use crate::table::Urgency;
 use crate::time::{Nanos, Now};
 

@@ -23,7 +23,6 @@ mod unsent;
 
 use self::finality::Finality;
 use self::joining::Joining;
-pub use self::reports::REPORT_SLOW_WITHIN;
 pub use self::reports::has_announcement;
 use crate::counts::{Lineage, Progress, RUNS_KEPT, RunId, RunIndex, Runs};
 use crate::membership::List;

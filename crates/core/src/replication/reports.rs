@@ -7,6 +7,7 @@ use crdts::Dot;
 use super::{Replication, reset_stage};
 use crate::amount::Amount;
 use crate::counts::{Count, Counted, Reporter, RunIndex, Runs, Slot};
+use crate::gossip::REPORT_SLOW_WITHIN;
 use crate::key::KeyId;
 use crate::limit::Rule;
 use crate::metering::Numbered;
@@ -17,8 +18,6 @@ use crate::wire::{KeyItem, Name, Reports};
 
 /// The interval between two reports of all grants.
 const REPORT_ALL_EVERY: Nanos = Nanos::from_millis(500);
-/// Grants under slow limits are reported within this time.
-pub const REPORT_SLOW_WITHIN: Nanos = Nanos::from_millis(50);
 /// A silent peer gets no more reports once it has left this many bytes unconfirmed.
 pub(super) const SILENT_BACKLOG_MAX: usize = 256 << 10;
 /// The most measurements of confirmation times that are kept until the caller takes them.

@@ -13,8 +13,8 @@
 //! go on. Otherwise pauses would often end at a node that sees few requests, and its searches would empty all slices.
 
 use crate::amount::Amount;
+use crate::gossip::REPORT_SLOW_WITHIN;
 use crate::limit::Rule;
-use crate::replication::REPORT_SLOW_WITHIN;
 use crate::time::{Instant, Nanos};
 
 /// See [`margin`]. With one token, a check far beyond 100/s causes 40 % more messages on ten nodes.
