@@ -53,8 +53,10 @@ fn further_requests_cause_no_messages_and_the_customer_gets_the_rate() {
     {
         let (name, mut cluster) = (format!("{} {:?}", spec.rate, spec.algorithm), emptied(spec));
         cluster.flood(8 * rate, 10);
-        let [(few_granted, few), (many_granted, many)] = [8, 32].map(|times| cluster.flood(times * rate, 30));
-        let further = many.saturating_sub(few) as f64 / (24 * rate * 30) as f64;
+        // enough further requests to stand out from chance: the messages for a token of 2/s vary by half at any load
+        let loads = [8 * rate, 32 * rate.max(8)];
+        let [(few_granted, few), (many_granted, many)] = loads.map(|load| cluster.flood(load, 30));
+        let further = many.saturating_sub(few) as f64 / ((loads[1] - loads[0]) * 30) as f64;
         assert!(further <= 0.5, "{name}: {few} messages, then {many}");
         for granted in [few_granted, many_granted].map(|at_nodes| at_nodes.iter().sum::<u64>()) {
             assert!(granted * 10 >= 30 * rate * 9, "{name}: {granted} granted");
