@@ -65,11 +65,15 @@ impl Liveness {
             if !is_suspect || watchdog.is_silent(session) {
                 continue;
             }
+            // a peer that refuses this node has sent its hello too, but sends no datagram
+            if !before.contains_key(&session.peer) && session.connection.stats().frame_rx.datagram == 0 {
+                probe(session);
+                continue;
+            }
             is_news |= !before.contains_key(&session.peer);
             let mut alive = before.remove(&session.peer).unwrap_or(Alive::new(session.address, now));
             if now - alive.probed >= PROBE_GAP {
-                // the watchdog notices if this gets no acknowledgement
-                let _ = session.connection.send_datagram(vec![Tag::Probe as u8].into());
+                probe(session);
                 alive.probed = now;
             }
             self.nodes.insert(session.peer.clone(), alive);
@@ -96,6 +100,11 @@ impl Liveness {
         let others = self.nodes.iter().filter(move |(replica, _)| *replica.node != *me);
         others.filter_map(move |(replica, alive)| Some((replica.clone(), alive.state.as_ref()?.get(key)?)))
     }
+}
+
+/// Shows the peer that this node has accepted it. The watchdog notices if the probe gets no acknowledgement.
+fn probe(session: &Session) {
+    let _ = session.connection.send_datagram(vec![Tag::Probe as u8].into());
 }
 
 fn replica(id: &ChitchatId) -> ReplicaId {
