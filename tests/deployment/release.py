@@ -16,7 +16,8 @@ from tools import read_yaml, tool
 
 WORKFLOW = ROOT / ".github/workflows/release.yml"
 SCRIPTS = ["config/deploy/release", "config/deploy/container/pack", ".github/publish-crates"]
-PACKED = ["LICENSE-APACHE", "LICENSE-MIT", "config/spillgate.toml", "config/deploy/systemd/spillgate.service"]
+LICENCES = ["LICENSE-APACHE", "LICENSE-MIT"]
+PACKED = [*LICENCES, "config/spillgate.toml", "config/deploy/systemd/spillgate.service"]
 # Each program is its target's name. The target is the last argument of `cargo build`.
 COMPILER = {
     "rustc": 'echo "$PWD/sysroot"',
@@ -130,6 +131,12 @@ def published_crates() -> list[str]:
         return (root / "published").read_text().split()
 
 
+def check_licences(directory: Path) -> None:
+    for name in LICENCES:
+        path = directory / name
+        hold(path.is_file() and path.read_bytes() == (ROOT / name).read_bytes(), f"{path} must equal {ROOT / name}")
+
+
 def crates() -> None:
     """Checks that each crate is published after those it depends on, and has what crates.io asks for."""
     order = published_crates()
@@ -138,6 +145,8 @@ def crates() -> None:
     hold(sorted(order) == sorted(packages), f"publish-crates publishes {order}, but there are {list(packages)}")
     for position, name in enumerate(order):
         hold(packages[name]["description"] and packages[name]["license"], f"{name} needs a description and a licence")
+        # cargo follows symbolic links
+        check_licences(Path(packages[name]["manifest_path"]).parent)
         for dependency in packages[name]["dependencies"]:
             # cargo leaves out a dependency of the tests that has only a path
             if "path" in dependency and (dependency["kind"], dependency["req"]) != ("dev", "*"):
