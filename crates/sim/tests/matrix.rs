@@ -30,6 +30,17 @@ fn a_sample_of_the_matrix_comes_to_its_claims() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// A search among 50 nodes takes over a quarter of the time in which this bucket refills. If nodes refuse requests by
+/// an estimate here, they grant 93.3 % of the limit.
+#[test]
+fn a_bucket_that_refills_during_a_few_searches_is_not_throttled() {
+    let cell = Cell::all().into_iter().find(|cell| cell.to_string() == "50,100,5,0,zipf,1.5,20").expect("a cell");
+    let scenario = cell.scenario(&[]);
+    let bounded = run(&scenario, scenario.strategies[1], scenario.seed);
+    let utilisation = bounded.measures.value("utilisation_percent").expect("a measure");
+    assert!(utilisation >= 94.5, "{utilisation}");
+}
+
 /// Where a goal was missed, the claim comes from the record, so the record must be complete.
 #[test]
 fn the_record_has_every_cell() {

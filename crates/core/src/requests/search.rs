@@ -193,9 +193,12 @@ impl<'a> Searcher<'a> {
     ///
     /// A window needs no estimate, because its level is exact. Nor does a bucket that refills a token for each member
     /// within a round `trip`. It has fewer searches than tokens anyway, and an estimate would be out of date at once.
+    /// The same holds for a bucket that [`outruns_search`].
     fn begin_throttle(&self, entry: &mut Entry, held: Amount, trip: Nanos, now: Instant) {
         let members = self.peers.membership().members();
-        if entry.rule.algorithm().windowed() || entry.rule.rate().time_for(members as u64) <= trip {
+        let (rule, search_time) = (&entry.rule, now.since(entry.search().began()));
+        let is_fast = rule.rate().time_for(members as u64) <= trip || outruns_search(rule, members, search_time);
+        if rule.algorithm().windowed() || is_fast {
             return;
         }
         let own = self.replication.own();
@@ -238,6 +241,15 @@ impl<'a> Searcher<'a> {
         let longest = policy::longest_pause(&entry.rule, membership.members());
         entry.search_mut().end(now, trip, longest, !membership.is_settled());
     }
+}
+
+/// Whether a bucket refills too fast for a throttle, if a search takes `search_time`. It does if it gains a quarter of
+/// its capacity in that time, and half a token for each member.
+///
+/// Slices would overflow while their nodes hold back searches, and `bounded` would seldom get to overdraw. On 50 nodes,
+/// a throttle wastes up to 3 % of a limit of 1000/s with a burst of 100, and saves only 15 % of the messages.
+fn outruns_search(rule: &Rule, members: usize, search_time: Nanos) -> bool {
+    rule.rate().time_for(rule.capacity().max(2 * members as u64)) <= search_time.times(4)
 }
 
 /// Whether a failed search should ask again because the key's level shows enough tokens.

@@ -143,6 +143,12 @@ impl Search {
         self.is_unanswered = true;
     }
 
+    /// When the running search began, or else the last one.
+    #[must_use]
+    pub const fn began(&self) -> Instant {
+        self.began
+    }
+
     /// For how long the search has run. `None` unless it waits for a response.
     #[must_use]
     pub fn waited(&self, now: Instant) -> Option<Nanos> {
