@@ -248,8 +248,13 @@ impl Api {
     /// Converts an error of the driver. An unknown limit is also noted for `spillgate doctor`.
     pub(super) fn problem(&self, error: &CheckError) -> Problem {
         if let CheckError::UnknownLimit(name) = error {
-            self.control.note_unknown_limit(&self.shown_limit_name(name));
+            self.control.note_unknown_limit(name);
         }
+        Problem::of_check(error, &self.driver.limits())
+    }
+
+    /// Converts an error of a request that operators type, such as a ban. Their typing mistakes are not noted.
+    pub(super) fn operator_problem(&self, error: &CheckError) -> Problem {
         Problem::of_check(error, &self.driver.limits())
     }
 

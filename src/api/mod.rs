@@ -26,6 +26,7 @@ use crate::telemetry::history::History;
 
 pub use self::http::{Http, Reader};
 pub use self::resp::{Resp, RespCounts};
+pub use self::secret_keys::shown_names;
 pub use self::server::access::{Access, AccessError, AccessSettings};
 pub use self::server::listen::{CONNECTIONS_MAX, Protocol, Remote, bind_unix, raise_file_limit, serve_tcp, serve_unix};
 pub use self::server::timeouts::Timeouts;

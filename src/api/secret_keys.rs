@@ -4,15 +4,17 @@ use std::borrow::Cow;
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use spillgate_core::decision::LimitRef;
-use spillgate_core::limit::{Limit, Origin};
+use spillgate_core::limit::{Limit, Limits, Origin};
+use spillgate_toml::nearest;
 
 use super::Api;
+use crate::gateways::Gateways;
 use crate::text::{hex, unhex};
 
 /// The most characters that are shown of a secret key. It is also never more than a quarter of the key.
 const END_CHARS: usize = 4;
-/// An unknown name of a limit that is longer than this may be an API key.
-const PLAIN_NAME_BYTES_MAX: usize = 16;
+/// An unknown name of a limit or a rule may be an API key if it is this long.
+const SECRET_BYTES_MIN: usize = 16;
 
 impl Api {
     /// Whether the keys of `limit` are secret, because the limit or the configuration says so. Settings, bans and leases
@@ -25,16 +27,6 @@ impl Api {
     /// The text that a list or the log shows for a key of `limit`: the key, or only its end if it is secret.
     pub(super) fn shown_key<'k>(&self, limit: &str, origin: Origin, key: &'k str) -> Cow<'k, str> {
         if self.has_secret_keys(limit, origin) { end_of(key).into() } else { key.into() }
-    }
-
-    /// The text to show for a limit that a request has named, and that does not exist. The caller may have swapped the
-    /// limit and the key, so a node with secret keys shows only the end of a long name.
-    pub(super) fn shown_limit_name<'n>(&self, name: &'n str) -> Cow<'n, str> {
-        let has_secrets = || {
-            !self.control.gateways().secret_limits.is_empty()
-                || self.driver.limits().iter().any(|(_, limit)| limit.has_secret_keys())
-        };
-        if name.len() > PLAIN_NAME_BYTES_MAX && has_secrets() { end_of(name).into() } else { name.into() }
     }
 
     /// Encrypts a position in a list, which may have a secret key. Every node of the cluster can [`Self::unseal`] it.
@@ -58,6 +50,19 @@ impl Api {
         let halves = ["1", "2"].map(|half| self.driver.node().key_id(LimitRef::Named("(positions)"), half).to_bytes());
         LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, halves.as_flattened()).expect("the key has 32 bytes"))
     }
+}
+
+/// The texts to show for `unknown` names that requests have given to a limit or a rule.
+///
+/// A caller may have sent a key in place of the name. So a node with secret keys shows only the end of a long name,
+/// unless that name is similar to one of its limits or rules.
+pub fn shown_names(mut unknown: Vec<String>, limits: &Limits, gateways: &Gateways) -> Vec<String> {
+    if !gateways.secret_limits.is_empty() || limits.iter().any(|(_, limit)| limit.has_secret_keys()) {
+        let known = || limits.iter().map(|(name, _)| name).chain(gateways.rules.keys().map(String::as_str));
+        let may_be_secret = |name: &&mut String| name.len() >= SECRET_BYTES_MIN && nearest(name, known()).is_none();
+        unknown.iter_mut().filter(may_be_secret).for_each(|name| *name = end_of(name));
+    }
+    unknown
 }
 
 /// `…` and the last characters of `key`.

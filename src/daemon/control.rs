@@ -19,7 +19,9 @@ use super::health;
 use super::live_config::{LiveConfig, Unused};
 use super::records::LiveRecords;
 use super::traffic::Traffic;
-use crate::api::{Access, ChangeView, Control, DeciderView, Health, Member, NodeView, Readiness, Redis, RespCounts};
+use crate::api::{
+    Access, ChangeView, Control, DeciderView, Health, Member, NodeView, Readiness, Redis, RespCounts, shown_names,
+};
 use crate::cluster::{Cluster, MemberState, Validity};
 use crate::config::{Config, CredentialFiles};
 use crate::config::{NEEDS_CLUSTER, limit_of_json};
@@ -336,8 +338,8 @@ impl Control for DaemonControl {
             restart_needed,
             rules_without_address: Some(self.unknown_addresses.names(Instant::now())),
             unsupported_commands: Some(self.resp.data_commands()),
-            unknown_limits: Some(unknown_limits),
-            unknown_rules: Some(unknown_rules),
+            unknown_limits: Some(shown_names(unknown_limits, &limits, &gateways)),
+            unknown_rules: Some(shown_names(unknown_rules, &limits, &gateways)),
             orphans: Some(self.records.limits.orphans.all()),
             ..health::of(self.cluster.as_ref())
         }

@@ -11,6 +11,8 @@ const PACKET_BUFFER_BYTES: usize = 4 << 20;
 /// The fewest files that a node should be allowed to open. Each client connection needs one, and with fewer, clients
 /// soon have to wait.
 const OPEN_FILES_MIN: u64 = 4096;
+/// The most unknown names that one finding lists. A client that swaps the limit and the key sends many.
+const NAMES_SHOWN_MAX: usize = 5;
 
 /// All checks of this module.
 pub(super) fn checks(facts: &Facts) -> Vec<Check> {
@@ -80,25 +82,41 @@ fn configuration(health: &Health) -> Check {
 
 /// The check for limits and rules that requests name in vain. `None` if the node is too old to report them.
 fn names(health: &Health, limits: &Limits) -> Option<Check> {
-    let limit = |name: &String| {
-        let similar = nearest(name, limits.limits.iter().map(|limit| limit.name.as_str()));
-        let similar = similar.map(|other| format!("; it has one named {}", printable(other))).unwrap_or_default();
+    let limit = |subject: String| {
         Finding::new(
-            format!("requests have named the limit {}, which this node does not have{similar}", printable(name)),
+            format!("requests have named the {subject}"),
             "These requests get an error, and are not counted. Correct the name in the application, or in this node's \
              configuration file. This finding ends five minutes after the last such request.",
         )
     };
-    let rule = |name: &String| {
+    let rule = |subject: String| {
         Finding::new(
-            format!("a gateway has named the rule {}, which this node does not have", printable(name)),
+            format!("a gateway has named the {subject}"),
             "These requests are not counted, and some gateways let them pass. Correct the name in the gateway, or in \
              this node's [[rule]]. This finding ends five minutes after the last such request.",
         )
     };
-    let findings =
-        health.unknown_limits.as_ref()?.iter().map(limit).chain(health.unknown_rules.iter().flatten().map(rule));
+    let (mut findings, mut unrelated) = (Vec::new(), Vec::new());
+    for name in health.unknown_limits.as_ref()? {
+        match nearest(name, limits.limits.iter().map(|limit| limit.name.as_str())) {
+            Some(similar) => findings
+                .extend(missing("limit", &[name]).map(|subject| limit(format!("{subject}; it has {similar:?}")))),
+            None => unrelated.push(name),
+        }
+    }
+    findings.extend(missing("limit", &unrelated).map(limit));
+    findings.extend(missing("rule", &health.unknown_rules.iter().flatten().collect::<Vec<_>>()).map(rule));
     Some(Check::new("names", "all limits and rules that requests have named exist", findings))
+}
+
+/// Says that the node lacks these `names` of a `kind`, such as "limit". `None` if there are no names.
+///
+/// The names are quoted, because a space or an empty name may be the mistake.
+fn missing(kind: &str, names: &[&String]) -> Option<String> {
+    let list: Vec<String> = names.iter().take(NAMES_SHOWN_MAX).map(|name| format!("\"{}\"", printable(name))).collect();
+    let plural = if names.len() > 1 { "s" } else { "" };
+    let more = if names.len() > list.len() { " and others" } else { "" };
+    (!list.is_empty()).then(|| format!("{kind}{plural} {}{more}, which this node does not have", list.join(", ")))
 }
 
 fn client_addresses(rules: &[String]) -> Check {

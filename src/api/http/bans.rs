@@ -60,7 +60,7 @@ async fn ban(api: &Api, limit: LimitRef<'_>, key: &str, time: Nanos) -> Answered
     api.refuse_if_draining()?;
     let (node, now) = (api.driver.node(), api.driver.now());
     let record = bans::prepare(&node.limits(), node.records(), limit, key, time, now).map_err(|error| match error {
-        BanError::Check(error) => api.problem(&error),
+        BanError::Check(error) => api.operator_problem(&error),
         BanError::Full(_) => invalid(error.to_string()),
     })?;
     let shown = Ban::of(&record, now);

@@ -133,7 +133,7 @@ async fn fill(api: &Api, rights: Rights, limit: LimitRef<'_>, key: &str) -> Answ
     api.refuse_if_protected(limit, rights)?;
     let _admitted = api.admit_change()?;
     let was_banned = super::bans::is_banned(api, limit, key);
-    let refunded = api.driver.reset(limit, key).await.map_err(|error| api.problem(&error))?;
+    let refunded = api.driver.reset(limit, key).await.map_err(|error| api.operator_problem(&error))?;
     if was_banned {
         super::bans::save(api).await?;
     }

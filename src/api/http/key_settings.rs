@@ -264,7 +264,7 @@ fn prepare(
     let node = api.driver.node();
     let prepare = if remove_empty { settings::prepare_or_remove } else { settings::prepare };
     prepare(&node.limits(), node.records(), limit, changes, api.driver.now()).map_err(|error| match error {
-        KeysError::Limit(error) => (api.problem(&error), None),
+        KeysError::Limit(error) => (api.operator_problem(&error), None),
         KeysError::Full { .. } => (invalid(error.to_string()), None),
         KeysError::Key(index, _) | KeysError::Settings(index, _) | KeysError::Repeated(index) => {
             (invalid(error.to_string()), Some(index))

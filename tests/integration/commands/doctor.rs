@@ -80,21 +80,43 @@ async fn a_limit_or_rule_that_requests_name_in_vain_is_found_until_it_exists() {
     std::fs::write(&file, daemon.setup.config().replace("\"api\"", "\"apj\"")).unwrap();
     let check = json!({"limit": "api", "key": "k"});
     until("the limit is gone", async || daemon.post("/v1/check", check.clone()).await.is_err()).await;
-    finds(daemon, "names: requests have named the limit api, which this node does not have; it has one named apj")
-        .await;
+    finds(daemon, r#"names: requests have named the limit "api", which this node does not have; it has "apj""#).await;
     assert_eq!(daemon.get_raw("/v1/keys/mistyped/k").await.status, 404);
+    for typed in ["reset mistyped k", "ban set mistyped k --for 1m", "key set mistyped k --plan gold"] {
+        let line = format!("{typed} --addr {}", daemon.http);
+        let outcome = run(&line.split(' ').collect::<Vec<_>>()).await;
+        assert!(outcome.err.contains("mistyped"), "{outcome:?}");
+    }
     std::fs::write(&file, daemon.setup.config()).unwrap();
     until("nothing is found", async || look(daemon, &[]).await.code == 0).await;
     assert_eq!(daemon.get_raw("/v1/allow/web/path").await.status, 404);
-    finds(daemon, "names: a gateway has named the rule web,").await;
+    finds(daemon, r#"names: a gateway has named the rule "web","#).await;
 }
 
 #[tokio::test]
-async fn a_secret_key_in_place_of_a_limit_is_not_shown() {
-    let daemon =
-        Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(&format!("{LIMIT}secret = true"))).await;
-    daemon.post("/v1/check", json!({"limit": "sk_live_0123456789abcdef", "key": "api"})).await.unwrap_err();
-    assert_eq!(daemon.get("/v1/cluster").await["health"]["unknown_limits"], json!(["…cdef"]));
+async fn many_unknown_limits_are_one_finding() {
+    let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(LIMIT)).await;
+    for limit in (10..30).map(|n| format!("customer-{n}")).chain(["api ".to_owned()]) {
+        daemon.post("/v1/check", json!({"limit": limit, "key": "k"})).await.unwrap_err();
+    }
+    let said = look(&daemon, &[]).await.out;
+    assert!(said.contains(r#"the limit "api ", which"#) && said.contains(r#""customer-14" and others,"#), "{said}");
+    assert_eq!(said.matches("requests have named").count(), 2, "{said}");
+}
+
+#[tokio::test]
+async fn a_secret_key_in_place_of_a_name_is_not_shown() {
+    let limits = LIMIT.replace("api", "requests-per-customer") + "secret = true\n";
+    let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(&limits)).await;
+    for limit in ["0123456789abcdef", "a-limit-added-later", "requests-per-costumer"] {
+        daemon.post("/v1/check", json!({"limit": limit, "key": "k"})).await.unwrap_err();
+    }
+    assert_eq!(daemon.get_raw("/v1/allow/sk_live_0123456789abcdef").await.status, 404);
+    let health = async || daemon.get("/v1/cluster").await["health"].clone();
+    assert_eq!(health().await["unknown_limits"], json!(["…cdef", "…ater", "requests-per-costumer"]));
+    assert_eq!(health().await["unknown_rules"], json!(["…cdef"]));
+    run(&["limit", "set", "a-limit-added-later", "5/s", "--addr", &daemon.http.to_string()]).await.good();
+    assert_eq!(health().await["unknown_limits"], json!(["…cdef", "requests-per-costumer"]));
 }
 
 /// The two nodes are in the middle of a rotation: each accepts the other, but they sign with different secrets.
