@@ -62,8 +62,11 @@ impl Detail {
     }
 
     pub(super) fn draw(&self, frame: &mut Frame<'_>, area: Rect, title: Style) {
-        let name = Line::styled(format!("{} under {}", printable(&self.key.key), printable(&self.key.limit)), title);
-        let about: Vec<String> = self.lines().iter().flat_map(|line| wrapped(line, area.width.into())).collect();
+        let width = usize::from(area.width);
+        let name = format!("{} under {}", printable(&self.key.key), printable(&self.key.limit));
+        let name = Line::styled(table::cut(name, width), title);
+        let about: Vec<String> =
+            self.lines().iter().flat_map(|line| wrapped(line, width)).map(|line| table::cut(line, width)).collect();
         let height = u16::try_from(about.len()).unwrap_or(u16::MAX);
         let parts = Layout::vertical([Constraint::Length(1), Constraint::Max(height), Constraint::Min(0)]).split(area);
         frame.render_widget(name, parts[0]);

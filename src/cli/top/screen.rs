@@ -11,6 +11,7 @@ use super::busy::Busy;
 use super::detail::Detail;
 use super::lists::Kind;
 use super::seen::{Key, NodeState};
+use super::table::cut;
 use crate::cli::client::ClientError;
 use crate::cli::terminal_text::{escaped, format_millis, printable};
 
@@ -93,9 +94,10 @@ impl Screen {
         let rows =
             [Constraint::Length(1), Constraint::Length(notes.len() as u16), Constraint::Min(0), Constraint::Length(1)];
         let parts = Layout::vertical(rows).split(frame.area());
-        frame.render_widget(Line::styled(self.head(), Style::new().bold()), parts[0]);
+        let width = usize::from(frame.area().width);
+        frame.render_widget(Line::styled(cut(self.head(), width), Style::new().bold()), parts[0]);
         for (note, row) in notes.into_iter().zip(parts[1].rows()) {
-            frame.render_widget(Line::styled(note, self.colored(Color::Red).bold()), row);
+            frame.render_widget(Line::styled(cut(note, width), self.colored(Color::Red).bold()), row);
         }
         match &self.detail {
             Some(detail) => detail.draw(frame, parts[2], self.title()),

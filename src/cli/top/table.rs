@@ -85,7 +85,8 @@ fn width_of(text: &str) -> usize {
     Line::raw(text).width()
 }
 
-fn cut(mut text: String, width: usize) -> String {
+/// Shortens `text` to `width` columns, and marks that with `…`. Without the mark, the rest could be another valid value.
+pub(super) fn cut(mut text: String, width: usize) -> String {
     if width_of(&text) > width {
         while width_of(&text) >= width && text.pop().is_some() {}
         text.push('…');

@@ -90,6 +90,19 @@ fn no_value_is_cut_into_another_valid_one() {
 }
 
 #[test]
+fn no_title_is_cut_into_another_valid_one() {
+    let key = "customer-12345678901234";
+    let mut screen = Screen::new(seen(&[(key, 7, 0)]), false);
+    [KeyCode::Tab, KeyCode::Enter].into_iter().for_each(|key| screen.press(key));
+    assert!(drawn(&mut screen, (80, 40)).0.contains(&format!("{key} under api")));
+    for width in 10..60 {
+        let (shown, _) = drawn(&mut screen, (width, 40));
+        let is_part = |word: &&str| [key, "prod"].iter().any(|value| value.starts_with(*word) && value != word);
+        assert_eq!(shown.split_whitespace().find(is_part), None, "{shown}");
+    }
+}
+
+#[test]
 fn holders_are_listed_while_there_are_any() {
     let lease = json!({"limit": "jobs", "key": "acme", "cost": 2, "holder": "w\u{7}7", "node": "b", "age_ms": 5000, "expires_in_ms": 9000});
     let mut screen = Screen::new(NodeState { leases: typed(json!([lease])), ..seen(&[]) }, false);
