@@ -104,17 +104,30 @@ fn plain(name: &str) -> String {
     if letters.is_empty() { name.trim().to_owned() } else { letters }
 }
 
+/// Puts a space between the words of a name such as "planId".
+fn spaced(name: &str) -> String {
+    let before = std::iter::once(' ').chain(name.chars());
+    let space = |(before, letter): (char, char)| {
+        [(before.is_lowercase() && letter.is_uppercase()).then_some(' '), Some(letter)]
+    };
+    before.zip(name.chars()).flat_map(space).flatten().collect()
+}
+
 /// The one of the `known` columns that the column `name` may stand for. That is a column whose name has one typing
 /// mistake, as "Strats", or has a word that begins like the known name, as "Start Date".
 fn meant(name: &str, mut known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
-    let (whole, name) = (plain(name), name.to_lowercase());
+    let (whole, name) = (plain(name), spaced(name).to_lowercase());
     known.find(|known| {
         let first_word = known.split('_').next().unwrap_or(known);
-        let stem = first_word.get(..STEM_LETTERS).unwrap_or(first_word);
+        // a short name must be the whole word, or "Planned Churn" would mean "plan"
+        let is_meant = |word: &str| match first_word.get(..STEM_LETTERS) {
+            Some(stem) => word.starts_with(stem),
+            None => word.strip_suffix('s').unwrap_or(word) == first_word,
+        };
         let known = plain(known);
         // one letter turns a short name into another word, as "rate" into "date"
         let may_be_mistyped = known.len() >= STEM_LETTERS && whole.len().abs_diff(known.len()) <= 1;
-        name.split(|c: char| !c.is_alphanumeric()).any(|word| word.starts_with(stem))
+        name.split(|c: char| !c.is_alphanumeric()).any(is_meant)
             || may_be_mistyped && strsim::damerau_levenshtein(&whole, &known) <= 1
     })
 }
@@ -146,8 +159,8 @@ mod tests {
         for name in ["Strats", "Start Date (UTC)", "startDate", "subscription_started"] {
             assert_eq!(meant(name), Some("starts"), "{name}");
         }
-        assert_eq!([meant("Expiry"), meant("Plan Name")], [Some("expires_at"), Some("plan")]);
-        for name in ["Status", "State", "Date", "Created", "Current Period End", "Größe"] {
+        assert_eq!(["Expiry", "Plan Name", "planId"].map(meant), ["expires_at", "plan", "plan"].map(Some));
+        for name in ["Status", "State", "Date", "Created", "Current Period End", "Planned Churn", "Größe"] {
             assert_eq!(meant(name), None, "{name}");
         }
     }
