@@ -9,8 +9,9 @@ from fleet import Daemon, Fleet, limit
 from host import MeasurementError, Setup
 from page import number, table
 
-# each key gets one request a second, and none is refused
-LIMITS = limit("api", "1000/s")
+# Each key gets one request a second, and none is refused. The limit is slow, because under a fast one these tokens
+# would be refilled before they are reported.
+LIMITS = limit("api", "600/m")
 # Requests are sent in this many steps a second. Their interval is no multiple of the daemons' own. Otherwise all
 # requests would come at the same time between two of their messages.
 STEPS = 97
