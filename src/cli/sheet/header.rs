@@ -116,13 +116,13 @@ fn spaced(name: &str) -> String {
 /// The one of the `known` columns that the column `name` may stand for. That is a column whose name has one typing
 /// mistake, as "Strats", or has a word that begins like the known name, as "Start Date".
 fn meant(name: &str, mut known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
-    let (whole, name) = (plain(name), spaced(name).to_lowercase());
+    let (whole, name) = (plain(name), format!("{name} {}", spaced(name)).to_lowercase());
     known.find(|known| {
         let first_word = known.split('_').next().unwrap_or(known);
         // a short name must be the whole word, or "Planned Churn" would mean "plan"
         let is_meant = |word: &str| match first_word.get(..STEM_LETTERS) {
             Some(stem) => word.starts_with(stem),
-            None => word.strip_suffix('s').unwrap_or(word) == first_word,
+            None => word == first_word || word.strip_suffix('s') == Some(first_word),
         };
         let known = plain(known);
         // one letter turns a short name into another word, as "rate" into "date"
@@ -155,11 +155,12 @@ mod tests {
 
     #[test]
     fn a_column_is_suggested_for_its_words_or_one_typing_mistake() {
-        let meant = |name| meant(name, ["plan", "rate", "starts", "expires_at"].into_iter());
+        let meant = |name| meant(name, ["plan", "rate", "starts", "expires_at", "ends_at"].into_iter());
         for name in ["Strats", "Start Date (UTC)", "startDate", "subscription_started"] {
             assert_eq!(meant(name), Some("starts"), "{name}");
         }
-        assert_eq!(["Expiry", "Plan Name", "planId"].map(meant), ["expires_at", "plan", "plan"].map(Some));
+        assert_eq!(["Expiry", "Ends On"].map(meant), ["expires_at", "ends_at"].map(Some));
+        assert_eq!(["Plan Name", "planId", "Plans"].map(meant), [Some("plan"); 3]);
         for name in ["Status", "State", "Date", "Created", "Current Period End", "Planned Churn", "Größe"] {
             assert_eq!(meant(name), None, "{name}");
         }
