@@ -116,7 +116,7 @@ impl UsageRow {
 impl Api {
     fn usage_problem(&self, error: &UsageError) -> Problem {
         match error {
-            UsageError::Check(error) => self.problem(error),
+            UsageError::Check(error) => self.operator_problem(error),
             UsageError::NotMetered(_) => Problem::new(Kind::NotMetered, error.to_string()),
             UsageError::Unavailable => Problem::new(Kind::Unavailable, error.to_string()),
             UsageError::Blocked | UsageError::Unlimited | UsageError::TooMany(_) => invalid(error.to_string()),

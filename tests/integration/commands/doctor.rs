@@ -82,8 +82,8 @@ async fn a_limit_or_rule_that_requests_name_in_vain_is_found_until_it_exists() {
     until("the limit is gone", async || daemon.post("/v1/check", check.clone()).await.is_err()).await;
     finds(daemon, r#"names: requests have named the limit "api", which this node does not have; it has "apj""#).await;
     assert_eq!(daemon.get_raw("/v1/keys/mistyped/k").await.status, 404);
-    for typed in ["reset mistyped k", "ban set mistyped k --for 1m", "key set mistyped k --plan gold"] {
-        let line = format!("{typed} --addr {}", daemon.http);
+    for (verb, more) in [("reset", ""), ("ban set", " --for 1m"), ("key set", " --plan gold"), ("usage extra", " 5")] {
+        let line = format!("{verb} mistyped k{more} --addr {}", daemon.http);
         let outcome = run(&line.split(' ').collect::<Vec<_>>()).await;
         assert!(outcome.err.contains("mistyped"), "{outcome:?}");
     }
