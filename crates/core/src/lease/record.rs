@@ -153,7 +153,8 @@ impl LeaseState {
         self.noted_mark(CANCELLED_BY) > 0 || spared_until < cancelled_until
     }
 
-    /// The mark of the last reset with that `outcome`, or 0.
+    /// The mark of the last reset that has cancelled the lease's tokens (`outcome` is [`CANCELLED_BY`]), or has spared
+    /// them ([`SPARED_BY`]). 0 if no such reset was noted.
     fn noted_mark(&self, outcome: u64) -> u64 {
         self.bookings.iter().find(|booking| booking.run == outcome).map_or(0, |booking| booking.counted.granted)
     }

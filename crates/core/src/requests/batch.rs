@@ -57,7 +57,9 @@ impl Limiter {
         self.check_all_behind(checks, now, before, &[])
     }
 
-    /// Like [`Self::check_all`]. `ahead` has the [`Request::ahead`] of each check, or is empty.
+    /// Like [`Self::check_all`], for requests that wait in their keys' queues. For each check, `ahead` has the tokens
+    /// that the requests before it wait for, see [`Request::ahead`]. If `ahead` is empty, each check comes after its
+    /// key's whole queue.
     pub(crate) fn check_all_behind(
         &self,
         checks: &[Check<'_>],

@@ -193,7 +193,7 @@ impl<'a> Searcher<'a> {
     ///
     /// A window needs no estimate, because its level is exact. Nor does a bucket that refills a token for each member
     /// within a round `trip`. It has fewer searches than tokens anyway, and an estimate would be out of date at once.
-    /// The same holds for a bucket that [`outruns_search`].
+    /// A bucket that [`outruns_search`] gets no new estimate either. An older one stays until it expires.
     fn begin_throttle(&self, entry: &mut Entry, held: Amount, trip: Nanos, now: Instant) {
         let members = self.peers.membership().members();
         let (rule, search_time) = (&entry.rule, now.since(entry.search().began()));
