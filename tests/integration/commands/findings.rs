@@ -163,7 +163,7 @@ async fn the_overview_fits_one_screen_with_many_limits_and_findings() {
     let directory = Arc::new(TempDir::new().unwrap());
     let names: Vec<String> =
         (0..200).map(|i| format!("a-limit-with-a-name-that-is-too-long-for-a-table-{i}")).collect();
-    let mut limits = String::new();
+    let mut limits = LIMIT.replace("api", "customers").replace("100/h", "1/h");
     for name in &names {
         write!(limits, "[[limit]]\nname = '{name}'\nrate = '1/h'\n").unwrap();
     }
@@ -171,8 +171,9 @@ async fn the_overview_fits_one_screen_with_many_limits_and_findings() {
     for limit in names.iter().chain(&names) {
         daemon.post("/v1/check", json!({"limit": limit, "key": "k".repeat(200)})).await.unwrap();
     }
+    // each misspelling of a limit's name is a finding of its own
     for i in 0..5 {
-        daemon.post("/v1/check", json!({"limit": format!("missing-{i}"), "key": "k"})).await.unwrap_err();
+        daemon.post("/v1/check", json!({"limit": format!("customer{i}"), "key": "k"})).await.unwrap_err();
     }
     let mistakes = daemon.setup.config().replace("1/h", "1/sek");
     std::fs::write(directory.path().join("a.toml"), mistakes).unwrap();
