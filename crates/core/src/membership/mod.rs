@@ -99,6 +99,8 @@ pub(crate) struct Membership {
     own: Status,
     /// When this run last got its slices from a recount. `None` if it has not yet.
     divided: Option<Instant>,
+    /// Whether the node has divided, and has not settled a recount since.
+    is_division_unsettled: bool,
     /// When a peer's process last ended, or the node became the only member.
     lost_peer: Option<Instant>,
     /// When the list last changed.
@@ -140,6 +142,7 @@ impl Membership {
                 ..Status::default()
             },
             divided: None,
+            is_division_unsettled: false,
             lost_peer: None,
             listed: Instant::START,
             forget_after,

@@ -61,7 +61,7 @@ impl Membership {
             Phase::Synced(since) if is_synced && self.have_all(Stage::Synced) => self.close(since, now),
             Phase::Ready if self.have_all(Stage::Ready) => self.divide(now),
             Phase::Divided if self.have_all(Stage::Divided) => {
-                self.phase = Phase::Settled;
+                (self.phase, self.is_division_unsettled) = (Phase::Settled, false);
                 return Some(Action::Settle);
             }
             Phase::Settled
@@ -104,6 +104,16 @@ impl Membership {
     pub fn closed_for(&self, peer: &Peer) -> Option<u32> {
         let is_under_way = matches!(self.phase, Phase::Prepared | Phase::Synced(_) | Phase::Ready);
         (is_under_way && self.has_reached(peer, Stage::Ready)).then_some(self.own.recount)
+    }
+
+    /// Whether this node has divided, and has not settled since. That stays so if a new list interrupts the recount.
+    pub const fn is_division_unsettled(&self) -> bool {
+        self.is_division_unsettled
+    }
+
+    /// Whether the peer may have settled the current recount, while this node still waits for another member.
+    pub fn may_have_settled_first(&self, peer: &Peer) -> bool {
+        self.phase == Phase::Divided && self.has_reached(peer, Stage::Divided)
     }
 
     /// Asks for a recount, because some tokens are in no slice.
@@ -186,7 +196,7 @@ impl Membership {
         debug_assert!(matches!(self.slices, Slices::Closed { recount, .. } if recount == self.own.recount));
         let division = self.next_division();
         (self.phase, self.slices, self.divided) = (Phase::Divided, Slices::Open(division), Some(now.at));
-        self.recount_due = None;
+        (self.recount_due, self.is_division_unsettled) = (None, true);
         let members = u16::try_from(self.members()).unwrap_or(u16::MAX);
         self.own.table = self.own.table.map(|table| TableId { members, ..table });
         (self.own.patience, self.own.ended) = (PATIENCE.as_millis_ceil(), Vec::new());

@@ -181,8 +181,11 @@ impl Metering<'_> {
         for some in valid.chunks(IMPORTED_PER_LOCK) {
             let cluster = self.0.lock();
             // An import needs a node that has joined, and whose slices are not closed for a recount. Otherwise the
-            // members could disagree on which usage is in cells, and on which counts the recount divides.
-            if self.0.limiter.is_clustered() && cluster.peers.membership().division().is_none() {
+            // members could disagree on which usage is in cells, and on which counts the recount divides. For the
+            // same reason, the last division must be settled: until then, a peer may have folded runs before this node.
+            let membership = cluster.peers.membership();
+            if self.0.limiter.is_clustered() && (membership.division().is_none() || membership.is_division_unsettled())
+            {
                 return Err((some[0].0, UsageError::Unavailable));
             }
             for (i, (import, rule)) in some {

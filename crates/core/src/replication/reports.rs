@@ -10,6 +10,7 @@ use crate::counts::{Cell, CellUpdate, Counted, Reporter, RunIndex, Runs};
 use crate::gossip::REPORT_SLOW_WITHIN;
 use crate::key::KeyId;
 use crate::limit::Rule;
+use crate::membership::{Membership, Peer};
 use crate::metering::Numbered;
 use crate::peers::{Flow, Gap, PeerIndex, Peers};
 use crate::table::{Entry, Flag, Shard, Table, Timing, Urgency};
@@ -223,6 +224,9 @@ impl Replication {
             shard.note_latest(index);
         }
         let entry = shard.at_touched(index);
+        if count.cell.is_restored {
+            self.fold_like_sender(entry, peers.membership(), member, now.at);
+        }
         let before = entry.levels(now).total;
         if has_moved
             || entry.follow_reset(count.reset, reset_stage(peers), now)
@@ -239,6 +243,18 @@ impl Replication {
             shard.note_urgent(key);
         }
         Some(level > before)
+    }
+
+    /// Drops the entry's cells of the runs that `sender` has folded, without waiting for the sweep.
+    ///
+    /// A restored cell, from an import or a snapshot, states the sender's base usage. That includes the tokens of
+    /// folded runs, so they would count twice if this node still had their cells.
+    fn fold_like_sender(&self, entry: &mut Entry, membership: &Membership, sender: &Peer, now: Instant) {
+        // A node imports only after it has settled. It has then folded the runs that this node folds when it settles.
+        let list = membership.list();
+        let has_folded_ended = membership.may_have_settled_first(sender) && !list.has_silent(now);
+        let is_member = |run| self.runs.id(run).is_some_and(|id| list.has(&id.node, id.number));
+        entry.retain_cells(|cell| !self.runs.is_folded(cell.run) && (!has_folded_ended || is_member(cell.run)));
     }
 
     /// The run that a peer names by `number`, if the peer may send that run's counts. A member may only send its own

@@ -17,6 +17,7 @@ mod expiring;
 mod fairness;
 mod faults;
 mod holders;
+mod imports;
 mod large;
 mod lease_batches;
 mod members;
