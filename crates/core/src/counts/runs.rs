@@ -159,7 +159,7 @@ impl Runs {
         cell.report <= self.stable(cell.run)
     }
 
-    /// Whether a cell from another table may have tokens that this node's table lacks.
+    /// Whether a cell from a peer or from another table may have tokens that this node's table lacks.
     ///
     /// A folded run has no cells left to compare with, so applying one of its reports again would count tokens twice.
     /// For such a run, a report that has arrived only in part is therefore treated as complete.

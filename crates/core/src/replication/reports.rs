@@ -208,8 +208,8 @@ impl Replication {
     ) -> Option<bool> {
         let member = peers.member(peer).filter(|member| peers.membership().shares_table_with(member))?;
         let run = self.reporter(peers, peer, count.cell.run)?;
-        let complete = Some(self.runs.complete(run)).filter(|complete| count.cell.report > *complete)?;
         count.cell.run = run;
+        let complete = self.runs.may_lack(&count.cell).then(|| self.runs.complete(run))?;
         self.runs.note(run, count.cell.report);
         let closed = peers.membership().closed_for(member);
         let rule =
