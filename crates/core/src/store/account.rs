@@ -31,6 +31,8 @@ pub struct Account {
     /// The number of queries without a response. The key's entry must stay until all are answered, because a response
     /// may grant tokens.
     questions: u32,
+    /// See [`Self::take_ended_query`].
+    has_ended_query: bool,
     /// See [`StoreQuery::reset`].
     reset: u64,
     /// The usage that an import has set, if the store has yet to hear of it. It is the value of [`StoreQuery::least`]
@@ -292,8 +294,16 @@ impl Account {
     pub fn undo_query(&mut self, query: &StoreQuery) {
         if query.account == Some(self.id) {
             self.under_way = self.under_way.wrapping_sub(query.owed);
-            self.questions = self.questions.saturating_sub(1);
+            (self.questions, self.has_ended_query) = (self.questions.saturating_sub(1), true);
         }
+    }
+
+    /// Returns whether a query has ended since the last call.
+    ///
+    /// The node may then be about to carry out that query's request by itself. If the account were dropped before
+    /// that, the node would not owe the store the tokens that it grants.
+    pub const fn take_ended_query(&mut self) -> bool {
+        std::mem::replace(&mut self.has_ended_query, false)
     }
 
     /// Notes that the store has received `query` and has counted `taken` tokens, whether or not this node counts them

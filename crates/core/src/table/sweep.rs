@@ -127,7 +127,11 @@ impl Shard {
             }
         };
         if entry.slice.share() == usual && entry.is_full(now) && entry.is_answered() && !is_needed() {
-            self.remove_for_good(entry_index);
+            if self.entries[entry_index].edit_account(|account, _| account.take_ended_query()) == Some(true) {
+                self.entries.set_due(entry_index, now.at);
+            } else {
+                self.remove_for_good(entry_index);
+            }
             return Some(entry_index.0);
         }
         let rest = self.rest(entry, usual, sweep).min(rest_of_periods(entry, now));

@@ -29,6 +29,7 @@ mod network;
 mod once;
 mod options;
 mod outages;
+mod owed;
 mod own_trouble;
 mod plans;
 mod quota;
