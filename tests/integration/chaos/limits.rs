@@ -66,6 +66,17 @@ impl Limit {
             }
         }
     }
+
+    /// The grants of each node, as the wall-clock milliseconds of request and answer, modulo a minute. A seed does not
+    /// repeat the timing of a failure, so its message must show this.
+    pub fn timeline(self, grants: &[Grant]) -> String {
+        let mut nodes = std::collections::BTreeMap::<usize, String>::new();
+        for grant in grants.iter().filter(|grant| grant.limit == self) {
+            let [sent, answered] = grant.wall.map(|at| at.as_millis() % 60_000);
+            *nodes.entry(grant.node).or_default() += &format!(" {sent}-{answered}");
+        }
+        nodes.iter().map(|(node, times)| format!("node {node}:{times}\n")).collect()
+    }
 }
 
 /// The limits as configuration. `roomy` is the capacity of the limit that never runs out.

@@ -160,7 +160,12 @@ impl Run {
                 "{name} {} granted, {over:.1} over",
                 seen.grants.iter().filter(|g| g.limit == limit).count()
             ));
-            assert!(over <= promised + 1e-6, "{name} is {over} over, {promised} are promised; {}", self.story);
+            assert!(
+                over <= promised + 1e-6,
+                "{name} is {over} over, {promised} are promised; {}\n{}",
+                self.story,
+                limit.timeline(&seen.grants)
+            );
         }
         let patience = HELD_MAX + MACHINE + 4 * late;
         println!(
