@@ -250,7 +250,8 @@ impl Replication {
     /// A restored cell, from an import or a snapshot, states the sender's base usage. That includes the tokens of
     /// folded runs, so they would count twice if this node still had their cells.
     fn fold_like_sender(&self, entry: &mut Entry, membership: &Membership, sender: &Peer, now: Instant) {
-        // A node imports only after it has settled. It has then folded the runs that this node folds when it settles.
+        // A node imports only after it has settled its recount. If that is the recount that this node has yet to
+        // settle, the sender has already folded the runs that are no longer members.
         let list = membership.list();
         let has_folded_ended = membership.may_have_settled_first(sender) && !list.has_silent(now);
         let is_member = |run| self.runs.id(run).is_some_and(|id| list.has(&id.node, id.number));

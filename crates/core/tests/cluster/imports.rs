@@ -25,7 +25,7 @@ fn import(cluster: &mut Cluster, key: &str) -> u64 {
     used
 }
 
-/// Each node drops the cells of the member that has left at another time, and one key after the other.
+/// The nodes don't drop the cells of a member that has left at the same moment, so an import may meet either state.
 #[test]
 fn random_imports_while_a_member_leaves_and_returns_give_all_nodes_the_imported_usage() {
     spillgate_seeds::run(0..20, |seed| {
