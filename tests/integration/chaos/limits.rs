@@ -75,7 +75,10 @@ impl Limit {
             let [sent, answered] = grant.wall.map(|at| at.as_millis() % 60_000);
             *nodes.entry(grant.node).or_default() += &format!(" {sent}-{answered}");
         }
-        nodes.iter().map(|(node, times)| format!("node {node}:{times}\n")).collect()
+        let offsets = || grants.iter().map(|grant| grant.wall[1].saturating_sub(grant.answered));
+        let set_by = offsets().max().unwrap_or_default() - offsets().min().unwrap_or_default();
+        let lines: String = nodes.iter().map(|(node, times)| format!("node {node}:{times}\n")).collect();
+        format!("{lines}the machine's wall clock was set by at most {set_by:?}")
     }
 }
 
