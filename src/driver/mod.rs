@@ -205,11 +205,14 @@ impl Driver {
         self.0.node.now(self.0.clock.at())
     }
 
-    /// Decides at once and at this node, even while another decider is active.
+    /// Decides at once and at this node, even while another decider is active. That decider hears of a grant later.
     ///
     /// # Errors
     /// [`CheckError`]. Nothing was changed then.
     pub fn check(&self, check: &Check<'_>) -> Result<Decision, CheckError> {
+        if let Some(store) = self.active_store() {
+            store.note_skipped(self, check);
+        }
         self.attempt(check, Attempt::First)
     }
 

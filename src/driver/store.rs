@@ -37,6 +37,9 @@ pub trait CentralStore: Send + Sync {
         Box::pin(async { Ok(None) })
     }
 
+    /// Notes that the node is about to decide `check` without asking, so that it hears of the grant later.
+    fn note_skipped(&self, _driver: &Driver, _check: &Check<'_>) {}
+
     /// Whether it can answer more requests in time than it has already.
     fn has_room(&self) -> bool {
         true

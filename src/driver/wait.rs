@@ -180,7 +180,7 @@ impl Driver {
             new.retain(|i| held[*i].outcome.is_none());
         }
         for i in new {
-            held[i].outcome = Some(self.check(&held[i].check));
+            held[i].outcome = Some(self.attempt(&held[i].check, Attempt::First));
         }
     }
 

@@ -228,6 +228,10 @@ impl CentralStore for Central {
         Box::pin(async move { self.session(driver).change(check, op).await })
     }
 
+    fn note_skipped(&self, driver: &Driver, check: &Check<'_>) {
+        self.session(driver).skip(check);
+    }
+
     fn has_room(&self) -> bool {
         self.0.under_way.load(Relaxed) < self.0.target.queries_in_time()
     }

@@ -13,7 +13,7 @@ pub enum Outcome {
     Timeout,
     /// Redis returned an error, so the node decided.
     Error,
-    /// Redis was down and not asked, so the node decided.
+    /// Redis was not asked, because it was down or too many requests waited for it. The node decided.
     Skipped,
     /// The reply came after the node had decided. The node gave back what Redis had counted too much.
     Late,

@@ -41,6 +41,15 @@ impl Session {
         Ok(Some(self.store().resolve_doubt(result, self.now())))
     }
 
+    /// Makes the query for `check` without sending it. The node then owes Redis what it grants, as after a failure.
+    pub(super) fn skip(&self, check: &Check<'_>) {
+        let _sending = self.redis.sending.lock();
+        if let Ok(Some(query)) = self.query(check, StoreOp::Check) {
+            self.redis.outcomes.count(Outcome::Skipped);
+            self.store().note_unanswered(&query);
+        }
+    }
+
     /// Decides each check by itself. The result is `None` for a check that the node must decide.
     pub(super) async fn each(&self, checks: &[Check<'_>], attempts: &[Attempt]) -> StoreDecisions {
         let deadline = Instant::now() + self.redis.target.timeout;

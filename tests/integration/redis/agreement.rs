@@ -19,7 +19,7 @@ pub const PATIENT: &str = "stale_after = \"2s\"";
 pub const SLOW_LIMITS: [&str; 6] =
     ["token-bucket", "leaky-bucket", "fixed-window", "sliding-window", "expiring-counter", "calendar-window"];
 
-async fn cluster_with(redis: &Redis) -> Vec<Daemon> {
+pub async fn cluster_with(redis: &Redis) -> Vec<Daemon> {
     cluster_of_size(redis, "").await
 }
 

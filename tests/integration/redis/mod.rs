@@ -10,6 +10,7 @@ mod faults;
 mod mixed;
 mod model;
 mod outages;
+mod overload;
 mod pipelines;
 mod resp;
 mod rollback;
