@@ -95,12 +95,20 @@ impl Ended {
         self.used > Amount::ZERO || self.rule.extra() > 0
     }
 
+    /// Whether the stay adds nothing to its row, and has no counts for peers.
+    ///
+    /// A stay with a negative usage is not empty. Two nodes can take their refunds from the same stay at the same time,
+    /// and the excess then cancels tokens of another stay in the row.
+    pub(super) fn is_empty(&self) -> bool {
+        self.used == Amount::ZERO && self.rule.extra() == 0 && !self.is_open()
+    }
+
     /// The base usage: the tokens that are not in the cells of any run's own grants. They come from a disk, from an
-    /// import, or from cells that were dropped.
+    /// import, or from cells that were dropped. Negative if those cells had more refunds than grants.
     pub fn base(&self) -> Amount {
         let cells = self.counter().cells().filter(|cell| !cell.is_restored).map(|cell| cell.counted.net());
         let own = self.pending().iter().filter(|pending| !pending.is_restored).map(|pending| pending.counted.net());
-        (self.used - cells.chain(own).sum()).max(Amount::ZERO)
+        self.used - cells.chain(own).sum()
     }
 
     /// The copy for a joining node.
@@ -148,7 +156,7 @@ impl Ended {
         let known = self.counter().find(&cell).map(|known| known.counted);
         self.used += match known {
             Some(_) if cell.is_restored => Amount::ZERO,
-            None if cell.is_restored => (cell.counted.net() - base).max(Amount::ZERO),
+            None if cell.is_restored => (cell.counted.net() - base.max(Amount::ZERO)).max(Amount::ZERO),
             Some(known) => cell.counted.since(known).net(),
             None => increase.unwrap_or(cell.counted).net(),
         };
@@ -160,7 +168,7 @@ impl Ended {
     /// Usage that was restored from a snapshot adds only the tokens by which it exceeds `base`, the base usage of the
     /// stay's row.
     pub(super) fn count_own(&mut self, own: Pending, base: Amount, has_peers: bool) {
-        let amount = own.counted.net() - if own.is_restored { base } else { Amount::ZERO };
+        let amount = own.counted.net() - if own.is_restored { base.max(Amount::ZERO) } else { Amount::ZERO };
         if !own.is_restored || amount > Amount::ZERO {
             self.used += amount;
             self.keep([], has_peers.then_some(own));

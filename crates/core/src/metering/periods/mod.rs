@@ -176,10 +176,10 @@ impl Periods {
     /// Adds the usage, the cells and the unreported tokens of `other` to the matching ended stay, which is created if
     /// necessary.
     ///
-    /// Does nothing if `other` has none of these and no top-up. A stay is only created if its rule or the running one
+    /// Does nothing if `other` [is empty](Ended::is_empty). A stay is only created if its rule or the running one
     /// is metered.
     pub fn add(&mut self, running: Numbered<'_>, other: &Ended) {
-        if (other.is_used() || other.is_open())
+        if !other.is_empty()
             && let Some(own) = self.find_or_add(running, other.numbered())
         {
             own.add(other);

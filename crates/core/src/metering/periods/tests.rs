@@ -46,6 +46,21 @@ fn cell(serial: u32, granted: u64) -> Cell {
     Cell { run: RunIndex(1), serial, counted: Counted::grant(granted), ..Cell::default() }
 }
 
+/// Two nodes have taken their refunds from the same stay, and its cells have been dropped since.
+#[test]
+fn a_stay_with_more_refunds_than_grants_lowers_its_row_in_a_copy_too() {
+    let (short, long) = (rule(10), rule(20));
+    let (running, row) = (period_at(&long, 25), period_at(&long, 5));
+    let mut periods = Periods::default();
+    periods.add_moves(running, &[Move::new(1, period_at(&short, 5).period(), row)]);
+    periods.add(running, &stay(period_at(&short, 5), 7));
+    periods.add(running, &Ended::new(Arc::clone(&long), row.part, -Amount::tokens(4)));
+    let mut copy = Periods::default();
+    copy.merge(running, &periods);
+    assert_eq!(listed(&copy, &long, 25), [(0, 3, Age::Previous)]);
+    assert_eq!(copy.base(row.period()), Amount::tokens(3));
+}
+
 #[test]
 fn a_period_is_listed_until_as_many_have_passed_as_the_limit_keeps() {
     let rule = rule(10);
