@@ -344,7 +344,6 @@ impl Spillgate {
             self.tell_slices(world, at);
         }
         self.carry(world, at, out);
-        self.tell_slices(world, at);
         self.settle_in_redis(world, at);
     }
 
@@ -380,6 +379,8 @@ impl Spillgate {
         }
     }
 
+    /// Lets the node ask its peers, and sends its messages and answers. Then reports its slices, because asking may also
+    /// hand a piece to a peer whose request is older.
     fn carry(&mut self, world: &mut World<'_, PeerMessage>, from: Endpoint, mut out: Out) {
         let Some(process) = &mut self.processes[from] else { return };
         let now = time(world, from, &process.node);
@@ -414,6 +415,7 @@ impl Spillgate {
                 world.send(from, to - 1, message);
             }
         }
+        self.tell_slices(world, from);
     }
 }
 
