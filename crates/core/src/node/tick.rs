@@ -112,11 +112,16 @@ impl Cluster {
         // for its silence, may bring further counts. A node that is alone may yet meet a cluster, and needs its cells
         // to merge its counts.
         let membership = self.peers.membership();
-        let may_close = membership.is_settled() && !membership.list().has_silent(now.at) && membership.members() > 1;
-        let complete_until = if limiter.is_clustered() { self.replication.complete_until() } else { u64::MAX };
-        let closed_until = if may_close { complete_until } else { 0 };
-        // Rows that ended twice `forget_after` ago may expire even without a silent member's reports. That member has
-        // been ended by then, and whichever side rejoins copies the other side's table.
+        let complete_until = match limiter.is_clustered() {
+            true if membership.is_settled() && !membership.list().has_silent(now.at) => {
+                self.replication.complete_until()
+            }
+            true => 0,
+            false => u64::MAX,
+        };
+        let closed_until = if membership.members() > 1 { complete_until } else { 0 };
+        // Such a member may also bring a move that takes an old row into a longer period. Rows that ended twice
+        // `forget_after` ago may expire even so, because the member may never return.
         let ended_before = Nanos(now.wall).since(self.peers.pace().forget_after.times(2));
         let expire_until = complete_until.max(ended_before.0);
         let (members, mut last_end) = (membership.members(), 0);
