@@ -46,6 +46,9 @@ impl Shard {
         if let Some(rule) = is_later.then(|| self.rule_for_peer(of, Some(&name.text), now)).flatten() {
             self.entries[index].set_named_at(name.named_at);
             index = self.apply(index, rule, name.named_at, now);
+        } else if name.named_at < self.entries[index].named_at() && self.entries[index].rule.is_metered() {
+            // The peer has missed the later choice, for example because its limit was not metered then.
+            self.rename(index);
         }
         let index = self.renew_if_stale(index, now);
         if self.entries[index].is_full(now) && !self.entries[index].has_history() {
