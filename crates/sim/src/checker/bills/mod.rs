@@ -19,6 +19,7 @@ use self::stored::Stored;
 use super::tally::{Tally, Unit};
 use super::{Checker, Finding};
 use crate::billing::{BillingEvent, UsageRow};
+use crate::cluster::WALL_AT_START;
 use crate::observe::{Fault, Observation};
 use crate::scenario::{BILLED_LIMIT, Billing, Endpoint, Scenario};
 use crate::stage::Stage;
@@ -75,6 +76,9 @@ impl<'s> Bills<'s> {
         match event {
             BillingEvent::Granted { customer, grant, is_settlement, period } => {
                 let ends_after = self.knowledge.oldest_unheard(at).map_or(wall, |changed| changed.min(wall));
+                // tokens that were counted under a clock that is ahead move to the true period when it returns
+                let true_wall = if self.knowledge.has_clock_jumps { WALL_AT_START + at.0 } else { wall };
+                let ends_after = ends_after.min(true_wall);
                 // another node counts a settlement, under its own rule and for the plan of the lease
                 let shortest = if is_settlement { self.knowledge.shortest_period } else { period };
                 self.grants.insert((customer, grant), Grant::new(posting(is_settlement), ends_after, shortest));
@@ -218,7 +222,7 @@ impl<'s> Bills<'s> {
 
 /// The periods of these rows in seconds since the start of the workload, and their usage in base four.
 fn describe(rows: &[&UsageRow]) -> String {
-    let second = |wall: u64| (i128::from(wall) - i128::from(crate::cluster::WALL_AT_START)) / 1_000_000_000;
+    let second = |wall: u64| (i128::from(wall) - i128::from(WALL_AT_START)) / 1_000_000_000;
     let digits =
         |used: u64| (0..=used.max(1).ilog(4)).rev().map(|n| (used >> (2 * n) & 3).to_string()).collect::<String>();
     let one = |row: &&UsageRow| {
