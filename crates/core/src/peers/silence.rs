@@ -69,6 +69,11 @@ impl Peers {
         self.membership.list().members().any(|(node, run)| !self.responds(node, run, now) && is_heard(node, run))
     }
 
+    /// Whether a node that has stepped out responds.
+    pub fn hears_node_outside(&self, now: Instant) -> bool {
+        !self.outside(now).is_empty()
+    }
+
     /// For each responding node that has stepped out, its list of members and the members that it does not hear.
     fn outside(&self, now: Instant) -> Vec<(Arc<List>, Arc<Hearing>)> {
         let live = self.all().filter(|peer| self.is_live(*peer, now)).map(|peer| &self[peer]);

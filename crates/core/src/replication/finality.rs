@@ -76,7 +76,11 @@ impl Replication {
     /// Advances both rounds, and tells the peers of any progress. All counts must just have been reported.
     pub(super) fn tell_counted_until(&mut self, peers: &mut Peers, now: Now) {
         let Finality { wanted, reported, moved, complete, awaits_members_until } = &mut self.finality;
-        if now.at < *awaits_members_until || peers.membership().may_be_smaller_side(now.at) {
+        // A node that has stepped out still counts charges, and reports them only when it is a member again.
+        if now.at < *awaits_members_until
+            || peers.membership().may_be_smaller_side(now.at)
+            || peers.hears_node_outside(now.at)
+        {
             return;
         }
         // a time in the future comes from a wrong clock, and would make periods final before their counts have arrived
