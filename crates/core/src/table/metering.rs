@@ -194,12 +194,20 @@ impl Table {
     ) {
         let mut cursor = Cursor::at(self.shard_of(after.unwrap_or(KeyId(0))));
         while self.lock_shard(cursor.shard()).is_some() {
-            let (shard, mut ids) = (cursor.shard(), Vec::new());
+            let (shard, mut ids, mut stale) = (cursor.shard(), Vec::new(), Vec::new());
             while let Some(locked) = (cursor.shard() == shard).then(|| self.lock_shard(shard)).flatten() {
                 let entries = cursor.advance(locked.len(), WALKED_PER_LOCK).map(|index| &locked.entries[index]);
                 let wanted =
                     entries.filter(|entry| Some(entry.key) > after && entry.is_billed() && entry.rule.limit() == limit);
-                ids.extend(wanted.map(|entry| entry.key));
+                for entry in wanted {
+                    ids.push(entry.key);
+                    stale.extend(entry.flags.has(Flag::Stale).then_some(entry.key));
+                }
+            }
+            // Renewing a rule may merge a count into one that is not among the ids, or that would be visited before it.
+            if stale.iter().filter(|id| self.lock(**id).current(**id, now).is_none()).count() > 0 {
+                cursor = Cursor::at(shard);
+                continue;
             }
             ids.sort_unstable();
             ids.dedup();
