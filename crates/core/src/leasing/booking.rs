@@ -293,15 +293,17 @@ fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rul
 /// After a fault, a lease can arrive before the report of its grant. The key would drop the refund because it is full,
 /// and then count the grant.
 ///
-/// Always false if the lease's tokens no longer count, under a bucket that is not slow, and at a node without a cluster whose
-/// central store decides.
+/// Always false if the lease's tokens no longer count, under a bucket that is not slow, and at a node without a cluster
+/// whose central store decides.
 fn is_too_full(cx: &Context<'_>, lease: &Lease, refund: u64, now: Now) -> bool {
     let (rule, age) = (&lease.rule, Nanos(now.wall.saturating_sub(lease.record.granted)));
     let is_window = rule.algorithm().windowed();
-    // A change of the calendar may have moved the lease's tokens into a period that ends later.
-    let has_moved =
+    // Metered tokens can count after `window_end`. An unlimited rate gives a lease no window, and a change of the
+    // calendar can move the tokens into a period that ends later.
+    let is_still_metered =
         || rule.is_metered() && due(cx, lease, Counted { granted: 0, refunded: refund }, now).1.refunded > 0;
-    let still_counts = if is_window { now.wall < lease.record.window_end || has_moved() } else { rule.is_slow() };
+    let still_counts =
+        if is_window { now.wall < lease.record.window_end || is_still_metered() } else { rule.is_slow() };
     // A node without peers never gets a report of the grant, and its central store has counted the grant already.
     let is_in_store = cx.limiter.store_decides() && !cx.limiter.is_clustered();
     if !still_counts || is_in_store {

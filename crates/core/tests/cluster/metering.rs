@@ -363,3 +363,38 @@ fn the_smaller_side_of_a_split_calls_no_row_final() {
     cluster.run(3 * SECOND);
     assert_eq!(rows(cluster, "k"), [(Age::Previous, 170, true)]);
 }
+
+/// Node 1 does not hear the granting node, so it is a keeper too. It knows of fewer tokens than it must refund.
+#[test]
+fn a_lease_under_an_unlimited_rate_is_billed_once_if_a_link_to_its_node_is_broken() {
+    let cluster = &mut Cluster::formed(3, limits(RuleSpec { rate: "unlimited".parse().unwrap(), ..monthly(10) }));
+    assert!(cluster.check(1, "k", 50).allowed);
+    cluster.run(100 * MS);
+    cluster.cut_link(0, 1);
+    let lease = cluster.lease(0, wanted("api", "k", 300, SECOND)).unwrap();
+    cluster.run(SECOND);
+    cluster.change(2, lease, Change::Settle(100)).unwrap();
+    cluster.run(SECOND);
+    cluster.heal();
+    cluster.run(3 * SECOND);
+    assert_eq!(billed(cluster, "k"), 150);
+}
+
+#[test]
+fn no_row_is_final_while_a_node_that_stays_out_has_counted_in_it() {
+    // the month ends 100 seconds after the start
+    let anchor = Anchor { starts: "2023-11-14T22:15:00".parse().unwrap(), ..Anchor::default() };
+    let cluster = &mut Cluster::formed(3, limits(RuleSpec { anchor, ..monthly(10) }));
+    assert!(cluster.check(0, "k", 100).allowed);
+    cluster.cut_link(0, 2);
+    cluster.run(90 * SECOND);
+    assert_eq!(cluster.ready(), [0, 1]);
+    cluster.call(2, |node, now, _| node.charge(LimitRef::Named("api"), "k", 7, now)).unwrap();
+    cluster.run(30 * SECOND);
+    let row = cluster.node(0).metering().rows("api", "k", cluster.present(0)).remove(0);
+    assert_eq!((row.age, row.used, row.is_final), (Age::Previous, 100, false));
+    cluster.heal();
+    cluster.settle();
+    cluster.run(3 * SECOND);
+    assert_eq!(rows(cluster, "k"), [(Age::Previous, 107, true)]);
+}
