@@ -201,11 +201,15 @@ impl Table {
                     entries.filter(|entry| Some(entry.key) > after && entry.is_billed() && entry.rule.limit() == limit);
                 for entry in wanted {
                     ids.push(entry.key);
-                    stale.extend(entry.flags.has(Flag::Stale).then_some(entry.key));
+                    // the end of a period can make an entry stale
+                    let may_be_stale = entry.flags.has(Flag::Stale) || !entry.level().is_current(&entry.rule, now);
+                    stale.extend(may_be_stale.then_some(entry.key));
                 }
             }
             // Renewing a rule may merge a count into one that is not among the ids, or that would be visited before it.
-            if stale.iter().filter(|id| self.lock(**id).current(**id, now).is_none()).count() > 0 {
+            // So all rules are renewed first, and the shard is read again if any count was merged.
+            let merged = stale.iter().filter(|id| self.lock(**id).current(**id, now).is_none()).count();
+            if merged > 0 {
                 cursor = Cursor::at(shard);
                 continue;
             }
