@@ -37,7 +37,7 @@ pub trait CentralStore: Send + Sync {
         Box::pin(async { Ok(None) })
     }
 
-    /// Notes that the node is about to decide `check` without asking, so that it hears of the grant later.
+    /// Notes that the node is about to decide `check` without asking the store. The node must report the grant later.
     fn note_skipped(&self, _driver: &Driver, _check: &Check<'_>) {}
 
     /// Whether it can answer more requests in time than it has already.

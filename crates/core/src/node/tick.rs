@@ -120,8 +120,8 @@ impl Cluster {
             false => u64::MAX,
         };
         let closed_until = if membership.members() > 1 { complete_until } else { 0 };
-        // Such a member may also bring a move that takes an old row into a longer period. Rows that ended twice
-        // `forget_after` ago may expire even so, because the member may never return.
+        // Old rows wait for a joining or silent member too. It may know of a change of the calendar that moves such a
+        // row into a longer period. They wait at most twice `forget_after`, because the member may never return.
         let ended_before = Nanos(now.wall).since(self.peers.pace().forget_after.times(2));
         let expire_until = complete_until.max(ended_before.0);
         let (members, mut last_end) = (membership.members(), 0);

@@ -25,7 +25,8 @@ fn import(cluster: &mut Cluster, key: &str) -> u64 {
     used
 }
 
-/// The nodes don't drop the cells of a member that has left at the same moment, so an import may meet either state.
+/// After a member has left, each node drops that member's cells at another moment. So an import can reach one node that
+/// still has the cells, and another that has dropped them.
 #[test]
 fn random_imports_while_a_member_leaves_and_returns_give_all_nodes_the_imported_usage() {
     spillgate_seeds::run(0..20, |seed| {
