@@ -116,9 +116,9 @@ impl Replication {
         let (key, reset) = (*key, entry.reset().last());
         let is_reset_unreported = has_unreported && reset.carrier.is_none();
         self.add_brought(peers, table, Brought { key, rule, reset, is_reset_unreported, began, bases, counts }, now);
-        let mut shard = table.lock(key);
+        let (mut shard, mut moved) = (table.lock(key), 0);
         for (of, own) in own_counts(&entry, is_raised, &dropped) {
-            shard.count_unreported(key, rule, own, &of, now);
+            shard.count_unreported((key, rule), (&of, own), &mut moved, now);
         }
         if has_import {
             repeat_import(shard.entry_for(key, rule, now), &entry, now);
@@ -293,7 +293,7 @@ fn all_counts(entry: &Entry, is_wanted: impl Fn(&Cell) -> bool, now: Now) -> Vec
 }
 
 /// Returns what this node has counted in `entry` and not reported, each change with the rule under which it was
-/// counted.
+/// counted. Charges come before refunds.
 ///
 /// The result also has the usage outside cells of each row for which `is_raised` returns true, except the running row.
 /// That usage is marked as restored, so that it only raises the cluster's usage and is not added to it.
@@ -302,6 +302,7 @@ fn own_counts(entry: &Entry, is_raised: impl Fn(&Ended) -> bool, dropped: &Dropp
     let ended = periods.ended().iter().flat_map(|ended| ended.pending().iter().map(|own| (ended.rule(), *own)));
     let unreported = entry.pending().map(|own| (&entry.rule, own)).chain(ended).filter(|(_, own)| !own.is_restored);
     let mut all: Vec<_> = unreported.map(|(rule, own)| (Arc::clone(rule), own)).collect();
+    all.sort_by_key(|(_, own)| own.counted.refunded > own.counted.granted);
     for row in periods.merged(running, None).iter().filter(|row| row.is_used() && is_raised(row)) {
         if !entry.rule.is_metered() || row.period() != running.period() {
             let counted =

@@ -63,10 +63,22 @@ impl Shard {
     /// stay into a row that has ended and been billed. That row must not change, so the charge goes to the running
     /// period instead. If the running period is shorter than the charge's own, the charge begins a new stay in its own
     /// period.
-    pub fn count_unreported(&mut self, id: KeyId, rule: &Arc<Rule>, own: Pending, of: &Arc<Rule>, now: Now) {
+    ///
+    /// `moved` is the sum of the tokens that have gone to such another period so far. A refund follows them if they
+    /// cover it. In the ended row, it would cancel the tokens of other grants.
+    pub fn count_unreported(
+        &mut self,
+        (id, rule): (KeyId, &Arc<Rule>),
+        (of, own): (&Arc<Rule>, Pending),
+        moved: &mut u64,
+        now: Now,
+    ) {
         let stay = Numbered { rule: &of.with_tag_of(rule), part: own.part };
-        let is_charge = of.is_metered() && !own.is_restored && own.counted.refunded == 0;
-        let is_late = is_charge && (self.row_of(id, stay).ends..stay.period().ends).contains(&now.wall);
+        let has_ended = || (self.row_of(id, stay).ends..stay.period().ends).contains(&now.wall);
+        let sum = moved.saturating_add(own.counted.granted).checked_sub(own.counted.refunded);
+        let sum = sum.filter(|_| of.is_metered() && !own.is_restored && has_ended());
+        let is_late = sum.is_some();
+        *moved = sum.unwrap_or(*moved);
         let holder = if is_late { id } else { self.holder_of(id, stay, now) };
         let index = self.index_for(holder, rule, now);
         if is_late {

@@ -398,3 +398,39 @@ fn no_row_is_final_while_a_node_that_stays_out_has_counted_in_it() {
     cluster.run(3 * SECOND);
     assert_eq!(rows(cluster, "k"), [(Age::Previous, 107, true)]);
 }
+
+#[test]
+fn a_refund_at_a_new_node_that_has_not_heard_of_a_new_billing_day_goes_to_the_row_of_its_charge() {
+    let cluster = &mut Cluster::new(3, limits(monthly(10)));
+    cluster.start_all(&vec![Snapshot::default(); 2]);
+    assert!(cluster.check(0, "k", 100).allowed);
+    cluster.run(100 * MS);
+    let limit = Limit::new("api", monthly(23), &[]).unwrap().with_changed_at(EPOCH + cluster.now);
+    let changed = Limits::new([limit]).unwrap();
+    let hear = |cluster: &mut Cluster, i| cluster.call(i, |node, now, _| node.set_limits(changed.clone(), now));
+    (0..2).for_each(|i| hear(cluster, i));
+    cluster.run(4 * SECOND);
+    cluster.start(2);
+    cluster.call(2, |node, now, _| node.charge(LimitRef::Named("api"), "k", 70, now)).unwrap();
+    assert_eq!(cluster.call(2, |node, now, _| node.refund(LimitRef::Named("api"), "k", 63, now)).unwrap().refunded, 63);
+    hear(cluster, 2);
+    cluster.run(2 * SECOND);
+    assert_eq!(rows(cluster, "k"), [(Age::Current, 7, false), (Age::Previous, 100, true)]);
+}
+
+#[test]
+fn usage_counts_once_if_the_clock_returns_while_the_limit_is_not_metered() {
+    let cluster = &mut Cluster::formed(1, limits(monthly(10)));
+    let change = |cluster: &mut Cluster, history, ahead| {
+        cluster.call(0, |node, now, _| node.set_limits(limits(RuleSpec { history, ..monthly(10) }), now));
+        cluster.run(2 * SECOND);
+        cluster.machines[0].ahead = ahead;
+        cluster.run(3 * SECOND);
+    };
+    assert!(cluster.check(0, "k", 100).allowed);
+    let history = monthly(10).history;
+    change(cluster, history, 40 * DAY);
+    change(cluster, Some(0), 0);
+    change(cluster, history, 0);
+    assert_eq!(rows(cluster, "k"), [(Age::Current, 100, false)]);
+}

@@ -77,10 +77,12 @@ impl Entry {
     /// Restores the `level` that the key had in a period to which the clock has returned, unless the entry has more
     /// usage now. `of` is the rule that `level` was counted under.
     ///
-    /// Does nothing for a metered key, which keeps that usage among its ended periods. See [`Self::follow_return`].
+    /// Does nothing if the key is metered, or was metered under `of`. Such a key keeps that usage among its ended
+    /// periods, see [`Self::follow_return`].
     pub fn return_to(&mut self, of: &Rule, mut level: Meter, now: Now) {
         level.roll(of, now);
         if !self.rule.is_metered()
+            && !of.is_metered()
             && self.rule.has_same_parts(of)
             && level.level(of, of.whole(), now) <= of.whole() - self.missing(now)
         {
