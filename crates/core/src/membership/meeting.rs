@@ -52,9 +52,21 @@ impl Membership {
             }
             _ if self_ended && self.link_broken.is_some() => return Verdict::StepOut,
             _ if peer_ended || self_ended => peer_ended,
+            _ if self.is_on_other_side(node, status.run, theirs, now) => return Verdict::Taken,
             _ => return self.take_status(node, status, theirs, now),
         };
         if outranks { Verdict::Outdated } else { Verdict::Rejoin }
+    }
+
+    /// Whether the peer seems to be on the other side of a partition: one list lacks the other node's run, and one
+    /// has a member that the other has ended for its silence.
+    ///
+    /// Such lists are not merged. A node that is joining one side would otherwise make the runs of the other side
+    /// members, although they lack its side's counts. Nodes that have a division decide which side has to rejoin.
+    fn is_on_other_side(&self, node: &str, run: u64, theirs: &List, now: Instant) -> bool {
+        let has_ended_member = |one: &List, other: &List| one.silent_runs(now).any(|(node, run)| other.has(node, run));
+        !(self.list.has(node, run) && theirs.has(&self.me, self.own.run))
+            && (has_ended_member(&self.list, theirs) || has_ended_member(theirs, &self.list))
     }
 
     fn take_status(&mut self, node: &str, status: &Status, theirs: &Arc<List>, now: Instant) -> Verdict {
