@@ -164,12 +164,17 @@ impl Leases {
         self.registry.log(id);
         let (key, is_cancelled) = (entry.key, lease.record.is_cancelled(entry.cancelled_until(&of, part, now)));
         self.outcomes.booked.push(key);
-        let mut refunded = 0;
+        let (mut refunded, is_other_stay) = (0, entry.running().excludes(stay, now));
         if due.granted > 0 && of.is_metered() && !entry.rule.is_metered() {
             // The lease was granted under a metered rule, and the key's rule is no longer metered. The extra cost is
             // still billed under the lease's rule.
             let own = Pending { part: of.part_at(now.wall), counted: Counted::grant(due.granted), is_restored: false };
             entry.count_again(own, &of, now);
+        } else if due.granted > 0 && lease.record.overrun().is_none() && of.is_metered() && is_other_stay {
+            // This charge undoes a double refund, so it goes to the stay that has got both refunds.
+            let before = entry.missing(now);
+            entry.count_again(Pending { part, counted: due, is_restored: false }, &of, now);
+            entry.take_carried(before, now);
         } else if due.granted > 0 {
             let (levels, members) = (entry.levels(now), cx.peers.debtors());
             shard.grant(index, due.granted, Amount::tokens(due.granted), levels, members, now);
@@ -178,7 +183,7 @@ impl Leases {
             // as a credit, which now pays for the charge.
             shard.at(index, now).pay_from_credit(Amount::tokens(due.granted), timing, now);
             cx.limiter.cover_debt(shard.at(index, now), now);
-        } else if entry.running().excludes(stay, now) && !entry.periods().is_carried(entry.running(), stay, now) {
+        } else if is_other_stay && !entry.periods().is_carried(entry.running(), stay, now) {
             // The lease belongs to an ended stay, so the booking goes there in full. A refund may exceed the stay's
             // usage, because the report of the grant may have yet to arrive. A charge here undoes a refund that two
             // nodes have made.
