@@ -142,7 +142,11 @@ impl<'s> Bills<'s> {
         }
         let grants = self.of(customer).count() as u32;
         let found = rows_by_grant(rows, grants);
-        if found.is_err() && self.of(customer).any(|grant| grant.may_part_from_refund) {
+        // A refund that has gone to other rows than its grant can leave amounts that look like grants in a wrong row.
+        let is_misplaced =
+            |(number, row): (&u32, &&UsageRow)| row.ends - row.starts < self.grants[&(customer, *number)].shortest;
+        let is_mixed = found.as_ref().map_or(true, |found| found.iter().any(is_misplaced));
+        if is_mixed && self.of(customer).any(|grant| grant.may_part_from_refund) {
             return self.judge_sum(list, customer, rows);
         }
         let found = found?;
