@@ -170,11 +170,6 @@ impl Leases {
             // still billed under the lease's rule.
             let own = Pending { part: of.part_at(now.wall), counted: Counted::grant(due.granted), is_restored: false };
             entry.count_again(own, &of, now);
-        } else if due.granted > 0 && lease.record.overrun().is_none() && of.is_metered() && is_other_stay {
-            // This charge undoes a double refund, so it goes to the stay that has got both refunds.
-            let before = entry.missing(now);
-            entry.count_again(Pending { part, counted: due, is_restored: false }, &of, now);
-            entry.take_carried(before, now);
         } else if due.granted > 0 {
             let (levels, members) = (entry.levels(now), cx.peers.debtors());
             shard.grant(index, due.granted, Amount::tokens(due.granted), levels, members, now);
@@ -183,6 +178,10 @@ impl Leases {
             // as a credit, which now pays for the charge.
             shard.at(index, now).pay_from_credit(Amount::tokens(due.granted), timing, now);
             cx.limiter.cover_debt(shard.at(index, now), now);
+            if is_other_stay && of.is_metered() && lease.record.overrun().is_none() {
+                // Both refunds went to an ended stay that still counts against the running quota.
+                shard.at(index, now).bill_in(stay, due.granted, now);
+            }
         } else if is_other_stay && !entry.periods().is_carried(entry.running(), stay, now) {
             // The lease belongs to an ended stay, so the booking goes there in full. A refund may exceed the stay's
             // usage, because the report of the grant may have yet to arrive. A charge here undoes a refund that two
