@@ -116,9 +116,9 @@ impl Replication {
         let (key, reset) = (*key, entry.reset().last());
         let is_reset_unreported = has_unreported && reset.carrier.is_none();
         self.add_brought(peers, table, Brought { key, rule, reset, is_reset_unreported, began, bases, counts }, now);
-        let (mut shard, mut moved) = (table.lock(key), 0);
+        let (mut shard, mut redirected) = (table.lock(key), 0);
         for (of, own) in own_counts(&entry, is_raised, &dropped) {
-            shard.count_unreported((key, rule), (&of, own), &mut moved, now);
+            shard.count_unreported((key, rule), (&of, own), &mut redirected, now);
         }
         if has_import {
             repeat_import(shard.entry_for(key, rule, now), &entry, now);
@@ -293,7 +293,7 @@ fn all_counts(entry: &Entry, is_wanted: impl Fn(&Cell) -> bool, now: Now) -> Vec
 }
 
 /// Returns what this node has counted in `entry` and not reported, each change with the rule under which it was
-/// counted. Charges come before refunds.
+/// counted. Charges come first, because a refund must be able to follow a charge into another row.
 ///
 /// The result also has the usage outside cells of each row for which `is_raised` returns true, except the running row.
 /// That usage is marked as restored, so that it only raises the cluster's usage and is not added to it.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::{Entry, EntryIndex, Flag, Shard};
 use crate::amount::Amount;
-use crate::counts::{Cell, Pending};
+use crate::counts::{Cell, Counted, Pending};
 use crate::key::KeyId;
 use crate::limit::{Period, Rule};
 use crate::metering::{Ended, Move, Numbered};
@@ -64,35 +64,45 @@ impl Shard {
     /// period instead. If the running period is shorter than the charge's own, the charge begins a new stay in its own
     /// period.
     ///
-    /// `moved` is the sum of the tokens that have gone to such another period so far. A refund follows them if they
-    /// cover it. In the ended row, it would cancel the tokens of other grants.
+    /// `redirected` counts the tokens that have been kept out of such a row so far. A refund first cancels those, so
+    /// that it does not lower the ended row in their place.
     pub fn count_unreported(
         &mut self,
         (id, rule): (KeyId, &Arc<Rule>),
-        (of, own): (&Arc<Rule>, Pending),
-        moved: &mut u64,
+        (of, mut own): (&Arc<Rule>, Pending),
+        redirected: &mut u64,
         now: Now,
     ) {
         let stay = Numbered { rule: &of.with_tag_of(rule), part: own.part };
-        let has_ended = || (self.row_of(id, stay).ends..stay.period().ends).contains(&now.wall);
-        let sum = moved.saturating_add(own.counted.granted).checked_sub(own.counted.refunded);
-        let sum = sum.filter(|_| of.is_metered() && !own.is_restored && has_ended());
-        let is_late = sum.is_some();
-        *moved = sum.unwrap_or(*moved);
-        let holder = if is_late { id } else { self.holder_of(id, stay, now) };
-        let index = self.index_for(holder, rule, now);
-        if is_late {
-            self.leave_ended_row(index, now);
+        if of.is_metered() && !own.is_restored && (self.row_of(id, stay).ends..stay.period().ends).contains(&now.wall) {
+            let Counted { granted, refunded } = own.counted;
+            let late = Counted { granted, refunded: refunded.min(redirected.saturating_add(granted)) };
+            *redirected = redirected.saturating_add(granted) - late.refunded;
+            own.counted = Counted { granted: 0, refunded: refunded - late.refunded };
+            self.count_late((id, rule), (of, Pending { counted: late, ..own }), now);
         }
+        if own.counted != Counted::default() {
+            let holder = self.holder_of(id, stay, now);
+            self.entry_for(holder, rule, now).count_again(own, of, now);
+            self.note_urgent(holder);
+        }
+    }
+
+    /// Counts tokens whose own row has ended in the running period, or in a new stay of their own period if that is
+    /// longer.
+    fn count_late(&mut self, (id, rule): (KeyId, &Arc<Rule>), (of, own): (&Arc<Rule>, Pending), now: Now) {
+        if own.counted == Counted::default() {
+            return;
+        }
+        let index = self.index_for(id, rule, now);
+        self.leave_ended_row(index, now);
         let entry = self.at(index, now);
-        if !is_late {
-            entry.count_again(own, of, now);
-        } else if of.outlasts(&entry.rule) {
+        if of.outlasts(&entry.rule) {
             entry.count_again(own, &of.with_stay(entry.periods().next_time(0)), now);
         } else {
             entry.count_again(Pending { part: entry.part(), ..own }, &Arc::clone(&entry.rule), now);
         }
-        self.note_urgent(holder);
+        self.note_urgent(id);
     }
 
     /// Returns the rule `of` with the number of the last stay that the count `id` has had in the period `part`.
