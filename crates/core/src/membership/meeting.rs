@@ -52,21 +52,25 @@ impl Membership {
             }
             _ if self_ended && self.link_broken.is_some() => return Verdict::StepOut,
             _ if peer_ended || self_ended => peer_ended,
-            _ if self.is_on_other_side(node, status.run, theirs, now) => return Verdict::Taken,
+            _ if self.is_joining_other_side(node, status, theirs, now) => return Verdict::Taken,
             _ => return self.take_status(node, status, theirs, now),
         };
         if outranks { Verdict::Outdated } else { Verdict::Rejoin }
     }
 
-    /// Whether the peer seems to be on the other side of a partition: one list lacks the other node's run, and one
-    /// has a member that the other has ended for its silence.
+    /// Whether one of this node and the peer has a division, and the other is joining another side of a partition.
     ///
-    /// Such lists are not merged. A node that is joining one side would otherwise make the runs of the other side
-    /// members, although they lack its side's counts. Nodes that have a division decide which side has to rejoin.
-    fn is_on_other_side(&self, node: &str, run: u64, theirs: &List, now: Instant) -> bool {
+    /// That is assumed if the joining node's list lacks the other node's run, and the lists disagree on whether some
+    /// run has been ended for its silence. Merging them would make the other node a member of a side whose counts it
+    /// lacks. So nothing is merged until both nodes have a division. The one that is missing from a list then rejoins.
+    fn is_joining_other_side(&self, node: &str, status: &Status, theirs: &List, now: Instant) -> bool {
+        let is_missing = match (self.division(), status.division) {
+            (Some(_), None) => !theirs.has(&self.me, self.own.run),
+            (None, Some(_)) => !self.list.has(node, status.run),
+            _ => false,
+        };
         let has_ended_member = |one: &List, other: &List| one.silent_runs(now).any(|(node, run)| other.has(node, run));
-        !(self.list.has(node, run) && theirs.has(&self.me, self.own.run))
-            && (has_ended_member(&self.list, theirs) || has_ended_member(theirs, &self.list))
+        is_missing && (has_ended_member(&self.list, theirs) || has_ended_member(theirs, &self.list))
     }
 
     fn take_status(&mut self, node: &str, status: &Status, theirs: &Arc<List>, now: Instant) -> Verdict {
@@ -135,15 +139,32 @@ impl Membership {
     }
 
     /// Returns how many of `nodes` are other members with no saved counts left to bring. Such a member has a table, or
-    /// has not announced any saved counts.
+    /// has announced that it has no saved counts. A member that is only known from a peer's list does not count.
     pub fn count_joined(&self, nodes: &[Arc<str>]) -> usize {
-        let joined = self.peers.iter().filter(|(_, peer)| peer.status.table.is_some() || peer.status.saved == 0);
-        joined.filter(|(node, _)| nodes.contains(node)).count()
+        let heard = self.peers.iter().filter(|(node, peer)| nodes.contains(node) && peer.has_sent_list());
+        heard.filter(|(_, peer)| peer.status.table.is_some() || peer.status.saved == 0).count()
     }
 
     /// Notes that this node has finished joining, and now has `table`.
     pub fn set_table(&mut self, table: TableId) {
         debug_assert_eq!(self.phase, Phase::Joining);
         (self.own.table, self.phase) = (Some(table), Phase::Changed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// After a cold start, the old nodes may first learn of each other from the list of a new node.
+    #[test]
+    fn a_member_counts_as_joined_only_after_it_has_sent_its_status() {
+        let [mut own, mut new, old] = ["a", "new", "b"].map(|node| Membership::new(node.into(), 1, Nanos::SECOND));
+        let tell = |to: &mut Membership, from: &Membership| to.receive(&from.me, &from.own, &from.list, Instant::START);
+        tell(&mut new, &old);
+        tell(&mut own, &new);
+        assert_eq!((own.members(), own.count_joined(&["b".into()])), (3, 0));
+        tell(&mut own, &old);
+        assert_eq!(own.count_joined(&["b".into()]), 1);
     }
 }

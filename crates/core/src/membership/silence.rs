@@ -60,9 +60,14 @@ impl Peer {
         self.status.division.is_some() && !self.hearing.as_ref().is_some_and(|hearing| hearing.is_guest)
     }
 
+    /// Whether the peer has sent its status and its list of members.
+    pub(super) fn has_sent_list(&self) -> bool {
+        self.list.members().next().is_some()
+    }
+
     /// Whether the peer has sent both its list of members and its [`Hearing`].
     fn has_told_hearing(&self) -> bool {
-        self.hearing.is_some() && self.list.members().next().is_some()
+        self.hearing.is_some() && self.has_sent_list()
     }
 
     /// Whether the peer has said that it does not hear that run.

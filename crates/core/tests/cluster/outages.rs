@@ -94,6 +94,17 @@ fn a_node_of_the_smaller_side_gets_all_counts_if_a_joining_node_meets_both_sides
     }
 }
 
+/// The paused node's list still has the dead member, which the others have ended.
+#[test]
+fn a_node_that_was_paused_while_another_crashed_rejoins_at_once() {
+    let mut cluster = Cluster::formed(5, limits(limit(Algorithm::FixedWindow, "900/365d", Accuracy::Strict)));
+    cluster.pause(0, 2 * FORGET);
+    cluster.crash(1);
+    cluster.run(2 * FORGET);
+    cluster.settle();
+    assert_eq!(cluster.node(0).summary().members, 4);
+}
+
 #[test]
 fn a_silent_member_keeps_its_share_while_half_of_the_shares_answer() {
     let mut cluster = quota(6);
