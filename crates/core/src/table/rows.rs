@@ -81,7 +81,7 @@ impl Shard {
             own.counted = Counted { granted: 0, refunded: refunded - late.refunded };
             self.count_late((id, rule), (of, Pending { counted: late, ..own }), now);
         }
-        if own.counted != Counted::default() {
+        if own.is_restored || own.counted != Counted::default() {
             let holder = self.holder_of(id, stay, now);
             self.entry_for(holder, rule, now).count_again(own, of, now);
             self.note_urgent(holder);
