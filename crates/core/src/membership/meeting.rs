@@ -14,6 +14,8 @@ use crate::time::{Instant, Nanos};
 pub enum Verdict {
     /// The node has nothing to do, apart from the actions that [`Membership::advance`] returns.
     Taken,
+    /// The node can't use the status yet, and has to pass it in again later.
+    Deferred,
     /// The peer has to rejoin. It must receive this node's status to learn that.
     Outdated,
     /// This node has to rejoin with the peer's list, see [`Membership::rejoin`].
@@ -52,7 +54,7 @@ impl Membership {
             }
             _ if self_ended && self.link_broken.is_some() => return Verdict::StepOut,
             _ if peer_ended || self_ended => peer_ended,
-            _ if self.is_joining_other_side(node, status, theirs, now) => return Verdict::Taken,
+            _ if self.is_joining_other_side(node, status, theirs, now) => return Verdict::Deferred,
             _ => return self.take_status(node, status, theirs, now),
         };
         if outranks { Verdict::Outdated } else { Verdict::Rejoin }
@@ -139,10 +141,15 @@ impl Membership {
     }
 
     /// Returns how many of `nodes` are other members with no saved counts left to bring. Such a member has a table, or
-    /// has announced that it has no saved counts. A member that is only known from a peer's list does not count.
+    /// has not announced any saved counts.
     pub fn count_joined(&self, nodes: &[Arc<str>]) -> usize {
-        let heard = self.peers.iter().filter(|(node, peer)| nodes.contains(node) && peer.has_sent_list());
-        heard.filter(|(_, peer)| peer.status.table.is_some() || peer.status.saved == 0).count()
+        let joined = self.peers.iter().filter(|(_, peer)| peer.status.table.is_some() || peer.status.saved == 0);
+        joined.filter(|(node, _)| nodes.contains(node)).count()
+    }
+
+    /// Whether one of `nodes` has only just become a member through a peer's list, and has yet to send its own status.
+    pub fn awaits_status_of(&self, nodes: &[Arc<str>], now: Instant) -> bool {
+        self.peers.iter().any(|(node, peer)| nodes.contains(node) && !peer.has_sent_list() && self.is_heard(peer, now))
     }
 
     /// Notes that this node has finished joining, and now has `table`.
@@ -158,13 +165,17 @@ mod tests {
 
     /// After a cold start, the old nodes may first learn of each other from the list of a new node.
     #[test]
-    fn a_member_counts_as_joined_only_after_it_has_sent_its_status() {
-        let [mut own, mut new, old] = ["a", "new", "b"].map(|node| Membership::new(node.into(), 1, Nanos::SECOND));
+    fn the_status_of_a_member_from_a_peers_list_is_awaited_until_it_arrives_or_the_member_is_unheard() {
+        let [mut own, mut new, old] =
+            ["a", "new", "b"].map(|node| Membership::new(node.into(), 1, Nanos::from_secs(60)));
         let tell = |to: &mut Membership, from: &Membership| to.receive(&from.me, &from.own, &from.list, Instant::START);
+        let awaits = |own: &Membership, seconds| {
+            own.awaits_status_of(&["b".into()], Instant::after_start(Nanos::from_secs(seconds)))
+        };
         tell(&mut new, &old);
         tell(&mut own, &new);
-        assert_eq!((own.members(), own.count_joined(&["b".into()])), (3, 0));
+        assert!(awaits(&own, 0) && !awaits(&own, 2));
         tell(&mut own, &old);
-        assert_eq!(own.count_joined(&["b".into()]), 1);
+        assert!(!awaits(&own, 0));
     }
 }

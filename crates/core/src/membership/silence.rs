@@ -203,7 +203,7 @@ impl Membership {
         heard.is_some_and(|heard| 2 * heard > self.members()) && (2 * holders < divided_among.max(1) || is_overdue)
     }
 
-    fn is_heard(&self, peer: &Peer, now: Instant) -> bool {
+    pub(super) fn is_heard(&self, peer: &Peer, now: Instant) -> bool {
         now.since(peer.heard) < self.unheard_after()
     }
 

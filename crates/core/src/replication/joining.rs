@@ -160,6 +160,7 @@ impl Replication {
         let (membership, may_begin) = (peers.membership(), !peers.awaits_a_list(now.at));
         if let Some(outdated) = cells.and_then(|cells| self.outdated_table(cells, &joining.last_members, peers, now)) {
             let mut joining_too = peers.live_members(now.at).filter(|(_, member)| member.status.table.is_none());
+            let may_begin = may_begin && !membership.awaits_status_of(&joining.last_members, now.at);
             if may_begin && joining_too.all(|(peer, member)| membership.is_newer(peers[peer].node(), member)) {
                 drop(joining_too);
                 let members = u16::try_from(membership.members()).unwrap_or(u16::MAX);

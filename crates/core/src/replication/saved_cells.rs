@@ -138,6 +138,9 @@ impl Replication {
     ///
     /// That is so if the cluster is less than a day old, began without this disk's usage, and has at most half of the
     /// `last_members` that the disk names. All nodes must also save their cells.
+    ///
+    /// While the status of one of these members is awaited, the cluster is assumed to lack too many of them. The node
+    /// must then neither copy nor replace the table.
     pub(super) fn outdated_table(
         &self,
         cells: SavedCells,
@@ -150,7 +153,8 @@ impl Replication {
         let lineage = Lineage { cluster: table.cluster, ancestors: status.ancestors.clone() };
         let has_cells = cells.have_all_cells && peers.do_all_save_cells();
         let is_young = Nanos(now.wall).since(Nanos(table.cluster)) < AWAY_MAX;
-        let is_minority = 2 * peers.membership().count_joined(last_members) <= last_members.len();
+        let is_minority = 2 * peers.membership().count_joined(last_members) <= last_members.len()
+            || peers.membership().awaits_status_of(last_members, now.at);
         (has_cells && is_young && is_minority && lineage.has_begun_without(&self.lineage, cells.saved)).then_some(table)
     }
 

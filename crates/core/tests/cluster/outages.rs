@@ -94,15 +94,24 @@ fn a_node_of_the_smaller_side_gets_all_counts_if_a_joining_node_meets_both_sides
     }
 }
 
-/// The paused node's list still has the dead member, which the others have ended.
+/// The paused node's list still has the dead member, and lacks node 5. It hears from node 5 first.
 #[test]
-fn a_node_that_was_paused_while_another_crashed_rejoins_at_once() {
-    let mut cluster = Cluster::formed(5, limits(limit(Algorithm::FixedWindow, "900/365d", Accuracy::Strict)));
+fn a_node_that_was_paused_while_another_was_replaced_rejoins_at_once() {
+    let mut cluster = Cluster::new(6, limits(limit(Algorithm::FixedWindow, "900/365d", Accuracy::Strict)));
+    cluster.start_all(&vec![Snapshot::default(); 5]);
     cluster.pause(0, 2 * FORGET);
     cluster.crash(1);
-    cluster.run(2 * FORGET);
+    (2..5).for_each(|old| cluster.hold(old, 0));
+    cluster.run(FORGET + SECOND);
+    cluster.cut_link(0, 5);
+    cluster.start(5);
+    cluster.run(FORGET - SECOND + 50 * MS);
+    cluster.heal();
+    (2..5).for_each(|old| cluster.hold(old, 0));
+    cluster.run(100 * MS);
+    cluster.heal();
     cluster.settle();
-    assert_eq!(cluster.node(0).summary().members, 4);
+    assert_eq!(cluster.node(0).summary().members, 5);
 }
 
 #[test]
