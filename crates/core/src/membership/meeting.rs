@@ -14,8 +14,6 @@ use crate::time::{Instant, Nanos};
 pub enum Verdict {
     /// The node has nothing to do, apart from the actions that [`Membership::advance`] returns.
     Taken,
-    /// The node can't use the status yet, and has to pass it in again later.
-    Deferred,
     /// The peer has to rejoin. It must receive this node's status to learn that.
     Outdated,
     /// This node has to rejoin with the peer's list, see [`Membership::rejoin`].
@@ -54,25 +52,9 @@ impl Membership {
             }
             _ if self_ended && self.link_broken.is_some() => return Verdict::StepOut,
             _ if peer_ended || self_ended => peer_ended,
-            _ if self.is_joining_other_side(node, status, theirs, now) => return Verdict::Deferred,
             _ => return self.take_status(node, status, theirs, now),
         };
         if outranks { Verdict::Outdated } else { Verdict::Rejoin }
-    }
-
-    /// Whether one of this node and the peer has a division, and the other is joining another side of a partition.
-    ///
-    /// That is assumed if the joining node's list lacks the other node's run, and the lists disagree on whether some
-    /// run has been ended for its silence. Merging them would make the other node a member of a side whose counts it
-    /// lacks. So nothing is merged until both nodes have a division. The one that is missing from a list then rejoins.
-    fn is_joining_other_side(&self, node: &str, status: &Status, theirs: &List, now: Instant) -> bool {
-        let is_missing = match (self.division(), status.division) {
-            (Some(_), None) => !theirs.has(&self.me, self.own.run),
-            (None, Some(_)) => !self.list.has(node, status.run),
-            _ => false,
-        };
-        let has_ended_member = |one: &List, other: &List| one.silent_runs(now).any(|(node, run)| other.has(node, run));
-        is_missing && (has_ended_member(&self.list, theirs) || has_ended_member(theirs, &self.list))
     }
 
     fn take_status(&mut self, node: &str, status: &Status, theirs: &Arc<List>, now: Instant) -> Verdict {

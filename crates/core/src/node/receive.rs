@@ -116,27 +116,9 @@ impl Cluster {
     }
 
     fn take_status(&mut self, limiter: &Limiter, peer: PeerIndex, listing: Option<Listing>, status: &Status, now: Now) {
-        self.apply_status(limiter, peer, listing, status, now);
-        // A peer sends its status only when that changes. So a deferred one is tried again after any other.
-        for (peer, status) in self.peers.deferred_statuses(now.at) {
-            self.apply_status(limiter, peer, None, &status, now);
-        }
-        // This status may complete a step of the recount. The step is taken now, because the next items of the message
-        // may depend on it.
-        self.advance(limiter, now);
-    }
-
-    fn apply_status(
-        &mut self,
-        limiter: &Limiter,
-        peer: PeerIndex,
-        listing: Option<Listing>,
-        status: &Status,
-        now: Now,
-    ) {
         let verdict = self.peers.take_status(peer, listing, status, now.at);
         match verdict {
-            Verdict::Taken | Verdict::Deferred | Verdict::Outdated => {}
+            Verdict::Taken | Verdict::Outdated => {}
             Verdict::Rejoin => self.rejoin(limiter, &Arc::clone(self.peers[peer].list()), now.wall, now),
             Verdict::StepOut => self.step_out(limiter, now),
         }
@@ -146,6 +128,9 @@ impl Cluster {
         if self.peers.shares_counts(peer) {
             self.replication.include_ancestors(&status.ancestors);
         }
+        // This status may complete a step of the recount. The step is taken now, because the next items of the message
+        // may depend on it.
+        self.advance(limiter, now);
     }
 
     /// Processes an item about a key, which the peer has under `rule`. Returns whether the key may have more tokens

@@ -8,7 +8,7 @@ use super::names::Names;
 use crate::counts::{RunId, RunIndex, Runs};
 use crate::key::KeyId;
 use crate::limit::{Catalog, Rule, WireRule, WireSource};
-use crate::membership::{CachedPosition, Essentials, Hearing, List, Membership, Peer, Status, first_run};
+use crate::membership::{CachedPosition, Essentials, Hearing, List, Membership, Peer, first_run};
 use crate::time::{Instant, Nanos};
 use crate::view::ReplicaId;
 use crate::wire::{Item, KeyItem, Revision};
@@ -32,8 +32,6 @@ pub struct Link {
     pub(super) revision: Option<Revision>,
     /// Whom the peer does not hear.
     pub(super) hearing: Arc<Hearing>,
-    /// The peer's last status, if this node could not use it yet.
-    pub(super) deferred: Option<Box<Status>>,
     /// How many milliseconds the peer adds to its wall clock to get the cluster's time.
     pub(super) correction: i64,
     /// Whether the failure detector considers the peer dead.
@@ -63,7 +61,6 @@ impl Link {
             is_out: false,
             revision: None,
             hearing: Arc::default(),
-            deferred: None,
             correction: 0,
             is_dead: false,
             channel,

@@ -88,19 +88,12 @@ impl Peers {
         }
         link.is_out = link.list.has_ended(link.node(), link.run);
         let verdict = self.membership.receive(&link.replica.node, status, &link.list, now);
-        link.deferred = (verdict == Verdict::Deferred).then(|| Box::new(status.clone()));
         match verdict {
             Verdict::Taken => self.membership.set_hearing(&link.replica.node, status.run, &link.hearing),
             Verdict::Outdated => link.tell(&self.membership, now),
-            Verdict::Deferred | Verdict::Rejoin | Verdict::StepOut => {}
+            Verdict::Rejoin | Verdict::StepOut => {}
         }
         verdict
-    }
-
-    /// The last status of each responding peer, if this node could not use that status yet.
-    pub fn deferred_statuses(&self, now: Instant) -> Vec<(PeerIndex, Box<Status>)> {
-        let deferred = self.all().filter_map(|peer| Some((peer, self[peer].deferred.clone()?)));
-        deferred.filter(|(peer, _)| self.is_live(*peer, now)).collect()
     }
 
     /// Begins a new run under `list`, see [`crate::membership::Membership::rejoin`]. Each link's [`Feed`] starts over,
