@@ -3,8 +3,10 @@
 import { Buffer } from 'node:buffer';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { readdirSync, readFileSync } from 'node:fs';
 import http from 'node:http';
 import process from 'node:process';
+import { setTimeout as sleep } from 'node:timers/promises';
 import util from 'node:util';
 import { mock_crypto_subtle_digest } from 'crypto';
 import { mock_TextDecoder_decode, mock_TextEncoder_encode } from 'encoding';
@@ -43,6 +45,13 @@ beforeEach(async () => {
   jest.clearAllMocks();
 });
 afterEach(() => daemon.kill('SIGKILL'));
+
+/** Stops the daemon, and waits until all of its threads have stopped. It may still respond until then. */
+async function hang() {
+  daemon.kill('SIGSTOP');
+  const threads = `/proc/${daemon.pid}/task`;
+  while (!readdirSync(threads).every((id) => readFileSync(`${threads}/${id}/stat`, 'utf8').includes(') T '))) await sleep(1);
+}
 
 /** Passes a request through both handlers. `origin` has the headers of the origin's response. */
 async function get({ key, clientIp = '192.0.2.1', origin = {} } = {}) {
@@ -87,8 +96,9 @@ test('decides as told if the daemon lacks the limit or is gone, and logs why', a
 test('does not wait for a daemon that hangs, and sends no request in the background', async () => {
   const now = jest.spyOn(Date, 'now').mockReturnValue(1e12);
   settings.TIMEOUT = '50';
-  daemon.kill('SIGSTOP');
-  while (mockLoggerError.mock.calls.length === 0) await get({ key: 'first' });
+  await hang();
+  await get({ key: 'first' });
+  expect(mockLoggerError).toHaveBeenCalledWith('%s', expect.stringMatching(/no answer in time/));
   expect(httpRequest.mock.calls.filter(([url]) => !url.endsWith('/v1/check'))).toEqual([]);
   httpRequest.mockClear();
   expect(await get()).toEqual({ status: 200, headers: {} });

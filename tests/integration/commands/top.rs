@@ -106,7 +106,7 @@ async fn signals_leave_the_terminal_as_it_was() {
         let terminal = top(&daemon.http.to_string(), (80, 24), &[("PID", pid.to_str().unwrap())]);
         terminal.shows(&["a: ready"]).await;
         let pid = std::fs::read_to_string(pid).unwrap();
-        assert!(std::process::Command::new("kill").args(["-s", signal, pid.trim()]).status().unwrap().success());
+        crate::harness::signals::send(pid.trim().parse().unwrap(), signal);
         is_restored(terminal).await;
     }
 }

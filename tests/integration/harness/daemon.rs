@@ -165,8 +165,7 @@ impl Daemon {
 
     /// Sends a signal, named without "SIG".
     pub fn signal(&self, signal: &str) {
-        let status = std::process::Command::new("kill").args(["-s", signal, &self.pid().to_string()]).status().unwrap();
-        assert!(status.success(), "kill -s {signal}");
+        super::signals::send(self.child.id().expect("it runs"), signal);
     }
 
     /// Sends SIGKILL and waits for the end.

@@ -14,5 +14,6 @@ pub mod redis_node;
 pub mod redis_server;
 pub mod relay;
 pub mod seeds;
+pub mod signals;
 pub mod terminal;
 pub mod world;

@@ -100,8 +100,7 @@ impl Redis {
 
     /// Sends a signal, named without "SIG".
     pub fn signal(&self, signal: &str) {
-        let pid = self.child.id().expect("it runs").to_string();
-        assert!(std::process::Command::new("kill").args(["-s", signal, &pid]).status().unwrap().success());
+        super::signals::send(self.child.id().expect("it runs"), signal);
     }
 
     /// The server's URL, including the password.
