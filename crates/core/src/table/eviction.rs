@@ -23,6 +23,9 @@ const SAMPLES_MAX: usize = 64;
 /// The most random draws that are made to find one metered key, or one that is not metered. At least a tenth of the
 /// keys are of the wanted kind, so this is almost always enough.
 const DRAWS_MAX: usize = 512;
+/// The least size of [`Eviction::moved`]. A small shard evicts many times its size between two recounts. With one byte
+/// for each of its keys, nearly all bits would be set, and no new key would get a share.
+const MOVED_BYTES_MIN: usize = 1024;
 
 /// What a shard needs to evict entries.
 #[derive(Debug, Default)]
@@ -119,7 +122,7 @@ impl Eviction {
 
     /// Notes that an evicted key had lent or borrowed a share. The shard holds at most `keys_max` keys.
     pub fn note_moved(&mut self, key: KeyId, keys_max: usize) {
-        self.moved.resize(keys_max, 0);
+        self.moved.resize(keys_max.max(MOVED_BYTES_MIN), 0);
         let (byte, bit) = self.bit(key);
         self.moved[byte] |= bit;
     }
