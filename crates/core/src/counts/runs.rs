@@ -242,6 +242,15 @@ impl Runs {
         self.folds = self.folds.wrapping_add(1);
     }
 
+    /// Makes all settled runs open again, because some member may lack their reports. Returns whether there were any.
+    pub fn reopen(&mut self) -> bool {
+        let settled = self.known.values_mut().filter(|known| matches!(known.state, State::Settled { .. }));
+        settled.fold(false, |_, known| {
+            known.state = State::Open { stable: 0 };
+            true
+        })
+    }
+
     /// Folds the settled runs that are due, and forgets the folded runs that are due.
     pub fn expire(&mut self, now: Instant) {
         self.fold(now);

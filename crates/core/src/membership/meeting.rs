@@ -32,7 +32,7 @@ impl Membership {
         // A run that began during a partition is missing from the other side's list. If the two sides are in different
         // divisions, they have recounted separately, and the run lacks the other side's counts. Such a run is treated
         // as ended, so that it has to rejoin.
-        let have_diverged = self.division().zip(status.division).is_some_and(|(own, theirs)| own != theirs);
+        let have_diverged = self.has_diverged(status);
         let is_ended = |list: &List, node, run| list.has_ended(node, run) || have_diverged && !list.has(node, run);
         let self_ended = is_ended(theirs, &self.me, self.own.run);
         // A joining peer may bring the list of a smaller side, in which this node's run has ended. If that peer is no
@@ -55,6 +55,12 @@ impl Membership {
             _ => return self.take_status(node, status, theirs, now),
         };
         if outranks { Verdict::Outdated } else { Verdict::Rejoin }
+    }
+
+    /// Whether this node and the peer with that status are in different divisions. They have then recounted separately,
+    /// because in one recount every member closes before any member divides.
+    pub fn has_diverged(&self, status: &Status) -> bool {
+        self.division().zip(status.division).is_some_and(|(own, theirs)| own != theirs)
     }
 
     fn take_status(&mut self, node: &str, status: &Status, theirs: &Arc<List>, now: Instant) -> Verdict {

@@ -138,8 +138,13 @@ impl Membership {
         }
     }
 
-    fn begin_round(&mut self, now: Instant) -> Action {
+    /// Makes all members begin a new recount at once, even if one is under way.
+    pub fn restart_recount(&mut self, now: Instant) {
         self.replace_list(self.list.next_round(), now);
+    }
+
+    fn begin_round(&mut self, now: Instant) -> Action {
+        self.restart_recount(now);
         Action::Prepare
     }
 

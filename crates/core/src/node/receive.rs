@@ -127,6 +127,7 @@ impl Cluster {
         }
         if self.peers.shares_counts(peer) {
             self.replication.include_ancestors(&status.ancestors);
+            self.replication.compare_with_other_side(&mut self.peers, peer, now.at);
         }
         // This status may complete a step of the recount. The step is taken now, because the next items of the message
         // may depend on it.

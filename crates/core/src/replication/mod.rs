@@ -31,7 +31,7 @@ use self::joining::Joining;
 pub use self::reports::has_announcement;
 use crate::counts::{Lineage, Progress, RUNS_KEPT, RunId, RunIndex, Runs};
 use crate::membership::List;
-use crate::peers::Peers;
+use crate::peers::{PeerIndex, Peers};
 use crate::time::{Instant, Nanos, Now};
 
 /// A node takes no more runs from peers once it knows this many.
@@ -132,6 +132,17 @@ impl Replication {
         // No run is folded while the list has a run that was ended for its silence. That run may come back, and all
         // cells are then needed to tell which of its tokens are new.
         self.runs.settle(|run| list.has(&run.node, run.number), !list.has_silent(now), now);
+    }
+
+    /// Begins a recount that also compares the settled runs, if `peer` is a member from another side of a partition.
+    ///
+    /// A node from another side usually has to rejoin, and copies the table. But a joining node that meets both sides
+    /// merges their lists. That can make members of runs that lack what the other side has settled.
+    pub fn compare_with_other_side(&mut self, peers: &mut Peers, peer: PeerIndex, now: Instant) {
+        let has_diverged = peers.member(peer).is_some_and(|member| peers.membership().has_diverged(&member.status));
+        if has_diverged && self.runs.reopen() {
+            peers.membership_mut().restart_recount(now);
+        }
     }
 
     /// Forgets the runs and the unsent counts that have expired.

@@ -70,6 +70,30 @@ fn a_node_that_restarted_on_the_side_that_was_ended_gets_all_counts_when_the_sid
     assert_eq!((cluster.agreed(), cluster.exhaust(&[0], "k")), (600, 600));
 }
 
+/// Nodes 0 and 2 restart during the partition, so each side lacks one run of the other. Node 5 then meets both sides.
+#[test]
+fn a_node_of_the_smaller_side_gets_all_counts_if_a_joining_node_meets_both_sides_first() {
+    for (later, [first, second]) in (0..10).flat_map(|n| [(n * MS, [2, 0]), (n * MS, [0, 2])]) {
+        let mut cluster = Cluster::new(6, limits(limit(Algorithm::FixedWindow, "900/365d", Accuracy::Strict)));
+        cluster.start_all(&vec![Snapshot::default(); 5]);
+        [0, 1].into_iter().for_each(|i| (2..5).for_each(|other| cluster.cut_link(i, other)));
+        assert!(cluster.check(2, "k", 100).allowed);
+        [0, 2].into_iter().for_each(|i| cluster.restart(i));
+        cluster.run(SECOND);
+        cluster.crash(1);
+        cluster.run(4 * FORGET);
+        cluster.boot(5, &Snapshot::default());
+        cluster.introduce(5, first);
+        cluster.run(later);
+        cluster.introduce(5, second);
+        cluster.run(10 * MS);
+        (3..5).for_each(|other| cluster.introduce(5, other));
+        cluster.heal();
+        cluster.run(3 * SECOND);
+        assert_eq!((cluster.agreed(), cluster.exhaust(&[0], "k")), (800, 800), "node {second}, {later} ns later");
+    }
+}
+
 /// The paused node's list still has the dead member, and lacks node 5. It hears from node 5 first.
 #[test]
 fn a_node_that_was_paused_while_another_was_replaced_rejoins_at_once() {
