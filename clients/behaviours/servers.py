@@ -3,6 +3,7 @@
 import http.client
 import http.server
 import os
+import random
 import signal
 import socket
 import socketserver
@@ -15,16 +16,17 @@ from types import SimpleNamespace
 
 PATIENCE = 30
 TOKEN = "the-access-token-of-these-tests-0123456789"
-RETURNED_PORTS = set()
+# No connection takes one of these before its server starts, because the system assigns only higher ports. The other
+# tests that run at the same time have ranges of their own.
+PORTS = random.sample(range(20_000, 30_000), 10_000)
 
 
 def free_port():
-    """A port that was free a moment ago. No port is returned twice, because its server may start much later."""
+    """A port that is free. No port is returned twice, because its server may start much later."""
     while True:
-        with socket.create_server(("127.0.0.1", 0)) as listener:
-            port = listener.getsockname()[1]
-        if port not in RETURNED_PORTS:
-            RETURNED_PORTS.add(port)
+        port = PORTS.pop()
+        with suppress(OSError), socket.socket() as probe:
+            probe.bind(("127.0.0.1", port))
             return port
 
 

@@ -8,17 +8,13 @@ mod references;
 mod routes;
 mod schema;
 
-use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
-use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Mutex;
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
-use tokio::net::TcpSocket;
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -70,22 +66,10 @@ fn commands(page: &str) -> Vec<(String, String)> {
     found
 }
 
-/// A port that is free for TCP and UDP. It is below the range from which the system assigns ports, so that no other test
-/// gets it before the page starts its node. It contains none of [`PORTS`], which [`with_ports`] would replace. No port is
-/// returned twice.
+/// A free port that contains none of [`PORTS`], which [`with_ports`] would replace.
 fn free_port() -> String {
-    static TRIED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let is_free = |port: &u16| {
-        // The socket does not listen. A process that another test is starting may hold a copy of it for a moment, and
-        // a listening copy would block the port.
-        let (address, socket) = (SocketAddr::from(([127, 0, 0, 1], *port)), TcpSocket::new_v4().unwrap());
-        socket.set_reuseaddr(true).unwrap();
-        !PORTS.iter().any(|named| port.to_string().contains(named))
-            && TRIED.lock().unwrap().insert(*port)
-            && socket.bind(address).is_ok()
-            && UdpSocket::bind(address).is_ok()
-    };
-    std::iter::repeat_with(|| rand::random_range(10_000..32_000)).find(is_free).unwrap().to_string()
+    let mut ports = std::iter::repeat_with(|| crate::harness::ports::free_port().to_string());
+    ports.find(|port| !PORTS.iter().any(|named| port.contains(named))).unwrap()
 }
 
 fn with_ports(text: &str, ports: &[String]) -> String {

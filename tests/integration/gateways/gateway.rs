@@ -1,6 +1,6 @@
 //! A gateway with all that it needs: an application behind it, and a spillgate beside it.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use crate::harness::daemon::{Daemon, Setup, until};
 use crate::harness::http1::{Answer, Http1};
+use crate::harness::ports::free_port;
 
 /// The answers of the application to which a gateway can add spillgate's headers.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,10 +51,6 @@ impl Drop for Group {
 const PATIENT: [(&str, &str); 5] =
     [(" 50ms", " 1s"), (" 100ms", " 1s"), (" 0.1s", " 1s"), ("TIMEOUT = 0.1", "TIMEOUT = 1"), ("= 100 }", "= 500 }")];
 
-pub fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
 impl Gateway {
     /// Starts `command` in a directory with the configurations, where free ports replace the original ones.
     pub async fn start(command: impl FnOnce(&Path) -> Command) -> Self {
@@ -78,8 +75,12 @@ impl Gateway {
         for file in std::fs::read_dir(shipped).unwrap().map(|file| file.unwrap()) {
             let text = std::fs::read_to_string(file.path()).unwrap().replace("/etc/apache2", path);
             let text = PATIENT.iter().fold(text, |text, (shipped, longer)| text.replace(shipped, longer));
-            let text = ports.iter().fold(text, |text, (shipped, port)| text.replace(shipped, &format!("PORT{port}")));
-            std::fs::write(directory.path().join(file.file_name()), text.replace("PORT", "")).unwrap();
+            // two passes, because a free port may contain a shipped one, as 18470 does
+            let text = ports.iter().fold(text, |text, (shipped, _)| text.replace(shipped, &format!("<{shipped}>")));
+            let text = ports
+                .iter()
+                .fold(text, |text, (shipped, port)| text.replace(&format!("<{shipped}>"), &port.to_string()));
+            std::fs::write(directory.path().join(file.file_name()), text).unwrap();
         }
         let mut command = command(directory.path());
         command.current_dir(directory.path()).stdin(Stdio::null()).process_group(0);

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use tempfile::TempDir;
 
 use super::envoy;
-use super::gateway::{Group, application, free_port};
+use super::gateway::{Group, application};
 use crate::harness::daemon::{Daemon, Setup, until};
 use crate::harness::http1::Http1;
 use crate::harness::mount::{Mount, TLS, TOKENS};
+use crate::harness::ports::free_port;
 
 const SHIPPED: &str = include_str!("../../../config/gateways/envoy-ratelimit.yaml");
 const PAGE: &str = include_str!("../../../docs/operating/security.md");

@@ -10,6 +10,7 @@ pub mod mount;
 pub mod nodes;
 pub mod overshoot;
 pub mod pipeline;
+pub mod ports;
 pub mod redis_node;
 pub mod redis_server;
 pub mod relay;

@@ -1,9 +1,7 @@
 //! Starts Redis servers and Redis Clusters as processes. Everything that a test starts ends with the test.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Stdio;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
@@ -14,6 +12,7 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 use crate::harness::daemon::until;
+use crate::harness::ports::free_port;
 
 /// The name of a server's configuration file, if it has one.
 const CONFIG: &str = "redis.conf";
@@ -26,18 +25,6 @@ pub struct Redis {
     ca: Option<Vec<u8>>,
     directory: TempDir,
     child: Child,
-}
-
-/// A port that was free a moment ago. Redis can't choose a free one itself. No port is returned twice, because the nodes
-/// of a killed server would reach the server of another test there.
-fn free_port() -> u16 {
-    static RETURNED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    loop {
-        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        if RETURNED.lock().unwrap().insert(port) {
-            return port;
-        }
-    }
 }
 
 impl Redis {
