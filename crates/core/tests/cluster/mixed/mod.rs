@@ -135,11 +135,11 @@ impl Trial {
         EPOCH + self.cluster.now
     }
 
-    /// The time of a grant at node `i`. A node that follows the clock of a peer can be ahead by the time of a message, and then
-    /// begins a window that much earlier.
+    /// The time of a grant at node `i`. A node that follows the clock of a peer can be ahead or behind by the time of a
+    /// message. It then begins a window that much earlier or later.
     fn wall_at(&self, i: usize) -> u64 {
         let (wall, own) = (self.wall(), self.cluster.present(i).wall);
-        if (wall..=wall + self.cluster.delay.0 + self.cluster.delay.1).contains(&own) { own } else { wall }
+        if own.abs_diff(wall) <= self.cluster.delay.0 + self.cluster.delay.1 { own } else { wall }
     }
 
     fn left(&mut self, account: Account) -> i64 {

@@ -10,8 +10,8 @@ const EXPIRING: &str = "expiring";
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Usage {
-    /// The number of a fixed window, or the end of an expiring one.
-    window: u64,
+    /// When the window of an expiring counter ends.
+    ends: u64,
     used: i64,
     /// Tokens that the cluster may grant a second time until it has come to rest.
     doubtful: i64,
@@ -22,7 +22,8 @@ struct Usage {
 pub struct Reference {
     /// The capacity of each limit, and the length of its window in nanoseconds.
     limits: BTreeMap<&'static str, (i64, u64)>,
-    usage: BTreeMap<Account, Usage>,
+    /// The usage in each fixed window, by the window's number. An expiring counter has only the number 0.
+    usage: BTreeMap<(Account, u64), Usage>,
     /// Expiring counters whose first grant may have died with its node. Then the window begins with a later one.
     unsure: Vec<Account>,
 }
@@ -38,13 +39,10 @@ impl Reference {
     }
 
     fn usage(&mut self, account: Account, wall: u64) -> &mut Usage {
-        let (window, usage) = (wall / self.limits[account.0].1, self.usage.entry(account).or_default());
-        if account.0 == EXPIRING {
-            if usage.window <= wall && usage.used > 0 {
-                *usage = Usage { doubtful: usage.doubtful, ..Usage::default() };
-            }
-        } else if usage.window < window {
-            *usage = Usage { window, ..Usage::default() };
+        let window = if account.0 == EXPIRING { 0 } else { wall / self.limits[account.0].1 };
+        let usage = self.usage.entry((account, window)).or_default();
+        if account.0 == EXPIRING && usage.ends <= wall && usage.used > 0 {
+            *usage = Usage { doubtful: usage.doubtful, ..Usage::default() };
         }
         usage
     }
@@ -58,7 +56,7 @@ impl Reference {
     pub fn take(&mut self, account: Account, wall: u64, cost: i64) {
         let (period, usage) = (self.limits[account.0].1, self.usage(account, wall));
         if account.0 == EXPIRING && usage.used == 0 {
-            usage.window = wall - wall % 1_000_000 + period;
+            usage.ends = wall - wall % 1_000_000 + period;
         }
         usage.used += cost;
     }
@@ -95,6 +93,6 @@ impl Reference {
     }
 
     pub fn reset(&mut self, account: Account) {
-        self.usage.remove(&account);
+        self.usage.retain(|(of, _), _| *of != account);
     }
 }
