@@ -32,7 +32,8 @@ pub(super) struct Forgotten<'s> {
     started: BTreeMap<Endpoint, Nanos>,
     /// The running processes that have evicted no key, and have started before any process did. They lack no cell.
     unevicted: BTreeSet<Endpoint>,
-    /// Whether some nodes were apart when each node's last process began to end.
+    /// Whether some nodes were apart when each node's last process began to end. Also true if the process began to
+    /// leave during a fault, as the last one with a share.
     was_apart: BTreeMap<Endpoint, bool>,
     tally: Tally,
     found: Option<Finding>,
@@ -111,7 +112,11 @@ impl Checker for Forgotten<'_> {
                 };
             }
             Observation::Table { node, evictions: 1.., .. } => _ = self.unevicted.remove(&node),
-            Observation::Fault { fault: Leaving(node), .. } => _ = self.was_apart.insert(node, self.state.apart() > 0),
+            Observation::Fault { fault: Leaving(node), .. } => {
+                // The others may begin a cluster of their own while the last node with a share tries in vain to leave.
+                let is_last_in_fault = self.state.with_share() <= 1 && !self.state.whole();
+                self.was_apart.insert(node, self.state.apart() > 0 || is_last_in_fault);
+            }
             Observation::Fault { at, fault: fault @ (Crashed(node) | Gone(node)) } => {
                 if fault == Crashed(node) {
                     self.was_apart.insert(node, self.state.apart() > 0);
