@@ -32,9 +32,10 @@ pub(super) struct Forgotten<'s> {
     started: BTreeMap<Endpoint, Nanos>,
     /// The running processes that have evicted no key, and have started before any process did. They lack no cell.
     unevicted: BTreeSet<Endpoint>,
-    /// Whether some nodes were apart when each node's last process began to end. Also true if the process began to
-    /// leave during a fault, as the last one with a share.
-    was_apart: BTreeMap<Endpoint, bool>,
+    /// Whether each node's last process may have had no peer to hand its counts to when it ended.
+    was_cut_off: BTreeMap<Endpoint, bool>,
+    /// The processes that began to leave as the last one with a share, during a fault that still lasts.
+    leaving_in_fault: BTreeSet<Endpoint>,
     tally: Tally,
     found: Option<Finding>,
 }
@@ -48,7 +49,8 @@ impl<'s> Forgotten<'s> {
             ended: BTreeMap::new(),
             started: BTreeMap::new(),
             unevicted: BTreeSet::new(),
-            was_apart: BTreeMap::new(),
+            was_cut_off: BTreeMap::new(),
+            leaving_in_fault: BTreeSet::new(),
             tally: Tally::new(scenario, "only the last grants die", Unit::Seconds),
             found: None,
         }
@@ -77,7 +79,7 @@ impl<'s> Forgotten<'s> {
             || !rule.algorithm().windowed() && used > 0 && used as f64 <= refill;
         let has_witness = self.unevicted.iter().any(|other| self.started.get(other).is_some_and(|at| *at <= safe));
         let may_be_dropped = has_refilled || self.state.evictions() > 0 && !has_witness;
-        let is_only_witness = self.was_apart.get(&node) == Some(&true) && self.started.values().all(|at| *at > safe);
+        let is_only_witness = self.was_cut_off.get(&node) == Some(&true) && self.started.values().all(|at| *at > safe);
         let is_judged = !may_be_dropped && !is_only_witness && self.state.with_share() > 0;
         if !self.tally.judges(at, is_judged, at.since(safe).as_secs_f64()) {
             return;
@@ -99,6 +101,9 @@ impl Checker for Forgotten<'_> {
 
     fn observe(&mut self, seen: &Observation<'_>) {
         use crate::observe::Fault::{Crashed, Gone, Leaving, Up};
+        if self.state.whole() {
+            self.leaving_in_fault.clear();
+        }
         self.state.note(seen);
         match *seen {
             Observation::Decided(decided) | Observation::Probed(decided) if decided.verdict.allowed => {
@@ -113,13 +118,17 @@ impl Checker for Forgotten<'_> {
             }
             Observation::Table { node, evictions: 1.., .. } => _ = self.unevicted.remove(&node),
             Observation::Fault { fault: Leaving(node), .. } => {
-                // The others may begin a cluster of their own while the last node with a share tries in vain to leave.
-                let is_last_in_fault = self.state.with_share() <= 1 && !self.state.whole();
-                self.was_apart.insert(node, self.state.apart() > 0 || is_last_in_fault);
+                self.was_cut_off.insert(node, self.state.apart() > 0);
+                if self.state.with_share() <= 1 && !self.state.whole() {
+                    self.leaving_in_fault.insert(node);
+                }
             }
             Observation::Fault { at, fault: fault @ (Crashed(node) | Gone(node)) } => {
-                if fault == Crashed(node) {
-                    self.was_apart.insert(node, self.state.apart() > 0);
+                // The others may begin a cluster of their own while the last node with a share tries in vain to leave.
+                if self.leaving_in_fault.remove(&node) {
+                    self.was_cut_off.insert(node, true);
+                } else if fault == Crashed(node) {
+                    self.was_cut_off.insert(node, self.state.apart() > 0);
                 }
                 self.started.remove(&node);
                 self.ended.insert(node, at);
