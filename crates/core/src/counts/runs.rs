@@ -244,11 +244,12 @@ impl Runs {
 
     /// Makes all settled runs open again, because some member may lack their reports. Returns whether there were any.
     pub fn reopen(&mut self) -> bool {
-        let settled = self.known.values_mut().filter(|known| matches!(known.state, State::Settled { .. }));
-        settled.fold(false, |_, known| {
+        let mut has_reopened = false;
+        for known in self.known.values_mut().filter(|known| matches!(known.state, State::Settled { .. })) {
             known.state = State::Open { stable: 0 };
-            true
-        })
+            has_reopened = true;
+        }
+        has_reopened
     }
 
     /// Folds the settled runs that are due, and forgets the folded runs that are due.

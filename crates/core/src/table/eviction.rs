@@ -24,7 +24,7 @@ const SAMPLES_MAX: usize = 64;
 /// keys are of the wanted kind, so this is almost always enough.
 const DRAWS_MAX: usize = 512;
 /// The least size of [`Eviction::moved`]. A small shard evicts many times its size between two recounts. With one byte
-/// for each of its keys, nearly all bits would be set, and no new key would get a share.
+/// for each of its keys, many new keys would find their bit set, and would get no share until the next recount.
 const MOVED_BYTES_MIN: usize = 1024;
 
 /// What a shard needs to evict entries.
