@@ -72,23 +72,29 @@ fn a_node_that_hears_of_a_new_billing_day_after_that_day_moves_the_usage_as_the_
     assert_eq!(cluster.exhaust(&[0, 1, 2], "k"), 993);
 }
 
+/// Two nodes use 100 tokens and change the billing day, so that the row becomes final. Node 2 then starts with the old
+/// billing day. Returns the cluster and the changed limits.
+fn start_node_after_new_billing_day() -> (Cluster, Limits) {
+    let mut cluster = Cluster::new(3, limits(monthly(10)));
+    cluster.start_all(&vec![Snapshot::default(); 2]);
+    assert!(cluster.check(0, "k", 100).allowed);
+    cluster.run(100 * MS);
+    let limit = Limit::new("api", monthly(23), &[]).unwrap().with_changed_at(EPOCH + cluster.now);
+    let changed = Limits::new([limit]).unwrap();
+    (0..2).for_each(|i| cluster.call(i, |node, now, _| node.set_limits(changed.clone(), now)));
+    cluster.run(4 * SECOND);
+    assert_eq!(rows(&cluster, "k"), [(Age::Previous, 100, true)]);
+    cluster.start(2);
+    (cluster, changed)
+}
+
 #[test]
 fn a_charge_at_a_new_node_that_has_not_heard_of_a_new_billing_day_changes_no_final_row() {
     for hears_before_joining in [false, true] {
-        let cluster = &mut Cluster::new(3, limits(monthly(10)));
-        cluster.start_all(&vec![Snapshot::default(); 2]);
-        assert!(cluster.check(0, "k", 100).allowed);
-        cluster.run(100 * MS);
-        let limit = Limit::new("api", monthly(23), &[]).unwrap().with_changed_at(EPOCH + cluster.now);
-        let changed = Limits::new([limit]).unwrap();
-        let hear = |cluster: &mut Cluster, i| cluster.call(i, |node, now, _| node.set_limits(changed.clone(), now));
-        (0..2).for_each(|i| hear(cluster, i));
-        cluster.run(4 * SECOND);
-        assert_eq!(rows(cluster, "k"), [(Age::Previous, 100, true)]);
-        cluster.start(2);
+        let (cluster, changed) = &mut start_node_after_new_billing_day();
         cluster.call(2, |node, now, _| node.charge(LimitRef::Named("api"), "k", 7, now)).unwrap();
         cluster.run(if hears_before_joining { 0 } else { SECOND });
-        hear(cluster, 2);
+        cluster.call(2, |node, now, _| node.set_limits(changed.clone(), now));
         cluster.run(2 * SECOND);
         assert_eq!(rows(cluster, "k"), [(Age::Current, 7, false), (Age::Previous, 100, true)]);
     }
@@ -401,19 +407,10 @@ fn no_row_is_final_while_a_node_that_stays_out_has_counted_in_it() {
 
 #[test]
 fn a_refund_at_a_new_node_that_has_not_heard_of_a_new_billing_day_goes_to_the_row_of_its_charge() {
-    let cluster = &mut Cluster::new(3, limits(monthly(10)));
-    cluster.start_all(&vec![Snapshot::default(); 2]);
-    assert!(cluster.check(0, "k", 100).allowed);
-    cluster.run(100 * MS);
-    let limit = Limit::new("api", monthly(23), &[]).unwrap().with_changed_at(EPOCH + cluster.now);
-    let changed = Limits::new([limit]).unwrap();
-    let hear = |cluster: &mut Cluster, i| cluster.call(i, |node, now, _| node.set_limits(changed.clone(), now));
-    (0..2).for_each(|i| hear(cluster, i));
-    cluster.run(4 * SECOND);
-    cluster.start(2);
+    let (cluster, changed) = &mut start_node_after_new_billing_day();
     cluster.call(2, |node, now, _| node.charge(LimitRef::Named("api"), "k", 70, now)).unwrap();
     assert_eq!(cluster.call(2, |node, now, _| node.refund(LimitRef::Named("api"), "k", 63, now)).unwrap().refunded, 63);
-    hear(cluster, 2);
+    cluster.call(2, |node, now, _| node.set_limits(changed.clone(), now));
     cluster.run(2 * SECOND);
     assert_eq!(rows(cluster, "k"), [(Age::Current, 7, false), (Age::Previous, 100, true)]);
 }
