@@ -52,18 +52,29 @@ local function owe(s, a, tokens)
   end
 end
 
+-- The total from which the count was restored, without the tokens that have come back since.
+local function told_now(s, a)
+  return s.algorithm.read(s.notes.told_count, a) or s.algorithm.none(a)
+end
+
 -- After a loss of data, each node has the last total that Redis has told it. The newest of these counts, and what the
 -- nodes have reported since comes on top.
 local function restore(s, a)
-  local n = s.notes
+  local n, algorithm = s.notes, s.algorithm
+  if n.told_at > 0 and a.answered <= n.told_at then return end
+  local newer = algorithm.none(a)
+  algorithm.know(newer, a)
   if n.told_at == 0 then
-    s.algorithm.know(s, a)
-  elseif a.answered > n.told_at then
-    s.algorithm.owe(s, a, a.used - n.told)
+    algorithm.know(s, a)
+  elseif not n.told_count then
+    algorithm.owe(s, a, a.used - n.told)
+  elseif algorithm.exchange then
+    algorithm.exchange(s, told_now(s, a), newer)
   else
-    return
+    algorithm.owe(s, a, newer.used - told_now(s, a).used)
   end
   n.told, n.told_at, n.mark = a.used, a.answered, math.max(n.mark, a.mark)
+  n.told_count = algorithm.write(newer, a)
   notes.keep(n, life_of(s, a))
 end
 
@@ -273,6 +284,8 @@ for key, s in pairs(states) do
   if s.dirty then
     redis.call('SET', key, text, 'PX', string.format('%.0f', math.min(LIFE_MAX, math.ceil(life / 1000) + LINGER)))
     n.changed = now
+    -- the restored tokens move into another period with the count
+    if s.moved and n.told_count then n.told_count, n.dirty = (s.algorithm.write(told_now(s, a), a)), true end
     if s.used > s.used_before + HAIR and n.agreed ~= a.cluster then set_agreed(s, a, 0) end
     n.written = a.is_fallback == 1 and now or n.written
   end

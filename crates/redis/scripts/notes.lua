@@ -13,6 +13,7 @@
 --   resumed  when a node without peers first asked for the count after an outage of Redis
 --   fresh    the tokens that have been added since
 -- Version 0.3.0 drops the last four, so a count that it has written is not lowered.
+-- After a restore, " | " and `told_count` follow: `told` in the stored form of a count. Version 0.3.0 drops that too.
 -- Each other field is named after a node, and holds its receipt: "ACCOUNT SERVER SUM".
 local notes = {}
 
@@ -28,7 +29,9 @@ function notes.read(key)
   local text = redis.pcall('HGET', key, 'notes') or ''
   -- while a slot of a Redis Cluster moves, a key that does not exist counts as being on the other server
   local n = { key = key, sum = 0, is_elsewhere = type(text) == 'table' }
-  local next_word = string.gmatch(n.is_elsewhere and '' or text, '%S+')
+  text = n.is_elsewhere and '' or text
+  n.told_count = string.match(text, ' | (.+)$')
+  local next_word = string.gmatch(text, '%S+')
   for _, name in ipairs(NOTES) do
     n[name] = tonumber(next_word() or 0) or 0
   end
@@ -65,6 +68,7 @@ function notes.write(n, a)
   for i, name in ipairs(NOTES) do
     words[i] = exact(n[name])
   end
+  words[#words + 1] = n.told_count and '| ' .. n.told_count
   redis.call('HSET', n.key, 'notes', table.concat(words, ' '))
   if n.has_receipt then
     redis.call('HSET', n.key, a.node, a.account .. ' ' .. exact(n.server) .. ' ' .. exact(n.sum))

@@ -64,6 +64,15 @@ function parts.know(s, a)
   end
 end
 
+-- Replaces the tokens of the total `older` by those of `newer`, each in its own tenth.
+function parts.exchange(s, older, newer)
+  for place = 0, PARTS - 1 do
+    local uses = s.uses[place] or 0
+    local more = math.max(-uses, (newer.uses[place] or 0) - (older.uses[place] or 0))
+    s.uses[place], s.used = uses + more, s.used + more
+  end
+end
+
 -- Gives tokens back from the place `from` on, and then from the newer ones.
 local function give_back(s, tokens, from)
   for step = 0, PARTS - 1 do

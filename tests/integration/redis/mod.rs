@@ -13,6 +13,7 @@ mod outages;
 mod overload;
 mod pipelines;
 mod resp;
+mod restore;
 mod rollback;
 mod sentinel;
 mod start;

@@ -21,7 +21,7 @@ const CALLS: usize = 400;
 const KEYS: [&str; 2] = ["k", "{k} %"];
 
 /// A node that makes queries. It has a limit for each algorithm, with a plan that has a count of its own.
-fn node(name: &str) -> Node {
+pub(super) fn node(name: &str) -> Node {
     let limit = |algorithm: Algorithm| {
         let mut limit =
             Limit::new(algorithm.as_str(), RuleSpec::new(algorithm, "100/h".parse().unwrap()), &[]).unwrap();
