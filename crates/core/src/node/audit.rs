@@ -85,16 +85,22 @@ impl Audit<'_> {
 
     /// Returns the grants and refunds in this node's table that none of `others` has, by key.
     ///
-    /// They are lost if this node crashes now, unless messages in transit still arrive. Tokens of folded cells and
-    /// tokens from snapshots are left out.
+    /// They are lost if this node crashes now, unless messages in transit still arrive. Tokens that are in no cell,
+    /// such as those from a snapshot, are only included if this node has folded a run that none of `others` knows.
     #[must_use]
     pub fn known_only_here(&self, others: &[&Node], now: Now) -> BTreeMap<KeyId, Counted> {
         let mut alone = BTreeMap::new();
         let cluster = self.0.lock();
+        let is_unknown = |run: &RunId| others.iter().all(|other| other.lock().replication.runs().find(run).is_none());
+        let mut progress = cluster.replication.runs().progress(now.at);
+        let has_folded_alone = progress.any(|of| of.is_folded && of.highest > 0 && is_unknown(&of.run));
         for mut shard in self.0.table().each_shard() {
             for index in shard.indices() {
                 let entry = shard.at(index, now);
                 let mut counted = entry.unreported();
+                if has_folded_alone {
+                    counted = counted.plus(Counted::grant(entry.bases(now).iter().map(|(_, tokens)| tokens).sum()));
+                }
                 for cell in entry.counter().cells().filter(|cell| !cell.is_restored) {
                     let Some(run) = cluster.replication.runs().id(cell.run) else { continue };
                     let unknown =
