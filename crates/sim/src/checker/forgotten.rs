@@ -34,7 +34,8 @@ pub(super) struct Forgotten<'s> {
     unevicted: BTreeSet<Endpoint>,
     /// Whether each node's last process may have had no peer to hand its counts to when it ended.
     was_cut_off: BTreeMap<Endpoint, bool>,
-    /// The processes that began to leave as the last one with a share, during a fault that still lasts.
+    /// The processes that began to leave as the last one with a share, during a fault. The cluster has not been
+    /// whole since.
     leaving_in_fault: BTreeSet<Endpoint>,
     tally: Tally,
     found: Option<Finding>,
@@ -101,7 +102,7 @@ impl Checker for Forgotten<'_> {
 
     fn observe(&mut self, seen: &Observation<'_>) {
         use crate::observe::Fault::{Crashed, Gone, Leaving, Up};
-        if self.state.whole() {
+        if self.state.whole() && self.state.apart() == 0 {
             self.leaving_in_fault.clear();
         }
         self.state.note(seen);
