@@ -67,6 +67,7 @@ local function restore(s, a)
   if n.told_at == 0 then
     algorithm.know(s, a)
   elseif not n.told_count then
+    -- version 0.3.0 has written the notes, so the age of the older total is unknown
     algorithm.owe(s, a, a.used - n.told)
   elseif algorithm.exchange then
     algorithm.exchange(s, told_now(s, a), newer)

@@ -13,7 +13,8 @@
 --   resumed  when a node without peers first asked for the count after an outage of Redis
 --   fresh    the tokens that have been added since
 -- Version 0.3.0 drops the last four, so a count that it has written is not lowered.
--- After a restore, " | " and `told_count` follow: `told` in the stored form of a count. Version 0.3.0 drops that too.
+-- After a restore, the field ends with " | " and `told_count`. That is `told` in the stored form of a count, so it refills
+-- or expires as a count does. Version 0.3.0 drops it too.
 -- Each other field is named after a node, and holds its receipt: "ACCOUNT SERVER SUM".
 local notes = {}
 

@@ -6,7 +6,7 @@
 --   free, tell         the tokens that are left; the number of the window and what is used
 --   add, refund, clear take tokens; give up to `a.cost` back; give all back
 --   know, owe          raise the count to the node's total; add tokens that the node has counted in its own window
---   exchange           replace one restored total by another; only where tokens expire at different times
+--   exchange           replace one restored total by another. Only the sliding window has this function
 
 local clock = redis.call('TIME')
 local now = clock[1] * 1000000 + clock[2]

@@ -20,6 +20,7 @@ type Grant = (Nanos, Endpoint, u64);
 /// A grant is safe once its report has had time to arrive in a calm cluster (see [`ClusterState::reported_until`]). A
 /// dying node can take along only later grants: its own, and those of processes that have ended before. Only the last
 /// node with a share takes all grants along. So does a node that is apart from the others, if they have all started later.
+/// A node also counts as apart if it is the last one with a share, and a fault lasts for as long as it tries to leave.
 pub(super) struct Forgotten<'s> {
     state: ClusterState<'s>,
     /// The grants under each key. Safe ones are dropped.
