@@ -26,11 +26,12 @@ struct Sample {
     holds: fn(i64) -> Vec<Fact>,
 }
 
-const SAMPLES: [Sample; 4] = [
+const SAMPLES: [Sample; 5] = [
     Sample { folder: "6a05d67", time: "2026-12-21T23:30:00Z", holds: in_6a05d67 },
     Sample { folder: "de6d085", time: "2026-12-25T22:10:00Z", holds: in_de6d085 },
     Sample { folder: "0.2.0", time: "2026-12-26T09:36:00Z", holds: in_0_2_0 },
     Sample { folder: "0.3.0", time: "2026-12-27T00:00:00Z", holds: in_0_3_0 },
+    Sample { folder: "0.4.0", time: "2026-12-31T04:45:00Z", holds: in_0_4_0 },
 ];
 
 /// Only a snapshot.
@@ -58,7 +59,16 @@ fn in_0_2_0(bob: i64) -> Vec<Fact> {
 
 /// The rows are in `spillgate.usage`. The live limit and the top-up are in `spillgate.keys`.
 fn in_0_3_0(bob: i64) -> Vec<Fact> {
-    let turn = "2026-12-26T23:58:00Z";
+    with_rows("2026-12-26T23:58:00Z", "2036-12-23T23:56", bob)
+}
+
+/// `spillgate.usage` has each node's cells.
+fn in_0_4_0(bob: i64) -> Vec<Fact> {
+    with_rows("2026-12-31T04:40:00Z", "2036-12-28T04:38", bob)
+}
+
+/// `turn` is when the billed year has ended.
+fn with_rows(turn: &str, banned_until: &str, bob: i64) -> Vec<Fact> {
     let billed = json!([
         {"key": "alice", "starts_at": turn, "used": 7, "capacity": 1000, "extra": 500, "final": false},
         {"key": "alice", "ends_at": turn, "used": 300, "capacity": 1000, "extra": 0, "final": true},
@@ -74,7 +84,7 @@ fn in_0_3_0(bob: i64) -> Vec<Fact> {
         vec![Fact::rows("billed", billed), Fact::rows("calendar", calendar), Fact::used("billed", "alice", 7, 1500)];
     let live = debt_and_live_limit(json!({"algorithm": "token-bucket", "burst": 1000}), bob);
     let carol = json!({"key": "carol", "plan": "gold"});
-    [rows, in_6a05d67(bob), live, plan_lease_and_ban(carol, "2036-12-23T23:56", bob)].concat()
+    [rows, in_6a05d67(bob), live, plan_lease_and_ban(carol, banned_until, bob)].concat()
 }
 
 fn usage(limits: &[&str], bob: i64) -> Vec<Fact> {
