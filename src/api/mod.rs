@@ -28,7 +28,9 @@ pub use self::http::{Http, Reader};
 pub use self::resp::{Resp, RespCounts};
 pub use self::secret_keys::shown_names;
 pub use self::server::access::{Access, AccessError, AccessSettings};
-pub use self::server::listen::{CONNECTIONS_MAX, Protocol, Remote, bind_unix, raise_file_limit, serve_tcp, serve_unix};
+pub use self::server::listen::{
+    CONNECTIONS_MAX, Protocol, Remote, bind_tcp, bind_unix, raise_file_limit, serve_tcp, serve_unix,
+};
 pub use self::server::timeouts::Timeouts;
 pub use self::server::tls::{Tls, TlsError, TlsFiles, WithTls};
 pub use self::server::token::{TokenError, read_text as read_token};

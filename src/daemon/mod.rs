@@ -324,11 +324,11 @@ async fn wait(cluster: Option<&Cluster>, stop_signal: impl Future<Output = &'sta
 
 async fn bind_tcp(address: SocketAddr, whom: &str, setting: &str) -> anyhow::Result<TcpListener> {
     let taken = || format!("cannot listen on {address} for {whom}; choose another address with {setting}");
-    let mut bound = TcpListener::bind(address).await;
+    let mut bound = api::bind_tcp(address).await;
     // `[::]` means all addresses, also on a system without IPv6
     let lacks_family = |error: &std::io::Error| Errno::from_io_error(error) == Some(Errno::AFNOSUPPORT);
     if address.ip().is_unspecified() && bound.as_ref().is_err_and(lacks_family) {
-        bound = TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await;
+        bound = api::bind_tcp((Ipv4Addr::UNSPECIFIED, address.port()).into()).await;
     }
     bound.with_context(taken).context(CouldNotStart)
 }

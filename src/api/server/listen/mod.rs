@@ -43,6 +43,10 @@ const PROBES_MAX: u32 = 3;
 /// How long a listener pauses if the system has no file descriptor or memory for another connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
+/// How many new connections may wait to be accepted. The system lowers this to its maximum, `net.core.somaxconn` on
+/// Linux. A connection that finds no room is retried only after a second.
+const BACKLOG: i32 = i32::MAX;
+
 /// The other end of a connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Remote {
@@ -80,6 +84,16 @@ pub trait Protocol: Clone + Send + Sync + 'static {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static;
 }
 
+/// Listens at `address`, with the largest backlog that the system allows.
+///
+/// # Errors
+/// The error of the system call.
+pub async fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = TcpListener::bind(address).await?;
+    SockRef::from(&listener).listen(BACKLOG)?;
+    Ok(listener)
+}
+
 /// Binds a Unix socket at `path` that its owner and group may use. Replaces a socket that no process listens on.
 ///
 /// # Errors
@@ -89,6 +103,7 @@ pub async fn bind_unix(path: &Path) -> io::Result<UnixListener> {
         fs::remove_file(path)?;
     }
     let listener = UnixListener::bind(path)?;
+    SockRef::from(&listener).listen(BACKLOG)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o660))?;
     Ok(listener)
 }

@@ -356,3 +356,14 @@ fn the_limit_of_open_files_is_raised_to_what_is_allowed() {
     let allowed = raise_file_limit().unwrap();
     assert_eq!(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), allowed);
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_burst_of_connections_fits_into_the_backlog() {
+    let system_max: usize = fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap().trim().parse().unwrap();
+    let listener = bind_tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
+    // nothing is accepted, so a connection beyond the backlog would never be established
+    for _ in 0..system_max.min(500) {
+        std::net::TcpStream::connect_timeout(&listener.local_addr().unwrap(), Duration::from_secs(30)).unwrap();
+    }
+}
