@@ -101,4 +101,8 @@ pub const MEASURES: &[&str] = &[
     "holders_max",
     "refused",
     "refused_worst_percent",
+    "wrong_refusals",
+    "wrong_refusals_percent",
+    "wrongly_refused_keys",
+    "wrongly_refused_keys_percent",
 ];

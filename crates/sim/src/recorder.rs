@@ -37,7 +37,7 @@ impl<'s> Recorder<'s> {
         }
         trace::note(&mut self.hash, seen);
         self.measure.note(seen);
-        // most observations are messages, arrivals and refusals, and checkers need only the messages that meet a full link
+        // most observations are messages, arrivals and refusals, and most checkers need only the messages that meet a full link
         let of_interest = match seen {
             Observation::Sent { fate, .. } => *fate == Fate::Full,
             Observation::Offered(_) => false,
@@ -47,6 +47,11 @@ impl<'s> Recorder<'s> {
         if of_interest {
             for checker in &mut self.checkers {
                 checker.observe(seen);
+            }
+        }
+        if matches!(seen, Observation::Offered(_) | Observation::Decided(_)) {
+            for checker in &mut self.checkers {
+                checker.observe_request(seen);
             }
         }
         for observer in &mut self.observers {

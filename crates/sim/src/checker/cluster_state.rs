@@ -297,6 +297,11 @@ impl<'s> ClusterState<'s> {
         self.has_settled(at) && self.nobody_missing(at)
     }
 
+    /// Whether nothing has happened to nodes or links since the warm-up.
+    pub fn is_untroubled(&self) -> bool {
+        self.whole() && self.troubled == Nanos::ZERO && self.with_share() == self.running.len()
+    }
+
     /// Whether no node has a share, and those that have started may still wait for the others before they begin a cluster.
     pub fn may_await_majority(&self, at: Nanos) -> bool {
         let waits = self.scenario.nodes.join_timeout.plus(self.way);
@@ -343,10 +348,14 @@ impl<'s> ClusterState<'s> {
     /// The time in which a node can ask all others: first one, then twice as many each time. `None` if messages are
     /// lost or wait for bandwidth.
     pub fn asked_within(&self) -> Option<Nanos> {
-        let scenario = self.scenario;
-        let rounds = u64::from(scenario.nodes.all.len().ilog2()) + 1;
-        let is_sure = worst_loss(scenario) == 0.0 && narrowest(scenario) == u64::MAX;
-        is_sure.then(|| longest_way(scenario).times(2 * rounds))
+        let rounds = u64::from(self.scenario.nodes.all.len().ilog2()) + 1;
+        self.round_trip().map(|trip| trip.times(rounds))
+    }
+
+    /// The longest round trip between two nodes. `None` if messages are lost or wait for bandwidth.
+    pub fn round_trip(&self) -> Option<Nanos> {
+        let is_sure = worst_loss(self.scenario) == 0.0 && narrowest(self.scenario) == u64::MAX;
+        is_sure.then(|| longest_way(self.scenario).times(2))
     }
 }
 

@@ -15,6 +15,7 @@ mod own_trouble;
 mod promise;
 mod same_records;
 mod tally;
+mod within_limit;
 
 use serde::{Deserialize, Serialize};
 use spillgate_core::time::Nanos;
@@ -82,6 +83,9 @@ pub trait Checker {
     /// Receives all observations except messages, arriving requests and refusals. Refused probes are included.
     fn observe(&mut self, seen: &Observation<'_>);
 
+    /// Receives the arrival and the decision of each request of the workload.
+    fn observe_request(&mut self, _: &Observation<'_>) {}
+
     /// How much it has judged by each of its rules. They are complete after [`Checker::at_end`].
     fn tallies(&self) -> Vec<&Tally>;
 
@@ -126,6 +130,7 @@ pub fn all<'s>(scenario: &'s Scenario, strategy: &str) -> Vec<Box<dyn Checker + 
         Box::new(nothing_lost::NothingLost::new(scenario)),
         Box::new(agreement::Agreement::new(scenario)),
         Box::new(not_for_good::NotForGood::new(scenario, strategy)),
+        Box::new(within_limit::WithinLimit::new(scenario, strategy)),
         // it judges no rate, and the report should show that
         Box::new(holders::NeverMore::new(scenario, strategy)),
         Box::new(available::Available::new(scenario)),

@@ -8,6 +8,7 @@ mod refused;
 mod results;
 mod stated;
 mod timeline;
+mod wrong_refusals;
 
 use std::collections::BTreeSet;
 
@@ -22,6 +23,7 @@ pub use refused::Refused;
 pub use results::{KeyClass, LimitMeasures, Measures, Volume};
 pub use stated::{Stated, Uncovered};
 pub use timeline::{Span, TimeSlice, slice_length};
+pub use wrong_refusals::WrongRefusals;
 
 use crate::bucket::Buckets;
 use crate::cluster::WALL_AT_START;
@@ -30,6 +32,7 @@ use crate::scenario::{KeyIndex, LimitIndex, Scenario};
 use holders::Queues;
 use queue::CentralWaits;
 use timeline::Spans;
+use wrong_refusals::KeyRequests;
 
 /// What was requested and admitted under one key.
 #[derive(Clone, Debug)]
@@ -40,11 +43,19 @@ struct Account {
     central: u64,
     false_refusals: u64,
     forgotten: u64,
+    requests: KeyRequests,
 }
 
 impl Account {
-    const EMPTY: Self =
-        Self { excess: Excess::EMPTY, offered: 0, admitted: 0, central: 0, false_refusals: 0, forgotten: 0 };
+    const EMPTY: Self = Self {
+        excess: Excess::EMPTY,
+        offered: 0,
+        admitted: 0,
+        central: 0,
+        false_refusals: 0,
+        forgotten: 0,
+        requests: KeyRequests::NONE,
+    };
 }
 
 /// What was requested and admitted at one node, in tokens.
@@ -152,7 +163,9 @@ impl<'s> Measure<'s> {
 
     fn offered(&mut self, request: &Request) {
         self.measures.offered.add(request.cost);
-        self.account(request.limit, request.key).offered += request.cost;
+        let account = self.account(request.limit, request.key);
+        account.offered += request.cost;
+        account.requests.all += 1;
         self.slice(request.limit, request.at).offered += request.cost;
         if let Some(node) = self.served.get_mut(request.node) {
             node.offered += request.cost;
@@ -171,6 +184,7 @@ impl<'s> Measure<'s> {
         };
         self.central_waits.iter_mut().zip(wait).for_each(|(waits, wait)| waits.offered(request, wait));
         if !is_allowed {
+            self.account(request.limit, request.key).requests.keeps_limit = false;
             return;
         }
         self.measures.central.add(request.cost);
@@ -198,6 +212,7 @@ impl<'s> Measure<'s> {
         let account = self.account(request.limit, request.key);
         if !verdict.allowed {
             let blamed = !matches!(verdict.reason, Reason::TooLarge | Reason::Unanswered | Reason::Unavailable);
+            account.requests.refused += u64::from(blamed);
             if blamed && free.unwrap_or_else(|| account.excess.level(rule, *at)) >= request.cost as f64 {
                 account.false_refusals += 1;
                 self.measures.false_refusals.add(request.cost);
@@ -270,6 +285,8 @@ impl<'s> Measure<'s> {
             let uncovered = self.stated[limit].uncovered();
             self.exceeded(limit, uncovered);
             self.classify(limit);
+            let keys = self.accounts[limit].iter().map(|account| account.requests);
+            self.measures.limits[limit].wrong_refusals = WrongRefusals::of(keys);
             self.measures.limits[limit].forgotten = self.accounts[limit].iter().map(|a| a.forgotten).max().unwrap_or(0);
             // all plots of a scenario have the same length, whatever was observed last
             let last = Nanos(end.0.saturating_sub(1));
@@ -285,6 +302,7 @@ impl<'s> Measure<'s> {
         Measures {
             reasons: counts.map(|(reason, count)| (reason.as_str().to_owned(), count)).collect(),
             over_admitted: over,
+            wrong_refusals: WrongRefusals::of(self.accounts.iter().flatten().map(|account| account.requests)),
             fairness: served(|s| s.admitted),
             fairness_oracle: served(|s| s.central),
             share_error: share_error(&self.served),

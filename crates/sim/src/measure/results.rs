@@ -6,6 +6,7 @@ use super::durations::Spread;
 use super::queue::Queueing;
 use super::refused::Refused;
 use super::timeline::{Span, TimeSlice};
+use super::wrong_refusals::WrongRefusals;
 use crate::names::MEASURES;
 use crate::observe::Reason;
 
@@ -21,6 +22,9 @@ pub struct Measures {
     /// Requests that were refused although enough tokens were really left: in one bucket from which all admitted tokens
     /// were taken. Requests that were too large or never answered do not count.
     pub false_refusals: Volume,
+    /// The refusals of keys that one central limiter would never have refused.
+    #[serde(default)]
+    pub wrong_refusals: WrongRefusals,
     /// Tokens that keys got beyond what the central bucket would have admitted, summed over all keys.
     pub over_admitted: u64,
     /// How many requests were answered for each reason, in the order of [`Reason::ALL`].
@@ -81,6 +85,9 @@ pub struct LimitMeasures {
     pub overshoot: f64,
     /// The most by which one key exceeded the limit, in percent of its capacity.
     pub overshoot_percent: f64,
+    /// The refusals of keys that one central limiter would never have refused.
+    #[serde(default)]
+    pub wrong_refusals: WrongRefusals,
     /// The most tokens of one key whose grants died with their nodes. The key can exceed the limit by that much.
     #[serde(default)]
     pub forgotten: u64,
@@ -140,6 +147,10 @@ impl Measures {
         let value = match name {
             "overshoot" => most(|l| l.overshoot),
             "overshoot_percent" => most(|l| l.overshoot_percent),
+            "wrong_refusals" => self.wrong_refusals.requests as f64,
+            "wrong_refusals_percent" => self.wrong_refusals.requests_percent(),
+            "wrongly_refused_keys" => self.wrong_refusals.keys as f64,
+            "wrongly_refused_keys_percent" => self.wrong_refusals.keys_percent(),
             "forgotten" => most(|l| l.forgotten as f64),
             "holders_max" => most(|l| l.holders_max as f64),
             "refused" => most(|l| l.refused.seconds),

@@ -7,8 +7,10 @@ use super::words::short;
 use crate::run::RunResult;
 
 /// The compared measures: name, label, and whether more is better.
-const COMPARED: [(&str, &str, bool); 7] = [
+const COMPARED: [(&str, &str, bool); 9] = [
     ("overshoot", "overshoot, tokens", false),
+    ("wrong_refusals", "wrong refusals", false),
+    ("wrongly_refused_keys", "wrongly refused keys", false),
     ("utilisation_percent", "utilisation, %", true),
     ("false_refusals_percent", "false refusals, %", false),
     ("unanswered", "unanswered requests", false),

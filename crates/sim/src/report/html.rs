@@ -46,9 +46,11 @@ pub fn html(results: &[RunResult]) -> String {
 
 /// Columns of the table: heading, measure, and whether the sentence has the value, too. Narrow windows hide those
 /// columns.
-const COLUMNS: [(&str, &str, bool); 7] = [
+const COLUMNS: [(&str, &str, bool); 9] = [
     ("overshoot, tokens", "overshoot", true),
     ("overshoot, % of capacity", "overshoot_percent", true),
+    ("wrong refusals", "wrong_refusals", true),
+    ("wrongly refused keys", "wrongly_refused_keys", true),
     ("forgotten, tokens", "forgotten", true),
     ("utilisation, %", "utilisation_percent", true),
     ("convergence p99, ms", "convergence_p99_ms", false),
@@ -116,8 +118,9 @@ fn violations(out: &mut String, results: &[RunResult]) {
 }
 
 /// Heading, measure, unit and CSS class of each plot.
-const COMPARED: [(&str, &str, &str, &str); 3] = [
+const COMPARED: [(&str, &str, &str, &str); 4] = [
     ("Overshoot at worst", "overshoot", "tokens", "overbar"),
+    ("Refusals of keys that keep their limit", "wrong_refusals", "requests", "overbar"),
     ("Admitted, of what one central bucket would have", "utilisation_percent", "%", "bar"),
     ("Traffic per node", "bytes_per_node_second", "bytes/s", "bar"),
 ];

@@ -22,9 +22,11 @@ pub use html::html;
 pub use rivals::{Rival, SPILLGATE_STRATEGIES, rivals};
 
 /// Columns of the terminal's table: heading, measure and number of decimals.
-const COLUMNS: [(&str, &str, usize); 10] = [
+const COLUMNS: [(&str, &str, usize); 12] = [
     ("over tokens", "overshoot", 1),
     ("over %", "overshoot_percent", 1),
+    ("wrong reqs", "wrong_refusals", 0),
+    ("wrong keys", "wrongly_refused_keys", 0),
     ("forgotten", "forgotten", 0),
     ("util %", "utilisation_percent", 1),
     ("refused s", "refused", 0),

@@ -117,14 +117,20 @@ fn questions(outcomes: &[Outcome<'_>]) -> String {
     out
 }
 
-/// The highest overshoot and the mean utilisation of these runs, in percent.
+/// The highest overshoot and the mean utilisation of these runs, in percent. If some keys keep their limit, the
+/// highest part of wrong refusals follows.
 fn cell(runs: &[&RunResult]) -> String {
     if runs.is_empty() {
         return String::new();
     }
     let over = runs.iter().map(|r| value(&r.measures, "overshoot_percent")).fold(0.0, f64::max);
     let used: f64 = runs.iter().map(|r| value(&r.measures, "utilisation_percent")).sum();
-    format!("{} / {:.1}", percent(over), used / runs.len() as f64)
+    let mut text = format!("{} / {:.1}", percent(over), used / runs.len() as f64);
+    if runs.iter().any(|r| r.measures.wrong_refusals.keys_within_limit > 0) {
+        let wrong = runs.iter().map(|r| value(&r.measures, "wrong_refusals_percent")).fold(0.0, f64::max);
+        let _ = write!(text, " / {}", percent(wrong));
+    }
+    text
 }
 
 /// Rounds a percentage to the digits that matter. A value above 0 never becomes "0".

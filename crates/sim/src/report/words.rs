@@ -18,6 +18,13 @@ pub(super) fn sentence(result: &RunResult) -> String {
     };
     let used = format!("admitted {} % of what one central bucket would have", short(of("utilisation_percent")));
     let mut more = String::new();
+    let wrong = measures.wrong_refusals;
+    if wrong.requests > 0 {
+        more.push_str(&format!(
+            "; it refused {} requests of keys that kept their limit ({} of {} such keys)",
+            wrong.requests, wrong.keys, wrong.keys_within_limit
+        ));
+    }
     if of("false_refusals") > 0.0 {
         more.push_str(&format!(
             "; {} % of the requests were refused although tokens were left",

@@ -13,6 +13,7 @@
 //! ```
 
 mod billing;
+mod bursts;
 mod events;
 mod expect;
 mod keys;
@@ -33,6 +34,7 @@ use spillgate_core::time::Nanos;
 use spillgate_toml::{Document, Table, decode, shorten, suggestion};
 
 pub use billing::{Action, BILLED_LIMIT, Billing};
+pub use bursts::Burst;
 pub use events::{EventKind, LinkChange, LinkState, TimedEvent};
 pub use expect::Expect;
 pub use keys::{KeyIndex, Keys};

@@ -7,6 +7,7 @@ use spillgate_core::limit::{COST_MAX, KEY_BYTES_MAX};
 use spillgate_core::time::Nanos;
 use spillgate_toml::{Table, shorten};
 
+use super::bursts::{Burst, read_burst};
 use super::keys::{KeyIndex, Keys};
 use super::limits::{LimitIndex, ScenarioLimit};
 use super::nodes::{Endpoint, Nodes};
@@ -29,6 +30,8 @@ pub struct Workload {
     pub rate: f64,
     /// How the times of requests are drawn.
     pub arrivals: Arrivals,
+    /// How many requests come together.
+    pub burst: Burst,
     /// How the rate changes over time.
     pub shape: Shape,
     /// Whether the demand at all nodes goes up and down together.
@@ -169,6 +172,7 @@ struct Context<'a> {
     nodes: &'a Nodes,
     limits: &'a [ScenarioLimit],
     duration: Nanos,
+    has_redis: bool,
     read: &'a ReadFile<'a>,
 }
 
@@ -193,7 +197,7 @@ pub(super) fn read_workloads(
     for (prefix, count) in longest {
         keys.range(prefix, count as u32);
     }
-    let context = Context { nodes, limits, duration, read };
+    let context = Context { nodes, limits, duration, has_redis: root.has("redis"), read };
     tables.iter().enumerate().filter_map(|(n, table)| read_workload(table, n, &context, keys)).collect()
 }
 
@@ -210,6 +214,7 @@ fn read_workload(table: &Table<'_>, n: usize, context: &Context<'_>, keys: &mut 
     let rate = if trace.is_some() { 0.0 } else { read_rate(table, limit.map(|i| &context.limits[i]), &cost, lasts) };
     let processes = [Arrivals::Poisson, Arrivals::Constant];
     let arrivals = if trace.is_some() { None } else { table.choice("arrivals", &["poisson", "constant"]) };
+    let burst = if trace.is_some() { Burst::NONE } else { read_burst(table, keys.count, context.has_redis) };
     let shape = match trace {
         Some(rows) => Shape::Trace(rows.into()),
         None => read_shape(table),
@@ -232,6 +237,7 @@ fn read_workload(table: &Table<'_>, n: usize, context: &Context<'_>, keys: &mut 
         limit: limit?,
         rate,
         arrivals: arrivals.map_or(Arrivals::Poisson, |i| processes[i]),
+        burst,
         shape,
         phases: if per_node { Phases::PerNode } else { Phases::Together },
         nodes,

@@ -31,6 +31,8 @@ pub struct Swarm {
     pub billing: Vec<Action>,
     /// Whether the nodes have a Redis, whose mode and faults are drawn too.
     pub has_redis: bool,
+    /// Whether there is also a small limit for each user, whose requests come in bursts.
+    pub has_users: bool,
     /// The names of the strategies to run.
     pub strategies: Vec<&'static str>,
 }
@@ -67,6 +69,7 @@ pub(super) fn read_swarm(name: &str, root: &Table<'_>) -> Option<Scenario> {
         algorithm: table.choice("algorithm", &Algorithm::ALL.map(Algorithm::as_str)).map(|i| Algorithm::ALL[i]),
         billing: billing::read_actions(&table, "billing").unwrap_or_default(),
         has_redis: table.flag("redis").unwrap_or(false),
+        has_users: table.flag("users").unwrap_or(false),
         strategies: strategies.iter().map(|s| s.name).collect(),
     };
     table.close();

@@ -3,12 +3,15 @@
 mod course;
 mod place;
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
 use spillgate_core::time::Nanos;
 
 use crate::cluster::Cluster;
 use crate::observe::Request;
 use crate::random::{Purpose, Random, Weighted};
-use crate::scenario::{Arrivals, Cost, KeyChoice, NodeChoice, Phases, Scenario, Shape, Workload};
+use crate::scenario::{Arrivals, Cost, KeyChoice, KeyIndex, NodeChoice, Phases, Scenario, Shape, Workload};
 use course::Course;
 use place::Place;
 
@@ -28,8 +31,13 @@ struct Source<'s> {
     workload: usize,
     spec: &'s Workload,
     course: Course<'s>,
-    /// When the next request arrives, since the start of the workload, with the remaining fraction of a nanosecond.
+    /// When the next burst begins, since the start of the workload, with the remaining fraction of a nanosecond. A single
+    /// request is a burst of one.
     next: Option<(Nanos, f64)>,
+    /// The times and keys of the remaining requests of the bursts that have begun.
+    pending: BinaryHeap<Reverse<(Nanos, KeyIndex)>>,
+    /// The remaining checks of the batch that has begun, the last one first.
+    batch: Vec<Request>,
     /// The next row of a recorded workload.
     row: usize,
     place: Place<'s>,
@@ -74,7 +82,7 @@ impl<'s> Sources<'s> {
     pub fn peek(&self) -> Option<(Nanos, usize)> {
         let mut first: Option<(Nanos, usize)> = None;
         for (place, source) in self.sources.iter().enumerate() {
-            if let Some((at, _)) = source.next
+            if let Some(at) = source.next_at()
                 && first.is_none_or(|(earliest, _)| at < earliest)
             {
                 first = Some((at, place));
@@ -90,11 +98,20 @@ impl<'s> Sources<'s> {
         self.requests += 1;
         let id = self.requests;
         let source = &mut self.sources[source];
-        let at = source.next.map_or(Nanos::ZERO, |(at, _)| at);
-        let (key, cost) = source.key_and_cost();
+        if let Some(check) = source.batch.pop() {
+            let check = Request { id, first: id, ..check };
+            return if cluster.nodes[check.node].serving { Ok(check) } else { Err(check) };
+        }
+        let at = source.next_at().unwrap_or_default();
+        let pending_key = source.take_pending(at);
+        let key = pending_key.unwrap_or_else(|| source.draw_key());
+        let cost = source.draw_cost();
         let picked = source.place.pick(at, key, &mut source.random);
         let node = source.place.serving(picked, cluster, clients);
-        source.advance();
+        if pending_key.is_none() {
+            source.begin_burst(at, key);
+            source.advance();
+        }
         let request = Request {
             id,
             first: id,
@@ -106,6 +123,7 @@ impl<'s> Sources<'s> {
             node: node.unwrap_or(picked),
             at,
         };
+        source.batch.extend((1..source.spec.burst.batch).rev().map(|n| Request { key: key + n, ..request }));
         if node.is_some() { Ok(request) } else { Err(request) }
     }
 
@@ -148,11 +166,22 @@ impl<'s> Source<'s> {
         mut random: Random,
     ) -> Self {
         let phase = of.map_or(0.0, |(node, nodes)| node as f64 / nodes as f64);
-        let course = Course::new(&spec.shape, rate, phase, &mut random);
+        let bursts_per_second = rate / f64::from(spec.burst.requests * spec.burst.batch);
+        let course = Course::new(&spec.shape, bursts_per_second, phase, &mut random);
         let KeyChoice { count, skew, .. } = spec.keys;
         let popularity = (count > 1 && skew > 0.0).then(|| Weighted::zipf(count as usize, skew));
-        let mut source =
-            Self { workload, spec, course, next: Some((spec.span.0, 0.0)), row: 0, place, popularity, random };
+        let mut source = Self {
+            workload,
+            spec,
+            course,
+            next: Some((spec.span.0, 0.0)),
+            pending: BinaryHeap::new(),
+            batch: Vec::new(),
+            row: 0,
+            place,
+            popularity,
+            random,
+        };
         if let Shape::Trace(rows) = &spec.shape {
             source.row = rows.partition_point(|row| row.at < spec.span.0);
             source.next = rows.get(source.row).map(|row| (row.at, 0.0));
@@ -171,10 +200,37 @@ impl<'s> Source<'s> {
         source
     }
 
-    /// Draws the key and the cost of the next request.
-    fn key_and_cost(&mut self) -> (u32, u64) {
+    /// When the next request arrives.
+    fn next_at(&self) -> Option<Nanos> {
+        let of_batch = self.batch.last().map(|check| check.at);
+        let of_burst = self.pending.peek().map(|Reverse((at, _))| *at);
+        [of_batch, of_burst, self.next.map(|(at, _)| at)].into_iter().flatten().min()
+    }
+
+    /// Takes the request of a running burst that arrives at `at`, and returns its key.
+    fn take_pending(&mut self, at: Nanos) -> Option<KeyIndex> {
+        let Reverse((due, key)) = *self.pending.peek()?;
+        if due > at {
+            return None;
+        }
+        self.pending.pop();
+        Some(key)
+    }
+
+    /// Draws the times of the requests that follow the first one of a burst.
+    fn begin_burst(&mut self, at: Nanos, key: KeyIndex) {
+        for _ in 1..self.spec.burst.requests {
+            let due = at.plus(Nanos(self.random.between(0, self.spec.burst.within.0)));
+            if due < self.spec.span.1 {
+                self.pending.push(Reverse((due, key)));
+            }
+        }
+    }
+
+    /// Draws the key of the next burst. With batches, this is the first of the user's keys.
+    fn draw_key(&mut self) -> KeyIndex {
         if let Shape::Trace(rows) = &self.spec.shape {
-            return rows.get(self.row).map_or((0, 1), |row| (row.key, row.cost));
+            return rows.get(self.row).map_or(0, |row| row.key);
         }
         let KeyChoice { first, count, .. } = self.spec.keys;
         let rank = match &self.popularity {
@@ -182,12 +238,18 @@ impl<'s> Source<'s> {
             None if count > 1 => self.random.below(u64::from(count)) as u32,
             None => 0,
         };
-        let cost = match &self.spec.cost {
+        first + rank - rank % self.spec.burst.batch
+    }
+
+    fn draw_cost(&mut self) -> u64 {
+        if let Shape::Trace(rows) = &self.spec.shape {
+            return rows.get(self.row).map_or(1, |row| row.cost);
+        }
+        match &self.spec.cost {
             Cost::OneOf(costs) if costs.len() == 1 => costs[0],
             Cost::OneOf(costs) => costs[self.random.below(costs.len() as u64) as usize],
             Cost::Between(least, most) => self.random.between(*least, *most),
-        };
-        (first + rank, cost)
+        }
     }
 
     fn advance(&mut self) {

@@ -3,6 +3,7 @@
 mod billing;
 mod outages;
 mod redis;
+mod users;
 
 use std::fmt::Write as _;
 
@@ -71,6 +72,9 @@ pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
     }
     if swarm.has_redis {
         draw.redis();
+    }
+    if swarm.has_users {
+        draw.users(swarm.has_redis);
     }
     draw.text
 }

@@ -2,6 +2,7 @@
 //! the daemon. This module only gives it a clock, a network and callers.
 
 mod answers;
+mod batches;
 mod billing;
 mod disk;
 mod holders;
@@ -97,6 +98,8 @@ pub(crate) struct Spillgate {
     processes: Vec<Option<Process>>,
     /// The clients that hold leases, by the numbers of their requests.
     holders: BTreeMap<u64, Holder>,
+    /// The checks that have arrived of a batch that is not complete yet.
+    batch: Vec<Request>,
     callers: Callers,
     /// The disk of each node. Empty if the nodes have none.
     disks: Vec<Disk>,
@@ -158,6 +161,7 @@ impl Strategy for Spillgate {
             names: nodes.all.iter().map(|n| n.name.as_str().into()).collect(),
             processes: nodes.all.iter().map(|_| None).collect(),
             holders: BTreeMap::new(),
+            batch: Vec::new(),
             callers: Callers::default(),
             disks: nodes.all.iter().filter(|_| scenario.billing.is_some()).map(|_| Disk::default()).collect(),
             server: scenario.redis.map(|_| Server::new(scenario)),
@@ -182,6 +186,10 @@ impl Strategy for Spillgate {
         let (check, wait) = (check_of(scenario, request), wait_of(scenario, request));
         if scenario.has_leases() {
             return self.acquire(world, request, check, wait);
+        }
+        let batch = scenario.workloads.get(usize::from(request.workload)).map_or(1, |workload| workload.burst.batch);
+        if batch > 1 {
+            return self.add_to_batch(world, request, batch as usize);
         }
         if self.asks_redis(request.node) {
             let task = Task::Check { request: *request, attempt: Attempt::First, since: world.clock(request.node).at };
@@ -387,9 +395,9 @@ impl Spillgate {
         while process.node.needs_peers() {
             process.node.ask_peers(now, &mut out);
         }
-        let answered =
-            |(ticket, decisions): &(u64, Vec<Decision>)| process.waiting.remove(ticket).zip(decisions.first().copied());
-        let answers: Vec<(Request, Decision)> = out.answers.iter().filter_map(answered).collect();
+        let answered = |(id, decision)| Some((process.waiting.remove(&id)?, decision));
+        let answers: Vec<(Request, Decision)> =
+            out.answers.iter().flat_map(batches::by_request).filter_map(answered).collect();
         let sooner = process.node.next_due().filter(|next| process.due.is_none_or(|due| *next < due));
         process.due = sooner.or(process.due);
         for (request, decision) in &answers {

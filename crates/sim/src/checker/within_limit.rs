@@ -1,0 +1,131 @@
+//! `within-limit`: while all members answer, a key that keeps its limit is not refused.
+
+use std::collections::VecDeque;
+
+use spillgate_core::limit::Rule;
+use spillgate_core::time::Nanos;
+
+use super::cluster_state::{ByKey, ClusterState, named};
+use super::tally::{Tally, Unit};
+use super::{Checker, Finding};
+use crate::observe::{Decided, Observation, Request};
+use crate::scenario::Scenario;
+use crate::stage::Stage;
+
+/// A request waits for 900 ms at most. That is enough for several rounds of a search if a round trip is this short.
+const ROUND_TRIP_MAX: Nanos = Nanos::from_millis(125);
+
+/// The recent requests of one key.
+#[derive(Clone, Debug, Default)]
+struct Recent {
+    /// The arrival and the cost of each.
+    requests: VecDeque<(Nanos, u64)>,
+    tokens: u64,
+    /// Whether `tokens` has ever been above the capacity.
+    has_exceeded: bool,
+}
+
+/// A key is judged as long as it has never asked for more than its capacity in the time that used tokens take to come
+/// back. No algorithm refuses such a key in a central limiter. In a cluster, the slices and the pieces in transit hold
+/// enough for each of its requests. So a refusal means that a search has given up too early.
+///
+/// These refusals are excused:
+/// - The cluster has had a fault, or evicted keys, while the key's tokens were coming back.
+/// - Links lose messages, have a bandwidth, or have a round trip above [`ROUND_TRIP_MAX`].
+/// - The limit sets `confirm_wait` or `max_delay`, which both ask for a refusal in place of a wait.
+/// - The accuracy is `gossip`, under which nodes don't search.
+pub(super) struct WithinLimit<'s> {
+    state: ClusterState<'s>,
+    /// `None` if no request of the run is judged.
+    round_trip: Option<Nanos>,
+    keys: ByKey<Recent>,
+    tally: Tally,
+    found: Option<Finding>,
+}
+
+impl<'s> WithinLimit<'s> {
+    pub fn new(scenario: &'s Scenario, strategy: &str) -> Self {
+        let state = ClusterState::new(scenario);
+        let may_judge = strategy != "gossip" && !scenario.is_crowded();
+        let round_trip = state.round_trip().filter(|trip| may_judge && *trip <= ROUND_TRIP_MAX);
+        let tally = Tally::new(scenario, "a key within its limit is served", Unit::Seconds);
+        Self { state, round_trip, keys: ByKey::new(scenario), tally, found: None }
+    }
+
+    /// How much later than one window after a request its tokens may come back.
+    ///
+    /// A sliding window counts in tenths. A request may be granted some round trips late. And a borrowed share is not
+    /// refilled on its way home, which may lead past every node.
+    fn tolerance(&self, rule: &Rule) -> Nanos {
+        let trips = 4 + self.state.scenario.nodes.all.len() as u64;
+        Nanos(rule.window().0 / 10).plus(self.round_trip.unwrap_or_default().times(trips))
+    }
+
+    fn offered(&mut self, request: &Request) {
+        let rule = self.state.scenario.rule(request.limit, request.key);
+        let back_after = rule.window().plus(self.tolerance(rule));
+        let recent = self.keys.at(request.limit, request.key, &Recent::default());
+        if recent.has_exceeded {
+            return;
+        }
+        while let Some((_, cost)) = recent.requests.pop_front_if(|(at, _)| at.plus(back_after) < request.at) {
+            recent.tokens -= cost;
+        }
+        recent.requests.push_back((request.at, request.cost));
+        recent.tokens += request.cost;
+        recent.has_exceeded = recent.tokens > rule.capacity();
+    }
+
+    fn decided(&mut self, Decided { at, request, verdict }: &Decided) {
+        let scenario = self.state.scenario;
+        let rule = scenario.rule(request.limit, request.key);
+        let tolerance = self.tolerance(rule);
+        let recent = self.keys.at(request.limit, request.key, &Recent::default());
+        if recent.has_exceeded {
+            return;
+        }
+        let used_since = recent.requests.front().map_or(request.at, |(first, _)| request.at.min(*first));
+        let is_calm = self.state.is_untroubled() || self.state.has_divided(used_since);
+        let may_wait =
+            rule.spec().confirm_wait == spillgate_core::limit::CONFIRM_WAIT_DEFAULT && rule.spec().max_delay.is_none();
+        let is_due = self.round_trip.is_some() && is_calm && may_wait && !self.state.windows_differ(rule);
+        if self.tally.judges(*at, is_due, tolerance.as_secs_f64()) && !verdict.allowed {
+            let what = format!(
+                "{} refuses a request ({}) after {}, although the key has asked for only {} of {} tokens",
+                scenario.nodes.name(request.node),
+                verdict.reason.as_str(),
+                at.since(request.at),
+                recent.tokens,
+                rule.capacity()
+            );
+            let key = Some(named(scenario, request.limit, request.key));
+            self.found.get_or_insert(Finding { at: *at, key, what });
+        }
+    }
+}
+
+impl Checker for WithinLimit<'_> {
+    fn name(&self) -> &'static str {
+        "within-limit"
+    }
+
+    fn observe(&mut self, seen: &Observation<'_>) {
+        self.state.note(seen);
+    }
+
+    fn observe_request(&mut self, seen: &Observation<'_>) {
+        match seen {
+            Observation::Offered(request) => self.offered(request),
+            Observation::Decided(decided) => self.decided(decided),
+            _ => {}
+        }
+    }
+
+    fn tallies(&self) -> Vec<&Tally> {
+        vec![&self.tally]
+    }
+
+    fn at_end(&mut self, _: &Stage<'_>) -> Option<Finding> {
+        self.found.take()
+    }
+}
