@@ -1,6 +1,7 @@
 //! Runs checks for all protocols: refuses them while the node drains, asks the driver, and reports mistakes.
 
 use std::future::pending;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason};
@@ -14,7 +15,7 @@ use super::server::cork::Eof;
 use super::server::rights::{Need, Rights};
 use super::unavailable::require_decision;
 use super::{Api, Readiness};
-use crate::driver::{BatchError, Held, worth_holding};
+use crate::driver::{BatchError, Held, TIMEOUT_MIN, worth_holding};
 
 /// The first result of a check.
 #[derive(Debug)]
@@ -64,11 +65,35 @@ impl Api {
         let outcome = match first {
             FirstResult::Decided(decision) => return Ok(decision),
             FirstResult::Open(_permit, decided) if wait == Nanos::ZERO => {
-                self.driver.check_wait(&check, wait, decided).await
+                let deciding = pin!(self.driver.check_wait(&check, wait, decided));
+                let (outcome, has_timed_out) = self.watch_caller(deciding, reached(eof)).await;
+                if has_timed_out && let Ok(decision) = &outcome {
+                    self.driver.count_abandoned(&[check], &[*decision]);
+                }
+                outcome
             }
             FirstResult::Open(_permit, decided) => self.check_open(check, wait, decided, eof).await,
         };
         require_decision(self.driver.conclude(&check, outcome.map_err(|e| self.problem(&e))?))
+    }
+
+    /// Awaits the decision for a caller that has not asked to wait. Also returns whether the caller has run into its
+    /// timeout while the node asked its peers.
+    async fn watch_caller<T>(
+        &self,
+        mut deciding: Pin<&mut impl Future<Output = T>>,
+        eof: impl Future<Output = ()>,
+    ) -> (T, bool) {
+        let time_to_eof = async {
+            let start = self.driver.now().at;
+            eof.await;
+            self.driver.now().at.since(start)
+        };
+        tokio::select! {
+            biased;
+            decided = &mut deciding => (decided, false),
+            waited = time_to_eof, if self.driver.decides_alone() => (deciding.await, waited >= TIMEOUT_MIN),
+        }
     }
 
     /// Like [`Self::check`], but counts no refusal toward a ban. `decided` is this node's decision, if it has made one.
@@ -94,12 +119,19 @@ impl Api {
         wait: impl Fn(usize) -> Nanos,
         eof: Option<&Eof>,
     ) -> Result<Vec<Decision>, BatchError> {
-        let decisions = match mode {
-            Mode::All => {
-                self.all_or_none(checks, (0..checks.len()).map(wait).max().unwrap_or(Nanos::ZERO), eof).await?
+        let longest_wait = (0..checks.len()).map(&wait).max().unwrap_or(Nanos::ZERO);
+        let deciding = pin!(async move {
+            match mode {
+                Mode::All => self.all_or_none(checks, longest_wait, eof).await,
+                Mode::Each => self.each(checks, wait, eof).await,
             }
-            Mode::Each => self.each(checks, wait, eof).await?,
-        };
+        });
+        let watched = if longest_wait == Nanos::ZERO { eof } else { None };
+        let (decisions, has_timed_out) = self.watch_caller(deciding, reached(watched)).await;
+        let decisions = decisions?;
+        if has_timed_out {
+            self.driver.count_abandoned(checks, &decisions);
+        }
         Ok(checks.iter().zip(decisions).map(|(check, decision)| self.driver.conclude(check, decision)).collect())
     }
 
@@ -149,9 +181,18 @@ impl Api {
     /// Decides and holds like [`Driver::hold_all`](crate::driver::Driver::hold_all). At `eof` the client may have
     /// disconnected, or may still read. From then on, responses are held only as long as their limits require.
     pub(super) async fn hold(&self, held: &mut [Held<'_>], eof: impl Future<Output = ()>) {
-        self.hold_open(held, eof).await;
+        let mut has_timed_out = false;
+        if held.iter().any(|held| held.wait > Nanos::ZERO) {
+            self.hold_open(held, eof).await;
+        } else {
+            ((), has_timed_out) = self.watch_caller(pin!(self.driver.hold_all(held)), eof).await;
+        }
         for Held { check, outcome, .. } in held {
-            outcome.iter_mut().flatten().for_each(|decision| *decision = self.driver.conclude(check, *decision));
+            let Some(Ok(decision)) = outcome else { continue };
+            if has_timed_out {
+                self.driver.count_abandoned(&[*check], &[*decision]);
+            }
+            *decision = self.driver.conclude(check, *decision);
         }
     }
 

@@ -126,7 +126,7 @@ fn read_rule(section: &Section<'_>, warnings: &mut Vec<Problem>) -> Option<RuleS
     spec.burst = burst.map(|b| b.value);
     spec.history = history.and_then(|periods| u8::try_from(periods.value).ok());
     spec.accuracy = accuracy;
-    spec.confirm_wait = confirm_wait.map_or(spec.confirm_wait, |t| t.value);
+    spec.confirm_wait = confirm_wait.map(|t| t.value);
     spec.on_partition = on_partition.unwrap_or(spec.on_partition);
     spec.enforce = enforce.map_or(spec.enforce, |e| e.value);
     // the key may remain in the file when the algorithm changes, but only a leaky bucket delays requests

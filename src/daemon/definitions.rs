@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn every_setting_that_changes_what_is_granted_changes_the_text() {
         let own = of(|_| {}, &[]);
-        assert_eq!(own, of(|spec| spec.confirm_wait = Nanos::SECOND, &[]));
+        assert_eq!(own, of(|spec| spec.confirm_wait = Some(Nanos::SECOND), &[]));
         assert_eq!(own, of(|spec| spec.burst = Some(10), &[]), "the same as by default");
         let vip = |burst| OverrideSpec { key: "vip".into(), rate: None, burst: Some(burst) };
         let others = [

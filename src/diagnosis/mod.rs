@@ -3,6 +3,7 @@
 
 mod machine;
 mod peers;
+mod waits;
 
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -48,9 +49,16 @@ pub struct Facts {
     pub history: History,
 }
 
+impl Facts {
+    /// The round trip to the furthest peer.
+    fn longest_trip_ms(&self) -> f64 {
+        self.cluster.peers().filter_map(|peer| peer.round_trip_ms).fold(0.0, f64::max)
+    }
+}
+
 /// All checks of a running node.
 pub fn checks(facts: &Facts) -> Vec<Check> {
-    machine::checks(facts).into_iter().chain(peers::checks(facts)).collect()
+    machine::checks(facts).into_iter().chain(peers::checks(facts)).chain(waits::checks(facts)).collect()
 }
 
 /// Joins the lines of a reason into one line.

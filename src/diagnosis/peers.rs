@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use spillgate_core::decision::Reason;
 use spillgate_core::view::PeerState;
 
 use super::{Check, Facts, Finding, one_line};
-use crate::responses::{Health, LimitHistory, LinkHealth, Member, Rates, SeedHealth};
+use crate::responses::{Health, LinkHealth, Member, SeedHealth};
 use crate::text::{format_millis, printable, printable_or_dash};
 
 /// How long a peer must be silent to be reported, in milliseconds. Before that, it may just be busy.
@@ -15,15 +14,9 @@ const SILENT_MS: f64 = 1000.0;
 /// The largest difference between two clocks that is not reported, in milliseconds. The cluster corrects one
 /// wrong clock, but not most of them.
 const CLOCKS_MS: f64 = 1000.0;
-/// The largest part of a limit's requests that may be refused only because peers answer late, without a finding.
-const UNCONFIRMED_PART: f64 = 0.01;
-/// Fewer such refusals are never reported.
-const UNCONFIRMED_MIN: f64 = 10.0;
 /// How long after a change of the members a seed's name may still stand for old addresses, in milliseconds: name servers
 /// keep an answer for a while, and so does the node.
 const SETTLING_MS: f64 = 120_000.0;
-/// How long a node may take to join after its start, in milliseconds.
-const JOINING_MS: f64 = 10_000.0;
 
 const MAKE_ALIKE: &str = "Give both the same cluster name, the same secret or authority, and the same version of \
     spillgate. Until then each grants the whole limit.";
@@ -35,22 +28,11 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
     }
     let unreported = Health::default();
     let health = facts.cluster.health.as_ref().unwrap_or(&unreported);
-    vec![
-        reach(facts, health),
-        seeds(facts, health),
-        addresses(facts, health),
-        clocks(facts),
-        agreement(facts),
-        confirmations(facts),
-    ]
-}
-
-fn slowest(facts: &Facts) -> f64 {
-    facts.cluster.peers().filter_map(|peer| peer.round_trip_ms).fold(0.0, f64::max)
+    vec![reach(facts, health), seeds(facts, health), addresses(facts, health), clocks(facts), agreement(facts)]
 }
 
 /// The time since this node started, or since a member last came or went, in milliseconds.
-fn steady_ms(facts: &Facts) -> f64 {
+pub(super) fn steady_ms(facts: &Facts) -> f64 {
     let changed_ms = facts.cluster.health.as_ref().and_then(|health| health.members_changed_ms);
     facts.cluster.uptime_ms.min(changed_ms.unwrap_or(u64::MAX)) as f64
 }
@@ -85,7 +67,8 @@ fn reach(facts: &Facts, health: &Health) -> Check {
             Finding::new(cause, remedy)
         })
     };
-    let fine = format!("{} answer, the slowest in {}", facts.cluster.peers().count(), format_millis(slowest(facts)));
+    let fine =
+        format!("{} answer, the slowest in {}", facts.cluster.peers().count(), format_millis(facts.longest_trip_ms()));
     let away = |node: &String| {
         Finding::new(
             format!("{} vanished without leaving, and has not come back", printable(node)),
@@ -229,42 +212,4 @@ fn agreement(facts: &Facts) -> Check {
         )
     };
     Check::new("limits", "no peer has other settings for a limit of this node", by_limits.into_iter().map(finding))
-}
-
-fn confirmations(facts: &Facts) -> Check {
-    if facts.cluster.peers().any(|peer| peer.is(PeerState::Silent)) {
-        // the silent peer is the cause, and is reported already
-        return Check::new("confirmations", "not checked while a peer is silent", []);
-    }
-    let interval_ms = facts.history.interval_ms as f64;
-    // leave out the time up to the last change of the members, when nodes refuse requests until they have their shares
-    let since_joined = (steady_ms(facts) - JOINING_MS) / interval_ms;
-    let total = |rates: &Vec<f32>| Rates::sum_of_last(rates, since_joined as usize) * interval_ms / 1000.0;
-    let finding = |limit: &LimitHistory| {
-        let (rates, name) = (&limit.node, printable(&limit.name));
-        let unconfirmed = rates.denied.get(Reason::Unconfirmed.as_str()).map_or(0.0, total);
-        let denied: f64 = rates.denied.values().map(total).sum();
-        let part = unconfirmed / (total(&rates.allowed) + total(&rates.would_deny) + denied).max(1.0);
-        (unconfirmed >= UNCONFIRMED_MIN && part > UNCONFIRMED_PART).then(|| {
-            let wait_ms = facts.limits.find(&limit.name).map_or(0.0, |limit| limit.confirm_wait_ms);
-            let (wait, slowest_ms) = (format_millis(wait_ms), slowest(facts));
-            let trip = format_millis(slowest_ms);
-            let cause =
-                format!("{:.0} % of the recent requests of {name} were refused because peers answered late", part * 100.0);
-            let remedy = if 2.0 * slowest_ms < wait_ms {
-                format!(
-                    "`confirm_wait` is {wait}, enough for the longest round trip between idle nodes ({trip}). Look for a \
-                     machine that is too busy, or a node that was away for a moment. Callers can also wait with `wait_ms`."
-                )
-            } else {
-                format!(
-                    "Raise the limit's `confirm_wait`, or let callers wait with `wait_ms`. It is {wait} now, and the longest \
-                     round trip between idle nodes {trip}."
-                )
-            };
-            Finding::new(cause, remedy)
-        })
-    };
-    let findings = facts.history.limits.iter().filter_map(finding);
-    Check::new("confirmations", "peers answer requests for tokens in time", findings)
 }

@@ -32,7 +32,7 @@ fn well() -> Responses {
         }),
         limits: json!({"limits": [{"name": "api", "confirm_wait_ms": 5.0}]}),
         history: json!({"interval_ms": 5000, "limits": [
-            {"name": "api", "node": {"allowed": [100.0, 100.0], "would_deny": [], "denied": {"unconfirmed": [0.5, 0.0]}}}]}),
+            {"name": "api", "cluster": {"allowed": [100.0, 100.0], "wrongly_denied": [0.5, 0.0], "denied": {"unconfirmed": [0.5, 0.0]}}}]}),
     }
 }
 
@@ -165,7 +165,8 @@ fn what_a_rollout_leaves_behind_is_not_reported() {
     let mut facts = well();
     facts.cluster["health"]["seeds"] =
         json!([{"seed": "peers.example:8471", "state": "silent", "reason": "no answer"}]);
-    facts.history["limits"][0]["node"]["denied"]["unconfirmed"] = json!([5.0, 5.0]);
+    facts.history["limits"][0]["cluster"]["denied"]["unconfirmed"] = json!([5.0, 5.0]);
+    facts.history["limits"][0]["cluster"]["wrongly_denied"] = json!([5.0, 5.0]);
     assert_eq!(found(&facts).len(), 2);
     facts.cluster["health"]["members_changed_ms"] = json!(4000);
     assert_eq!(found(&facts), []);
@@ -187,20 +188,42 @@ fn if_most_clocks_differ_this_one_is_wrong() {
 }
 
 #[test]
-fn late_answers_are_reported_with_the_round_trip() {
+fn denials_of_keys_with_tokens_are_reported_with_the_remedy_for_their_reason() {
+    for (reason, adapts, remedy) in [
+        ("unconfirmed", false, "It is 5.0 ms now, and the longest round trip between idle nodes 1.5 ms."),
+        ("unconfirmed", true, "Look for a machine that is too busy"),
+        ("partition", true, "on_partition"),
+        ("over_limit", true, "Raise the `burst`"),
+    ] {
+        let mut facts = well();
+        facts.limits["limits"][0]["confirm_wait_adapts"] = json!(adapts);
+        facts.history["limits"][0]["cluster"]["denied"] = json!({reason: [5.0, 5.0]});
+        assert_eq!(found(&facts), [], "these keys had no tokens");
+        facts.history["limits"][0]["cluster"]["wrongly_denied"] = json!([5.0, 5.0]);
+        let found = found(&facts);
+        assert!(found[0].1.starts_with("5 % of the recent requests of api were refused"), "{found:?}");
+        assert!(found[0].1.contains(remedy), "{found:?}");
+    }
+}
+
+#[test]
+fn keys_over_their_limit_neither_cause_a_finding_nor_hide_late_peers() {
     let mut facts = well();
-    facts.history["limits"][0]["node"]["denied"]["unconfirmed"] = json!([5.0, 5.0]);
-    let busy = found(&facts);
-    assert!(busy[0].1.starts_with("5 % of the recent requests of api were refused"), "{busy:?}");
-    assert!(busy[0].1.contains("`confirm_wait` is 5.0 ms, enough for the longest round trip"), "{busy:?}");
-    facts.limits["limits"][0]["confirm_wait_ms"] = json!(2.0);
-    let far = found(&facts);
-    assert!(far[0].1.contains("It is 2.0 ms now, and the longest round trip between idle nodes 1.5 ms."), "{far:?}");
-    facts.cluster["uptime_ms"] = json!(12_000);
-    assert!(found(&facts).iter().all(|(check, _)| *check != "confirmations"), "it was joining");
-    facts.cluster["uptime_ms"] = json!(3_600_000);
-    facts.cluster["members"][1]["state"] = json!("silent");
-    assert!(found(&facts).iter().all(|(check, _)| *check != "confirmations"), "the silent peer is why");
+    facts.history["limits"][0]["cluster"]["wrongly_denied"] = json!([5.0, 5.0]);
+    facts.history["limits"][0]["cluster"]["denied"] = json!({"over_limit": [100.0, 100.0]});
+    assert_eq!(found(&facts), []);
+    facts.history["limits"][0]["cluster"]["denied"]["unconfirmed"] = json!([5.0, 5.0]);
+    assert_eq!(found(&facts)[0].0, "confirmations");
+}
+
+#[test]
+fn only_a_wait_that_is_set_and_used_can_be_below_the_round_trip() {
+    for (adapts, accuracy, findings) in [(false, "strict", 1), (true, "strict", 0), (false, "gossip", 0)] {
+        let mut facts = well();
+        facts.limits["limits"][0] =
+            json!({"name": "api", "confirm_wait_ms": 1.0, "confirm_wait_adapts": adapts, "accuracy": accuracy});
+        assert_eq!(found(&facts).len(), findings, "{adapts}, {accuracy}");
+    }
 }
 
 #[test]

@@ -15,6 +15,10 @@ use super::{BatchError, Driver};
 /// The longest pause between two attempts at another decider. Nothing tells the node of a refund or a reset there.
 const PAUSE_MAX: Nanos = Nanos::from_millis(250);
 
+/// A caller that leaves after this time has run into its timeout. The shortest usual timeout is Envoy's default of 20 ms.
+/// A caller that closes its sending half sooner may still read the response.
+pub const TIMEOUT_MIN: Nanos = Nanos::from_millis(15);
+
 /// A request that has no decision yet, or may be decided again.
 #[derive(Clone, Debug)]
 pub struct Held<'a> {
@@ -36,18 +40,47 @@ pub fn worth_holding(decision: &Decision, wait: Nanos) -> bool {
 struct Waiting<'a> {
     driver: &'a Driver,
     ticket: u64,
+    checks: &'a [Check<'a>],
+    /// If the caller leaves after this instant, the request is [counted](Driver::count_abandoned).
+    counted_from: Instant,
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         if self.driver.0.waiting.lock().remove(&self.ticket).is_some() {
-            self.driver.0.node.cancel(self.ticket);
+            let has_timed_out = self.driver.now().at >= self.counted_from && !self.driver.0.closing.load(Relaxed);
+            if let Some(decisions) = self.driver.0.node.cancel(self.ticket)
+                && has_timed_out
+            {
+                self.driver.count_abandoned(self.checks, &decisions);
+            }
             self.driver.wake_if_urgent();
         }
     }
 }
 
+/// Whether a caller has asked to wait for any of its checks. If such a caller leaves, it no longer wants the tokens. Any
+/// other caller leaves because of its timeout, and lets the request pass.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Caller {
+    Waits,
+    TimesOut,
+}
+
+impl Caller {
+    fn of(longest_wait: Nanos) -> Self {
+        if longest_wait > Nanos::ZERO { Self::Waits } else { Self::TimesOut }
+    }
+}
+
 impl Driver {
+    /// See [`spillgate_core::node::Node::count_abandoned`].
+    pub fn count_abandoned(&self, checks: &[Check<'_>], decisions: &[Decision]) {
+        // a limit that has been removed meanwhile has no count
+        let _ = self.0.node.count_abandoned(checks, decisions, self.now());
+        self.wake_after_decision();
+    }
+
     /// Decides a check, and holds the answer for up to the limit's `confirm_wait`, or up to `wait` if that is longer.
     /// `decided` is this node's own decision, if it has just made one.
     ///
@@ -64,7 +97,7 @@ impl Driver {
             Some(decision) => decision,
             None => self.decide(check, Attempt::First).await?,
         };
-        self.hold(check, wait, decision, start).await
+        self.hold(check, wait, decision, start, Caller::of(wait)).await
     }
 
     /// Holds the answer to a request that came at `start` and has just been denied, if it may still be granted.
@@ -74,13 +107,14 @@ impl Driver {
         wait: Nanos,
         mut decision: Decision,
         start: Instant,
+        caller: Caller,
     ) -> Result<Decision, CheckError> {
         if !worth_holding(&decision, wait) {
             return Ok(decision);
         }
         let seat = self.seat([check], wait);
         if seat.may_wait() && self.decides_alone() {
-            let answer = self.wait(std::slice::from_ref(check), vec![decision], seat.wait).await;
+            let answer = self.wait(std::slice::from_ref(check), vec![decision], seat.wait, caller).await;
             return Ok(seat.explain(answer.first().copied().unwrap_or(decision)));
         }
         while let Some(pause) = self.pause(&[decision], seat.wait, start).filter(|_| seat.may_wait()) {
@@ -99,15 +133,17 @@ impl Driver {
     }
 
     /// Lets the node keep a request until it is granted or its time is up.
-    async fn wait(&self, checks: &[Check<'_>], refused: Vec<Decision>, wait: Nanos) -> Vec<Decision> {
+    async fn wait(&self, checks: &[Check<'_>], refused: Vec<Decision>, wait: Nanos, caller: Caller) -> Vec<Decision> {
         if self.0.closing.load(Relaxed) {
             return refused;
         }
         let ticket = self.0.tickets.fetch_add(1, Relaxed);
         let (sender, answer) = oneshot::channel();
         self.0.waiting.lock().insert(ticket, sender);
-        let _waiting = Waiting { driver: self, ticket };
-        if !self.0.node.wait(ticket, checks, &refused, wait, self.now()) {
+        let now = self.now();
+        let counted_from = if caller == Caller::TimesOut { now.at.plus(TIMEOUT_MIN) } else { Instant::NEVER };
+        let _waiting = Waiting { driver: self, ticket, checks, counted_from };
+        if !self.0.node.wait(ticket, checks, &refused, wait, now) {
             return refused;
         }
         self.wake_after_decision();
@@ -150,14 +186,15 @@ impl Driver {
     pub async fn hold_all(&self, held: &mut [Held<'_>]) {
         let start = self.now().at;
         self.decide_new(held).await;
-        join_all(held.iter_mut().map(|held| self.hold_one(held, start))).await;
+        let caller = Caller::of(held.iter().map(|held| held.wait).max().unwrap_or_default());
+        join_all(held.iter_mut().map(|held| self.hold_one(held, start, caller))).await;
     }
 
-    async fn hold_one(&self, held: &mut Held<'_>, start: Instant) {
+    async fn hold_one(&self, held: &mut Held<'_>, start: Instant, caller: Caller) {
         if let Some(Ok(decision)) = held.outcome
             && worth_holding(&decision, held.wait)
         {
-            held.outcome = Some(self.hold(&held.check, held.wait, decision, start).await);
+            held.outcome = Some(self.hold(&held.check, held.wait, decision, start, caller).await);
         }
     }
 
@@ -198,7 +235,7 @@ impl Driver {
         let lacking = checks.iter().zip(&decisions).filter(|(_, decision)| decision.reason.is_some());
         let seat = self.seat(lacking.map(|(check, _)| check), wait);
         if seat.may_wait() && self.decides_alone() {
-            decisions = self.wait(checks, decisions, seat.wait).await;
+            decisions = self.wait(checks, decisions, seat.wait, Caller::of(wait)).await;
         } else {
             while let Some(pause) = self.pause(&decisions, seat.wait, start).filter(|_| seat.may_wait()) {
                 tokio::time::sleep(pause.into()).await;

@@ -63,6 +63,10 @@ pub struct Rates {
     pub denied: BTreeMap<String, Vec<f32>>,
     /// Requests per second that a node could not decide. They got status 503, or the like.
     pub unavailable: Vec<f32>,
+    /// Requests per second that were denied although their keys had the tokens. They are part of `denied`.
+    pub wrongly_denied: Vec<f32>,
+    /// Requests per second whose callers left while a node asked its peers for tokens.
+    pub abandoned: Vec<f32>,
 }
 
 impl Rates {

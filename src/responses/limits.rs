@@ -40,6 +40,9 @@ pub struct Limit {
     pub max_overshoot: Option<f64>,
     /// How long a response may wait for tokens from other nodes.
     pub confirm_wait_ms: f64,
+    /// Whether the limit sets no `confirm_wait`. A request whose key has the tokens may then wait for longer than
+    /// `confirm_wait_ms`: for several round trips between the nodes, and for 900 ms at most.
+    pub confirm_wait_adapts: bool,
     /// What a node does while peers are silent: `share`, `continue` or `deny`.
     pub on_partition: String,
     /// `false` for a dry run, which allows every request.

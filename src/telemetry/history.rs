@@ -18,12 +18,17 @@ pub const INTERVALS_MAX: usize = 150;
 /// The most limits in an interval. A report with more keeps the busiest.
 const LIMITS_MAX: usize = 200;
 
-const SERIES: usize = 4 + Reason::ALL.len();
+/// The places of the rates that follow the denials.
+const UNAVAILABLE: usize = 3 + Reason::ALL.len();
+const WRONGLY_DENIED: usize = UNAVAILABLE + 1;
+const ABANDONED: usize = UNAVAILABLE + 2;
+const SERIES: usize = ABANDONED + 1;
 /// The rates that every version reports.
 const SERIES_MIN: usize = 7;
 
 /// Rates per second: tokens granted, requests allowed, requests that a dry run would have denied, requests denied
-/// for each [`Reason`], and requests that the node could not decide. Peers rely on this order.
+/// for each [`Reason`], requests that the node could not decide, wrong denials, and abandoned requests. Peers rely on this
+/// order.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Rates([f32; SERIES]);
 
@@ -68,12 +73,24 @@ impl Rates {
     /// Requests that the node could not decide.
     #[must_use]
     pub const fn unavailable(&self) -> f32 {
-        self.0[SERIES - 1]
+        self.0[UNAVAILABLE]
+    }
+
+    /// The denied requests whose keys had the tokens.
+    #[must_use]
+    pub const fn wrongly_denied(&self) -> f32 {
+        self.0[WRONGLY_DENIED]
+    }
+
+    /// The requests whose callers left while a node asked its peers.
+    #[must_use]
+    pub const fn abandoned(&self) -> f32 {
+        self.0[ABANDONED]
     }
 
     /// All requests.
     fn requests(&self) -> f32 {
-        self.0[1..].iter().sum()
+        self.0[1..=UNAVAILABLE].iter().sum()
     }
 
     fn add(&mut self, other: &Self) {
@@ -83,7 +100,19 @@ impl Rates {
 
 const fn counts(tally: &Tally) -> [u64; SERIES] {
     let [a, b, c, d, e] = tally.denied;
-    [tally.granted, tally.allowed, tally.would_deny, a, b, c, d, e, tally.unavailable]
+    [
+        tally.granted,
+        tally.allowed,
+        tally.would_deny,
+        a,
+        b,
+        c,
+        d,
+        e,
+        tally.unavailable,
+        tally.wrongly_denied,
+        tally.abandoned,
+    ]
 }
 
 /// The rates of one node in one interval.
@@ -116,7 +145,9 @@ impl Report {
     pub fn encode(&self, bytes_max: usize) -> String {
         let mut text = self.interval.to_string();
         for (name, rates) in &self.limits {
-            let rates = rates.0.map(|rate| rate.to_string()).join(" ");
+            // a peer takes missing rates at the end for 0
+            let used = rates.0.iter().rposition(|rate| *rate > 0.0).map_or(0, |last| last + 1);
+            let rates = rates.0.map(|rate| rate.to_string())[..used.max(SERIES_MIN)].join(" ");
             if text.len() + name.len() + rates.len() + 2 > bytes_max {
                 break;
             }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::amount::Amount;
-use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
+use crate::decision::{Check, CheckError, Decision, LimitRef, validate};
 use crate::key::{KeyHash, KeyId};
 use crate::limit::{Accuracy, Algorithm, Ban, Limits, Origin, Rule, RuleSpec};
 use crate::pool::has_room;
@@ -79,12 +79,6 @@ pub(crate) fn lifting(all: &Records, limit: LimitRef<'_>, key: &str, now: Now) -
 /// The id under which the refusals of `key` are counted.
 pub(crate) const fn refusals_of(key: KeyHash) -> KeyId {
     KeyId(!key.main_count().0)
-}
-
-/// Whether a final decision is a refusal that brings its key closer to an automatic ban. Only `OverLimit` does, and not
-/// for a peek or a dry run.
-pub(crate) fn is_refusal(decision: &Decision) -> bool {
-    !decision.allowed && decision.reason == Some(Reason::OverLimit) && decision.cost > 0
 }
 
 /// Counts the refusals of one key.

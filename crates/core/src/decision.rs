@@ -257,6 +257,9 @@ pub struct Decision {
     pub delay: Nanos,
     /// How long the request may wait for tokens from peers. Zero unless waiting can help.
     pub confirm_wait: Nanos,
+    /// Whether the request is refused although its key has the tokens, according to the counts of the cluster. The
+    /// tokens are then at other nodes, or in transit.
+    pub has_tokens: bool,
 }
 
 impl Decision {

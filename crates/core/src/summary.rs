@@ -2,11 +2,18 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::limit::{CONFIRM_WAIT_DEFAULT, CONFIRM_WAIT_MAX, RuleSpec};
 use crate::time::{Instant, Nanos};
 
 /// The longest time for which a [guest](ClusterSummary::is_guest) lets a request wait for borrowed tokens, unless
 /// `confirm_wait` is longer.
 const BORROWING_MAX: Nanos = Nanos::from_millis(200);
+
+/// A request whose key has the tokens waits for this many round trips, plus [`BUSY_PEER`]. A search in a large cluster
+/// takes several of them, and may have to be repeated.
+const SEARCH_TRIPS: u64 = 12;
+/// How late a peer on a busy machine may respond. The measured round trip leaves that time out.
+const BUSY_PEER: Nanos = Nanos::from_millis(50);
 
 /// The state of the cluster, as this node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,6 +24,8 @@ pub struct ClusterSummary {
     /// The number of members that have left a message unanswered for `stale_after`, or for five round trips if that is
     /// longer. A member that this node has never heard counts too.
     pub silent: u16,
+    /// Whether the only silent members are new to this node, which is still connecting to them.
+    pub is_connecting: bool,
     /// Whether the failure detector considers a member dead.
     pub has_dead: bool,
     /// Whether this node has a share, and may grant from it. False while the node is suspended, or is leaving a
@@ -56,13 +65,30 @@ impl ClusterSummary {
         self.may_grant() && self.is_ready()
     }
 
-    /// Returns how long a request waits for peers' tokens, if its limit's `confirm_wait` is `configured`.
+    /// The longest round trip to a member that is not silent. At least a millisecond.
+    pub(crate) fn trip(self) -> Nanos {
+        Nanos::from_millis(self.trip_ms.max(1).into())
+    }
+
+    /// Whether some member is too far away to respond within the default wait.
+    pub(crate) fn has_far_member(self) -> bool {
+        self.trip() > CONFIRM_WAIT_DEFAULT
+    }
+
+    /// Returns how long a request waits for peers' tokens. `has_tokens` says whether the key's level covers it.
     ///
     /// A guest has to borrow even for a key's first request. So it waits for at least three round trips or
     /// [`BORROWING_MAX`], whichever is less. A limit with a `confirm_wait` of zero never waits.
-    pub(crate) fn confirm_wait(self, configured: Nanos) -> Nanos {
-        let borrowing = Nanos::from_millis(3 * u64::from(self.trip_ms)).min(BORROWING_MAX);
-        if self.has_lender && configured > Nanos::ZERO { configured.max(borrowing) } else { configured }
+    pub(crate) fn confirm_wait(self, spec: &RuleSpec, has_tokens: bool) -> Nanos {
+        let base = spec.base_wait();
+        if spec.confirm_wait.is_none() && has_tokens && self.can_decide() {
+            let search = self.trip().times(SEARCH_TRIPS).plus(BUSY_PEER);
+            if self.is_connecting { CONFIRM_WAIT_MAX } else { search.clamp(base, CONFIRM_WAIT_MAX) }
+        } else if self.has_lender && base > Nanos::ZERO {
+            self.trip().times(3).min(BORROWING_MAX).max(base)
+        } else {
+            base
+        }
     }
 
     /// Whether the node hears no majority of the members, or is the only one.
@@ -80,6 +106,7 @@ impl ClusterSummary {
             | (self.is_recounting as u64) << 51
             | (self.is_closed as u64) << 52
             | (self.has_lender as u64) << 53
+            | (self.is_connecting as u64) << 54
     }
 
     #[inline]
@@ -94,6 +121,7 @@ impl ClusterSummary {
             is_recounting: word >> 51 & 1 == 1,
             is_closed: word >> 52 & 1 == 1,
             has_lender: word >> 53 & 1 == 1,
+            is_connecting: word >> 54 & 1 == 1,
         }
     }
 }

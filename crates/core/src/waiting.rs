@@ -1,6 +1,7 @@
 //! How long a refused request may wait, and when it is tried again.
 
 use crate::decision::{Decision, Reason};
+use crate::limit::CONFIRM_WAIT_DEFAULT;
 use crate::slice::policy::overdue_after;
 use crate::time::{Instant, Nanos};
 
@@ -42,11 +43,13 @@ pub(crate) fn awaited(decisions: &[Decision]) -> impl Iterator<Item = &Decision>
 pub fn next(refused: &[Decision], start: Instant, wait: Nanos, now: Instant) -> Option<Instant> {
     // A batch needs all its checks granted, so it gives up when the first of them may wait no longer.
     let until = awaited(refused).map(|d| start.plus(hold_time(d, wait))).min()?;
+    // `bounded` may use its overshoot then, even if the request can wait for longer
+    let overdraft = Some(start.plus(CONFIRM_WAIT_DEFAULT)).filter(|at| *at > now).unwrap_or(Instant::NEVER);
     let again = awaited(refused).map(|d| match d.reason {
         Some(Reason::OverLimit) => now.plus(d.retry_after.max(SOONEST)),
         // The retries below are only a fallback, because a response from a peer triggers a retry at once.
         Some(Reason::Partition) => now.plus(d.retry_after.clamp(LOOK_AGAIN.0, LOOK_AGAIN.1)),
-        _ => now.plus(d.retry_after.clamp(LOOK_AGAIN.0, LOOK_AGAIN.1).min(overdue_after(d.retry_after))),
+        _ => now.plus(d.retry_after.clamp(LOOK_AGAIN.0, LOOK_AGAIN.1).min(overdue_after(d.retry_after))).min(overdraft),
     });
     let again = again.max();
     (until > now).then(|| again.map_or(until, |again| again.min(until)))

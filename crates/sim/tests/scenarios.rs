@@ -9,7 +9,7 @@ use spillgate_sim::scenario::Scenario;
 use spillgate_sim::strategy;
 
 /// Scenarios that take a fraction of a second each.
-const QUICK: [&str; 16] = [
+const QUICK: [&str; 18] = [
     "calendar-month",
     "crash-restart",
     "expiring-counter",
@@ -26,6 +26,8 @@ const QUICK: [&str; 16] = [
     "sigcomm-load-change",
     "sigcomm-two-limiters",
     "throttled",
+    "users-regions",
+    "users-zones",
 ];
 
 /// Scenarios that must exist.

@@ -8,7 +8,7 @@ use spillgate_sim::scenario::Scenario;
 
 /// For each checker and rule, the least percentages of the runs, the time and the cases that it judges in the first
 /// seeds. A floor is a little below what was measured. Raise it when a checker judges more.
-const FLOORS: [(&str, &str, [f64; 3]); 16] = [
+const FLOORS: [(&str, &str, [f64; 3]); 17] = [
     ("promise", "a limit holds", [100.0, 40.0, 100.0]),
     ("live-bound", "a stated bound holds", [93.0, 32.0, 92.0]),
     ("ledger", "shares fit into the whole", [100.0, 95.0, 96.0]),
@@ -18,6 +18,7 @@ const FLOORS: [(&str, &str, [f64; 3]); 16] = [
     ("nothing-lost", "slices hold the level", [87.0, 28.0, 26.0]),
     ("agreement", "lent shares return", [24.0, 10.0, 9.0]),
     ("not-for-good", "tokens left are granted", [48.0, 1.0, 41.0]),
+    ("within-limit", "a key within its limit is served", [29.0, 2.0, 14.0]),
     // a swarm draws no concurrency, so this checker has a test of its own
     ("holders", "a concurrency holds", [0.0, 0.0, 0.0]),
     ("available", "a ready node has a share", [84.0, 51.0, 58.0]),
@@ -28,11 +29,21 @@ const FLOORS: [(&str, &str, [f64; 3]); 16] = [
     ("same-records", "all have the same records", [24.0, 6.0, 20.0]),
 ];
 
-/// Runs these seeds of a shipped scenario with its strategies, and fails if a checker finds a violation.
-fn run_without_violations(name: &str, seeds: &[u64], threads: usize) -> Vec<RunResult> {
+fn load(name: &str) -> Scenario {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../simulations/{name}.toml"));
-    let scenario = Scenario::load(&path).expect("what is shipped can be read");
-    let results = run_all(&scenario, &scenario.strategies, seeds, threads, &|_| {});
+    Scenario::load(&path).expect("what is shipped can be read")
+}
+
+/// The swarm without its users. Their keys change each run, and the cases that the checkers count.
+fn swarm_without_users() -> Scenario {
+    let mut scenario = load("swarm");
+    scenario.swarm.as_mut().expect("a swarm").has_users = false;
+    scenario
+}
+
+/// Runs these seeds of a scenario with its strategies, and fails if a checker finds a violation.
+fn run_without_violations(scenario: &Scenario, seeds: &[u64], threads: usize) -> Vec<RunResult> {
+    let results = run_all(scenario, &scenario.strategies, seeds, threads, &|_| {});
     let violations: Vec<String> = results.iter().flat_map(|run| &run.violations).map(ToString::to_string).collect();
     assert!(violations.is_empty(), "{}", violations.join("\n"));
     results
@@ -40,7 +51,7 @@ fn run_without_violations(name: &str, seeds: &[u64], threads: usize) -> Vec<RunR
 
 #[test]
 fn the_first_seeds_break_no_promise_and_the_checkers_judge_enough_of_them() {
-    let results = run_without_violations("swarm", &Vec::from_iter(0..120), 2);
+    let results = run_without_violations(&swarm_without_users(), &Vec::from_iter(0..120), 2);
     let (coverage, table) = (coverage(&results), coverage_table(&results));
     println!("{table}");
     let rules: Vec<_> = coverage.iter().map(|one| (one.checker, one.rule)).collect();
@@ -54,7 +65,7 @@ fn the_first_seeds_break_no_promise_and_the_checkers_judge_enough_of_them() {
 
 #[test]
 fn every_grant_of_a_concurrency_is_judged_during_faults() {
-    let results = run_without_violations("jobs-faults", &[1], 2);
+    let results = run_without_violations(&load("jobs-faults"), &[1], 2);
     let coverage = coverage(&results);
     let holders = coverage.iter().find(|one| one.checker == "holders").expect("the scenario has leases");
     assert_eq!(holders.cases.percent(), 100.0, "{}", coverage_table(&results));
@@ -63,5 +74,21 @@ fn every_grant_of_a_concurrency_is_judged_during_faults() {
 /// The first 120 seeds run in the test of the floors.
 #[test]
 fn random_scenarios_break_no_promise() {
-    spillgate_seeds::run(120..130, |seed| _ = run_without_violations("swarm", &[seed], 1));
+    spillgate_seeds::run(120..130, |seed| {
+        run_without_violations(&load("swarm"), &[seed], 1);
+        run_without_violations(&swarm_without_users(), &[seed], 1);
+    });
+}
+
+#[test]
+fn enough_requests_of_the_first_users_are_judged() {
+    let results = run_without_violations(&load("swarm-users"), &Vec::from_iter(0..40), 2);
+    let coverage = coverage(&results);
+    let judged = coverage.iter().find(|one| one.checker == "within-limit").expect("it watches each rate");
+    assert!(judged.cases.percent() >= 26.0, "{}", coverage_table(&results));
+}
+
+#[test]
+fn random_users_who_keep_their_limits_are_served() {
+    spillgate_seeds::run(40..60, |seed| _ = run_without_violations(&load("swarm-users"), &[seed], 1));
 }

@@ -19,6 +19,7 @@ pub fn decision() -> Decision {
         reset_after: Nanos::from_millis(430),
         delay: Nanos::ZERO,
         confirm_wait: Nanos::ZERO,
+        has_tokens: false,
     }
 }
 

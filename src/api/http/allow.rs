@@ -15,6 +15,7 @@ use spillgate_core::time::Nanos;
 use crate::api::answer::{self, Answer};
 use crate::api::problem::Problem;
 use crate::api::request::{CheckRequest, Limit, Mode, shorten};
+use crate::api::server::cork::Eof;
 use crate::api::server::listen::Remote;
 use crate::api::server::rights::Need;
 use crate::api::unavailable::require_decisions;
@@ -49,6 +50,7 @@ pub async fn answer(
     headers: &HeaderMap,
     authority: Option<&str>,
     asked: &[u8],
+    eof: Option<&Eof>,
 ) -> Result<Response<Bytes>, Problem> {
     let asked = asked.split(|byte| matches!(byte, b'?' | b'#')).next().unwrap_or_default();
     let (name, path) = asked.split_at(asked.iter().position(|byte| *byte == b'/').unwrap_or(asked.len()));
@@ -82,7 +84,7 @@ pub async fn answer(
     Ok(match listed {
         Some(Listed::Exempt) => with_status(StatusCode::OK),
         Some(Listed::Denied) => with_status(denied(rule)),
-        None => decide(api, rule, &wanted).await,
+        None => decide(api, rule, &wanted, eof).await,
     })
 }
 
@@ -116,7 +118,7 @@ fn limit_of<'r>(api: &Api, counted: &'r RuleLimit, client: &Forwarded<'_>) -> Li
     }
 }
 
-async fn decide(api: &Api, rule: &GatewayRule, wanted: &[CheckRequest<'_>]) -> Response<Bytes> {
+async fn decide(api: &Api, rule: &GatewayRule, wanted: &[CheckRequest<'_>], eof: Option<&Eof>) -> Response<Bytes> {
     let readiness = api.control.readiness();
     // a node that waits for Redis can grant, but knows only its own counts
     if readiness == Readiness::Draining || readiness == Readiness::Joining && rule.unavailable == Unavailable::Deny {
@@ -125,8 +127,8 @@ async fn decide(api: &Api, rule: &GatewayRule, wanted: &[CheckRequest<'_>]) -> R
     let checks: Vec<Check<'_>> = wanted.iter().map(CheckRequest::check).collect();
     let decisions = match wanted {
         [] => return with_status(StatusCode::OK),
-        [one] => api.check(one, None).await.ok().map(|decision| vec![decision]),
-        _ => api.checks(&checks, Mode::All, |_| Nanos::ZERO, None).await.ok(),
+        [one] => api.check(one, eof).await.ok().map(|decision| vec![decision]),
+        _ => api.checks(&checks, Mode::All, |_| Nanos::ZERO, eof).await.ok(),
     };
     // the limit has been deleted, or the node is unavailable
     let Some(mut decisions) = decisions else { return undecided(rule) };

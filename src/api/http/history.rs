@@ -43,6 +43,8 @@ fn series(intervals: &[Arc<Interval>], of: impl Fn(&Interval) -> &ByLimit, name:
         allowed: all(&Rates::allowed),
         would_deny: all(&Rates::would_deny),
         unavailable: all(&Rates::unavailable),
+        wrongly_denied: all(&Rates::wrongly_denied),
+        abandoned: all(&Rates::abandoned),
         denied: Reason::ALL
             .iter()
             .map(|reason| (reason.as_str().to_owned(), all(&|rates| rates.denied(*reason))))

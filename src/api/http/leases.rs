@@ -69,7 +69,9 @@ pub async fn take(api: &Api, body: &[u8], eof: Option<&Eof>) -> Answered {
     let (wanted, terms) = request::lease(body, api.driver.new_lease_id())?;
     api.refuse_if_draining()?;
     let request = LeaseRequest { check: wanted.check(), wait: wanted.wait, terms };
-    let gone = reached(eof.filter(|_| wanted.wait > Nanos::ZERO));
+    // a client that gives up still reads the response, so that it can end a lease that comes late
+    let eof = if wanted.wait > Nanos::ZERO { eof } else { None };
+    let gone = reached(eof);
     let is_patient = wanted.wait >= PATIENT_WAIT;
     let decision = match api.driver.acquire(&request, gone).await.map_err(|e| problem(api, &e))? {
         Some(decision) if is_patient => decision,

@@ -8,7 +8,7 @@ use axum::http::{Request, Response, Uri};
 use serde::Deserialize;
 use serde::de::{self, Deserializer, MapAccess, Visitor};
 use serde_json::{Map, Value};
-use spillgate_core::limit::Algorithm;
+use spillgate_core::limit::{Algorithm, CONFIRM_SLOT_DEFAULT, CONFIRM_WAIT_DEFAULT};
 
 use super::parameters::{self, ByQuery, PathResult};
 use super::{Answered, Shared, run_blocking, view};
@@ -129,11 +129,12 @@ fn delete(api: &Api, name: &str, by: Option<&str>) -> Result<Response<Body>, Pro
 
 /// Reads a limit, and returns it with the keys of the configuration file.
 fn read(name: &str, body: &[u8]) -> Result<Map<String, Value>, Problem> {
-    let Members(members) = serde_json::from_slice(body).map_err(|e| {
+    let Members(mut members) = serde_json::from_slice(body).map_err(|e| {
         let example = r#"{"rate":"100/s","burst":200}"#;
         Problem::new(Kind::Malformed, format!("the body can't be read: {e}; send for example {example}"))
     })?;
     let invalid = |detail: String| Problem::new(Kind::InvalidValue, detail);
+    drop_default_wait(&mut members);
     let mut limit = Map::new();
     for (member, value) in members {
         match (member.as_str(), value) {
@@ -159,6 +160,18 @@ fn read(name: &str, body: &[u8]) -> Result<Map<String, Value>, Problem> {
     }
     drop_implied(&mut limit);
     Ok(limit)
+}
+
+/// Removes the wait that `GET /v1/limits` shows for a limit without a `confirm_wait`, unless the client has changed it.
+/// Otherwise a limit that is sent back would get a fixed wait.
+fn drop_default_wait(members: &mut Map<String, Value>) {
+    let adapts = members.remove("confirm_wait_adapts").is_some_and(|adapts| adapts == true);
+    let has_concurrency = members.get("concurrency").is_some_and(|concurrency| !concurrency.is_null())
+        || members.get("rate").and_then(Value::as_str).is_some_and(|rate| rate.ends_with("at once"));
+    let default = if has_concurrency { CONFIRM_SLOT_DEFAULT } else { CONFIRM_WAIT_DEFAULT };
+    if adapts && members.get("confirm_wait_ms").and_then(Value::as_f64) == Some(responses::millis(default)) {
+        members.remove("confirm_wait_ms");
+    }
 }
 
 /// Removes what `GET /v1/limits` derives from a concurrency.
@@ -280,6 +293,15 @@ mod tests {
         });
         let again = Limits::new(sent_back).unwrap();
         assert_eq!(serde_json::to_value(view::limits(&again, &BTreeMap::new())).unwrap(), told);
+    }
+
+    #[test]
+    fn a_wait_that_a_client_has_changed_or_fixed_is_kept() {
+        for (wait_ms, adapts, kept) in [(20, true, None), (500, true, Some("500ms")), (20, false, Some("20ms"))] {
+            let body = json!({"rate": "5/s", "confirm_wait_ms": wait_ms, "confirm_wait_adapts": adapts});
+            let limit = super::read("api", body.to_string().as_bytes()).unwrap();
+            assert_eq!(limit.get("confirm_wait").and_then(Value::as_str), kept, "{body}");
+        }
     }
 
     #[test]

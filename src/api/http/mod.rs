@@ -77,8 +77,9 @@ impl Http {
         // before the check of `Host`, which a gateway may have copied from its client
         if let Some(asked) = request.uri().path().strip_prefix(allow::PATH) {
             let authority = request.uri().authority().map(|authority| authority.as_str());
+            let eof = request.extensions().get::<Eof>();
             let answer =
-                allow::answer(&self.api, remote, request.method(), request.headers(), authority, asked.as_bytes())
+                allow::answer(&self.api, remote, request.method(), request.headers(), authority, asked.as_bytes(), eof)
                     .await;
             let mut answer = answer.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)));
             if !request.body().is_end_stream() {

@@ -63,7 +63,8 @@ pub fn limit(name: &str, limit: &Limit, change: Option<&ChangeView>) -> response
             Accuracy::Bounded { max_overshoot } => Some(max_overshoot),
             Accuracy::Strict | Accuracy::Gossip => None,
         },
-        confirm_wait_ms: millis(spec.confirm_wait),
+        confirm_wait_ms: millis(spec.base_wait()),
+        confirm_wait_adapts: spec.confirm_wait.is_none(),
         on_partition: spec.on_partition.as_str().to_owned(),
         enforce: spec.enforce,
         secret: limit.has_secret_keys().then_some(true),
@@ -223,6 +224,7 @@ mod tests {
         let expected = json!({
             "name": "api", "algorithm": "token-bucket", "rate": "100/s", "burst": 200, "capacity": 200,
             "window_ms": 2000, "accuracy": "bounded", "max_overshoot": 0.05, "confirm_wait_ms": 20.0,
+            "confirm_wait_adapts": true,
             "on_partition": "share", "enforce": true, "max_delay_ms": null, "lease_ttl_ms": 60_000, "concurrency": null, "reserve": {"low": 0.2},
             "timezone": null, "starts": null, "ban": null, "plans": [],
             "overrides": [{"key": "premium-*", "rate": "1000/s", "burst": 1000, "capacity": 1000, "window_ms": 1000, "concurrency": null}],

@@ -74,9 +74,9 @@ pub(super) static LIMIT: &[Key] = &[
         "confirm_wait",
         duration(Nanos::ZERO, Nanos::from_secs(10)),
         "How long a response may wait for tokens from other nodes when this node has too few. With \"0s\", it never \
-         waits. A concurrency limit has 500ms in place of the usual default.",
-    )
-    .defaults_to("\"20ms\""),
+         waits. By default, a request whose key has the tokens waits for several round trips between the nodes, and for \
+         900ms at most.",
+    ),
     key(
         "on_partition",
         Kind::Choice(&[OnPartition::Share.as_str(), OnPartition::Continue.as_str(), OnPartition::Deny.as_str()]),

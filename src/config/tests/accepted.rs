@@ -68,7 +68,7 @@ fn every_value_of_a_limit_arrives() {
         rate: "10/10s".parse().unwrap(),
         burst: Some(200),
         accuracy: Accuracy::Bounded { max_overshoot: 0.025 },
-        confirm_wait: Nanos::from_millis(7),
+        confirm_wait: Some(Nanos::from_millis(7)),
         on_partition: OnPartition::Continue,
         enforce: false,
         max_delay: Some(Nanos::from_millis(500)),

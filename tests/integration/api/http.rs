@@ -263,6 +263,7 @@ async fn limits_and_keys_are_explained() {
     let expected = json!({
         "name": "api", "algorithm": "token-bucket", "rate": "1/h", "burst": 100, "capacity": 100, "window_ms": 360_000_000,
         "accuracy": "bounded", "max_overshoot": 0.05, "confirm_wait_ms": 20.0, "on_partition": "share", "enforce": true,
+        "confirm_wait_adapts": true,
         "max_delay_ms": null, "lease_ttl_ms": 60_000, "concurrency": null, "reserve": {"low": 0.2},
         "overrides": [{"key": "vip-*", "rate": "1/h", "burst": 500, "capacity": 500, "window_ms": 1_800_000_000, "concurrency": null}],
         "timezone": null, "starts": null, "ban": null, "plans": [],

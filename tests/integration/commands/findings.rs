@@ -3,16 +3,21 @@
 use std::fmt::Write as _;
 use std::net::UdpSocket;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use serde_json::json;
 use tempfile::TempDir;
+use tokio::time::timeout;
 
 use crate::harness::browser::Browser;
 use crate::harness::command::run;
 use crate::harness::daemon::{Daemon, Setup, meet, until, write_secret};
 use crate::harness::data_dir::{data_dir, keeping};
+use crate::harness::http1::request;
 use crate::harness::metrics::sample;
-use crate::harness::nodes::member;
+use crate::harness::nodes::{meet_behind, member};
+use crate::harness::relay::{Path, Relay};
 
 const LIMIT: &str = "[[limit]]\nname = 'api'\nrate = '100/h'\n";
 
@@ -192,4 +197,30 @@ async fn the_overview_fits_one_screen_with_many_limits_and_findings() {
     watched.click("#findings-more").await;
     assert_eq!(watched.1.evaluate("document.querySelectorAll('#findings li').length").await, 7);
     watched.1.close().await;
+}
+
+/// All requests go to the other node.
+#[tokio::test]
+async fn a_short_wait_its_denials_and_callers_that_leave_show_at_every_node() {
+    let mut relay = Relay::new(1);
+    relay.set_all(Path::delayed(110));
+    let limits = format!("{LIMIT}[[limit]]\nname = 'hasty'\nrate = '100/h'\nconfirm_wait = '20ms'\n");
+    let daemons = meet_behind(&mut relay, &["a", "b"], &limits).await;
+    let mut watched = Watched::new(&daemons[0]).await;
+    watched.page_has("#findings", "the `confirm_wait` of hasty is 20").await;
+    let ask = async |limit: &str, key: u32| {
+        let body = json!({"limit": limit, "key": key.to_string(), "cost": 90}).to_string();
+        let mut http = daemons[1].connect().await;
+        http.send(request("POST", "/v1/check", &[("content-type", "application/json")], body.as_bytes())).await;
+        timeout(Duration::from_millis(100), http.answer()).await
+    };
+    let mut keys = 0..;
+    until("the doctor has both findings", async || {
+        join_all(keys.by_ref().take(5).flat_map(|key| [ask("api", key), ask("hasty", key)])).await;
+        let doctor = run(&["doctor", "--addr", &daemons[0].http.to_string()]).await;
+        doctor.out.contains("of hasty were refused although") && doctor.out.contains("of api left before the answer")
+    })
+    .await;
+    watched.page_has("#findings", "although their keys had tokens").await;
+    watched.page_has("#verdict", "timeouts").await;
 }

@@ -59,11 +59,11 @@ impl Leases {
         let taken = if reason.is_none() && !rate.is_fixed() { Amount::tokens(cost) } else { Amount::ZERO };
         let decision = decision(rule, cost, held + taken, reason);
         let retry_after = cx.limiter.at_most_until_forgotten(decision.retry_after, reason, now);
-        Decision {
-            retry_after,
-            confirm_wait: cx.limiter.summary().get().confirm_wait(decision.confirm_wait),
-            ..decision
+        let mut decision = Decision { retry_after, ..decision };
+        if decision.awaits_peers() {
+            decision.confirm_wait = cx.limiter.summary().get().confirm_wait(rule.spec(), decision.has_tokens);
         }
+        decision
     }
 
     /// Counts a final decision in the tallies, and grants the lease if the decision allows the request.
@@ -164,7 +164,7 @@ fn verdict(rule: &Rule, levels: Levels, cost: u64, ahead: Ahead, summary: Cluste
     }
     // after this time, the responding peers have given what they can, so the missing tokens are at silent peers
     let patience = CONFIRM_WAIT_DEFAULT.plus(Nanos::from_millis(2 * u64::from(summary.trip_ms)));
-    if summary.silent == 0 || ahead.here > 0 || ahead.waited < patience.min(rule.spec().confirm_wait) {
+    if summary.silent == 0 || ahead.here > 0 || ahead.waited < patience.min(rule.spec().base_wait()) {
         return Err(Reason::Unconfirmed);
     }
     let may_overdraw = summary.has_share && left >= -overdraft(rule, summary.members);

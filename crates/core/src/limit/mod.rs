@@ -35,6 +35,7 @@ pub use self::rate::{CAPACITY_MAX, CONCURRENCY_MAX};
 pub use self::rule::{Origin, Rule};
 pub use self::settings::{KeySettings, SettingsError};
 pub use self::spec::{
-    Accuracy, Algorithm, Ban, CONFIRM_WAIT_DEFAULT, COST_MAX, HISTORY_MAX, KEY_BYTES_MAX, LEASE_TTL_DEFAULT,
-    LEASE_TTL_MAX, MAX_OVERSHOOT_DEFAULT, NAME_BYTES_MAX, OnPartition, Reserve, RuleSpec,
+    Accuracy, Algorithm, Ban, CONFIRM_SLOT_DEFAULT, CONFIRM_WAIT_DEFAULT, CONFIRM_WAIT_MAX, COST_MAX, HISTORY_MAX,
+    KEY_BYTES_MAX, LEASE_TTL_DEFAULT, LEASE_TTL_MAX, MAX_OVERSHOOT_DEFAULT, NAME_BYTES_MAX, OnPartition, Reserve,
+    RuleSpec,
 };

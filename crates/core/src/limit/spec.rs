@@ -10,12 +10,15 @@ pub const COST_MAX: u64 = 1_000_000_000;
 pub const KEY_BYTES_MAX: usize = 1024;
 /// The longest name of a limit, in bytes. Peers receive it in messages.
 pub const NAME_BYTES_MAX: usize = 128;
-/// The default of [`RuleSpec::confirm_wait`].
+/// The longest wait for tokens from peers, unless the limit sets [`RuleSpec::confirm_wait`]. Clients and gateways give up
+/// after a second.
+pub const CONFIRM_WAIT_MAX: Nanos = Nanos::from_millis(900);
+/// The default of [`RuleSpec::base_wait`].
 pub const CONFIRM_WAIT_DEFAULT: Nanos = Nanos::from_millis(20);
-/// The default of [`RuleSpec::confirm_wait`] under a concurrency limit.
+/// The default of [`RuleSpec::base_wait`] under a concurrency limit.
 ///
 /// It can be longer than under a rate, because a request only waits this long for a slot that is known to be free.
-const CONFIRM_SLOT_DEFAULT: Nanos = Nanos::from_millis(500);
+pub const CONFIRM_SLOT_DEFAULT: Nanos = Nanos::from_millis(500);
 /// The default of [`RuleSpec::lease_ttl`].
 pub const LEASE_TTL_DEFAULT: Nanos = Nanos::from_secs(60);
 /// The largest [`RuleSpec::lease_ttl`].
@@ -173,8 +176,8 @@ pub struct RuleSpec {
     pub burst: Option<u64>,
     /// How much all nodes together may exceed the limit.
     pub accuracy: Accuracy,
-    /// How long a request may wait for tokens from peers.
-    pub confirm_wait: Nanos,
+    /// How long a request may wait for tokens from peers. With `None`, that follows the round trip between the nodes.
+    pub confirm_wait: Option<Nanos>,
     /// What to do while peers are silent.
     pub on_partition: OnPartition,
     /// Whether requests are refused. If not, the rule is a dry run.
@@ -209,7 +212,7 @@ impl RuleSpec {
             rate,
             burst: None,
             accuracy: Accuracy::default(),
-            confirm_wait: if is_concurrency { CONFIRM_SLOT_DEFAULT } else { CONFIRM_WAIT_DEFAULT },
+            confirm_wait: None,
             on_partition: OnPartition::default(),
             enforce: true,
             max_delay: None,
@@ -219,6 +222,18 @@ impl RuleSpec {
             history: None,
             replaced_rate: None,
             lease_ttl: LEASE_TTL_DEFAULT,
+        }
+    }
+
+    /// How long any request may wait for tokens from peers. After this time, `bounded` uses its overshoot.
+    ///
+    /// Unless [`Self::confirm_wait`] is set, a request may wait longer if its key has the tokens.
+    #[must_use]
+    pub const fn base_wait(&self) -> Nanos {
+        match (self.confirm_wait, self.algorithm) {
+            (Some(wait), _) => wait,
+            (None, Algorithm::Concurrency) => CONFIRM_SLOT_DEFAULT,
+            (None, _) => CONFIRM_WAIT_DEFAULT,
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::{Node, Outbox};
 use crate::bans::{self, RefusalCounter, refusals_of};
-use crate::decision::{Check, CheckError, Decision, LimitRef, validate};
+use crate::decision::{Check, CheckError, Decision, LimitRef, Reason, validate};
 use crate::limit::Origin;
 use crate::metering::TopUp;
 use crate::records::{Kind, Merged, Record, Records, Source, Subject};
@@ -77,12 +77,23 @@ impl Node {
         self.merge(vec![bans::lifting(&self.records, limit, key, now)?], Source::Own, now).news.pop()
     }
 
-    /// Counts the final decision on a check toward a ban, if it is a refusal for `over_limit`.
+    /// Counts the final decision on a check toward a ban, if it is a denial for `over_limit` that the key's counts
+    /// justify. A peek does not count. A denial that they don't justify is added to the limit's statistics.
     ///
     /// If that bans the key, extends the decision's `retry_after`, and returns the record that the caller has to save.
     pub fn note_refusal(&self, check: &Check<'_>, decision: &mut Decision, now: Now) -> Option<Record> {
-        let count = bans::is_refusal(decision).then(|| self.key_id(check.limit, check.key))?;
-        let rule = self.table().lock(count).rule(count, check.limit, check.key, now).ok()?.into_owned();
+        let lacks_tokens = matches!(decision.reason, Some(Reason::OverLimit | Reason::Unconfirmed | Reason::Partition));
+        if decision.allowed || decision.cost == 0 || !lacks_tokens {
+            return None;
+        }
+        let count = self.key_id(check.limit, check.key);
+        let mut shard = self.table().lock(count);
+        let is_justified = self.limiter.judge_denial(&mut shard, count, check, decision, now);
+        if !is_justified || decision.reason != Some(Reason::OverLimit) {
+            return None;
+        }
+        let rule = shard.rule(count, check.limit, check.key, now).ok()?.into_owned();
+        drop(shard);
         let hash = count.key_hash(rule.count_tag());
         let counter = RefusalCounter::new(hash, &rule)?;
         counter.count(&mut self.table().lock(refusals_of(hash)), now).then_some(())?;

@@ -172,11 +172,23 @@ impl Node {
         is_added
     }
 
-    /// Removes a request whose caller has gone.
-    pub fn cancel(&self, ticket: u64) {
+    /// Removes a request whose caller has gone. Returns its last decisions, unless it has been answered.
+    pub fn cancel(&self, ticket: u64) -> Option<Vec<Decision>> {
         let mut cluster = self.lock();
-        cluster.queues.cancel(self.table(), ticket);
+        let decisions = cluster.queues.cancel(self.table(), ticket);
         self.note_next_due(&cluster);
+        decisions
+    }
+
+    /// Counts a request whose caller gave up while the node asked its peers, and so has not seen the `decisions`.
+    ///
+    /// Gateways and clients let such a request pass. So its tokens are taken even if it was denied, unless the node was
+    /// unavailable.
+    ///
+    /// # Errors
+    /// [`CheckError`], if a limit has been removed meanwhile.
+    pub fn count_abandoned(&self, checks: &[Check<'_>], decisions: &[Decision], now: Now) -> Result<(), CheckError> {
+        self.limiter.count_abandoned(checks, decisions, now)
     }
 
     /// When [`Self::retry_due`] is to be called next. Any call but a check may change that time.

@@ -93,7 +93,7 @@ impl Cluster {
         }
         let division = self.peers.membership().division();
         let in_use = |entry: &Entry| {
-            self.queues.has_queue(entry.key)
+            self.queues.is_awaited(entry.key)
                 || entry.rule.is_concurrency() && self.leases.is_in_use(entry.key, division)
         };
         lend::return_shares(&mut self.peers, limiter.table(), in_use, now);

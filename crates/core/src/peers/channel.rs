@@ -260,8 +260,12 @@ impl Channel {
     /// Whether the peer responds. False before its first message, and once it has left a message unanswered for
     /// `stale_after`, or for five round trips if that is longer.
     pub fn is_live(&self, now: Instant, stale_after: Nanos) -> bool {
-        let patience = stale_after.max(self.trip.unwrap_or_default().times(5));
-        self.heard.is_some() && self.awaited.is_none_or(|since| now.since(since) < patience)
+        self.heard.is_some() && self.awaited.is_none_or(|since| now.since(since) < self.patience(stale_after))
+    }
+
+    /// For how long the peer may leave a message unanswered before it counts as silent.
+    pub fn patience(&self, stale_after: Nanos) -> Nanos {
+        stale_after.max(self.trip.unwrap_or_default().times(5))
     }
 
     /// Excludes `pause` from the peer's silence. This process was paused for that long, so it could not hear the peer.

@@ -193,6 +193,12 @@ impl Peers {
         self[peer].channel.is_live(now, self.pace.stale_after)
     }
 
+    /// The time after which each live member has either answered a message, or counts as silent.
+    pub fn longest_patience(&self, now: Instant) -> Nanos {
+        let of_members = self.live_members(now).map(|(peer, _)| self[peer].channel.patience(self.pace.stale_after));
+        of_members.max().unwrap_or(self.pace.stale_after)
+    }
+
     /// Whether the peer may still respond: it is live, or it is not considered dead and has owed a response for less
     /// than `LEAVING_PATIENCE`.
     pub fn expects(&self, peer: PeerIndex, now: Instant) -> bool {
@@ -307,6 +313,7 @@ impl Peers {
         ClusterSummary {
             members: self.debtors(),
             silent: u16::try_from((membership.members() - 1).saturating_sub(live.len())).unwrap_or(u16::MAX),
+            is_connecting: live.len() + 1 < membership.members() && self.are_silent_members_new(now),
             has_dead: self.links.iter().any(|link| link.is_dead && link.peer(membership).is_some()),
             has_share: is_serving && membership.has_share(),
             is_guest,
@@ -315,6 +322,15 @@ impl Peers {
             is_closed: membership.is_closed(),
             trip_ms: u16::try_from(self.longest_trip(live.into_iter()).as_millis_ceil()).unwrap_or(u16::MAX),
         }
+    }
+
+    /// Whether each silent member has just become known to this node, and has yet to send its first message.
+    fn are_silent_members_new(&self, now: Instant) -> bool {
+        let has_fallen_silent = |peer: PeerIndex| {
+            let is_known = self[peer].is_dead || self[peer].channel.heard().is_some();
+            is_known && self.member(peer).is_some() && !self.is_live(peer, now)
+        };
+        now.since(self.membership.heard_all()) < FIRST_MESSAGE && !self.all().any(has_fallen_silent)
     }
 
     /// The clocks of the other members, from which the cluster's time is derived. A silent member's clock is assumed to

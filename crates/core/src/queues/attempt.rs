@@ -34,7 +34,7 @@ impl Queues {
         let mut waiter = Waiter::new(cx.table(), &[*check], Some(terms.clone()), vec![decision], *wait, now);
         let (places, next) = (waiter.find_places(cx, now), waiter.deadline());
         self.move_to(ticket, &mut waiter, places);
-        self.insert(ticket, waiter, next);
+        self.insert(cx.table(), ticket, waiter, next);
         Ok(Acquired::Waiting(decision))
     }
 
@@ -66,7 +66,7 @@ impl Queues {
         };
         // if the request's limit has been removed, the last decision stands
         if let Some(decisions) = decisions {
-            (waiter.refused, waiter.tried) = (decisions, now.at);
+            waiter.note_attempt(decisions, now.at);
         }
         waiter.next(now.at).or_else(|| {
             note_unconfirmed(cx, waiter, now.at);

@@ -93,13 +93,13 @@ impl Queues {
         waiter.places.iter().filter_map(|place| self.queues.get_key_value(&place.key)).for_each(|(key, queue)| {
             cx.table().lock(*key).set_queued(*key, queue.by_priority(cx, now.at));
         });
-        self.insert(ticket, waiter, next);
+        self.insert(cx.table(), ticket, waiter, next);
         true
     }
 
     /// Removes a request, and returns its last decisions.
     pub fn cancel(&mut self, table: &Table, ticket: u64) -> Option<Vec<Decision>> {
-        let mut waiter = self.remove(ticket)?;
+        let mut waiter = self.remove(table, ticket)?;
         for QueueEntry { key, .. } in self.move_to(ticket, &mut waiter, Vec::new()) {
             if let Some(mut queue) = self.take_queue(key) {
                 // the next request in the queue is tried at once
@@ -140,6 +140,12 @@ impl Queues {
     /// Whether the key has a queue, at this node or at a peer.
     pub fn has_queue(&self, key: KeyId) -> bool {
         self.queues.contains_key(&key)
+    }
+
+    /// Whether the key has a queue, or a request at this node is fetching tokens for it.
+    pub fn is_awaited(&self, key: KeyId) -> bool {
+        let mut aside = self.aside.range((key, 0)..=(key, u64::MAX)).filter_map(|(_, ticket)| self.waiters.get(ticket));
+        self.has_queue(key) || aside.any(|(waiter, _)| waiter.has_claims())
     }
 
     /// The final decisions since the last call, by ticket.
@@ -241,7 +247,7 @@ impl Queues {
 
     /// Decides a request again. Responds to it, or lets it wait in the queues of the keys that have refused it.
     fn retry(&mut self, leases: &mut Leases, cx: &mut Context<'_>, ticket: u64, now: Now) {
-        let Some(mut waiter) = self.remove(ticket) else { return };
+        let Some(mut waiter) = self.remove(cx.table(), ticket) else { return };
         let again = self.attempt(leases, cx, ticket, &mut waiter, now);
         let places = if again.is_some() { waiter.find_places(cx, now) } else { Vec::new() };
         self.move_to(ticket, &mut waiter, places);
@@ -252,7 +258,7 @@ impl Queues {
             false if is_first || waiter.is_overdue(now.at) => again.min(now.at.plus(waiter.pause(TRY_EVERY))),
             false => waiter.deadline(),
         };
-        self.insert(ticket, waiter, next);
+        self.insert(cx.table(), ticket, waiter, next);
     }
 
     /// The keys in whose queues a request is the first at this node.
@@ -275,15 +281,17 @@ impl Queues {
         before
     }
 
-    fn insert(&mut self, ticket: u64, waiter: Waiter, next: Instant) {
+    fn insert(&mut self, table: &Table, ticket: u64, mut waiter: Waiter, next: Instant) {
+        waiter.claim(table);
         self.aside.extend(waiter.keys.iter().filter(|_| waiter.places.is_empty()).map(|key| (*key, ticket)));
         self.attempts.insert((next, ticket));
         self.waiters.insert(ticket, (waiter, next));
     }
 
     /// Removes a request, but leaves it in its queues.
-    fn remove(&mut self, ticket: u64) -> Option<Waiter> {
-        let (waiter, next) = self.waiters.remove(&ticket)?;
+    fn remove(&mut self, table: &Table, ticket: u64) -> Option<Waiter> {
+        let (mut waiter, next) = self.waiters.remove(&ticket)?;
+        waiter.release_claims(table);
         waiter.keys.iter().for_each(|key| _ = self.aside.remove(&(*key, ticket)));
         self.attempts.remove(&(next, ticket));
         Some(waiter)

@@ -12,7 +12,7 @@ use crate::limit::Rule;
 use crate::requests::needed;
 use crate::table::Table;
 use crate::time::{Instant, Nanos, Now};
-use crate::waiting::{SOONEST, next};
+use crate::waiting::{SOONEST, awaited, next};
 
 /// A request for a lease that waits for a peer's piece is tried this often.
 const TRY_LEASE_EVERY: Nanos = Nanos::from_millis(10);
@@ -81,6 +81,8 @@ pub struct Waiter {
     pub refused: Vec<Decision>,
     /// The queues that the request is in. Empty if it waits outside any queue.
     pub places: Vec<QueueEntry>,
+    /// The tokens that the request has claimed of each key, see [`Self::claim`].
+    claims: Vec<(KeyId, u64)>,
     /// When the request arrived. `wait` is how long its caller is willing to wait.
     pub start: Now,
     pub wait: Nanos,
@@ -99,7 +101,8 @@ impl Waiter {
         now: Now,
     ) -> Self {
         let (checks, keys, places) = (checks.iter().map(Owned::new).collect(), Vec::new(), Vec::new());
-        let mut waiter = Self { checks, terms, keys, refused, places, start: now, wait, tried: now.at };
+        let mut waiter =
+            Self { checks, terms, keys, refused, places, claims: Vec::new(), start: now, wait, tried: now.at };
         waiter.hash_keys(table);
         waiter
     }
@@ -108,6 +111,50 @@ impl Waiter {
     pub fn hash_keys(&mut self, table: &Table) {
         let ids = self.checks.iter().map(Owned::as_check).map(|check| table.key_id(check.limit, check.key));
         self.keys = ids.map(|id| if self.terms.is_some() { id.of_slots() } else { id }).collect();
+    }
+
+    /// Claims the request's tokens if it waits outside any queue, and its keys have them. See
+    /// [`crate::table::QueuedTokens::claimed`].
+    pub fn claim(&mut self, table: &Table) {
+        let is_fetching = awaited(&self.refused).all(|decision| decision.awaits_peers() && decision.has_tokens);
+        if !self.places.is_empty() || !is_fetching {
+            return;
+        }
+        for (key, decision) in self.keys.iter().zip(&self.refused) {
+            let is_open = !decision.allowed || decision.awaits_peers();
+            if is_open {
+                table.lock(*key).claim(*key, decision.cost);
+                self.claims.push((*key, decision.cost));
+            }
+        }
+    }
+
+    pub const fn has_claims(&self) -> bool {
+        !self.claims.is_empty()
+    }
+
+    /// Undoes [`Self::claim`].
+    pub fn release_claims(&mut self, table: &Table) {
+        for (key, tokens) in self.claims.drain(..) {
+            table.lock(key).release_claim(key, tokens);
+        }
+    }
+
+    /// Keeps the `decisions` of another attempt.
+    ///
+    /// Such an attempt ignores all claims, because it can't tell the earlier ones from the later ones. So the attempt that
+    /// begins a wait for peers settles how long that wait may be.
+    pub fn note_attempt(&mut self, mut decisions: Vec<Decision>, now: Instant) {
+        for (decision, before) in decisions.iter_mut().zip(&self.refused) {
+            if before.reason == Some(Reason::Unconfirmed) {
+                decision.has_tokens &= before.has_tokens;
+                if decision.reason == before.reason {
+                    decision.confirm_wait = before.confirm_wait;
+                }
+            }
+        }
+        self.refused = decisions;
+        self.tried = now;
     }
 
     pub fn checks(&self) -> Vec<Check<'_>> {

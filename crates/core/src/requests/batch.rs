@@ -178,7 +178,8 @@ impl Limiter {
             Planned::Entry { plan, enforced, .. } => {
                 let (index, copy) = self.locate_or_copy(shard, request)?;
                 let entry = shard.at(index, now);
-                let outcome = Outcome { cost: check.cost, reserved: plan.reserved, reason: plan.result.err() };
+                let outcome =
+                    Outcome { cost: check.cost, reserved: plan.reserved, reason: plan.result.err(), has_tokens: false };
                 let shown = copy.as_ref().unwrap_or(entry);
                 let decision = self.decided(shown, shown.levels(now), outcome, now, summary);
                 entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at);
@@ -205,6 +206,7 @@ impl Limiter {
             if is_too_much && !decision.allowed && decision.reason.is_some() {
                 decision.reason = Some(Reason::TooLarge);
                 (decision.retry_after, decision.confirm_wait) = (Nanos::MAX, Nanos::ZERO);
+                decision.has_tokens = false;
             }
         }
     }

@@ -67,6 +67,8 @@ pub(super) struct Plan {
     pub earlier: u64,
     /// The tokens that queued requests wait for ahead of this one.
     pub ahead: u64,
+    /// The tokens that earlier requests wait for from peers, see [`QueuedTokens::claimed`].
+    pub claimed: u64,
     /// What the slice pays, or why the request is refused.
     pub result: Result<Amount, Reason>,
     /// Whether the tokens are taken even though `result` is a refusal. A metered dry run lets the request pass, so its
@@ -190,7 +192,8 @@ impl Limiter {
         if cost > 0 && reason.is_none_or(Reason::awaits_peers) {
             return None;
         }
-        let decision = self.decided(&entry, levels, Outcome { cost, reserved, reason }, now, summary);
+        let decision =
+            self.decided(&entry, levels, Outcome { cost, reserved, reason, has_tokens: false }, now, summary);
         shard
             .find_untouched(id)
             .into_iter()
@@ -238,14 +241,13 @@ impl Limiter {
                 self.request_search(entry, Amount::ZERO, now.at);
             }
         }
-        let outcome = Outcome { cost: if reason.is_some() { cost + plan.earlier } else { cost }, reserved, reason };
-        let mut decision = Decision { cost, delay, ..self.decided(entry, levels, outcome, now, summary) };
-        if plan.ahead > 0 && !decision.allowed && reason == Some(Reason::OverLimit) {
-            let all = plan.ahead.saturating_add(outcome.cost + reserved);
-            decision.retry_after = decision.retry_after.max(refilled_in(entry, all, now));
-        } else if reason == Some(Reason::OverLimit) && cost > 0 && request.ahead.is_none() {
-            throttle::note_refusal(entry, &mut decision, Amount::tokens(outcome.cost + reserved), summary, now);
-        }
+        let decision = match reason {
+            Some(reason) => self.refuse(entry, request, Plan { levels, ..plan }, reason),
+            None => {
+                let outcome = Outcome { cost, reserved, reason, has_tokens: false };
+                Decision { delay, ..self.decided(entry, levels, outcome, now, summary) }
+            }
+        };
         entry.denials.note(&entry.rule, &decision, attempt.reason(), now.at);
         let (tally, enforced) = (entry.tally, entry.rule.spec().enforce);
         count(shard, tally, &decision, attempt, enforced);
@@ -330,8 +332,10 @@ impl Limiter {
             entry.slice.demand.add(now.at, cost);
         }
         self.cover_debt(entry, now);
-        let (levels, outcome) =
-            (entry.levels(now), Outcome { cost, reserved: 0, reason: refused.and_then(|d| d.reason) });
+        let (levels, outcome) = (
+            entry.levels(now),
+            Outcome { cost, reserved: 0, reason: refused.and_then(|d| d.reason), has_tokens: false },
+        );
         let decision = self.decided(entry, levels, outcome, now, self.summary.at(now.at));
         let (tally, enforced) = (entry.tally, entry.rule.spec().enforce);
         if refused.is_none() {
@@ -354,8 +358,9 @@ pub(super) fn plan(
     let (reserved, levels) = (reserved(&entry.rule, check.priority)?, entry.levels(now));
     let result = decide(entry, levels, check.cost + earlier, reserved, now, summary);
     let ahead = request.ahead.unwrap_or_else(|| queued.before(request.id, reserved));
+    let claimed = if result.is_err() && request.attempt == Attempt::First { queued.claimed(request.id) } else { 0 };
     let is_throttled = || {
-        let need = Amount::tokens(check.cost + earlier + reserved);
+        let need = Amount::tokens(check.cost + earlier + reserved + claimed);
         request.attempt == Attempt::First && throttle::refuses(entry, need, summary, now)
     };
     let result = match ahead {
@@ -364,7 +369,7 @@ pub(super) fn plan(
         _ => decide_behind(entry, levels, (check.cost + earlier, reserved), ahead, result, summary),
     };
     let counts_refusal = result.is_err() && entry.rule.counts_all();
-    Ok(Plan { index, levels, reserved, earlier, ahead, result, counts_refusal })
+    Ok(Plan { index, levels, reserved, earlier, ahead, claimed, result, counts_refusal })
 }
 
 #[inline]
@@ -386,14 +391,13 @@ pub(crate) fn count(shard: &mut Shard, tally: u16, decision: &Decision, attempt:
     }
 }
 
-/// Tells the key's running search that a large request, which has waited for `need` tokens, is granted.
+/// Tells the key's running search that a request, which has waited for `need` tokens, is granted.
 ///
-/// The tokens may have come without the search, for example in a share that a peer has returned. A search for a large
-/// request keeps asking the peers. If it went on, it would take away the tokens that the next such request needs at
-/// another node.
+/// The tokens may have come without the search, for example in a share that a peer has returned. If the search went
+/// on, it would take away the tokens that the next request needs at another node.
 #[inline(never)]
 fn end_need(entry: &mut Entry, need: Amount) {
-    if !entry.search().is_idle() && policy::is_large(&entry.rule, need) {
+    if !entry.search().is_idle() {
         entry.search_mut().note_granted(need);
     }
 }

@@ -32,7 +32,8 @@ pub fn decision(rule: &Rule, cost: u64, held: Amount, reason: Option<Reason>) ->
         },
         reset_after: Nanos::ZERO,
         delay: Nanos::ZERO,
-        confirm_wait: if reason.is_some_and(Reason::awaits_peers) { rule.spec().confirm_wait } else { Nanos::ZERO },
+        confirm_wait: if reason.is_some_and(Reason::awaits_peers) { rule.spec().base_wait() } else { Nanos::ZERO },
+        has_tokens: reason == Some(Reason::Unconfirmed),
     }
 }
 

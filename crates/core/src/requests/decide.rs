@@ -124,7 +124,7 @@ fn decide_beyond_slice(
         return Ok(levels.own.clamp(Amount::ZERO, need));
     }
     let is_over = summary.is_closed || search.is_over(now.at) && (summary.is_recounting || !search.is_incomplete());
-    let waited = search.waited(now.at).is_some_and(|waited| waited >= rule.spec().confirm_wait);
+    let waited = search.waited(now.at).is_some_and(|waited| waited >= rule.spec().base_wait());
     // a peer that may have tokens does not respond
     let is_unanswered = waited || is_over && summary.silent > 0;
     // A node without a share is a guest: it has joined while a member is silent, and borrows all its tokens. To save
@@ -139,7 +139,7 @@ fn decide_beyond_slice(
     }
     Err(match is_over {
         _ if !summary.is_ready() => Reason::Unavailable,
-        true if summary.silent > 0 => Reason::Partition,
+        true if summary.silent > 0 && !summary.is_connecting => Reason::Partition,
         true if !levels.total.covers(need) => Reason::OverLimit,
         // A failed search proves that the limit is used up only if it could see all tokens. It can't during a recount,
         // when some tokens are in no slice, or if a peer has not responded. And while a central store's level caps what
@@ -161,15 +161,12 @@ pub(super) fn decide_behind(
     result: Result<Amount, Reason>,
     summary: ClusterSummary,
 ) -> Result<Amount, Reason> {
-    let (rule, all) = (&entry.rule, Amount::tokens(cost.saturating_add(ahead)));
+    let all = Amount::tokens(cost.saturating_add(ahead));
     let is_final = cost == 0 || matches!(result, Err(Reason::TooLarge | Reason::Partition | Reason::Unavailable));
     if is_final || levels.own.covers(needed(entry, all, reserved)) {
         return result;
     }
-    // Under a fast limit, the level lacks grants that peers have not reported yet, so allow a tenth of the capacity for
-    // them. A node without a share makes no such allowance, because it must not answer `OverLimit` on a guess.
-    let unreported = if rule.is_slow() || !summary.has_share { Amount::ZERO } else { rule.whole().scaled(1, 10) };
-    let peers_have_all = levels.total > levels.own && levels.total.covers(all + Amount::tokens(reserved) + unreported);
+    let peers_have_all = levels.total > levels.own && levels.total.covers(all + Amount::tokens(reserved));
     Err(match peers_have_all {
         true if summary.is_ready() => Reason::Unconfirmed,
         true => Reason::Unavailable,
@@ -215,4 +212,12 @@ pub fn needed(entry: &Entry, need: Amount, reserved: u64) -> Amount {
     let Some(most) = entry.rule.spec().max_delay else { return need + held };
     let capacity = entry.capacity();
     (need + held).max(capacity - entry.rule.fill().refilled(capacity, most.min(entry.rule.window())))
+}
+
+/// The level at which one central limiter grants `tokens`, which include any reserve. This is like [`needed`], for the
+/// whole limit.
+pub(super) fn needed_level(rule: &Rule, tokens: u64) -> Amount {
+    let need = Amount::tokens(tokens);
+    let Some(most) = rule.spec().max_delay else { return need };
+    need.max(rule.whole() - rule.fill().refilled(rule.whole(), most.min(rule.window())))
 }

@@ -45,6 +45,7 @@ pub fn respond(
     // While requests wait for the key, free tokens go to the oldest of them, and not to a peer that asks. Waiting
     // requests that must leave a reserve are ignored here, because the peer's request may have a higher priority.
     let is_queued = has_turns && shard.queued().before(key, 0) > 0;
+    let claimed = Amount::tokens(shard.queued().claimed(key));
     let entry = shard.entry_for(key, rule, now);
     // An expiring counter that is defined in the request may get another rule with each request. The peer has seen the
     // latest request, so its rule applies.
@@ -53,7 +54,7 @@ pub fn respond(
     }
     let response = match is_queued {
         true => KeyItem::Nothing { left: entry.levels(now).own.max(-DEBT_MAX) },
-        false => give(entry, &peers[peer], peers.me(), ask, now),
+        false => give(entry, &peers[peer], peers.me(), ask, claimed, now),
     };
     peers[peer].queue_for_key(key, &entry.rule, response);
 }
@@ -106,8 +107,8 @@ fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<Peer
     true
 }
 
-/// The response to a peer that asks for tokens.
-fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, now: Now) -> KeyItem {
+/// The response to a peer that asks for tokens. Requests that wait here have `claimed` that many.
+fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, claimed: Amount, now: Now) -> KeyItem {
     if !entry.rule.is_sliced() {
         return KeyItem::Nothing { left: Amount::ZERO };
     }
@@ -123,7 +124,11 @@ fn give(entry: &mut Entry, link: &Link, me: &str, ask: Ask, now: Now) -> KeyItem
     let ended = if is_short && !entry.search().is_idle() { 0.0 } else { entry.slice.demand.ended(now.at) };
     let demand = entry.slice.demand.recent(now.at);
     let is_paused = entry.search().throttle().is_some_and(|throttle| throttle.is_paused(now.at));
-    let own = Giver { demand, ended, share: entry.slice.share(), level, trip, is_short, gives_last, is_paused };
+    // A batch may have this key's tokens, and wait for those of another key. It keeps them, or two batches at different
+    // nodes would exchange their keys for ever.
+    let kept = if is_short { Amount::ZERO } else { claimed.min(level.max(Amount::ZERO)) };
+    let share = entry.slice.share().saturating_sub(share_for(entry.rule.whole(), kept));
+    let own = Giver { demand, ended, share, level: level - kept, trip, is_short, gives_last, is_paused };
     match policy::to_give(&entry.rule, &own, &ask) {
         (0, _) => KeyItem::Nothing { left: level.max(-DEBT_MAX) },
         (share, amount) => {

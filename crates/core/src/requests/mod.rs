@@ -13,6 +13,7 @@
 //! | `check.rs`, `batch.rs` | one check or charge, and several checks together |
 //! | `decide.rs` | whether a request is granted |
 //! | `throttle.rs` | when a request for an empty bucket is refused without a search |
+//! | `refusal.rs` | whether a key's counts justify a refusal |
 //! | `response.rs`, `concurrency.rs` | what a decision tells the caller |
 //! | `store.rs`, `backlog.rs` | requests that a central store carries out; what the node has done without it |
 //! | `search.rs`, `lend.rs` | asking peers for tokens; giving and returning them |
@@ -28,6 +29,7 @@ pub(crate) mod concurrency;
 mod decide;
 pub(crate) mod lend;
 mod refund;
+mod refusal;
 mod response;
 mod search;
 mod small;
@@ -149,15 +151,11 @@ impl Limiter {
     /// If a search is running, the request joins it. Nothing is requested during the pause after a search that has left
     /// a request without tokens. If that search ended during a recount, its pause ends with the recount.
     fn request_search(&self, entry: &mut Entry, need: Amount, now: Instant) {
-        // The request may join a running search that has asked its peers for fewer tokens. That search then asks them
-        // again, except for a modest request under a fast bucket. There, the refill lets a retry succeed sooner.
-        let may_repeat =
-            entry.rule.is_slow() || entry.rule.algorithm().windowed() || policy::is_large(&entry.rule, need);
         let (key, search) = (entry.key, entry.search_mut());
         if search.is_incomplete() && !self.summary.get().is_recounting {
             search.forget_results();
         }
-        if !search.is_over(now) && (search.request(need, may_repeat) || search.take_overdue(now)) {
+        if !search.is_over(now) && (search.request(need, now) || search.take_overdue(now)) {
             self.wanted.lock().push(key);
             self.has_wanted.store(true, Relaxed);
         }

@@ -16,6 +16,8 @@ pub(super) struct Outcome {
     /// The tokens that the request must leave for requests of a higher priority.
     pub reserved: u64,
     pub reason: Option<Reason>,
+    /// See [`Decision::has_tokens`].
+    pub has_tokens: bool,
 }
 
 /// The decision of a rule that is blocked or unlimited.
@@ -33,6 +35,7 @@ pub(super) fn fixed(rule: &Rule, cost: u64) -> Decision {
         reset_after: Nanos::ZERO,
         delay: Nanos::ZERO,
         confirm_wait: Nanos::ZERO,
+        has_tokens: false,
     }
 }
 
@@ -105,8 +108,9 @@ impl Limiter {
             retry_after,
             reset_after,
             delay: Nanos::ZERO,
+            has_tokens: outcome.has_tokens,
             confirm_wait: if reason.is_some_and(Reason::awaits_peers) {
-                summary.confirm_wait(rule.spec().confirm_wait)
+                summary.confirm_wait(rule.spec(), outcome.has_tokens)
             } else {
                 Nanos::ZERO
             },
@@ -121,7 +125,7 @@ impl Limiter {
             Some(Reason::Unconfirmed | Reason::Unavailable) => {
                 // a peer that has been silent for some time is expected to stay silent for as long again
                 let waited = entry.search().waited(now.at).unwrap_or_default();
-                Nanos::from_millis(summary.trip_ms.max(1).into()).max(waited)
+                summary.trip().max(waited)
             }
             reason => {
                 let wait = self.wait_for(entry, outcome.cost, outcome.reserved, now, summary).max(Nanos(1));
@@ -165,7 +169,7 @@ impl Limiter {
             false => rule.fill().time_for(rule.whole(), tokens),
         };
         let together = entry.search().correct(together, all, now.at, refill);
-        let trip = Nanos::from_millis(summary.trip_ms.max(1).into());
+        let trip = summary.trip();
         // If this slice already holds enough, its refill is not what the request waits for. Only the estimate for the
         // whole limit applies then.
         let own = if own == Nanos::ZERO { Nanos::MAX } else { own.max(entry.used_up_for(need, now)) };

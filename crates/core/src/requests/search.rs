@@ -17,7 +17,7 @@ use crate::replication::has_announcement;
 use crate::replication::{Replication, reset_stage};
 use crate::slice::policy;
 use crate::slice::portion::Portion;
-use crate::slice::throttle::{SPREAD_WITHIN, Throttle};
+use crate::slice::throttle::{Found, SPREAD_WITHIN, Throttle};
 use crate::table::{Entry, Flag, Levels, Shard};
 use crate::time::{Instant, Nanos, Now};
 use crate::wire::{KeyItem, Piece};
@@ -117,9 +117,9 @@ impl<'a> Searcher<'a> {
         }
     }
 
-    /// Ends the entry's search if a peer has left it without a response for `stale_after`.
+    /// Ends the entry's search if a peer has left it without a response for so long that it counts as silent.
     pub fn time_out(&self, entry: &mut Entry, now: Instant) {
-        if entry.search().waited(now).is_some_and(|waited| waited >= self.peers.pace().stale_after) {
+        if entry.search().unanswered_for(now).is_some_and(|time| time >= self.peers.longest_patience(now)) {
             entry.search_mut().abandon_responses();
             self.end(entry, Nanos::ZERO, now);
             entry.search_mut().note_unanswered();
@@ -149,29 +149,32 @@ impl<'a> Searcher<'a> {
     /// If no peer is left to ask, the search first waits for the responses that it has skipped. After that it fails,
     /// which may begin a throttle.
     fn ask_some(&mut self, entry: &mut Entry, partners: &[PeerIndex], now: Now) -> bool {
-        let (key, whole, Levels { own: level, total }) = (entry.key, entry.rule.whole(), entry.levels(now));
+        let Levels { own: level, total } = entry.levels(now);
         let (membership, need) = (self.peers.membership(), entry.search().need());
         // a silent member may hold tokens, and during a recount some tokens are in no slice
         let are_all = partners.len() + 1 == membership.members() && membership.is_settled();
         // The peers have reported their grants with their responses, so the level is current. If it still has enough
-        // tokens, the search has missed some that were in transit between other nodes.
+        // tokens, the search has missed some that were in transit or held back, or it has asked for too few.
         let has_missed =
-            is_level_reliable(entry, now.at) && are_all && need > level.max(Amount::ZERO) && total.covers(need);
+            is_level_reliable(entry, membership.members(), now.at) && need > Amount::ZERO && total.covers(need);
         let (search, trip) = (entry.search_mut(), self.peers.longest_trip(partners.iter().copied()));
         search.note_available(partners.len(), are_all);
-        search.repeat_if_due(partners.len(), has_missed && !search.has_late_responses());
-        let each = whole.as_f64() / (partners.len() + 1) as f64;
-        let batch = search.batch(partners.len(), trip, ((need - level).as_f64() / each) as usize);
-        if batch == 0 && search.has_late_responses() && !partners.is_empty() {
+        // unless all members can be asked, the tokens may be out of reach, so one more round has to do
+        if has_missed && (are_all || !search.has_repeated()) {
+            search.repeat_if_done(partners.len(), trip, now.at);
+        }
+        let next = self.next_peers(entry, partners, now);
+        let search = entry.search_mut();
+        if next.is_empty() && search.has_late_responses() && !partners.is_empty() {
             search.await_late_responses();
             return true;
         }
-        if batch == 0 {
-            if let Some(held) = search.note_failure(are_all.then_some(level), now.at) {
+        if next.is_empty() {
+            if let Some(seen) = search.note_failure(are_all.then_some(level), now.at) {
                 // If less than one token is left, the level is accurate enough to use. Unlike the peers' responses, it
                 // also includes the fractions of a token that are in transit.
-                let held = if total < need && need <= Amount::TOKEN { held.max(total) } else { held };
-                self.begin_throttle(entry, held, trip, now.at);
+                let unseen = if total < need && need <= Amount::TOKEN { total - seen } else { Amount::ZERO };
+                self.begin_throttle(entry, Found { seen, unseen: unseen.max(Amount::ZERO) }, trip, now.at);
             }
             self.end(entry, trip, now.at);
             // If some member seems silent, the failure does not prove that the tokens are used up. For example, after
@@ -181,20 +184,44 @@ impl<'a> Searcher<'a> {
             }
             return false;
         }
-        // searches for different keys begin with different peers
-        let first = (key.0 as usize).wrapping_add(search.turn());
-        let next: Vec<PeerIndex> = (0..batch).map(|i| partners[first.wrapping_add(i) % partners.len()]).collect();
         self.ask(entry, &next, false, now);
         true
     }
 
+    /// The partners that the entry's search asks next. Empty if it has asked all.
+    ///
+    /// Near peers come first. Far ones are asked together with them if the near ones can't have enough.
+    fn next_peers(&self, entry: &Entry, partners: &[PeerIndex], now: Now) -> Vec<PeerIndex> {
+        let search = entry.search();
+        let longest = self.peers.longest_trip(partners.iter().copied());
+        let is_near = |peer: &PeerIndex| policy::is_near(self.peers[*peer].trip().unwrap_or_default(), longest);
+        let (mut near, mut far): (Vec<_>, Vec<_>) = partners.iter().copied().partition(is_near);
+        for group in [&mut near, &mut far] {
+            // searches for different keys begin with different peers
+            let first = (entry.key.0 as usize).wrapping_add(search.turn()) % group.len().max(1);
+            group.rotate_left(first);
+        }
+        let levels = entry.levels(now);
+        let each = entry.rule.whole().as_f64() / (partners.len() + 1) as f64;
+        let least = ((search.need() - levels.own).as_f64() / each) as usize;
+        // the far peers are assumed to have their usual shares, with all tokens
+        let in_reach = levels.total.as_f64() - each * far.len() as f64;
+        let near_left = near.len().saturating_sub(search.asked());
+        let batch = if near_left > 0 && in_reach >= search.need().as_f64() {
+            search.batch(near.len(), self.peers.longest_trip(near.iter().copied()), least)
+        } else {
+            search.batch(partners.len(), longest, least.max(2 * near_left))
+        };
+        near.into_iter().chain(far).skip(search.asked()).take(batch).collect()
+    }
+
     /// Starts the estimate that lets this node refuse requests without a search, see `slice/throttle.rs`. A search has
-    /// just failed, and has found `held` tokens in all slices together.
+    /// just failed, and has `found` too few tokens.
     ///
     /// A window needs no estimate, because its level is exact. Nor does a bucket that refills a token for each member
     /// within a round `trip`. It has fewer searches than tokens anyway, and an estimate would be out of date at once.
     /// A bucket that [`outruns_search`] gets no new estimate either. An older one stays until it expires.
-    fn begin_throttle(&self, entry: &mut Entry, held: Amount, trip: Nanos, now: Instant) {
+    fn begin_throttle(&self, entry: &mut Entry, found: Found, trip: Nanos, now: Instant) {
         let members = self.peers.membership().members();
         let (rule, search_time) = (&entry.rule, now.since(entry.search().began()));
         let is_fast = rule.rate().time_for(members as u64) <= trip || outruns_search(rule, members, search_time);
@@ -204,23 +231,22 @@ impl<'a> Searcher<'a> {
         let own = self.replication.own();
         let is_spread =
             entry.counter().cells().any(|cell| cell.run != own && now.since(cell.changed_at()) < SPREAD_WITHIN);
-        let throttle = Throttle::new(&entry.rule, members, held, entry.granted, is_spread, now);
+        let throttle = Throttle::new(&entry.rule, members, found, entry.granted, is_spread, now);
         *entry.search_mut().throttle_mut() = Some(throttle);
     }
 
     /// Asks `peers` for the tokens that the entry's search needs. If `are_likely` is true and these peers can't help,
     /// the search goes on to all other peers.
     fn ask(&mut self, entry: &mut Entry, peers: &[PeerIndex], are_likely: bool, now: Now) {
-        let (share, demand, level) =
-            (entry.slice.share(), entry.slice.demand.rate(now.at) as f32, entry.levels(now).own);
+        let share = entry.slice.share();
+        let level = entry.levels(now).own;
+        // A repeated search states no demand. The peers then give up the tokens that they keep for their own requests.
+        let demand = if entry.search().has_repeated() { 0.0 } else { entry.slice.demand.rate(now.at) as f32 };
         // If the slice is in debt, the peers are also asked to cover the debt, apart from what the slice's own refill
         // pays soon.
         let held =
             if level < Amount::ZERO { (level + policy::soon(&entry.rule, share)).min(Amount::ZERO) } else { level };
-        // A peer gives up the tokens that it keeps for its own requests only if it is asked for a large amount. So a
-        // repeated search for a large request asks for the whole amount, and not just for what is missing.
-        let insists = entry.search().has_repeated() && policy::is_large(&entry.rule, entry.search().need());
-        let need = (entry.search().need() - if insists { held.min(Amount::ZERO) } else { held }).max(Amount::ZERO);
+        let need = (entry.search().need() - held).max(Amount::ZERO);
         for peer in peers {
             // A request has just switched this metered key to another plan. Send that change first, so that the peer
             // cuts its piece under the new plan.
@@ -233,7 +259,7 @@ impl<'a> Searcher<'a> {
         // millisecond, so that the responses are already overdue at that retry.
         let overdue =
             policy::overdue_after(self.peers.longest_trip(peers.iter().copied())).since(Nanos::from_millis(1));
-        entry.search_mut().note_asked(peers.len(), are_likely, now.at.plus(overdue));
+        entry.search_mut().note_asked(peers.len(), are_likely, overdue, now.at);
     }
 
     fn end(&self, entry: &mut Entry, trip: Nanos, now: Instant) {
@@ -254,11 +280,16 @@ fn outruns_search(rule: &Rule, members: usize, search_time: Nanos) -> bool {
 
 /// Whether a failed search should ask again because the key's level shows enough tokens.
 ///
-/// Under a slow limit, it should. Under a fast limit, the level of an overloaded key drifts above what the slices hold,
-/// because pieces in transit are not refilled. So there only a large request relies on the level, and only if no search
-/// has failed lately.
-fn is_level_reliable(entry: &Entry, now: Instant) -> bool {
-    let (rule, search) = (&entry.rule, entry.search());
-    let is_calm = search.failed().is_none_or(|at| now.since(at) >= rule.window().max(Nanos::SECOND));
-    rule.is_slow() || is_calm && policy::is_large(rule, search.need())
+/// Under a window or a slow limit, it should. Under a fast bucket, the level of an overloaded key drifts above what the
+/// slices hold, because pieces in transit are not refilled. So there a search relies on the level only if none has failed
+/// lately. Nor does it for a busy bucket that [`outruns_search`]: its level stays nearly full under any load.
+fn is_level_reliable(entry: &Entry, members: usize, now: Instant) -> bool {
+    let rule = &entry.rule;
+    if rule.is_slow() || rule.algorithm().windowed() {
+        return true;
+    }
+    let granted = entry.counter().cells().map(|cell| cell.counted.granted).fold(0, u64::saturating_add);
+    let is_busy = granted / 2 > rule.capacity();
+    let stays_full = is_busy && outruns_search(rule, members, now.since(entry.search().began()));
+    entry.search().is_calm(rule, now) && !stays_full
 }

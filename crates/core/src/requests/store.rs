@@ -332,7 +332,8 @@ impl Limiter {
         let (rule, now) = (&query.rule, Now { wall: reply.wall, ..now });
         let mut entry = Entry::new(query.key, Arc::clone(rule), WHOLE, &Steps::new(WHOLE), now);
         entry.restore(reply.used.meter(rule, now), now);
-        let (levels, outcome) = (entry.levels(now), Outcome { cost: query.cost, reserved: query.reserved, reason });
+        let (levels, outcome) =
+            (entry.levels(now), Outcome { cost: query.cost, reserved: query.reserved, reason, has_tokens: false });
         let summary = ClusterSummary { members: 1, ..ClusterSummary::default() };
         let mut decision = self.decided(&entry, levels, outcome, now, summary);
         if query.op == StoreOp::Check && reply.taken > 0 && rule.algorithm() == Algorithm::LeakyBucket {

@@ -32,21 +32,6 @@ fn a_request_that_lacks_tokens_asks_for_one_search() {
 }
 
 #[test]
-fn a_request_in_a_window_that_joins_a_prefetch_gets_a_second_round() {
-    for (algorithm, peers_left) in [(Algorithm::FixedWindow, 1), (Algorithm::TokenBucket, 0)] {
-        let spec = RuleSpec::new(algorithm, "10/5s".parse().unwrap());
-        let (limiter, rule) =
-            (limiter("1/s", true), &Arc::new(Rule::new("login", crate::limit::Origin::Inline, spec).unwrap()));
-        let mut shard = limiter.table.lock(KeyId(1));
-        let entry = shard.entry_for(KeyId(1), rule, at(0));
-        entry.search_mut().note_asked(1, false, crate::time::Instant::NEVER);
-        limiter.request_search(entry, Amount::TOKEN, at(0).at);
-        entry.search_mut().repeat_if_due(1, false);
-        assert_eq!(entry.search().batch(1, Nanos::ZERO, 0), peers_left, "{algorithm:?}");
-    }
-}
-
-#[test]
 fn a_refund_that_finds_no_slice_under_a_slow_limit_asks_for_a_recount() {
     for (rate, recounts) in [("10/d", true), ("10/s", false)] {
         let (limiter, mut peers, mut refunds) = (limiter(rate, true), alone(), Refunds::default());

@@ -64,10 +64,10 @@ pub(super) fn note_refusal(entry: &mut Entry, refused: &mut Decision, need: Amou
     let Some(mut throttle) = throttle(entry, summary).copied() else { return };
     let rule = &entry.rule;
     let pause = throttle.note_refusal(rule, summary.members, need, now.at);
-    let mut wait = throttle.time_for(rule, need, entry.granted, entry.levels(now).total, now.at);
+    let mut wait = throttle.retry_in(rule, need, entry.granted, entry.levels(now).total, now.at);
     if wait > Nanos::ZERO && entry.slice.share() < WHOLE {
         // the tokens have to come from peers, and a piece is not refilled during that round trip
-        wait = wait.plus(Nanos::from_millis(summary.trip_ms.max(1).into()));
+        wait = wait.plus(summary.trip());
     }
     let retry_after = wait.max(pause).max(refused.retry_after);
     *entry.search_mut().throttle_mut() = Some(throttle);

@@ -9,6 +9,7 @@
 //!
 //! `docs/internals/accuracy.md` explains why the slices together never exceed the limit.
 
+pub(crate) mod central;
 mod demand;
 pub mod policy;
 pub(crate) mod portion;

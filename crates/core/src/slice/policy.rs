@@ -8,7 +8,7 @@
 //! *slow* if it takes a minute or more to refill.
 
 use super::demand::Demand;
-use super::search::PAUSE_MAX;
+use super::search::{FAR, PAUSE_MAX};
 use super::share::{Share, WHOLE, part_of, share_for};
 use crate::amount::Amount;
 use crate::key::{KeyId, fnv};
@@ -49,6 +49,12 @@ pub fn longest_pause(rule: &Rule, members: usize) -> Nanos {
 #[must_use]
 pub fn overdue_after(trip: Nanos) -> Nanos {
     trip.max(Nanos::from_millis(1)).times(4)
+}
+
+/// Whether a peer with that round `trip` is much nearer than the furthest one, like a peer in the same region.
+#[must_use]
+pub fn is_near(trip: Nanos, longest: Nanos) -> bool {
+    longest >= FAR && trip.times(8) <= longest
 }
 
 /// Whether the limit has fewer than two tokens for each node. This includes more limits than `portion::is_small`, which
@@ -159,6 +165,13 @@ pub struct Ask {
     pub need: Amount,
 }
 
+impl Ask {
+    /// Whether the peer asks only for a request that is waiting, and for no future ones. A repeated search does that.
+    fn insists(&self) -> bool {
+        self.demand == 0.0 && self.need > Amount::ZERO
+    }
+}
+
 /// The state of the giver, the node that is asked for tokens.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Giver {
@@ -203,11 +216,12 @@ pub fn to_give(rule: &Rule, own: &Giver, ask: &Ask) -> (Share, Amount) {
     // A node that has just refused requests needs its share, even if it has seen few requests lately. So treat its
     // demand as at least the peer's.
     let own_demand = if own.is_paused { own_demand.max(demand) } else { own_demand };
-    // `expected` is the demand for which this node holds tokens back. Under a slow limit or for a large request it
-    // holds none back, because that would deny the peer's real request for the sake of one that may not come. Nor does
-    // it keep a fraction of a token in a window, where a fraction never grows into a whole token.
+    // `expected` is the demand for which this node holds tokens back. Under a slow limit, for a large request, or for a
+    // peer that insists, it holds none back. That would deny the peer's real request for the sake of one that may not
+    // come. Nor does it keep a fraction of a token in a window, where a fraction never grows into a whole token.
     let is_fraction = rule.algorithm().windowed() && !level.covers(Amount::TOKEN);
-    let expected = if rule.is_slow() || is_fraction || is_large(rule, ask.need) { 0.0 } else { own_demand };
+    let holds_nothing_back = rule.is_slow() || is_large(rule, ask.need) || ask.insists() || is_fraction;
+    let expected = if holds_nothing_back { 0.0 } else { own_demand };
     // a slice with a capacity of at most `FEW` keeps its last token if a request is expected here before the next token
     // arrives
     let capacity = part_of(rule.whole(), own.share);

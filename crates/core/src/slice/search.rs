@@ -7,8 +7,10 @@
 //! Tokens are *in transit* while a piece is on its way between two nodes. No response includes them, so a search can
 //! miss them.
 
+use super::central::CentralLevel;
 use super::throttle::Throttle;
 use crate::amount::Amount;
+use crate::limit::{CONFIRM_WAIT_MAX, Rule};
 use crate::time::{Instant, Nanos};
 
 /// The pause after a search that found nothing. The pause doubles with each failed search, up to `PAUSE_MAX`.
@@ -22,18 +24,25 @@ const SEEN_FOR: Nanos = Nanos::SECOND;
 /// The shortest round trip that is assumed.
 const TRIP_MIN: Nanos = Nanos(100_000);
 /// If the round trip is at least this long, a search asks many peers at once.
-const FAR: Nanos = Nanos::from_millis(4);
+pub(super) const FAR: Nanos = Nanos::from_millis(4);
 /// The number of peers that a search asks at once if the round trip is at least `FAR`.
 const MANY: usize = 10;
 /// How often a search may ask all peers again.
 const REPEATS_MAX: u8 = 6;
+/// A key's searches may be repeated once in this time on average, and [`STRAIN_MAX`] ahead of that. If they need more, the
+/// key counts as empty. Otherwise one node could keep taking all refill from peers that have stopped searching.
+const STRAIN_OF_REPEAT: Nanos = Nanos::from_millis(100);
+const STRAIN_MAX: Nanos = Nanos::from_millis(1500);
 
 /// A search for tokens of one key. It asks one peer, then twice as many each time, until there are enough tokens or all
 /// peers were asked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Search {
-    /// When the search began.
+    /// When the search was requested, or else when all peers had last responded. A request's wait begins no earlier than
+    /// the search that it requests, so it lasts until `bounded` may overdraw.
     began: Instant,
+    /// When the last batch of peers was asked.
+    asked_at: Instant,
     /// Peers asked so far; 0 if no search is running.
     asked: u16,
     /// The number of responses that the search waits for before it asks further peers.
@@ -57,10 +66,10 @@ pub struct Search {
     found: bool,
     /// The tokens that the largest waiting request needs.
     need: Amount,
-    /// Whether `need` has grown since some peers were asked, so that these peers have to be asked again.
-    has_grown: bool,
     /// How often the search has asked all peers again, because tokens were in transit or a peer came back.
     repeats: u8,
+    /// Each repetition moves this instant further into the future, see [`STRAIN_OF_REPEAT`].
+    strained_until: Instant,
     /// The tokens that the asked peers still hold, according to their responses.
     left: Amount,
     /// The tokens that all nodes held when the last search failed. Tokens in transit are not included.
@@ -82,6 +91,8 @@ pub struct Search {
     pause: Nanos,
     /// The estimate of what all slices of a bucket hold, if a search has found too few tokens in them.
     throttle: Option<Throttle>,
+    /// What a central bucket would hold, if this node has denied requests.
+    central: Option<CentralLevel>,
 }
 
 impl Search {
@@ -104,10 +115,14 @@ impl Search {
         self.next
     }
 
-    /// When a search for a request last failed, or when a request was last refused because a search would have failed.
+    /// Whether the key has not run out of tokens here for as long as its limit takes to refill, and for at least a second.
+    /// It runs out when a search for a request fails, or when a request is refused because a search would have failed.
+    /// Too many repeated searches count as well.
     #[must_use]
-    pub fn failed(&self) -> Option<Instant> {
-        self.failed.max(self.throttle.map(|throttle| throttle.refused_at()))
+    pub fn is_calm(&self, rule: &Rule, now: Instant) -> bool {
+        let failed = self.failed.max(self.throttle.map(|throttle| throttle.refused_at()));
+        let has_failed = failed.is_some_and(|at| now.since(at) < rule.window().max(Nanos::SECOND));
+        !has_failed && self.strained_until.since(now) < STRAIN_MAX
     }
 
     /// The estimate of the tokens in all slices, which the last failed search has begun. `None` unless the key is a
@@ -118,6 +133,27 @@ impl Search {
 
     pub(crate) const fn throttle_mut(&mut self) -> &mut Option<Throttle> {
         &mut self.throttle
+    }
+
+    pub(crate) const fn central(&self) -> Option<CentralLevel> {
+        self.central
+    }
+
+    pub(crate) const fn set_central(&mut self, central: CentralLevel) {
+        self.central = Some(central);
+    }
+
+    /// Subtracts a peer's grant from the estimates. A negative `amount` is a refund, by a peer or by this node.
+    pub(crate) fn note_count(&mut self, amount: Amount, rule: &Rule, now: Instant) {
+        if let Some(central) = &mut self.central {
+            central.note_count(amount);
+        }
+        if let Some(throttle) = &mut self.throttle {
+            throttle.note_count(amount);
+            if amount > Amount::ZERO {
+                throttle.extend_pause(rule, now);
+            }
+        }
     }
 
     /// Whether the search has asked all peers more than once.
@@ -155,12 +191,17 @@ impl Search {
         (self.open > 0).then(|| now.since(self.began))
     }
 
+    /// For how long the peers that were asked last have owed a response. `None` if none does.
+    #[must_use]
+    pub fn unanswered_for(&self, now: Instant) -> Option<Nanos> {
+        (self.open > 0).then(|| now.since(self.asked_at))
+    }
+
     /// Adds a request that needs `need` tokens. Returns whether a new search has to begin.
-    ///
-    /// If a search for fewer tokens is running and `may_repeat` is true, the peers that it has already asked will be
-    /// asked again.
-    pub fn request(&mut self, need: Amount, may_repeat: bool) -> bool {
-        self.has_grown |= may_repeat && self.asked > 0 && need > self.need;
+    pub fn request(&mut self, need: Amount, now: Instant) -> bool {
+        if self.is_idle() {
+            self.began = now;
+        }
         self.need = self.need.max(need);
         self.asked == 0 && !std::mem::replace(&mut self.is_due, true)
     }
@@ -206,11 +247,12 @@ impl Search {
         (self.open, self.late) = (0, 0);
     }
 
-    /// Notes that a batch of `peers` peers has been asked, whose responses become overdue at the instant `overdue`.
+    /// Notes that a batch of `peers` peers has been asked, whose responses become overdue after `patience`.
     /// `is_narrow` says that the batch has only the peers that are most likely to have the tokens.
-    pub fn note_asked(&mut self, peers: usize, is_narrow: bool, overdue: Instant) {
+    pub fn note_asked(&mut self, peers: usize, is_narrow: bool, patience: Nanos, now: Instant) {
         let batch = u16::try_from(peers).unwrap_or(u16::MAX);
-        self.overdue = overdue;
+        self.asked_at = now;
+        self.overdue = now.plus(patience);
         (self.asked, self.open, self.is_narrow) = (self.asked.saturating_add(batch), batch, is_narrow && batch > 0);
     }
 
@@ -230,25 +272,28 @@ impl Search {
         self.open == 0 || self.found && self.need > Amount::ZERO && level.covers(self.need)
     }
 
-    /// Returns whether the responses have brought a useful piece, and `level`, the tokens in this node's slice, covers
-    /// the need. If so, the need drops to zero.
+    /// Returns whether `level`, the tokens in this node's slice, covers the need. If so, the need drops to zero. A search
+    /// for which no request waits must have brought a useful piece.
     ///
     /// If not, and only the most likely peers were asked, the search starts over with all peers.
     pub fn has_succeeded(&mut self, level: Amount) -> bool {
-        let has_succeeded = self.found && level.covers(self.need);
+        let has_succeeded = (self.found || self.need > Amount::ZERO) && level.covers(self.need);
         if has_succeeded {
             (self.need, self.seen) = (Amount::ZERO, None);
         } else if std::mem::take(&mut self.is_narrow) {
-            (self.asked, self.left, self.has_grown) = (0, Amount::ZERO, false);
+            (self.asked, self.left) = (0, Amount::ZERO);
         }
         has_succeeded
     }
 
-    /// Starts another round if the search has asked all `peers` and asking again may help. That is so if the need has
-    /// grown meanwhile, or if the search `has_missed` tokens that were in transit.
-    pub fn repeat_if_due(&mut self, peers: usize, has_missed: bool) {
-        if usize::from(self.asked) >= peers && (std::mem::take(&mut self.has_grown) || has_missed && self.repeat()) {
+    /// Starts another round if all `peers` have responded, unless the search has had too many rounds.
+    pub fn repeat_if_done(&mut self, peers: usize, trip: Nanos, now: Instant) {
+        // requests should learn the result, and not run out of time
+        let ends_in_time = !self.has_repeated() || trip.times(u64::from(self.repeats) + 2) < CONFIRM_WAIT_MAX;
+        if self.asked() >= peers && ends_in_time && !self.has_late_responses() && self.repeat() {
             (self.asked, self.left) = (0, Amount::ZERO);
+            self.began = now;
+            self.strained_until = self.strained_until.max(now).plus(STRAIN_OF_REPEAT);
         }
     }
 
@@ -263,10 +308,16 @@ impl Search {
         }
     }
 
-    /// How many peers this search and the earlier ones have asked. The next peer to ask follows them.
+    /// How many peers the earlier searches have asked. This search begins with the peer that follows them.
     #[must_use]
     pub const fn turn(&self) -> usize {
-        self.turn as usize + self.asked as usize
+        self.turn as usize
+    }
+
+    /// How many peers this search has asked since it began, or since it last started over.
+    #[must_use]
+    pub const fn asked(&self) -> usize {
+        self.asked as usize
     }
 
     /// Notes that the search has asked all peers without success, and adds up the tokens that all nodes hold.
@@ -346,7 +397,7 @@ impl Search {
 
     /// Begins the search that was requested.
     pub fn begin(&mut self, now: Instant) {
-        (self.is_due, self.began) = (false, now);
+        self.is_due = false;
         // forget the total that the last failed search has seen, if it is too old to be compared with this search's
         self.seen = self.seen.filter(|_| now.since(self.next) < SEEN_FOR);
     }
@@ -355,6 +406,7 @@ impl Search {
     pub fn forget_results(&mut self) {
         (self.next, self.pause, self.seen) = (Instant::START, Nanos::ZERO, None);
         (self.lacked, self.is_incomplete, self.late, self.throttle) = (false, false, 0, None);
+        self.central = None;
     }
 
     /// Ends the search, and sets when the next one may begin.
@@ -363,7 +415,7 @@ impl Search {
     /// with each search that leaves a request without tokens, up to `longest`.
     pub fn end(&mut self, now: Instant, trip: Nanos, longest: Nanos, is_recounting: bool) {
         (self.is_incomplete, self.is_unanswered) = (is_recounting, false);
-        (self.left, self.has_grown, self.is_narrow, self.repeats) = (Amount::ZERO, false, false, 0);
+        (self.left, self.is_narrow, self.repeats) = (Amount::ZERO, false, 0);
         self.lacked = self.need > Amount::ZERO;
         self.pause = match (self.found, self.lacked) {
             (true, _) => Nanos::ZERO,
@@ -384,11 +436,11 @@ mod tests {
     #[test]
     fn a_search_asks_ever_more_peers_and_pauses_after_a_failure() {
         let (mut search, trip) = (Search::default(), Nanos::from_millis(1));
-        assert!(search.request(Amount::TOKEN, false) && !search.request(Amount::TOKEN, false));
+        assert!(search.request(Amount::TOKEN, Instant::START) && !search.request(Amount::TOKEN, Instant::START));
         search.begin(Instant::START);
         for expected in [1, 2, 4, 2] {
             assert_eq!(search.batch(9, trip, 0), expected);
-            search.note_asked(expected, false, Instant::NEVER);
+            search.note_asked(expected, false, Nanos::SECOND, Instant::START);
             let last = (0..expected).position(|_| search.take_response(false, Amount::ZERO, Amount::ZERO));
             assert!(last == Some(expected - 1) && !search.has_succeeded(Amount::ZERO));
         }

@@ -42,6 +42,18 @@ const EXPIRES_AFTER_PER_MEMBER: u64 = 32;
 /// transit, and peers may get a higher limit later than this node.
 const OUTRANKS_LEVEL_FOR: Nanos = Nanos::from_secs(5);
 
+/// The most by which a retry is postponed for tokens that may be missing.
+pub const POSTPONED_MAX: Nanos = Nanos::from_secs(5);
+
+/// What a failed search has found in all slices together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Found {
+    /// The tokens that the nodes have stated.
+    pub seen: Amount,
+    /// Further tokens that only the level shows. They are either in transit, or refill that the slices have lost.
+    pub unseen: Amount,
+}
+
 /// An estimate of the tokens in all slices of a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Throttle {
@@ -50,6 +62,8 @@ pub struct Throttle {
     expires: Instant,
     /// What all slices held at that time, less what peers have granted since then, plus all refunds.
     held: Amount,
+    /// See [`Found::unseen`].
+    unseen: Amount,
     /// How many tokens this node had granted under the key at that time.
     granted: u64,
     /// Whether the requests came to several nodes. Otherwise this node soon has the whole share, and needs no pause.
@@ -61,11 +75,20 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// Begins an estimate after a failed search, which has found `held` tokens in all slices together. `granted` is the
-    /// tokens that this node has granted for the key so far.
-    pub fn new(rule: &Rule, members: usize, held: Amount, granted: u64, is_spread: bool, now: Instant) -> Self {
+    /// Begins an estimate after a failed search. `granted` is the tokens that this node has granted for the key so far.
+    pub fn new(rule: &Rule, members: usize, found: Found, granted: u64, is_spread: bool, now: Instant) -> Self {
         let expires = now.plus(rule.rate().time_for(EXPIRES_AFTER_PER_MEMBER * members as u64));
-        Self { since: now, expires, held, granted, is_spread, refused_at: now, pause: Nanos::ZERO, paused_until: now }
+        Self {
+            since: now,
+            expires,
+            held: found.seen,
+            unseen: found.unseen,
+            granted,
+            is_spread,
+            refused_at: now,
+            pause: Nanos::ZERO,
+            paused_until: now,
+        }
     }
 
     /// Subtracts a peer's grant from the estimate. A negative `amount` is a refund, by a peer or by this node.
@@ -107,17 +130,33 @@ impl Throttle {
     /// `granted` is the tokens that this node has granted for the key so far. `level` is what is left of the whole
     /// limit according to the counts.
     pub fn time_for(&self, rule: &Rule, wanted: Amount, granted: u64, level: Amount, now: Instant) -> Nanos {
-        let (fill, whole) = (rule.fill(), rule.whole());
-        let time_from =
-            |held: Amount| if held.covers(wanted) { Nanos::ZERO } else { fill.time_for(whole, wanted - held) };
-        let held = self.held + fill.refilled(whole, now.since(self.since));
-        let by_estimate = time_from(held - Amount::tokens(granted.saturating_sub(self.granted)));
+        let by_estimate = refill_time(rule, self.estimate(rule, granted, now) + self.unseen, wanted);
         // If the bucket refills less than a token in two seconds, its level hardly drifts away from what the slices
         // hold. So the level is trusted at once.
         let outranks_for = if tokens_soon(rule) == 0 { Nanos::ZERO } else { OUTRANKS_LEVEL_FOR };
-        let by_level = time_from(level).max(self.since.plus(outranks_for).since(now));
+        let by_level = refill_time(rule, level, wanted).max(self.since.plus(outranks_for).since(now));
         if now < self.expires { by_estimate.min(by_level) } else { Nanos::ZERO }
     }
+
+    /// The time until a search is sure to find `wanted` tokens. Unlike [`Self::time_for`], this does not count on tokens
+    /// that only the level shows.
+    pub fn retry_in(&self, rule: &Rule, wanted: Amount, granted: u64, level: Amount, now: Instant) -> Nanos {
+        if now >= self.expires {
+            return Nanos::ZERO;
+        }
+        let latest = self.time_for(rule, wanted, granted, level, now).plus(POSTPONED_MAX);
+        refill_time(rule, self.estimate(rule, granted, now), wanted).min(latest)
+    }
+
+    fn estimate(&self, rule: &Rule, granted: u64, now: Instant) -> Amount {
+        let refilled = rule.fill().refilled(rule.whole(), now.since(self.since));
+        self.held + refilled - Amount::tokens(granted.saturating_sub(self.granted))
+    }
+}
+
+/// The time in which the whole bucket refills from `held` to `wanted` tokens.
+fn refill_time(rule: &Rule, held: Amount, wanted: Amount) -> Nanos {
+    if held.covers(wanted) { Nanos::ZERO } else { rule.fill().time_for(rule.whole(), wanted - held) }
 }
 
 /// The whole tokens that the bucket refills within `MARGIN_REFILLED_WITHIN`.

@@ -9,22 +9,32 @@ use super::{Entry, EntryIndex, Shard};
 use crate::key::KeyId;
 use crate::time::Now;
 
-/// For each key with a queue, one pair for each priority. A pair has the tokens that this priority must leave in
-/// reserve, and the tokens that its requests wait for.
+/// The tokens that waiting requests want of each key.
 #[derive(Debug, Default)]
-pub struct QueuedTokens(BTreeMap<KeyId, Vec<(u64, u64)>>);
+pub struct QueuedTokens {
+    /// For each key with a queue, one pair for each priority. A pair has the tokens that this priority must leave in
+    /// reserve, and the tokens that its requests wait for.
+    queues: BTreeMap<KeyId, Vec<(u64, u64)>>,
+    claims: BTreeMap<KeyId, u64>,
+}
 
 impl QueuedTokens {
+    /// The part of the key's level that requests outside the queue are fetching from peers. A new request can't count on
+    /// these tokens.
+    pub fn claimed(&self, key: KeyId) -> u64 {
+        self.claims.get(&key).copied().unwrap_or(0)
+    }
+
     /// The tokens that queued requests wait for, here and at peers, ahead of a new request that must leave `reserved`
     /// tokens.
     ///
     /// Requests that must leave a larger reserve have a lower priority, and are left out.
     #[inline(always)]
     pub fn before(&self, key: KeyId, reserved: u64) -> u64 {
-        if self.0.is_empty() {
+        if self.queues.is_empty() {
             return 0;
         }
-        let priorities = self.0.get(&key).into_iter().flatten();
+        let priorities = self.queues.get(&key).into_iter().flatten();
         priorities.filter(|(of, _)| *of <= reserved).fold(0, |sum, (_, tokens)| sum.saturating_add(*tokens))
     }
 }
@@ -41,13 +51,26 @@ impl Shard {
         (&self.entries[index], &self.queued)
     }
 
+    /// Adds to [`QueuedTokens::claimed`].
+    pub fn claim(&mut self, key: KeyId, tokens: u64) {
+        *self.queued.claims.entry(key).or_default() += tokens;
+    }
+
+    /// Undoes [`Self::claim`].
+    pub fn release_claim(&mut self, key: KeyId, tokens: u64) {
+        match self.queued.claimed(key).saturating_sub(tokens) {
+            0 => self.queued.claims.remove(&key),
+            left => self.queued.claims.insert(key, left),
+        };
+    }
+
     /// Replaces the sums for the key's queue, which [`QueuedTokens::before`] adds up. Returns whether the last request
     /// has left the queue.
     pub fn set_queued(&mut self, key: KeyId, priorities: Vec<(u64, u64)>) -> bool {
         if priorities.is_empty() {
-            return self.queued.0.remove(&key).is_some();
+            return self.queued.queues.remove(&key).is_some();
         }
-        self.queued.0.insert(key, priorities);
+        self.queued.queues.insert(key, priorities);
         false
     }
 }

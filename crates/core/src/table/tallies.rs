@@ -18,6 +18,10 @@ pub struct Tally {
     pub would_deny: u64,
     /// Requests that the node could not decide, see [`Reason::Unavailable`].
     pub unavailable: u64,
+    /// The denied requests that one central limiter would have allowed, as far as this node can tell.
+    pub wrongly_denied: u64,
+    /// Requests whose callers left while the node asked its peers for tokens.
+    pub abandoned: u64,
     /// The deepest debt observed for any key, in tokens. Under a rate limit with slices, this is the debt of this
     /// node's slice right after a granted check, and not that of the whole limit.
     pub overshoot: f64,
@@ -32,6 +36,8 @@ impl Tally {
         self.granted = self.granted.saturating_add(other.granted);
         self.would_deny += other.would_deny;
         self.unavailable += other.unavailable;
+        self.wrongly_denied += other.wrongly_denied;
+        self.abandoned += other.abandoned;
         self.overshoot = self.overshoot.max(other.overshoot);
         self.denied.iter_mut().zip(other.denied).for_each(|(sum, denied)| *sum += denied);
     }
@@ -76,6 +82,20 @@ impl Tallies {
     pub fn note_debt(&mut self, of: u16, debt: Amount) {
         if let Some(tally) = self.all.get_mut(usize::from(of)) {
             tally.overshoot = tally.overshoot.max(debt.as_f64());
+        }
+    }
+
+    /// Adds to [`Tally::wrongly_denied`] of the limit `of`.
+    pub fn note_wrong_denial(&mut self, of: u16) {
+        if let Some(tally) = self.all.get_mut(usize::from(of)) {
+            tally.wrongly_denied += 1;
+        }
+    }
+
+    /// Adds to [`Tally::abandoned`] of the limit `of`.
+    pub fn note_abandoned(&mut self, of: u16) {
+        if let Some(tally) = self.all.get_mut(usize::from(of)) {
+            tally.abandoned += 1;
         }
     }
 

@@ -44,6 +44,7 @@ mod snapshots;
 mod throttled;
 mod unsent;
 mod waiting;
+mod within_limit;
 
 use proptest::strategy::Strategy;
 use proptest::test_runner::{Config, RngSeed, TestCaseResult, TestRunner};

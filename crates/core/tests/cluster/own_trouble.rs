@@ -118,7 +118,7 @@ fn a_replacement_that_may_not_overdraw_waits_for_its_first_piece_and_denies_when
 #[test]
 fn a_replacement_on_a_very_slow_link_holds_no_request_for_seconds() {
     let mut cluster = with_replacement(quota());
-    cluster.delay = (400 * MS, 0);
+    cluster.delay = (600 * MS, 0);
     for key in 0..20 {
         cluster.request(3, &key.to_string(), 10, 0);
         cluster.run(SECOND);
@@ -127,7 +127,7 @@ fn a_replacement_on_a_very_slow_link_holds_no_request_for_seconds() {
     assert!(summary.has_lender && summary.trip_ms > 500, "{summary:?}");
     let sent = cluster.now;
     assert_eq!(cluster.request(3, "new", 10, 0).reason, Some(Reason::Unconfirmed));
-    assert_eq!(cluster.now - sent, 200 * MS);
+    assert_eq!(cluster.now - sent, 900 * MS);
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn random_pauses_never_make_a_key_with_tokens_over_its_limit() {
         let mut random = Random(seed);
         let spec = limit(Algorithm::ALL[seed as usize % 4], "1000/365d", Accuracy::Strict);
         let (nodes, delay) = (2 + random.below(3), [MS / 10, 2 * MS, 20 * MS][random.below(3) as usize]);
-        let mut cluster = Cluster::new(nodes as usize, limits(RuleSpec { confirm_wait: Nanos::SECOND, ..spec }));
+        let mut cluster = Cluster::new(nodes as usize, limits(RuleSpec { confirm_wait: Some(Nanos::SECOND), ..spec }));
         (cluster.delay, cluster.random) = ((delay, delay), Random(seed));
         cluster.start_all(&vec![Snapshot::default(); nodes as usize]);
         for key in ["a", "b", "c", "d", "e", "f"] {
@@ -231,7 +231,7 @@ fn random_requests_for_a_third_of_the_burst_are_granted_three_times() {
         let algorithm = Algorithm::ALL[one_of(&[0, 0, 1, 2, 3]) as usize];
         let spec = limit(algorithm, &format!("{}/{seconds}s", 3 * third), Accuracy::Strict);
         let nodes = one_of(&[2, 3, 3, 3, 5, 8]);
-        let mut cluster = Cluster::new(nodes as usize, limits(RuleSpec { confirm_wait: Nanos::SECOND, ..spec }));
+        let mut cluster = Cluster::new(nodes as usize, limits(RuleSpec { confirm_wait: Some(Nanos::SECOND), ..spec }));
         let delay = one_of(&[MS / 20, MS / 2, 15 * MS]);
         (cluster.delay, cluster.random) = ((delay, delay), Random(seed));
         cluster.start_all(&vec![Snapshot::default(); nodes as usize]);

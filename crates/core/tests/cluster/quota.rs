@@ -125,7 +125,7 @@ fn far_below_a_limit_hardly_any_request_waits() {
 #[test]
 fn a_quota_of_three_grants_three_requests_at_any_nodes_however_slow_the_peers_are() {
     for (algorithm, delay) in Algorithm::ALL.into_iter().flat_map(|one| [1, 10, 40].map(|delay| (one, delay * MS))) {
-        let spec = RuleSpec { confirm_wait: Nanos::SECOND, ..limit(algorithm, "3/365d", Accuracy::Strict) };
+        let spec = RuleSpec { confirm_wait: Some(Nanos::SECOND), ..limit(algorithm, "3/365d", Accuracy::Strict) };
         let mut cluster = Cluster::new(3, limits(spec));
         cluster.start_all(&vec![Default::default(); 3]);
         cluster.delay = (delay, 0);

@@ -164,8 +164,10 @@ fn a_restarted_single_node_settles_its_leases_once() {
 #[test]
 fn of_a_hundred_requests_at_once_for_a_tenth_of_a_quota_ten_pass() {
     for (nodes, delay) in [2, 3, 4, 7, 12].into_iter().flat_map(|nodes| [(nodes, MS / 10), (nodes, 2 * MS)]) {
-        let spec =
-            RuleSpec { confirm_wait: Nanos::SECOND, ..limit(Algorithm::FixedWindow, "1000/365d", Accuracy::Strict) };
+        let spec = RuleSpec {
+            confirm_wait: Some(Nanos::SECOND),
+            ..limit(Algorithm::FixedWindow, "1000/365d", Accuracy::Strict)
+        };
         let mut cluster = Cluster::formed(nodes, limits(spec));
         cluster.delay = (delay, delay);
         for key in (0..20).map(|key| key.to_string()) {

@@ -79,15 +79,18 @@ fn a_flood_under_a_slow_limit_costs_at_most_twice_its_grants_from_a_full_bucket(
 }
 
 #[test]
-fn a_node_with_a_small_share_is_not_starved() {
-    let mut cluster = Cluster::formed(NODES, limits(bucket("100/s")));
-    for _ in 0..1000 {
-        cluster.request(0, "k", 1, 0);
-        cluster.run(2 * MS);
-    }
-    cluster.flood(800, 5);
-    let (granted, _) = cluster.flood(800, 10);
-    assert!(granted.iter().all(|granted| *granted >= 40), "of 100 for each node: {granted:?}");
+fn random_nodes_with_a_small_share_are_not_starved() {
+    spillgate_seeds::run(0..10, |seed| {
+        let mut cluster = Cluster::formed(NODES, limits(bucket("100/s")));
+        cluster.random.0 += seed;
+        for _ in 0..1000 {
+            cluster.request(0, "k", 1, 0);
+            cluster.run(2 * MS);
+        }
+        cluster.flood(800, 5);
+        let (granted, _) = cluster.flood(800, 10);
+        assert!(granted.iter().all(|granted| *granted >= 40), "of 100 for each node: {granted:?}");
+    });
 }
 
 #[test]

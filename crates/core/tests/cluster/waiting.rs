@@ -133,7 +133,7 @@ fn all_waiting_requests_get_tokens_from_peers_within_two_round_trips() {
 #[test]
 fn a_request_waits_for_silent_peers_no_longer_than_confirm_wait() {
     let spec = limit(Algorithm::TokenBucket, "30/d", Accuracy::Strict);
-    let mut cluster = Cluster::formed(3, limits(RuleSpec { confirm_wait: Nanos(40 * MS), ..spec }));
+    let mut cluster = Cluster::formed(3, limits(RuleSpec { confirm_wait: Some(Nanos(40 * MS)), ..spec }));
     for other in [1, 2] {
         cluster.cut(0, other);
         cluster.cut(other, 0);

@@ -116,7 +116,7 @@ impl<'s> NotForGood<'s> {
             && shares.have_moved_past(request);
         let answered = match verdict.reason {
             Reason::Granted | Reason::OverLimit => true,
-            Reason::Unconfirmed => self.state.asked_within().is_some_and(|time| time <= rule.spec().confirm_wait),
+            Reason::Unconfirmed => self.state.asked_within().is_some_and(|time| time <= rule.spec().base_wait()),
             _ => false,
         };
         let is_due = level > 0 && refilled && quiet >= within && !excused && answered && !may_have_missed;

@@ -85,9 +85,9 @@ impl<'s> WithinLimit<'s> {
             return;
         }
         let used_since = recent.requests.front().map_or(request.at, |(first, _)| request.at.min(*first));
-        let is_calm = self.state.is_untroubled() || self.state.has_divided(used_since);
-        let may_wait =
-            rule.spec().confirm_wait == spillgate_core::limit::CONFIRM_WAIT_DEFAULT && rule.spec().max_delay.is_none();
+        let has_recovered = self.state.has_divided(used_since) && !self.state.may_await_majority(used_since);
+        let is_calm = self.state.is_untroubled() || has_recovered;
+        let may_wait = rule.spec().confirm_wait.is_none() && rule.spec().max_delay.is_none();
         let is_due = self.round_trip.is_some() && is_calm && may_wait && !self.state.windows_differ(rule);
         if self.tally.judges(*at, is_due, tolerance.as_secs_f64()) && !verdict.allowed {
             let what = format!(

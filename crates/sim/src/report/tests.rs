@@ -131,8 +131,8 @@ fn the_page_is_complete_in_itself_and_escapes_names() {
             && page.contains("What &lt;now&gt;?")
             && page.contains("prefers-color-scheme:dark")
     );
-    // three comparisons, the rates of each run, gossip's overshoot, and the convergence of gossip and strict
-    assert_eq!(page.matches("<svg").count(), 3 + 3 + 1 + 2);
+    // four comparisons, the rates of each run, gossip's overshoot, and the convergence of gossip and strict
+    assert_eq!(page.matches("<svg").count(), 4 + 3 + 1 + 2);
     assert_eq!(page.matches("<svg").count(), page.matches("</svg>").count());
     assert!(page.matches("class=\"fault\"").count() == 4 && page.matches("class=\"limit\"").count() == 3);
     assert!(

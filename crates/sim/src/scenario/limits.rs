@@ -119,7 +119,7 @@ fn read_limit(table: &Table<'_>) -> Option<ScenarioLimit> {
     spec.lease_ttl = lease_ttl.unwrap_or(spec.lease_ttl);
     spec.max_delay = max_delay;
     spec.accuracy = Accuracy::Bounded { max_overshoot };
-    spec.confirm_wait = confirm_wait.unwrap_or(spec.confirm_wait);
+    spec.confirm_wait = confirm_wait;
     spec.on_partition = on_partition.map_or(spec.on_partition, |i| policies[i]);
     let overrides = overrides.into_iter().collect::<Option<Vec<_>>>()?;
     match ScenarioLimit::new(name, spec, overrides, max_overshoot) {

@@ -18,6 +18,7 @@ use super::wire::Writer;
 use crate::api::Api;
 use crate::api::http::allow;
 use crate::api::problem::{Kind, Problem};
+use crate::api::server::cork::{Corked, Eof};
 use crate::api::server::listen::Remote;
 use crate::api::server::timeouts::{Activity, ResponseInProgress};
 
@@ -36,15 +37,16 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// The errors of the stream.
-pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
+pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     api: &Api,
     remote: Remote,
-    stream: &mut S,
+    stream: &mut Corked<S>,
     mut input: Vec<u8>,
     activity: &Activity,
     stopping: &Stopping,
 ) -> io::Result<Option<Vec<u8>>> {
     let (mut writer, mut output, mut searched) = (Writer::default(), Vec::new(), 0);
+    let eof = stream.eof();
     loop {
         if !may_be_for_rule(&input) {
             return Ok(Some(input));
@@ -63,7 +65,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
             head => head.flatten(),
         };
         let answering = ResponseInProgress::new(activity, Version::HTTP_11);
-        let (response, next) = answer(api, remote, head.as_ref()).await;
+        let (response, next) = answer(api, remote, head.as_ref(), &eof).await;
         output.clear();
         writer.whole(&response, &mut output);
         if head.is_some_and(|head| head.method == Method::HEAD) {
@@ -96,9 +98,11 @@ async fn read<S: AsyncRead + Unpin>(stream: &mut S, input: &mut Vec<u8>, stoppin
 }
 
 /// Answers a request, whose `head` is `None` if it is too large.
-async fn answer(api: &Api, remote: Remote, head: Option<&Head<'_>>) -> (Response<Bytes>, Next) {
+async fn answer(api: &Api, remote: Remote, head: Option<&Head<'_>>, eof: &Eof) -> (Response<Bytes>, Next) {
     let (answered, next) = match head {
-        Some(head) => (allow::answer(api, remote, &head.method, &head.headers, None, head.asked).await, head.next),
+        Some(head) => {
+            (allow::answer(api, remote, &head.method, &head.headers, None, head.asked, Some(eof)).await, head.next)
+        }
         None => {
             let detail = format!("the path and the headers have more than {HEAD_BYTES_MAX} bytes");
             (Err(Problem::new(Kind::HeadTooLarge, detail)), Next::Unknown)

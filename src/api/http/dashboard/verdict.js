@@ -14,7 +14,7 @@ const URGENT = ['node', 'seeds', 'unavailable', 'peers', 'snapshots', 'redis', '
 /** The view that has the details for a check. @type {Record<string, string>} */
 const DETAILS = {
   unavailable: 'nodes', peers: 'nodes', addresses: 'nodes', clocks: 'nodes', limits: 'nodes', snapshots: 'nodes',
-  confirmations: 'limits', names: 'limits', plans: 'usage', keys: 'keys',
+  confirmations: 'limits', waits: 'limits', timeouts: 'limits', names: 'limits', plans: 'usage', keys: 'keys',
 };
 
 /**

@@ -46,6 +46,7 @@ impl CentralStore for Strict {
                     reset_after: Nanos::from_secs(5),
                     delay: Nanos::ZERO,
                     confirm_wait: Nanos::ZERO,
+                    has_tokens: false,
                     window: Nanos::from_secs(7),
                 })
             };

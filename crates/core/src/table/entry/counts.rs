@@ -183,12 +183,7 @@ impl Entry {
             counter.retain(|old| old.run != cell.run || old.report > complete);
         }
         counter.apply(cell);
-        if let Some(throttle) = self.throttle_mut() {
-            throttle.note_count(amount);
-            if amount > Amount::ZERO {
-                throttle.extend_pause(of, now.at);
-            }
-        }
+        self.note_count_in_search(amount, now.at);
         if part <= present {
             let used = if is_bucket {
                 Use::of_bucket(self.after_credit(amount, now), count, &self.rule, of, members)
@@ -267,9 +262,7 @@ impl Entry {
             }
         }
         self.add_refunded_alone(tokens);
-        if let Some(throttle) = self.throttle_mut() {
-            throttle.note_count(-Amount::tokens(tokens));
-        }
+        self.note_count_in_search(-Amount::tokens(tokens), now.at);
         tokens
     }
 

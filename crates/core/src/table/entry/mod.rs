@@ -36,7 +36,6 @@ use crate::limit::{Rule, TallyId};
 use crate::metering::Periods;
 use crate::reset::Reset;
 use crate::slice::share::Share;
-use crate::slice::throttle::Throttle;
 use crate::slice::{Search, Slice, Steps};
 use crate::store::Account;
 use crate::time::{Instant, Nanos, Now};
@@ -191,9 +190,11 @@ impl Entry {
         self.shared.get_or_insert_default().search.get_or_insert_default()
     }
 
-    /// See [`Search::throttle`].
-    pub fn throttle_mut(&mut self) -> Option<&mut Throttle> {
-        self.shared.as_mut()?.search.as_mut()?.throttle_mut().as_mut()
+    /// See [`Search::note_count`].
+    fn note_count_in_search(&mut self, amount: Amount, now: Instant) {
+        if let Some(search) = self.shared.as_mut().and_then(|shared| shared.search.as_mut()) {
+            search.note_count(amount, &self.rule, now);
+        }
     }
 
     /// Sets whether the key is on the shard's list of keys with a borrowed share, and returns the previous value.

@@ -37,7 +37,7 @@ const MONTH_ENDS: u64 = 1_700_000_040 * SECOND;
 const WINDOW: u64 = 2 * SECOND;
 
 fn spec(algorithm: Algorithm, rate: &str) -> RuleSpec {
-    RuleSpec { confirm_wait: Nanos(200 * MS), ..limit(algorithm, rate, Accuracy::Strict) }
+    RuleSpec { confirm_wait: Some(Nanos(200 * MS)), ..limit(algorithm, rate, Accuracy::Strict) }
 }
 
 fn quota(algorithm: Algorithm, capacity: u64) -> RuleSpec {

@@ -1,0 +1,132 @@
+//! Tells the refusals that a key's counts justify from those that are due to the cluster.
+
+use super::Limiter;
+use super::check::{Attempt, Plan, Request};
+use super::decide::needed_level;
+use super::response::{Outcome, refilled_in};
+use super::throttle;
+use crate::amount::Amount;
+use crate::decision::{Check, CheckError, Decision, Reason};
+use crate::key::KeyId;
+use crate::slice::central::CentralLevel;
+use crate::slice::policy::overshoot_max;
+use crate::slice::share::WHOLE;
+use crate::slice::throttle::{POSTPONED_MAX, SPREAD_WITHIN};
+use crate::summary::ClusterSummary;
+use crate::table::{Entry, Shard};
+use crate::time::{Nanos, Now};
+
+impl Limiter {
+    /// Makes the decision for a request that its `plan` refuses for that `reason`.
+    #[inline(never)]
+    pub(super) fn refuse(&self, entry: &mut Entry, request: &Request<'_>, plan: Plan, mut reason: Reason) -> Decision {
+        let Request { check, now, summary, .. } = *request;
+        let cost = check.cost + plan.earlier;
+        let before = plan.ahead.saturating_add(plan.claimed);
+        let all = before.saturating_add(cost + plan.reserved);
+        let is_shared = self.clustered && entry.rule.is_sliced();
+        let has_tokens = is_shared && plan.levels.total.covers(needed_level(&entry.rule, all));
+        // Near peers soon show whether the level is too low. But a flood that waited for far ones would run into its
+        // callers' timeouts, and pass.
+        let is_new = request.attempt == Attempt::First;
+        if reason == Reason::Unconfirmed && is_new && !has_tokens && summary.has_far_member() {
+            reason = Reason::OverLimit;
+        }
+        let outcome = Outcome { cost, reserved: plan.reserved, reason: Some(reason), has_tokens };
+        let mut decision = Decision { cost: check.cost, ..self.decided(entry, plan.levels, outcome, now, summary) };
+        if reason != Reason::OverLimit {
+            return decision;
+        }
+        decision.remaining = decision.remaining.saturating_sub(plan.claimed);
+        if before > 0 && !decision.allowed {
+            decision.retry_after = decision.retry_after.max(refilled_in(entry, all, now));
+        }
+        if plan.ahead == 0 && request.ahead.is_none() && check.cost > 0 {
+            throttle::note_refusal(entry, &mut decision, Amount::tokens(cost + plan.reserved), summary, now);
+            if is_shared && !decision.allowed {
+                decision.retry_after = decision.retry_after.plus(distance_margin(entry, summary, now));
+            }
+        }
+        decision
+    }
+
+    /// Notes a final denial under the key `id`, and returns whether one central limiter would have denied the request
+    /// too. If not, the limit's statistics count a wrong denial.
+    pub(crate) fn judge_denial(
+        &self,
+        shard: &mut Shard,
+        id: KeyId,
+        check: &Check<'_>,
+        denied: &Decision,
+        now: Now,
+    ) -> bool {
+        if !self.clustered {
+            return true;
+        }
+        let is_justified = match shard.find(id, now) {
+            Some(entry) if entry.rule.is_sliced() && !entry.rule.algorithm().windowed() => {
+                exceeds_bucket(entry, check, denied, now)
+            }
+            _ => !denied.has_tokens,
+        };
+        if !is_justified && let Ok(tally) = tally_of(shard, id, check, now) {
+            shard.tallies().note_wrong_denial(tally);
+        }
+        is_justified
+    }
+
+    /// See [`crate::node::Node::count_abandoned`].
+    pub(crate) fn count_abandoned(
+        &self,
+        checks: &[Check<'_>],
+        decisions: &[Decision],
+        now: Now,
+    ) -> Result<(), CheckError> {
+        if decisions.iter().any(Decision::is_unavailable) {
+            return Ok(());
+        }
+        for (check, decision) in checks.iter().zip(decisions) {
+            if !decision.allowed && check.cost > 0 && decision.reason != Some(Reason::TooLarge) {
+                self.count_refused(check, decision, now)?;
+            }
+            let id = self.table.key_id(check.limit, check.key);
+            let mut shard = self.table.lock(id);
+            let tally = tally_of(&mut shard, id, check, now)?;
+            shard.tallies().note_abandoned(tally);
+        }
+        Ok(())
+    }
+}
+
+/// The time that a retry waits in addition, if a bucket's requests come to nodes that are far apart.
+///
+/// The peers may have used their overshoot without this node knowing yet. And pieces that are in transit are not refilled.
+fn distance_margin(entry: &Entry, summary: ClusterSummary, now: Now) -> Nanos {
+    let rule = &entry.rule;
+    if !summary.has_far_member() || rule.algorithm().windowed() {
+        return Nanos::ZERO;
+    }
+    let grantors = entry.counter().cells().filter(|cell| now.at.since(cell.changed_at()) < SPREAD_WITHIN).count();
+    let is_spread = entry.slice.share() < WHOLE || grantors > 1;
+    if !is_spread {
+        return Nanos::ZERO;
+    }
+    let repaid_in = rule.fill().time_for(rule.whole(), overshoot_max(rule, summary.members));
+    repaid_in.plus(summary.trip()).min(POSTPONED_MAX)
+}
+
+fn tally_of(shard: &mut Shard, id: KeyId, check: &Check<'_>, now: Now) -> Result<u16, CheckError> {
+    let rule = shard.rule(id, check.limit, check.key, now)?.into_owned();
+    Ok(shard.catalog().tally(&rule))
+}
+
+/// Adds a denied request to the key's [`CentralLevel`], and returns whether the key has exceeded its limit.
+fn exceeds_bucket(entry: &mut Entry, check: &Check<'_>, denied: &Decision, now: Now) -> bool {
+    let rule = &entry.rule;
+    let mut central =
+        CentralLevel::after(entry.search().central(), rule, entry.levels(now).total, entry.granted, now.at);
+    let needed = needed_level(rule, check.cost + rule.reserved(check.priority).unwrap_or(0));
+    let is_exceeded = central.take(check.cost, needed, denied.has_tokens);
+    entry.search_mut().set_central(central);
+    is_exceeded
+}

@@ -1,0 +1,115 @@
+//! Checks of the requests that wait for tokens from peers: whether they get them, and whether their callers stay.
+
+use spillgate_core::decision::Reason;
+use spillgate_core::limit::Accuracy;
+
+use super::peers::steady_ms;
+use super::{Check, Facts, Finding};
+use crate::responses::{Limit, LimitHistory, Rates};
+use crate::text::{format_millis, printable};
+
+/// The largest part of a limit's requests that may be denied although their keys have tokens, without a finding.
+const WRONG_PART: f64 = 0.01;
+/// The same, as a part of the limit's denials. The first denials of a key that goes over its limit may seem wrong too.
+const WRONG_PART_OF_DENIALS: f64 = 0.2;
+/// Fewer wrong denials or abandoned requests are never reported.
+const REQUESTS_MIN: f64 = 10.0;
+
+/// All checks of this module; none for a single node.
+pub(super) fn checks(facts: &Facts) -> Vec<Check> {
+    if facts.cluster.cluster.is_none() {
+        return Vec::new();
+    }
+    let denials = facts.history.limits.iter().filter_map(|limit| wrong_denials(facts, limit));
+    let waits = facts.limits.limits.iter().filter_map(|limit| short_wait(facts, limit));
+    let timeouts = facts.history.limits.iter().filter_map(|limit| abandoned(facts, limit));
+    vec![
+        Check::new("confirmations", "keys that have tokens are served", denials),
+        Check::new("waits", "no `confirm_wait` is below the round trip", waits),
+        Check::new("timeouts", "callers wait for their responses", timeouts),
+    ]
+}
+
+/// The number of requests in a list of the history, since the members last changed. Earlier trouble is probably over.
+fn total(facts: &Facts, rates: &[f32]) -> f64 {
+    let interval_ms = facts.history.interval_ms as f64;
+    Rates::sum_of_last(rates, (steady_ms(facts) / interval_ms) as usize) * interval_ms / 1000.0
+}
+
+fn wrong_denials(facts: &Facts, limit: &LimitHistory) -> Option<Finding> {
+    let rates = &limit.cluster;
+    let denied_for = |reason: Reason| rates.denied.get(reason.as_str()).map_or(0.0, |rates| total(facts, rates));
+    let denied: f64 = Reason::ALL.map(denied_for).iter().sum();
+    let requests = total(facts, &rates.allowed) + total(facts, &rates.would_deny) + denied;
+    let late = denied_for(Reason::Unconfirmed);
+    let cut_off = denied_for(Reason::Partition);
+    let mut wrong = total(facts, &rates.wrongly_denied);
+    if wrong < WRONG_PART_OF_DENIALS * denied {
+        wrong = wrong.min(late + cut_off);
+    }
+    if wrong < REQUESTS_MIN || wrong <= WRONG_PART * requests {
+        return None;
+    }
+    let cause = format!(
+        "{:.0} % of the recent requests of {} were refused although their keys had tokens ({wrong:.0} at all nodes together)",
+        100.0 * wrong / requests.max(wrong),
+        printable(&limit.name)
+    );
+    let remedy = if cut_off > late && 2.0 * cut_off >= wrong {
+        "A silent node's tokens are out of reach. If the limit protects a service, set `on_partition = \"continue\"`."
+            .to_owned()
+    } else if 2.0 * late >= wrong {
+        remedy_for_late_peers(facts, &limit.name)
+    } else {
+        "These keys use nearly all of a small bucket, and some refill is lost while it moves between the nodes. Raise the \
+         `burst`, send each key's requests to one region, or set `accuracy = \"gossip\"`."
+            .to_owned()
+    };
+    Some(Finding::new(cause, remedy))
+}
+
+fn remedy_for_late_peers(facts: &Facts, name: &str) -> String {
+    let trip = format_millis(facts.longest_trip_ms());
+    match facts.limits.find(name).filter(|limit| !limit.confirm_wait_adapts) {
+        Some(limit) => format!(
+            "Peers answered late. Remove the limit's `confirm_wait`, or raise it. It is {} now, and the longest round trip \
+             between idle nodes {trip}.",
+            format_millis(limit.confirm_wait_ms)
+        ),
+        None => format!(
+            "Peers answered late. The longest round trip between idle nodes is {trip}. Look for a machine that is too busy, a \
+             link that loses packets, or a node that was away for a moment. Callers can also wait with `wait_ms`."
+        ),
+    }
+}
+
+fn short_wait(facts: &Facts, limit: &Limit) -> Option<Finding> {
+    let trip_ms = facts.longest_trip_ms();
+    let asks_peers = limit.accuracy != Accuracy::Gossip.as_str();
+    if limit.confirm_wait_adapts || !asks_peers || limit.confirm_wait_ms >= trip_ms {
+        return None;
+    }
+    let cause = format!(
+        "the `confirm_wait` of {} is {}, but a round trip takes up to {}: keys that have tokens will be refused",
+        printable(&limit.name),
+        format_millis(limit.confirm_wait_ms),
+        format_millis(trip_ms)
+    );
+    let remedy = "Remove `confirm_wait` from the limit, so that the wait follows the round trip. If no request may wait, set \
+        `accuracy = \"gossip\"`.";
+    Some(Finding::new(cause, remedy))
+}
+
+fn abandoned(facts: &Facts, limit: &LimitHistory) -> Option<Finding> {
+    let requests = total(facts, &limit.cluster.abandoned);
+    if requests < REQUESTS_MIN {
+        return None;
+    }
+    let cause = format!(
+        "the callers of {requests:.0} recent requests of {} left before the answer, and have probably let them pass",
+        printable(&limit.name)
+    );
+    let remedy = "Raise the timeout of the gateway or the client to 1 s, and above any `confirm_wait`. A node needs that time to \
+        fetch tokens from far peers.";
+    Some(Finding::new(cause, remedy))
+}
