@@ -21,6 +21,7 @@ TOKEN_FILE = f"\ufeff{TOKEN}\r\nthe-next-token\r\n"
 ENVIRONMENTS = {
     "keyed": {},
     "patient": {"SPILLGATE_TIMEOUT": "20000"},
+    "impatient": {"SPILLGATE_TIMEOUT": "100"},
     "token": {"SPILLGATE_TOKEN": TOKEN_FILE},
     "deny": {"SPILLGATE_UNAVAILABLE": "deny"},
     "tls": {"SPILLGATE_URL": "https://127.0.0.1:8470", "NODE_EXTRA_CA_CERTS": "ca.pem"},

@@ -33,7 +33,8 @@ GO = Integration(
             "clientAddress, hello": 'func(r *http.Request) string { return r.FormValue("key") }, hello',
             '{ fmt.Fprintln(w, "Hello") })': GO_REFUSES,
         },
-        "patient": {"250 *": "20000 *"},
+        "patient": {"Timeout: time.Second": "Timeout: 20 * time.Second"},
+        "impatient": {"Timeout: time.Second": "Timeout: time.Second / 10"},
         "deny": {"http.StatusOK // allow": on_page("go", "http.StatusServiceUnavailable") + " // deny"},
     },
 )
@@ -50,7 +51,8 @@ JAVA = Integration(
     build=("javac", f"-J{QUICK}", "-cp", CLASS_PATH, "Main.java", "RateLimits.java", "SpillgateFilter.java"),
     edits={
         "keyed": {"getRemoteAddr()": 'getParameter("key")'},
-        "patient": {"ofMillis(250)": "ofMillis(20000)"},
+        "patient": {"ofSeconds(1)": "ofSeconds(20)"},
+        "impatient": {"ofSeconds(1)": "ofMillis(100)"},
         "deny": {"true; // allow": "false; // deny"},
     },
 )
@@ -76,7 +78,8 @@ RUBY = Integration(
             'require_relative "spillgate"\n': RUBY_FORKS,
             "run ->(_env) { ": RUBY_REFUSES,
         },
-        "patient": {"0.25": "20"},
+        "patient": {"0.25": "20", "read_timeout: 1": "read_timeout: 20"},
+        "impatient": {"read_timeout: 1": "read_timeout: 0.1"},
         "deny": {"[true, {}]": on_page("ruby", "[false, {}]")},
     },
 )
@@ -89,7 +92,8 @@ PHP = Integration(
     files_on_page("php") | read(f"{APPS}/index.php", f"{APPS}/php-fpm.conf", f"{APPS}/php-haproxy.cfg"),
     edits={
         "keyed": {"$request->getServerParams()['REMOTE_ADDR']": "$_GET['key']"},
-        "patient": {"0.25": "20"},
+        "patient": {"0.25": "20", "0, 1.0)": "0, 20)"},
+        "impatient": {"0, 1.0)": "0, 0.1)"},
         "deny": {"[true, []]": on_page("php", "[false, []]")},
     },
     protocol="resp",

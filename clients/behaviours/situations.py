@@ -4,14 +4,18 @@ import hashlib
 import json
 import signal
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from itertools import count
 from pathlib import Path
 
+from far_nodes import ROUND_TRIP, far_nodes
 from servers import TOKEN, daemon, free_port, relay, request, stop, until
 
 # The variations of an application. Situations with the same variations share one.
 USUAL = ("keyed", "patient", "token", "own limit")
 SHIPPED = ("keyed",)
+IMPATIENT = ("keyed", "impatient")
 DENYING = ("keyed", "patient", "deny", "proxy")
 SECURE = ("keyed", "patient", "token", "tls")
 
@@ -19,6 +23,8 @@ SECURE = ("keyed", "patient", "token", "tls")
 LIMIT = """rate = "2/365d"
 algorithm = "fixed-window"
 override = [{ key = "blocked", rate = "0/365d" }, { key = "api_key=blocked", rate = "0/365d" }]"""
+STRICT_LIMIT = LIMIT + '\naccuracy = "strict"'
+FLOOD = 8
 
 SITUATIONS = {}
 
@@ -203,6 +209,52 @@ def late_response(app):
             if is_refused(app.get(key)):
                 return "a later request gets a wrong decision"
         return f"{outcome(late)}, and later requests are limited"
+
+
+def flood(app, key):
+    """Sends many requests at once, and returns how many pass."""
+    with ThreadPoolExecutor(FLOOD) as threads:
+        return sum(response.status == 200 for response in threads.map(app.get, [key] * FLOOD))
+
+
+@situation("A flood comes for a new key, and the nodes are 220 ms apart.", SHIPPED)
+def far_flood(app):
+    def is_limited_after_a_wait(key):
+        begun = time.monotonic()
+        passed = flood(app, key)
+        if app.integration.group == "stores":
+            # Their limit is `bounded`, so no request waits for long. Some count denied requests too.
+            return passed in (1, 2)
+        return passed == 2 and time.monotonic() - begun >= ROUND_TRIP
+
+    keys = (f"new{n}" for n in count())
+    with far_nodes(app, STRICT_LIMIT):
+        # on a busy machine, a request may run into a shipped timeout
+        until("the second request waits for the far node", lambda: is_limited_after_a_wait(next(keys)))
+        return "limited"
+
+
+@situation("The same, and you have set a timeout of 100 ms.", IMPATIENT)
+def far_flood_with_short_timeout(app):
+    def is_counted(key, far_port):
+        counted = f"api_key={key}" if app.integration.name == "Envoy" else key
+        # The far node grants its token. Until the near one hears of that, it lets a request wait in vain.
+        request(far_port, "/v1/check", "POST", json.dumps({"limit": "api", "key": counted}))
+        passed = flood(app, key)
+        # The response to a request for the far node's tokens comes after those of the flood.
+        request(
+            app.daemon_ports["http"],
+            "/v1/check",
+            "POST",
+            json.dumps({"limit": "api", "key": f"after-{key}", "cost": 2}),
+        )
+        used = 2 - ask_node(app, "GET", f"/v1/keys/api/{counted}")["level"]
+        return passed <= 2 and used == 3
+
+    keys = (f"new{n}" for n in count())
+    with far_nodes(app, STRICT_LIMIT) as far_port:
+        until("a request that has timed out is counted", lambda: is_counted(next(keys), far_port))
+        return "all that pass are counted"
 
 
 @situation("The process forks after a request.")

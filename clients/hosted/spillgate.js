@@ -7,7 +7,7 @@
  * @property {string} SPILLGATE_TOKEN the content of the daemon's token file
  * @property {string} SPILLGATE_LIMIT the name of a configured limit
  * @property {string} [SPILLGATE_KEY_HEADER] identifies clients by this header, or by address if it is missing
- * @property {string} [SPILLGATE_TIMEOUT] milliseconds, 500 by default
+ * @property {string} [SPILLGATE_TIMEOUT] milliseconds, 1500 by default
  * @property {string} [SPILLGATE_UNAVAILABLE] what happens while spillgate can't decide: "allow" (default) or "deny"
  */
 
@@ -186,8 +186,8 @@ export function timeout({ SPILLGATE_TIMEOUT: setting }) {
   const [, number, unit] = /^([\d.]+) *(ms|s)?$/.exec(String(setting).trim()) ?? [];
   const millis = Math.ceil(Number(number) * (unit === 's' ? 1000 : 1));
   if (millis > 0) return millis;
-  if (setting) logRarely(`SPILLGATE_TIMEOUT ${JSON.stringify(setting)} must be a number of milliseconds; using 500`);
-  return 500;
+  if (setting) logRarely(`SPILLGATE_TIMEOUT ${JSON.stringify(setting)} must be a number of milliseconds; using 1500`);
+  return 1500;
 }
 
 // The keys have the same form as those of spillgate's own rules for gateways.

@@ -34,7 +34,7 @@ static_resources:
                     typed_config:
                       "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
                       domain: bytes
-                      timeout: 0.1s                         # 20 ms where it is left out
+                      timeout: 1s                           # 20 ms where it is left out
                       failure_mode_deny: false              # true: refuse while spillgate is gone
                       rate_limit_service:
                         transport_api_version: V3

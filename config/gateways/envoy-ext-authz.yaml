@@ -1,5 +1,5 @@
 # Envoy on port 8080 asks spillgate on 8470 whether to pass a request on to the application on 3000. If spillgate does
-# not answer within 100 ms, the request passes. Start: envoy -c envoy-ext-authz.yaml
+# not answer within a second, the request passes. Start: envoy -c envoy-ext-authz.yaml
 
 static_resources:
   listeners:
@@ -27,7 +27,7 @@ static_resources:
                         patterns: [{ exact: x-api-key }, { exact: x-forwarded-for }, { exact: origin }, { exact: access-control-request-method }]
                       encode_raw_headers: true              # or Envoy joins a header's lines to a new key
                       http_service:
-                        server_uri: { uri: "http://127.0.0.1:8470", cluster: spillgate, timeout: 0.1s }
+                        server_uri: { uri: "http://127.0.0.1:8470", cluster: spillgate, timeout: 1s }
                         path_prefix: /v1/allow/web          # the client's path follows
                         authorization_response:
                           allowed_client_headers: { patterns: [{ prefix: ratelimit }, { exact: retry-after }] }

@@ -1,5 +1,5 @@
 # Envoy on port 8080 uses spillgate on 8470 as its rate limit service before it passes a request on to the application
-# on 3000. If spillgate does not answer within 100 ms, the request passes. The domain is the name of a limit, or a
+# on 3000. If spillgate does not answer within a second, the request passes. The domain is the name of a limit, or a
 # domain in the files of envoyproxy/ratelimit that [envoy] lists. Start: envoy -c envoy-ratelimit.yaml
 
 static_resources:
@@ -34,7 +34,7 @@ static_resources:
                     typed_config:
                       "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
                       domain: api
-                      timeout: 0.1s                         # 20 ms where it is left out
+                      timeout: 1s                           # 20 ms where it is left out
                       failure_mode_deny: false              # true: refuse while spillgate is gone
                       rate_limit_service:
                         transport_api_version: V3

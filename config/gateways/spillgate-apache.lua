@@ -5,7 +5,7 @@ local http = require "socket.http"
 local RULE = "http://127.0.0.1:8470/v1/allow/web"
 -- The client's headers that the rule uses. The last two mark a CORS preflight.
 local NAMED = { "X-Api-Key", "Origin", "Access-Control-Request-Method" }
-http.TIMEOUT = 0.1
+http.TIMEOUT = 1
 
 function allow(r)
     -- FallbackResource, DirectoryIndex, ErrorDocument and rewrites make further requests of one

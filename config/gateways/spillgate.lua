@@ -21,7 +21,7 @@ core.register_action("spillgate", { "http-req" }, function(txn, rule)
         local value = txn.f:req_fhdr(name, 1)
         headers[name] = value and { value }
     end
-    local answer = core.httpclient():get{ url = ADDRESS .. "/v1/allow/" .. rule, headers = headers, timeout = 100 }
+    local answer = core.httpclient():get{ url = ADDRESS .. "/v1/allow/" .. rule, headers = headers, timeout = 1000 }
     -- leaves the variable unset instead of false: HAProxy 2.6 returns false as 0, which is true in Lua
     if answer.status == 429 then
         txn:set_var("txn.denied", true)

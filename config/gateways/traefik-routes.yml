@@ -33,4 +33,4 @@ http:
 
   serversTransports:
     quick:
-      forwardingTimeouts: { dialTimeout: 50ms, responseHeaderTimeout: 100ms }
+      forwardingTimeouts: { dialTimeout: 50ms, responseHeaderTimeout: 1s }

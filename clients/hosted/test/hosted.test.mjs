@@ -192,8 +192,8 @@ test('time in which the program computes is not part of the timeout', async (t) 
 test('settings with a mistake are logged, and mean their default', async (t) => {
   const { timeout, undecided } = await import('../spillgate.js');
   const logged = t.mock.method(console, 'error', () => {}).mock;
-  const millis = [undefined, '', 250, '250ms', '1.5 s', 'soon', '0'].map((SPILLGATE_TIMEOUT) => timeout({ SPILLGATE_TIMEOUT }));
-  assert.deepEqual([millis, logged.callCount()], [[500, 500, 250, 250, 1500, 500, 500], 2]);
+  const millis = [undefined, '', 250, '250ms', '2.5 s', 'soon', '0'].map((SPILLGATE_TIMEOUT) => timeout({ SPILLGATE_TIMEOUT }));
+  assert.deepEqual([millis, logged.callCount()], [[1500, 1500, 250, 250, 2500, 1500, 1500], 2]);
   assert.equal(undecided({ SPILLGATE_UNAVAILABLE: 'Deny\n' }, 'no answer in time').allowed, false);
   assert.match(logged.calls[2].arguments[0], /did not decide: no answer in time/);
 });

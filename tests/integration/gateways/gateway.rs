@@ -47,10 +47,6 @@ impl Drop for Group {
     }
 }
 
-/// The shipped timeouts, and those that a debug build needs on a busy machine.
-const PATIENT: [(&str, &str); 5] =
-    [(" 50ms", " 1s"), (" 100ms", " 1s"), (" 0.1s", " 1s"), ("TIMEOUT = 0.1", "TIMEOUT = 1"), ("= 100 }", "= 500 }")];
-
 impl Gateway {
     /// Starts `command` in a directory with the configurations, where free ports replace the original ones.
     pub async fn start(command: impl FnOnce(&Path) -> Command) -> Self {
@@ -74,7 +70,8 @@ impl Gateway {
         let ports = [("8080", own), ("8469", free_port()), ("8470", daemon.http.port()), ("3000", app)];
         for file in std::fs::read_dir(shipped).unwrap().map(|file| file.unwrap()) {
             let text = std::fs::read_to_string(file.path()).unwrap().replace("/etc/apache2", path);
-            let text = PATIENT.iter().fold(text, |text, (shipped, longer)| text.replace(shipped, longer));
+            // a busy machine needs longer to connect
+            let text = text.replace(" 50ms", " 1s");
             // two passes, because a free port may contain a shipped one, as 18470 does
             let text = ports.iter().fold(text, |text, (shipped, _)| text.replace(shipped, &format!("<{shipped}>")));
             let text = ports

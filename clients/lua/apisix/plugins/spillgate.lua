@@ -11,7 +11,7 @@ local schema = {
     wait = { type = "integer", minimum = 0, maximum = 60000, default = 0 },
     plan = { type = "string" },
     key = { type = "array", items = { type = "string" }, default = { "consumer", "address" } },
-    timeout = { type = "integer", minimum = 1, default = 100 },
+    timeout = { type = "integer", minimum = 1, default = 1000 },
     unavailable = { type = "string", enum = { "allow", "deny" }, default = "allow" },
   },
   encrypt_fields = { "token" },

@@ -15,7 +15,7 @@ return {
         { wait = { type = "integer", default = 0, between = { 0, 60000 } } },
         { plan = { type = "string", custom_validator = spillgate.check_plan } },
         { key = { type = "array", elements = part, default = { "consumer", "address" } } },
-        { timeout = { type = "integer", default = 100, gt = 0 } },
+        { timeout = { type = "integer", default = 1000, gt = 0 } },
         { unavailable = { type = "string", default = "allow", one_of = { "allow", "deny" } } },
       },
     } },
