@@ -21,6 +21,11 @@ import plot
 PAGE = page.ROOT / "docs/internals/simulation-results.md"
 OURS = ["strict", "bounded"]
 DESIGNS = [*OURS, "gossip", "central", "static", "window-counter", "demand-share", "owner-async"]
+# the scenarios in which most keys keep their limit
+USERS = {
+    "users-zones": "a limit for each user, one region",
+    "users-regions": "a limit for each user, three regions",
+}
 SCENARIOS = {
     "steady-even": "even load",
     "moving-node": "the load moves between nodes",
@@ -31,6 +36,7 @@ SCENARIOS = {
     "gc-pause": "a node pauses",
     "monthly-quota": "machines are replaced",
     "small-limits": "fewer tokens than nodes",
+    **USERS,
 }
 # the seconds of the partition in partition-even.toml
 PARTITION = (4, 12)
@@ -51,6 +57,7 @@ class Results:
             runs = json.loads(Path(out, "results.json").read_text())
         self.over = {(row["scenario"], row["strategy"]): float(row["overshoot_percent"]) for row in rows}
         self.used = {(row["scenario"], row["strategy"]): float(row["utilisation_percent"]) for row in rows}
+        self.wrong = {(row["scenario"], row["strategy"]): float(row["wrong_refusals_percent"]) for row in rows}
         self.by_second: dict[tuple[str, str], list[float]] = {
             (run["scenario"], run["strategy"]): run["measures"]["limits"][0]["by_second"] for run in runs
         }
@@ -70,6 +77,7 @@ def findings(results: Results) -> dict[str, bool]:
             over["cold-flash-crowd", design] > 100 for design in ("gossip", "window-counter", "owner-async")
         )
         and all(over[scenario, "strict"] == 0 for scenario in SCENARIOS),
+        "Users who keep their limit are served": all(results.wrong[name, ours] == 0 for name in USERS for ours in OURS),
         "A central store admits more while a node is down": all(
             90 < used[scenario, "strict"] < used[scenario, "central"] for scenario in ("crash-restart", "gc-pause")
         ),
@@ -77,17 +85,21 @@ def findings(results: Results) -> dict[str, bool]:
 
 
 def tables(results: Results) -> dict[str, str]:
-    def of(measure: dict[tuple[str, str], float]) -> str:
+    def of(measure: dict[tuple[str, str], float], scenarios: dict[str, str]) -> str:
         def cell(value: float) -> str:
             return "<1" if 0 < value < 1 else f"{value:,.0f}"
 
         rows = [
             [f"[{words}](../../simulations/{name}.toml)", *(cell(measure[name, design]) for design in DESIGNS)]
-            for name, words in SCENARIOS.items()
+            for name, words in scenarios.items()
         ]
         return page.table(["scenario", *DESIGNS], rows)
 
-    return {"overshoot": of(results.over), "utilisation": of(results.used)}
+    return {
+        "overshoot": of(results.over, SCENARIOS),
+        "wrong refusals": of(results.wrong, USERS),
+        "utilisation": of(results.used, SCENARIOS),
+    }
 
 
 def plots(results: Results) -> dict[str, str]:

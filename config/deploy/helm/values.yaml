@@ -1,4 +1,5 @@
 # Limits and rules, as in spillgate.toml. Changes to them apply without a restart.
+# Give a limit that protects a service `on_partition = "continue"`, so that users keep it whole when a pod dies.
 config: |
   [[limit]]
   name = "api"
