@@ -8,7 +8,7 @@ use super::throttle;
 use crate::amount::Amount;
 use crate::decision::{Check, CheckError, Decision, Reason};
 use crate::key::KeyId;
-use crate::slice::central::CentralLevel;
+use crate::slice::central::{CentralLevel, Judgement};
 use crate::slice::policy::overshoot_max;
 use crate::slice::share::WHOLE;
 use crate::slice::throttle::{POSTPONED_MAX, SPREAD_WITHIN};
@@ -34,6 +34,10 @@ impl Limiter {
         }
         let outcome = Outcome { cost, reserved: plan.reserved, reason: Some(reason), has_tokens };
         let mut decision = Decision { cost: check.cost, ..self.decided(entry, plan.levels, outcome, now, summary) };
+        // A window forgets its debt. So a flood that waited would pass through the timeouts again in each window.
+        if entry.rule.algorithm().windowed() && entry.search().central().is_some_and(|key| key.is_flooded(now.at)) {
+            decision.confirm_wait = decision.confirm_wait.min(entry.rule.spec().base_wait());
+        }
         if reason != Reason::OverLimit {
             return decision;
         }
@@ -50,8 +54,8 @@ impl Limiter {
         decision
     }
 
-    /// Notes a final denial under the key `id`, and returns whether one central limiter would have denied the request
-    /// too. If not, the limit's statistics count a wrong denial.
+    /// Notes a final denial under the key `id`, and returns whether one central limiter would surely have denied the
+    /// request too. If it would have allowed it, the limit's statistics count a wrong denial.
     pub(crate) fn judge_denial(
         &self,
         shard: &mut Shard,
@@ -63,16 +67,18 @@ impl Limiter {
         if !self.clustered {
             return true;
         }
-        let is_justified = match shard.find(id, now) {
-            Some(entry) if entry.rule.is_sliced() && !entry.rule.algorithm().windowed() => {
-                exceeds_bucket(entry, check, denied, now)
-            }
-            _ => !denied.has_tokens,
+        let awaited = shard.queued().claimed(id).saturating_add(shard.queued().before(id, 0));
+        let judgement = match shard.find(id, now) {
+            Some(entry) if entry.rule.is_sliced() => judge(entry, check, denied, awaited, self.summary.at(now.at), now),
+            _ if denied.has_tokens => Judgement::Wrong,
+            _ => Judgement::Justified,
         };
-        if !is_justified && let Ok(tally) = tally_of(shard, id, check, now) {
+        if judgement == Judgement::Wrong
+            && let Ok(tally) = tally_of(shard, id, check, now)
+        {
             shard.tallies().note_wrong_denial(tally);
         }
-        is_justified
+        judgement == Judgement::Justified
     }
 
     /// See [`crate::node::Node::count_abandoned`].
@@ -93,6 +99,12 @@ impl Limiter {
             let mut shard = self.table.lock(id);
             let tally = tally_of(&mut shard, id, check, now)?;
             shard.tallies().note_abandoned(tally);
+            if let Some(entry) = shard.find(id, now)
+                && let Some(mut central) = entry.search().central()
+            {
+                central.note_timeout();
+                entry.search_mut().set_central(central);
+            }
         }
         Ok(())
     }
@@ -120,13 +132,33 @@ fn tally_of(shard: &mut Shard, id: KeyId, check: &Check<'_>, now: Now) -> Result
     Ok(shard.catalog().tally(&rule))
 }
 
-/// Adds a denied request to the key's [`CentralLevel`], and returns whether the key has exceeded its limit.
-fn exceeds_bucket(entry: &mut Entry, check: &Check<'_>, denied: &Decision, now: Now) -> bool {
+/// Adds a denied request to the key's [`CentralLevel`], and judges it. Other requests wait for `awaited` tokens.
+fn judge(
+    entry: &mut Entry,
+    check: &Check<'_>,
+    denied: &Decision,
+    awaited: u64,
+    summary: ClusterSummary,
+    now: Now,
+) -> Judgement {
     let rule = &entry.rule;
-    let mut central =
-        CentralLevel::after(entry.search().central(), rule, entry.levels(now).total, entry.granted, now.at);
+    let level = entry.levels(now).total;
     let needed = needed_level(rule, check.cost + rule.reserved(check.priority).unwrap_or(0));
-    let is_exceeded = central.take(check.cost, needed, denied.has_tokens);
+    // a request is counted when its wait ends, and a central limiter would have refilled its tokens meanwhile
+    let longest_wait = if summary.has_far_member() { summary.confirm_wait(rule.spec(), true) } else { Nanos::ZERO };
+    let slack = rule.fill().refilled(rule.whole(), longest_wait);
+    let by_level = if denied.has_tokens {
+        Judgement::Wrong
+    } else if slack > Amount::ZERO && (level + slack).covers(needed + Amount::tokens(awaited)) {
+        Judgement::Doubtful
+    } else {
+        Judgement::Justified
+    };
+    // the level of a window does not drift
+    let hardest =
+        if denied.has_tokens && rule.algorithm().windowed() { Judgement::Doubtful } else { Judgement::Justified };
+    let mut central = CentralLevel::after(entry.search().central(), rule, level, entry.granted, now.at);
+    let judgement = central.take(check.cost, needed, slack, by_level);
     entry.search_mut().set_central(central);
-    is_exceeded
+    judgement.min(hardest)
 }

@@ -3,6 +3,7 @@
 //! A denial counts toward a ban only if a central limiter would have made it too. The key's level can't tell that by
 //! itself. Slices lose some refill, so the level of a key that stays empty drifts upward, and would excuse each denial.
 //! A central bucket does not drift, because it grants those tokens. So the denied requests are subtracted here.
+//! A window is taken for a bucket with the same rate.
 
 use crate::amount::Amount;
 use crate::limit::Rule;
@@ -10,6 +11,17 @@ use crate::time::{Instant, Nanos};
 
 /// A key keeps pushing while its denials at one node follow each other within this time.
 const PUSHING_WITHIN: Nanos = Nanos::from_secs(10);
+
+/// Whether one central limiter would have made a denial too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Judgement {
+    /// It would have allowed the request.
+    Wrong,
+    /// The key lacks tokens, but perhaps only because its earlier requests have waited, and were counted late.
+    Doubtful,
+    /// The key has exceeded its limit.
+    Justified,
+}
 
 /// An upper bound of the tokens in a central bucket. It lacks the requests that other nodes have denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,31 +32,57 @@ pub struct CentralLevel {
     left: Amount,
     /// How many tokens this node had granted under the key at that time.
     granted: u64,
-    /// Whether a central bucket would have denied a request. That holds for as long as the key keeps pushing.
-    is_exceeded: bool,
+    /// The hardest judgement so far. It holds for as long as the key keeps pushing.
+    judgement: Judgement,
+    /// See [`Self::is_flooded`].
+    flooded_until: Instant,
 }
 
 impl CentralLevel {
     /// The state before a denial at `now`, if it was `earlier` after the last one. `level` is the key's level, and
     /// `granted` the tokens that this node has granted for the key so far.
     pub fn after(earlier: Option<Self>, rule: &Rule, level: Amount, granted: u64, now: Instant) -> Self {
-        let new = Self { denied_at: now, left: level, granted, is_exceeded: false };
+        let new =
+            Self { denied_at: now, left: level, granted, judgement: Judgement::Wrong, flooded_until: Instant::START };
         let Some(earlier) = earlier else { return new };
         let refilled = rule.fill().refilled(rule.whole(), now.since(earlier.denied_at));
         let left = earlier.left + refilled - Amount::tokens(granted.saturating_sub(earlier.granted));
-        let is_exceeded = earlier.is_exceeded && now.since(earlier.denied_at) < PUSHING_WITHIN;
-        Self { left: left.min(level), is_exceeded, ..new }
+        let judgement = if now.since(earlier.denied_at) < PUSHING_WITHIN { earlier.judgement } else { new.judgement };
+        Self { left: left.min(level), judgement, flooded_until: earlier.flooded_until, ..new }
     }
 
-    /// Takes the `cost` of a denied request, which a central bucket grants at the level `needed`. `has_tokens` says
-    /// whether the key's level covered it. Returns whether the key has exceeded its limit.
-    pub fn take(&mut self, cost: u64, needed: Amount, has_tokens: bool) -> bool {
-        if has_tokens && self.left.covers(needed) {
-            self.left -= Amount::tokens(cost);
+    /// Takes the `cost` of a denied request, which a central bucket grants at the level `needed`, and judges the denial.
+    ///
+    /// `by_level` is the judgement by the key's level alone. `slack` is the most by which late counts have lowered it.
+    pub fn take(&mut self, cost: u64, needed: Amount, slack: Amount, by_level: Judgement) -> Judgement {
+        let by_denials = if self.left.covers(needed) {
+            Judgement::Wrong
+        } else if (self.left + slack).covers(needed) {
+            Judgement::Doubtful
         } else {
-            self.is_exceeded = true;
+            Judgement::Justified
+        };
+        let judgement = by_level.max(by_denials);
+        if judgement != Judgement::Justified {
+            self.left -= Amount::tokens(cost);
         }
-        self.is_exceeded
+        if by_level != Judgement::Wrong && self.is_flooded(self.denied_at) {
+            self.flooded_until = self.denied_at.plus(PUSHING_WITHIN);
+        }
+        self.judgement = self.judgement.max(judgement);
+        self.judgement
+    }
+
+    /// Notes that a caller has run into its timeout.
+    pub fn note_timeout(&mut self) {
+        if self.judgement != Judgement::Wrong {
+            self.flooded_until = self.denied_at.plus(PUSHING_WITHIN);
+        }
+    }
+
+    /// Whether the key keeps running out of tokens, and has passed its limit through its callers' timeouts.
+    pub fn is_flooded(&self, now: Instant) -> bool {
+        now < self.flooded_until
     }
 
     /// Subtracts a peer's grant. A negative `amount` is a refund.

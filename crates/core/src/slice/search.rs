@@ -430,22 +430,4 @@ impl Search {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_search_asks_ever_more_peers_and_pauses_after_a_failure() {
-        let (mut search, trip) = (Search::default(), Nanos::from_millis(1));
-        assert!(search.request(Amount::TOKEN, Instant::START) && !search.request(Amount::TOKEN, Instant::START));
-        search.begin(Instant::START);
-        for expected in [1, 2, 4, 2] {
-            assert_eq!(search.batch(9, trip, 0), expected);
-            search.note_asked(expected, false, Nanos::SECOND, Instant::START);
-            let last = (0..expected).position(|_| search.take_response(false, Amount::ZERO, Amount::ZERO));
-            assert!(last == Some(expected - 1) && !search.has_succeeded(Amount::ZERO));
-        }
-        assert_eq!(search.batch(9, trip, 0), 0);
-        search.end(Instant::START, trip, PAUSE_MAX, false);
-        assert!(search.is_over(Instant::START) && search.may_begin(Instant::after_start(PAUSE_MIN)));
-    }
-}
+mod tests;

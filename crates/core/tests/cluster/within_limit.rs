@@ -28,8 +28,9 @@ fn apart(nodes: usize, trip_ms: u64, spec: RuleSpec) -> Cluster {
     cluster
 }
 
-/// A final decision, and when it was made.
+/// A final decision, and where and when it was made.
 struct Response {
+    node: usize,
     at: u64,
     decision: Decision,
     is_ban: bool,
@@ -38,7 +39,7 @@ struct Response {
 impl Cluster {
     fn conclude(&mut self, node: usize, at: u64, mut decision: Decision) -> Response {
         let ban = self.call(node, |node, now, _| node.note_refusal(&CHECK, &mut decision, now));
-        Response { at, decision, is_ban: ban.is_some() }
+        Response { node, at, decision, is_ban: ban.is_some() }
     }
 
     /// Sends a request to each of the `nodes`, with that `gap` between them, and returns all responses. Their times count
@@ -196,6 +197,62 @@ fn a_user_who_keeps_the_limit_is_not_banned_for_refusals() {
     assert!(responses.iter().any(|response| response.decision.reason == Some(Reason::OverLimit)));
     assert!(!responses.iter().any(|response| response.is_ban));
     assert_eq!(cluster.tallied(|tally| tally.wrongly_denied), 900 - allowed(&responses) as u64);
+}
+
+/// A burst that waits is counted late, and may then leave too few tokens for the next one.
+#[test]
+fn random_bursts_within_the_limit_lead_to_no_ban() {
+    spillgate_seeds::run(0..60, |seed| {
+        let algorithm = [Algorithm::TokenBucket, Algorithm::FixedWindow][seed as usize % 2];
+        let mut cluster = apart(3, 220, banning(limit(algorithm, "10/s", Accuracy::default()), 1));
+        cluster.random = Random(seed);
+        let offset = cluster.random.below(SECOND);
+        let size = 7 + cluster.random.below(3) as usize;
+        cluster.run(offset);
+        for _ in 0..20 {
+            let next = cluster.now + SECOND;
+            let nodes = cluster.random_nodes(1).repeat(size);
+            assert!(!cluster.send_to(&nodes, 0).iter().any(|response| response.is_ban), "{algorithm:?}");
+            cluster.run(next - cluster.now);
+        }
+    });
+}
+
+#[test]
+fn the_first_attempt_beyond_a_slow_limit_and_pushing_at_a_window_are_banned_at_a_distance() {
+    for algorithm in [Algorithm::TokenBucket, Algorithm::FixedWindow, Algorithm::SlidingWindow] {
+        let mut cluster = apart(3, 220, banning(limit(algorithm, "5/d", Accuracy::Strict), 1));
+        assert!(cluster.send_to(&[0, 1, 2, 0, 1, 2], 2 * SECOND)[5].is_ban, "{algorithm:?}");
+        let mut cluster = apart(3, 220, banning(limit(algorithm, "10/s", Accuracy::default()), 5));
+        let nodes = cluster.random_nodes(400);
+        assert!(cluster.send_to(&nodes, SECOND / 20).iter().any(|response| response.is_ban), "{algorithm:?}");
+    }
+}
+
+#[test]
+fn a_flood_passes_through_timeouts_only_in_its_first_window() {
+    let mut cluster = apart(3, 220, limit(Algorithm::FixedWindow, "10/s", Accuracy::Strict));
+    let mut timeouts = Vec::new();
+    for _ in 0..15 {
+        let next = cluster.now + SECOND;
+        let responses = cluster.send_to(&[0, 1, 2].repeat(15), 0);
+        let late: Vec<_> = responses.iter().filter(|response| response.at > 100 * MS).collect();
+        for Response { node, decision, .. } in &late {
+            cluster.call(*node, |node, now, _| node.count_abandoned(&[CHECK], &[*decision], now)).unwrap();
+        }
+        timeouts.push(late.len());
+        cluster.run(next - cluster.now);
+    }
+    assert!(timeouts[0] > 0 && timeouts[1..] == [0; 14], "{timeouts:?}");
+}
+
+#[test]
+fn only_the_tokens_of_a_dead_node_count_as_wrongly_denied_to_a_flood() {
+    let mut cluster = apart(3, 4, limit(Algorithm::FixedWindow, "30/d", Accuracy::Strict));
+    cluster.crash(2);
+    cluster.run(SECOND);
+    assert_eq!(allowed(&cluster.send_to(&[0; 200], 20 * MS)), 20);
+    assert_eq!(cluster.tallied(|tally| tally.wrongly_denied), 10);
 }
 
 /// The first phase lets the key's level drift above what the slices hold.

@@ -8,7 +8,7 @@ use spillgate_core::time::Nanos;
 use super::cluster_state::{ByKey, ClusterState, named};
 use super::tally::{Tally, Unit};
 use super::{Checker, Finding};
-use crate::observe::{Decided, Observation, Request};
+use crate::observe::{Decided, Observation, Reason, Request};
 use crate::scenario::Scenario;
 use crate::stage::Stage;
 
@@ -81,7 +81,8 @@ impl<'s> WithinLimit<'s> {
         let rule = scenario.rule(request.limit, request.key);
         let tolerance = self.tolerance(rule);
         let recent = self.keys.at(request.limit, request.key, &Recent::default());
-        if recent.has_exceeded {
+        // a node that dies drops its waiting requests before the fault is observed
+        if recent.has_exceeded || verdict.reason == Reason::Unanswered {
             return;
         }
         let used_since = recent.requests.front().map_or(request.at, |(first, _)| request.at.min(*first));
