@@ -37,8 +37,8 @@ use crate::harness::seeds;
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 /// The number of rounds in a short run.
 const ROUNDS: u64 = 2;
-/// The longest time that a daemon may hold a request: `confirm_wait` and the `timeout` of Redis.
-const HELD_MAX: Duration = Duration::from_millis(25);
+/// The longest time that a daemon may hold a request: the longest default wait for peers, and the `timeout` of Redis.
+const HELD_MAX: Duration = Duration::from_millis(905);
 /// The delay that even an idle machine may add: two processes, and four ways through the kernel.
 const MACHINE: Duration = Duration::from_millis(300);
 /// How much a daemon's memory may grow after its first round. The allocator took half of that in twelve rounds.

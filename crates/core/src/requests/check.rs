@@ -332,10 +332,8 @@ impl Limiter {
             entry.slice.demand.add(now.at, cost);
         }
         self.cover_debt(entry, now);
-        let (levels, outcome) = (
-            entry.levels(now),
-            Outcome { cost, reserved: 0, reason: refused.and_then(|d| d.reason), has_tokens: false },
-        );
+        let levels = entry.levels(now);
+        let outcome = Outcome { cost, reserved: 0, reason: refused.and_then(|d| d.reason), has_tokens: false };
         let decision = self.decided(entry, levels, outcome, now, self.summary.at(now.at));
         let (tally, enforced) = (entry.tally, entry.rule.spec().enforce);
         if refused.is_none() {
