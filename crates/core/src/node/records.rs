@@ -68,13 +68,17 @@ impl Node {
         }
     }
 
-    /// Lifts the ban of a key, and forgets its refusals. If the key was banned, returns the record that the caller has
-    /// to save.
+    /// Lifts the ban of a key, and forgets its refusals. That includes a ban that a peer has just made. Returns the
+    /// record that the caller has to save, if there is one.
     pub fn lift_ban(&self, limit: LimitRef<'_>, key: &str, now: Now) -> Option<Record> {
         let id = refusals_of(self.table().hash(limit.name(), limit.origin(), key));
         let stage = self.reset_stage();
         bans::forget_refusals(&mut self.table().lock(id), id, stage, now);
-        self.merge(vec![bans::lifting(&self.records, limit, key, now)?], Source::Own, now).news.pop()
+        let lifting = match bans::lifting(&self.records, limit, key, now) {
+            None if self.limiter.is_clustered() => self.records.delete_in_transit(limit.ban_of(key), now),
+            known => known,
+        };
+        self.merge(vec![lifting?], Source::Own, now).news.pop()
     }
 
     /// Counts the final decision on a check toward a ban, if it is a denial for `over_limit` that the key's counts

@@ -42,6 +42,8 @@ pub const BANS_MAX: usize = 200_000;
 /// The most records that a node stores. This leaves room for records of deletions, and for records that several nodes
 /// have accepted at the same time.
 pub const RECORDS_MAX: usize = 5_000_000;
+/// The time in which a record reaches all nodes that answer, also if it is lost once.
+const TRANSIT_MILLIS_MAX: u64 = 30_000;
 const KEY_BUCKETS: usize = 1024;
 /// The index of the bucket that has the limits.
 const LIMITS_BUCKET: usize = KEY_BUCKETS;
@@ -182,6 +184,21 @@ impl Records {
             }
         });
         Record { name, value: encode(&Value { version, ends, kept_until, content }).into() }
+    }
+
+    /// Makes a deletion for a record of `subject` that a peer may have made until now, and that is still in transit.
+    /// `None` if the store has too many deletions already.
+    pub(crate) fn delete_in_transit(&self, subject: Subject<'_>, now: Now) -> Option<Record> {
+        let counts = self.counts();
+        if counts.records >= counts.settings + counts.bans + BANS_MAX {
+            return None;
+        }
+        let name = subject.name();
+        let (version, known) = self.next_version(&name, now);
+        // also wins over a record of this millisecond
+        let version = version.max(now.wall_millis() + 1);
+        let kept_until = known.and_then(|known| known.kept_until).max(Some(now.wall_millis() + TRANSIT_MILLIS_MAX));
+        Some(Record { name, value: encode(&Value { version, ends: Some(0), kept_until, content: Vec::new() }).into() })
     }
 
     /// Takes in each record unless a later one is known.

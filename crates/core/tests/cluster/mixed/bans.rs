@@ -1,7 +1,9 @@
 //! One key that is refused again and again, beside what a central limiter would say of its ban.
 
+use spillgate_core::bans;
 use spillgate_core::decision::{Check, LimitRef, Reason};
 use spillgate_core::limit::{Algorithm, Ban, RuleSpec};
+use spillgate_core::records::{Record, Records};
 use spillgate_core::time::Nanos;
 
 use super::{Trial, quota};
@@ -31,8 +33,10 @@ impl Trial {
         if self.abuser.banned_until.abs_diff(self.wall()) < 300 * MS {
             self.cluster.run(600 * MS);
         }
+        let mut in_transit = Vec::new();
         let record = if self.below(12) == 0 {
             self.abuser = Abuser::default();
+            in_transit.extend(self.ban_unnoticed_by(i));
             self.cluster.call(i, |node, now, _| node.reset(CHECK.limit, CHECK.key, now)).unwrap();
             self.cluster.call(i, |node, now, _| node.lift_ban(CHECK.limit, CHECK.key, now))
         } else {
@@ -41,8 +45,16 @@ impl Trial {
             assert_eq!((decision.reason, record.is_some()), self.abuser.request(self.wall()), "{:?}", self.abuser);
             record
         };
-        self.cluster.publish(record.into_iter().collect());
+        self.cluster.publish(record.into_iter().chain(in_transit).collect());
         self.cluster.run(100 * MS);
+    }
+
+    /// Returns a ban that another node has made a moment ago, unless node `i` knows a ban already.
+    fn ban_unnoticed_by(&mut self, i: usize) -> Option<Record> {
+        self.cluster.call(i, |node, now, _| {
+            let ban = bans::prepare(&node.limits(), &Records::default(), CHECK.limit, CHECK.key, BAN.time, now);
+            node.records().get(CHECK.limit.ban_of(CHECK.key), now).is_none().then(|| ban.unwrap())
+        })
     }
 }
 
