@@ -19,6 +19,7 @@ use super::request::Mode;
 use crate::responses;
 use headers::describe;
 
+pub use super::limit_kind::LimitKind;
 pub use decided::{Answer, numbered};
 pub use headers::{LIMIT, POLICY, describe_all, left, policy, quote};
 
@@ -40,33 +41,37 @@ fn of_json(text: Vec<u8>) -> axum::http::Response<Bytes> {
     response
 }
 
-/// The response to one check. `windowed` returns whether a limit uses windows.
-pub fn one(answer: Answer<'_>, windowed: impl Fn(LimitRef<'_>) -> bool) -> axum::http::Response<Bytes> {
+/// The response to one check. `kind_of` returns the kind of a limit.
+pub fn one(answer: Answer<'_>, kind_of: impl Fn(LimitRef<'_>) -> LimitKind) -> axum::http::Response<Bytes> {
     let mut text = Vec::with_capacity(256);
     answer.json(&mut text);
     let mut response = of_json(text);
-    describe(response.headers_mut(), &[answer], answer.retry_after(), windowed);
+    describe(response.headers_mut(), &[answer], answer.retry_after(), kind_of);
     response
 }
 
 /// The response to a charge. `left` is the number of tokens that the key has left; a debt is negative.
-pub fn charged(answer: Answer<'_>, left: i64, windowed: impl Fn(LimitRef<'_>) -> bool) -> axum::http::Response<Bytes> {
+pub fn charged(
+    answer: Answer<'_>,
+    left: i64,
+    kind_of: impl Fn(LimitRef<'_>) -> LimitKind,
+) -> axum::http::Response<Bytes> {
     let mut text = Vec::with_capacity(256);
     answer.json_with(left, &mut text);
     let mut response = of_json(text);
-    describe(response.headers_mut(), &[answer], answer.retry_after(), windowed);
+    describe(response.headers_mut(), &[answer], answer.retry_after(), kind_of);
     response
 }
 
 /// The response to a count.
-pub fn counted(answer: Answer<'_>, windowed: impl Fn(LimitRef<'_>) -> bool) -> axum::http::Response<Bytes> {
+pub fn counted(answer: Answer<'_>, kind_of: impl Fn(LimitRef<'_>) -> LimitKind) -> axum::http::Response<Bytes> {
     let mut text = Vec::with_capacity(256);
     answer.json(&mut text);
     text.pop();
     numbered(br#","used":"#, answer.decision.used, &mut text);
     text.push(b'}');
     let mut response = of_json(text);
-    describe(response.headers_mut(), &[answer], answer.retry_after(), windowed);
+    describe(response.headers_mut(), &[answer], answer.retry_after(), kind_of);
     response
 }
 
@@ -74,7 +79,7 @@ pub fn counted(answer: Answer<'_>, windowed: impl Fn(LimitRef<'_>) -> bool) -> a
 pub fn leased(
     answer: Answer<'_>,
     lease: Option<(LeaseId, Nanos)>,
-    windowed: impl Fn(LimitRef<'_>) -> bool,
+    kind_of: impl Fn(LimitRef<'_>) -> LimitKind,
 ) -> axum::http::Response<Bytes> {
     let mut text = Vec::with_capacity(320);
     answer.json(&mut text);
@@ -83,15 +88,15 @@ pub fn leased(
         text.extend_from_slice(format!(r#","lease":"{id}","expires_in_ms":{}}}"#, ttl.as_millis_ceil()).as_bytes());
     }
     let mut response = of_json(text);
-    describe(response.headers_mut(), &[answer], answer.retry_after(), windowed);
+    describe(response.headers_mut(), &[answer], answer.retry_after(), kind_of);
     response
 }
 
-/// The response to several checks, in their order. `windowed` returns whether a limit uses windows.
+/// The response to several checks, in their order. `kind_of` returns the kind of a limit.
 pub fn many(
     answers: &[Answer<'_>],
     mode: Mode,
-    windowed: impl Fn(LimitRef<'_>) -> bool,
+    kind_of: impl Fn(LimitRef<'_>) -> LimitKind,
 ) -> axum::http::Response<Bytes> {
     let mut text = Vec::with_capacity(256 * answers.len());
     let allowed = answers.iter().all(|a| a.decision.allowed);
@@ -108,17 +113,18 @@ pub fn many(
     }
     text.extend_from_slice(b"]}");
     let mut response = of_json(text);
-    describe_all(response.headers_mut(), answers, mode, windowed);
+    describe_all(response.headers_mut(), answers, mode, kind_of);
     response
 }
 
 /// The response to a refund or a reset.
-pub fn refunded(limit: &str, key: &str, r: Refunded) -> Response {
+pub fn refunded(limit: &str, key: &str, r: Refunded, warnings: Vec<responses::Warning>) -> Response {
     json(&responses::Refunded {
         limit: limit.to_owned(),
         key: key.to_owned(),
         refunded: r.refunded,
         capacity: r.capacity,
         remaining: r.remaining,
+        warnings,
     })
 }

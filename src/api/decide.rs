@@ -9,6 +9,7 @@ use spillgate_core::limit::{Limit, Origin};
 use spillgate_core::time::Nanos;
 use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 
+use super::limit_kind::LimitKind;
 use super::problem::{Kind, Problem};
 use super::request::{CheckRequest, Mode};
 use super::server::cork::Eof;
@@ -16,6 +17,7 @@ use super::server::rights::{Need, Rights};
 use super::unavailable::require_decision;
 use super::{Api, Readiness};
 use crate::driver::{BatchError, Held, TIMEOUT_MIN, worth_holding};
+use crate::responses::Warning;
 
 /// The first result of a check.
 #[derive(Debug)]
@@ -230,15 +232,17 @@ impl Api {
         self.driver.check(&wanted.check()).map_err(|e| self.problem(&e))
     }
 
-    /// Whether the limit uses windows. All connections share the table of named limits, so don't call this for every
-    /// response.
-    pub(super) fn is_windowed(&self, limit: LimitRef<'_>) -> bool {
-        match limit {
-            LimitRef::Named(name) | LimitRef::Plan(name, _) => {
-                self.driver.limits().find(name).is_some_and(|l| l.rule().algorithm().windowed())
-            }
-            LimitRef::Inline(rule) => rule.algorithm().windowed(),
+    /// The kind of a limit. All connections share the table of named limits, so don't call this for every response.
+    pub(super) fn kind_of(&self, limit: LimitRef<'_>) -> LimitKind {
+        LimitKind::of(limit, &self.driver.limits())
+    }
+
+    /// Warns if `key` is an address or a network that a rule counts under another key of `limit`.
+    pub(super) fn address_warnings(&self, limit: LimitRef<'_>, key: &str) -> Vec<Warning> {
+        if limit.origin() != Origin::Configured {
+            return Vec::new();
         }
+        Vec::from_iter(self.control.gateways().address_advice(limit.name(), key).map(Warning::other_key))
     }
 
     /// Returns an error if the caller asked for more than the limit can ever grant.
@@ -251,7 +255,7 @@ impl Api {
         let less = if cost <= capacity { " less what it reserves from that priority" } else { "" };
         let setting = match decision.window {
             Nanos::ZERO => "concurrency",
-            _ if self.is_windowed(limit) => "rate",
+            _ if self.kind_of(limit) == LimitKind::Window => "rate",
             _ => "burst",
         };
         Err(Problem::new(

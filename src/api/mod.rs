@@ -4,6 +4,7 @@ mod answer;
 mod decide;
 mod envoy;
 mod http;
+mod limit_kind;
 mod pipeline;
 mod problem;
 mod request;

@@ -4,9 +4,10 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use spillgate_core::time::Nanos;
 
-use super::client::{Client, ClientError};
+use super::client::{Client, ClientError, parse};
 use super::key::args::OneKey;
-use super::output::Output;
+use super::named_address::warn_if_other_key;
+use super::output::{Output, warn};
 use super::paging::{PageArgs, escape, more};
 use super::terminal_text::{format_millis, printable, table};
 use super::{ClientArgs, Exit, duration};
@@ -73,12 +74,14 @@ fn path(which: &OneKey) -> String {
 async fn set(client: &Client, which: &OneKey, length: Nanos, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let ban = client.put(&path(which), &json!({ "for": length.to_string() })).await?;
     output.print(&ban, |ban: &Ban| format!("{} is banned until {}", printable(&which.key), printable(&ban.until)))?;
+    warn(&parse::<Ban>(&ban)?.warnings);
     Ok(Exit::Ok)
 }
 
 async fn delete(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let answer = client.delete(&path(which)).await?;
     output.print_text(&answer, &format!("{} is not banned now", printable(&which.key)))?;
+    warn_if_other_key(client, &which.limit, &which.key).await;
     Ok(Exit::Ok)
 }
 

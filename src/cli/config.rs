@@ -1,4 +1,4 @@
-//! `spillgate config`: validates a configuration file, prints its JSON Schema, or imports files of
+//! `spillgate config`: validates a configuration file, explains its rules, prints its JSON Schema, or imports files of
 //! envoyproxy/ratelimit.
 
 use std::io::Write;
@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use clap::{Args, Subcommand};
 
 use super::Exit;
+use super::explain::{ExplainArgs, explain};
 use crate::config::{Config, Overrides, json_schema, read_ratelimit_file};
 use crate::gateways::ratelimit::Import;
 
@@ -17,6 +18,11 @@ Example:
 
 Every problem is shown with its line. Files that the configuration names must be readable.
 Exits with 0 if the file is valid, and with 2 if not.";
+const EXPLAIN_EXAMPLES: &str = "\
+Example:
+  spillgate config explain spillgate.toml https://shop.example/login -X POST --address 2001:db8::7 -H 'x-user: ann'
+
+No node is asked, and nothing is counted.";
 const SCHEMA_EXAMPLES: &str = "\
 Example:
   spillgate config schema > spillgate.schema.json
@@ -47,6 +53,9 @@ pub enum ConfigCommand {
         /// The configuration file.
         file: PathBuf,
     },
+    /// Show which entries of the rules count a request, under which keys, and why the others don't.
+    #[command(after_help = EXPLAIN_EXAMPLES)]
+    Explain(ExplainArgs),
     /// Print the JSON Schema of the file: every key with its values, default and meaning.
     #[command(after_help = SCHEMA_EXAMPLES)]
     Schema,
@@ -66,6 +75,7 @@ pub(super) fn run(args: &ConfigArgs, out: &mut impl Write) -> anyhow::Result<Exi
             anyhow::ensure!(config.gateways.dead_patterns.is_empty(), config.gateways.dead_patterns.join("\n"));
             config.to_string()
         }
+        ConfigCommand::Explain(args) => explain(args)?,
         ConfigCommand::Schema => format!("{:#}\n", json_schema()),
         ConfigCommand::Import { files } => {
             let (mut import, mut comments) = (Import::default(), String::new());

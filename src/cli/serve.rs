@@ -143,7 +143,7 @@ fn delay(text: &str) -> Result<Duration, &'static str> {
 fn load_and_warn(args: &ServeArgs) -> Result<Config, ConfigError> {
     let config = args.load()?;
     for (rule, limit) in config.gateways.missing_limits(&config.limits) {
-        tracing::warn!(rule, limit, "there is no such limit: the rule's `unavailable` says what gateways are answered");
+        tracing::warn!(rule, limit, "there is no such limit: the rule's `unavailable` decides in its place");
     }
     for warning in config.warnings() {
         tracing::warn!("{warning}");

@@ -49,6 +49,10 @@ pub(super) enum Kind {
     Fractions,
     /// The parts of a client's request that form its key, in order of preference.
     Parts,
+    /// A pattern, or a list of patterns.
+    Patterns,
+    /// A table from parts of a client's request to [`Self::Patterns`], or a list of such tables.
+    Conditions,
     /// A list of host names.
     Hosts,
     /// A list of HTTP methods.
@@ -85,6 +89,8 @@ impl Kind {
             Self::Choice(words) => one_of(words),
             Self::Fractions => "a table of priorities and parts like { low = 0.2 }".to_owned(),
             Self::Parts => "a list like [\"header:x-api-key\", \"address\"]".to_owned(),
+            Self::Patterns => "a pattern like \"/files/*\", or a list of patterns".to_owned(),
+            Self::Conditions => "a table like { \"header:x-user\" = \"*\" }, or a list of such tables".to_owned(),
             Self::Paths => "a list of paths like [\"ratelimit/*.yaml\"]".to_owned(),
             Self::Hosts => "a list of host names like [\"limits.example\"]".to_owned(),
             Self::Methods => "a list of methods like [\"POST\", \"PUT\"]".to_owned(),

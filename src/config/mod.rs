@@ -2,6 +2,7 @@
 //! their defaults.
 
 mod cluster;
+mod conditions;
 mod envoy;
 mod error;
 mod keys;
@@ -204,13 +205,15 @@ impl Config {
         }
         let mut gateways = envoy::read_envoy(&root.table("envoy"));
         let limits = envoy::with_limits_of(limits, &gateways.domains);
-        let mut dead_patterns = Vec::new();
-        gateways.rules = rules::read_rules(&root, &limits, &mut dead_patterns);
+        let mut notes = rules::Notes::default();
+        gateways.rules = rules::read_rules(&root, &limits, &mut notes);
         let counted = gateways.rules.values().flat_map(|rule| &rule.limits);
         gateways.secret_limits = counted.filter(|one| one.is_secret).map(|one| one.limit.clone()).collect();
         let secret = limits.iter().filter(|(_, limit)| limit.has_secret_keys());
         gateways.secret_limits.extend(secret.map(|(name, _)| name.to_owned()));
-        gateways.dead_patterns = lines(dead_patterns);
+        gateways.dead_patterns = lines(notes.dead);
+        gateways.warnings.append(&mut lines(notes.warnings));
+        gateways.warnings.extend(rules::missed_overrides(&gateways, &limits));
         for file in &files {
             if let Err(error) = probe(file) {
                 let hint = if file.key.ends_with("secret_file") { "; `spillgate secret` makes one" } else { "" };

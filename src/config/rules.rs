@@ -2,31 +2,36 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::Method;
-use spillgate_core::limit::{Limit, Limits, NAME_BYTES_MAX};
+use spillgate_core::limit::{Algorithm, Limit, Limits, NAME_BYTES_MAX};
 use spillgate_toml::Problem;
 use toml::de::DeValue;
 
+use super::conditions::{Reader, one_or_many};
 use super::keys::known;
 use super::limits::report_repeated;
 use super::placed::Placed;
 use super::section::Section;
 use crate::gateways::{
-    AddressLists, GatewayRule, Key, ListError, Listed, PARTS, Part, PathPattern, RuleLimit, Unavailable,
+    AddressLists, Addressing, GatewayRule, Gateways, Key, ListError, Listed, PARTS, Part, RuleLimit, Unavailable,
 };
 
+/// What is wrong with rules, but does not stop a node.
+#[derive(Default)]
+pub(super) struct Notes {
+    /// The patterns that can't match.
+    pub dead: Vec<Problem>,
+    /// The settings that may be mistakes.
+    pub warnings: Vec<Problem>,
+}
+
 /// Reads all rules. The limits that they name may be missing, because callers can set limits while the node runs.
-/// Paths and methods that can't match are added to `dead`.
-pub(super) fn read_rules(
-    root: &Section<'_>,
-    limits: &Limits,
-    dead: &mut Vec<Problem>,
-) -> BTreeMap<String, GatewayRule> {
+pub(super) fn read_rules(root: &Section<'_>, limits: &Limits, notes: &mut Notes) -> BTreeMap<String, GatewayRule> {
     let sections = root.tables("rule", "name");
     let names: Vec<_> = sections.iter().map(|s| s.text("name")).collect();
     report_repeated(&sections, &names, "name");
     let rules = sections.iter().zip(names).filter_map(|(section, name)| {
-        let (rule, name) = (read_rule(section, limits, dead), name?);
+        let rule = read_rule(section, limits, notes);
+        let name = name?;
         check_name(section, &name);
         Some((name.value.to_owned(), rule))
     });
@@ -41,7 +46,7 @@ fn check_name(section: &Section<'_>, name: &Placed<&str>) {
     }
 }
 
-fn read_rule(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>) -> GatewayRule {
+fn read_rule(section: &Section<'_>, limits: &Limits, notes: &mut Notes) -> GatewayRule {
     let counted = section.tables("limits", "limit");
     if section.is_empty("limits") {
         section.report(section.place(known!("limits")), "limits is empty: name one limit at least");
@@ -49,16 +54,61 @@ fn read_rule(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>) ->
     let count = |key: &str, default: u64| section.count(key).map_or(default, |n| n.value);
     let unavailable = section.choice("unavailable").map(|word| word.value);
     let is_secret = section.flag("secret").is_some_and(|flag| flag.value);
-    let counted = counted.iter().filter_map(|section| read_counted(section, limits, dead));
+    let delays = section.flag("delay").map(|flag| flag.value);
+    let mut entries = Vec::new();
+    for section in &counted {
+        let Some(entry) = read_counted(section, limits, &mut notes.dead) else { continue };
+        let undelayed = if delays.is_none() { undelayed(&entry, limits) } else { None };
+        let warnings = charged_twice(&entry, &entries).into_iter().chain(undelayed);
+        notes.warnings.extend(warnings.map(|text| Problem::new(section.place(known!("limit")), text)));
+        entries.push(RuleLimit { is_secret: is_secret || entry.is_secret, ..entry });
+    }
     GatewayRule {
-        limits: counted.map(|one| RuleLimit { is_secret: is_secret || one.is_secret, ..one }).collect(),
-        trusted_hops: usize::try_from(count("trusted_hops", 1)).unwrap_or(1),
+        limits: entries,
+        addressing: Addressing {
+            trusted_hops: usize::try_from(count("trusted_hops", 1)).unwrap_or(1),
+            ipv6_prefix: u8::try_from(count("ipv6_prefix", 64)).unwrap_or(64),
+        },
+        delays: delays.unwrap_or(false),
         deny_status: u16::try_from(count("deny_status", 429)).unwrap_or(429),
         unavailable: Unavailable::ALL.into_iter().find(|u| Some(u.as_str()) == unavailable).unwrap_or_default(),
         public: section.flag("public").is_some_and(|flag| flag.value),
         addresses: read_addresses(section),
         allows_preflights: section.choice("preflight").is_some_and(|word| word.value == "allow"),
     }
+}
+
+/// Warns if an `earlier` entry takes the same cost from the same key. Another cost is taken for a surcharge.
+fn charged_twice(entry: &RuleLimit, earlier: &[RuleLimit]) -> Option<String> {
+    let is_twin = |other: &RuleLimit| entry.cost > 0 && other.cost == entry.cost && other.shares_key_with(entry);
+    let first = earlier.iter().position(is_twin)? + 1;
+    Some(format!(
+        "entries {first} and {} can charge one key of limit {:?} twice for one request: join them, or separate them \
+         with when or unless",
+        earlier.len() + 1,
+        entry.limit
+    ))
+}
+
+/// Warns of a leaky bucket, for a rule that does not say whether it delays.
+fn undelayed(entry: &RuleLimit, limits: &Limits) -> Option<String> {
+    (limits.find(&entry.limit)?.rule().algorithm() == Algorithm::LeakyBucket).then(|| {
+        format!(
+            "limit {:?} is a leaky bucket, but nothing is delayed: give the rule delay = true, or delay = false to let \
+             a burst pass at once",
+            entry.limit
+        )
+    })
+}
+
+/// Warns of overrides for an address or a network that the rules count under another key.
+pub(super) fn missed_overrides(gateways: &Gateways, limits: &Limits) -> Vec<String> {
+    let overrides =
+        limits.iter().flat_map(|(name, limit)| limit.overrides().into_iter().map(move |(key, _)| (name, key)));
+    let warning = |(name, key): (&str, String)| {
+        gateways.address_advice(name, &key).map(|advice| format!("an override of limit {name:?}: {advice}"))
+    };
+    overrides.filter_map(warning).collect()
 }
 
 fn read_addresses(section: &Section<'_>) -> AddressLists {
@@ -75,23 +125,13 @@ fn read_counted(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>)
     let plan = section.parsed::<Part>("plan");
     let cost = section.count("cost");
     let is_secret = section.flag("secret").is_some_and(|flag| flag.value);
-    let methods = section.list("method", "a method like \"POST\"", |item| {
-        item.as_str()?.parse::<Method>().ok().map(|method| method.to_string())
-    });
-    let path = section.text("path");
+    let mut reader = Reader { section, dead };
+    let scope = reader.scope();
+    let when = reader.conditions("when");
+    let unless = reader.conditions("unless");
     for list in ["key", "method"].into_iter().filter(|list| section.is_empty(list)) {
         section.report(section.place(list), &format!("{list} is empty: leave it out for its default"));
     }
-    if let Some(path) = path.as_ref().filter(|path| !path.value.starts_with(['/', '*'])) {
-        section.report(path.place, &format!("path {:?} must begin with / or *", path.value));
-    }
-    let mut note = |key: &str, text: &str, mistake: Option<&str>| {
-        dead.extend(
-            mistake.map(|why| Problem::new(section.place(key), format!("{key} {text:?} matches no request: {why}"))),
-        );
-    };
-    path.iter().for_each(|path| note("path", path.value, PathPattern::mistake(path.value)));
-    methods.iter().flat_map(|all| &all.value).for_each(|text| note("method", text, RuleLimit::method_mistake(text)));
     let limit = limit?.value.to_owned();
     if limits.find(&limit).is_some_and(|known| known.rule().is_concurrency()) {
         let text = format!("limit {limit:?} limits concurrency, but a gateway does not say when a request has ended");
@@ -111,20 +151,15 @@ fn read_counted(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>)
         is_secret,
         plan: plan.map(|plan| plan.value),
         cost: cost.map_or(1, |cost| cost.value),
-        methods: methods.map_or_else(Vec::new, |methods| methods.value),
-        path: path.map(|path| PathPattern::new(path.value)),
+        scope,
+        when,
+        unless,
     })
 }
 
 /// Reads one part, or a list of parts that are joined.
 fn parts(item: &DeValue<'_>) -> Option<Vec<Part>> {
-    let part = |item: &DeValue<'_>| item.as_str()?.parse().ok();
-    match item.as_array() {
-        Some(items) => {
-            items.iter().map(|item| part(item.get_ref())).collect::<Option<Vec<_>>>().filter(|p| !p.is_empty())
-        }
-        None => part(item).map(|part| vec![part]),
-    }
+    one_or_many(item, |item| item.as_str()?.parse().ok()).filter(|parts| !parts.is_empty())
 }
 
 /// Returns whether no request can ever get `cost` tokens from the limit. Limits that grant nothing on purpose don't

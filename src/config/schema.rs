@@ -82,9 +82,16 @@ fn value(kind: Kind) -> Value {
             "additionalProperties": value(Kind::Fraction { above_zero: false }),
         }),
         Kind::Parts => {
-            let part = json!({"type": "string", "pattern": "^(header:.+|text:.+|address|path|method|host)$"});
+            let part =
+                json!({"type": "string", "pattern": "^((header|query|cookie|text):.+|address|path|method|host)$"});
             json!({"type": "array", "items": {"anyOf": [part, {"type": "array", "items": part}]}})
         }
+        Kind::Patterns => one_or_many(&json!({"type": "string"})),
+        Kind::Conditions => one_or_many(&json!({
+            "type": "object",
+            "propertyNames": {"pattern": "^((header|query|cookie):.+|address|path|method|host)$"},
+            "additionalProperties": value(Kind::Patterns),
+        })),
         Kind::Paths => json!({"type": "array", "items": {"type": "string", "minLength": 1}}),
         Kind::Hosts | Kind::Methods => json!({"type": "array", "items": {"type": "string"}}),
         Kind::Networks => {
@@ -92,6 +99,10 @@ fn value(kind: Kind) -> Value {
         }
         Kind::Table(_) | Kind::Tables(_) => json!({}),
     }
+}
+
+fn one_or_many(item: &Value) -> Value {
+    json!({"anyOf": [item, {"type": "array", "items": item}]})
 }
 
 fn object(value: Value) -> Map<String, Value> {

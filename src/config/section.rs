@@ -9,6 +9,7 @@ use spillgate_core::rate::Rate;
 use spillgate_core::time::Nanos;
 use spillgate_toml::values::{self, Refusal};
 use spillgate_toml::{Document, Place, Table, shorten};
+use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::keys::ROOT;
@@ -94,6 +95,11 @@ impl<'a> Section<'a> {
         self.table.place(name)
     }
 
+    /// Returns the place of a value inside this table.
+    pub fn place_of(&self, value: &Spanned<DeValue<'_>>) -> Place {
+        self.table.place_of(value)
+    }
+
     /// Returns the full key as messages show it, for example `cluster.secret_file`.
     pub fn path_of(&self, name: &str) -> String {
         self.table.path_of(self.find(name).map_or(name, |key| key.name))
@@ -106,6 +112,11 @@ impl<'a> Section<'a> {
 
     pub fn text(&self, name: &str) -> Option<Placed<&'a str>> {
         self.read(name, |_, v| v.as_str().ok_or(None))
+    }
+
+    /// Reads a value with `convert`, which returns `None` if the value is not of the key's kind.
+    pub fn converted<T>(&self, name: &str, convert: impl FnOnce(&'a DeValue<'a>) -> Option<T>) -> Option<Placed<T>> {
+        self.read(name, |_, v| convert(v).ok_or(None))
     }
 
     /// Reads a text with the parser of `T`. A date of TOML counts as text.

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use spillgate_core::limit::{Accuracy, Algorithm, Limit};
+use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits};
 use spillgate_core::time::Nanos;
+use spillgate_toml::nearest;
 
 use super::{ClusterSection, Config, CredentialFiles, HttpConfig, RedisSection};
 use crate::gateways::{GatewayRule, Listed};
@@ -51,15 +52,37 @@ impl fmt::Display for Config {
         for warning in self.warnings() {
             writeln!(f, "warning  {warning}")?;
         }
+        for (rule, limit) in self.gateways.missing_limits(&self.limits) {
+            let similar = nearest(limit, self.limits.iter().map(|(name, _)| name));
+            let hint = similar.map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
+            writeln!(f, "warning  the rule {rule} names the limit {limit:?}, which is not in this file{hint}")?;
+        }
         for (name, rule) in &self.gateways.rules {
             let named = rule.limits.iter().map(|c| match self.limits.find(&c.limit) {
                 Some(_) => c.limit.clone(),
                 None => format!("{} (no such limit)", c.limit),
             });
             writeln!(f, "rule     {name}: {}{}", named.collect::<Vec<_>>().join(", "), uncounted(rule))?;
+            if let Some(delay) = longest_delay(rule, &self.limits) {
+                writeln!(f, "rule     {name} delays for up to {delay}; the gateway's timeout must be 1s longer")?;
+            }
         }
         Ok(())
     }
+}
+
+/// The longest time for which a rule holds a response. `None` if it holds none.
+fn longest_delay(rule: &GatewayRule, limits: &Limits) -> Option<Nanos> {
+    if !rule.delays {
+        return None;
+    }
+    let limits = rule.limits.iter().filter_map(|entry| limits.find(&entry.limit));
+    let rates = limits.flat_map(|limit| {
+        let overrides = limit.overrides().into_iter().map(|(_, rate)| rate);
+        overrides.chain(limit.plans().map(|(_, rate)| rate)).chain([limit.rule()])
+    });
+    let buckets = rates.filter(|rate| rate.algorithm() == Algorithm::LeakyBucket && !rate.rate().is_fixed());
+    buckets.map(|bucket| bucket.window().min(bucket.spec().max_delay.unwrap_or(Nanos::MAX))).max()
 }
 
 /// Describes the requests that a rule does not count.

@@ -323,7 +323,12 @@ impl Control for DaemonControl {
             [&self.unknown_limits, &self.unknown_rules].map(|unknown| unknown.names(Instant::now()));
         unknown_limits.retain(|name| limits.find(name).is_none());
         unknown_rules.retain(|name| !gateways.rules.contains_key(name));
+        let mut missing_rule_limits: Vec<_> =
+            gateways.missing_limits(&limits).map(|(_, name)| name.to_owned()).collect();
+        missing_rule_limits.sort_unstable();
+        missing_rule_limits.dedup();
         Health {
+            missing_rule_limits,
             began_alone: self.began_alone.load(Relaxed),
             api_certificate: validity.map(|validity| health::certificate(validity, SystemTime::now())),
             members_away,

@@ -96,7 +96,15 @@ fn names(health: &Health, limits: &Limits) -> Option<Check> {
              this node's [[rule]]. This finding ends five minutes after the last such request.",
         )
     };
-    let (mut findings, mut unrelated) = (Vec::new(), Vec::new());
+    let entry = |subject: String| {
+        Finding::new(
+            format!("a rule names the {subject}"),
+            "Such an entry counts nothing. It denies its requests if the rule has unavailable = \"deny\". Correct the \
+             name in this node's [[rule]], or add the limit.",
+        )
+    };
+    let mut findings = Vec::from_iter(missing("limit", &Vec::from_iter(&health.missing_rule_limits)).map(entry));
+    let mut unrelated = Vec::new();
     for name in health.unknown_limits.as_ref()? {
         match nearest(name, limits.limits.iter().map(|limit| limit.name.as_str())) {
             Some(similar) => findings

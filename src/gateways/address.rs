@@ -1,8 +1,24 @@
 //! The client's address: how proxies write it, and which addresses belong to one client.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use axum::http::{HeaderMap, HeaderValue};
+use ipnet::Ipv6Net;
+
+/// How a rule finds a client's address, and which addresses it takes for one client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Addressing {
+    /// How many entries at the end of `X-Forwarded-For` come from the user's own proxies; at least 1.
+    pub trusted_hops: usize,
+    /// How many bits of an IPv6 address identify a client; at most 128.
+    pub ipv6_prefix: u8,
+}
+
+impl Default for Addressing {
+    fn default() -> Self {
+        Self { trusted_hops: 1, ipv6_prefix: 64 }
+    }
+}
 
 /// The address that the outermost of `trusted_hops` proxies saw. Entries before that come from the client and may be
 /// forged. Only the first of the headers that the request has is read: a proxy that writes one passes the others on.
@@ -19,7 +35,7 @@ pub(super) fn of(headers: &HeaderMap, trusted_hops: usize) -> Option<IpAddr> {
 }
 
 /// Parses an address with or without quotes, brackets, a zone and a port.
-fn parse(text: &str) -> Option<IpAddr> {
+pub(super) fn parse(text: &str) -> Option<IpAddr> {
     let text = text.trim().trim_matches('"');
     let bare = text.trim_start_matches('[').split([']', '%']).next()?;
     bare.parse().ok().or_else(|| text.parse::<SocketAddr>().ok().map(|address| address.ip()))
@@ -32,17 +48,18 @@ pub(super) fn ipv4_within(address: IpAddr) -> Option<Ipv4Addr> {
         .then(|| Ipv4Addr::from_bits(address.to_bits() as u32))
 }
 
-/// The key of the client with this address. One client usually has a whole /64 of IPv6, except where the address stands
+/// The key of the client with this address. One client has a whole network of IPv6, except where the address stands
 /// for one of IPv4.
-pub(super) fn key(address: IpAddr) -> String {
+pub(super) fn key(address: IpAddr, ipv6_prefix: u8) -> String {
     let address = match ipv4_within(address).map_or(address, IpAddr::V4) {
         IpAddr::V4(address) => return address.to_string(),
         IpAddr::V6(address) => address,
     };
-    match address.segments() {
-        // NAT64's prefix for local use, where the place of the IPv4 address varies
-        [0x64, 0xff9b, 1, ..] => address.to_string(),
-        [a, b, c, d, ..] => format!("{}/64", Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0)),
+    // under NAT64's prefix for local use, the place of the IPv4 address varies
+    let is_translated = matches!(address.segments(), [0x64, 0xff9b, 1, ..]);
+    match Ipv6Net::new(address, ipv6_prefix) {
+        Ok(network) if !is_translated && ipv6_prefix < network.max_prefix_len() => network.trunc().to_string(),
+        _ => address.to_string(),
     }
 }
 
@@ -52,7 +69,7 @@ mod tests {
 
     fn key_of(hops: usize, all: &[(&'static str, &'static str)]) -> String {
         let headers = all.iter().map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_static(value)));
-        of(&headers.collect(), hops).map(key).unwrap_or_default()
+        of(&headers.collect(), hops).map(|address| key(address, 64)).unwrap_or_default()
     }
 
     #[test]

@@ -10,8 +10,9 @@ use std::sync::OnceLock;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 
-use super::address;
-use super::path::{Path, split_uri};
+use super::address::{self, Addressing};
+use super::parameters;
+use super::path::{Path, split_uri, text_of};
 
 /// A client's request, as the gateway's request to spillgate describes it.
 #[derive(Debug)]
@@ -20,24 +21,24 @@ pub struct Forwarded<'r> {
     headers: &'r HeaderMap,
     /// The authority of an HTTP/2 request, which has no `Host` header.
     authority: Option<&'r str>,
-    /// The part of the gateway's path after the rule's name.
+    /// The part of the gateway's path after the rule's name, with its query.
     rest: &'r [u8],
-    trusted_hops: usize,
+    addressing: Addressing,
     paths: OnceLock<Vec<Path>>,
 }
 
 impl<'r> Forwarded<'r> {
     /// Reads the gateway's request: its method, headers and authority, and `rest`, the part of its path after the
-    /// rule's name. The last `trusted_hops` entries of `X-Forwarded-For` come from trusted proxies.
+    /// rule's name.
     #[must_use]
     pub const fn new(
         method: &'r Method,
         headers: &'r HeaderMap,
         authority: Option<&'r str>,
         rest: &'r [u8],
-        trusted_hops: usize,
+        addressing: Addressing,
     ) -> Self {
-        Self { method, headers, authority, rest, trusted_hops, paths: OnceLock::new() }
+        Self { method, headers, authority, rest, addressing, paths: OnceLock::new() }
     }
 
     /// The first value of a header that is not empty.
@@ -46,10 +47,26 @@ impl<'r> Forwarded<'r> {
         self.bytes(name.as_str()).map(text_of)
     }
 
-    /// Whether the request has that header more than once.
+    /// The value of each line of a header.
+    pub fn header_lines(&self, name: &HeaderName) -> impl Iterator<Item = Cow<'r, str>> + use<'r> {
+        self.headers.get_all(name).into_iter().map(|value| text_of(value.as_bytes()))
+    }
+
+    /// The readings of a parameter in the query. The empty text means that a server may find no value.
     #[must_use]
-    pub fn is_repeated(&self, name: &HeaderName) -> bool {
-        self.headers.get_all(name).iter().nth(1).is_some()
+    pub fn parameter(&self, name: &str) -> Vec<String> {
+        let by_uri: Vec<_> = self.uris().map(|uri| parameters::in_query(uri, name)).collect();
+        let mut readings = by_uri.concat();
+        if !readings.is_empty() && by_uri.iter().any(Vec::is_empty) {
+            readings.push(String::new());
+        }
+        distinct(readings)
+    }
+
+    /// The readings of a cookie, like [`Self::parameter`].
+    #[must_use]
+    pub fn cookie(&self, name: &str) -> Vec<String> {
+        distinct(parameters::in_cookies(self.headers.get_all("cookie").iter().map(HeaderValue::as_bytes), name))
     }
 
     fn bytes(&self, name: &str) -> Option<&'r [u8]> {
@@ -59,7 +76,13 @@ impl<'r> Forwarded<'r> {
     /// The client's address, as the outermost trusted proxy saw it.
     #[must_use]
     pub fn address(&self) -> Option<IpAddr> {
-        address::of(self.headers, self.trusted_hops)
+        address::of(self.headers, self.addressing.trusted_hops)
+    }
+
+    /// The key of the client's address.
+    #[must_use]
+    pub fn address_key(&self) -> Option<String> {
+        self.address().map(|found| address::key(found, self.addressing.ipv6_prefix))
     }
 
     /// The methods, in upper case.
@@ -87,7 +110,9 @@ impl<'r> Forwarded<'r> {
             let port = host.rfind(':').filter(|at| host[at + 1..].bytes().all(|byte| byte.is_ascii_digit()));
             host[..port.unwrap_or(host.len())].trim_end_matches('.').to_owned()
         };
-        // Caddy and Envoy keep the client's `Host`, so it can't be left out for a header that a client may have written
+        // ingress-nginx names spillgate in `Host`. Other gateways may keep the client's, who may forge `X-Original-URL`.
+        let is_ingress = original.is_some() && self.rest.is_empty() && self.bytes("x-forwarded-uri").is_none();
+        let own = if is_ingress { None } else { own };
         let hosts = self.bytes("x-forwarded-host").or(own).into_iter().chain(original);
         hosts.map(bare).filter(|host| !host.is_empty()).collect()
     }
@@ -95,9 +120,12 @@ impl<'r> Forwarded<'r> {
     /// The paths.
     #[must_use]
     pub fn paths(&self) -> &[Path] {
-        self.paths.get_or_init(|| {
-            self.told("x-forwarded-uri", self.bytes("x-original-url"), Some(self.rest)).map(Path::of).collect()
-        })
+        self.paths.get_or_init(|| self.uris().map(Path::of).collect())
+    }
+
+    /// The URIs as the client has written them.
+    pub(super) fn uris(&self) -> impl Iterator<Item = &'r [u8]> + use<'r> {
+        self.told("x-forwarded-uri", self.bytes("x-original-url"), Some(self.rest))
     }
 
     /// The values of the header `forwarded` and of ingress-nginx's header. The value of the gateway's `own` request
@@ -113,10 +141,10 @@ impl<'r> Forwarded<'r> {
     }
 }
 
-/// Converts a value from a client to text. Invalid UTF-8 is read as Latin-1, so that different values stay different.
-#[must_use]
-pub fn text_of(value: &[u8]) -> Cow<'_, str> {
-    str::from_utf8(value).map_or_else(|_| value.iter().copied().map(char::from).collect(), Cow::Borrowed)
+fn distinct(mut texts: Vec<String>) -> Vec<String> {
+    texts.sort_unstable();
+    texts.dedup();
+    texts
 }
 
 #[cfg(test)]
@@ -127,7 +155,7 @@ mod tests {
     fn described(rest: &str, all: &[(&'static str, &'static str)]) -> [String; 3] {
         let headers = all.iter().map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_static(value)));
         let headers: HeaderMap = headers.collect();
-        let client = Forwarded::new(&Method::PUT, &headers, Some("[::1]:80"), rest.as_bytes(), 1);
+        let client = Forwarded::new(&Method::PUT, &headers, Some("[::1]:80"), rest.as_bytes(), Addressing::default());
         let paths: Vec<_> = client.paths().iter().map(Path::as_str).collect();
         [client.methods().join(" "), paths.join(" "), client.hosts().join(" ")]
     }
@@ -140,12 +168,13 @@ mod tests {
     fn headers_win_over_the_gateways_own_request() {
         assert_eq!(described("/b", &[]), ["PUT", "/b", "[::1]"]);
         assert_eq!(described("/b", &FORWARDED), ["POST", "/a", "a.b"]);
-        assert_eq!(described("", &ORIGINAL), ["PATCH", "/e", "[::1] c.d"]);
+        assert_eq!(described("", &ORIGINAL), ["PATCH", "/e", "c.d"]);
     }
 
     #[test]
     fn the_headers_of_another_gateway_hide_nothing() {
         assert_eq!(described("", &[&FORWARDED[..], &ORIGINAL].concat()), ["POST PATCH", "/a /e", "a.b c.d"]);
         assert_eq!(described("/b", &ORIGINAL), ["PUT PATCH", "/b /e", "[::1] c.d"]);
+        assert_eq!(described("", &[&FORWARDED[..2], &ORIGINAL].concat())[2], "[::1] c.d");
     }
 }

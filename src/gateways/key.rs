@@ -2,71 +2,25 @@
 
 use std::borrow::Cow;
 use std::net::IpAddr;
-use std::str::FromStr;
 
-use axum::http::HeaderName;
+use ipnet::Ipv6Net;
 use ring::digest;
 use spillgate_core::limit::KEY_BYTES_MAX;
 
-use super::address;
 use super::forwarded::Forwarded;
+use super::part::Part;
 
 /// The key of clients whose address is unknown.
 pub const UNKNOWN_ADDRESS: &str = "unknown";
+/// The most keys that one list of parts may give a request.
+const KEYS_MAX: usize = 32;
+/// The way to build a key if the request lacks a part of each other way.
+const BY_ADDRESS: &[Part] = &[Part::Address];
 
-/// A part of a key, taken from the client's request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Part {
-    /// The value of a header.
-    Header(HeaderName),
-    /// The client's address. For IPv6, only the first 64 bits count, because one client has a whole /64 network.
-    Address,
-    /// The path in lower case, without the query.
-    Path,
-    /// The method. `HEAD` is `GET`.
-    Method,
-    /// The requested host, without a port.
-    Host,
-    /// A fixed text.
-    Text(String),
-}
-
-/// The valid forms of a part, for error messages.
-pub const PARTS: &str = "one of \"header:NAME\", \"address\", \"path\", \"method\", \"host\", \"text:...\"";
-
-/// The text is not a valid part of a key.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it must be {PARTS}")]
-pub struct PartError;
-
-impl FromStr for Part {
-    type Err = PartError;
-
-    fn from_str(text: &str) -> Result<Self, PartError> {
-        match text.split_once(':') {
-            Some(("header", name)) => name.parse().map(Self::Header).map_err(|_| PartError),
-            Some(("text", text)) if !text.is_empty() => Ok(Self::Text(text.to_owned())),
-            _ => match text {
-                "address" => Ok(Self::Address),
-                "path" => Ok(Self::Path),
-                "method" => Ok(Self::Method),
-                "host" => Ok(Self::Host),
-                _ => Err(PartError),
-            },
-        }
-    }
-}
-
-impl Part {
-    /// The value in the client's request. `None` if it has none, or several: the client may have added one to that of
-    /// the gateway.
-    #[must_use]
-    pub fn single_value(&self, client: &Forwarded<'_>) -> Option<String> {
-        let is_repeated = matches!(self, Self::Header(name) if client.is_repeated(name));
-        let [value] = <[_; 1]>::try_from(texts(self, client)).ok()?;
-        (!is_repeated).then(|| value.into_owned())
-    }
-}
+/// A request has too many values in the parts of its key. The true key may be any of them, so the request is denied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the request has more than {KEYS_MAX} different keys")]
+pub struct TooManyKeys;
 
 /// The ways to build a key, in order of preference. The first one whose parts are all present in the request is used.
 /// If there is none, the key is the client's address.
@@ -76,15 +30,35 @@ pub struct Key(pub Vec<Vec<Part>>);
 impl Key {
     /// The keys of the client's request, each of 1 to [`KEY_BYTES_MAX`] bytes. There is one, unless a part has several
     /// values (see [`Forwarded`]). `among_joined` says whether the same limit also counts keys that join several values.
-    #[must_use]
-    pub fn of(&self, client: &Forwarded<'_>, among_joined: bool) -> Vec<String> {
-        let join = |values| join(values, among_joined);
-        let found = self.0.iter().map(|parts| combinations(parts, client)).find(|all| !all.is_empty());
-        let by_address = || vec![client.address().map_or_else(|| UNKNOWN_ADDRESS.to_owned(), address::key)];
-        let mut keys = found.map_or_else(by_address, |all| all.into_iter().map(join).collect());
+    ///
+    /// # Errors
+    /// [`TooManyKeys`].
+    pub fn of(&self, client: &Forwarded<'_>, among_joined: bool) -> Result<Vec<String>, TooManyKeys> {
+        let mut keys = Vec::new();
+        let mut is_certain = false;
+        for parts in &self.0 {
+            let all = combinations(parts, client)?;
+            let is_complete = |values: &Vec<Value<'_>>| values.iter().all(|value| !value.text.is_empty());
+            // if a server may miss a part, the next way counts too
+            is_certain = !all.is_empty() && all.iter().all(is_complete);
+            keys.extend(all.into_iter().filter(is_complete).map(|values| join(values, among_joined)));
+            if is_certain {
+                break;
+            }
+        }
+        if !is_certain {
+            keys.push(client.address_key().unwrap_or_else(|| UNKNOWN_ADDRESS.to_owned()));
+        }
         keys.sort_unstable();
         keys.dedup();
-        keys
+        Ok(keys)
+    }
+
+    /// The ways that can give a request its key. `is_present` says which optional parts the request is known to have.
+    pub(super) fn possible_ways(&self, is_present: impl Fn(&Part) -> bool) -> Vec<&[Part]> {
+        let is_certain = |parts: &Vec<Part>| parts.iter().all(|part| !part.is_optional() || is_present(part));
+        let last = self.0.iter().position(is_certain).unwrap_or(self.0.len());
+        self.0.iter().map(Vec::as_slice).chain([BY_ADDRESS]).take(last + 1).collect()
     }
 
     /// Whether any of the ways joins several values.
@@ -103,26 +77,20 @@ struct Value<'a> {
 }
 
 /// Each way to give all `parts` a value; none if the request lacks a part.
-fn combinations<'a>(parts: &'a [Part], client: &'a Forwarded<'_>) -> Vec<Vec<Value<'a>>> {
-    parts.iter().fold(vec![Vec::new()], |starts, part| {
-        let values = texts(part, client).into_iter().map(|text| Value { text, is_address: *part == Part::Address });
-        values
-            .flat_map(|value| starts.iter().map(move |start| [&start[..], std::slice::from_ref(&value)].concat()))
-            .collect()
-    })
-}
-
-fn texts<'a>(part: &'a Part, client: &'a Forwarded<'_>) -> Vec<Cow<'a, str>> {
-    match part {
-        Part::Header(name) => client.header(name).into_iter().collect(),
-        Part::Address => client.address().map(|found| address::key(found).into()).into_iter().collect(),
-        Part::Path => client.paths().iter().map(|path| path.as_str().into()).collect(),
-        Part::Method => {
-            client.methods().into_iter().map(|m| if m == "HEAD" { "GET".into() } else { m.into() }).collect()
+fn combinations<'a>(parts: &'a [Part], client: &'a Forwarded<'_>) -> Result<Vec<Vec<Value<'a>>>, TooManyKeys> {
+    parts.iter().try_fold(vec![Vec::new()], |starts, part| {
+        let texts = match part {
+            Part::Header(name) => client.header(name).into_iter().collect(),
+            _ => part.readings(client),
+        };
+        if starts.len() * texts.len() > KEYS_MAX {
+            return Err(TooManyKeys);
         }
-        Part::Host => client.hosts().into_iter().map(Cow::Owned).collect(),
-        Part::Text(text) => vec![text.into()],
-    }
+        let values = texts.into_iter().map(|text| Value { text, is_address: *part == Part::Address });
+        Ok(values
+            .flat_map(|value| starts.iter().map(move |start| [&start[..], std::slice::from_ref(&value)].concat()))
+            .collect())
+    })
 }
 
 /// Joins values to a key. Different values give different keys.
@@ -141,7 +109,7 @@ fn join(values: Vec<Value<'_>>, among_joined: bool) -> String {
         if i > 0 {
             key.push('|');
         }
-        let looks_like_address = !is_address && text.trim_end_matches("/64").parse::<IpAddr>().is_ok();
+        let looks_like_address = !is_address && is_address_key(&text);
         if text.is_empty() || text.contains('"') || among_joined && text.contains('|') || looks_like_address {
             key.push('"');
             key.push_str(&text.replace('\\', "\\\\").replace('"', "\\\""));
@@ -151,6 +119,10 @@ fn join(values: Vec<Value<'_>>, among_joined: bool) -> String {
         }
     }
     fit(key)
+}
+
+fn is_address_key(text: &str) -> bool {
+    text.trim_end_matches("/64").parse::<IpAddr>().is_ok() || text.contains('/') && text.parse::<Ipv6Net>().is_ok()
 }
 
 /// Shortens a key that is too long: replaces its end by the hash of the whole key.
@@ -167,11 +139,12 @@ fn fit(mut key: String) -> String {
 
 #[cfg(test)]
 mod tests {
-    use axum::http::{HeaderMap, HeaderValue, Method};
+    use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
+    use crate::gateways::Addressing;
 
     fn key(parts: &[&[&str]], headers: &[(&'static str, &str)]) -> String {
         let key = Key(parts.iter().map(|all| all.iter().map(|part| part.parse().unwrap()).collect()).collect());
@@ -179,7 +152,8 @@ mod tests {
             .iter()
             .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_bytes(value.as_bytes()).unwrap()))
             .collect();
-        key.of(&Forwarded::new(&Method::HEAD, &headers, None, b"/Files/a/", 1), key.joins()).join(" ")
+        let client = Forwarded::new(&Method::HEAD, &headers, None, b"/Files/a/", Addressing::default());
+        key.of(&client, key.joins()).map_or_else(|error| error.to_string(), |keys| keys.join(" "))
     }
 
     #[test]
@@ -200,6 +174,7 @@ mod tests {
         let one = |value| key(&[&["header:a"]], &[("a", value)]);
         assert_eq!(one("192.0.2.7"), "\"192.0.2.7\"");
         assert_eq!(one("2001:db8::/64"), "\"2001:db8::/64\"");
+        assert_eq!(one("2001:db8::/48"), "\"2001:db8::/48\"");
         assert_eq!(one("x\",\"cost\":0"), "\"x\\\",\\\"cost\\\":0\"");
         let two = |a, b| key(&[&["header:a", "header:b"]], &[("a", a), ("b", b)]);
         let keys =
@@ -240,10 +215,14 @@ mod tests {
     }
 
     #[test]
-    fn only_known_parts_are_taken() {
-        for wrong in ["", "header", "header:", "header:a b", "ip", "text:", "Address", "query:a"] {
-            assert_eq!(wrong.parse::<Part>(), Err(PartError), "{wrong}");
-        }
-        assert_eq!("header:X-Api-Key".parse::<Part>(), Ok(Part::Header(HeaderName::from_static("x-api-key"))));
+    fn a_repeated_parameter_does_not_choose_its_key() {
+        let of = |uri: &str| key(&[&["query:k"], &["cookie:c"]], &[("x-forwarded-uri", uri), ("cookie", "c=cookie")]);
+        assert_eq!(
+            ["/?k=a&k=%61", "/?k=b&k=a", "/?k=&k=a", "/?K=a", "/?k="].map(of),
+            ["a", "a b", "a cookie", "a cookie", "cookie"]
+        );
+        let many = |count| of(&(0..count).fold("/?".to_owned(), |uri, n| format!("{uri}k={n}&")));
+        assert_eq!(many(KEYS_MAX).split(' ').count(), KEYS_MAX);
+        assert_eq!(many(KEYS_MAX + 1), TooManyKeys.to_string());
     }
 }

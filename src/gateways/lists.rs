@@ -82,6 +82,12 @@ impl AddressLists {
         }
     }
 
+    /// Whether some address is on these lists and on the `other` ones.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        let begins_in = |one: &Self, other: &Self| one.networks.keys().any(|net| other.longest(net.addr()).is_some());
+        begins_in(self, other) || begins_in(other, self)
+    }
+
     fn longest(&self, address: IpAddr) -> Option<Listed> {
         let mut networks = self.prefix_lengths.iter().rev().filter_map(|length| IpNet::new(address, *length).ok());
         networks.find_map(|network| self.networks.get(&network.trunc()).copied())

@@ -1,10 +1,15 @@
 //! The rules that gateways refer to by name, and how they apply to a client's request.
 
 mod address;
+mod condition;
 mod forwarded;
 mod key;
 mod listed_counts;
 mod lists;
+mod named_address;
+mod overlap;
+mod parameters;
+mod part;
 mod path;
 mod pattern;
 pub mod ratelimit;
@@ -15,11 +20,15 @@ use std::path::PathBuf;
 
 use spillgate_core::limit::Limits;
 
-pub use forwarded::{Forwarded, text_of};
-pub use key::{Key, PARTS, Part, PartError, UNKNOWN_ADDRESS, key_of};
+pub use address::Addressing;
+pub use condition::{Clause, Condition};
+pub use forwarded::Forwarded;
+pub use key::{Key, TooManyKeys, UNKNOWN_ADDRESS, key_of};
 pub use listed_counts::{ListedCounts, ListedTally};
 pub use lists::{AddressLists, ListError, Listed};
-pub use path::{Path, PathPattern};
+pub use named_address::network_in;
+pub use part::{PARTS, Part, PartError};
+pub use path::{Path, PathPattern, text_of};
 pub use pattern::Pattern;
 pub use rule::{GatewayRule, RuleLimit, Unavailable};
 
@@ -40,9 +49,9 @@ pub struct Gateways {
     pub is_envoy_public: bool,
     /// The limits whose keys the configuration marks as secret.
     pub secret_limits: BTreeSet<String>,
-    /// The paths and methods in `rules` that can't match, each with its file and line. They don't stop a node.
+    /// The patterns in `rules` that can't match, each with its file and line. They don't stop a node.
     pub dead_patterns: Vec<String>,
-    /// What has no effect in `files`, each with its file and line.
+    /// What may be a mistake in `rules` or has no effect in `files`, with its place.
     pub warnings: Vec<String>,
 }
 
@@ -79,5 +88,11 @@ impl Gateways {
         let named =
             self.rules.iter().flat_map(|(name, rule)| rule.limits.iter().map(move |c| (name.as_str(), &*c.limit)));
         named.filter(|(_, limit)| limits.find(limit).is_none())
+    }
+
+    /// Says what to name instead, if `key` is an address or a network that the rules count under another key.
+    #[must_use]
+    pub fn address_advice(&self, limit: &str, key: &str) -> Option<String> {
+        named_address::advice(&self.rules, limit, key)
     }
 }

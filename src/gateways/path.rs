@@ -2,6 +2,10 @@
 //!
 //! Servers disagree on which paths are the same. A pattern matches if any common server would route the request there.
 
+use std::borrow::Cow;
+
+use percent_encoding::{CONTROLS, utf8_percent_encode};
+
 use super::pattern::Pattern;
 
 /// A path in each form that a server may give it: in lower case, decoded, with single slashes and none at the end.
@@ -36,20 +40,57 @@ impl Path {
 
 /// The `path` of a rule's limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PathPattern(Pattern);
+pub struct PathPattern {
+    /// For the forms of a [`Path`].
+    normal: Pattern,
+    /// For the path as a browser sends it.
+    exact: Pattern,
+}
 
 impl PathPattern {
     /// Reads a pattern that begins with `/` or `*`.
     #[must_use]
     pub fn new(text: &str) -> Self {
         let path = join(&decode(text), Separators::Slash, Dots::Resolve);
-        Self(Pattern::new(if text.starts_with('*') { &path[1..] } else { &path }))
+        Self {
+            normal: Pattern::new(if text.starts_with('*') { &path[1..] } else { &path }),
+            exact: Pattern::new(&utf8_percent_encode(text, CONTROLS).to_string().replace(' ', "%20")),
+        }
     }
 
     /// Whether the pattern matches a form of the path, with or without a slash at its end.
     #[must_use]
     pub fn matches(&self, path: &Path) -> bool {
-        path.0.iter().any(|form| self.0.matches(form) || form != "/" && self.0.matches(&format!("{form}/")))
+        path.0.iter().any(|form| self.matches_form(form))
+    }
+
+    /// Whether every server takes the path of `uri` for one that the pattern matches.
+    ///
+    /// A chain of proxies can decode and resolve a path several times. So a path with `..` or with escaped separators
+    /// may lead anywhere. And only some servers end a path at `#`.
+    pub(super) fn surely_matches(&self, uri: &[u8]) -> bool {
+        let may_leave = |form: &str| {
+            let is_escaped_twice = ["%2e", "%2f", "%5c", "%25"].iter().any(|escape| form.contains(escape));
+            is_escaped_twice || form.split('/').any(|segment| segment.trim() == "..")
+        };
+        let sent = match split_uri(uri).1 {
+            [] => Cow::Borrowed("/"),
+            path => text_of(path),
+        };
+        self.exact.matches(&sent)
+            && !uri.contains(&b'#')
+            && Path::of(uri).0.iter().all(|form| !may_leave(form) && self.matches_form(form))
+    }
+
+    fn matches_form(&self, form: &str) -> bool {
+        self.normal.matches(form) || form != "/" && self.normal.matches(&format!("{form}/"))
+    }
+
+    /// Whether some path matches both patterns.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        self.normal.overlaps(&other.normal)
+            || self.matches_form(other.normal.as_str())
+            || other.matches_form(self.normal.as_str())
     }
 
     /// Why the pattern `text` can't match the requests that it is meant for, and what to write instead.
@@ -61,13 +102,19 @@ impl PathPattern {
         } else if text.split('/').any(is_placeholder) {
             Some("there are no placeholders; write * for any text")
         } else if text.ends_with('$') || [".+", "[", "|", "\\", "(.*)"].iter().any(|part| text.contains(part)) {
-            Some("it is not a regular expression; write * for any text, and one entry for each alternative")
+            Some("it is not a regular expression; write * for any text, and a list for alternatives")
         } else if text.trim() != text || text.contains(" /") || text.contains(",/") {
-            Some("it must be one path without spaces around it; write one entry for each path")
+            Some("it must be one path without spaces around it; write a list, or one entry for each path")
         } else {
             None
         }
     }
+}
+
+/// Converts a value from a client to text. Invalid UTF-8 is read as Latin-1, so that different values stay different.
+#[must_use]
+pub fn text_of(value: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(value).map_or_else(|_| value.iter().copied().map(char::from).collect(), Cow::Borrowed)
 }
 
 /// Splits a URI into its authority, if it has one, and its path without the query.

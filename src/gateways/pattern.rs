@@ -31,6 +31,24 @@ impl Pattern {
         }
         rest.ends_with(last)
     }
+
+    /// Whether some text matches both patterns.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        match (self.ends(), other.ends()) {
+            (None, _) => other.matches(&self.0),
+            (_, None) => self.matches(&other.0),
+            // the stars of each pattern can take what the other has between its own
+            (Some((start, end)), Some((other_start, other_end))) => {
+                let starts_agree = start.starts_with(other_start) || other_start.starts_with(start);
+                starts_agree && (end.ends_with(other_end) || other_end.ends_with(end))
+            }
+        }
+    }
+
+    /// The texts before the first star and after the last. `None` if there is no star.
+    fn ends(&self) -> Option<(&str, &str)> {
+        Some((self.0.split_once('*')?.0, self.0.rsplit_once('*')?.1))
+    }
 }
 
 #[cfg(test)]

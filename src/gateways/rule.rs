@@ -1,17 +1,21 @@
 //! A rule: what it counts for a gateway, and how spillgate responds.
 
+use spillgate_core::limit::Limit;
+
+use super::address::Addressing;
+use super::condition::Condition;
 use super::forwarded::Forwarded;
-use super::key::{Key, Part};
+use super::key::{Key, TooManyKeys};
 use super::lists::{AddressLists, Listed};
-use super::path::PathPattern;
+use super::part::Part;
 
 /// One `[[rule]]` of the configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GatewayRule {
     /// The limits of the rule. A request takes tokens from all that apply to it, or from none.
     pub limits: Vec<RuleLimit>,
-    /// How many entries at the end of `X-Forwarded-For` come from the user's own proxies; at least 1.
-    pub trusted_hops: usize,
+    /// How the client's address is found, and made a key.
+    pub addressing: Addressing,
     /// The HTTP status for a denied request.
     pub deny_status: u16,
     /// The response if no decision is possible.
@@ -22,6 +26,8 @@ pub struct GatewayRule {
     pub addresses: AddressLists,
     /// Whether CORS preflights are allowed without being counted.
     pub allows_preflights: bool,
+    /// Whether a response is held for the delay of a leaky bucket.
+    pub delays: bool,
 }
 
 impl GatewayRule {
@@ -34,15 +40,23 @@ impl GatewayRule {
 
     /// The keys under which `counted`, one of the rule's limits, counts a request. `is_known` says whether a key has
     /// settings or a ban.
-    #[must_use]
-    pub fn keys(&self, counted: &RuleLimit, client: &Forwarded<'_>, is_known: impl Fn(&str) -> bool) -> Vec<String> {
+    ///
+    /// # Errors
+    /// [`TooManyKeys`].
+    pub fn keys(
+        &self,
+        counted: &RuleLimit,
+        client: &Forwarded<'_>,
+        is_known: impl Fn(&str) -> bool,
+    ) -> Result<Vec<String>, TooManyKeys> {
         let among_joined = self.limits.iter().any(|other| other.key.joins() && other.limit == counted.limit);
-        let keys = counted.key.of(client, among_joined);
+        let keys = counted.key.of(client, among_joined)?;
         if among_joined || !keys.iter().any(|key| key.contains('|')) || keys.iter().any(|key| is_known(key)) {
-            return keys;
+            return Ok(keys);
         }
         // version 0.2.0 quoted every value with a bar, so a customer's plan or ban may be stored under that key
-        Some(counted.key.of(client, true)).filter(|quoted| quoted.iter().any(|key| is_known(key))).unwrap_or(keys)
+        let quoted = counted.key.of(client, true)?;
+        Ok(if quoted.iter().any(|key| is_known(key)) { quoted } else { keys })
     }
 }
 
@@ -83,19 +97,28 @@ pub struct RuleLimit {
     pub plan: Option<Part>,
     /// Tokens that a request takes.
     pub cost: u64,
-    /// The methods of the requests that it counts; all methods if empty.
-    pub methods: Vec<String>,
-    /// The paths of the requests that it counts; all paths if `None`.
-    pub path: Option<PathPattern>,
+    /// The `method` and the `path` of the requests that it counts.
+    pub scope: Condition,
+    /// If there are any of these conditions, it counts only the requests that match one.
+    pub when: Vec<Condition>,
+    /// It counts no request that matches one of these conditions.
+    pub unless: Vec<Condition>,
 }
 
 impl RuleLimit {
-    /// Whether the limit counts the client's request. Servers answer `HEAD` with their handler for `GET`.
+    /// Whether the limit counts the client's request.
     #[must_use]
     pub fn applies(&self, client: &Forwarded<'_>) -> bool {
-        let counts = |method: &str| self.methods.iter().any(|counted| counted.eq_ignore_ascii_case(method));
-        (self.methods.is_empty() || client.methods().iter().any(|m| counts(m) || m == "HEAD" && counts("GET")))
-            && self.path.as_ref().is_none_or(|pattern| client.paths().iter().any(|path| pattern.matches(path)))
+        let may_match = |condition: &Condition| condition.mismatch(client).is_none();
+        may_match(&self.scope)
+            && (self.when.is_empty() || self.when.iter().any(may_match))
+            && !self.unless.iter().any(|condition| condition.surely_matches(client))
+    }
+
+    /// The plan that the client's request names, if `limit` has it.
+    #[must_use]
+    pub fn plan_of(&self, limit: &Limit, client: &Forwarded<'_>) -> Option<String> {
+        self.plan.as_ref()?.single_value(client).filter(|plan| limit.find_plan(plan).is_some())
     }
 
     /// Why no request has the method `text`, and what to write instead.

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::warnings::Warning;
 use crate::schemas;
 
 /// The decision of a check.
@@ -47,6 +48,9 @@ pub struct Refunded {
     pub capacity: u64,
     /// The tokens that the key has now.
     pub remaining: u64,
+    /// Present if the key is an address that a rule counts under another key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
 }
 
 /// Tokens that a holder has taken for a time.

@@ -67,6 +67,9 @@ pub struct Health {
     // `None` if the node is too old to report them
     #[schema(nullable = false)]
     pub unknown_rules: Option<Vec<String>>,
+    /// Limits that this node's rules name, and that it does not have. It is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_rule_limits: Vec<String>,
     /// Limits and plans that keys have, but that don't exist.
     // `None` if the node is too old to report them
     #[schema(nullable = false)]

@@ -53,6 +53,9 @@ pub struct Key {
     pub banned_until: Option<String>,
     /// How many requests with `wait_ms` wait for the key at this node.
     pub waiting: usize,
+    /// Present if the key is an address that a rule counts under another key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
 }
 
 /// What one node has granted to a key, and what it has refunded.
@@ -219,6 +222,9 @@ pub struct Ban {
     /// After a change, whether it is saved on this node's disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub persistent: Option<bool>,
+    /// Present if the key is an address that a rule counts under another key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
 }
 
 /// A page of the bans in force.

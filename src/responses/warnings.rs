@@ -7,10 +7,12 @@ use utoipa::ToSchema;
 
 use crate::text::printable;
 
+const OTHER_KEY: &str = "other-key";
+
 /// A warning in the response to a change. The change has been made all the same.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Warning {
-    /// `ambiguous-rate`, `calendar-changed`, `expired` or `orphaned-keys`. A later version may have more.
+    /// `ambiguous-rate`, `calendar-changed`, `expired`, `orphaned-keys` or `other-key`. A later version may have more.
     pub r#type: String,
     /// What has happened, in words.
     pub detail: String,
@@ -30,6 +32,16 @@ impl Warning {
     /// A rate can be read in two ways.
     pub fn ambiguous_rate(detail: String) -> Self {
         Self::new("ambiguous-rate", detail)
+    }
+
+    /// The key is an address or a network that a rule counts under another key.
+    pub fn other_key(detail: String) -> Self {
+        Self::new(OTHER_KEY, detail)
+    }
+
+    /// Whether the detail has a key in it.
+    pub fn names_key(&self) -> bool {
+        self.r#type == OTHER_KEY
     }
 
     /// New settings of a key have ended already.

@@ -10,6 +10,7 @@ use spillgate_core::decision::{Decision, LimitRef};
 use spillgate_core::time::Nanos;
 
 use super::decided::{Answer, numbered};
+use crate::api::limit_kind::LimitKind;
 use crate::api::request::Mode;
 
 /// The header with what each limit grants.
@@ -25,18 +26,18 @@ pub fn describe_all(
     headers: &mut HeaderMap,
     answers: &[Answer<'_>],
     mode: Mode,
-    windowed: impl Fn(LimitRef<'_>) -> bool,
+    kind_of: impl Fn(LimitRef<'_>) -> LimitKind,
 ) {
     if mode == Mode::Each || answers.iter().all(|a| a.decision.allowed) {
         // a check that can never be granted doesn't keep the caller from repeating the others
         let retry_after = answers.iter().filter_map(Answer::retry_after).max();
-        describe(headers, &tightest(answers), retry_after, windowed);
+        describe(headers, &tightest(answers), retry_after, kind_of);
     } else {
         // the other checks don't tell when the batch may be granted
         let at_fault = |a: &&Answer<'_>| !a.decision.allowed && a.decision.reason.is_some();
         let at_fault: Vec<_> = answers.iter().filter(at_fault).copied().collect();
         let times: Option<Vec<u64>> = at_fault.iter().map(Answer::retry_after).collect();
-        describe(headers, &tightest(&at_fault), times.and_then(|times| times.into_iter().max()), windowed);
+        describe(headers, &tightest(&at_fault), times.and_then(|times| times.into_iter().max()), kind_of);
     }
 }
 
@@ -45,7 +46,7 @@ pub(super) fn describe(
     headers: &mut HeaderMap,
     shown: &[Answer<'_>],
     retry_after: Option<u64>,
-    windowed: impl Fn(LimitRef<'_>) -> bool,
+    kind_of: impl Fn(LimitRef<'_>) -> LimitKind,
 ) {
     let (mut policies, mut left_of_them) = (Vec::with_capacity(128), Vec::with_capacity(128));
     for (i, answer) in shown.iter().enumerate() {
@@ -56,7 +57,7 @@ pub(super) fn describe(
             quote(answer.limit.name(), text);
         }
         policy(answer.decision, &mut policies);
-        left(*answer, windowed(answer.limit), &mut left_of_them);
+        left(*answer, kind_of(answer.limit), &mut left_of_them);
     }
     for (field, text) in [(POLICY, policies), (LIMIT, left_of_them)] {
         if let Ok(value) = HeaderValue::from_bytes(&text) {
@@ -79,28 +80,28 @@ pub fn policy(decision: &Decision, text: &mut Vec<u8>) {
 
 /// Writes a limit's parameters for [`LIMIT`]: the available tokens, and the number of seconds in which there are no
 /// more than these. Drafts 10 and 11 call them `r` and `t`. A concurrency limit has no such time.
-pub fn left(answer: Answer<'_>, windowed: bool, text: &mut Vec<u8>) {
-    let available = answer.decision.remaining;
+pub fn left(answer: Answer<'_>, kind: LimitKind, text: &mut Vec<u8>) {
+    let available = if kind == LimitKind::DryRun { answer.decision.capacity.max(1) } else { answer.decision.remaining };
     numbered(b";a=", available, text);
     if answer.decision.window == Nanos::ZERO {
         return numbered(b";r=", available, text);
     }
-    let window = effective_window(answer, windowed);
+    let window = effective_window(answer, kind);
     numbered(b";w=", window, text);
     numbered(b";r=", available, text);
     numbered(b";t=", window, text);
 }
 
 /// The number of seconds until there may be more tokens. If the caller has to wait, this equals `Retry-After`.
-fn effective_window(answer: Answer<'_>, windowed: bool) -> u64 {
+fn effective_window(answer: Answer<'_>, kind: LimitKind) -> u64 {
     let d = answer.decision;
     if let Some(seconds) = answer.retry_after() {
         return seconds;
     }
-    let time = if windowed {
+    let time = if kind == LimitKind::Window {
         // the end of an unused window is unknown
-        if d.reset_after == Nanos::ZERO { d.window } else { d.reset_after.min(d.window) }
-    } else if d.window <= Nanos::SECOND.times(d.capacity) {
+        if d.reset_after == Nanos::ZERO { d.window } else { d.reset_after }
+    } else if kind == LimitKind::DryRun || d.window <= Nanos::SECOND.times(d.capacity) {
         // at least one token a second
         Nanos::SECOND
     } else {
@@ -167,7 +168,7 @@ mod tests {
             let [window, reset_after] = [window, reset_after].map(Nanos::from_secs);
             effective_window(
                 answer("l", &Decision { capacity, window, remaining, reset_after, ..decision() }),
-                windowed,
+                if windowed { LimitKind::Window } else { LimitKind::Bucket },
             )
         };
         // a bucket with one token every ten seconds, whose next token comes in four
@@ -180,7 +181,7 @@ mod tests {
         // a window gets all its tokens back at its end
         assert_eq!((of(true, 10, 100, 4, 54), of(true, 10, 100, 0, 54)), (54, 54));
         assert_eq!(of(true, 10, 100, 10, 0), 100, "unused");
-        assert_eq!(of(true, 10, 100, 0, 170), 100, "a sliding one");
+        assert_eq!(of(true, 10, 100, 0, 107), 107, "a sliding one is up to a tenth late");
     }
 
     #[test]

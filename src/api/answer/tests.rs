@@ -37,12 +37,12 @@ pub fn answer<'a>(limit: &'a str, decision: &'a Decision) -> Answer<'a> {
 
 /// The response for a limit without windows.
 fn one(answer: Answer<'_>) -> axum::http::Response<Bytes> {
-    super::one(answer, |_| false)
+    super::one(answer, |_| LimitKind::Bucket)
 }
 
 /// The response for limits without windows.
 fn many(answers: &[Answer<'_>], mode: Mode) -> axum::http::Response<Bytes> {
-    super::many(answers, mode, |_| false)
+    super::many(answers, mode, |_| LimitKind::Bucket)
 }
 
 #[test]

@@ -7,11 +7,11 @@ use spillgate_core::decision::{Decision, LimitRef};
 use super::find::{MatchedDescriptor, MatchedRule};
 use super::message::{DescriptorStatus, Header, OVER_LIMIT};
 use crate::api::Api;
-use crate::api::answer::{self, Answer};
+use crate::api::answer::{self, Answer, LimitKind};
 use crate::api::request::Mode;
 
-/// The headers that the response to a check has. A rule of a file has its `policy` as its name, and is left out if it
-/// is a dry run.
+/// The headers that the response to a check has. A rule of a file has its `policy` as its name. Dry runs are left
+/// out.
 pub(super) fn policy(
     api: &Api,
     asked: &[MatchedDescriptor],
@@ -22,18 +22,20 @@ pub(super) fn policy(
     for (asked, decision) in asked.iter().zip(decisions) {
         let (MatchedRule::Limit(limit), Some(decision)) = (&asked.met, decision) else { continue };
         let limit = limit.as_ref();
-        let is_dry_run = || api.driver.limits().find(limit.name()).is_some_and(|limit| !limit.rule().spec().enforce);
-        if asked.policy.is_some() && is_dry_run() {
+        let kind = api.kind_of(limit);
+        if kind == LimitKind::DryRun {
             continue;
         }
         let shown = asked.policy.as_deref().map_or(limit, LimitRef::Named);
-        windowed.extend(api.is_windowed(limit).then(|| shown.name()));
+        windowed.extend((kind == LimitKind::Window).then(|| shown.name()));
         answers.push(Answer { limit: shown, key: &asked.key, decision });
     }
     let mut headers = HeaderMap::new();
     if !answers.is_empty() {
         let mode = if is_over { Mode::All } else { Mode::Each };
-        answer::describe_all(&mut headers, &answers, mode, |shown| windowed.contains(&shown.name()));
+        let kind_of =
+            |shown: LimitRef<'_>| if windowed.contains(&shown.name()) { LimitKind::Window } else { LimitKind::Bucket };
+        answer::describe_all(&mut headers, &answers, mode, kind_of);
     }
     if !is_over {
         headers.remove(RETRY_AFTER);

@@ -8,11 +8,14 @@ use std::borrow::Cow;
 use axum::http::header::RETRY_AFTER;
 use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use bytes::Bytes;
-use spillgate_core::decision::{Check, LimitRef};
+use spillgate_core::decision::Check;
+use spillgate_core::limit::Limits;
 use spillgate_core::records::{self, Subject};
 use spillgate_core::time::Nanos;
+use tokio::time::timeout;
 
-use crate::api::answer::{self, Answer};
+use crate::api::answer::{self, Answer, LimitKind};
+use crate::api::decide::reached;
 use crate::api::problem::Problem;
 use crate::api::request::{CheckRequest, Limit, Mode, shorten};
 use crate::api::server::cork::Eof;
@@ -20,7 +23,7 @@ use crate::api::server::listen::Remote;
 use crate::api::server::rights::Need;
 use crate::api::unavailable::require_decisions;
 use crate::api::{Api, Readiness};
-use crate::gateways::{Forwarded, GatewayRule, Listed, RuleLimit, UNKNOWN_ADDRESS, Unavailable};
+use crate::gateways::{Forwarded, GatewayRule, Listed, UNKNOWN_ADDRESS, Unavailable};
 
 /// The path before the rule's name. Some gateways append the client's path after the name.
 pub const PATH: &str = "/v1/allow/";
@@ -52,8 +55,9 @@ pub async fn answer(
     asked: &[u8],
     eof: Option<&Eof>,
 ) -> Result<Response<Bytes>, Problem> {
-    let asked = asked.split(|byte| matches!(byte, b'?' | b'#')).next().unwrap_or_default();
-    let (name, path) = asked.split_at(asked.iter().position(|byte| *byte == b'/').unwrap_or(asked.len()));
+    let (name, rest) = asked.split_at(asked.iter().position(|byte| b"/?#".contains(byte)).unwrap_or(asked.len()));
+    // a query is the client's only after the client's path
+    let path = if rest.starts_with(b"/") { rest } else { &[] };
     let name = &*String::from_utf8_lossy(name);
     let gateways = api.control.gateways();
     let rule = gateways.rules.get(name);
@@ -65,9 +69,14 @@ pub async fn answer(
         api.control.note_unknown_rule(&shorten(name));
         return Err(Problem::unknown_rule(name, &gateways.rules));
     };
-    let client = Forwarded::new(method, headers, authority, path, rule.trusted_hops);
+    let client = Forwarded::new(method, headers, authority, path, rule.addressing);
     let listed = rule.listed(&client);
-    let wanted = if listed.is_none() { checks_of(api, rule, &client) } else { Vec::new() };
+    let limits = api.driver.limits();
+    let wanted = match listed.map_or_else(|| checks_of(api, &limits, rule, &client), |_| Ok(Vec::new())) {
+        Ok(wanted) => wanted,
+        Err(Refusal::MissingLimit) => return Ok(undecided(rule)),
+        Err(Refusal::TooManyKeys) => return Ok(with_status(denied(rule))),
+    };
     let needs_address = !rule.addresses.is_empty() || wanted.iter().any(|check| check.key == UNKNOWN_ADDRESS);
     if needs_address && client.address().is_none() && api.control.note_unknown_address(name) {
         let told = headers.get_all("x-forwarded-for").iter().next_back().map(HeaderValue::as_bytes).unwrap_or_default();
@@ -84,41 +93,59 @@ pub async fn answer(
     Ok(match listed {
         Some(Listed::Exempt) => with_status(StatusCode::OK),
         Some(Listed::Denied) => with_status(denied(rule)),
-        None => decide(api, rule, &wanted, eof).await,
+        None => decide(api, &limits, rule, &wanted, eof).await,
     })
 }
 
+/// Why a request is denied without a check.
+enum Refusal {
+    MissingLimit,
+    TooManyKeys,
+}
+
 /// The checks that `rule` makes of a client's request.
-fn checks_of<'r>(api: &Api, rule: &'r GatewayRule, client: &Forwarded<'_>) -> Vec<CheckRequest<'r>> {
-    let counted = rule.limits.iter().filter(|counted| counted.applies(client));
+fn checks_of<'r>(
+    api: &Api,
+    limits: &Limits,
+    rule: &'r GatewayRule,
+    client: &Forwarded<'_>,
+) -> Result<Vec<CheckRequest<'r>>, Refusal> {
     let is_known = |limit: &str, key: &str| {
         let has = |kind| api.driver.node().records().get(Subject { kind, limit, key }, api.driver.now()).is_some();
         has(records::Kind::Settings) || has(records::Kind::Ban)
     };
-    let keys = counted.flat_map(|counted| {
-        rule.keys(counted, client, |key| is_known(&counted.limit, key)).into_iter().map(move |key| (counted, key))
-    });
-    let wanted = keys.map(|(counted, key)| CheckRequest {
-        limit: limit_of(api, counted, client),
-        key: Cow::Owned(key),
-        cost: counted.cost,
-        wait: Nanos::ZERO,
-        priority: Cow::Borrowed("normal"),
-    });
-    wanted.collect()
-}
-
-/// The limit with the plan that the client's request names. An unknown plan means the limit's own rate.
-fn limit_of<'r>(api: &Api, counted: &'r RuleLimit, client: &Forwarded<'_>) -> Limit<'r> {
-    let is_known =
-        |plan: &String| api.driver.limits().find(&counted.limit).is_some_and(|l| l.find_plan(plan).is_some());
-    match counted.plan.as_ref().and_then(|part| part.single_value(client)).filter(is_known) {
-        Some(plan) => Limit::Plan(Cow::Borrowed(&counted.limit), Cow::Owned(plan)),
-        None => Limit::Named(Cow::Borrowed(&counted.limit)),
+    let mut wanted = Vec::new();
+    for counted in rule.limits.iter().filter(|counted| counted.applies(client)) {
+        let name = counted.limit.as_str();
+        let limit = match limits.find(name) {
+            Some(limit) => limit,
+            None if rule.unavailable == Unavailable::Deny => return Err(Refusal::MissingLimit),
+            None => continue,
+        };
+        let keys = match rule.keys(counted, client, |key| is_known(name, key)) {
+            Ok(keys) => keys,
+            Err(_) if limit.rule().spec().enforce => return Err(Refusal::TooManyKeys),
+            Err(_) => continue,
+        };
+        let plan = counted.plan_of(limit, client);
+        wanted.extend(keys.into_iter().map(|key| CheckRequest {
+            limit: plan.clone().map_or(Limit::Named(name.into()), |plan| Limit::Plan(name.into(), plan.into())),
+            key: Cow::Owned(key),
+            cost: counted.cost,
+            wait: Nanos::ZERO,
+            priority: Cow::Borrowed("normal"),
+        }));
     }
+    Ok(wanted)
 }
 
-async fn decide(api: &Api, rule: &GatewayRule, wanted: &[CheckRequest<'_>], eof: Option<&Eof>) -> Response<Bytes> {
+async fn decide(
+    api: &Api,
+    limits: &Limits,
+    rule: &GatewayRule,
+    wanted: &[CheckRequest<'_>],
+    eof: Option<&Eof>,
+) -> Response<Bytes> {
     let readiness = api.control.readiness();
     // a node that waits for Redis can grant, but knows only its own counts
     if readiness == Readiness::Draining || readiness == Readiness::Joining && rule.unavailable == Unavailable::Deny {
@@ -137,10 +164,17 @@ async fn decide(api: &Api, rule: &GatewayRule, wanted: &[CheckRequest<'_>], eof:
     }
     let allowed = decisions.iter().all(|decision| decision.allowed);
     let mut response = with_status(if allowed { StatusCode::OK } else { denied(rule) });
-    let answers = checks.iter().zip(&decisions);
+    // clients must not notice a dry run
+    let enforced =
+        checks.iter().zip(&decisions).filter(|(check, _)| LimitKind::of(check.limit, limits) != LimitKind::DryRun);
     let answers: Vec<_> =
-        answers.map(|(check, decision)| Answer { limit: check.limit, key: check.key, decision }).collect();
-    answer::describe_all(response.headers_mut(), &answers, Mode::All, |limit: LimitRef<'_>| api.is_windowed(limit));
+        enforced.map(|(check, decision)| Answer { limit: check.limit, key: check.key, decision }).collect();
+    let Some(delay) = answers.iter().map(|answer| answer.decision.delay).max() else { return response };
+    answer::describe_all(response.headers_mut(), &answers, Mode::All, |limit| LimitKind::of(limit, limits));
+    if allowed && rule.delays && delay > Nanos::ZERO {
+        // ends early if the gateway has given up
+        let _ = timeout(delay.into(), reached(eof)).await;
+    }
     response
 }
 

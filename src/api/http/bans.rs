@@ -41,7 +41,7 @@ impl Ban {
             key: key.to_owned(),
             until: format_instant(ends),
             ends_in_ms: ends.saturating_sub(now.wall_millis()),
-            persistent: None,
+            ..Self::default()
         })
     }
 }
@@ -66,7 +66,7 @@ async fn ban(api: &Api, limit: LimitRef<'_>, key: &str, time: Nanos) -> Answered
     let shown = Ban::of(&record, now);
     api.driver.merge(vec![record], Source::Own).map_err(|error| invalid(error.to_string()))?;
     let persistent = Some(save(api).await?);
-    Ok(answer::json(&shown.map(|shown| Ban { persistent, ..shown })))
+    Ok(answer::json(&shown.map(|shown| Ban { persistent, warnings: api.address_warnings(limit, key), ..shown })))
 }
 
 /// Bans a key on all nodes.

@@ -84,7 +84,7 @@ pub async fn charge(State(api): Shared, request: Request<Body>) -> Answered {
     }
     let (decision, left) = charged.map_err(|error| api.problem(&error))?;
     let answer = Answer { limit: limit.as_ref(), key, decision: &Decision { cost: *cost, ..decision } };
-    Ok(replayed_if(done.is_some(), answer::charged(answer, left, |limit| api.is_windowed(limit)).map(Body::from)))
+    Ok(replayed_if(done.is_some(), answer::charged(answer, left, |limit| api.kind_of(limit)).map(Body::from)))
 }
 
 /// Gives tokens back to a key.
@@ -115,7 +115,7 @@ async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, tar
     }
     let mut refunded = refunded.map_err(|error| api.problem(&error))?;
     refunded.refunded = done.unwrap_or(refunded.refunded);
-    Ok(replayed_if(done.is_some(), answer::refunded(limit.name(), key, refunded)))
+    Ok(replayed_if(done.is_some(), answer::refunded(limit.name(), key, refunded, api.address_warnings(limit, key))))
 }
 
 /// Gives a key its whole capacity back, and lifts its ban.
@@ -137,5 +137,5 @@ async fn fill(api: &Api, rights: Rights, limit: LimitRef<'_>, key: &str) -> Answ
     if was_banned {
         super::bans::save(api).await?;
     }
-    Ok(answer::refunded(limit.name(), key, refunded))
+    Ok(answer::refunded(limit.name(), key, refunded, api.address_warnings(limit, key)))
 }

@@ -44,7 +44,7 @@ struct DecisionAndCount {
 pub async fn one(api: &Api, body: &[u8], eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
     let (wanted, decision) = decide(api, body, None, eof).await?;
     let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
-    Ok(answer::one(answer, |limit| api.is_windowed(limit)))
+    Ok(answer::one(answer, |limit| api.kind_of(limit)))
 }
 
 /// Reads and decides the check in `body`. `first` is its first result, if it has begun. `eof` works as in [`one`].
@@ -71,7 +71,7 @@ pub async fn many(api: &Api, body: &[u8], eof: Option<&Eof>) -> Result<Response<
     let answers = asked.iter().zip(&decisions);
     let answers: Vec<_> =
         answers.map(|(asked, decision)| Answer { limit: asked.limit, key: asked.key, decision }).collect();
-    Ok(answer::many(&answers, batch.mode, |limit| api.is_windowed(limit)))
+    Ok(answer::many(&answers, batch.mode, |limit| api.kind_of(limit)))
 }
 
 /// Decides one check.
@@ -102,5 +102,5 @@ pub async fn count(State(api): Shared, request: Request<Body>) -> Answered {
         decision = api.driver.count_refused(&wanted.check(), &decision).await.map_err(|e| api.problem(&e))?;
     }
     let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
-    Ok(answer::counted(answer, |limit| api.is_windowed(limit)).map(Body::from))
+    Ok(answer::counted(answer, |limit| api.kind_of(limit)).map(Body::from))
 }

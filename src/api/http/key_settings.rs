@@ -7,6 +7,7 @@ use axum::response::IntoResponse as _;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
+use spillgate_core::decision::LimitRef;
 use spillgate_core::limit::{
     Algorithm, CAPACITY_MAX, CONCURRENCY_MAX, KeySettings, Origin, format_instant, parse_instant,
 };
@@ -229,17 +230,19 @@ fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {
     Ok(KeysSet { set, room: room - new, persistent, ..checked })
 }
 
-/// Spells out the unit of rates like `50000/M`. Returns warnings of such rates, and of settings that have expired.
+/// Spells out the unit of rates like `50000/M`. Warns of such rates, of settings that have expired, and of addresses
+/// that are not their own keys.
 fn review(api: &Api, limit: &str, changes: &mut [KeyChange]) -> Vec<Warning> {
     let algorithm = api.driver.limits().find(limit).map(|limit| limit.rule().algorithm());
     let (is_calendar, now) = (algorithm == Some(Algorithm::CalendarWindow), api.driver.now().wall_millis());
     let mut warnings = Vec::new();
-    for (index, KeyChange { settings, expires_at, .. }) in changes.iter_mut().enumerate() {
+    for (index, KeyChange { key, settings, expires_at }) in changes.iter_mut().enumerate() {
         let mut warn = |warning| Warning { index: Some(index), items: Some(1), ..warning }.add_to(&mut warnings);
         if let Some(read) = settings.rate.as_deref().and_then(|rate| CapitalM::read(rate, is_calendar)) {
             settings.rate = Some(read.spelled);
             warn(Warning::ambiguous_rate(read.warning));
         }
+        api.address_warnings(LimitRef::Named(limit), key).into_iter().for_each(&mut warn);
         if let Some(ended) = expires_at.filter(|at| *at <= now) {
             warn(Warning::expired(&format_instant(ended)));
         }
@@ -249,7 +252,7 @@ fn review(api: &Api, limit: &str, changes: &mut [KeyChange]) -> Vec<Warning> {
 
 /// Logs warnings without their keys, which may be secrets.
 fn log(limit: &str, warnings: &[Warning]) {
-    for Warning { detail, items, .. } in warnings {
+    for Warning { detail, items, .. } in warnings.iter().filter(|warning| !warning.names_key()) {
         tracing::warn!(limit, keys = items.unwrap_or(1), "in new settings: {detail}");
     }
 }

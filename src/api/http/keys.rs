@@ -29,7 +29,8 @@ pub async fn get_key(State(api): Shared, path: PathResult<(String, String)>) -> 
     }
     let waiting =
         api.driver.waiting_for(LimitRef::Named(&limit).or_plan(usage.rule.asked_plan().map(|plan| &**plan)), &key);
-    Ok(answer::json(&view::with_usage(Key { waiting, ..state }, &usage)))
+    let warnings = api.address_warnings(LimitRef::Named(&limit), &key);
+    Ok(answer::json(&view::with_usage(Key { waiting, warnings, ..state }, &usage)))
 }
 
 /// Lists the busiest keys.

@@ -94,7 +94,7 @@ pub async fn take(api: &Api, body: &[u8], eof: Option<&Eof>) -> Answered {
     api.refuse_too_large(request.check.limit, &decision)?;
     let lease = api.driver.node().lease(request.terms.id, api.driver.now()).filter(|_| decision.allowed);
     let answer = Answer { limit: request.check.limit, key: &wanted.key, decision: &decision };
-    Ok(answer::leased(answer, lease.map(|lease| (lease.id, lease.ttl)), |limit| api.is_windowed(limit)))
+    Ok(answer::leased(answer, lease.map(|lease| (lease.id, lease.ttl)), |limit| api.kind_of(limit)))
 }
 
 /// Renews, releases or settles the lease with that id.

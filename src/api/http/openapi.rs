@@ -15,11 +15,15 @@ use crate::responses::Problem;
 /// The responses that leave out all members without a value.
 const SPARSE: [&str; 6] = ["DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only members that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 6] = [
+const OPTIONAL: [(&str, &str); 10] = [
     ("Limit", "secret"),
     ("Limit", "protect_usage"),
     ("Limit", "history"),
     ("Ban", "persistent"),
+    ("Ban", "warnings"),
+    ("Key", "warnings"),
+    ("Refunded", "warnings"),
+    ("Health", "missing_rule_limits"),
     ("SetLimit", "warnings"),
     ("DeletedLimit", "warnings"),
 ];

@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 
 use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
-use crate::cli::output::Output;
+use crate::cli::named_address::warn_if_other_key;
+use crate::cli::output::{Output, warn};
 use crate::cli::terminal_text::format_millis;
 use crate::responses::{Decision, Refunded};
 
@@ -66,6 +67,7 @@ pub async fn check(
 pub async fn peek(client: &Client, whose: Whose<'_>, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let answer = client.post("/v1/check", &whose.check(0), Duration::ZERO).await?;
     output.print(&answer, peek_text)?;
+    warn_if_other_key(client, whose.limit, whose.key).await;
     Ok(Exit::Ok)
 }
 
@@ -81,6 +83,7 @@ pub async fn charge(
 ) -> Result<Exit, ClientError> {
     let answer = client.post("/v1/charge", &whose.check(cost), Duration::ZERO).await?;
     output.print(&answer, |decision: &Decision| format!("charged {}: {}", decision.cost, left_text(decision)))?;
+    warn_if_other_key(client, whose.limit, whose.key).await;
     Ok(Exit::Ok)
 }
 
@@ -98,6 +101,7 @@ pub async fn refund(
     let body = json!({"limit": limit, "key": key, "cost": cost});
     let answer = client.post("/v1/refund", &body, Duration::ZERO).await?;
     output.print(&answer, refund_text)?;
+    warn(&parse::<Refunded>(&answer)?.warnings);
     Ok(Exit::Ok)
 }
 
@@ -108,6 +112,7 @@ pub async fn refund(
 pub async fn reset(client: &Client, limit: &str, key: &str, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let answer = client.post("/v1/reset", &json!({"limit": limit, "key": key}), Duration::ZERO).await?;
     output.print(&answer, refund_text)?;
+    warn(&parse::<Refunded>(&answer)?.warnings);
     Ok(Exit::Ok)
 }
 

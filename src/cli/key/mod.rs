@@ -14,6 +14,7 @@ use self::args::{KeyArgs, KeyCommand, ListArgs, OneKey, SetArgs};
 use self::settings::SETTINGS;
 use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
+use crate::cli::named_address::warn_if_other_key;
 use crate::cli::output::{Output, note, warn, warn_if_in_memory};
 use crate::cli::paging::{escape, more};
 use crate::cli::terminal_text::{printable, table};
@@ -87,6 +88,7 @@ async fn replace(client: &Client, args: &SetArgs) -> Result<Value, ClientError> 
 }
 
 async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    warn_if_other_key(client, &which.limit, &which.key).await;
     match find(client, which).await? {
         Ok(settings) => output.print(&settings, settings_text).map(|()| Exit::Ok),
         Err(detail) => {
@@ -99,6 +101,7 @@ async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result
 }
 
 async fn delete(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    warn_if_other_key(client, &which.limit, &which.key).await;
     client.delete(&path(which)).await?;
     print_deleted(which, output)
 }

@@ -11,6 +11,7 @@ use self::args::{ExtraArgs, ListArgs, UsageArgs, UsageCommand};
 use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
 use crate::cli::key::args::OneKey;
+use crate::cli::named_address::warn_if_other_key;
 use crate::cli::output::Output;
 use crate::cli::paging::more;
 use crate::cli::terminal_text::{printable, printable_or_dash, table};
@@ -36,6 +37,7 @@ async fn list(client: &Client, args: &ListArgs, output: &mut Output<'_>) -> anyh
 }
 
 async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    warn_if_other_key(client, &which.limit, &which.key).await;
     let answer = client.get(&query::key_path(&which.limit, &which.key)).await?;
     output.print(&answer, |periods: &UsagePeriods| rows_text(&periods.usage))?;
     Ok(Exit::Ok)
@@ -43,6 +45,7 @@ async fn get(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result
 
 async fn extra(client: &Client, args: &ExtraArgs, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let path = query::key_path(&args.which.limit, &args.which.key) + "/extra";
+    warn_if_other_key(client, &args.which.limit, &args.which.key).await;
     let answer = client.put(&path, &json!({ "tokens": args.tokens, "plan": args.plan })).await?;
     output.print(&answer, |row: &UsageRow| {
         let (key, until) = (printable(&row.key), printable(&row.ends_at));

@@ -47,16 +47,29 @@ pub(super) static RULE: &[Key] = &[
     )
     .defaults_to("1"),
     key(
+        "ipv6_prefix",
+        Kind::Count { least: 1, most: 128 },
+        "How many bits of an IPv6 address make a key. All addresses of such a network count as one client.",
+    )
+    .defaults_to("64"),
+    key(
+        "delay",
+        Kind::Flag,
+        "true: the response waits for the request's turn in a leaky bucket. The gateway's timeout must be longer than \
+         that wait.",
+    )
+    .defaults_to("false"),
+    key(
         "deny_status",
         Kind::Count { least: 400, most: 599 },
-        "The status of a refusal. Use 403 for NGINX, which doesn't pass on 429.",
+        "The status of a refusal. Use 403 for NGINX's auth_request, which doesn't pass on 429.",
     )
     .defaults_to("429"),
     key(
         "unavailable",
         Kind::Choice(&[Unavailable::Allow.as_str(), Unavailable::Deny.as_str()]),
-        "Whether a request is allowed when the node can't decide it. That happens while the node joins or drains, and \
-         if the limit doesn't exist.",
+        "Whether a request is allowed when the node can't decide it. That happens while the node joins or drains. If \
+         one of the rule's limits doesn't exist, allow leaves the decision to the others.",
     )
     .defaults_to("\"allow\""),
     key(
@@ -93,9 +106,9 @@ static COUNTED: &[Key] = &[
         "key",
         Kind::Parts,
         "Where the key comes from, like `[\"header:x-api-key\", \"address\"]`. The first entry that the request has is \
-         used, or the client's address if it has none. An entry is header:NAME, address, path, method, host or \
-         text:TEXT. An IPv6 address stands for its /64 network. An entry that is itself a list joins its parts into \
-         one key. Default: the address.",
+         used, or the client's address if it has none. An entry is header:NAME, query:NAME, cookie:NAME, address, \
+         path, method, host or text:TEXT. An IPv6 address stands for its network, see ipv6_prefix. An entry that is \
+         itself a list joins its parts into one key. Default: the address.",
     ),
     key("secret", Kind::Flag, "true: the keys of this limit are secrets. Default: as the rule says."),
     key(
@@ -108,8 +121,16 @@ static COUNTED: &[Key] = &[
     key("method", Kind::Methods, "Only requests with these methods are counted; GET includes HEAD. Default: all."),
     key(
         "path",
-        Kind::Text,
-        "Only requests with this path are counted. `*` matches anything. Case, percent-encoding and a slash at the \
-         end don't matter. Default: all.",
+        Kind::Patterns,
+        "Only requests with this path, or with one of these, are counted. `*` matches anything. Case, \
+         percent-encoding and a slash at the end don't matter. Default: all.",
     ),
+    key(
+        "when",
+        Kind::Conditions,
+        "Only requests that match are counted. A table maps parts of the request to a pattern or a list of patterns, \
+         and all its parts must match. A list of tables matches if one does. `*` alone means that the part is there. \
+         An address is matched by networks. Default: all.",
+    ),
+    key("unless", Kind::Conditions, "Requests that match are not counted. It has the form of when. Default: none."),
 ];

@@ -2,7 +2,7 @@
 
 use super::read;
 use super::refused::refused;
-use crate::gateways::{AddressLists, GatewayRule, Key, Part, PathPattern, RuleLimit, Unavailable};
+use crate::gateways::{AddressLists, Addressing, Condition, GatewayRule, Key, Part, RuleLimit, Unavailable};
 
 /// Returns a file with a rule on lines 4 to 6. Line 6 contains `counted`, and `more` starts on line 7.
 fn rule(counted: &str, more: &str) -> String {
@@ -18,12 +18,14 @@ fn a_rule_has_its_defaults() {
         key: Key(vec![vec![Part::Address]]),
         plan: None,
         cost: 1,
-        methods: Vec::new(),
-        path: None,
+        scope: Condition::default(),
+        when: Vec::new(),
+        unless: Vec::new(),
     };
     let expected = GatewayRule {
         limits: vec![counted],
-        trusted_hops: 1,
+        addressing: Addressing { trusted_hops: 1, ipv6_prefix: 64 },
+        delays: false,
         deny_status: 429,
         unavailable: Unavailable::Allow,
         public: false,
@@ -51,15 +53,15 @@ fn a_rule_says_whom_and_what_it_counts() {
           path = '/files/*'",
     );
     let rule = &config.gateways.rules["web"];
-    assert_eq!((rule.deny_status, rule.unavailable, rule.trusted_hops, rule.public), (403, Unavailable::Deny, 2, true));
+    assert_eq!(
+        (rule.deny_status, rule.unavailable, rule.addressing.trusted_hops, rule.public),
+        (403, Unavailable::Deny, 2, true)
+    );
     let [counted] = rule.limits.as_slice() else { panic!("{rule:?}") };
     let header = Part::Header("x-api-key".parse().unwrap());
     let key = vec![vec![header], vec![Part::Text("a".to_owned()), Part::Path], vec![Part::Address]];
     assert_eq!((&counted.key, counted.cost), (&Key(key), 0));
-    assert_eq!(
-        (&counted.methods[..], &counted.path),
-        (&["POST".into(), "purge".into()][..], &Some(PathPattern::new("/files/*")))
-    );
+    assert_eq!(counted.scope.to_string(), r#"method = ["POST", "purge"] and path = "/files/*""#);
     // callers may set the limit while the node runs
     assert_eq!(config.gateways.missing_limits(&config.limits).collect::<Vec<_>>(), [("web", "later")]);
     assert!(config.to_string().contains("rule     web: later (no such limit)\n"), "{config}");
@@ -113,6 +115,12 @@ fn a_pattern_that_cannot_match_is_noted_and_the_rule_is_kept() {
         ("path = '/login, /signup'", "one entry for each path"),
         ("method = ['GET', '!OPTIONS']", "list the methods"),
         ("method = ['GET|POST']", "list the methods"),
+        ("path = ['/a', '/b?c']", "without their query"),
+        ("unless = { path = '/users/:id' }", "no placeholders"),
+        ("when = { method = 'GET, POST' }", "list the methods"),
+        ("when = { host = 'shop.test:8080' }", "without a scheme, a port"),
+        ("when = { 'header:x-user' = '' }", "under unless"),
+        ("when = { 'header:user-agent' = '.*bot.*' }", "not a regular expression"),
         ("method = ['*']", "leave method out"),
         ("method = ['Any']", "leave method out"),
     ] {
@@ -123,4 +131,88 @@ fn a_pattern_that_cannot_match_is_noted_and_the_rule_is_kept() {
     }
     let good = rule("limit = 'api', path = '/v1/jobs/*:cancel', method = ['M-SEARCH', 'purge']", "");
     assert_eq!(read(&good).gateways.dead_patterns, [""; 0]);
+}
+
+#[test]
+fn mistakes_in_conditions_name_their_line() {
+    for (setting, text) in [
+        ("when = 'x-user'", "must be a table like"),
+        ("when = {}", "when is empty"),
+        ("unless = []", "unless is empty"),
+        ("when = { user-agent = '*' }", "\"user-agent\" is no part of a request: write \"header:NAME\""),
+        ("when = { 'text:a' = '*' }", "is no part of a request"),
+        ("when = { 'query:page' = true }", "must be a pattern in quotes"),
+        ("when = { host = [] }", "host is empty"),
+        ("path = []", "path is empty"),
+        ("unless = { path = 'static/*' }", "must begin with / or *"),
+        ("unless = { address = '10.*' }", "address \"10.*\" must be an address or a network"),
+    ] {
+        refused(&rule(&format!("limit = 'api', {setting}"), ""), 6, &[text]);
+    }
+}
+
+#[test]
+fn entries_that_can_charge_one_key_twice_get_a_warning() {
+    for (first, second, warnings) in [
+        ("key = ['header:x-user']", "key = ['address']", 1),
+        ("key = ['header:x-user']", "key = ['cookie:sid']", 1),
+        ("path = '/api/*'", "path = '*.json'", 1),
+        ("path = '/api/*'", "path = ['/a', '/API']", 1),
+        ("method = ['GET']", "when = [{ method = 'PUT' }, { method = 'head' }]", 1),
+        ("when = { address = '10.0.0.0/8' }", "when = { address = '10.1.0.0/16' }", 1),
+        ("when = { address = '10.0.0.0/8' }", "when = { address = '11.0.0.0/8' }", 0),
+        ("cost = 1", "cost = 2", 0),
+        ("key = ['host']", "key = ['address']", 0),
+        ("path = '/api/*'", "path = '/files/*'", 0),
+        ("path = '/api/v1/*'", "unless = { path = '/api/*' }", 0),
+        ("method = ['GET']", "method = ['POST']", 0),
+        ("when = { host = 'a.test' }", "when = { host = '*.a.test' }", 0),
+        ("key = ['header:x-user'], when = { 'header:x-user' = '*' }", "key = ['address']", 0),
+    ] {
+        let config = read(&rule(&format!("limit = 'api', {first} }}, {{ limit = 'api', {second}"), ""));
+        let found = config.to_string().matches("warning  dir/spillgate.toml:6: entries 1 and 2 can charge").count();
+        assert_eq!(found, warnings, "{first} and {second}");
+    }
+}
+
+#[test]
+fn the_summary_warns_of_a_misspelt_limit_and_of_a_leaky_bucket_that_does_not_delay() {
+    let misspelt = read(&rule("limit = 'apii'", "")).to_string();
+    assert!(
+        misspelt.contains("names the limit \"apii\", which is not in this file; did you mean \"api\"?"),
+        "{misspelt}"
+    );
+    let leaky =
+        |more| read(&rule("limit = 'api'", more).replace("rate", "algorithm = 'leaky-bucket'\nburst = 15\nrate"));
+    assert!(leaky("").to_string().contains("is a leaky bucket, but nothing is delayed"));
+    assert!(leaky("delay = true").to_string().contains("web delays for up to 3s"));
+    assert_eq!(["delay = true", "delay = false"].map(|more| leaky(more).warnings().count()), [0, 0]);
+}
+
+#[test]
+fn an_address_that_is_not_its_own_key_gets_advice() {
+    let second_rule = "[[rule]]\nname = 'wide'\nipv6_prefix = 48\nlimits = [{ limit = 'api' }]";
+    for (entry, more, key, advice) in [
+        ("", "", "2001:DB8:1:2::9", Some("the key 2001:db8:1:2::/64:")),
+        ("", "", "[2001:db8:1:2::9]:443", Some("the key 2001:db8:1:2::/64:")),
+        ("", "", "2001:db8:1:2::9/64", Some("the key 2001:db8:1:2::/64:")),
+        ("", "ipv6_prefix = 48", "2001:db8:1:2::/64", Some("the key 2001:db8:1::/48:")),
+        ("", second_rule, "2001:db8::/64", Some("the rule wide counts 2001:db8::/64 under the key 2001:db8::/48:")),
+        ("", "", "::ffff:192.0.2.7", Some("the key 192.0.2.7:")),
+        ("", "", "192.0.2.7/32", Some("the key 192.0.2.7:")),
+        ("", "", "192.0.2.0/24", Some("deny or exempt")),
+        (", key = ['header:x-user']", "", "2001:db8::/32", Some("deny or exempt")),
+        (", key = [['text:up', 'address', 'path']]", "", "192.0.2.7", Some("the key up|192.0.2.7|<path>:")),
+        ("", "", "2001:db8:1:2::/64", None),
+        ("", "ipv6_prefix = 128", "2001:db8::9", None),
+        ("", "", "192.0.2.7", None),
+        ("", "", "\"192.0.2.7\"", None),
+        (", key = ['host']", "", "2001:db8::9", None),
+    ] {
+        let own_rate = format!("override = [{{ key = '{key}', rate = '9/s' }}]\nrate");
+        let config = read(&rule(&format!("limit = 'api'{entry}"), more).replacen("rate", &own_rate, 1));
+        let found = config.warnings().next();
+        assert_eq!(found.is_some(), advice.is_some(), "{key}: {found:?}");
+        assert!(found.zip(advice).is_none_or(|(found, advice)| found.contains(advice)), "{key}: {found:?}");
+    }
 }

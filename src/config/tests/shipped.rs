@@ -15,7 +15,9 @@ const SHIPPED: &str = include_str!("../../../config/spillgate.toml");
 /// Returns the key of a line `# key = value`, or the header of a line `# [header]`, and the text without `# `.
 fn switched_off(line: &str) -> Option<(&str, &str)> {
     let setting = line.trim_start().strip_prefix("# ")?;
-    let word = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
+    let word = |text: &str| {
+        !text.is_empty() && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_')
+    };
     match setting.split_once(" = ") {
         Some((key, _)) if word(key) => Some((key, setting)),
         _ if setting.starts_with('[') && setting.ends_with(']') => Some((setting.trim_matches(['[', ']']), setting)),
@@ -50,7 +52,9 @@ fn shipped_values() -> BTreeMap<String, Vec<toml::Value>> {
     fn see(path: &str, value: toml::Value, all: &mut BTreeMap<String, Vec<toml::Value>>) {
         let below = |key: &str| if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") };
         match value {
-            toml::Value::Table(table) if path != "limit.reserve" => {
+            toml::Value::Table(table)
+                if !["limit.reserve", "rule.limits.when", "rule.limits.unless"].contains(&path) =>
+            {
                 table.into_iter().for_each(|(key, value)| see(&below(&key), value, all));
             }
             toml::Value::Array(items) if path == "rule" || path == "rule.limits" || path.starts_with("limit") => {

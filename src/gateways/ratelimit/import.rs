@@ -105,7 +105,9 @@ impl Way {
         let key = descriptor.key.trim_start_matches(':');
         let value = Some(descriptor.value.as_str()).filter(|value| !value.is_empty());
         let is_pattern = value.is_some_and(|value| value.contains('*'));
-        match (key, value) {
+        // the file's author chooses the keys, and Istio's examples have `PATH`
+        let known = key.to_ascii_lowercase().replace('-', "_");
+        match (known.as_str(), value) {
             ("remote_address" | "masked_remote_address", None) => self.parts.push("address".to_owned()),
             ("path", Some(path)) if path.starts_with(['/', '*']) && PathPattern::mistake(path).is_none() => {
                 self.path = Some(path.to_owned());
@@ -117,7 +119,7 @@ impl Way {
             ("method", Some(method)) if RuleLimit::method_mistake(method).is_none() => {
                 self.method = Some(method.to_owned())
             }
-            ("path" | "method", None) => self.parts.push(key.to_owned()),
+            ("path" | "method", None) => self.parts.push(known.clone()),
             ("host" | "authority", None) => self.parts.push("host".to_owned()),
             (_, None) => {
                 let words: Vec<_> = key.split(|c: char| !c.is_ascii_alphanumeric()).filter(|w| !w.is_empty()).collect();
@@ -251,6 +253,15 @@ limits = [
             text.lines().all(|line| line.is_empty() || line.starts_with(['#', '[', ' ', ']', 'n', 'a', 'r', 'l'])),
             "{text}"
         );
+    }
+
+    #[test]
+    fn the_case_of_a_known_key_does_not_matter() {
+        for (key, part) in [("PATH", "path"), ("Method", "method"), ("HOST", "host"), ("Remote-Address", "address")] {
+            let limit = "rate_limit: { unit: day, requests_per_unit: 2 }";
+            let text = imported(&[&format!("domain: a\ndescriptors: [{{ key: {key}, {limit} }}]")]);
+            assert!(text.contains(&format!("key = [\"{part}\"]")), "{text}");
+        }
     }
 
     #[test]

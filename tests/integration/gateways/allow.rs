@@ -57,12 +57,12 @@ async fn start(http: &str) -> Daemon {
 }
 
 impl Daemon {
-    async fn allow(&self, method: &str, asked: &str, headers: &[(&str, &str)]) -> Answer {
+    pub(super) async fn allow(&self, method: &str, asked: &str, headers: &[(&str, &str)]) -> Answer {
         self.connect().await.ask(method, &format!("/v1/allow/{asked}"), headers, b"").await
     }
 
     /// Like [`Self::allow`], by `GET`; returns the status.
-    async fn allowed(&self, asked: &str, headers: &[(&str, &str)]) -> u16 {
+    pub(super) async fn allowed(&self, asked: &str, headers: &[(&str, &str)]) -> u16 {
         self.allow("GET", asked, headers).await.status
     }
 

@@ -8,7 +8,7 @@ use rustix::time::{ClockId, clock_gettime};
 use spillgate_core::decision::LimitRef;
 use spillgate_core::time::Nanos;
 
-use crate::api::answer::{Answer, LIMIT, POLICY, left, numbered, policy, quote};
+use crate::api::answer::{Answer, LIMIT, LimitKind, POLICY, left, numbered, policy, quote};
 
 /// Writes the responses of one connection. It keeps the parts that are probably the same in the next response.
 #[derive(Default)]
@@ -20,15 +20,15 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Writes the response to one check, like [`one`](crate::api::answer::one). Calls `windowed` only to build a new head:
+    /// Writes the response to one check, like [`one`](crate::api::answer::one). Calls `kind_of` only to build a new head:
     /// for another limit, and once a second.
-    pub fn one(&mut self, answer: Answer<'_>, windowed: impl FnOnce(LimitRef<'_>) -> bool, wire: &mut Vec<u8>) {
+    pub fn one(&mut self, answer: Answer<'_>, kind_of: impl FnOnce(LimitRef<'_>) -> LimitKind, wire: &mut Vec<u8>) {
         self.body.clear();
         answer.json(&mut self.body);
         self.date.update();
-        let common_head = self.common_head.of(answer, self.date.second, windowed);
+        let common_head = self.common_head.of(answer, self.date.second, kind_of);
         wire.extend_from_slice(&common_head.text);
-        left(answer, common_head.windowed, wire);
+        left(answer, common_head.kind, wire);
         if let Some(seconds) = answer.retry_after() {
             numbered(b"\r\nretry-after: ", seconds, wire);
         }
@@ -69,28 +69,27 @@ struct CommonHead {
     limit: String,
     capacity: u64,
     window: Nanos,
-    /// Whether a rule that the request defines uses windows; `None` for a named limit.
-    own: Option<bool>,
+    /// The kind of a rule that the request defines; `None` for a named limit.
+    own: Option<LimitKind>,
     /// When the head was built, in seconds since 1970. A named limit may change, so the head is valid only for that
     /// second.
     second: u64,
     text: Vec<u8>,
-    /// Whether the limit uses windows.
-    windowed: bool,
+    kind: LimitKind,
 }
 
 impl CommonHead {
-    fn of(&mut self, answer: Answer<'_>, second: u64, windowed: impl FnOnce(LimitRef<'_>) -> bool) -> &Self {
+    fn of(&mut self, answer: Answer<'_>, second: u64, kind_of: impl FnOnce(LimitRef<'_>) -> LimitKind) -> &Self {
         let (name, decision) = (answer.limit.name(), answer.decision);
         let own = match answer.limit {
             LimitRef::Named(_) | LimitRef::Plan(..) => None,
-            LimitRef::Inline(rule) => Some(rule.algorithm().windowed()),
+            LimitRef::Inline(rule) => Some(LimitKind::of_rule(rule)),
         };
         let known = (self.capacity, self.window, self.own, self.second);
         let asked = (decision.capacity, decision.window, own, second);
         if self.limit != name || known != asked || self.text.is_empty() {
             (self.capacity, self.window, self.own, self.second) = asked;
-            self.windowed = own.unwrap_or_else(|| windowed(answer.limit));
+            self.kind = own.unwrap_or_else(|| kind_of(answer.limit));
             name.clone_into(&mut self.limit);
             self.text.clear();
             self.text.extend_from_slice(b"HTTP/1.1 200 OK\r\ncontent-type: application/json");
@@ -175,15 +174,17 @@ mod tests {
         let (bucket, window) = (Arc::new(own(TokenBucket).unwrap()), Arc::new(own(FixedWindow).unwrap()));
         let named = ["api", "\"q\\", "api", ""].map(LimitRef::Named);
         let limits = named.into_iter().chain([&bucket, &window].map(LimitRef::Inline));
-        let windowed = |limit: LimitRef<'_>| match limit {
-            LimitRef::Named(name) | LimitRef::Plan(name, _) => name == "api",
-            LimitRef::Inline(rule) => rule.algorithm() == FixedWindow,
+        let kind_of = |limit: LimitRef<'_>| match limit {
+            LimitRef::Named("api") => LimitKind::Window,
+            LimitRef::Named("") => LimitKind::DryRun,
+            LimitRef::Named(_) | LimitRef::Plan(..) => LimitKind::Bucket,
+            LimitRef::Inline(rule) => LimitKind::of_rule(rule),
         };
         for limit in limits {
             for (decision, key) in decisions.iter().flat_map(|d| [(d, "k"), (d, "\"q\\\n\u{1}ü")]) {
                 let answer = Answer { limit, key, decision };
-                let (status, fields, body) = written(|wire| writer.one(answer, windowed, wire));
-                let response = answer::one(answer, windowed);
+                let (status, fields, body) = written(|wire| writer.one(answer, kind_of, wire));
+                let response = answer::one(answer, kind_of);
                 assert_eq!((status.as_str(), body.as_bytes()), ("HTTP/1.1 200 OK", &response.body()[..]));
                 let read: serde_json::Value = serde_json::from_str(&body).unwrap();
                 assert_eq!((&read["key"], &read["remaining"]), (&key.into(), &decision.remaining.into()));

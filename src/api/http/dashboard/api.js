@@ -36,7 +36,8 @@
  * @typedef {{ limit: string, key: string, algorithm: string, accuracy: string, rate: string, capacity: number, level: number,
  *   weight: number | null, allowance: number | null, last_denied: string | null,
  *   last_denied_age_ms?: number | null, replicas: Replica[],
- *   plan: string | null, used: number, resets_at: string | null, banned_until: string | null, waiting: number }} Key
+ *   plan: string | null, used: number, resets_at: string | null, banned_until: string | null, waiting: number,
+ *   warnings?: { detail: string }[] }} Key
  */
 /**
  * @typedef {{ key: string, plan: string | null, starts_at: string, ends_at: string, used: number, capacity: number | null,

@@ -107,7 +107,7 @@ export class KeyWindow {
     say(find('key-limit', HTMLElement), `limit ${key.limit}${key.plan ? `, plan ${key.plan}` : ''}: ${key.rate}, ${key.algorithm}, ${key.accuracy}`);
     const last = reason && `This node last denied a request ${since ? `${age(since)} ago ` : ''}because ${REASONS[reason] ?? reason} (${reason}).`;
     const ban = key.banned_until && `This key is banned until ${moment(key.banned_until)}.`;
-    say(find('key-denial', HTMLElement), ban ?? last ?? 'This node has denied no request lately.');
+    say(find('key-denial', HTMLElement), key.warnings?.[0]?.detail ?? ban ?? last ?? 'This node has denied no request lately.');
     const requests = key.waiting === 1 ? '1 request waits' : `${exact(key.waiting)} requests wait`;
     say(find('key-waiting', HTMLElement), key.waiting > 0 ? `${requests} for this key at this node.` : '');
     // several nodes can grant the last token at the same moment, and costs can be charged afterwards

@@ -96,7 +96,7 @@ impl Handlers<'_> {
         output: &mut Vec<u8>,
     ) {
         let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision };
-        writer.one(answer, |limit| self.api.is_windowed(limit), output);
+        writer.one(answer, |limit| self.api.kind_of(limit), output);
     }
 
     /// Appends the response to `output`, and returns that. `first` is the first result of a check that has begun.

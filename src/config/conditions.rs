@@ -1,0 +1,108 @@
+//! Reads the conditions of a rule's entry: `method`, `path`, `when` and `unless`.
+
+use axum::http::Method;
+use spillgate_toml::{Place, Problem, shorten};
+use toml::de::{DeTable, DeValue};
+
+use super::section::Section;
+use crate::gateways::{Clause, Condition, Part, PathPattern, RuleLimit};
+
+const PARTS: &str = "\"header:NAME\", \"query:NAME\", \"cookie:NAME\", address, path, method or host";
+
+/// Reads the conditions of the entry `section`.
+pub(super) struct Reader<'a, 's> {
+    pub section: &'a Section<'s>,
+    /// Gets the patterns that can't match.
+    pub dead: &'a mut Vec<Problem>,
+}
+
+impl Reader<'_, '_> {
+    /// Reads `method` and `path`.
+    pub fn scope(&mut self) -> Condition {
+        let mut clauses = Vec::new();
+        let methods = self.section.list("method", "a method like \"POST\"", |item| {
+            item.as_str()?.parse::<Method>().ok().map(|method| method.to_string())
+        });
+        if let Some(methods) = methods {
+            methods.value.iter().for_each(|text| self.note_if_dead(&Part::Method, text, methods.place));
+            clauses.push(Clause::of_methods(methods.value));
+        }
+        if let Some(paths) = self.section.converted("path", texts) {
+            clauses.extend(self.clause(Part::Path, paths.value, paths.place));
+        }
+        Condition(clauses)
+    }
+
+    /// Reads `when` or `unless`.
+    pub fn conditions(&mut self, name: &str) -> Vec<Condition> {
+        let tables = self.section.converted(name, |value| one_or_many(value, DeValue::as_table));
+        let Some(tables) = tables else { return Vec::new() };
+        if tables.value.is_empty() || tables.value.iter().any(|table| table.is_empty()) {
+            self.section.report(tables.place, &format!("{name} is empty: name a part of the request, or leave it out"));
+        }
+        tables.value.into_iter().map(|table| self.condition(name, table)).collect()
+    }
+
+    fn condition(&mut self, name: &str, table: &DeTable<'_>) -> Condition {
+        let mut clauses = Vec::new();
+        for (key, value) in table {
+            let place = self.section.place_of(value);
+            let part = key.get_ref().parse().ok().filter(|part| !matches!(part, Part::Text(_)));
+            let mistake = match (part, texts(value.get_ref())) {
+                (Some(part), Some(patterns)) => {
+                    clauses.extend(self.clause(part, patterns, place));
+                    continue;
+                }
+                (None, _) => format!("is no part of a request: write {PARTS}"),
+                (_, None) => "must be a pattern in quotes or a list of them; \"*\" means that it is there".to_owned(),
+            };
+            self.section.report(place, &format!("{name}: {:?} {mistake}", shorten(key.get_ref())));
+        }
+        Condition(clauses)
+    }
+
+    fn clause(&mut self, part: Part, patterns: Vec<String>, place: Place) -> Option<Clause> {
+        let section = self.section;
+        if patterns.is_empty() {
+            section.report(place, &format!("{part} is empty: name a pattern, or leave it out"));
+        }
+        for text in patterns.iter().filter(|text| *text != "*") {
+            if part == Part::Path && !text.starts_with(['/', '*']) {
+                section.report(place, &format!("path {text:?} must begin with / or *"));
+            }
+            self.note_if_dead(&part, text, place);
+        }
+        let report = |(text, why): (String, _)| section.report(place, &format!("address {:?} {why}", shorten(&text)));
+        Clause::new(part, patterns).map_err(report).ok()
+    }
+
+    fn note_if_dead(&mut self, part: &Part, text: &str, place: Place) {
+        let has_port = || text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        let is_expression = || text.starts_with(['^', '~']) || text.starts_with(".*") || text.starts_with("(?");
+        let mistake = match part {
+            _ if text.is_empty() => Some("for requests that lack a part, write \"*\" under unless"),
+            Part::Path => PathPattern::mistake(text),
+            Part::Method => RuleLimit::method_mistake(text),
+            Part::Host if text.contains('/') || has_port() => Some("write the host without a scheme, a port or a path"),
+            _ if is_expression() => Some("it is not a regular expression; write * for any text"),
+            _ => None,
+        };
+        self.dead.extend(mistake.map(|why| Problem::new(place, format!("{part} {text:?} matches no request: {why}"))));
+    }
+}
+
+/// Reads a text or a list of texts.
+fn texts(value: &DeValue<'_>) -> Option<Vec<String>> {
+    one_or_many(value, |item| item.as_str().map(str::to_owned))
+}
+
+/// Reads one item, or a list of items. `None` if `read` refuses one.
+pub(super) fn one_or_many<'v, 'd, T>(
+    value: &'v DeValue<'d>,
+    read: impl Fn(&'v DeValue<'d>) -> Option<T>,
+) -> Option<Vec<T>> {
+    match value.as_array() {
+        Some(items) => items.iter().map(|item| read(item.get_ref())).collect(),
+        None => read(value).map(|item| vec![item]),
+    }
+}
