@@ -27,6 +27,7 @@ ENVIRONMENTS = {
     "tls": {"SPILLGATE_URL": "https://127.0.0.1:8470", "NODE_EXTRA_CA_CERTS": "ca.pem"},
     "proxy": {},
     "own limit": {},
+    "protected": {},
 }
 
 
@@ -99,7 +100,7 @@ class Application:
     def placed(self, text):
         """The text with this application's folder and ports."""
         text = re.sub(rf"\b({'|'.join(self.ports)})\b", lambda port: str(self.ports[port[0]]), text)
-        return text.replace("/etc/apache2", str(self.directory)).replace("Bearer TOKEN", f"Bearer {TOKEN}")
+        return re.sub("/etc/(apache2|nginx)", str(self.directory), text).replace("Bearer TOKEN", f"Bearer {TOKEN}")
 
     def write_files(self, all_edits):
         files = read("config/gateways/spillgate.toml") | self.integration.files

@@ -1,6 +1,7 @@
 """The libraries, their stores, the hosted programs and the plugins, each in one of the programs in apps/."""
 
 from application import BUILT, ROOT, Integration, read
+from gateways import NGINX_PASSWORD, NGINX_USERS, before
 
 APPS = ROOT / "clients/behaviours/apps"
 
@@ -34,11 +35,14 @@ CLOUDFLARE = Integration(
 
 
 def plugin(name, phases):
-    files = {"nginx.conf": (APPS / "plugins.conf").read_text().replace("PHASES", phases)}
+    files = NGINX_USERS | {"nginx.conf": (APPS / "plugins.conf").read_text().replace("PHASES", phases)}
     path = f"{BUILT}/lua/user/share/lua/5.1/?.lua;{ROOT}/clients/lua/test/?.lua;;"
     command = ["/usr/sbin/nginx", "-p", ".", "-c", "nginx.conf", "-e", "stderr"]
     tls = {"tls": {"access_log off;": "access_log off; lua_ssl_protocols TLSv1.3; lua_ssl_trusted_certificate ca.pem;"}}
-    return Integration(name, "plugins", [command], files, environment={"LUA_PATH": path}, edits=tls)
+    # NGINX's own check stands in for the gateway's plugins for authentication, which also run before this one
+    private = f"location /private {{ {NGINX_PASSWORD} proxy_pass http://127.0.0.1:3000; }}"
+    edits = tls | {"protected": before("access_by_lua_block", private)}
+    return Integration(name, "plugins", [command], files, environment={"LUA_PATH": path}, edits=edits)
 
 
 ALL = [

@@ -1,4 +1,4 @@
-"""Two nodes that are far apart. The application asks the near one."""
+"""Clusters, such as two nodes that are far apart, of which the application asks the near one."""
 
 import os
 import selectors
@@ -45,20 +45,27 @@ def slow_link(ports):
 
 
 @contextmanager
+def cluster(directory, limits, nodes, udp_ports, addresses, more=""):
+    """Runs `nodes`, which has the ports of each by its name, until all are ready. `more` are lines for `[cluster]`."""
+    secret = directory / "secret"
+    secret.touch(0o600)
+    secret.write_bytes(subprocess.check_output([os.environ["SPILLGATE"], "secret"]))
+    with ExitStack() as stack:
+        for (name, ports), udp_port, address in zip(nodes.items(), udp_ports, addresses, strict=True):
+            own = f"listen = '127.0.0.1:{udp_port}'\nadvertise = '{address}'\nsecret_file = 'secret'\n{more}"
+            seeds = [other for other in addresses if other != address]
+            config = directory / f"{name}.toml"
+            config.write_text(f"{limits}[node]\nid = '{name}'\n[cluster]\n{own}\nseeds = {seeds}\n")
+            stack.enter_context(daemon(ports, None, None, ("--config", config)))
+        until("all nodes are ready", lambda: all(request(p["http"], "/readyz").status == 200 for p in nodes.values()))
+        yield
+
+
+@contextmanager
 def far_nodes(app, limit):
     """Runs the nodes with these lines for the limit `api`, until both are ready. Yields the far node's HTTP port."""
     limits = (app.directory / "spillgate.toml").read_text().replace('rate = "60/m"', limit)
-    secret = app.directory / "secret"
-    secret.touch(0o600)
-    secret.write_bytes(subprocess.check_output([os.environ["SPILLGATE"], "secret"]))
     nodes = {"near": app.daemon_ports, "far": {"http": free_port(), "resp": free_port()}}
     udp_ports = [free_port(), free_port()]
-    with slow_link(udp_ports) as addresses, ExitStack() as stack:
-        for (name, ports), udp_port, address in zip(nodes.items(), udp_ports, addresses, strict=True):
-            cluster = f"listen = '127.0.0.1:{udp_port}'\nadvertise = '{address}'\nsecret_file = 'secret'"
-            seeds = [other for other in addresses if other != address]
-            config = app.directory / f"{name}.toml"
-            config.write_text(f"{limits}[node]\nid = '{name}'\n[cluster]\n{cluster}\nseeds = {seeds}\n")
-            stack.enter_context(daemon(ports, None, None, ("--config", config)))
-        until("both nodes are ready", lambda: all(request(p["http"], "/readyz").status == 200 for p in nodes.values()))
+    with slow_link(udp_ports) as addresses, cluster(app.directory, limits, nodes, udp_ports, addresses):
         yield nodes["far"]["http"]

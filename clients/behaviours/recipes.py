@@ -20,6 +20,9 @@ GO_REFUSES = """{
 			w.Header().Set("RateLimit", `"login";a=0`)
 			w.WriteHeader(429)
 		}
+		if r.URL.Path == "/login" {
+			w.WriteHeader(401)
+		}
 		fmt.Fprintln(w, "Hello")
 	})"""
 GO = Integration(
@@ -66,6 +69,7 @@ use(Struct.new(:app) do
 end)
 """
 RUBY_REFUSES = """run ->(env) { env["PATH_INFO"] == "/refused" ? [429, { "ratelimit" => '"login";a=0' }, []] : """
+RUBY_REFUSES += 'env["PATH_INFO"] == "/login" ? [401, {}, []] : '
 RUBY = Integration(
     "Ruby",
     "pasted code",

@@ -99,16 +99,20 @@ def serving(server):
 
 
 def origin(port):
-    """The application behind a gateway. At `/refused`, a limit of its own refuses each request."""
+    """The application. A limit of its own refuses `GET /refused`, and `GET /login` needs a password."""
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
             is_refused = self.path.startswith("/refused")
-            self.send_response(429 if is_refused else 200)
+            self.send_response(429 if is_refused else 401 if self.path.startswith("/login") else 200)
             if is_refused:
                 self.send_header("RateLimit", '"login";a=0')
             self.end_headers()
             self.wfile.write(b"Hello\n")
+
+        def do_POST(self):
+            self.send_response(200)
+            self.end_headers()
 
         def log_message(self, *_):
             pass

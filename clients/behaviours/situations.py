@@ -4,6 +4,7 @@ import hashlib
 import json
 import signal
 import time
+from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import count
@@ -13,7 +14,7 @@ from far_nodes import ROUND_TRIP, far_nodes
 from servers import TOKEN, daemon, free_port, relay, request, stop, until
 
 # The variations of an application. Situations with the same variations share one.
-USUAL = ("keyed", "patient", "token", "own limit")
+USUAL = ("keyed", "patient", "token", "own limit", "protected")
 SHIPPED = ("keyed",)
 IMPATIENT = ("keyed", "impatient")
 DENYING = ("keyed", "patient", "deny", "proxy")
@@ -25,6 +26,8 @@ algorithm = "fixed-window"
 override = [{ key = "blocked", rate = "0/365d" }, { key = "api_key=blocked", rate = "0/365d" }]"""
 STRICT_LIMIT = LIMIT + '\naccuracy = "strict"'
 FLOOD = 8
+# The first needs a password. Where a gateway can express it, the second also admits the office's network.
+PROTECTED_PAGES = ("/private", "/private/office")
 
 SITUATIONS = {}
 
@@ -103,6 +106,39 @@ def over_limit(app):
 def blocked(app):
     with node(app):
         return outcome_with_headers(app.get("blocked"))
+
+
+def send_wrong_password(app, key, page):
+    """A gateway protects `page` itself. Other integrations stand before an application's own login."""
+    path = page if "protected" in app.integration.edits else "/login"
+    return app.get(key, path, {"authorization": "Basic " + b64encode(b"staff:wrong").decode()})
+
+
+@situation("A stranger asks for a protected page, also while the node is down.")
+def stranger(app):
+    with node(app):
+        responses = [send_wrong_password(app, "stranger", page) for page in PROTECTED_PAGES]
+    return outcome(*responses, *(send_wrong_password(app, "in-outage", page) for page in PROTECTED_PAGES))
+
+
+@situation("A client keeps sending a wrong password.")
+def wrong_passwords(app):
+    with node(app):
+        refusals = [[is_refused(send_wrong_password(app, page, page)) for _ in range(3)] for page in PROTECTED_PAGES]
+    if [False] * 3 in refusals:
+        return "not counted"
+    return "limited" if refusals == [[False, False, True]] * 2 else f"refused: {refusals}"
+
+
+@situation("A rule uses the query, a cookie and the user agent.")
+def parts_of_request(app):
+    with node(app):
+        config = app.directory / "node.toml"
+        parts = '["query:key", "cookie:sid", "header:user-agent"]'
+        config.write_text(config.read_text().replace('"header:x-api-key"', parts))
+        ask_node(app, "POST", "/v1/reload")
+        key = counted_key(app, "k", {"cookie": "theme=dark; sid=s", "user-agent": "a, b"})
+        return "counted by them" if key == "k|s|a, b" else f"counted as `{key}`"
 
 
 @situation("A limit further in refuses the request.")

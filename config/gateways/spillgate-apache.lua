@@ -1,10 +1,10 @@
--- LuaHookAccessChecker .../spillgate-apache.lua allow: asks spillgate whether a request may pass.
+-- LuaHookTranslateName .../spillgate-apache.lua allow early: asks spillgate whether a request may pass.
 
 local http = require "socket.http"
 
 local RULE = "http://127.0.0.1:8470/v1/allow/web"
 -- The client's headers that the rule uses. The last two mark a CORS preflight.
-local NAMED = { "X-Api-Key", "Origin", "Access-Control-Request-Method" }
+local NAMED = { "X-Api-Key", "Cookie", "User-Agent", "Origin", "Access-Control-Request-Method" }
 http.TIMEOUT = 1
 
 function allow(r)

@@ -3,7 +3,7 @@
 
 local ADDRESS = "http://127.0.0.1:8470"
 -- The client's headers that the rules use. The last two mark a CORS preflight.
-local NAMED = { "x-api-key", "origin", "access-control-request-method" }
+local NAMED = { "x-api-key", "user-agent", "origin", "access-control-request-method" }
 
 core.register_action("spillgate", { "http-req" }, function(txn, rule)
     -- another rule has already refused the request
@@ -15,12 +15,14 @@ core.register_action("spillgate", { "http-req" }, function(txn, rule)
         ["x-forwarded-for"] = { txn.f:src() or "" },
         ["x-forwarded-host"] = { txn.f:req_fhdr("host", 1) or "" },
         ["x-forwarded-method"] = { txn.f:method() },
-        ["x-forwarded-uri"] = { txn.f:path() or "/" },
+        ["x-forwarded-uri"] = { txn.f:pathq() or "/" },
     }
     for _, name in ipairs(NAMED) do
         local value = txn.f:req_fhdr(name, 1)
         headers[name] = value and { value }
     end
+    local cookies = txn.http:req_get_headers()["cookie"]
+    headers["cookie"] = cookies and { table.concat(cookies, "; ", 0, #cookies) }
     local answer = core.httpclient():get{ url = ADDRESS .. "/v1/allow/" .. rule, headers = headers, timeout = 1000 }
     -- leaves the variable unset instead of false: HAProxy 2.6 returns false as 0, which is true in Lua
     if answer.status == 429 then

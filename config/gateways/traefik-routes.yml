@@ -8,7 +8,7 @@ http:
     app:
       entryPoints: [web]
       rule: PathPrefix(`/`)
-      middlewares: [spillgate]
+      middlewares: [spillgate]     # list your authentication after it, so that wrong passwords are counted
       service: app
     spillgate:
       entryPoints: [spillgate]

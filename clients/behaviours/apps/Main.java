@@ -10,6 +10,7 @@ public class Main extends HttpServlet {
             response.setStatus(429);
             response.setHeader("RateLimit", "\"login\";a=0");
         }
+        if (request.getRequestURI().equals("/login")) response.setStatus(401);
         response.getWriter().println("Hello");
     }
 

@@ -8,6 +8,7 @@ const { SPILLGATE_URL: url, SPILLGATE_TOKEN: token, SPILLGATE_TIMEOUT: timeout, 
 const tls = url.startsWith('https') ? { ca: readFileSync('ca.pem') } : undefined;
 const options = { url, token, tls, unavailable, timeout: timeout && Number(timeout) };
 const keyOf = ({ url }) => new URL(url, 'http://app').searchParams.get('key');
+const statusOf = ({ url }) => url.startsWith('/login') ? 401 : 200;
 const DAY = 86_400_000;
 
 /** Each function returns a handler for requests. */
@@ -16,25 +17,29 @@ const handlers = {
     const client = new (await import('spillgate')).Client(options);
     return async (request, response) => {
       const { allowed } = await client.check('api', keyOf(request));
-      response.writeHead(allowed ? 200 : 429).end();
+      response.writeHead(allowed ? statusOf(request) : 429).end();
     };
   },
   async Express() {
     const [{ default: express }, { rateLimit }] = [await import('express'), await import('express-rate-limit')];
     const store = new (await import('spillgate/express')).SpillgateStore(options);
-    return express().use(rateLimit({ windowMs: DAY, limit: 2, keyGenerator: keyOf, store }), (_, response) => response.end());
+    return express().use(rateLimit({ windowMs: DAY, limit: 2, keyGenerator: keyOf, store }), (request, response) => response.status(statusOf(request)).end());
   },
   async Fastify() {
     const [app, store] = [(await import('fastify')).default(), (await import('spillgate/fastify')).spillgateStore(options)];
     await app.register(import('@fastify/rate-limit'), { max: 2, timeWindow: DAY, keyGenerator: keyOf, store });
-    await app.get('/*', () => '').ready();
+    await app.get('/*', (request, reply) => reply.code(statusOf(request)).send()).ready();
     return app.routing;
   },
   async NestJS() {
-    const [{ Controller, Get, Module }, { APP_GUARD, NestFactory }] = [await import('@nestjs/common'), await import('@nestjs/core')];
+    const [{ Controller, Get, Module, UnauthorizedException }, { APP_GUARD, NestFactory }] = [await import('@nestjs/common'), await import('@nestjs/core')];
     const { ThrottlerGuard, ThrottlerModule } = await import('@nestjs/throttler');
     const storage = new (await import('spillgate/nestjs')).SpillgateStorage(options);
-    class Root { get() {} }
+    class Root {
+      login() { throw new UnauthorizedException(); }
+      get() {}
+    }
+    Get('login')(Root.prototype, 'login', Object.getOwnPropertyDescriptor(Root.prototype, 'login'));
     Get('{*path}')(Root.prototype, 'get', Object.getOwnPropertyDescriptor(Root.prototype, 'get'));
     Controller()(Root);
     class App {}
@@ -48,7 +53,7 @@ const handlers = {
   async 'rate-limiter-flexible'() {
     const limiter = new (await import('spillgate/flexible')).RateLimiterSpillgate({ points: 2, duration: DAY / 1000, ...options });
     return async (request, response) => {
-      response.writeHead(await limiter.consume(keyOf(request)).then(() => 200, (refusal) => refusal instanceof Error ? 500 : 429)).end();
+      response.writeHead(await limiter.consume(keyOf(request)).then(() => statusOf(request), (refusal) => refusal instanceof Error ? 500 : 429)).end();
     };
   },
 };

@@ -25,7 +25,8 @@ def with_client():
     client = Client(URL, **OPTIONS)
 
     def app(environ, start_response):
-        start_response("200 OK" if client.check("api", key_of(environ))["allowed"] else "429 Too Many Requests", [])
+        own = "401 Unauthorized" if environ["PATH_INFO"] == "/login" else "200 OK"
+        start_response(own if client.check("api", key_of(environ))["allowed"] else "429 Too Many Requests", [])
         return []
 
     return app
@@ -39,6 +40,7 @@ def with_flask_limiter():
     app = Flask(__name__)
     app.add_url_rule("/", "root", lambda: "")
     app.add_url_rule("/fork", "root")
+    app.add_url_rule("/login", "login", lambda: ("", 401))
     storage = {"storage_uri": f"spillgate://{URL.partition('://')[2]}", "storage_options": OPTIONS}
     Limiter(lambda: key_of(request.environ), app=app, default_limits=["2/day"], **storage)
     return app
@@ -55,6 +57,8 @@ def with_django():
     app = get_wsgi_application()
 
     from django.urls import re_path
+    from rest_framework.authentication import BasicAuthentication
+    from rest_framework.exceptions import AuthenticationFailed
     from rest_framework.response import Response
     from rest_framework.views import APIView
     from spillgate.rest_framework import SpillgateThrottle
@@ -65,7 +69,12 @@ def with_django():
         def get_cache_key(self, request, _view):
             return key_of(request.META)
 
+    class NoUsers(BasicAuthentication):
+        def authenticate_credentials(self, *_):
+            raise AuthenticationFailed
+
     class View(APIView):
+        authentication_classes = [NoUsers]
         throttle_classes = [Throttle]
 
         def get(self, _request):

@@ -30,6 +30,7 @@ async fn main() {
     });
     let app = Router::new()
         .route("/", get(async || "Hello\n"))
+        .route("/login", get(async || StatusCode::UNAUTHORIZED))
         .route("/refused", get(async || (StatusCode::TOO_MANY_REQUESTS, [("ratelimit", "\"login\";a=0")])))
         .layer(layer);
     let port: u16 = std::env::args().nth(1).unwrap().parse().unwrap();

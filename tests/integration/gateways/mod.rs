@@ -3,6 +3,7 @@
 
 mod allow;
 mod allow_lists;
+mod conditions;
 mod envoy_grpc;
 mod envoy_json;
 mod gateway;
@@ -72,10 +73,8 @@ async fn caddy() {
     let gateway = Gateway::start(|directory| {
         let file = directory.join("Caddyfile");
         let own = "header Strict-Transport-Security max-age=1\nrewrite /missing /fallback\nrewrite /login /index.php
-            handle_errors {\nrespond 500\n}\nhandle {\n";
-        paste(&file, "reverse_proxy", own);
-        // the `handle` block gets the last line of the site
-        std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + "}\n").unwrap();
+            handle_errors {\nrespond 500\n}\n";
+        paste(&file, "handle {", own);
         let mut command = Command::new(program("bin/caddy"));
         command.args(["run", "--config", "Caddyfile"]);
         command.env("HOME", directory).env("XDG_CONFIG_HOME", directory);

@@ -1,0 +1,89 @@
+"""NGINX with the Lua script: among a site's own settings, and with the manual's social site on three nodes."""
+
+import unittest
+from contextlib import ExitStack
+from itertools import count
+
+from application import ROOT, Application
+from far_nodes import cluster
+from gateways import NGINX, before
+from servers import free_port, request, until
+from situations import is_limited, node
+
+OWN_LOCATIONS = """location /missing { try_files $uri /fallback; }
+    location /moved { rewrite ^ /fallback last; }
+    location /free { set $spillgate_rule off; proxy_pass http://127.0.0.1:3000; }
+    rewrite ^/early /fallback last;
+    location /guarded { rewrite_by_lua_block { assert(loadfile("/etc/nginx/spillgate-nginx.lua"))() ngx.exit(401) } }
+    location /members { auth_request /login; }
+"""
+
+
+class OwnSettings(unittest.TestCase):
+    def test_each_request_counts_once_and_the_sites_auth_request_decides(self):
+        app = Application(NGINX, self.enterContext(ExitStack()), "patient", edits=before("location / {", OWN_LOCATIONS))
+        for path, status in (("/missing", 200), ("/moved", 200), ("/early", 200), ("/members", 401), ("/guarded", 401)):
+            with self.subTest(path), node(app):
+                self.assertEqual(is_limited(app, path), "limited")
+                response = app.get("other", path)
+                self.assertEqual((response.status, len(response.headers.get_all("ratelimit"))), (status, 1))
+                self.assertEqual(app.get("spent", "/free").status, 200)
+
+
+def client(address, path="/", method="GET", **headers):
+    headers = {name.replace("_", "-"): value for name, value in headers.items()}
+    return {"path": path, "method": method, "headers": headers | {"x-forwarded-for": address}}
+
+
+class SocialSite(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        stack = cls.enterClassContext(ExitStack())
+        cls.gateways = [Application(NGINX, stack, "patient", "proxy") for _ in range(3)]
+        limits = (ROOT / "docs/recipes/social-site.md").read_text().split("```toml\n")[1].split("```")[0]
+        udp_ports = [free_port() for _ in cls.gateways]
+        addresses = [f"127.0.0.1:{port}" for port in udp_ports]
+        nodes = {f"n{n}": app.daemon_ports for n, app in enumerate(cls.gateways)}
+        # on a busy machine, a node must not take its peers for silent and grant their tokens too
+        stack.enter_context(
+            cluster(cls.gateways[0].directory, limits, nodes, udp_ports, addresses, "stale_after = '10s'")
+        )
+
+    def send(self, sent, n=0):
+        return request(self.gateways[n % 3].ports["8080"], **sent)
+
+    def assert_limit(self, limit, capacity, nth_request, overshoot=0.05):
+        """Sends requests to the gateways in turn. `capacity` of them must pass, and then `limit` must deny them."""
+        responses = (self.send(nth_request(n), n) for n in count())
+        for _ in range(capacity):
+            until(f"{limit} grants its capacity", lambda: next(responses).status == 200)
+        beyond = [next(responses) for _ in range(60)]
+        self.assertLessEqual(sum(response.status == 200 for response in beyond), capacity * overshoot)
+        self.assertEqual((beyond[-1].status, beyond[-1].headers["ratelimit"].split(";")[0]), (429, f'"{limit}"'))
+
+    def test_visitors(self):
+        self.assert_limit("visitors", 100, lambda n: client(f"2001:db8::{n:x}", ["/", "/static/../search"][n % 2]))
+        self.assertEqual(self.send(client("2001:db8::1", "/static/a.css")).status, 200)
+        self.assertEqual(self.send(client("2001:db8::1", cookie="session=bob")).status, 200)
+
+    def test_members(self):
+        self.assert_limit("members", 300, lambda n: client(f"192.0.2.{n % 2}", cookie=f"a={n}; session=ann"))
+
+    def test_made_up_sessions(self):
+        self.assert_limit("addresses", 1000, lambda n: client("192.0.2.2", cookie=f"session={n}"))
+
+    def test_logins(self):
+        paths = ["/login", "/login.json", "/Login/", "/login?next=1"]
+        self.assert_limit("logins", 10, lambda n: client("192.0.2.3", paths[n % 4], "POST"), overshoot=0)
+
+    def test_uploads(self):
+        self.assert_limit("uploads", 30, lambda _: client("192.0.2.4", "/media", "POST", cookie="session=cy"))
+        self.assertEqual(self.send(client("192.0.2.4", "/media", cookie="session=cy")).status, 200)
+
+    def test_paging(self):
+        self.assert_limit("paging", 60, lambda n: client("192.0.2.5", ["/?p%61ge=2", "/?a&max_id=7"][n % 2]))
+        self.assertEqual(self.send(client("192.0.2.5", "/?a")).status, 200)
+
+    def test_crawlers(self):
+        self.assert_limit("crawlers", 50, lambda n: client(f"198.51.100.{n % 250}", user_agent="ExampleBot/1"))
+        self.assertEqual(self.send(client("10.0.0.1", user_agent="ExampleBot/1")).status, 200)

@@ -1,0 +1,70 @@
+-- rewrite_by_lua_file spillgate-nginx.lua: asks spillgate whether a request may pass, under the rule $spillgate_rule.
+-- It runs before NGINX checks addresses and passwords, and can only refuse a request.
+
+local HOST = "127.0.0.1"
+local PORT = 8470
+local CONNECT_TIMEOUT_MS = 50
+local TIMEOUT_MS = 1000
+-- The client's headers that describe its own connection and body, or that would pass for those of ingress-nginx.
+local DROPPED = { "connection", "content-length", "expect", "transfer-encoding", "upgrade", "x-original-method", "x-original-url" }
+
+local function request_for(rule)
+    local headers = ngx.req.get_headers(0)
+    for _, name in ipairs(DROPPED) do
+        headers[name] = nil
+    end
+    headers["x-forwarded-for"] = ngx.var.remote_addr
+    headers["x-forwarded-host"] = ngx.var.host
+    headers["x-forwarded-method"] = ngx.var.request_method
+    headers["x-forwarded-uri"] = ngx.var.request_uri
+    local lines = { "GET /v1/allow/" .. rule .. " HTTP/1.1" }
+    for name, values in pairs(headers) do
+        for _, value in ipairs(type(values) == "table" and values or { values }) do
+            table.insert(lines, name .. ": " .. value)
+        end
+    end
+    return table.concat(lines, "\r\n") .. "\r\n\r\n"
+end
+
+-- Returns the head of the response, or nil and the cause.
+local function exchange(socket, request)
+    socket:settimeouts(CONNECT_TIMEOUT_MS, TIMEOUT_MS, TIMEOUT_MS)
+    local is_done, cause = socket:connect(HOST, PORT)
+    if is_done then
+        is_done, cause = socket:send(request)
+    end
+    if not is_done then
+        return nil, cause
+    end
+    return socket:receiveuntil("\r\n\r\n")()
+end
+
+local rule = ngx.var.spillgate_rule
+-- try_files, index, error_page and auth_request come here again
+if rule == "off" or ngx.is_subrequest or ngx.var.spillgate_asked == "yes" then
+    return
+end
+ngx.var.spillgate_asked = "yes"
+
+local socket = ngx.socket.tcp()
+local head, cause = exchange(socket, request_for(rule))
+local answer = {}
+for name, value in (head or ""):gmatch("\n([%w-]+): ([^\r]*)") do
+    answer[name] = value
+end
+-- a decision has no body, and an error has one
+if answer["content-length"] ~= "0" then
+    socket:close()
+    ngx.log(ngx.ERR, "spillgate did not decide for the rule ", rule, ": ", cause or head:match("[^\r]*"))
+    return -- the request passes; to refuse it, return ngx.exit(503)
+end
+if answer["connection"] ~= "close" then
+    socket:setkeepalive()
+end
+for _, name in ipairs { "RateLimit", "RateLimit-Policy", "Retry-After" } do
+    ngx.header[name] = answer[name:lower()]
+end
+local status = tonumber(head:match(" (%d+)"))
+if status ~= 200 then
+    return ngx.exit(status)
+end
