@@ -26,6 +26,8 @@ def free_port():
     while True:
         port = PORTS.pop()
         with suppress(OSError), socket.socket() as probe:
+            # a child that another thread is starting keeps the probe open for a moment
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             probe.bind(("127.0.0.1", port))
             return port
 
