@@ -16,7 +16,10 @@ $hello = new class implements Psr\Http\Server\RequestHandlerInterface {
         if (str_starts_with($_SERVER['REQUEST_URI'], '/refused')) {
             return new Response(429, ['RateLimit' => '"login";a=0']);
         }
-        return new Response(str_starts_with($_SERVER['REQUEST_URI'], '/login') ? 401 : 200, [], "Hello\n");
+        if (str_starts_with($_SERVER['REQUEST_URI'], '/login')) {
+            return new Response(401);
+        }
+        return new Response(200, [], "Hello\n");
     }
 };
 $response = (new RateLimit(new Psr17Factory()))->process(new ServerRequest('GET', '/', serverParams: $_SERVER), $hello);
