@@ -29,6 +29,8 @@ impl Revision {
     pub const CURRENT: Self = Self(32);
     /// From this revision on, a node sends ended leases after the recount, and says when it has sent all.
     pub(crate) const DEFERS_LEASES: Self = Self(32);
+    /// From this revision on, a reset of a metered key names the stays that it cancels.
+    pub(crate) const CANCELS_STAYS: Self = Self(32);
     /// From this revision on, a node saves the PN-counter cells of its metered keys, and not only their totals.
     pub(crate) const SAVES_CELLS: Self = Self(31);
     /// From this revision on, a node keeps the stays of a metered key apart, and sends its peers the key's moves. See

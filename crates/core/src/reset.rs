@@ -15,6 +15,8 @@
 //! After the last stage, only a joining node can bring usage from before the reset, because it was cut off or has a
 //! snapshot. So the entry and its mark are kept for as long as that old usage could matter, and the joining node
 //! compares the marks.
+//!
+//! In a cluster, the reset of a metered key also names the stays that it cancels, see `metering/periods/cancelled.rs`.
 
 use crate::counts::{AWAY_MAX, CellUpdate};
 use crate::limit::{Algorithm, Period, Rule};

@@ -18,15 +18,18 @@ use crate::amount::Amount;
 use crate::counts::{Counted, Pending, RunId};
 use crate::key::{KeyId, fnv};
 use crate::lease::{Booking, LeaseId, LeaseState};
-use crate::limit::{Origin, Rule};
+use crate::limit::{Origin, Period, Rule};
 use crate::metering::Numbered;
 use crate::requests::PendingRefund;
 use crate::store::{Settlement, StoreOp, StoreResult};
-use crate::table::{EntryIndex, Shard, Table};
+use crate::table::{Entry, EntryIndex, Shard, Table};
 use crate::time::{Nanos, Now};
+use crate::wire::Cancellation;
 
 /// A refund for another node's lease waits for the counts of the lease's grant, until the lease is this old.
 const COUNTS_AWAITED: Nanos = Nanos::from_secs(60);
+/// The stay of a booking is sought among so many resets of a period.
+const RESETS_SEARCHED_MAX: usize = 1000;
 
 impl Leases {
     /// Charges or refunds the part of a lease's cost that has not been booked. Only the lease's keeper may call this.
@@ -91,7 +94,12 @@ impl Leases {
     /// the key's count with the id `count`.
     ///
     /// The table could not answer that later. An entry remembers only its last reset, and may be merged with another.
+    /// A reset that names its stays needs no notes.
     pub fn note_reset(&mut self, cx: &mut Context<'_>, (limit, key): (&str, &str), count: KeyId, now: Now) {
+        let names_stays = |entry: &Entry| entry.periods().knows_reset(entry.reset().mark());
+        if cx.table().lock(count).entry(count).is_some_and(names_stays) {
+            return;
+        }
         let is_of_key = |lease: &&Lease| *lease.record.key == *key && lease.rule.limit() == limit;
         let leases = self.registry.after(None).filter(is_of_key).filter(|lease| lease.rule.has_periods());
         let outcome = |lease: &Lease| {
@@ -154,7 +162,7 @@ impl Leases {
         let stay = Numbered { rule: &of, part };
         let entry = shard.at(index, now);
         let key = entry.key;
-        let is_cancelled = lease.record.is_cancelled(entry.cancelled_until(&of, part, now));
+        let is_cancelled = is_cancelled(entry, lease, stay, now);
         let has_ended = entry.running().excludes(stay, now) && !entry.periods().is_carried(entry.running(), stay, now);
         let mut written_to = hash_of(stay);
         let mut written = Counted::grant(unbooked.granted);
@@ -195,11 +203,22 @@ impl Leases {
 
 /// Returns the hash that identifies a stay in the bookings of a lease. `None` unless the stay is metered.
 fn hash_of(stay: Numbered<'_>) -> Option<u64> {
-    if !stay.rule.is_metered() {
-        return None;
-    }
-    let period = stay.period();
-    Some(fnv(0, [period.starts, period.ends, stay.rule.stay()].into_iter().flat_map(u64::to_le_bytes)))
+    Some(hash_of_number(stay.metered_period()?, stay.rule.stay()))
+}
+
+fn hash_of_number(period: Period, stay: u64) -> u64 {
+    fnv(0, [period.starts, period.ends, stay].into_iter().flat_map(u64::to_le_bytes))
+}
+
+/// Whether a reset has cancelled the tokens that the lease's next booking would refund in `stay`.
+fn is_cancelled(entry: &Entry, lease: &Lease, stay: Numbered<'_>, now: Now) -> bool {
+    let record = &lease.record;
+    let has_charge = |one: &Cancellation| {
+        let mut numbers = one.stays.clone().rev().take(RESETS_SEARCHED_MAX);
+        numbers.any(|number| record.charged_in(hash_of_number(one.period, number)) > 0)
+    };
+    let is_charge_cancelled = record.overrun().is_some() && entry.periods().cancellations().iter().any(has_charge);
+    is_charge_cancelled || record.is_cancelled(entry.cancelled_until(stay.rule, stay.part, now))
 }
 
 /// A stay of a lease's key that has `tokens` above the lease's estimate.
@@ -317,7 +336,7 @@ fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rul
     let (mut shard, index, of, part) = locate(cx.table(), lease, now);
     let record = &lease.record;
     let entry = shard.at(index, now);
-    let is_cancelled = record.is_cancelled(entry.cancelled_until(&of, part, now));
+    let is_cancelled = is_cancelled(entry, lease, Numbered { rule: &of, part }, now);
     let is_in_window = !is_cancelled && entry.counts_in(&of, part, record.window_end, now);
     // If the lease's window has ended or was reset, only a cost above the estimate is charged to the current window. A
     // charge that undoes a double refund is not, because that refund did not go to this window.

@@ -6,7 +6,7 @@
 //! - A key's *calendar* says when its periods begin and end. It changes, for example, with a new billing day, or with a
 //!   plan that has another period.
 //! - A *stay* is an unbroken time that a key spends in one period. It usually lasts as long as the period. A change of
-//!   the calendar or a jump of the clock ends it sooner. Tokens always remain in the stay in which they were counted.
+//!   the calendar, a reset or a jump of the clock ends it sooner. Tokens remain in the stay in which they were counted.
 //! - A *row* is what is listed and billed for one period: the sum of one or more stays.
 //! - A *move* says that the tokens in one period's row are listed in the row of another period. For example, when a
 //!   daily key becomes monthly, today's tokens move into this month's row.

@@ -89,7 +89,7 @@ impl Cluster {
                 let key = KeyHash::from_bytes(key);
                 let rule = peers[peer].rule(rule)?;
                 let is_copied = matches!(about, KeyItem::Copy(_) | KeyItem::Ended(_) | KeyItem::Excess { .. })
-                    || matches!(about, KeyItem::Name(_) | KeyItem::Move { .. });
+                    || matches!(about, KeyItem::Name(_) | KeyItem::Move { .. } | KeyItem::Cancel(_));
                 if is_copied && replication.is_copying_from(peers, peer) {
                     replication.copy_key((peers, peer), table, (key.count(rule.count_tag()), &rule), about, now);
                     return None;
@@ -214,6 +214,7 @@ impl Cluster {
                 let moves = rule.is_metered().then(|| Move::new(at, from, Numbered { rule, part }));
                 table.lock(key).take_moves(key, rule, moves.as_slice(), now);
             }
+            KeyItem::Cancel(all) => table.lock(key).cancel(key, rule, &all, now),
             KeyItem::Name(name) => table.lock(key).take_name(key, rule, &name, now),
             KeyItem::Refund(mut refund) => {
                 if !peers.shares_division(peer) {

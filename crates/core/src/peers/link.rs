@@ -154,6 +154,11 @@ impl Link {
         self.revision.is_some_and(|revision| revision < Revision::KEEPS_STAYS)
     }
 
+    /// Whether the peer skips [`KeyItem::Cancel`], so that it may go on counting in a cancelled stay.
+    pub fn ignores_cancellations(&self) -> bool {
+        self.revision.is_some_and(|revision| revision < Revision::CANCELS_STAYS)
+    }
+
     /// Stores a rule that the peer describes.
     pub fn learn_rule(&mut self, number: u16, rule: &WireRule, catalog: &Catalog) {
         self.names.learn_rule(number, rule, catalog);
@@ -221,10 +226,9 @@ impl Link {
 
     /// Queues an item about a key that has `rule`.
     ///
-    /// A [`KeyItem::CellUpdate`], [`KeyItem::Name`] or [`KeyItem::Move`] may wait for the next tick. Any other item is sent
-    /// when the current call into the node ends.
+    /// The items of a report may wait for the next tick. Any other is sent when the current call into the node ends.
     pub fn queue_for_key(&mut self, key: KeyId, rule: &Arc<Rule>, about: KeyItem) {
-        if !matches!(about, KeyItem::CellUpdate(_) | KeyItem::Name(_) | KeyItem::Move { .. }) {
+        if !matches!(about, KeyItem::CellUpdate(_) | KeyItem::Name(_) | KeyItem::Move { .. } | KeyItem::Cancel(_)) {
             self.channel.flush_soon();
         }
         let key = key.key_hash(rule.count_tag());

@@ -14,7 +14,7 @@ use crate::key::KeyId;
 use crate::lease::Want;
 use crate::leasing::{Context, Leases, rounding};
 use crate::limit::{COST_MAX, Rule};
-use crate::requests::lend::cut;
+use crate::requests::lend::{cut, queue_piece};
 use crate::requests::needed;
 use crate::slice::share::{Share, WHOLE, part_of, share_for};
 use crate::table::{Entry, Shard};
@@ -75,7 +75,7 @@ pub fn give(leases: &Leases, cx: &mut Context<'_>, key: KeyId, queue: &mut Queue
                 wanted.want.cost = wanted.want.cost.saturating_sub(amount.ceil());
             }
             let piece = cut(entry, share, amount, now);
-            cx.peers[peer].queue_for_key(key, &entry.rule, KeyItem::Piece(piece));
+            queue_piece(&mut cx.peers[peer], entry, KeyItem::Piece(piece), now);
         }
         if wanted.want.need > Amount::ZERO {
             return;

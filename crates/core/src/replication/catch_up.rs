@@ -172,8 +172,11 @@ fn send_excess(link: &mut Link, key: KeyId, Numbered { rule, part }: Numbered<'_
     }
 }
 
-/// Queues the text of a metered key, and the key's moves.
+/// Queues the text of a metered key, its cancellations and its moves.
 fn send_name(link: &mut Link, entry: &Entry) {
+    if let Some(item) = entry.cancellations_item() {
+        link.queue_for_key(entry.key, &entry.rule, item);
+    }
     let Some(mut name) = entry.name() else { return };
     if link.merges_stays() {
         name.moves = entry.periods().moved_periods(entry.running());

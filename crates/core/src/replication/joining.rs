@@ -312,6 +312,7 @@ impl Replication {
                     .entry_for(key, rule, now)
                     .edit_periods(now, |periods, running| periods.add_moves(running, &moves));
             }
+            KeyItem::Cancel(all) => _ = shard.entry_for(key, rule, now).cancel(&all, now),
             KeyItem::Name(name) => shard.install_name(key, rule, &name),
             _ => {}
         }

@@ -15,7 +15,7 @@ use crate::metering::Numbered;
 use crate::peers::{Flow, Gap, PeerIndex, Peers};
 use crate::table::{Entry, Flag, Shard, Table, Timing, Urgency};
 use crate::time::{Instant, Nanos, Now};
-use crate::wire::{KeyItem, Name, Reports};
+use crate::wire::{KeyItem, Reports};
 
 /// A silent peer gets no more reports once it has left this many bytes unconfirmed.
 pub(super) const SILENT_BACKLOG_MAX: usize = 256 << 10;
@@ -101,7 +101,11 @@ impl Replication {
                     continue;
                 }
             }
-            if let Some(name) = name_to_report(entry, self.own) {
+            let has_news = take_news(entry, self.own);
+            if has_news && let Some(item) = entry.cancellations_item() {
+                sender.send((key, &entry.rule), &item);
+            }
+            if has_news && let Some(name) = entry.name() {
                 // The moves must be sent before the name. The name may announce a new plan, and a peer without the
                 // moves would make a move of its own for that change.
                 entry.edit_periods_only(|periods, _| {
@@ -238,11 +242,17 @@ impl Replication {
             self.fold_like_sender(entry, peers.membership(), member, now.at);
         }
         let before = entry.levels(now).total;
+        entry.spare_rows(count.reset, rule);
         let survives_resets = has_moved
             || entry.follow_reset(count.reset, reset_stage(peers), now)
             || entry.cancelled_until(rule, count.cell.part, now) == 0;
         if survives_resets {
+            let rule = if peers[peer].ignores_cancellations() { &entry.periods().skip_cancelled(stay) } else { rule };
             entry.count(&count, rule, complete, closed.map_or(Timing::Open, Timing::PeerClosed), peers.debtors(), now);
+        }
+        if entry.periods().is_cancelled(stay) {
+            // the peer may have evicted the key, and forgotten the reset
+            entry.rename();
         }
         visit(entry);
         let level = entry.levels(now).total;
@@ -314,15 +324,15 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// Returns the [`Name`] of a metered key if the peers may lack it. `own` is this node's run.
+/// Returns whether the peers may lack a metered key's name, moves or cancellations. `own` is this node's run.
 ///
-/// The name is sent with a run's first report of the key in each period, with late counts of an ended period, and after
+/// These are sent with a run's first report of the key in each period, with late counts of an ended period, and after
 /// a change.
-fn name_to_report(entry: &mut Entry, own: RunIndex) -> Option<Name> {
+fn take_news(entry: &mut Entry, own: RunIndex) -> bool {
     let is_first = entry.rule.is_metered() && !entry.counter().cells().any(|cell| cell.run == own);
     let is_late = entry.periods().ended().iter().any(|ended| !ended.pending().is_empty());
     let was_renamed = entry.flags.set(Flag::Renamed, false);
-    if is_first || is_late || was_renamed { entry.name() } else { None }
+    is_first || is_late || was_renamed
 }
 
 /// Whether the entry has an unreported change of zero tokens.

@@ -115,6 +115,9 @@ impl Replication {
             shard.entry_for(*key, rule, now).rename();
             shard.note_urgent(*key);
         }
+        if needs_moves {
+            shard.cancel(*key, rule, entry.periods().cancellations(), now);
+        }
         drop(shard);
         if !has_news {
             return;
@@ -126,6 +129,10 @@ impl Replication {
         let mut shard = table.lock(key);
         let mut redirected = 0;
         for (of, own) in own_counts(&entry, is_raised, &dropped) {
+            let stay = Numbered { rule: &of, part: own.part };
+            // a charge at a joining node counts as made now, after all resets
+            let is_charge = !own.is_restored && own.counted.granted > own.counted.refunded;
+            let of = if is_charge { shard.entry_for(key, rule, now).periods().skip_cancelled(stay) } else { of };
             shard.count_unreported((key, rule), (&of, own), &mut redirected, now);
         }
         if has_import {
@@ -146,6 +153,7 @@ impl Replication {
         let lacks_reset = is_unheard && reset.matters(rule, now);
         let is_news = lacks_reset || counts.iter().any(|(_, count)| count.reset > 0);
         if is_news && reset.mark > entry.reset().mark() {
+            entry.spare_rows(reset.mark, rule);
             entry.repeat_reset(reset.mark, Some(reset_stage(peers)), now);
         }
         let has_missed_reset = entry.reset().mark() > reset.mark && entry.reset().is_needed(&entry.rule, now);
@@ -159,8 +167,11 @@ impl Replication {
             let stay = Numbered { rule: &of.with_tag_of(rule), part: count.cell.part };
             let holder = shard.holder_of_cell(key, stay, &count.cell, now);
             let entry = shard.entry_for(holder, rule, now);
+            let complete = self.runs.complete(count.cell.run);
+            // the cells of a known run are older than the other cluster, which has them from a disk
+            let is_new_run = complete == 0;
+            let of = if is_new_run { entry.stay_since(began, Numbered { rule: &of, ..stay }) } else { Arc::clone(&of) };
             if !has_missed_reset || entry.cancelled_until(&of, count.cell.part, now) <= began {
-                let complete = self.runs.complete(count.cell.run);
                 entry.count(&count, &of, complete, Timing::Open, peers.debtors(), now);
             }
         }
@@ -182,11 +193,14 @@ impl Replication {
         let run = |saved: RunIndex| runs.get(saved.0 as usize).copied().flatten();
         for SavedCells { key, rule, reset, mut counts } in keys {
             let Some(rule) = part.rule(rule, &table.catalog()) else { continue };
-            if is_behind && rule.is_metered() {
+            let (key, rule) = table.localize(KeyHash::from_bytes(key), rule, now);
+            // a snapshot names no stays, so it can't tell which cells a reset has cancelled
+            let was_reset = || table.lock(key).entry(key).is_some_and(|own| !own.periods().cancellations().is_empty());
+            let is_left_to_log = || table.has_restored_usage() && was_reset();
+            if rule.is_metered() && (is_behind || is_left_to_log()) {
                 // the saved usage has brought these
                 continue;
             }
-            let (key, rule) = table.localize(KeyHash::from_bytes(key), rule, now);
             let is_refilled = !rule.algorithm().windowed() && Nanos(now.wall).since(Nanos(part.wall)) >= rule.window();
             counts.retain_mut(|CellUpdate { cell, reset, .. }| {
                 *reset = 0;
@@ -199,7 +213,12 @@ impl Replication {
                 let reset = LastReset { carrier, ..reset };
                 let began = lineage.cluster;
                 let bases = Vec::new();
-                let counts = counts.into_iter().map(|count| (Arc::clone(&rule), count)).collect();
+                let after_reset = |count: CellUpdate| {
+                    let stay = Numbered { rule: &rule, part: count.cell.part };
+                    let since = Nanos::from_millis(reset.mark).0;
+                    (table.lock(key).entry_for(key, &rule, now).stay_since(since, stay), count)
+                };
+                let counts = counts.into_iter().map(after_reset).collect();
                 let brought = Brought { key, rule: &rule, reset, is_reset_unreported: false, began, bases, counts };
                 self.add_brought(peers, table, brought, now);
             }

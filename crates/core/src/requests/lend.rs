@@ -57,7 +57,17 @@ pub fn respond(
     } else {
         give(entry, &peers[peer], peers.me(), ask, claimed, now)
     };
-    peers[peer].queue_for_key(key, &entry.rule, response);
+    queue_piece(&mut peers[peer], entry, response, now);
+}
+
+/// Queues an `item` that may have a piece of `entry`. A piece carries the mark of a recent reset, so the peer first learns
+/// what that reset has cancelled.
+pub fn queue_piece(link: &mut Link, entry: &Entry, item: KeyItem, now: Now) {
+    let carries_mark = entry.reset().mark_to_send(now.at) > 0;
+    if carries_mark && let Some(cancellations) = entry.cancellations_item() {
+        link.queue_for_key(entry.key, &entry.rule, cancellations);
+    }
+    link.queue_for_key(entry.key, &entry.rule, item);
 }
 
 /// Returns the borrowed shares that this node does not need. The shares of entries that are `in_use` stay.
@@ -113,7 +123,7 @@ fn pass_on(peers: &mut Peers, entry: &mut Entry, usual: Share, next: Option<Peer
     };
     if share > 0 {
         let piece = cut(entry, share, tokens, now);
-        peers[peer].queue_for_key(entry.key, &rule, KeyItem::Piece(piece));
+        queue_piece(&mut peers[peer], entry, KeyItem::Piece(piece), now);
     }
     true
 }

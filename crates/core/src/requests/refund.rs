@@ -239,8 +239,8 @@ impl Limiter {
         let index = shard.locate(id, limit, key, now)?;
         let entry = shard.at(index, now);
         let refunded = (entry.rule.whole() - entry.levels(now).total).ceil();
-        entry.make_reset(stage, now);
-        shard.note_urgent(id);
+        let mark = entry.next_mark(now);
+        shard.reset(index, mark, stage, now);
         Ok(Refunded { refunded, capacity, remaining: capacity })
     }
 }

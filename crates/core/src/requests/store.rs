@@ -319,8 +319,7 @@ impl Limiter {
         if is_unreported && reply.mark > entry.reset().mark() {
             // The store knows of a reset that this node has not applied yet. Apply it before the grant below, or the
             // reset would cancel that grant when a peer reports it.
-            entry.repeat_reset(reply.mark, query.episode.reset_stage, now);
-            shard.note_urgent(id);
+            shard.reset(index, reply.mark, query.episode.reset_stage, now);
         }
         let entry = shard.at(index, now);
         let granted = u64::try_from(reply.taken).unwrap_or(0);

@@ -105,7 +105,9 @@ impl Shard {
         };
         let period = entry.periods().row_at(entry.running(), top_up.period, Nanos::from_millis(made + 1).0);
         if top_up.count_tag == entry.rule.count_tag() && entry.top_up(top_up.tokens, period, now) {
-            self.note_changed(index);
+            // a peer that gets the record only after the period learns of the row from this report
+            entry.rename();
+            self.note_urgent(self.entries[index].key);
         }
     }
 

@@ -24,6 +24,7 @@ mod index;
 mod metering;
 mod plans;
 mod queued;
+mod resets;
 mod rows;
 mod rules;
 mod saved;

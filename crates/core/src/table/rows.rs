@@ -19,7 +19,7 @@ use crate::time::Now;
 
 impl Shard {
     /// The entries of all counts of one key. The key is given by the `id` and the `rule` of any of its counts.
-    fn entries_of_key(&self, id: KeyId, rule: &Rule) -> impl Iterator<Item = EntryIndex> {
+    pub(super) fn entries_of_key(&self, id: KeyId, rule: &Rule) -> impl Iterator<Item = EntryIndex> {
         self.counts_of(id.key_hash(rule.count_tag()), rule.limit()).filter_map(|count| self.index_of(count))
     }
 
@@ -170,13 +170,15 @@ impl Shard {
 
     /// Completes a metered entry that has just been made at `index`.
     ///
-    /// It gets the moves of the key's other counts, and takes over any tokens that they have in its running period.
+    /// It gets the moves and cancellations of the key's other counts, and takes over their tokens in its running period.
     pub(super) fn begin_count(&mut self, index: EntryIndex, now: Now) {
         let entry = &self.entries[index];
         if self.may_have_stays_elsewhere(&entry.rule) {
             for other in Vec::from_iter(self.entries_of_key(entry.key, &entry.rule)) {
                 let moves = self.entries[other].periods().moves().to_vec();
                 self.add_moves(index, &moves, now);
+                let cancellations = self.entries[other].periods().cancellations().to_vec();
+                self.entries[index].cancel(&cancellations, now);
             }
             self.entries[index].enter_period(0, now);
             self.gather_rows(index, now);

@@ -19,7 +19,7 @@ use crate::wire::saved::{KEYS_MAX, PERIODS_MAX};
 use crate::wire::usage::{
     Counters, PeriodCounter, SavedCounter, SavedMove, SavedPeriod, SavedUsage, UsageBuilder, UsagePart,
 };
-use crate::wire::{LastReset, Name};
+use crate::wire::{Cancellation, LastReset, Name};
 
 impl Table {
     /// Passes the usage of the next keys from `cursor` on, at most `most` of them, to `save`. Returns false at the end
@@ -90,9 +90,17 @@ impl Table {
             entry.edit_periods(then, |_, _| {});
         }
         if shard.entry(key).is_none_or(|entry| *entry.level() != level) {
-            shard.entry_under(key, rule, at).restore(level, at);
+            // a snapshot names no stay
+            let stay = Numbered { rule, part: level.uses().0 };
+            let rule = shard.entry(key).map_or_else(|| Arc::clone(rule), |entry| entry.periods().skip_cancelled(stay));
+            shard.entry_under(key, &rule, at).restore(level, at);
         }
         true
+    }
+
+    /// Whether the node has had a log of usage.
+    pub(crate) fn has_restored_usage(&self) -> bool {
+        self.usage_saved.load(Relaxed) > 0
     }
 
     /// Begins to track which metered keys change, for [`Shard::take_unsaved`].
@@ -142,7 +150,8 @@ impl Table {
             let moves = counter.iter().flat_map(|counter| &counter.moves).filter_map(restore_move).collect();
             let key = KeyHash::from_bytes(saved.key).count(running.rule().count_tag());
             let reset = LastReset { mark: saved.reset, carrier: counter.and_then(|counter| counter.carrier) };
-            let restored = Restored { running, ended, moves, reset, name: saved.name.as_ref() };
+            let cancellations = counters.cancellations.get(&(index as u32)).map_or(&[][..], Vec::as_slice);
+            let restored = Restored { running, ended, moves, cancellations, reset, name: saved.name.as_ref() };
             self.lock(key).restore_usage(key, &restored, Now { wall: part.wall, ..now }, now);
             Some(())
         };
@@ -155,6 +164,7 @@ struct Restored<'a> {
     running: Ended,
     ended: Vec<Ended>,
     moves: Vec<Move>,
+    cancellations: &'a [Cancellation],
     reset: LastReset,
     name: Option<&'a Name>,
 }
@@ -201,6 +211,10 @@ impl Shard {
             let Numbered { rule, part } = one.target();
             counter.moves.push(SavedMove { at: one.at, from: one.from, rule: builder.number_rule(rule), part });
         }
+        let cancellations = entry.periods().cancellations();
+        if !cancellations.is_empty() {
+            builder.counters.cancellations.insert(builder.part.keys.len() as u32, cancellations.to_vec());
+        }
         let ended = rows.drain(1..).take(PERIODS_MAX).collect();
         builder.part.keys.push(SavedUsage { key, name, reset: mark, running: rows[0], ended });
         builder.counters.keys.push(counter);
@@ -210,7 +224,7 @@ impl Shard {
     fn restore_usage(
         &mut self,
         key: KeyId,
-        Restored { running, ended, moves, reset, name }: &Restored<'_>,
+        Restored { running, ended, moves, cancellations, reset, name }: &Restored<'_>,
         then: Now,
         now: Now,
     ) {
@@ -233,6 +247,7 @@ impl Shard {
         }
         entry.restore_counter(*reset, running.counter(), now);
         entry.edit_periods(now, |periods, running| {
+            periods.cancel(cancellations);
             periods.add_moves(running, moves);
             for stay in ended {
                 periods.add(running, stay);

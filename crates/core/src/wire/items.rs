@@ -2,7 +2,7 @@
 
 use bincode::{Decode, Encode};
 
-use super::{Copied, CopiedPeriod, Forgotten, Name, Revision};
+use super::{Cancellation, Copied, CopiedPeriod, Forgotten, Name, Revision};
 use crate::amount::Amount;
 use crate::counts::{CellUpdate, Lineage, Progress, RunId, RunIndex};
 use crate::lease::{LeaseState, Want};
@@ -133,6 +133,8 @@ pub enum KeyItem {
         /// The number of the period that gets the tokens, under the item's rule.
         part: u64,
     },
+    /// All stays of a metered key that resets have cancelled. The item precedes those that carry the resets' marks.
+    Cancel(Vec<Cancellation>),
 }
 
 /// A share with its tokens.

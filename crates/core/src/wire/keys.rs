@@ -11,6 +11,8 @@ use crate::limit::Period;
 pub const MOVES_MAX: usize = 16;
 /// The most moves that one count of a key keeps. Beyond that, it merges the stays of each row, and forgets older moves.
 pub const MOVES_KEPT: usize = 128;
+/// The most [cancellations](Cancellation) that a key keeps. The resets of one period usually need only one.
+pub const CANCELLATIONS_MAX: usize = 64;
 
 /// A key's counts, for a node that joins.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -43,6 +45,19 @@ pub struct LastReset {
     /// The run and the number of the first report in which this node saw the mark. Any node that has this report has
     /// heard of the reset.
     pub carrier: Option<(RunIndex, u64)>,
+}
+
+/// Says that resets have cancelled the tokens of some stays of a metered key.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Cancellation {
+    /// The period of the stays.
+    pub period: Period,
+    /// The numbers of the stays.
+    pub stays: std::ops::Range<u64>,
+    /// The [mark](LastReset::mark) of the last of these resets.
+    pub mark: u64,
+    /// The wall-clock time until which the tokens would have been kept.
+    pub kept_until: u64,
 }
 
 /// The text and the plan changes of a metered key. A peer needs these beside the counts to list the key's usage.

@@ -20,7 +20,10 @@ use bincode::error::DecodeError as Bincode;
 use bincode::{Decode, Encode};
 
 pub use self::items::{CopyHead, Item, KeyItem, Piece, Refund};
-pub use self::keys::{Copied, CopiedPeriod, Forgotten, LastReset, MOVES_KEPT, MOVES_MAX, MovedPeriod, Name};
+pub use self::keys::{
+    CANCELLATIONS_MAX, Cancellation, Copied, CopiedPeriod, Forgotten, LastReset, MOVES_KEPT, MOVES_MAX, MovedPeriod,
+    Name,
+};
 use crate::algorithm::DEBT_MAX;
 pub use crate::algorithm::usage::{Reading, Used};
 use crate::amount::Amount;
@@ -244,6 +247,11 @@ fn validate_source(source: &WireSource) -> Result<(), DecodeError> {
     at_most("bytes of settings", source.settings.as_ref().map_or(0, |settings| settings.len()), SETTINGS_BYTES_MAX)
 }
 
+fn validate_cancellations(all: &[Cancellation]) -> Result<(), DecodeError> {
+    at_most("cancellations", all.len(), CANCELLATIONS_MAX)?;
+    within("a cancellation", all.iter().all(|one| one.stays.start <= one.stays.end))
+}
+
 fn validate_name(name: &Name) -> Result<(), DecodeError> {
     at_most("moved periods", name.moves.len(), MOVES_MAX)?;
     within("a key's text", (1..=KEY_BYTES_MAX).contains(&name.text.len()))
@@ -293,6 +301,7 @@ fn validate_for_key(about: &KeyItem) -> Result<(), DecodeError> {
         }
         KeyItem::Excess { part, tokens } => within("a count", *part.max(tokens) <= COUNT_MAX),
         KeyItem::Move { part, .. } => within("a period", *part <= COUNT_MAX),
+        KeyItem::Cancel(all) => validate_cancellations(all),
         KeyItem::Lease(record, kept) => validate_lease(record, *kept),
         KeyItem::Want(want) => within("a request for tokens", is_want(want)),
         KeyItem::WantAbove(want, reserved) => {

@@ -10,8 +10,8 @@ use bincode::{Decode, Encode};
 
 use super::saved::{KEYS_MAX, PERIODS_MAX, SavedLease, decode_exactly};
 use super::{
-    COUNT_MAX, DecodeError, Forgotten, Name, RUNS_MAX, at_most, is_cell, validate_digest, validate_lease,
-    validate_name, validate_source, within,
+    COUNT_MAX, Cancellation, DecodeError, Forgotten, Name, RUNS_MAX, at_most, is_cell, validate_cancellations,
+    validate_digest, validate_lease, validate_name, validate_source, within,
 };
 use crate::amount::Amount;
 use crate::counts::{Cell, Counter, Progress, RunId, RunIndex, Runs};
@@ -82,6 +82,8 @@ pub struct Counters {
     pub digest: Option<SavedDigest>,
     /// The index and the stay of each rule whose stay is not 0.
     pub stays: Vec<(u16, u64)>,
+    /// The cancelled stays of the keys that have any, by the keys' indices. Version 0.4.0 lacks this field.
+    pub cancellations: BTreeMap<u32, Vec<Cancellation>>,
 }
 
 /// The fields of a [`SavedUsage`] that the format of version 0.3.0 lacks.
@@ -231,6 +233,8 @@ fn decode_with_counters(bytes: &[u8]) -> Result<(UsagePart, Counters), DecodeErr
     let Some(marker) = part.gone.iter().position(|id| *id == COUNTERS_FOLLOW) else {
         return Ok((part, Counters::default()));
     };
+    // a field that an earlier version lacks is read from these zeros, and is empty
+    part.gone.push([0; 16]);
     let encoded = part.gone[marker + 1..].as_flattened();
     let counters = decode(encoded).map_err(|error| DecodeError::Malformed(error.to_string()))?;
     part.gone.truncate(marker);
@@ -258,7 +262,8 @@ pub fn decode_usage(bytes: &[u8]) -> Result<(UsagePart, Counters), DecodeError> 
     Ok((part, counters))
 }
 
-fn validate_counters(Counters { runs, keys, digest, .. }: &Counters) -> Result<(), DecodeError> {
+fn validate_counters(Counters { runs, keys, digest, cancellations, .. }: &Counters) -> Result<(), DecodeError> {
+    cancellations.values().try_for_each(|all| validate_cancellations(all))?;
     at_most("runs", runs.len(), RUNS_MAX)?;
     within("a run", runs.iter().all(|run| run.number <= COUNT_MAX))?;
     let is_valid = |period: &PeriodCounter| period.excess <= COUNT_MAX && period.cells.iter().all(is_cell);

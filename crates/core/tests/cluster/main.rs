@@ -21,6 +21,7 @@ mod imports;
 mod large;
 mod lease_batches;
 mod members;
+mod metered_resets;
 mod metered_restarts;
 mod metering;
 mod mistakes;

@@ -8,8 +8,10 @@
 //! | this one | adds ended stays, and changes their usage |
 //! | `moves.rs` | decides whether a stay moves or rests after a change of the calendar, and finds its row |
 //! | `carried.rs` | says which ended stays count against the running quota |
+//! | `cancelled.rs` | says which stays a reset has cancelled |
 //! | `retention.rs` | says which rows are listed, and drops the others |
 
+mod cancelled;
 mod carried;
 mod moves;
 mod retention;
@@ -22,7 +24,7 @@ use crate::amount::Amount;
 use crate::counts::{Cell, Counted, Pending, Reporter};
 use crate::limit::{Period, Rule};
 use crate::time::Now;
-use crate::wire::{CopiedPeriod, MOVES_KEPT};
+use crate::wire::{Cancellation, CopiedPeriod, MOVES_KEPT};
 
 /// The ended stays of one count of a key, and the moves that say in which period's row each stay is billed.
 ///
@@ -34,6 +36,8 @@ pub struct Periods {
     ended: Box<[Ended]>,
     /// The oldest first.
     moves: Box<[Move]>,
+    /// Sorted by their marks.
+    cancellations: Box<[Cancellation]>,
     /// See [`Self::carried`].
     carried: Amount,
 }
@@ -99,7 +103,7 @@ impl Ended {
 /// In all methods, `running` is the entry's current rule together with the number of its running period.
 impl Periods {
     pub fn is_empty(&self) -> bool {
-        self.ended.is_empty() && self.moves.is_empty() && self.carried == Amount::ZERO
+        self.ended.is_empty() && self.moves.is_empty() && self.cancellations.is_empty() && self.carried == Amount::ZERO
     }
 
     /// The ended stays, the oldest first. Some may be too old to be listed, see [`Self::rows`].
@@ -141,6 +145,8 @@ impl Periods {
         for ended in &self.ended {
             let cells = ended.counter().cells().map(|cell| cell.part);
             let mut parts = cells.chain(ended.pending().iter().map(|own| own.part));
+            let has_tokens = ended.is_open() || ended.used() != Amount::ZERO;
+            assert!(!has_tokens || !self.is_cancelled(ended.numbered()), "a cancelled stay has tokens: {ended:?}");
             assert!(parts.all(|part| part == ended.part()), "a period has counts of another: {ended:?}");
         }
     }
@@ -170,9 +176,9 @@ impl Periods {
         }
     }
 
-    /// Finds the ended stay `wanted`, or adds it without usage. Returns `None` if it is missing and neither rule is
-    /// metered.
-    fn find_or_add(&mut self, running: Numbered<'_>, wanted: Numbered<'_>) -> Option<&mut Ended> {
+    /// Passes the ended stay `wanted` to `edit`. A missing stay is added first, unless neither rule is metered. A
+    /// cancelled stay is empty again afterwards.
+    fn edit_stay(&mut self, running: Numbered<'_>, wanted: Numbered<'_>, edit: impl FnOnce(&mut Ended)) {
         let is_either_metered = wanted.rule.is_metered() || running.rule.is_metered();
         if !self.has_ended(wanted) && is_either_metered {
             let mut all = std::mem::take(&mut self.ended).into_vec();
@@ -180,7 +186,12 @@ impl Periods {
             all.sort_by_cached_key(order);
             self.ended = all.into();
         }
-        self.position(wanted).map(|position| &mut self.ended[position])
+        if let Some(position) = self.position(wanted) {
+            edit(&mut self.ended[position]);
+        }
+        if self.is_cancelled(wanted) {
+            self.empty_cancelled();
+        }
     }
 
     /// Adds the usage, the cells and the unreported tokens of `other` to the matching ended stay, which is created if
@@ -189,15 +200,14 @@ impl Periods {
     /// Does nothing if `other` [is empty](Ended::is_empty). A stay is only created if its rule or the running one
     /// is metered.
     pub fn add(&mut self, running: Numbered<'_>, other: &Ended) {
-        if !other.is_empty()
-            && let Some(own) = self.find_or_add(running, other.numbered())
-        {
-            own.add(other);
+        if !other.is_empty() {
+            self.edit_stay(running, other.numbered(), |own| own.add(other));
         }
     }
 
     /// Adds the stays and the moves of another count of the key.
     pub fn merge(&mut self, running: Numbered<'_>, other: &Self) {
+        self.cancel(&other.cancellations);
         self.add_moves(running, &other.moves);
         for ended in &other.ended {
             self.add(running, ended);
@@ -214,9 +224,7 @@ impl Periods {
     /// the cell.
     pub fn count(&mut self, running: Numbered<'_>, of: Numbered<'_>, cell: Cell, increase: Option<Counted>) {
         let base = if cell.is_restored { self.base(self.row_of(of).period()) } else { Amount::ZERO };
-        if let Some(ended) = self.find_or_add(running, of) {
-            ended.count(cell, increase, base);
-        }
+        self.edit_stay(running, of, |ended| ended.count(cell, increase, base));
     }
 
     /// Applies grants or refunds of this node to the ended stay in the period `own.part` of `rule`. A node that
@@ -224,9 +232,7 @@ impl Periods {
     pub fn count_own(&mut self, running: Numbered<'_>, rule: &Arc<Rule>, own: Pending, has_peers: bool) {
         let of = Numbered { rule, part: own.part };
         let base = if own.is_restored { self.base(self.row_of(of).period()) } else { Amount::ZERO };
-        if let Some(ended) = self.find_or_add(running, of) {
-            ended.count_own(own, base, has_peers);
-        }
+        self.edit_stay(running, of, |ended| ended.count_own(own, base, has_peers));
     }
 
     /// Gives the stays in the row of `period` a top-up of `tokens`, in place of an earlier one. Returns whether that
@@ -298,9 +304,7 @@ impl Periods {
 
     /// Takes over an ended stay that was copied from a member under `rule`.
     pub fn install(&mut self, running: Numbered<'_>, rule: &Arc<Rule>, copied: &CopiedPeriod) {
-        if let Some(ended) = self.find_or_add(running, Numbered { rule, part: copied.part }) {
-            ended.install(copied);
-        }
+        self.edit_stay(running, Numbered { rule, part: copied.part }, |ended| ended.install(copied));
     }
 
     /// Puts this node's unreported tokens into new cells, and passes each cell to `send` with the rule of its stay.

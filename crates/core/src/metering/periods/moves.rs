@@ -206,9 +206,11 @@ impl Periods {
         (differs && self.rule_by_moves(own.period()).is_none()).then(|| Move::new(0, own.period(), own))
     }
 
-    /// The time to give a new move or stay: `since`, or just after the last known move if that is later.
+    /// The time to give a new move or stay. That is `since`, unless a known move or the stay after a reset is as late.
     pub fn next_time(&self, since: u64) -> u64 {
-        self.moves.last().map_or(since, |last| since.max(last.at.saturating_add(1)))
+        let stays = self.cancellations.iter().map(|one| one.stays.end);
+        let last = stays.chain(self.moves.last().map(|last| last.at)).max();
+        last.map_or(since, |last| since.max(last.saturating_add(1)))
     }
 
     /// Follows the tokens that were in `period` at the time `since` through all later moves, and returns the last of
@@ -309,7 +311,8 @@ impl Periods {
                 let moved_out = self.moves.iter().rfind(|one| one.leaves(period));
                 let has_running_stay = is_running && self.row_of(running).period() == period;
                 let number = if has_running_stay { running.rule.stay() } else { moved_out.map_or(0, |one| one.at) };
-                rows.push((period, Ended::new(row.rule.with_stay(number), row.part, Amount::ZERO)));
+                let rule = self.skip_cancelled(Numbered { rule: &row.rule.with_stay(number), ..row });
+                rows.push((period, Ended::new(rule, row.part, Amount::ZERO)));
                 rows.len() - 1
             });
             rows[position].1.add(stay);

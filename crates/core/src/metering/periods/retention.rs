@@ -78,6 +78,7 @@ impl Periods {
             self.take(|row, _| !needed.contains(&row));
         }
         self.prune_moves(&needed, now);
+        self.prune_cancellations(expire_until, now);
     }
 }
 

@@ -32,6 +32,7 @@ impl Entry {
         } else {
             self.change_period(rule, since, now);
         }
+        self.spare_rows(self.reset().mark(), &before);
         let has_row = self.missing(now) > Amount::ZERO
             || self.rule.extra() > 0
             || self.periods().rule_by_moves(self.running().period()).is_some();

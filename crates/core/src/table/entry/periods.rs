@@ -67,6 +67,10 @@ impl Entry {
         if !self.has_history() || !self.level.is_current(&self.rule, now) {
             return;
         }
+        if self.periods().is_cancelled(self.running()) {
+            self.end_stay();
+            self.rule = self.periods().skip_cancelled(self.running());
+        }
         let (amount, resumed) = self.edit_periods_only(|periods, running| periods.update_carried(running, now));
         let amount = amount - self.counter().net_in_common(resumed.as_ref().map_or(Counter::empty(), Ended::counter));
         if amount != Amount::ZERO {

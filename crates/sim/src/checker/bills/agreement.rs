@@ -51,8 +51,10 @@ impl Agreement {
         if !self.same.judges(list.at, is_reliable && is_complete && knowledge.is_calm(list.at), 0.0) {
             return Ok(());
         }
+        let is_compared = |row: &&&UsageRow| row.used > 0 || !knowledge.may_misplace_top_ups;
         // a row does not become final at all nodes in the same instant
-        let own: Vec<UsageRow> = rows.iter().map(|row| UsageRow { is_final: false, ..(*row).clone() }).collect();
+        let own: Vec<UsageRow> =
+            rows.iter().filter(is_compared).map(|row| UsageRow { is_final: false, ..(*row).clone() }).collect();
         match self.last.insert(customer, (list.at, list.node, own.clone())) {
             Some((at, node, theirs)) if at == list.at && theirs != own => {
                 let name = knowledge.state.scenario.nodes.name(node);

@@ -35,12 +35,19 @@ pub(super) struct Knowledge<'s> {
     troubled: Nanos,
     pub has_evicted: bool,
     pub has_clock_jumps: bool,
+    /// Whether periods can change during two faults. Nodes may then list a top-up in different rows.
+    pub may_misplace_top_ups: bool,
 }
 
 impl<'s> Knowledge<'s> {
     pub fn new(scenario: &'s Scenario, billing: &Billing) -> Self {
         let shortest = if billing.actions.contains(&Action::Mistake) { 1 } else { billing.period };
+        let changes = [Action::BillingDay, Action::Upgrade, Action::ChangeLimit, Action::Mistake];
+        let changes_periods = changes.iter().any(|change| billing.actions.contains(change));
+        // the last event of a swarm heals the network
+        let has_two_faults = scenario.events.len() > 2;
         Self {
+            may_misplace_top_ups: changes_periods && has_two_faults,
             state: ClusterState::new(scenario),
             is_slow: shortest >= 60,
             shortest_period: Nanos::from_secs(shortest).0,
@@ -160,12 +167,6 @@ impl<'s> Knowledge<'s> {
     /// Whether no fault and no change can still be on its way at this time.
     pub fn is_calm(&self, at: Nanos) -> bool {
         self.state.has_divided(at) && self.has_same_records(at)
-    }
-
-    /// Whether the cluster is recovering from a fault at this time, or a change is on its way.
-    pub fn is_disturbed(&self, at: Nanos) -> bool {
-        let is_changing = self.changed.is_some_and(|changed| changed >= self.state.reported_before(self.is_slow));
-        is_changing || !self.state.has_divided(at) || self.may_have_missed_change(at)
     }
 
     /// The wall-clock time of the oldest change that some node may not have heard of.

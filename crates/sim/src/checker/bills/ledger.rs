@@ -30,8 +30,6 @@ pub(super) struct Grant {
     pub refunded: Option<Posting>,
     /// A retry that a node has counted too.
     pub repeated: Option<Posting>,
-    /// Whether an earlier reset may not have reached its node by then.
-    pub overlaps_reset: bool,
     /// Whether it overlaps a reset, or one came after it.
     pub may_be_reset: bool,
     /// The running processes that have listed it.
@@ -54,7 +52,6 @@ impl Grant {
             granted,
             refunded: None,
             repeated: None,
-            overlaps_reset: false,
             may_be_reset: false,
             listed_by: BTreeSet::new(),
             ends_after,

@@ -86,43 +86,34 @@ impl<'s> Bills<'s> {
                 // another node counts a settlement, under its own rule and for the plan of the lease
                 let shortest = if is_settlement { self.knowledge.shortest_period } else { period };
                 let mut new = Grant::new(posting(is_settlement), ends_after, shortest);
-                new.overlaps_reset = self.resets.is_spreading(&self.knowledge, customer);
-                new.may_be_reset = new.overlaps_reset;
+                new.may_be_reset = self.resets.is_spreading(&self.knowledge, customer);
                 self.grants.insert((customer, grant), new);
             }
             BillingEvent::Repeated { customer, grant } => {
                 self.grants.get_mut(&(customer, grant)).expect("it was granted").repeated = Some(posting(true));
-                if self.resets.is_spreading(&self.knowledge, customer) {
-                    self.resets.note_race(customer);
-                }
             }
             BillingEvent::Reset { customer } => {
-                self.resets.add(&self.knowledge, customer, posting(false));
+                self.resets.add(customer, posting(false));
                 for (_, grant) in self.grants.range_mut((customer, 0)..(customer + 1, 0)) {
                     grant.may_be_reset = true;
-                    if grant.refunded.iter().chain(&grant.repeated).any(|undo| !self.knowledge.has_spread(undo)) {
-                        self.resets.note_race(customer);
-                    }
                 }
             }
             BillingEvent::Refunded { customer, grant, is_settlement } => {
                 if let Some(grant) = self.grants.get_mut(&(customer, grant)) {
                     grant.refunded = Some(posting(is_settlement));
-                    if grant.overlaps_reset || self.resets.is_spreading(&self.knowledge, customer) {
-                        self.resets.note_race(customer);
+                    if !is_settlement && self.resets.is_spreading(&self.knowledge, customer) {
+                        self.resets.note_late_refund(customer);
                     }
                     grant.may_part_from_refund = !is_settlement && self.knowledge.may_have_missed_change(at);
                 }
             }
             BillingEvent::Listed(rows) => self.judge(List { at, node, rows }),
-            BillingEvent::Compared { customer, .. } if self.resets.has_raced(customer) => {}
             BillingEvent::Compared { customer, stored, used, period } => {
                 if let Err(what) = self.stored.judge(&self.knowledge, at, (stored, used), period) {
                     self.found.get_or_insert(Finding { at, key: Some(format!("{BILLED_LIMIT}/{customer}")), what });
                 }
             }
-            BillingEvent::Changed => self.resets.disturb(&self.knowledge),
-            BillingEvent::Evicted | BillingEvent::Saved => {}
+            BillingEvent::Changed | BillingEvent::Evicted | BillingEvent::Saved => {}
         }
     }
 
@@ -132,10 +123,6 @@ impl<'s> Bills<'s> {
         }
         let customers = self.grants.keys().next_back().map_or(0, |(customer, _)| customer + 1);
         for customer in 0..customers {
-            if self.resets.has_raced(customer) {
-                self.once.judges(list.at, false, 0.0);
-                continue;
-            }
             let rows: Vec<&UsageRow> = list.rows.iter().filter(|row| row.customer == customer).collect();
             let is_complete = !self.resets.is_spreading(&self.knowledge, customer)
                 && self.of(customer).all(|grant| self.knowledge.is_everywhere(grant, list));
@@ -181,6 +168,9 @@ impl<'s> Bills<'s> {
         let is_misplaced =
             |(number, row): (&u32, &&UsageRow)| row.ends - row.starts < self.grants[&(customer, *number)].shortest;
         let is_mixed = found.as_ref().map_or(true, |found| found.iter().any(is_misplaced));
+        if found.is_err() && self.resets.has_late_refund(customer) {
+            return Ok(());
+        }
         if is_mixed && self.of(customer).any(|grant| grant.may_part_from_refund) {
             return self.judge_sum(list, customer, rows);
         }
@@ -282,9 +272,6 @@ impl Checker for Bills<'_> {
                 grant.listed_by.remove(&node);
                 grant.postings_mut().for_each(|posting| self.knowledge.note_end(node, posting));
             }
-        }
-        if matches!(seen, Observation::Fault { .. } | Observation::Links { .. }) {
-            self.resets.disturb(&self.knowledge);
         }
         self.knowledge.note(seen);
         if let Observation::Billing { at, node, wall, event } = *seen {

@@ -1,7 +1,4 @@
 //! Says what the resets of a customer allow.
-//!
-//! A reset names no tokens. Each node clears the row that it takes for the running one. So nothing is promised if the
-//! reset *races*: if a fault, a change or a refund overlaps the time in which it spreads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,14 +9,11 @@ use super::ledger::Posting;
 pub(super) struct Resets {
     /// The last reset of each customer.
     last: BTreeMap<u32, Posting>,
-    raced: BTreeSet<u32>,
+    with_late_refund: BTreeSet<u32>,
 }
 
 impl Resets {
-    pub fn add(&mut self, knowledge: &Knowledge<'_>, customer: u32, reset: Posting) {
-        if knowledge.is_disturbed(reset.at) {
-            self.note_race(customer);
-        }
+    pub fn add(&mut self, customer: u32, reset: Posting) {
         self.last.insert(customer, reset);
     }
 
@@ -28,17 +22,14 @@ impl Resets {
         self.last.get(&customer).is_some_and(|reset| !knowledge.has_spread(reset))
     }
 
-    /// Notes a fault or a change.
-    pub fn disturb(&mut self, knowledge: &Knowledge<'_>) {
-        self.raced
-            .extend(self.last.iter().filter(|(_, reset)| !knowledge.has_spread(reset)).map(|(customer, _)| customer));
+    /// Notes a refund at a node that may not have heard of the customer's last reset.
+    pub fn note_late_refund(&mut self, customer: u32) {
+        self.with_late_refund.insert(customer);
     }
 
-    pub fn note_race(&mut self, customer: u32) {
-        self.raced.insert(customer);
-    }
-
-    pub fn has_raced(&self, customer: u32) -> bool {
-        self.raced.contains(&customer)
+    /// Whether the customer may have refunded a grant after its reset. Such a refund names no grant, so it takes tokens
+    /// from later ones, as it would at a single node.
+    pub fn has_late_refund(&self, customer: u32) -> bool {
+        self.with_late_refund.contains(&customer)
     }
 }

@@ -140,8 +140,7 @@ fn rows(node: &Node, now: Now) -> Vec<UsageRow> {
     let mut all = Vec::new();
     node.metering().list(BILLED_LIMIT, None, now, |_, key, rows| {
         let Some(customer) = key.and_then(|key| key.parse().ok()) else { return true };
-        // a row with only a top-up has no token to judge
-        all.extend(rows.into_iter().filter(|row| row.used > 0).map(|row| UsageRow {
+        all.extend(rows.into_iter().map(|row| UsageRow {
             customer,
             starts: row.period.starts,
             ends: row.period.ends,
