@@ -9,9 +9,8 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason, Refunded};
 use spillgate_core::metering::Import;
-use spillgate_core::node::Node;
-use spillgate_core::store::{Settlement, StoreOp, StoreResult, limit_of};
-use spillgate_core::time::Now;
+use spillgate_core::node::{Node, RefundCall};
+use spillgate_core::store::{Settlement, StoreOp, StoreResult};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -60,12 +59,8 @@ impl Driver {
     pub async fn charge(&self, limit: LimitRef<'_>, key: &str, cost: u64) -> Result<(Decision, i64), CheckError> {
         let plan = self.last_plan(limit, key, true);
         let limit = limit.or_plan(plan.as_deref());
-        let here = || self.0.node.charge(limit, key, cost, self.now());
-        let stored = |result: StoreResult| {
-            let result = self.complete(limit, key, result);
-            Ok((result.decision, result.level.floor() as i64))
-        };
-        self.change(&request(limit, key, cost), StoreOp::Charge, stored, here).await
+        let check = &request(limit, key, cost);
+        self.change(check, StoreOp::Charge, |stored| self.0.node.finish_charge(check, stored, self.now())).await
     }
 
     /// Takes the cost of a check that was `refused`, as [`Driver::charge`] does.
@@ -75,10 +70,11 @@ impl Driver {
     pub async fn count_refused(&self, check: &Check<'_>, refused: &Decision) -> Result<Decision, CheckError> {
         let plan = self.last_plan(check.limit, check.key, true);
         let check = &Check { limit: check.limit.or_plan(plan.as_deref()), ..*check };
-        let here = || self.0.node.count_refused(check, refused, self.now());
-        let Some(reason) = refused.reason.filter(|reason| *reason != Reason::Banned) else { return here() };
-        let stored = |result| Ok(self.complete(check.limit, check.key, result).decision);
-        self.change(check, StoreOp::ChargeRefused(reason), stored, here).await
+        let Some(reason) = refused.reason.filter(|reason| *reason != Reason::Banned) else {
+            return self.0.node.count_refused(check, refused, self.now());
+        };
+        let finish = |stored| self.0.node.finish_refused(check, refused, stored, self.now());
+        self.change(check, StoreOp::ChargeRefused(reason), finish).await
     }
 
     /// Gives tokens back.
@@ -99,22 +95,20 @@ impl Driver {
 
     async fn refund_by(
         &self,
-        call: fn(&Node, LimitRef<'_>, &str, u64, Now) -> Result<Refunded, CheckError>,
+        call: RefundCall,
         limit: LimitRef<'_>,
         key: &str,
         cost: u64,
     ) -> Result<Refunded, CheckError> {
         let plan = self.last_plan(limit, key, true);
         let limit = limit.or_plan(plan.as_deref());
-        let refund = |cost| call(&self.0.node, limit, key, cost, self.now()).inspect(|_| self.pass_on(limit, key));
-        let here = || refund(cost).inspect(|done| self.note_done(&request(limit, key, done.refunded), StoreOp::Refund));
-        let stored = |result: StoreResult| match self.has_all_counts() {
-            // a refund of nothing must not make its plan the key's
-            true if result.refunded == 0 => Ok(refunded(&result)),
-            true => refund(result.refunded).map(|_| refunded(&result)),
-            false => refund(cost),
+        let check = &request(limit, key, cost);
+        let finish = |stored| {
+            let refunded = self.0.node.finish_refund(call, check, stored, self.now())?;
+            self.pass_on(limit, key);
+            Ok(refunded)
         };
-        self.change(&request(limit, key, cost), StoreOp::Refund, stored, here).await
+        self.change(check, StoreOp::Refund, finish).await
     }
 
     /// Gives the key its whole capacity back, and lifts its ban: at this node at once, and at the peers as soon as they
@@ -126,20 +120,13 @@ impl Driver {
         let plan = self.last_plan(limit, key, true);
         let limit = limit.or_plan(plan.as_deref());
         let check = request(limit, key, 0);
-        let finish = |refunded| {
+        let finish = |stored| {
+            let refunded = self.0.node.finish_reset(&check, stored, self.now())?;
             self.lift_ban(limit, key);
             self.pass_on(limit, key);
-            refunded
+            Ok(refunded)
         };
-        let here = || {
-            let refunded = self.0.node.reset(limit, key, self.now());
-            refunded.inspect(|_| self.note_done(&check, StoreOp::Reset)).map(finish)
-        };
-        let stored = |result: StoreResult| {
-            self.0.node.note_reset(limit, key, self.now());
-            Ok(finish(refunded(&result)))
-        };
-        self.change(&check, StoreOp::Reset, stored, here).await
+        self.change(&check, StoreOp::Reset, finish).await
     }
 
     /// The state of a key in the other decider. `None` if the node's own counts apply.
@@ -149,7 +136,7 @@ impl Driver {
     pub async fn stored_state(&self, limit: LimitRef<'_>, key: &str) -> Result<Option<StoreResult>, CheckError> {
         let plan = self.last_plan(limit, key, false);
         let limit = limit.or_plan(plan.as_deref());
-        match self.active_store().filter(|_| self.has_all_counts()) {
+        match self.active_store().filter(|_| self.0.node.store_has_all_counts()) {
             Some(store) => store.carry_out(self, &request(limit, key, 0), StoreOp::Read).await,
             None => Ok(None),
         }
@@ -237,62 +224,32 @@ impl Driver {
     }
 
     async fn settle(&self, settlement: Settlement) {
-        let Settlement { rule, key, op, cost, .. } = &settlement;
         let stored = match self.active_store() {
-            Some(store) => store.carry_out(self, &request(limit_of(rule), key, *cost), *op).await.ok().flatten(),
+            Some(store) => store.carry_out(self, &settlement.check(), settlement.op).await.ok().flatten(),
             None => None,
         };
-        match self.0.node.store() {
-            Some(store) => store.book_settlement(&settlement, stored.as_ref(), self.now(), &mut &*self.0),
-            None => _ = self.0.node.book_settlement(&settlement, stored.as_ref(), self.now(), &mut &*self.0),
-        }
+        self.0.node.finish_settlement(&settlement, stored, self.now(), &mut &*self.0);
         self.wake_after_decision();
     }
 
-    /// Lets the other decider carry out a request, and passes its result to `stored`. Calls `here` instead if there is
-    /// no other decider, or if it fails.
+    /// Lets the other decider carry out a request, and passes its result to `finish`. The result is `None` if there is no
+    /// other decider, or if it fails.
     async fn change<T>(
         &self,
         check: &Check<'_>,
         op: StoreOp,
-        stored: impl FnOnce(StoreResult) -> Result<T, CheckError>,
-        here: impl Fn() -> Result<T, CheckError>,
+        finish: impl Fn(Option<StoreResult>) -> Result<T, CheckError>,
     ) -> Result<T, CheckError> {
-        let here = || {
-            let done = here();
-            if op.takes() {
-                self.note_done(check, op);
-            }
+        let finish = |stored| {
+            let done = finish(stored);
             self.wake_after_decision();
             done
         };
-        let Some(store) = self.active_store() else { return here() };
-        let mut abandoned = Abandoned(Some(|| _ = here()));
-        let result = store.carry_out(self, check, op).await;
+        let Some(store) = self.active_store() else { return finish(None) };
+        let mut abandoned = Abandoned(Some(|| _ = finish(None)));
+        let stored = store.carry_out(self, check, op).await;
         abandoned.0 = None;
-        self.wake_after_decision();
-        result?.map_or_else(here, stored)
-    }
-
-    /// Whether the other decider's counts are complete. They are not while other nodes decide by themselves.
-    fn has_all_counts(&self) -> bool {
-        !self.store_status().shares
-    }
-
-    /// Adds the tokens that only this node knows to be used, while other nodes decide without the store.
-    fn complete(&self, limit: LimitRef<'_>, key: &str, mut result: StoreResult) -> StoreResult {
-        let own = if self.has_all_counts() { None } else { self.0.node.usage(limit, key, self.now()).ok() };
-        let more = own.map_or(0, |own| own.used.saturating_sub(result.used));
-        result.level -= more as f64;
-        result.decision.used += more;
-        result.decision.remaining = result.decision.remaining.saturating_sub(more);
-        result
-    }
-
-    fn note_done(&self, check: &Check<'_>, op: StoreOp) {
-        if let Some(store) = self.0.node.store().filter(|_| !self.decides_alone()) {
-            store.note_done_without(check, op, self.now());
-        }
+        finish(stored?)
     }
 
     /// Tells the peers and the waiting requests that a key has got tokens back.
@@ -301,8 +258,4 @@ impl Driver {
         self.0.node.retry_key(limit, key, self.now(), &mut &*self.0);
         self.wake_after_decision();
     }
-}
-
-const fn refunded(result: &StoreResult) -> Refunded {
-    Refunded { refunded: result.refunded, capacity: result.decision.capacity, remaining: result.decision.remaining }
 }

@@ -7,13 +7,10 @@ use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision};
 use spillgate_core::node::Attempt;
 use spillgate_core::time::{Instant, Nanos};
-use spillgate_core::waiting::{hold_time, next};
+use spillgate_core::waiting::{PAUSE_MAX, hold_time, next};
 use tokio::sync::oneshot;
 
 use super::{BatchError, Driver};
-
-/// The longest pause between two attempts at another decider. Nothing tells the node of a refund or a reset there.
-const PAUSE_MAX: Nanos = Nanos::from_millis(250);
 
 /// A caller that leaves after this time has run into its timeout. The shortest usual timeout is Envoy's default of 20 ms.
 /// A caller that closes its sending half sooner may still read the response.

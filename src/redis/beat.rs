@@ -1,6 +1,7 @@
 //! Runs beside the checks: sends heartbeats, and lets the node switch between Redis and its peers.
 
-use spillgate_core::store::{BEAT_EVERY, Decider, PROBE_EVERY, Presences, TICK_EVERY};
+use spillgate_core::node::Heartbeats;
+use spillgate_core::store::{Decider, Presences, TICK_EVERY};
 use spillgate_redis::presences;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
@@ -9,8 +10,6 @@ use super::{RedisError, Session};
 
 /// After this many failed heartbeats in a row, the node connects anew, because the client library may be stuck.
 const BEATS_LOST_MAX: u32 = 20;
-/// After this many late replies in a row, a starting node no longer waits for Redis before it grants.
-const BEATS_LATE_MAX: u32 = 3;
 
 impl Session {
     pub(super) async fn beat(&self) {
@@ -29,30 +28,24 @@ impl Session {
 
     /// Sends heartbeats until the connection is of no use.
     async fn beat_on(&self, connection: &Connection) {
-        let (store, mut lost) = (self.store(), 0);
+        let store = self.store();
+        let mut heartbeats = Heartbeats::default();
         loop {
-            // when Redis has just come back, the next heartbeat follows soon and tells the others that this node asks
-            // Redis
-            let was_up = store.status().is_up;
-            if !was_up {
+            heartbeats.begin(store);
+            if !store.status().is_up {
                 self.redis.scripts.forget_stored();
             }
             match self.beat_once(connection).await {
                 // the node is connecting to another server
                 Ok(_) if self.connection().is_none() => {}
                 Ok(presences) => {
-                    lost = 0;
-                    if store.note_heartbeat(presences, self.now()) {
+                    if heartbeats.take_reply(store, presences, self.now()) {
                         *self.redis.last_error.lock() = None;
                         tracing::info!("Redis is available");
                     }
                 }
                 Err(error) => {
-                    lost += 1;
-                    // a single late reply is no failure, because the first request also loads the scripts
-                    if !matches!(error, RedisError::Timeout(_)) || lost >= BEATS_LATE_MAX {
-                        store.stop_holding_back(self.now());
-                    }
+                    let lost = heartbeats.note_lost(store, matches!(error, RedisError::Timeout(_)), self.now());
                     self.note_failure(&error);
                     // the address may stand for another server by now. A Redis Cluster redirects by itself
                     if lost >= BEATS_LOST_MAX || error == RedisError::ReadOnly && !connection.is_cluster() {
@@ -60,7 +53,7 @@ impl Session {
                     }
                 }
             }
-            sleep(if was_up && store.status().is_up { BEAT_EVERY } else { PROBE_EVERY }.into()).await;
+            sleep(heartbeats.pause(store).into()).await;
         }
     }
 

@@ -4,10 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use spillgate_core::decision::Check;
 use spillgate_core::limit::Rule;
 use spillgate_core::node::Backlog;
-use spillgate_core::store::{StoreOp, limit_of};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Session;
@@ -57,8 +55,8 @@ impl Session {
     pub(super) async fn report(&self, keys: &[(Arc<Rule>, impl AsRef<str>)]) {
         let mut reports = Vec::with_capacity(keys.len());
         for (rule, key) in keys {
-            let check = Check { limit: limit_of(rule), key: key.as_ref(), cost: 0, priority: "normal" };
-            let Some(mut waiting) = self.start_report(&check) else { continue };
+            let key = key.as_ref();
+            let Some(mut waiting) = self.start_report(rule, key) else { continue };
             reports.push(async move {
                 // a server that was replaced may never reply
                 let Ok(Ok((job, reply))) = timeout(self.redis.target.patience(), &mut waiting.0).await else {
@@ -66,16 +64,16 @@ impl Session {
                 };
                 let Some(reply) = reply.ok().and_then(|mut replies| replies.pop()) else { return job.undo_query() };
                 // the limit may have been removed meanwhile
-                let _ = self.store().apply_change((check.key, &job.queries[0], &reply), self.now());
+                let _ = self.store().apply_change((key, &job.queries[0], &reply), self.now());
             });
         }
         join_all(reports).await;
     }
 
     /// Sends the report on a key, even if Redis does not count as up yet.
-    fn start_report(&self, check: &Check<'_>) -> Option<Waiting> {
+    fn start_report(&self, rule: &Arc<Rule>, key: &str) -> Option<Waiting> {
         let _sending = self.redis.sending.lock();
-        let job = self.job([check.key], vec![self.query(check, StoreOp::Read).ok()??]);
+        let job = self.job([key], vec![self.store().report_query(rule, key, self.now())?]);
         let Some(connection) = self.connection() else {
             job.undo_query();
             return None;

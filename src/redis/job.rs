@@ -84,8 +84,3 @@ impl Drop for Waiting {
         }
     }
 }
-
-/// Whether this reply makes Redis deny the whole batch. A limit that is not enforced never does.
-pub(super) fn refuses(query: &StoreQuery, reply: &StoreReply) -> bool {
-    !reply.granted && query.rule.spec().enforce
-}

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision};
 use spillgate_core::node::{Attempt, Limiter};
-use spillgate_core::store::{REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult};
+use spillgate_core::store::{REPORTED_WITHIN, StoreOp, StoreQuery, StoreReply, StoreResult, is_refused};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::job::{Job, Waiting, refuses};
+use super::job::{Job, Waiting};
 use super::{Outcome, RedisError, Session};
 use crate::driver::{BatchError, StoreDecisions};
 
@@ -199,19 +199,14 @@ impl Session {
     fn is_final(&self, queries: &[StoreQuery], replies: &[StoreReply]) -> bool {
         let refused = is_refused(queries, replies);
         self.redis.outcomes.count(if refused { Outcome::Denied } else { Outcome::Allowed });
-        let is_final = refused || !self.store().status().shares;
-        if !is_final {
-            let now = self.now();
-            queries.iter().zip(replies).for_each(|(query, reply)| self.store().note_provisional(query, reply, now));
-        }
-        is_final
+        self.store().take_replies(queries, replies, self.now())
     }
 
     fn limiter(&self) -> &Limiter {
         self.driver.node().limiter()
     }
 
-    pub(super) fn query(&self, check: &Check<'_>, op: StoreOp) -> Result<Option<StoreQuery>, CheckError> {
+    fn query(&self, check: &Check<'_>, op: StoreOp) -> Result<Option<StoreQuery>, CheckError> {
         self.store().query(check, op, self.now())
     }
 
@@ -256,9 +251,4 @@ impl Session {
             }
         }
     }
-}
-
-/// Whether a batch with these replies is refused.
-fn is_refused(queries: &[StoreQuery], replies: &[StoreReply]) -> bool {
-    queries.iter().zip(replies).any(|(query, reply)| query.op == StoreOp::Try || refuses(query, reply))
 }

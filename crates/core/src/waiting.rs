@@ -5,6 +5,9 @@ use crate::limit::CONFIRM_WAIT_DEFAULT;
 use crate::slice::policy::overdue_after;
 use crate::time::{Instant, Nanos};
 
+/// The longest pause between two attempts at another decider. Nothing tells the node of a refund or a reset there.
+pub const PAUSE_MAX: Nanos = Nanos::from_millis(250);
+
 /// The shortest time for which a retry is scheduled. Tokens that arrive from a peer may cause an earlier one.
 pub(crate) const SOONEST: Nanos = Nanos(100_000);
 /// The shortest and the longest time until a request that waits for peers is retried.

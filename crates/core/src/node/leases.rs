@@ -149,7 +149,7 @@ impl Node {
     /// running period.
     ///
     /// `stored` is the store's result, or `None` if the store has not counted the settlement.
-    pub fn book_settlement(
+    pub(super) fn book_settlement(
         &self,
         of: &Settlement,
         stored: Option<&StoreResult>,

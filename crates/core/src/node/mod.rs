@@ -16,6 +16,7 @@
 
 mod audit;
 mod cluster;
+mod heartbeats;
 mod inspect;
 mod leases;
 mod members;
@@ -29,6 +30,7 @@ mod saved_usage;
 mod snapshots;
 mod startup;
 mod store;
+mod stored;
 mod suspension;
 mod tick;
 
@@ -39,11 +41,15 @@ use parking_lot::{Mutex, MutexGuard};
 
 pub use self::audit::{Audit, SliceView};
 use self::cluster::Cluster;
+#[doc(hidden)]
+pub use self::heartbeats::Heartbeats;
 pub use self::metering::Metering;
 pub use self::rest::Rest;
 pub use self::saved_usage::UsageCursor;
 pub use self::snapshots::{Restored, SavedParts, TableOrigin};
 pub use self::store::{Backlog, Store};
+#[doc(hidden)]
+pub use self::stored::RefundCall;
 pub use self::suspension::Suspension;
 use crate::decision::LimitRef;
 use crate::gossip::Pace;

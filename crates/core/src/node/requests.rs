@@ -119,7 +119,7 @@ impl Node {
 
     /// Notes in the leases of a metered key that the key has just been reset. [`Self::reset`] does that itself, but
     /// this call must follow a reset that a central store has made.
-    pub fn note_reset(&self, limit: LimitRef<'_>, key: &str, now: Now) {
+    pub(super) fn note_reset(&self, limit: LimitRef<'_>, key: &str, now: Now) {
         let last_plan = self.table().last_plan(limit, key, true, now);
         let limit = limit.or_plan(last_plan.as_deref());
         let rule = self.table().catalog().rule(limit, key, now).map(|rule| rule.into_owned());

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use arcstr::ArcStr;
 use parking_lot::Mutex;
 
-use super::{Attempt, Node, Outbox, Suspension};
+use super::{Attempt, Node, Suspension};
 use crate::decision::{Check, CheckError, Decision};
 use crate::limit::Rule;
 use crate::requests::Answer;
 use crate::store::{
     Changes, Debt, Decider, Episode, Heartbeat, Link, Presences, Report, Settlement, Status, StoreOp, StoreQuery,
-    StoreReply, StoreResult, Surroundings, When, limit_of,
+    StoreReply, StoreResult, Surroundings, When, is_refused, limit_of,
 };
 use crate::table::Cursor;
 use crate::time::Now;
@@ -184,7 +184,7 @@ impl Store<'_> {
     /// Returns `None` if the result does not depend on a count that the store keeps. The node then handles the request
     /// itself.
     ///
-    /// Each query must end with [`Self::apply_check`], [`Self::apply_change`], [`Self::note_provisional`],
+    /// Each query must end with [`Self::apply_check`], [`Self::apply_change`], [`Self::take_replies`],
     /// [`Self::note_unapplied`] or [`Self::note_unanswered`].
     ///
     /// # Errors
@@ -229,12 +229,20 @@ impl Store<'_> {
         StoreResult { refunded: result.refunded.max(refundable), doubt: None, ..result }
     }
 
-    /// Notes that the store has granted a request that this node's slice has to allow too, see [`Status::shares`].
+    /// Returns whether the replies to a check, or to a batch of all or none, are to be [applied](Self::apply_check).
     ///
+    /// They are not if the store has granted a request that this node's slice has to allow too, see [`Status::shares`].
     /// If the node then denies the request, its next query for the key gives the tokens back to the store.
-    pub fn note_provisional(&self, query: &StoreQuery, reply: &StoreReply, now: Now) {
-        self.node.limiter.note_counted(query, reply, now);
+    #[must_use]
+    pub fn take_replies(&self, queries: &[StoreQuery], replies: &[StoreReply], now: Now) -> bool {
+        if is_refused(queries, replies) || !self.status().shares {
+            return true;
+        }
+        for (query, reply) in queries.iter().zip(replies) {
+            self.node.limiter.note_counted(query, reply, now);
+        }
         self.fall_behind();
+        false
     }
 
     /// Notes a response that came after the node had handled the request by itself.
@@ -260,7 +268,7 @@ impl Store<'_> {
 impl Store<'_> {
     /// Notes that the node has carried out a request by itself, although the store is to decide. The cost of `check` is
     /// what the request has changed.
-    pub fn note_done_without(&self, check: &Check<'_>, op: StoreOp, now: Now) {
+    pub(super) fn note_done_without(&self, check: &Check<'_>, op: StoreOp, now: Now) {
         let limiter = &self.node.limiter;
         let of = (check.limit, check.key);
         let _ = match op {
@@ -277,18 +285,13 @@ impl Store<'_> {
         let _ = self.node.limiter.owe_import((check.limit, check.key), check.cost, is_down, &self.episode(), now);
     }
 
-    /// Applies a settlement from [`Node::take_settlements`] at this node. `stored` is the store's result, or `None` if
-    /// the store has not counted the settlement.
-    pub fn book_settlement(&self, of: &Settlement, stored: Option<&StoreResult>, now: Now, outbox: &mut impl Outbox) {
-        let limiter = &self.node.limiter;
-        let key = (limit_of(&of.rule), &*of.key);
-        let refunded = self.node.book_settlement(of, stored, now, outbox);
-        if stored.is_none() && limiter.store_decides() {
-            if !of.op.takes() {
-                let _ = limiter.owe_settlement(key, of.cost, refunded, &self.episode(), now);
-            }
-            self.fall_behind();
+    /// Like [`Self::note_done_without`], for a settlement that has `refunded` so many tokens at this node.
+    pub(super) fn note_settled_without(&self, of: &Settlement, refunded: u64, now: Now) {
+        if !of.op.takes() {
+            let key = (limit_of(&of.rule), &*of.key);
+            let _ = self.node.limiter.owe_settlement(key, of.cost, refunded, &self.episode(), now);
         }
+        self.fall_behind();
     }
 
     /// Returns the unreported refunds and resets of the next keys after `cursor`, for a snapshot. `None` at the end of
@@ -324,9 +327,15 @@ impl Store<'_> {
         self.link.lock().begin_report().map(|report| Backlog { cursor: Cursor::START, report })
     }
 
+    /// The query that carries what this node knows and owes of a key. `None` if its limit has been removed.
+    #[must_use]
+    pub fn report_query(&self, rule: &Arc<Rule>, key: &str, now: Now) -> Option<StoreQuery> {
+        self.query(&Check { limit: limit_of(rule), key, cost: 0, priority: "normal" }, StoreOp::Read, now).ok()?
+    }
+
     /// Returns the next keys of a scan, each with its rule. `None` ends the scan.
     ///
-    /// The caller must send a query with [`StoreOp::Read`] for each key. That query carries the key's changes.
+    /// The caller must send the [`Self::report_query`] of each key.
     #[must_use]
     pub fn next_to_report(&self, backlog: &mut Backlog, now: Now) -> Option<Vec<(Arc<Rule>, ArcStr)>> {
         let Backlog { cursor, report } = backlog;

@@ -40,7 +40,7 @@ pub use self::usage::{PARTS, StoreUsage};
 pub use self::value::{SharedCount, ValueError};
 use crate::algorithm::Meter;
 use crate::counts::Counted;
-use crate::decision::{Decision, LimitRef, Reason};
+use crate::decision::{Check, Decision, LimitRef, Reason};
 use crate::key::KeyId;
 use crate::lease::LeaseId;
 use crate::limit::{Origin, Period, Rule};
@@ -380,4 +380,21 @@ pub fn limit_of(rule: &Arc<Rule>) -> LimitRef<'_> {
         Origin::Inline => LimitRef::Inline(rule),
         _ => LimitRef::Named(rule.limit()).or_plan(rule.asked_plan().map(|plan| &**plan)),
     }
+}
+
+impl Settlement {
+    /// The key and the cost with which the store carries out [`Self::op`].
+    #[must_use]
+    pub fn check(&self) -> Check<'_> {
+        Check { limit: limit_of(&self.rule), key: &self.key, cost: self.cost, priority: "normal" }
+    }
+}
+
+/// Whether a check or a batch with these replies is refused. A limit that is not enforced refuses nothing.
+#[must_use]
+pub fn is_refused(queries: &[StoreQuery], replies: &[StoreReply]) -> bool {
+    queries.iter().zip(replies).any(|(query, reply)| {
+        let is_denied = !reply.granted && query.rule.spec().enforce;
+        is_denied || query.op == StoreOp::Try
+    })
 }

@@ -66,3 +66,10 @@ fn verdict(decision: &Decision) -> Verdict {
     let Decision { allowed, delay, retry_after, .. } = *decision;
     Verdict { allowed, reason, delay, retry_after }
 }
+
+impl Ruling {
+    /// The result of a request other than a check.
+    pub const fn result(self) -> Option<StoreResult> {
+        if let Self::Changed(result) = self { Some(result) } else { None }
+    }
+}

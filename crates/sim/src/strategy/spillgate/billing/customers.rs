@@ -90,15 +90,12 @@ impl Order {
     /// Does the node's part of a check, a charge or a lease. Returns whether the tokens are granted.
     fn grant(&self, node: &Node, ruling: Option<Ruling>, now: Now, out: &mut Out) -> bool {
         let check = self.check();
-        let decision = match (ruling, self.wish) {
-            (Some(Ruling::Changed(_)), _) => return true,
-            (Some(Ruling::Decided(decision)), _) => Ok(decision),
-            (None, Wish::Charge | Wish::ChargeOnce) => {
-                let is_charged = node.charge(check.limit, check.key, check.cost, now).is_ok();
-                note_done(node, &check, StoreOp::Charge, now);
-                return is_charged;
-            }
-            (None, _) => node.check(&check, now, Attempt::First),
+        if matches!(self.wish, Wish::Charge | Wish::ChargeOnce) {
+            return node.finish_charge(&check, ruling.and_then(Ruling::result), now).is_ok();
+        }
+        let decision = match ruling {
+            Some(Ruling::Decided(decision)) => Ok(decision),
+            _ => node.check(&check, now, Attempt::First),
         };
         let terms = Terms { id: lease_of(self.customer, self.grant), ..Terms::default() };
         let request = LeaseRequest { check, wait: Nanos::ZERO, terms };
@@ -107,36 +104,9 @@ impl Order {
         })
     }
 
-    /// Does the node's part of a reset.
-    fn reset(&self, node: &Node, ruling: Option<Ruling>, now: Now) {
-        let check = self.check();
-        if ruling.is_some() {
-            node.note_reset(check.limit, check.key, now);
-        } else if node.reset(check.limit, check.key, now).is_ok() {
-            note_done(node, &check, StoreOp::Reset, now);
-        }
-    }
-
     /// Does the node's part of a refund.
     fn refund(&self, node: &Node, ruling: Option<Ruling>, now: Now) -> bool {
-        let check = self.check();
-        let shares = node.store().is_some_and(|store| store.status().shares);
-        let done = match ruling {
-            Some(Ruling::Changed(stored)) if !shares => node.refund(check.limit, check.key, stored.refunded, now),
-            _ => node.refund(check.limit, check.key, check.cost, now),
-        };
-        let Ok(done) = done else { return false };
-        if ruling.is_none() {
-            note_done(node, &Check { cost: done.refunded, ..check }, StoreOp::Refund, now);
-        }
-        true
-    }
-}
-
-/// Notes a request that the node has carried out although Redis is to decide.
-fn note_done(node: &Node, check: &Check<'_>, op: StoreOp, now: Now) {
-    if let Some(store) = node.store().filter(|_| node.limiter().store_decides()) {
-        store.note_done_without(check, op, now);
+        node.finish_refund(Node::refund, &self.check(), ruling.and_then(Ruling::result), now).is_ok()
     }
 }
 
@@ -229,7 +199,7 @@ impl Spillgate {
                 }
                 (Wish::Compare, _) => None,
                 (Wish::Reset, _) => {
-                    order.reset(node, ruling, now);
+                    node.finish_reset(&order.check(), ruling.and_then(Ruling::result), now).expect("the limit exists");
                     node.flush(now, out);
                     Some(BillingEvent::Reset { customer })
                 }

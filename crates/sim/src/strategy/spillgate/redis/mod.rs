@@ -7,11 +7,8 @@ mod server;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use spillgate_core::decision::Check;
-use spillgate_core::node::{Backlog, Node};
-use spillgate_core::store::{
-    BEAT_EVERY, PROBE_EVERY, REPORTED_WITHIN, StoreOp, StoreQuery, TICK_EVERY, When, limit_of,
-};
+use spillgate_core::node::{Backlog, Heartbeats, Node};
+use spillgate_core::store::{REPORTED_WITHIN, StoreQuery, TICK_EVERY, When};
 use spillgate_core::time::{Nanos, Now};
 use spillgate_redis::{Call, Caller, presences, replies};
 
@@ -52,6 +49,7 @@ pub(super) struct Client {
     held: BTreeMap<u64, (Task, Option<Ruling>)>,
     next_number: u64,
     backlog: Option<Backlog>,
+    heartbeats: Heartbeats,
 }
 
 #[derive(Debug)]
@@ -63,6 +61,16 @@ struct Exchange {
 }
 
 impl Client {
+    /// Notes that the call of `task` has failed, or that its reply `is_late`.
+    fn note_failure(&mut self, node: &Node, task: &Task, is_late: bool, now: Now) {
+        if matches!(task, Task::Heartbeat) {
+            self.heartbeats.note_lost(store_of(node), is_late, now);
+        }
+        if !matches!(task, Task::Report) {
+            let _ = store_of(node).note_failure();
+        }
+    }
+
     /// Sets a timer under a new number, and returns that number.
     fn set_timer(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, after: Nanos) -> u64 {
         self.next_number += 1;
@@ -101,6 +109,7 @@ impl Spillgate {
             held: BTreeMap::new(),
             next_number: 0,
             backlog: None,
+            heartbeats: Heartbeats::default(),
         }
     }
 
@@ -120,17 +129,17 @@ impl Spillgate {
     }
 
     pub(super) fn beat(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint) {
-        let Some((node, _, now)) = self.client(world, at) else { return };
-        let store = store_of(node);
-        let (heartbeat, was_up) = (store.heartbeat(now), store.status().is_up);
-        let exchange = Exchange { query: None, task: Some(Task::Heartbeat { was_up }) };
+        let Some((node, client, now)) = self.client(world, at) else { return };
+        client.heartbeats.begin(store_of(node));
+        let heartbeat = store_of(node).heartbeat(now);
+        let exchange = Exchange { query: None, task: Some(Task::Heartbeat) };
         self.send_call(world, at, exchange, |caller, _| caller.heartbeat(heartbeat));
     }
 
     /// Sets the timer for the heartbeat that follows one that has ended.
-    fn beat_later(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint, was_up: bool) {
-        if let Some((node, ..)) = self.client(world, at) {
-            world.timer(at, if was_up && store_of(node).status().is_up { BEAT_EVERY } else { PROBE_EVERY }, BEAT);
+    fn beat_later(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint) {
+        if let Some((node, client, _)) = self.client(world, at) {
+            world.timer(at, client.heartbeats.pause(store_of(node)), BEAT);
         }
     }
 
@@ -164,8 +173,7 @@ impl Spillgate {
             };
             let query_of = |(rule, key): &(_, _)| {
                 let key = AsRef::<str>::as_ref(key);
-                let check = Check { limit: limit_of(rule), key, cost: 0, priority: "normal" };
-                Some((key.to_owned(), store_of(node).query(&check, StoreOp::Read, now).ok()??))
+                Some((key.to_owned(), store_of(node).report_query(rule, key, now)?))
             };
             for query in Vec::from_iter(keys.iter().filter_map(query_of)) {
                 self.send_query(world, at, query, Task::Report);
@@ -247,7 +255,7 @@ impl Spillgate {
         }
         let Some(exchange) = client.exchanges.get_mut(&number) else { return };
         if let Some(task) = exchange.task.take() {
-            note_failure(node, &task, now);
+            client.note_failure(node, &task, true, now);
             world.timer(at, REPLY_WITHIN, FIRST_TIMEOUT + number);
             self.finish(world, at, task, None);
         } else if let Some(exchange) = client.exchanges.remove(&number) {
@@ -273,13 +281,13 @@ impl Spillgate {
                     None => store.note_unapplied(query, &reply, now),
                 }
             }
-            (None, Some(words), Some(_)) => _ = store.note_heartbeat(presences(words), now),
+            (None, Some(words), Some(_)) => _ = client.heartbeats.take_reply(store, presences(words), now),
             (Some((_, query)), None, _) => store.note_unanswered(query),
             (None, ..) => {}
         }
         let Some(task) = task else { return };
         if words.is_none() {
-            note_failure(node, &task, now);
+            client.note_failure(node, &task, false, now);
         }
         if matches!(ruling, Some(Ruling::Changed(result)) if result.doubt.is_some()) {
             let number = client.set_timer(world, at, REPORTED_WITHIN);
@@ -292,15 +300,6 @@ impl Spillgate {
 
 fn store_of(node: &Node) -> spillgate_core::node::Store<'_> {
     node.store().expect("a node with a client has a store")
-}
-
-fn note_failure(node: &Node, task: &Task, now: Now) {
-    if matches!(task, Task::Heartbeat { .. }) {
-        store_of(node).stop_holding_back(now);
-    }
-    if !matches!(task, Task::Report) {
-        let _ = store_of(node).note_failure();
-    }
 }
 
 /// About the bytes that these words take in Redis's protocol.

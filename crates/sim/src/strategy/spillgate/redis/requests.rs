@@ -2,7 +2,7 @@
 
 use spillgate_core::decision::{Check, Decision};
 use spillgate_core::node::{Attempt, Node};
-use spillgate_core::store::{Settlement, StoreOp, StoreQuery, StoreReply, limit_of};
+use spillgate_core::store::{Settlement, StoreOp, StoreQuery, StoreReply};
 use spillgate_core::time::{Instant, Nanos, Now};
 use spillgate_core::waiting;
 
@@ -14,15 +14,10 @@ use crate::observe::Request;
 use crate::scenario::Endpoint;
 use crate::world::World;
 
-/// The longest pause between two attempts of a request that waits, as in the daemon.
-const PAUSE_MAX: Nanos = Nanos::from_millis(250);
-
 /// What waits for a reply of Redis.
 #[derive(Debug)]
 pub(in super::super) enum Task {
-    Heartbeat {
-        was_up: bool,
-    },
+    Heartbeat,
     /// A key of the backlog.
     Report,
     /// A request of a workload, which has come at the instant `since`.
@@ -49,8 +44,7 @@ pub(super) fn apply(node: &Node, answer: (&str, &StoreQuery, &StoreReply), task:
     if query.op != StoreOp::Check {
         return store.apply_change(answer, now).ok().map(Ruling::Changed);
     }
-    if reply.granted && store.status().shares {
-        store.note_provisional(query, reply, now);
+    if !store.take_replies(std::slice::from_ref(query), &[*reply], now) {
         return None;
     }
     let attempt = if let Task::Check { attempt, .. } = task { *attempt } else { Attempt::First };
@@ -98,9 +92,7 @@ impl Spillgate {
     pub(in super::super) fn settle_in_redis(&mut self, world: &mut World<'_, PeerMessage>, at: Endpoint) {
         let Some((node, ..)) = self.client(world, at) else { return };
         for settlement in node.take_settlements() {
-            let Settlement { rule, key, op, cost, .. } = settlement.clone();
-            let check = Check { limit: limit_of(&rule), key: &key, cost, priority: "normal" };
-            self.ask(world, at, (&check, op), Task::Settlement(settlement));
+            self.ask(world, at, (&settlement.check(), settlement.op), Task::Settlement(settlement.clone()));
         }
     }
 
@@ -126,7 +118,7 @@ impl Spillgate {
             _ => ruling,
         };
         match task {
-            Task::Heartbeat { was_up } => self.beat_later(world, at, was_up),
+            Task::Heartbeat => self.beat_later(world, at),
             Task::Report => self.report_backlog(world, at),
             Task::Check { request, attempt, since } => {
                 let (check, mut decided) = (check_of(world.scenario(), &request), None);
@@ -141,8 +133,7 @@ impl Spillgate {
             }
             Task::Order(order) => self.finish_order(world, at, &order, ruling),
             Task::Settlement(settlement) => self.call(world, at, |node, now, out| {
-                let stored = if let Some(Ruling::Changed(result)) = &ruling { Some(result) } else { None };
-                store_of(node).book_settlement(&settlement, stored, now, out);
+                node.finish_settlement(&settlement, ruling.and_then(Ruling::result), now, out);
             }),
         }
     }
@@ -159,7 +150,8 @@ impl Spillgate {
         if let Some((_, client, now)) = self.client(world, request.node).filter(|_| decision.reason.is_some())
             && let Some(next) = waiting::next(&[*decision], since, wait, now.at)
         {
-            let number = client.set_timer(world, request.node, next.since(now.at).clamp(Nanos(1000), PAUSE_MAX));
+            let number =
+                client.set_timer(world, request.node, next.since(now.at).clamp(Nanos(1000), waiting::PAUSE_MAX));
             client
                 .held
                 .insert(number, (Task::Check { request, attempt: Attempt::Again(decision.reason), since }, None));
