@@ -29,6 +29,7 @@ pub struct SliceView {
 #[derive(Clone, Copy, Debug)]
 pub struct Audit<'a>(&'a Node);
 
+#[doc(hidden)]
 impl Node {
     /// Gives access to the node's inner state.
     #[must_use]

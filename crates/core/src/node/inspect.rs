@@ -106,12 +106,14 @@ impl Node {
 
     /// The links that are broken although the nodes at both ends run, as far as this node knows.
     #[must_use]
+    #[doc(hidden)]
     pub fn broken_links(&self, now: Instant) -> Vec<BrokenLink> {
         self.lock().peers.broken_links(now)
     }
 
     /// Returns the measurements since the last call. Each is the time until all peers had confirmed one sampled report.
     #[must_use]
+    #[doc(hidden)]
     pub fn take_converged(&self) -> Vec<Nanos> {
         self.lock().replication.take_converged()
     }

@@ -43,6 +43,7 @@ impl Node {
     ///
     /// # Errors
     /// [`CheckError`] if the limit has been removed meanwhile.
+    #[doc(hidden)]
     pub fn reserve(
         &self,
         request: &LeaseRequest<'_>,
@@ -54,6 +55,7 @@ impl Node {
     }
 
     /// Takes back a request whose caller has gone, whether it still waits or has its lease by now.
+    #[doc(hidden)]
     pub fn abandon(&self, request: &LeaseRequest<'_>, now: Now, outbox: &mut impl Outbox) {
         let key = self.key_id(request.check.limit, request.check.key).of_slots();
         let id = request.terms.id;
@@ -82,6 +84,7 @@ impl Node {
     ///
     /// # Errors
     /// [`OnceError`].
+    #[doc(hidden)]
     pub fn find_done(&self, request: &Once<'_>) -> Result<Option<u64>, OnceError> {
         self.lock().with_leases(&self.limiter, |leases, cx| leases.find_done(cx, request))
     }
@@ -90,6 +93,7 @@ impl Node {
     ///
     /// # Errors
     /// [`CheckError`] if the limit has been removed meanwhile.
+    #[doc(hidden)]
     pub fn note_done(
         &self,
         request: &Once<'_>,
@@ -104,23 +108,27 @@ impl Node {
     ///
     /// # Errors
     /// [`OnceError`].
+    #[doc(hidden)]
     pub fn lease_id_for(&self, idempotency_key: &str, request: &LeaseRequest<'_>) -> Result<LeaseId, OnceError> {
         self.lock().with_leases(&self.limiter, |leases, cx| leases.id_for(cx, idempotency_key, request))
     }
 
     /// The lease that any node has granted for the request to which [`Self::lease_id_for`] has given this id.
     #[must_use]
+    #[doc(hidden)]
     pub fn original_lease(&self, id: LeaseId) -> Option<LeaseId> {
         self.lock().leases.original(id)
     }
 
     /// Sets how many charges and refunds with an idempotency key the node remembers.
+    #[doc(hidden)]
     pub fn set_max_idempotency_keys(&self, max: usize) {
         self.lock().leases.idempotency_keys().max = max;
     }
 
     /// How many idempotency keys the node has forgotten before their time, because it had too many.
     #[must_use]
+    #[doc(hidden)]
     pub fn forgotten_idempotency_keys(&self) -> u64 {
         self.lock().leases.idempotency_keys().forgotten
     }
@@ -128,6 +136,7 @@ impl Node {
     /// Whether a refund that has arrived at `since` should wait, because a peer's report of its grant may be on the way.
     /// See [`Self::refund_known`].
     #[must_use]
+    #[doc(hidden)]
     pub fn awaits_grant(&self, refund: &Once<'_>, since: Instant, now: Now) -> bool {
         let summary = self.summary();
         let Ok(usage) = self.usage(refund.limit, refund.key, now) else { return false };
@@ -141,6 +150,7 @@ impl Node {
 
     /// The settlements that a central store has to count. [`super::Store::book_settlement`] must follow for each.
     #[must_use]
+    #[doc(hidden)]
     pub fn take_settlements(&self) -> Vec<Settlement> {
         self.lock().leases.take_settlements()
     }

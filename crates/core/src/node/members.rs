@@ -29,6 +29,7 @@ impl Node {
     /// Whether the peer has sent its revision of the protocol, and this node has accepted it. Until then, the caller
     /// must hold back the peer's [messages about records](Self::receive_records).
     #[must_use]
+    #[doc(hidden)]
     pub fn has_accepted(&self, peer: &ReplicaId) -> bool {
         self.lock().peers.has_accepted(peer)
     }
@@ -64,6 +65,7 @@ impl Node {
     /// It may if the nodes that it hears are a majority of the members in its snapshot. It also may if one of those
     /// nodes has a newer snapshot, because that node then does the waiting.
     #[must_use]
+    #[doc(hidden)]
     pub fn has_met_enough(&self, now: Instant) -> bool {
         let cluster = self.lock();
         let peers = &cluster.peers;
@@ -76,6 +78,7 @@ impl Node {
     }
 
     /// Sets whether `reason` holds. The node grants nothing while any reason does.
+    #[doc(hidden)]
     pub fn set_suspended(&self, reason: Suspension, holds: bool, now: Now) {
         let mut cluster = self.lock();
         cluster.suspensions.set(reason, holds);

@@ -94,6 +94,7 @@ impl Metering<'_> {
     ///
     /// If this node begins a cluster, that cluster folds no cells for a day, so that the newer usage can still be
     /// merged. If the node is alone, no period of its saved table becomes final for `forget_after`.
+    #[doc(hidden)]
     pub fn await_members(&self, now: Now) {
         if self.0.limits().iter().any(|(_, limit)| limit.rule().is_metered()) {
             let cluster = &mut *self.0.lock();
@@ -103,6 +104,7 @@ impl Metering<'_> {
 
     /// Sets for how long the rows of ended periods keep their cells. The default is a day. A simulation needs less to
     /// see them go.
+    #[doc(hidden)]
     pub fn keep_cells_for(&self, time: Nanos) {
         self.0.lock().cells_kept = time;
     }
@@ -232,6 +234,7 @@ impl Metering<'_> {
     ///
     /// # Errors
     /// [`UsageError`].
+    #[doc(hidden)]
     pub fn prepare_top_up(
         &self,
         limit: &str,

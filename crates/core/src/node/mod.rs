@@ -1,7 +1,7 @@
 //! A node of the cluster. The daemon and the simulator drive it in the same way.
 //!
 //! [`Node`] only routes: each of its methods passes an event to the parts that own the state. Checks go straight to the
-//! [`Limiter`]. All parts that deal with peers are in the `Cluster`, behind one lock. The crate's terms in `internals.rs`
+//! `Limiter`. All parts that deal with peers are in the `Cluster`, behind one lock. The crate's terms in `internals.rs`
 //! explain the words that this module uses.
 //!
 //! # Order of locks
@@ -39,17 +39,21 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard};
 
+#[doc(hidden)]
 pub use self::audit::{Audit, SliceView};
 use self::cluster::Cluster;
 #[doc(hidden)]
 pub use self::heartbeats::Heartbeats;
 pub use self::metering::Metering;
+#[doc(hidden)]
 pub use self::rest::Rest;
 pub use self::saved_usage::UsageCursor;
 pub use self::snapshots::{Restored, SavedParts, TableOrigin};
+#[doc(hidden)]
 pub use self::store::{Backlog, Store};
 #[doc(hidden)]
 pub use self::stored::RefundCall;
+#[doc(hidden)]
 pub use self::suspension::Suspension;
 use crate::decision::LimitRef;
 use crate::gossip::Pace;
@@ -57,10 +61,15 @@ use crate::key::KeyId;
 use crate::limit::Limits;
 pub use crate::outbox::Outbox;
 use crate::records::{Exchange, Records};
-pub use crate::requests::{Attempt, Limiter};
+#[doc(inline)]
+pub use crate::requests::Attempt;
+#[doc(hidden)]
+pub use crate::requests::Limiter;
 use crate::store::Link;
 pub use crate::summary::{ClusterSummary, Knowledge};
-pub use crate::table::{Table, Tally};
+#[doc(hidden)]
+pub use crate::table::Table;
+pub use crate::table::Tally;
 use crate::time::{Instant, Now, WallClock};
 use crate::view::ReplicaId;
 pub use crate::wire::Forgotten;
@@ -101,8 +110,7 @@ pub struct NodeConfig {
 ///    [`ask_peers`](Self::ask_peers) if [`needs_peers`](Self::needs_peers), and [`retry_due`](Self::retry_due) at
 ///    [`next_due`](Self::next_due). [`peer_dead`](Self::peer_dead) and [`peer_ended`](Self::peer_ended) when peers go.
 ///    For leases, [`acquire`](Self::acquire) and [`change_lease`](Self::change_lease).
-///    [`note_refusal`](Self::note_refusal) with each final decision, if limits have bans. [`merge`](Self::merge) with
-///    changed [`records`](Self::records), and [`receive_records`](Self::receive_records) for each message about them.
+///    [`note_refusal`](Self::note_refusal) with each final decision, if limits have bans.
 /// 4. **Stop.** [`answer_all`](Self::answer_all) and [`leave`](Self::leave), then `tick` and `receive` until
 ///    [`has_left`](Self::has_left).
 ///
@@ -206,12 +214,14 @@ impl Node {
     /// The keys that this node knows.
     #[must_use]
     #[inline(always)]
+    #[doc(hidden)]
     pub const fn table(&self) -> &Table {
         self.limiter.table()
     }
 
     /// The part that decides requests. A caller needs it to validate checks, or to let a central store decide them.
     #[must_use]
+    #[doc(hidden)]
     pub const fn limiter(&self) -> &Limiter {
         &self.limiter
     }
@@ -219,6 +229,7 @@ impl Node {
     /// The hash under which a key's state is kept.
     #[must_use]
     #[inline(always)]
+    #[doc(hidden)]
     pub fn key_id(&self, limit: LimitRef<'_>, key: &str) -> KeyId {
         self.table().key_id(limit, key)
     }

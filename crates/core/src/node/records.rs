@@ -12,6 +12,7 @@ use crate::view::{KeyUsage, ReplicaId};
 impl Node {
     /// The limits that callers have set, and the settings and bans of all keys.
     #[must_use]
+    #[doc(hidden)]
     pub fn records(&self) -> &Records {
         &self.records
     }
@@ -20,6 +21,7 @@ impl Node {
     ///
     /// Records of [`Source::Own`] go to the peers with the next [`tick`](Self::tick) or [`flush`](Self::flush). A
     /// changed limit does not take effect by itself: the caller parses it, and calls [`Self::set_limits`].
+    #[doc(hidden)]
     pub fn merge(&self, records: Vec<Record>, source: Source, now: Now) -> Merged {
         let merged = self.records.merge(records, now);
         self.renew_keys(&merged.news, true, now);
@@ -33,6 +35,7 @@ impl Node {
     ///
     /// `follow_limits` is called if a limit has changed. It must parse the limits and call [`Self::set_limits`], because a
     /// starting node may begin to decide right afterwards.
+    #[doc(hidden)]
     pub fn receive_records(
         &self,
         from: &ReplicaId,
@@ -63,6 +66,7 @@ impl Node {
     /// Updates the rules of the keys that `records` are about.
     ///
     /// A caller needs this only for records that it has merged before a [`restore`](Self::restore) or a join.
+    #[doc(hidden)]
     pub fn renew_rules(&self, records: &[Record], now: Now) {
         self.renew_keys(records, false, now);
     }

@@ -77,6 +77,7 @@ impl Node {
     ///
     /// # Errors
     /// [`CheckError`].
+    #[doc(hidden)]
     pub fn refund_known(&self, limit: LimitRef<'_>, key: &str, cost: u64, now: Now) -> Result<Refunded, CheckError> {
         self.refund_with((limit, key), cost, PendingRefund::without_uncounted, now)
     }
@@ -137,6 +138,7 @@ impl Node {
     /// A node remembers a reset for some time, so that it can ignore older grants that arrive late. The module `reset`
     /// explains the stages.
     #[must_use]
+    #[doc(hidden)]
     pub fn reset_stage(&self) -> Option<Nanos> {
         self.limiter.is_clustered().then(|| reset_stage(&self.lock().peers))
     }
@@ -191,6 +193,7 @@ impl Node {
     ///
     /// # Errors
     /// [`CheckError`], if a limit has been removed meanwhile.
+    #[doc(hidden)]
     pub fn count_abandoned(&self, checks: &[Check<'_>], decisions: &[Decision], now: Now) -> Result<(), CheckError> {
         self.limiter.count_abandoned(checks, decisions, now)
     }
@@ -211,6 +214,7 @@ impl Node {
     ///
     /// If the timer is late by no more than `slack`, a request that waits for a bucket is decided as if it had been on
     /// time.
+    #[doc(hidden)]
     pub fn set_timer_slack(&self, slack: Nanos) {
         self.lock().queues.set_timer_slack(slack);
     }
@@ -223,11 +227,13 @@ impl Node {
     }
 
     /// Retries all waiting requests.
+    #[doc(hidden)]
     pub fn retry_all(&self, now: Now, outbox: &mut impl Outbox) {
         self.retry(now, outbox, Queues::wake_all);
     }
 
     /// Retries the requests that wait for a key, after a refund or a reset.
+    #[doc(hidden)]
     pub fn retry_key(&self, limit: LimitRef<'_>, key: &str, now: Now, outbox: &mut impl Outbox) {
         self.retry(now, outbox, |queues| queues.wake([self.key_id(limit, key)]));
     }

@@ -19,6 +19,7 @@ pub enum Rest {
     Sleep(Nanos),
 }
 
+#[doc(hidden)]
 impl Node {
     /// If the node has nothing to do, returns for how long the next [`Self::tick`] may be postponed.
     ///

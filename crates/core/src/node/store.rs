@@ -39,6 +39,7 @@ pub struct Backlog {
     report: Report,
 }
 
+#[doc(hidden)]
 impl Node {
     /// Gives the node a central store. Only the first call has an effect.
     pub fn attach_store(&self, when: When, now: Now) {

@@ -15,6 +15,14 @@ impl Rule {
     }
 
     /// Whether usage under this rule is listed and kept for billing.
+    ///
+    /// That makes these differences, wherever it is asked:
+    ///
+    /// - The end of a period, a new calendar and a jump of the clock keep the usage, in an ended stay.
+    /// - Peers get the key's text, and its grants are reported soon.
+    /// - The key and its leases are saved in the log of usage, with their cells.
+    /// - A full table evicts other keys first, and notes the usage that it loses.
+    /// - A refund waits for its grant, and no central store reduces it. Memcached does not get the key.
     #[must_use]
     #[inline]
     pub const fn is_metered(&self) -> bool {
