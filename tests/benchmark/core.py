@@ -10,6 +10,7 @@ SHOWN = {
     "single node, uniform keys, 1 thread": "token bucket, single node",
     "one of two nodes, uniform keys, 1 thread": "token bucket, node of a cluster",
     "one of two nodes, Zipf keys, 1 thread": "token bucket, node of a cluster, a few keys get most checks",
+    "one of two nodes, new keys, 1 thread": "token bucket, node of a cluster, each key is new",
     "leaky bucket, uniform keys, 1 thread": "leaky bucket, node of a cluster",
     "fixed window, uniform keys, 1 thread": "fixed window, node of a cluster",
     "sliding window, uniform keys, 1 thread": "sliding window, node of a cluster",

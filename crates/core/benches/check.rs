@@ -40,11 +40,11 @@ fn replica(name: &str) -> ReplicaId {
     ReplicaId { node: name.into(), incarnation: 1 }
 }
 
-/// The burst of a token bucket, and the rate. With a high rate, keys are soon full again and leave the table.
+/// The burst of a bucket, and the rate. With a high rate, keys are soon full again and leave the table.
 type Quotas = (u64, &'static str);
 
 fn node(name: &str, algorithm: Algorithm, accuracy: Accuracy, (burst, rate): Quotas, clustered: bool) -> Node {
-    let burst = matches!(algorithm, Algorithm::TokenBucket).then_some(burst);
+    let burst = (!algorithm.windowed()).then_some(burst);
     let spec = RuleSpec { accuracy, burst, ..RuleSpec::new(algorithm, rate.parse().expect("a rate")) };
     let limits = Limits::new([Limit::new("api", spec, &[]).expect("a limit")]).expect("limits");
     let pace = Pace { interval: TICK, stale_after: Nanos::from_secs(9), forget_after: Nanos::from_secs(99) };
@@ -304,6 +304,36 @@ fn accuracies(keys: &[String], governor: &DefaultKeyedRateLimiter<String>) {
     beside_governor(&uniform(), 1, keys, governor, &subjects);
 }
 
+/// Times the first check of each key, which makes its entry. A flood from new addresses consists of such checks.
+fn new_keys(keys: &[String]) {
+    let mut nanos = Vec::new();
+    let mut ratios = Vec::new();
+    for _ in 0..ROUNDS * CHECKS / KEYS {
+        let clock = Clock::new();
+        let governor = RateLimiter::keyed(Quota::per_hour(NonZeroU32::MIN));
+        let (node, peer) = pair(Algorithm::TokenBucket, Accuracy::default(), MANY, &clock);
+        // Both tables grow in steps, so the sums over all keys are compared.
+        let mut ours = 0.0;
+        let mut theirs = 0.0;
+        for asked in keys.chunks(CHECKS) {
+            let start = used();
+            for key in asked {
+                black_box(governor.check_key(key).is_ok());
+            }
+            let between = used();
+            for key in asked {
+                black_box(check(&node, key, clock.now()));
+            }
+            ours += (used() - between) as f64;
+            theirs += (between - start) as f64;
+            settle(&node, Some(&peer), &clock);
+        }
+        nanos.push(ours / KEYS as f64);
+        ratios.push(ours / theirs);
+    }
+    report("one of two nodes, new keys, 1 thread", median(nanos), Some(median(ratios)));
+}
+
 /// Times checks that are denied.
 fn denials(keys: &[String]) {
     let (clock, governor) = (Clock::new(), RateLimiter::keyed(Quota::per_hour(NonZeroU32::MIN)));
@@ -387,8 +417,8 @@ fn main() {
         let _ = governor.check_key(key);
     }
     for (algorithm, quotas, name) in [
-        // a leaky bucket with a low rate would delay the next request
-        (Algorithm::LeakyBucket, (0, "1M/s"), "leaky bucket"),
+        // so slow that no key has drained, and left the table, before its next check
+        (Algorithm::LeakyBucket, (1000, "1/m"), "leaky bucket"),
         (Algorithm::FixedWindow, (0, "1M/d"), "fixed window"),
         (Algorithm::SlidingWindow, (0, "1M/d"), "sliding window"),
     ] {
@@ -396,6 +426,7 @@ fn main() {
         warm_up(&node, Some(&peer), &keys, &clock);
         beside_governor(&walk, 1, &keys, &governor, &[(name, &node, Some(&peer), &clock)]);
     }
+    new_keys(&keys);
     if !is_for_page() {
         accuracies(&keys, &governor);
         denials(&keys);
