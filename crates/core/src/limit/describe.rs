@@ -195,7 +195,8 @@ pub fn describe(rule: &Rule) -> WireRule {
         period: rate.period().0,
         capacity,
         accuracy,
-        overshoot_ppm: (overshoot * 1e6) as u32,
+        // a peer would refuse `bounded` with no overshoot
+        overshoot_ppm: ((overshoot * 1e6) as u32).max(u32::from(overshoot > 0.0)),
         calendar: rule.anchor().map(calendar),
     }
 }

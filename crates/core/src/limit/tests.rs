@@ -187,3 +187,9 @@ fn limits_are_found_by_name_and_unique() {
     assert_eq!(Limits::new([named("a"), named("a")]), Err(LimitError::Duplicate("a".to_owned())));
     assert!(Limits::default().is_empty());
 }
+
+#[test]
+fn the_smallest_overshoot_is_described_as_one_that_peers_accept() {
+    let spec = RuleSpec { accuracy: Accuracy::Bounded { max_overshoot: 1e-9 }, ..bucket("1/s", None) };
+    assert_eq!(describe(&rule(spec).unwrap()).overshoot_ppm, 1);
+}
