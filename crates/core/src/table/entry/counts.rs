@@ -153,16 +153,7 @@ impl Entry {
         let is_next_report = count.cell.report == complete.wrapping_add(1);
         let increase = if is_next_report { count.increase } else { None };
         if let Some((rule, part)) = self.stay_for_cell(of, &count.cell, now) {
-            let of = Numbered { rule: &rule, part };
-            // The cell belongs to another period or stay than the running one. It is kept for billing even if the
-            // sender's clock was wrong, unless its period lies beyond the range of the clock.
-            if of.period().ends < u64::MAX {
-                self.edit_periods_only(|periods, running| {
-                    periods.count(running, of, count.cell, increase);
-                    periods.note_foreign(running, of, now);
-                });
-            }
-            return self.update_carried(timing, now);
+            return self.count_in_stay(Numbered { rule: &rule, part }, count.cell, increase, timing, now);
         }
         let Some(part) = self.part_for(count.cell.part, of, count.cell.counted, now) else { return };
         let present = self.part();
@@ -202,6 +193,23 @@ impl Entry {
             if cell.is_restored {
                 self.pay_for_base(amount, now);
             }
+        }
+    }
+
+    /// Applies a cell that belongs to another period or stay than the running one. It is kept for billing even if the
+    /// sender's clock was wrong, unless its period lies beyond the range of the clock.
+    fn count_in_stay(&mut self, of: Numbered<'_>, cell: Cell, increase: Option<Counted>, timing: Timing, now: Now) {
+        let used = self.missing(now);
+        if of.period().ends < u64::MAX {
+            self.edit_periods_only(|periods, running| {
+                periods.count(running, of, cell, increase);
+                periods.note_foreign(running, of, now);
+            });
+        }
+        self.update_carried(timing, now);
+        let added = self.missing(now) - used;
+        if cell.is_restored && added > Amount::ZERO {
+            self.pay_for_base(added, now);
         }
     }
 
