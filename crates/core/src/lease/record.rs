@@ -177,6 +177,12 @@ impl LeaseState {
         sum.granted.saturating_sub(sum.refunded)
     }
 
+    /// Whether tokens above the estimate are left in a stay that has none of these hashes.
+    pub(crate) fn is_charged_outside(&self, stays: &[u64]) -> bool {
+        let is_outside = |booking: &&Booking| !stays.iter().any(|stay| booking.is_in_stay(*stay));
+        bookings::of_runs(&self.bookings).filter(is_outside).any(|booking| self.charged_in(booking.run) > 0)
+    }
+
     /// Whether more than one run has charged or refunded tokens for the lease.
     pub(crate) fn has_several_bookers(&self) -> bool {
         let mut of_runs = bookings::of_runs(&self.bookings);

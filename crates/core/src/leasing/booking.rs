@@ -19,7 +19,7 @@ use crate::counts::{Counted, Pending, RunId};
 use crate::key::{KeyId, fnv};
 use crate::lease::{Booking, LeaseId, LeaseState};
 use crate::limit::{Origin, Period, Rule};
-use crate::metering::Numbered;
+use crate::metering::{Numbered, Periods};
 use crate::requests::PendingRefund;
 use crate::store::{Settlement, StoreOp, StoreResult};
 use crate::table::{Entry, EntryIndex, Shard, Table};
@@ -28,8 +28,6 @@ use crate::wire::Cancellation;
 
 /// A refund for another node's lease waits for the counts of the lease's grant, until the lease is this old.
 const COUNTS_AWAITED: Nanos = Nanos::from_secs(60);
-/// The stay of a booking is sought among so many resets of a period.
-const RESETS_SEARCHED_MAX: usize = 1000;
 
 impl Leases {
     /// Charges or refunds the part of a lease's cost that has not been booked. Only the lease's keeper may call this.
@@ -160,9 +158,9 @@ impl Leases {
         let Some(lease) = self.registry.get_mut(id).filter(|lease| lease.record.has_room()) else { return 0 };
         let (mut shard, index, of, part) = locate(cx.table(), lease, now);
         let stay = Numbered { rule: &of, part };
+        let is_cancelled = is_cancelled(&mut shard, index, lease, stay, now);
         let entry = shard.at(index, now);
         let key = entry.key;
-        let is_cancelled = is_cancelled(entry, lease, stay, now);
         let has_ended = entry.running().excludes(stay, now) && !entry.periods().is_carried(entry.running(), stay, now);
         let mut written_to = hash_of(stay);
         let mut written = Counted::grant(unbooked.granted);
@@ -203,22 +201,29 @@ impl Leases {
 
 /// Returns the hash that identifies a stay in the bookings of a lease. `None` unless the stay is metered.
 fn hash_of(stay: Numbered<'_>) -> Option<u64> {
-    Some(hash_of_number(stay.metered_period()?, stay.rule.stay()))
+    let Period { starts, ends } = stay.metered_period()?;
+    Some(fnv(0, [starts, ends, stay.rule.stay()].into_iter().flat_map(u64::to_le_bytes)))
 }
 
-fn hash_of_number(period: Period, stay: u64) -> u64 {
-    fnv(0, [period.starts, period.ends, stay].into_iter().flat_map(u64::to_le_bytes))
+/// Whether a reset has cancelled the tokens that the lease's next booking would refund in `stay`, in the entry at `index`.
+fn is_cancelled(shard: &mut Shard, index: EntryIndex, lease: &Lease, stay: Numbered<'_>, now: Now) -> bool {
+    let cancelled_until = shard.at(index, now).cancelled_until(stay.rule, stay.part, now);
+    let key = shard.at(index, now).key;
+    let is_charge_cancelled = |entry: &Entry| is_charge_cancelled(shard, entry.periods(), lease);
+    lease.record.is_cancelled(cancelled_until) || shard.entry(key).is_some_and(is_charge_cancelled)
 }
 
-/// Whether a reset has cancelled the tokens that the lease's next booking would refund in `stay`.
-fn is_cancelled(entry: &Entry, lease: &Lease, stay: Numbered<'_>, now: Now) -> bool {
+/// Whether the key was reset after the lease's grant, and no longer has a stay that got a cost above the estimate.
+fn is_charge_cancelled(shard: &Shard, periods: &Periods, lease: &Lease) -> bool {
     let record = &lease.record;
-    let has_charge = |one: &Cancellation| {
-        let mut numbers = one.stays.clone().rev().take(RESETS_SEARCHED_MAX);
-        numbers.any(|number| record.charged_in(hash_of_number(one.period, number)) > 0)
-    };
-    let is_charge_cancelled = record.overrun().is_some() && entry.periods().cancellations().iter().any(has_charge);
-    is_charge_cancelled || record.is_cancelled(entry.cancelled_until(stay.rule, stay.part, now))
+    let is_later = |one: &Cancellation| !one.stays.is_empty() && Nanos::from_millis(one.mark).0 > record.granted;
+    let granted_in = Numbered { rule: &lease.rule, part: record.part };
+    let was_reset = periods.is_cancelled(granted_in) || periods.cancellations().iter().any(is_later);
+    if !was_reset || record.overrun().is_none() {
+        return false;
+    }
+    let stays = shard.stays_of_key(lease.key, &lease.rule).filter(|stay| !periods.is_cancelled(*stay));
+    record.is_charged_outside(&Vec::from_iter(stays.filter_map(hash_of)))
 }
 
 /// A stay of a lease's key that has `tokens` above the lease's estimate.
@@ -335,8 +340,8 @@ fn count_of_stay(
 fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rule>, Counted) {
     let (mut shard, index, of, part) = locate(cx.table(), lease, now);
     let record = &lease.record;
+    let is_cancelled = is_cancelled(&mut shard, index, lease, Numbered { rule: &of, part }, now);
     let entry = shard.at(index, now);
-    let is_cancelled = is_cancelled(entry, lease, Numbered { rule: &of, part }, now);
     let is_in_window = !is_cancelled && entry.counts_in(&of, part, record.window_end, now);
     // If the lease's window has ended or was reset, only a cost above the estimate is charged to the current window. A
     // charge that undoes a double refund is not, because that refund did not go to this window.

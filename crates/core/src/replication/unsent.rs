@@ -130,9 +130,8 @@ impl Replication {
         let mut redirected = 0;
         for (of, own) in own_counts(&entry, is_raised, &dropped) {
             let stay = Numbered { rule: &of, part: own.part };
-            // a charge at a joining node counts as made now, after all resets
-            let is_charge = !own.is_restored && own.counted.granted > own.counted.refunded;
-            let of = if is_charge { shard.entry_for(key, rule, now).periods().skip_cancelled(stay) } else { of };
+            // a charge or a refund at a joining node counts as made now, after all resets
+            let of = if own.is_restored { of } else { shard.entry_for(key, rule, now).periods().skip_cancelled(stay) };
             shard.count_unreported((key, rule), (&of, own), &mut redirected, now);
         }
         if has_import {

@@ -68,3 +68,37 @@ fn a_disk_from_before_many_resets_brings_no_usage_back() {
     assert_eq!(billed(cluster, "k"), 9);
     assert_eq!(cluster.exhaust(&[0, 1, 2], "k"), 991);
 }
+
+/// Gives the month another end at all nodes, and then the old one again.
+fn leave_and_return(cluster: &mut Cluster) {
+    for second in [15, 10] {
+        for i in 0..3 {
+            cluster.call(i, |node, now, _| node.set_limits(limits(monthly(second)), now));
+        }
+        cluster.run(100 * MS);
+    }
+}
+
+#[test]
+fn the_last_reset_wins_over_those_that_its_node_has_missed() {
+    for missed in 1..4 {
+        for has_returned in [false, true] {
+            let cluster = &mut used(10);
+            if has_returned {
+                leave_and_return(cluster);
+            }
+            cluster.isolate(2);
+            for _ in 0..missed {
+                reset(cluster, 0);
+                assert!(cluster.check(0, "k", 50).allowed);
+                cluster.run(50 * MS);
+            }
+            reset(cluster, 2);
+            assert!(cluster.check(2, "k", 7).allowed);
+            cluster.heal();
+            cluster.run(3 * SECOND);
+            assert_eq!(billed(cluster, "k"), 7, "missed {missed}, returned {has_returned}");
+            assert_eq!(cluster.exhaust(&[0, 1, 2], "k"), 993);
+        }
+    }
+}

@@ -58,7 +58,7 @@ impl Rule {
     ///
     /// The value is usually 0. Suppose that a key gets another billing day, so that its tokens move to the new period.
     /// If the change is undone, the key begins a second stay in the old period. The value is then the time of that
-    /// return.
+    /// return. A reset also begins a stay, whose value follows from the reset's mark.
     pub(crate) const fn stay(&self) -> u64 {
         self.stay
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::{Numbered, Periods};
 use crate::limit::{Period, Rule};
 use crate::metering::Ended;
-use crate::time::Now;
+use crate::time::{Nanos, Now};
 use crate::wire::{CANCELLATIONS_MAX, Cancellation};
 
 impl Cancellation {
@@ -28,6 +28,18 @@ impl Cancellation {
     }
 }
 
+/// The number of the stay in which a key goes on after the reset with that `mark` has cancelled `stay`.
+///
+/// The number grows with the mark. So the later of two resets wins, even if its node has not heard of the earlier one.
+fn stay_after(stay: u64, is_running: bool, mark: u64) -> u64 {
+    // A mark is in milliseconds, so it is below the time of each move. The moves that take the first stay of a period
+    // also take the stays after it. Only a key that has returned to the period has a stay that is numbered like moves.
+    let has_returned = stay > mark;
+    // If that stay has ended, the key may have returned again since. That usage can be in another row.
+    let number = if has_returned && is_running { Nanos::from_millis(mark).0 } else { mark };
+    number.max(stay.saturating_add(1))
+}
+
 impl Periods {
     pub fn cancellations(&self) -> &[Cancellation] {
         &self.cancellations
@@ -38,7 +50,8 @@ impl Periods {
         let kept_until = self.all_kept_until(running);
         let cancellation = |stay: Numbered<'_>| {
             let number = stay.rule.stay();
-            Cancellation { period: stay.period(), stays: number..number.saturating_add(1), mark, kept_until }
+            let next = stay_after(number, stay.is_same_stay(running), mark);
+            Cancellation { period: stay.period(), stays: number..next, mark, kept_until }
         };
         let carried = self.ended.iter().map(Ended::numbered).filter(|stay| self.is_carried(running, *stay, now));
         carried.chain([running]).map(cancellation).collect()
@@ -67,15 +80,18 @@ impl Periods {
         true
     }
 
-    /// Drops the ended stays that are cancelled. Of a stay with a top-up, only the top-up remains.
+    /// Drops the ended stays that are cancelled. A top-up remains, in one empty stay.
     pub(super) fn empty_cancelled(&mut self) {
         let mut all = std::mem::take(&mut self.ended).into_vec();
+        let mut last_top_up = None;
         all.retain_mut(|ended| {
             if !self.is_cancelled(ended.numbered()) {
                 return true;
             }
             ended.clear();
-            !ended.is_empty()
+            let row = self.row_of(ended.numbered()).period();
+            let top_up = (ended.period(), row, ended.rule().extra());
+            !ended.is_empty() && last_top_up.replace(top_up) != Some(top_up)
         });
         self.ended = all.into();
     }

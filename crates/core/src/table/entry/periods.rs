@@ -226,6 +226,41 @@ mod tests {
         assert_eq!(own.missing(NOW), Amount::tokens(40));
     }
 
+    #[test]
+    fn many_resets_keep_a_top_up_in_one_ended_stay() {
+        let (mut entry, rule) = monthly();
+        entry.convert(rule.with_extra(50), NOW);
+        for mark in 1..100 {
+            let cancellations = entry.periods().to_cancel(entry.running(), mark, NOW);
+            assert!(entry.cancel(&cancellations, NOW));
+        }
+        assert_eq!(entry.rule.extra(), 50);
+        assert_eq!(entry.periods().ended().len(), 1);
+    }
+
+    /// Another count of the key may be in a later stay of the same period.
+    #[test]
+    fn a_reset_spares_the_returns_after_a_carried_stay() {
+        let (mut entry, rule) = monthly();
+        entry.begin_stay(500, NOW);
+        entry.add_pending(entry.part(), Counted::grant(1), false);
+        entry.begin_stay(900, NOW);
+        entry.cancel(&entry.periods().to_cancel(entry.running(), 2, NOW), NOW);
+        let is_cancelled =
+            |stay| entry.periods().is_cancelled(Numbered { rule: &rule.with_stay(stay), part: entry.part() });
+        assert_eq!([500, 700, 900].map(is_cancelled), [true, false, true]);
+    }
+
+    #[test]
+    fn the_slice_pays_for_an_import_into_an_earlier_stay() {
+        let (mut entry, rule) = monthly();
+        entry.begin_stay(5, NOW);
+        let counted = Counted::grant(600);
+        let cell = Cell { run: RunIndex(1), part: entry.part(), counted, is_restored: true, ..Cell::default() };
+        entry.count(&CellUpdate { cell, ..CellUpdate::default() }, &rule, 0, Timing::Open, 2, NOW);
+        assert_eq!(entry.slice.level(&entry.rule, NOW), Amount::tokens(400));
+    }
+
     /// Version 0.3.0 does not number stays, so a node that has copied its table has all cells in the first stay. A
     /// later update may name another stay for the same cell.
     #[test]
