@@ -158,6 +158,9 @@ fn join(path: &str, separators: Separators, dots: Dots) -> String {
 
 /// Decodes the escapes of a path, and converts it to lower case.
 fn decode(text: &str) -> String {
+    if text.is_ascii() && !text.contains('%') {
+        return text.to_ascii_lowercase();
+    }
     let text = text.as_bytes();
     let digit = |at: usize| text.get(at).and_then(|byte| char::from(*byte).to_digit(16));
     let (mut plain, mut at) = (Vec::with_capacity(text.len()), 0);
