@@ -270,3 +270,22 @@ impl Worker {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_of_this_process_is_no_timeout_of_the_server() {
+        let patience = Duration::from_millis(20);
+        let mut waiting = std::pin::pin!(within(patience, std::future::pending::<io::Result<()>>()));
+        for time in [100 * patience, patience] {
+            assert!(waiting.as_mut().now_or_never().is_none());
+            advance(time).await;
+        }
+        assert!(waiting.now_or_never().is_some_and(|result| result.is_err()));
+    }
+}
