@@ -45,4 +45,4 @@
 //! | part | A span of a window whose tokens expire together: a whole fixed window, or a tenth of a sliding one. |
 //! | row | What a metered key has used in one period, as it is listed for billing. |
 //! | move | A note that the tokens of one row are listed in another, because the key's calendar has changed. |
-//! | stay | A metered key's time in one period. A key that returns to a period after a move begins a new stay. |
+//! | stay | A metered key's time in one period. A reset begins a new stay, and so does a return after a move. |

@@ -46,7 +46,7 @@ pub struct DemoArgs {
 pub enum AccuracyName {
     /// All nodes together never exceed the limit.
     Strict,
-    /// All nodes together exceed the limit by at most 5 %.
+    /// All nodes together exceed the limit by at most 5 %, or by one token for each node.
     Bounded,
     /// Each node grants what its own count allows, before it hears from the others.
     Gossip,

@@ -67,7 +67,8 @@ pub(super) static LIMIT: &[Key] = &[
     key(
         "max_overshoot",
         Kind::Fraction { above_zero: true },
-        "With the accuracy bounded: how much the cluster may grant beyond the limit, as a fraction of the capacity.",
+        "With the accuracy bounded: how much the cluster may grant beyond the limit, as a fraction of the capacity. \
+         It is at least one token for each node.",
     )
     .defaults_to("\"5%\""),
     key(
@@ -80,7 +81,7 @@ pub(super) static LIMIT: &[Key] = &[
     key(
         "on_partition",
         Kind::Choice(&[OnPartition::Share.as_str(), OnPartition::Continue.as_str(), OnPartition::Deny.as_str()]),
-        "What a node does while peers are silent. share: it grants only its own share of the limit. continue: it \
+        "What a node does while peers are silent. share: it grants only the shares that it can reach. continue: it \
          grants the whole limit once the peers count as dead. deny: it refuses all requests.",
     )
     .defaults_to("\"share\""),

@@ -63,8 +63,8 @@ pub(super) static HTTP: &[Key] = &[
         "token_file",
         Kind::Path,
         "File with the access tokens of applications, one per line. These access tokens may do everything. If \
-         admin_token_file is set, they only allow checks, charges, refunds, resets and leases. Default: requests need \
-         no access token.",
+         admin_token_file is set, they only allow checks, charges, refunds, resets, leases, reading a key, and bans under \
+         limits that a request defines. Default: requests need no access token.",
     ),
     key(
         "admin_token_file",

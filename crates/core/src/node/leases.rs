@@ -148,7 +148,7 @@ impl Node {
         now.at < since.plus(reported).plus(REPORTED_WITHIN).plus(summary.trip())
     }
 
-    /// The settlements that a central store has to count. [`super::Store::book_settlement`] must follow for each.
+    /// The settlements that a central store has to count. [`Self::finish_settlement`] must follow for each.
     #[must_use]
     #[doc(hidden)]
     pub fn take_settlements(&self) -> Vec<Settlement> {

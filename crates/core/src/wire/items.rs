@@ -57,7 +57,7 @@ pub enum Item {
     CountedUntil(u64),
     /// Metered usage that the sender has evicted from its full table. The item is a part of a copy of the table.
     Forgotten(Forgotten),
-    /// The stay in `internals.rs` of the rule in the next [`Item::Rule`]. The item is left out if the stay is 0.
+    /// The stay of the rule in the next [`Item::Rule`]. The item is left out if the stay is 0.
     Stay(u64),
     /// The sender has received `CountedUntil` with this time from all members, and so knows all their moves.
     ///
