@@ -136,10 +136,11 @@ impl Driver {
     pub async fn stored_state(&self, limit: LimitRef<'_>, key: &str) -> Result<Option<StoreResult>, CheckError> {
         let plan = self.last_plan(limit, key, false);
         let limit = limit.or_plan(plan.as_deref());
-        match self.active_store().filter(|_| self.0.node.store_has_all_counts()) {
-            Some(store) => store.carry_out(self, &request(limit, key, 0), StoreOp::Read).await,
-            None => Ok(None),
+        let Some(store) = self.active_store() else { return Ok(None) };
+        if !self.0.node.store_has_all_counts() {
+            return Ok(None);
         }
+        store.carry_out(self, &request(limit, key, 0), StoreOp::Read).await
     }
 
     /// Whether the node shares its metered counts only through Redis, and has no peers.
