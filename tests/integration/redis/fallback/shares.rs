@@ -64,6 +64,33 @@ async fn redis_gets_back_what_it_has_granted_beyond_the_share_of_a_node_that_is_
     }
 }
 
+#[tokio::test]
+async fn nodes_that_keep_to_their_shares_restore_the_sum_of_their_grants_in_an_empty_redis() {
+    let mut redis = Redis::start().await;
+    let mut relay = Relay::new(3);
+    let daemons = meet_behind(&mut relay, &["a", "b", "c", "d"], &format!("{LIMITS}{}", redis.section(FALLBACK))).await;
+    relay.split(&["a", "b"], &["c", "d"]);
+    relay.split(&["c"], &["d"]);
+    let spend_apart = async |cost| {
+        for daemon in &daemons[2..] {
+            for limit in SLOW_LIMITS {
+                assert_eq!(check(daemon, limit, "k", cost).await["allowed"], true, "{limit}");
+            }
+        }
+    };
+    asks_beside_others(&daemons[2]).await;
+    asks_beside_others(&daemons[3]).await;
+    spend_apart(5).await;
+    redis.kill().await;
+    spend_apart(2).await;
+    redis.start_again().await;
+    relay.split(&["a"], &["b"]);
+    all_ask(&daemons).await;
+    for limit in SLOW_LIMITS {
+        assert_eq!(check(&daemons[0], limit, "k", 0).await["remaining"], 60 - 2 * (5 + 2), "{limit}");
+    }
+}
+
 /// Redis answers b, but does not let it decide anything.
 #[tokio::test]
 async fn who_is_cut_off_and_can_not_ask_redis_says_so_and_the_others_leave_it_its_share() {

@@ -18,12 +18,12 @@ use self::query::Queries;
 use self::receipt::OwnReceipt;
 pub use self::receipt::receipt_part;
 use self::response::Response;
-use super::Episode;
+use super::{Episode, StoreUsage};
 use crate::algorithm::Meter;
 use crate::time::Now;
 
 /// What a central store has counted of this node's requests for a key.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Account {
     /// Differs from the ids of the key's earlier accounts.
     id: u64,
@@ -44,6 +44,8 @@ pub struct Account {
     answered_by: u32,
     /// What is left of the whole limit according to the store, if that is more recent than the peers' counts.
     level: Option<Meter>,
+    /// In fallback mode, the usage in the newest response, unless the node has adopted it as `level`.
+    unadopted: Option<Box<StoreUsage>>,
     receipt: OwnReceipt,
 }
 
@@ -124,8 +126,10 @@ impl Account {
         self.level = Some(level);
     }
 
+    /// Forgets what the store has said of the key's usage.
     pub fn drop_level(&mut self) {
         self.level = None;
+        self.unadopted = None;
     }
 }
 

@@ -63,6 +63,9 @@ impl Account {
         }
         query.compare = self.compare(&episode, has_receipt);
         self.add_usage(query, own, granted);
+        if query.compare == Compare::Restore {
+            self.restore_unadopted(query, rule, now);
+        }
         self.add_reset(query, rule, own.reset, now);
     }
 
@@ -150,8 +153,9 @@ impl Account {
         if self.round == Some(episode.round) {
             return Compare::IfMissing;
         }
+        let has_stored_usage = self.unadopted.is_some() || self.response.is_some_and(|response| response.is_adopted);
         match self.response {
-            Some(response) if episode.restores && response.is_adopted => Compare::Restore,
+            Some(_) if episode.restores && has_stored_usage => Compare::Restore,
             None if episode.replaces => Compare::Replace,
             _ => Compare::Raise,
         }

@@ -3,8 +3,9 @@
 use super::Account;
 use super::imports::Imports;
 use crate::algorithm::CLOCK_TOLERANCE;
-use crate::store::{Episode, StoreQuery, StoreReply};
-use crate::time::Instant;
+use crate::limit::{Algorithm, Rule};
+use crate::store::{Episode, StoreQuery, StoreReply, StoreUsage};
+use crate::time::{Instant, Now};
 
 /// What an account remembers of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +96,7 @@ impl Account {
         let was_used = reply.used != reply.used.less(1);
         self.response =
             Some(Response { arrived: now, wall: reply.wall, mark: reply.mark, was_used, is_adopted: false });
+        self.unadopted = query.episode.replaces.then(|| Box::new(reply.used));
         self.answered_by = query.episode.server;
         if query.inherited.is_none()
             && let Some(sent) = query.receipt
@@ -103,8 +105,24 @@ impl Account {
         }
     }
 
+    /// Makes `query` send the usage in the newest response back, if the node has not adopted it.
+    ///
+    /// A cut-off node that keeps to its slice adopts no usage. Its own counts can't restore the store's, because they
+    /// lack the grants of other cut-off nodes.
+    pub(super) fn restore_unadopted(&self, query: &mut StoreQuery, rule: &Rule, now: Now) {
+        let (Some(used), Some(response)) = (&self.unadopted, self.response) else { return };
+        let mut then = Now { at: response.arrived, wall: response.wall };
+        if rule.algorithm() == Algorithm::ExpiringCounter {
+            // the store has reported the time that was left, which runs on this node's clock
+            then.wall = now.wall.saturating_sub(now.at.since(response.arrived).0);
+        }
+        query.known = StoreUsage::of(&used.meter(rule, then), rule, now);
+        query.answered = response.wall;
+    }
+
     /// Notes whether the node decides by the usage in the newest response.
-    pub const fn set_adopted(&mut self, is_adopted: bool) {
+    pub fn set_adopted(&mut self, is_adopted: bool) {
+        self.unadopted = None;
         if let Some(response) = &mut self.response {
             response.is_adopted = is_adopted;
         }

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | The store was unreachable, and has its data. | Each node's changes since. Totals are compared after that. |
 //! | The store has lost its last writes, as in a failover. | The same, and the changes that its receipts lack. |
-//! | The store has lost all its data. | The cluster's totals, or the store's last ones if the node hears no peer. |
+//! | The store has lost all its data. | The cluster's totals, or the store's last ones if the node is cut off. |
 //! | In fallback mode, the nodes have decided for a time. | The cluster's totals, in place of its own. |
 
 use super::presences::Presences;
@@ -108,7 +108,7 @@ impl Episodes {
                     episode.number += 1;
                 }
                 self.caught_up = standing.is_whole.then_some(now.plus(CATCHING_UP));
-                if standing.is_alone {
+                if standing.is_alone || self.is_fallback {
                     episode.round += 1;
                 }
                 episode.is_catching_up = false;

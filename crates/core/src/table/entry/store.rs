@@ -55,8 +55,8 @@ impl Entry {
 
     /// Drops the central store's level, so that decisions use the level from the replicated counts again.
     pub fn forget_stored(&mut self) {
+        self.edit_account(|account, _| account.drop_level());
         if self.flags.has(Flag::MoreMeters) {
-            self.edit_account(|account, _| account.drop_level());
             self.flags.set(Flag::MoreMeters, self.cold().is_some_and(|cold| cold.division.has_level()));
             self.edit_account(|account, _| account.set_adopted(false));
         }
