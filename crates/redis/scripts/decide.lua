@@ -7,8 +7,8 @@
 local FIELDS = {
   'algorithm', 'tokens', 'period', 'capacity', 'delay_max', 'enforced', 'counts_all', 'begins', 'ends', 'next_ends',
   'op', 'cost', 'reserved', 'mark', 'lease_part', 'lease_granted',
-  'compare', 'agreement', 'cluster', 'evicted', 'outage', 'age', 'answered', 'window', 'used', 'parts', 'owed',
-  'debt', 'reset', 'least', 'most_added', 'is_fallback', 'is_catching_up', 'node', 'account', 'server', 'sum',
+  'compare', 'agreement', 'cluster', 'evicted', 'outage', 'has_peers', 'age', 'answered', 'window', 'used', 'parts',
+  'owed', 'debt', 'reset', 'least', 'most_added', 'is_fallback', 'is_catching_up', 'node', 'account', 'server', 'sum',
   'resting', 'merged', 'main', 'notes',
 }
 -- how much longer than necessary a key is kept, in milliseconds, so that small differences between clocks lose nothing
@@ -65,6 +65,9 @@ end
 local function restore(s, a)
   local n, algorithm = s.notes, s.algorithm
   if n.told_at > 0 and a.answered <= n.told_at then return end
+  -- the node may have asked between the loss and the heartbeat that showed it
+  local is_total_of_new_count = a.outage < n.begun and n.begun <= a.answered and a.answered < now
+  if is_total_of_new_count then return end
   local newer = algorithm.none(a)
   algorithm.know(newer, a)
   if n.told_at == 0 then
@@ -176,18 +179,41 @@ local function delete_merged(a)
   end
 end
 
+-- Keys can be deleted while the connections stay open, by FLUSHALL or an eviction. The node then doesn't know of the
+-- loss. Returns the comparison that makes up for it, or nil. That takes the place of the `missed` tokens of the node's
+-- receipt, because the totals include them.
+local function comparison_after_deletion(n, a, is_found, missed)
+  local sends_total = a.compare == 'if_missing' or a.compare == 'raise'
+  if not sends_total or a.debt ~= 'none' then return nil end
+  local has_lost_total = a.answered > 0 and a.answered < n.begun and (a.used > 0 or missed ~= 0)
+  -- a count that has begun without a total is made up of receipts instead
+  local takes_totals = not is_found or n.told_at > 0
+  if has_lost_total and takes_totals then return 'restore' end
+  local has_lost_receipt = missed ~= 0 and n.sum_read == 0
+  local has_total_of_cluster = a.answered == 0 and a.is_fallback == 0
+  local has_kept_count = n.begun == 0
+  if has_lost_receipt and (has_total_of_cluster or has_kept_count) then return 'raise' end
+  return nil
+end
+
 -- Repeats what Redis has lost of the node's changes, and makes the node's reset. Also adds the debt of the node's earlier
 -- process. Returns whether it has made a reset.
-local function catch_up(s, a)
+local function catch_up(s, a, is_found)
   local n, missed, is_new = s.notes, 0, false
   -- A node begins a new receipt with each period. Otherwise some tokens may have come back since, and are no longer in its
   -- total.
   local function still_used(tokens) return has_periods(a) and tokens or math.min(tokens, math.ceil(a.used)) end
-  if n.resumed < a.outage then n.resumed, n.fresh = now, 0 end
+  -- in a cluster, a reset cancels all grants that were made before their node had heard of it
+  local outage = a.has_peers == 1 and 0 or a.outage
+  if n.resumed < outage then n.resumed, n.fresh = now, 0 end
   -- if another node has reset the key since the outage began, the refunded tokens are back already
-  local is_reset_since = a.outage > 0 and n.mark * 1000 > a.outage and n.mark > math.max(a.mark, a.reset)
+  local is_reset_since = outage > 0 and n.mark * 1000 > outage and n.mark > math.max(a.mark, a.reset)
   if is_reset_since and a.is_catching_up == 1 then a.owed = math.max(0, a.owed) end
-  if a.server > 0 then missed, is_new = notes.read_receipt(n, a) end
+  if a.server > 0 then
+    missed, is_new = notes.read_receipt(n, a)
+    local comparison = comparison_after_deletion(n, a, is_found, missed)
+    if comparison then a.compare, missed = comparison, 0 end
+  end
   owe(s, a, still_used(missed))
   local resets = a.reset > n.mark
   if resets then
@@ -211,12 +237,13 @@ local function read(key, a)
   if text and not s and not string.match(text, '^%l+ [%w%.%+%- ]+$') then return nil end
   local is_found, n = s and true or false, notes.read(a.notes)
   s = s or algorithm.none(a)
+  if not is_found and n.kept == 0 then notes.begin(n, a) end
   -- a peek must not convert a count that a plan has yet to inherit
   s.used_before = s.used
   s.algorithm, s.notes, s.dirty = algorithm, n, s.moved and a.cost > 0 or is_found and not own
   a.known_at = math.max(a.answered, a.age >= 0 and now - a.age or 0)
   local is_current = n.lowered <= a.known_at
-  compare(s, a, is_found, catch_up(s, a) or is_current)
+  compare(s, a, is_found, catch_up(s, a, is_found) or is_current)
   agree(s, a, is_found)
   return s
 end

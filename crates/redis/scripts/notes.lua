@@ -12,7 +12,8 @@
 --   agreed   the id of the cluster that has all tokens of the count, or 0
 --   resumed  when a node without peers first asked for the count after an outage of Redis
 --   fresh    the tokens that have been added since
--- Version 0.3.0 drops the last four, so a count that it has written is not lowered.
+--   begun    when the count and the hash were made, or 0 if the count is older than the hash
+-- Version 0.3.0 drops the last five, so a count that it has written is not lowered. Version 0.4.0 drops the last.
 -- After a restore, the field ends with " | " and `told_count`. That is `told` in the stored form of a count, so it refills
 -- or expires as a count does. Version 0.3.0 drops it too.
 -- Each other field is named after a node, and holds its receipt: "ACCOUNT SERVER SUM".
@@ -23,7 +24,7 @@ local NOTES_LIFE_LEAST = 60000000
 -- how long a credit waits for its grant, in microseconds
 local CREDIT_LIFE = 5000000
 local NOTES = {
-  'lowered', 'credit', 'mark', 'written', 'told', 'told_at', 'kept', 'changed', 'agreed', 'resumed', 'fresh',
+  'lowered', 'credit', 'mark', 'written', 'told', 'told_at', 'kept', 'changed', 'agreed', 'resumed', 'fresh', 'begun',
 }
 
 function notes.read(key)
@@ -38,6 +39,12 @@ function notes.read(key)
   end
   if now - n.lowered > CREDIT_LIFE then n.credit = 0 end
   return n
+end
+
+-- Notes that the key has neither a count nor a hash. If these were deleted, no node may repeat their last reset.
+function notes.begin(n, a)
+  n.begun = now
+  if a.server > 0 and a.op ~= 'reset' then n.mark = a.mark end
 end
 
 -- Reads the node's receipt. Returns by how much it is behind the node's own sum, once after each failover. Also

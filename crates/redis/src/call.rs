@@ -8,7 +8,7 @@ use spillgate_core::view::ReplicaId;
 use crate::script::Script;
 
 /// The number of arguments for each request.
-const ARGUMENTS: usize = 41;
+const ARGUMENTS: usize = 42;
 
 /// What a node tells the others through Redis: it decides by itself, or Redis decides for it.
 const BY_ITSELF: &str = "self";
@@ -156,7 +156,7 @@ fn request_arguments(query: &StoreQuery) -> [String; 6] {
     [op.to_owned(), cost, reserved, mark, part, granted]
 }
 
-fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 21] {
+fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 22] {
     let compare = match query.compare {
         Compare::Never => "never",
         Compare::IfMissing => "if_missing",
@@ -181,8 +181,8 @@ fn account_arguments(caller: &Caller, query: &StoreQuery) -> [String; 21] {
         agreement.to_owned(),
         cluster.to_string(),
         (query.episode.evicted.0 / 1000).to_string(),
-        // in a cluster, a reset cancels all grants that were made before their node had heard of it
-        (if query.episode.reset_stage.is_none() { outage / 1000 } else { 0 }).to_string(),
+        (outage / 1000).to_string(),
+        flag(query.episode.reset_stage.is_some()),
         query.age.map_or(-1.0, |age| micros(age.0)).to_string(),
         (query.answered / 1000).to_string(),
         window.to_string(),

@@ -5,6 +5,7 @@ mod always;
 mod certificates;
 mod changes;
 mod chaos;
+mod deleted;
 mod fallback;
 mod faults;
 mod mixed;

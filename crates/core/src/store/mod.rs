@@ -105,6 +105,8 @@ pub enum Compare {
     /// The store ignores the usage, because it may include tokens that other nodes are about to report.
     Never,
     /// The store adopts the usage if it has no state for the key.
+    ///
+    /// If the store finds that the key of a slow limit was deleted, it restores or raises its count instead.
     IfMissing,
     /// The store raises its count to the usage, if the count is lower.
     Raise,
@@ -211,7 +213,7 @@ pub struct Receipt {
     pub id: u64,
     /// The [`Episode::server`] that the query is meant for.
     pub server: u32,
-    /// The sum in the store's last response. `None` if the store has lost all its data since.
+    /// The sum in the store's last response. `None` if the store must repeat nothing, as after a loss of all data.
     pub sum: Option<i64>,
 }
 

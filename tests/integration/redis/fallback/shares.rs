@@ -6,12 +6,13 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::{FALLBACK, SLACK, all_ask, all_decide, asks_beside_others, limits, redis_of};
-use crate::harness::daemon::{meet, until};
+use crate::harness::daemon::{Daemon, meet, until};
 use crate::harness::nodes::{all_see, at_rest, behind, exhaust, meet_behind, spend, start_behind};
 use crate::harness::redis_node::{LIMITS, check, mode};
 use crate::harness::redis_server::Redis;
 use crate::harness::relay::Relay;
 use crate::redis::agreement::SLOW_LIMITS;
+use crate::redis::deleted::{Loss, assert_counts_survive};
 
 #[tokio::test]
 async fn a_node_that_is_cut_off_from_others_who_go_on_keeps_to_its_share() {
@@ -64,13 +65,44 @@ async fn redis_gets_back_what_it_has_granted_beyond_the_share_of_a_node_that_is_
     }
 }
 
-#[tokio::test]
-async fn nodes_that_keep_to_their_shares_restore_the_sum_of_their_grants_in_an_empty_redis() {
-    let mut redis = Redis::start().await;
+/// Starts four nodes. The first two go on together, and each of the others is cut off.
+async fn two_cut_off(redis: &Redis) -> (Vec<Daemon>, Relay) {
     let mut relay = Relay::new(3);
     let daemons = meet_behind(&mut relay, &["a", "b", "c", "d"], &format!("{LIMITS}{}", redis.section(FALLBACK))).await;
     relay.split(&["a", "b"], &["c", "d"]);
     relay.split(&["c"], &["d"]);
+    asks_beside_others(&daemons[2]).await;
+    asks_beside_others(&daemons[3]).await;
+    (daemons, relay)
+}
+
+#[tokio::test]
+async fn nodes_that_keep_to_their_shares_restore_deleted_counts_once() {
+    let redis = Redis::start().await;
+    let (daemons, _relay) = two_cut_off(&redis).await;
+    for loss in [Loss::Both, Loss::Notes, Loss::Flush] {
+        assert_counts_survive(&redis, &daemons[2..], loss).await;
+    }
+}
+
+#[tokio::test]
+async fn a_counter_that_has_begun_during_an_outage_reaches_the_empty_redis() {
+    let mut redis = Redis::start().await;
+    let (daemons, relay) = two_cut_off(&redis).await;
+    let limit = "expiring-counter";
+    daemons[2].post("/v1/reset", json!({"limit": limit, "key": "k"})).await.unwrap();
+    redis.kill().await;
+    assert_eq!(check(&daemons[2], limit, "k", 7).await["allowed"], true);
+    redis.start_again().await;
+    relay.split(&["a"], &["b"]);
+    all_ask(&daemons).await;
+    assert_eq!(check(&daemons[0], limit, "k", 0).await["remaining"], 60 - 7);
+}
+
+#[tokio::test]
+async fn nodes_that_keep_to_their_shares_restore_the_sum_of_their_grants_in_an_empty_redis() {
+    let mut redis = Redis::start().await;
+    let (daemons, relay) = two_cut_off(&redis).await;
     let spend_apart = async |cost| {
         for daemon in &daemons[2..] {
             for limit in SLOW_LIMITS {
@@ -78,8 +110,6 @@ async fn nodes_that_keep_to_their_shares_restore_the_sum_of_their_grants_in_an_e
             }
         }
     };
-    asks_beside_others(&daemons[2]).await;
-    asks_beside_others(&daemons[3]).await;
     spend_apart(5).await;
     redis.kill().await;
     spend_apart(2).await;

@@ -73,6 +73,16 @@ impl Trial {
         self.daemons.insert(node, daemon.restart().await);
     }
 
+    /// Redis drops all keys, and gets requests before the nodes know of that.
+    pub(super) async fn flush_redis(&mut self) {
+        // a node without peers knows only what Redis has told it
+        self.send_everywhere(Kind::Touch).await;
+        self.await_quiet().await;
+        self.note("Redis is flushed");
+        self.redis.ask::<()>(&["FLUSHALL"]).await;
+        self.traffic().await;
+    }
+
     /// A node restarts before it can tell Redis what it has done without it. Redis then has to take the cluster's counts.
     async fn lose_redis_and_node(&mut self) {
         self.lose_redis(Phase::Peers, Some(self.keys_made % self.daemons.len())).await;

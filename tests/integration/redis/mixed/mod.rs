@@ -207,6 +207,10 @@ fn run(layout: Layout) {
             trial.fault().await;
         }
         trial.send_everywhere(Kind::Peek).await;
+        if layout != Layout::Fallback {
+            trial.flush_redis().await;
+            trial.send_everywhere(Kind::Peek).await;
+        }
         trial.compare_lists().await;
         trial.send_everywhere(Kind::Drain).await;
         assert!(trial.failures.is_empty(), "{} wrong responses:\n{}", trial.failures.len(), trial.failures.join("\n"));

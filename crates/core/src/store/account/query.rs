@@ -62,9 +62,14 @@ impl Account {
             query.agreement = query.agreement.min(Agreement::Later);
         }
         query.compare = self.compare(&episode, has_receipt);
+        let was_unused = query.compare == Compare::Never && self.answered_by == episode.server;
+        if was_unused && let (Some(receipt), None) = (&mut query.receipt, &query.inherited) {
+            // If the store has deleted the receipt since, its tokens must not come back.
+            receipt.sum = None;
+        }
         self.add_usage(query, own, granted);
-        if query.compare == Compare::Restore {
-            self.restore_unadopted(query, rule, now);
+        if matches!(query.compare, Compare::Restore | Compare::IfMissing) {
+            self.add_unadopted(query, rule, now);
         }
         self.add_reset(query, rule, own.reset, now);
     }
@@ -146,9 +151,10 @@ impl Account {
     fn compare(&self, episode: &Episode, has_receipt: bool) -> Compare {
         if episode.is_catching_up {
             // If the store had the key before and it is missing now, the store has lost it, and takes this node's
-            // usage.
+            // usage. What it has lost in the outage itself is repeated from the receipts instead.
             let store_had_key = self.response.is_some_and(|response| response.was_used);
-            return if store_had_key && !has_receipt { Compare::IfMissing } else { Compare::Never };
+            let repeats_writes = has_receipt && self.answered_by < episode.server;
+            return if store_had_key && !repeats_writes { Compare::IfMissing } else { Compare::Never };
         }
         if self.round == Some(episode.round) {
             return Compare::IfMissing;

@@ -5,7 +5,7 @@ use super::imports::Imports;
 use crate::algorithm::CLOCK_TOLERANCE;
 use crate::limit::{Algorithm, Rule};
 use crate::store::{Episode, StoreQuery, StoreReply, StoreUsage};
-use crate::time::{Instant, Now};
+use crate::time::{Instant, Nanos, Now};
 
 /// What an account remembers of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,15 +109,21 @@ impl Account {
     ///
     /// A cut-off node that keeps to its slice adopts no usage. Its own counts can't restore the store's, because they
     /// lack the grants of other cut-off nodes.
-    pub(super) fn restore_unadopted(&self, query: &mut StoreQuery, rule: &Rule, now: Now) {
+    pub(super) fn add_unadopted(&self, query: &mut StoreQuery, rule: &Rule, now: Now) {
         let (Some(used), Some(response)) = (&self.unadopted, self.response) else { return };
+        query.answered = response.wall;
         let mut then = Now { at: response.arrived, wall: response.wall };
-        if rule.algorithm() == Algorithm::ExpiringCounter {
+        let is_counter = rule.algorithm() == Algorithm::ExpiringCounter;
+        if is_counter {
             // the store has reported the time that was left, which runs on this node's clock
             then.wall = now.wall.saturating_sub(now.at.since(response.arrived).0);
         }
-        query.known = StoreUsage::of(&used.meter(rule, then), rule, now);
-        query.answered = response.wall;
+        let meter = used.meter(rule, then);
+        if is_counter && meter.span_left(now) == Nanos::ZERO {
+            // the store needs this node's window for the owed tokens
+            return;
+        }
+        query.known = StoreUsage::of(&meter, rule, now);
     }
 
     /// Notes whether the node decides by the usage in the newest response.
