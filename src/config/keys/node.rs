@@ -26,7 +26,7 @@ pub(super) static NODE: &[Key] = &[
         "max_idempotency_keys",
         Kind::Count { least: 1_000, most: 10_000_000 },
         "How many charges and refunds with an Idempotency-Key the node remembers. It needs room for those of the whole \
-         cluster in ten minutes. Each takes about 600 bytes.",
+         cluster in ten minutes. Each takes about 700 bytes.",
     )
     .defaults_to("50_000"),
     key(
