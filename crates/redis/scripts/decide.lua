@@ -243,8 +243,13 @@ local function read(key, a)
   s.algorithm, s.notes, s.dirty = algorithm, n, s.moved and a.cost > 0 or is_found and not own
   a.known_at = math.max(a.answered, a.age >= 0 and now - a.age or 0)
   local is_current = n.lowered <= a.known_at
-  compare(s, a, is_found, catch_up(s, a, is_found) or is_current)
+  local has_reset = catch_up(s, a, is_found)
+  local reported = s.used
+  compare(s, a, is_found, has_reset or is_current)
   agree(s, a, is_found)
+  -- the cluster's total brings the grants that a credit is waiting for
+  local is_raised_by_cluster = a.answered == 0 and s.used > reported + HAIR
+  if is_raised_by_cluster then n.credit = 0 end
   return s
 end
 
