@@ -68,6 +68,7 @@ local function restore(s, a)
   -- the node may have asked between the loss and the heartbeat that showed it
   local is_total_of_new_count = a.outage < n.begun and n.begun <= a.answered and a.answered < now
   if is_total_of_new_count then return end
+  if a.used < n.told then lower(s, a) end
   local newer = algorithm.none(a)
   algorithm.know(newer, a)
   if n.told_at == 0 then
@@ -98,6 +99,8 @@ local function compare(s, a, is_found, is_current)
     if a.compare == 'replace' and a.known_at > 0 and n.written <= a.known_at then
       s.algorithm.clear(s)
       s.dirty = s.dirty or is_found
+      -- the count that has outlived its notes is now gone too
+      if n.kept == 0 then n.begun = now end
     end
     s.algorithm.know(s, a)
   end
@@ -191,8 +194,9 @@ local function comparison_after_deletion(n, a, is_found, missed)
   if has_lost_total and takes_totals then return 'restore' end
   local has_lost_receipt = missed ~= 0 and n.sum_read == 0
   local has_total_of_cluster = a.answered == 0 and a.is_fallback == 0
+  if has_lost_receipt and has_total_of_cluster then return 'raise' end
   local has_kept_count = n.begun == 0
-  if has_lost_receipt and (has_total_of_cluster or has_kept_count) then return 'raise' end
+  if has_lost_receipt and has_kept_count then return 'if_missing' end
   return nil
 end
 

@@ -12,7 +12,7 @@
 --   agreed   the id of the cluster that has all tokens of the count, or 0
 --   resumed  when a node without peers first asked for the count after an outage of Redis
 --   fresh    the tokens that have been added since
---   begun    when the count and the hash were made, or 0 if the count is older than the hash
+--   begun    when the count was made, or 0 if it is older than the hash
 -- Version 0.3.0 drops the last five, so a count that it has written is not lowered. Version 0.4.0 drops the last.
 -- After a restore, the field ends with " | " and `told_count`. That is `told` in the stored form of a count, so it refills
 -- or expires as a count does. Version 0.3.0 drops it too.

@@ -1,5 +1,7 @@
 //! Redis loses keys while the connections stay open, so requests arrive before a heartbeat can show the loss.
 
+use serde_json::json;
+
 use super::agreement::{SLOW_LIMITS, cluster_with};
 use crate::harness::daemon::{Daemon, until};
 use crate::harness::redis_node::{ALWAYS, check, start};
@@ -67,6 +69,26 @@ async fn nodes_that_share_only_redis_restore_deleted_counts_once() {
     let daemons = [start("a", &section).await, start("b", &section).await];
     for loss in [Loss::Both, Loss::Notes, Loss::Flush] {
         assert_counts_survive(&redis, &daemons, loss).await;
+    }
+}
+
+#[tokio::test]
+async fn an_older_total_does_not_undo_a_refund() {
+    let redis = Redis::start().await;
+    let section = redis.section(ALWAYS);
+    let daemons = [start("a", &section).await, start("b", &section).await];
+    for (key, lost) in [("notes", "*:notes{notes}*"), ("both", "*{both}*")] {
+        check(&daemons[0], "api", key, 50).await;
+        daemons[1].post("/v1/refund", json!({"limit": "api", "key": key, "cost": 50})).await.unwrap();
+        delete(&redis, lost).await;
+        for daemon in &daemons {
+            check(daemon, "api", key, 0).await;
+        }
+        until("the full bucket expires", async || {
+            redis.ask::<Vec<String>>(&["KEYS", &format!("*:{{{key}}}:api")]).await.is_empty()
+        })
+        .await;
+        assert_eq!(check(&daemons[0], "api", key, 0).await["remaining"], 100, "{key}");
     }
 }
 
