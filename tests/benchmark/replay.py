@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 import subprocess
 import tempfile
 import time
@@ -31,13 +32,26 @@ def write_log(path: Path, form: str, lines: int, keys: int) -> None:
             log.writelines(before + address + after for address in draw.choices(addresses, k=LINES_A_SECOND))
 
 
+def most_memory(pid: int) -> float:
+    """Waits for the end of a process, and returns its most memory in MB.
+
+    `ru_maxrss` would include the most memory of this script, which a child inherits.
+    """
+    kilobytes = 0
+    while found := re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text()):
+        kilobytes = int(found[1])
+        time.sleep(0.01)
+    return kilobytes * 1024 / 1e6
+
+
 def cost(command: Sequence[object]) -> tuple[float, float]:
     """The processor time of a program in seconds, and its most memory in MB."""
     with subprocess.Popen(pinned(command, LOAD_CORE), stdout=subprocess.DEVNULL) as process:
+        memory = most_memory(process.pid)
         _, status, used = os.wait4(process.pid, 0)
     if status != 0:
         raise MeasurementError(f"{command[0]} failed")
-    return used.ru_utime + used.ru_stime, used.ru_maxrss * 1024 / 1e6
+    return used.ru_utime + used.ru_stime, memory
 
 
 def row(setup: Setup, form: str, lines: int, keys: int, rule: str = "") -> list[str]:
