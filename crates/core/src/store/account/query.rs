@@ -63,7 +63,11 @@ impl Account {
         }
         query.compare = self.compare(&episode, has_receipt);
         let was_unused = query.compare == Compare::Never && self.answered_by == episode.server;
-        if was_unused && let (Some(receipt), None) = (&mut query.receipt, &query.inherited) {
+        let is_own_receipt = query.inherited.is_none();
+        if was_unused
+            && is_own_receipt
+            && let Some(receipt) = &mut query.receipt
+        {
             // If the store has deleted the receipt since, its tokens must not come back.
             receipt.sum = None;
         }

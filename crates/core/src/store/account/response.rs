@@ -110,7 +110,8 @@ impl Account {
     /// A cut-off node that keeps to its slice adopts no usage. Its own counts can't restore the store's, because they
     /// lack the grants of other cut-off nodes.
     pub(super) fn add_unadopted(&self, query: &mut StoreQuery, rule: &Rule, now: Now) {
-        let (Some(used), Some(response)) = (&self.unadopted, self.response) else { return };
+        let Some(used) = &self.unadopted else { return };
+        let Some(response) = self.response else { return };
         query.answered = response.wall;
         let mut then = Now { at: response.arrived, wall: response.wall };
         let is_counter = rule.algorithm() == Algorithm::ExpiringCounter;
