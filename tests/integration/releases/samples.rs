@@ -26,12 +26,13 @@ struct Sample {
     holds: fn(i64) -> Vec<Fact>,
 }
 
-const SAMPLES: [Sample; 5] = [
+const SAMPLES: [Sample; 6] = [
     Sample { folder: "6a05d67", time: "2026-12-21T23:30:00Z", holds: in_6a05d67 },
     Sample { folder: "de6d085", time: "2026-12-25T22:10:00Z", holds: in_de6d085 },
     Sample { folder: "0.2.0", time: "2026-12-26T09:36:00Z", holds: in_0_2_0 },
     Sample { folder: "0.3.0", time: "2026-12-27T00:00:00Z", holds: in_0_3_0 },
     Sample { folder: "0.4.0", time: "2026-12-31T04:45:00Z", holds: in_0_4_0 },
+    Sample { folder: "0.5.0", time: "2026-12-31T21:27:00Z", holds: in_0_5_0 },
 ];
 
 /// Only a snapshot.
@@ -54,26 +55,38 @@ fn in_0_2_0(bob: i64) -> Vec<Fact> {
         Fact::get("/v1/leases", json!({"leases": [{"holder": "sample"}]})),
     ];
     let live = debt_and_live_limit(json!({"algorithm": "fixed-window", "accuracy": "bounded"}), bob);
-    [in_6a05d67(bob), live, plan_lease_and_ban(carol, "2027-12-26T09:34", bob), rest].concat()
+    [in_6a05d67(bob), live, plan_lease_and_ban(&[carol], "2027-12-26T09:34", bob), rest].concat()
 }
 
 /// The rows are in `spillgate.usage`. The live limit and the top-up are in `spillgate.keys`.
 fn in_0_3_0(bob: i64) -> Vec<Fact> {
-    with_rows("2026-12-26T23:58:00Z", "2036-12-23T23:56", bob)
+    with_rows("2026-12-26T23:58:00Z", "2036-12-23T23:56", bob, &[], &[])
 }
 
 /// `spillgate.usage` has each node's cells.
 fn in_0_4_0(bob: i64) -> Vec<Fact> {
-    with_rows("2026-12-31T04:40:00Z", "2036-12-28T04:38", bob)
+    with_rows("2026-12-31T04:40:00Z", "2036-12-28T04:38", bob, &[], &[])
 }
 
-/// `turn` is when the billed year has ended.
-fn with_rows(turn: &str, banned_until: &str, bob: i64) -> Vec<Fact> {
-    let billed = json!([
+/// `spillgate.usage` has a reset, and `spillgate.keys` has settings that two `PATCH` requests have made.
+fn in_0_5_0(bob: i64) -> Vec<Fact> {
+    let turn = "2026-12-31T21:22:00Z";
+    let erin = json!({"key": "erin", "starts_at": turn, "used": 9, "final": false});
+    let frank = json!({"key": "frank", "plan": "gold", "timezone": "Asia/Tokyo"});
+
+    let mut facts = with_rows(turn, "2036-12-28T21:20", bob, &[erin], &[frank]);
+    facts.extend([Fact::used("billed", "erin", 9, 1000), Fact::used("calendar", "frank", 0, 5000)]);
+    facts
+}
+
+/// `turn` is when the billed year has ended. `more_rows` are under `billed`, and `more_keys` under `calendar`.
+fn with_rows(turn: &str, banned_until: &str, bob: i64, more_rows: &[Value], more_keys: &[Value]) -> Vec<Fact> {
+    let mut billed = json!([
         {"key": "alice", "starts_at": turn, "used": 7, "capacity": 1000, "extra": 500, "final": false},
         {"key": "alice", "ends_at": turn, "used": 300, "capacity": 1000, "extra": 0, "final": true},
         {"key": "bob", "ends_at": turn, "used": bob, "capacity": 1000, "extra": 0, "final": true},
     ]);
+    billed.as_array_mut().unwrap().extend_from_slice(more_rows);
     let calendar = json!([
         {"key": "alice", "used": 300},
         {"key": "bob", "used": bob},
@@ -83,8 +96,8 @@ fn with_rows(turn: &str, banned_until: &str, bob: i64) -> Vec<Fact> {
     let rows =
         vec![Fact::rows("billed", billed), Fact::rows("calendar", calendar), Fact::used("billed", "alice", 7, 1500)];
     let live = debt_and_live_limit(json!({"algorithm": "token-bucket", "burst": 1000}), bob);
-    let carol = json!({"key": "carol", "plan": "gold"});
-    [rows, in_6a05d67(bob), live, plan_lease_and_ban(carol, banned_until, bob)].concat()
+    let keys = [&[json!({"key": "carol", "plan": "gold"})], more_keys].concat();
+    [rows, in_6a05d67(bob), live, plan_lease_and_ban(&keys, banned_until, bob)].concat()
 }
 
 fn usage(limits: &[&str], bob: i64) -> Vec<Fact> {
@@ -102,11 +115,11 @@ fn debt_and_live_limit(mut live: Value, bob: i64) -> Vec<Fact> {
     [facts, usage(&["set-live"], bob)].concat()
 }
 
-fn plan_lease_and_ban(carol: Value, banned_until: &str, bob: i64) -> Vec<Fact> {
+fn plan_lease_and_ban(keys: &[Value], banned_until: &str, bob: i64) -> Vec<Fact> {
     let lease = json!({"limit": "calendar", "key": "dave", "cost": 40, "state": "held"});
     let ban = json!({"limit": "calendar", "key": "mallory", "until": format!("{banned_until}...")});
     let facts = vec![
-        Fact::get("/v1/limits/calendar/keys", json!({"keys": [carol]})),
+        Fact::get("/v1/limits/calendar/keys", json!({"keys": keys})),
         Fact::used("calendar", "carol", 1500, 5000),
         Fact::get("/v1/leases", json!({"leases": [lease]})),
         Fact::used("calendar", "dave", 40, 1000),
