@@ -3,14 +3,11 @@
 pub mod api;
 mod capital_m;
 pub mod cli;
-pub mod cluster;
 pub mod config;
 pub mod daemon;
 mod diagnosis;
 pub mod driver;
-pub mod gateways;
 pub mod memcached;
-mod private_file;
 pub mod redis;
 mod responses;
 mod schemas;

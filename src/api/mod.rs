@@ -20,10 +20,10 @@ use std::time::SystemTime;
 
 use serde_json::{Map, Value};
 use spillgate_core::time::Nanos;
+use spillgate_gateways::{Gateways, Listed};
 use tokio::sync::Semaphore;
 
 use crate::driver::Driver;
-use crate::gateways::{Gateways, Listed};
 use crate::telemetry::history::History;
 
 pub use self::http::{Http, Reader};

@@ -9,8 +9,8 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use spillgate_core::decision::CheckError;
 use spillgate_core::limit::Limits;
+use spillgate_gateways::GatewayRule;
 
-use crate::gateways::GatewayRule;
 use crate::responses;
 
 /// The most known names that an error for an unknown name lists.

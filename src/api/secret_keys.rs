@@ -6,10 +6,10 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use spillgate_core::decision::LimitRef;
 use spillgate_core::key::masked;
 use spillgate_core::limit::{Limit, Limits, Origin};
+use spillgate_gateways::Gateways;
 use spillgate_toml::nearest;
 
 use super::Api;
-use crate::gateways::Gateways;
 use crate::text::{hex, unhex};
 
 /// An unknown name of a limit or a rule may be an API key if it is this long.

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
+use spillgate_gateways::ratelimit::Import;
 
 use super::Exit;
 use super::explain::{ExplainArgs, explain};
 use crate::config::{Config, Overrides, json_schema, read_ratelimit_file};
-use crate::gateways::ratelimit::Import;
 
 const CHECK_EXAMPLES: &str = "\
 Example:

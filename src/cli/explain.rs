@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use clap::Args;
+use spillgate_gateways::{Clause, Forwarded, GatewayRule, Listed, Part, RuleLimit, network_in};
 
 use super::terminal_text::{counted, escaped};
 use crate::config::{Config, Overrides};
-use crate::gateways::{Clause, Forwarded, GatewayRule, Listed, Part, RuleLimit, network_in};
 
 /// An address that is reserved for examples.
 const DEFAULT_ADDRESS: &str = "192.0.2.1";

@@ -1,9 +1,10 @@
 //! Warns if the key of a command is an address that a rule counts under another key.
 
+use spillgate_gateways::network_in;
+
 use super::client::Client;
 use super::output::warn;
 use super::paging::escape;
-use crate::gateways::network_in;
 use crate::responses::Key;
 
 /// Prints the node's warnings about `key`, if that is an address or a network. The command goes on without them if the

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{Args, FromArgMatches as _};
+use spillgate_cluster::private_file::warn_if_public;
 use spillgate_core::rate::parse_duration;
 use spillgate_core::time::Nanos;
 
@@ -14,7 +15,6 @@ use super::Exit;
 use crate::config::{Config, ConfigError, LimitFlag, Overrides, limit_flag_help, parse_limits};
 use crate::daemon::CouldNotStart;
 use crate::daemon::Daemon;
-use crate::private_file::warn_if_public;
 use crate::telemetry::logs;
 
 const EXAMPLES: &str = "\

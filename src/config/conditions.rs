@@ -1,11 +1,11 @@
 //! Reads the conditions of a rule's entry: `method`, `path`, `when` and `unless`.
 
 use axum::http::Method;
+use spillgate_gateways::{Clause, Condition, Part, PathPattern, RuleLimit};
 use spillgate_toml::{Place, Problem, shorten};
 use toml::de::{DeTable, DeValue};
 
 use super::section::Section;
-use crate::gateways::{Clause, Condition, Part, PathPattern, RuleLimit};
 
 const PARTS: &str = "\"header:NAME\", \"query:NAME\", \"cookie:NAME\", address, path, method or host";
 

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use spillgate_core::limit::Limits;
+use spillgate_gateways::ratelimit::{Domains, FileError, files};
+use spillgate_gateways::{EnvoyHeaders, Gateways};
 
 use super::keys::known;
 use super::section::Section;
 use super::{CONFIG_BYTES_MAX, read_at_most};
-use crate::gateways::ratelimit::{Domains, FileError, files};
-use crate::gateways::{EnvoyHeaders, Gateways};
 
 /// The most warnings about one file. Further ones seldom have causes of their own.
 const WARNINGS_MAX: usize = 10;

@@ -54,7 +54,7 @@ pub use spillgate_toml::{Problem, Problems};
 use placed::Placed;
 use section::Section;
 
-use crate::gateways::Gateways;
+use spillgate_gateways::Gateways;
 
 /// The largest secret, token or certificate file, in bytes.
 const NAMED_FILE_BYTES_MAX: u64 = 1 << 20;

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 
 use spillgate_core::limit::{Algorithm, Limit, Limits, NAME_BYTES_MAX};
+use spillgate_gateways::{
+    AddressLists, Addressing, GatewayRule, Gateways, Key, ListError, Listed, PARTS, Part, RuleLimit, Unavailable,
+};
 use spillgate_toml::Problem;
 use toml::de::DeValue;
 
@@ -11,9 +14,6 @@ use super::keys::known;
 use super::limits::report_repeated;
 use super::placed::Placed;
 use super::section::Section;
-use crate::gateways::{
-    AddressLists, Addressing, GatewayRule, Gateways, Key, ListError, Listed, PARTS, Part, RuleLimit, Unavailable,
-};
 
 /// What is wrong with rules, but does not stop a node.
 #[derive(Default)]

@@ -4,10 +4,10 @@ use std::fmt;
 
 use spillgate_core::limit::{Accuracy, Algorithm, Limit, Limits};
 use spillgate_core::time::Nanos;
+use spillgate_gateways::{GatewayRule, Listed};
 use spillgate_toml::nearest;
 
 use super::{ClusterSection, Config, CredentialFiles, HttpConfig, RedisSection};
-use crate::gateways::{GatewayRule, Listed};
 
 const DAY: Nanos = Nanos::from_secs(86_400);
 

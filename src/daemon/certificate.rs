@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::cluster::Validity;
+use spillgate_cluster::Validity;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 

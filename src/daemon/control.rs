@@ -10,6 +10,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
+use spillgate_cluster::{Cluster, MemberState, Validity};
+use spillgate_gateways::{Gateways, Listed, ListedCounts};
 
 use super::LoadConfig;
 use super::absences::{Absences, Sighting};
@@ -23,11 +25,9 @@ use super::traffic::Traffic;
 use crate::api::{
     Access, ChangeView, Control, DeciderView, Health, Member, NodeView, Readiness, RespCounts, shown_names,
 };
-use crate::cluster::{Cluster, MemberState, Validity};
 use crate::config::{Config, CredentialFiles};
 use crate::config::{NEEDS_CLUSTER, limit_of_json};
 use crate::driver::Driver;
-use crate::gateways::{Gateways, Listed, ListedCounts};
 use crate::responses;
 use crate::telemetry::history::History;
 use crate::telemetry::metrics::{Metrics, Sample};

@@ -2,9 +2,8 @@
 
 use std::fmt::Write as _;
 
+use spillgate_cluster::Definitions;
 use spillgate_core::limit::{Accuracy, Limit, Limits, Rule};
-
-use crate::cluster::Definitions;
 
 /// This node's limits, as it describes them to its peers.
 pub(super) fn definitions(limits: &Limits) -> Definitions {

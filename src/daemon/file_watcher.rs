@@ -5,9 +5,8 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
+use spillgate_gateways::Pattern;
 use tokio::sync::mpsc;
-
-use crate::gateways::Pattern;
 
 /// The most links that are followed on one path, as on Linux.
 const LINKS_MAX: usize = 40;

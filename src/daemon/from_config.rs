@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::Context as _;
 use ring::digest;
 use ring::rand::{SecureRandom as _, SystemRandom};
+use spillgate_cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials};
 use spillgate_core::gossip::Pace;
 use spillgate_core::lease::{ENDED_MAX, LEASES_MAX};
 use spillgate_core::node::NodeConfig;
@@ -21,7 +22,6 @@ use super::runtime_thread::RuntimeThread;
 use super::snapshots::{LastSnapshot, Snapshots};
 use super::usage::UsageWriter;
 use crate::api::{Access, AccessError, AccessSettings, TlsFiles};
-use crate::cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials};
 use crate::config::{
     ClusterSection, Config, CredentialFiles, FORGET_AFTER_DEFAULT, GOSSIP_INTERVAL_DEFAULT, HttpConfig, HttpTls,
     STALE_AFTER_DEFAULT,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use spillgate_cluster::{Cluster, Inbox};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::{PeerState, ReplicaId};
 use spillgate_core::wire::{DecodeError, Outdated};
@@ -13,7 +14,6 @@ use tokio::time::{Instant, MissedTickBehavior, sleep};
 
 use super::early_records::EarlyRecords;
 use super::traffic::Traffic;
-use crate::cluster::{Cluster, Inbox};
 use crate::driver::{Driver, Transport};
 use crate::shutdown::wait_for_shutdown;
 use crate::telemetry::history::{History, Report};

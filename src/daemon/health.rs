@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::time::SystemTime;
 
 use rustix::process::{Resource, getrlimit};
+use spillgate_cluster::{Cluster, DialFailure, OutdatedPeer, Seed, Validity};
 use spillgate_core::view::{PeerState, ReplicaId};
 
 use crate::api::{CertificateHealth, Health, Member, SeedHealth};
-use crate::cluster::{Cluster, DialFailure, OutdatedPeer, Seed, Validity};
 
 /// The health of the process, and of the node's part in the cluster.
 pub(super) fn of(cluster: Option<&Cluster>) -> Health {

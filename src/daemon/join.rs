@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use spillgate_cluster::{Cluster, SeedReach};
 use spillgate_core::node::{Knowledge, Suspension};
 use spillgate_core::view::BrokenLink;
 use tokio::time::{Instant, sleep};
 
 use super::control::DaemonControl;
-use crate::cluster::{Cluster, SeedReach};
 use crate::driver::Driver;
 
 /// How long a node waits for others to find it, if it has no seeds or has met them all. A running cluster may have lost all

@@ -5,13 +5,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
+use spillgate_cluster::Cluster;
 use spillgate_core::limit::{Limit, Limits};
 use spillgate_core::records::{LimitChange, Source};
 
 use super::definitions::definitions;
 use super::orphans::OrphanWatch;
 use crate::api::ChangeView;
-use crate::cluster::Cluster;
 use crate::config::limit_of_change;
 use crate::driver::Driver;
 

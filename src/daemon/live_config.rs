@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
+use spillgate_gateways::{Gateways, ratelimit};
 
 use super::LoadConfig;
 use super::file_reader::FileReader;
 use super::limits::LiveLimits;
 use crate::config::Config;
-use crate::gateways::{Gateways, ratelimit};
 
 /// The configuration in force.
 pub(super) struct LiveConfig {

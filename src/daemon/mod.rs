@@ -35,6 +35,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use rustix::io::Errno;
+use spillgate_cluster::Cluster;
 use spillgate_core::time::Nanos;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -42,7 +43,6 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::api::{self, Api, Control as _, Http, Resp};
-use crate::cluster::Cluster;
 use crate::config::{Config, ConfigError};
 use crate::driver::Driver;
 use crate::shutdown::wait_for_shutdown;

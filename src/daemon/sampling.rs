@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spillgate_cluster::{Cluster, NOTICE_BYTES_MAX};
 use spillgate_core::node::Tally;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, NOTICE_BYTES_MAX};
 use crate::driver::Driver;
 use crate::shutdown::wait_for_shutdown;
 use crate::telemetry::history::{History, INTERVAL, Rates, Report};

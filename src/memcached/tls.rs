@@ -9,12 +9,12 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore};
+use spillgate_cluster::private_file::warn_if_public;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::config::MemcachedTls;
-use crate::private_file::warn_if_public;
 use crate::store_files::{read_client_certificate, read_text};
 
 /// Fails if a file can't be used, and warns of a key that others can read.

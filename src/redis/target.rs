@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use redis::{Client, ClientTlsConfig, ConnectionInfo, RedisResult, TlsCertificates};
+use spillgate_cluster::private_file::warn_if_public;
 
 use crate::config::RedisSection;
-use crate::private_file::warn_if_public;
 use crate::store_files::{Identity, read_client_certificate, read_text};
 
 /// The addresses of Redis, with their credentials.

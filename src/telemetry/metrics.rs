@@ -14,6 +14,7 @@ use metrics::{
 };
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use metrics_process::Collector;
+use spillgate_cluster::Validity;
 use spillgate_core::decision::Reason;
 use spillgate_core::lease::LeaseTally;
 use spillgate_core::limit::{Origin, TALLY_OTHER_NAME};
@@ -21,10 +22,9 @@ use spillgate_core::node::Tally;
 use spillgate_core::records::Counts;
 use spillgate_core::time::Nanos;
 use spillgate_core::view::{PeerState, PeerView};
+use spillgate_gateways::ListedTally;
 
-use crate::cluster::Validity;
 use crate::driver::{Crowd, Durations};
-use crate::gateways::ListedTally;
 use crate::redis;
 use crate::responses::MemcachedServer;
 use crate::storage::snapshot::Written;

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use spillgate_core::limit::{CAPACITY_MAX, Origin, Rule, Zone};
+use spillgate_gateways::ratelimit::{Domains, Grant, limit_name, rate, window};
+use spillgate_gateways::{key_of, text_of};
 
 use super::message::{Descriptor, Override, RateLimitRequest, seconds_of};
 use super::rule_count::RuleCount;
 use crate::api::Api;
 use crate::api::envoy::grpc::{Code, Failure};
 use crate::api::request::Limit;
-use crate::gateways::ratelimit::{Domains, Grant, limit_name, rate, window};
-use crate::gateways::{key_of, text_of};
 
 /// A descriptor, and the rule that applies to it.
 pub(super) struct MatchedDescriptor {

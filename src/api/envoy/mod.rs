@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use spillgate_core::decision::{Check, Decision};
 use spillgate_core::limit::COST_MAX;
 use spillgate_core::time::Nanos;
+use spillgate_gateways::EnvoyHeaders;
 
 use self::find::{MatchedDescriptor, MatchedRule, find};
 use self::grpc::{Code, Failure, of_problem};
@@ -25,7 +26,6 @@ use super::request::{CHECKS_MAX, Mode};
 use super::server::rights::Rights;
 use super::unavailable::unavailable;
 use crate::api::gate::Operation;
-use crate::gateways::EnvoyHeaders;
 
 /// Decides a request with all its descriptors. If one of them refuses it, the others are not charged.
 pub async fn should_rate_limit(

@@ -12,6 +12,7 @@ use spillgate_core::decision::Check;
 use spillgate_core::limit::Limits;
 use spillgate_core::records::{self, Subject};
 use spillgate_core::time::Nanos;
+use spillgate_gateways::{Forwarded, GatewayRule, Listed, UNKNOWN_ADDRESS, Unavailable};
 use tokio::time::timeout;
 
 use crate::api::answer::{self, Answer, LimitKind};
@@ -23,7 +24,6 @@ use crate::api::server::listen::Remote;
 use crate::api::server::rights::Need;
 use crate::api::unavailable::require_decisions;
 use crate::api::{Api, Readiness};
-use crate::gateways::{Forwarded, GatewayRule, Listed, UNKNOWN_ADDRESS, Unavailable};
 
 /// The path before the rule's name. Some gateways append the client's path after the name.
 pub const PATH: &str = "/v1/allow/";

@@ -12,6 +12,8 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
+use spillgate_cluster::Validity;
+use spillgate_cluster::private_file::warn_if_public;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -21,8 +23,6 @@ use tracing::debug;
 
 use super::listen::{Protocol, Remote};
 use super::timeouts::Timeouts;
-use crate::cluster::Validity;
-use crate::private_file::warn_if_public;
 use crate::shutdown::wait_for_shutdown;
 
 /// The first byte of a connection with TLS: the type of a handshake record (RFC 8446, section 5.1).

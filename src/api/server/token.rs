@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use parking_lot::RwLock;
 use ring::hmac;
 use ring::rand::SystemRandom;
+use spillgate_cluster::private_file::warn_if_public;
 use spillgate_toml::decode;
 
 use super::rights::Rights;
-use crate::private_file::warn_if_public;
 
 /// The longest token, in bytes. It must fit into a header.
 const TOKEN_BYTES_MAX: usize = 4096;

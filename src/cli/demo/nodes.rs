@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use spillgate_cluster::ClusterSecret;
 use spillgate_core::view::PeerState;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -17,7 +18,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Plan;
 use crate::cli::client::{Address, Client};
-use crate::cluster::ClusterSecret;
 use crate::responses;
 use crate::telemetry::logs::{FILTER_VARIABLE, FORMAT_VARIABLE};
 

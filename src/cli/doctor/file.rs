@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use anyhow::Result;
+use spillgate_cluster::check_credentials;
+use spillgate_cluster::private_file::is_public;
 use spillgate_core::limit::Limit;
 
 use crate::cli::terminal_text::printable;
-use crate::cluster::check_credentials;
 use crate::config::{Config, ConfigError, CredentialFiles};
 use crate::daemon::{access, credentials};
 use crate::diagnosis::{Check, Facts, Finding};
-use crate::private_file::is_public;
 use crate::responses;
 
 /// The checks that need no running node.

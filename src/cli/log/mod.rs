@@ -32,7 +32,7 @@ use self::table::Table;
 use self::time::Times;
 use super::sheet::{NEEDS_DATE_ORDER, cells};
 use super::terminal_text::{counted, escaped, printable};
-use crate::gateways::key_of_address;
+use spillgate_gateways::key_of_address;
 
 /// How many characters of a line that can't be read are shown.
 const LINE_CHARS_SHOWN: usize = 160;

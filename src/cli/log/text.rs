@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use crate::gateways::key_of_address;
+use spillgate_gateways::key_of_address;
 
 /// The names of the values that [`split`] returns.
 pub(super) const NAMES: [&str; 11] =

@@ -8,13 +8,13 @@ use indexmap::IndexSet;
 use spillgate_core::limit::{Limit, Limits};
 use spillgate_core::node::Node;
 use spillgate_core::time::Nanos;
+use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed, Part, key_of_address};
 use spillgate_sim::report::words::grouped;
 
 use super::args::ReplayArgs;
 use super::sorted::{LoggedCheck, RUN_CHECKS, SortedChecks};
 use crate::cli::log::{Field, Reader, Request};
 use crate::cli::terminal_text::printable;
-use crate::gateways::{Forwarded, GatewayRule, Gateways, Listed, Part, key_of_address};
 
 /// Texts, each with the index that checks have in its place.
 pub(super) type Names = IndexSet<Box<str>>;

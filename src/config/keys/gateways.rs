@@ -1,9 +1,9 @@
 //! The keys of `[envoy]` and `[[rule]]`.
 
 use spillgate_core::limit::COST_MAX;
+use spillgate_gateways::{EnvoyHeaders, Unavailable};
 
 use crate::config::kinds::{Key, Kind, key};
-use crate::gateways::{EnvoyHeaders, Unavailable};
 
 pub(super) static ENVOY: &[Key] = &[
     key(

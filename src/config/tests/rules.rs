@@ -1,8 +1,9 @@
 //! Tests of `[[rule]]`: accepted rules, and every kind of mistake.
 
+use spillgate_gateways::{AddressLists, Addressing, Condition, GatewayRule, Key, Part, RuleLimit, Unavailable};
+
 use super::read;
 use super::refused::refused;
-use crate::gateways::{AddressLists, Addressing, Condition, GatewayRule, Key, Part, RuleLimit, Unavailable};
 
 /// Returns a file with a rule on lines 4 to 6. Line 6 contains `counted`, and `more` starts on line 7.
 fn rule(counted: &str, more: &str) -> String {

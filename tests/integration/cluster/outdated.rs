@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spillgate::cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials, Inbox};
+use spillgate_cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials, Inbox};
 use spillgate_core::membership::{Listed, Listing, Run, Status, first_run};
 use spillgate_core::records::{LimitChange, encode};
 use spillgate_core::view::ReplicaId;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use serde_json::json;
-use spillgate::cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials, Inbox};
+use spillgate_cluster::{Cluster, ClusterConfig, ClusterSecret, Credentials, Inbox};
 use spillgate_core::amount::Amount;
 use spillgate_core::counts::{Cell, CellUpdate, Counted, RunId, RunIndex};
 use spillgate_core::decision::LimitRef;

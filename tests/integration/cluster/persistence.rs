@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
-use spillgate::cluster::ClusterSecret;
 use spillgate::storage::snapshot::{Identity, SnapshotFile};
+use spillgate_cluster::ClusterSecret;
 use spillgate_core::decision::LimitRef;
 use spillgate_core::gossip::Pace;
 use spillgate_core::limit::Limits;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use spillgate::cli::client::{Address, Client, ClientError};
-use spillgate::cluster::ClusterSecret;
+use spillgate_cluster::ClusterSecret;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;

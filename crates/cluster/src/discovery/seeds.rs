@@ -1,0 +1,205 @@
+//! Finds the cluster through its seeds: resolves their names, and dials them repeatedly.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::net::lookup_host;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::connections::mesh::Mesh;
+use crate::connections::refusal::DialFailure;
+use crate::roster::Roster;
+
+/// The time between dials of seeds that aren't connected. Each address also has its own backoff.
+const DIAL_INTERVAL: Duration = Duration::from_millis(500);
+/// The time between name resolutions while no peer is up, or a seed's address doesn't answer. Otherwise
+/// `RESOLVE_TOGETHER` applies, because the seeds then only heal a split that both sides have forgotten.
+const RESOLVE_SEARCHING: Duration = Duration::from_secs(2);
+const RESOLVE_TOGETHER: Duration = Duration::from_secs(30);
+/// For how long name servers may still answer with the addresses of nodes that were replaced.
+const CACHED_MAX: Duration = Duration::from_secs(60);
+const LOOKUP: Duration = Duration::from_secs(5);
+/// The most addresses of one seed. A name may stand for every pod of a service, and some of them are enough.
+const ADDRESSES_MAX: usize = 32;
+
+/// A node through which this node finds the cluster, as configured.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Seed {
+    /// `host:port`.
+    pub name: String,
+    /// Why the seed leads to no other node. `None` means that it does, or that this isn't known yet.
+    pub unreached: Option<DialFailure>,
+}
+
+/// What the seeds say about other nodes. Of several seeds, the greatest value counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SeedReach {
+    /// The seeds name no other node.
+    None,
+    /// All other nodes that the seeds name are connected.
+    Connected,
+    /// All seeds have answered, but one of them is of another cluster, or refuses this node.
+    Refusing,
+    /// A seed names a node that hasn't answered, or its name has no address.
+    Missing,
+}
+
+/// The last resolution of each seed.
+#[derive(Default)]
+pub(crate) struct SeedAddresses {
+    outcomes: Mutex<HashMap<String, Outcome>>,
+    /// When each seed that is a name last led to a peer.
+    reached: Mutex<HashMap<String, Instant>>,
+}
+
+type Outcome = Result<Vec<SocketAddr>, String>;
+
+impl SeedAddresses {
+    /// The addresses of all seeds, as last resolved.
+    pub(crate) fn addresses(&self) -> std::collections::BTreeSet<SocketAddr> {
+        self.outcomes.lock().values().flatten().flatten().copied().collect()
+    }
+
+    /// Returns whether a seed leads to another node. One address that does is enough.
+    pub(crate) fn seed(&self, name: &str, mesh: &Mesh) -> Seed {
+        let unreached = match self.outcomes.lock().get(name) {
+            None => None,
+            Some(Err(error)) => Some(DialFailure::Silent(error.clone())),
+            Some(Ok(addresses)) => {
+                let tried: Option<Vec<DialFailure>> =
+                    addresses.iter().map(|address| mesh.unreached(*address)).collect();
+                // the name may also stand for this node, so any other reason is preferred
+                tried.and_then(|tried| tried.into_iter().max_by_key(|unreached| *unreached != DialFailure::Myself))
+            }
+        };
+        let is_recent = self.reached.lock().get(name).is_some_and(|at| at.elapsed() < CACHED_MAX);
+        let is_cached = matches!(unreached, Some(DialFailure::Silent(_))) && is_recent && mesh.peers_up() > 0;
+        Seed { name: name.to_owned(), unreached: unreached.filter(|_| !is_cached) }
+    }
+
+    /// Returns what one seed says about other nodes.
+    pub(crate) fn others(&self, name: &str, mesh: &Mesh) -> SeedReach {
+        let Some(Ok(addresses)) = self.outcomes.lock().get(name).cloned() else { return SeedReach::Missing };
+        let each = of_family(&addresses, mesh.hello.address).map(|address| other_at(address, mesh));
+        each.max().unwrap_or(SeedReach::Missing)
+    }
+}
+
+/// Returns the addresses of the same family as `own`, or all if there are none. A name with addresses of both families
+/// stands for each node twice.
+fn of_family(addresses: &[SocketAddr], own: SocketAddr) -> impl Iterator<Item = SocketAddr> {
+    let is_alike = move |address: &SocketAddr| address.is_ipv4() == own.is_ipv4();
+    let has_alike = addresses.iter().any(is_alike);
+    addresses.iter().copied().filter(move |address| !has_alike || is_alike(address))
+}
+
+fn other_at(address: SocketAddr, mesh: &Mesh) -> SeedReach {
+    let is_connected = |advertised| mesh.registry.session_at(advertised).is_some();
+    match mesh.unreached(address) {
+        Some(DialFailure::Myself) => SeedReach::None,
+        _ if is_connected(address) || mesh.dials.advertised_at(address).is_some_and(is_connected) => {
+            SeedReach::Connected
+        }
+        Some(DialFailure::Refused(_)) => SeedReach::Refusing,
+        _ => SeedReach::Missing,
+    }
+}
+
+/// Resolves and dials one seed until the task is aborted. Subtracts one from `untried` when the first dials have ended.
+pub(crate) async fn follow(
+    seed: String,
+    mesh: Arc<Mesh>,
+    roster: Arc<Mutex<Roster>>,
+    untried: Arc<AtomicUsize>,
+    resolved: Arc<SeedAddresses>,
+) {
+    let is_name = seed.parse::<SocketAddr>().is_err();
+    let mut addresses = Vec::new();
+    let mut tried = false;
+    let mut resolved_at: Option<Instant> = None;
+    let mut told = None;
+    loop {
+        let alone = roster.lock().is_alone();
+        let is_searching = alone || resolved.others(&seed, &mesh) == SeedReach::Missing;
+        let pace = if is_searching { RESOLVE_SEARCHING } else { RESOLVE_TOGETHER };
+        if resolved_at.is_none_or(|at| at.elapsed() >= pace) {
+            let outcome = resolve(&seed).await;
+            resolved_at = Some(Instant::now());
+            log_change(&seed, &outcome, &mut told);
+            resolved.outcomes.lock().insert(seed.clone(), outcome.clone());
+            // if the name server is unavailable for a moment, the old addresses stay in use
+            addresses = outcome.unwrap_or(addresses);
+        }
+        // A seed that starts again may have no seed but itself. It must be dialed before it begins alone.
+        for address in &addresses {
+            if other_at(*address, &mesh) != SeedReach::Connected {
+                mesh.dial(*address, None);
+            } else if is_name {
+                resolved.reached.lock().insert(seed.clone(), Instant::now());
+            }
+        }
+        if !tried {
+            mesh.dials.ended(&addresses).await;
+            untried.fetch_sub(1, Relaxed);
+            tried = true;
+        }
+        sleep(DIAL_INTERVAL).await;
+    }
+}
+
+async fn resolve(seed: &str) -> Outcome {
+    let found = timeout(LOOKUP, lookup_host(seed)).await.map_err(|_| format!("no answer in {LOOKUP:?}"))?;
+    let mut addresses: Vec<_> = found.map_err(|error| error.to_string())?.collect();
+    addresses.sort_unstable();
+    addresses.dedup();
+    addresses.truncate(ADDRESSES_MAX);
+    if addresses.is_empty() { Err("the name has no address".into()) } else { Ok(addresses) }
+}
+
+/// Logs the outcome if it differs from the last one.
+fn log_change(seed: &str, outcome: &Outcome, told: &mut Option<Outcome>) {
+    if told.as_ref() == Some(outcome) {
+        return;
+    }
+    match outcome {
+        Ok(addresses) => tracing::info!(seed, ?addresses, "seed resolved"),
+        Err(error) => tracing::warn!(seed, error, "seed cannot be resolved; trying repeatedly"),
+    }
+    *told = Some(outcome.clone());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn addresses_and_names_resolve_and_nonsense_is_an_error() {
+        assert_eq!(resolve("127.0.0.1:8471").await.unwrap(), vec!["127.0.0.1:8471".parse().unwrap()]);
+        assert!(resolve("localhost:8471").await.unwrap().iter().all(|address| address.ip().is_loopback()));
+        for nonsense in ["no-port", "", "name.invalid.:8471", "127.0.0.1:99999"] {
+            assert!(resolve(nonsense).await.is_err(), "{nonsense}");
+        }
+    }
+
+    #[test]
+    fn of_a_name_with_both_families_only_the_own_counts() {
+        let (four, six): (SocketAddr, SocketAddr) = ("127.0.0.1:1".parse().unwrap(), "[::1]:1".parse().unwrap());
+        assert_eq!(of_family(&[four, six], four).collect::<Vec<_>>(), [four]);
+        assert_eq!(of_family(&[four, six], six).collect::<Vec<_>>(), [six]);
+        assert_eq!(of_family(&[six], four).collect::<Vec<_>>(), [six]);
+    }
+
+    #[test]
+    fn an_outcome_is_told_once() {
+        let (good, bad) = (Ok(vec!["127.0.0.1:1".parse().unwrap()]), Err("no such name".to_owned()));
+        let mut told = None;
+        for outcome in [&good, &good, &bad, &bad, &good] {
+            log_change("seed:1", outcome, &mut told);
+            assert_eq!(told.as_ref(), Some(outcome));
+        }
+    }
+}

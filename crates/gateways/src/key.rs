@@ -1,0 +1,228 @@
+//! Builds the key under which a client's request is counted.
+
+use std::borrow::Cow;
+use std::net::IpAddr;
+
+use ipnet::Ipv6Net;
+use ring::digest;
+use spillgate_core::limit::KEY_BYTES_MAX;
+
+use super::forwarded::Forwarded;
+use super::part::Part;
+
+/// The key of clients whose address is unknown.
+pub const UNKNOWN_ADDRESS: &str = "unknown";
+/// The most keys that one list of parts may give a request.
+const KEYS_MAX: usize = 32;
+/// The way to build a key if the request lacks a part of each other way.
+const BY_ADDRESS: &[Part] = &[Part::Address];
+
+/// A request has too many values in the parts of its key. The true key may be any of them, so the request is denied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the request has more than {KEYS_MAX} different keys")]
+pub struct TooManyKeys;
+
+/// The ways to build a key, in order of preference. The first one whose parts are all present in the request is used.
+/// If there is none, the key is the client's address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Key(pub Vec<Vec<Part>>);
+
+impl Key {
+    /// The keys of the client's request, each of 1 to [`KEY_BYTES_MAX`] bytes. There is one, unless a part has several
+    /// values (see [`Forwarded`]). `among_joined` says whether the same limit also counts keys that join several values.
+    ///
+    /// # Errors
+    /// [`TooManyKeys`].
+    pub fn of(&self, client: &Forwarded<'_>, among_joined: bool) -> Result<Vec<String>, TooManyKeys> {
+        let mut keys = Vec::new();
+        let mut is_certain = false;
+        for parts in &self.0 {
+            let all = combinations(parts, client)?;
+            let is_complete = |values: &Vec<Value<'_>>| values.iter().all(|value| !value.text.is_empty());
+            // if a server may miss a part, the next way counts too
+            is_certain = !all.is_empty() && all.iter().all(is_complete);
+            keys.extend(all.into_iter().filter(is_complete).map(|values| join(values, among_joined)));
+            if is_certain {
+                break;
+            }
+        }
+        if !is_certain {
+            keys.push(client.address_key().unwrap_or_else(|| UNKNOWN_ADDRESS.to_owned()));
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        Ok(keys)
+    }
+
+    /// The ways that can give a request its key. `is_present` says which optional parts the request is known to have.
+    pub(super) fn possible_ways(&self, is_present: impl Fn(&Part) -> bool) -> Vec<&[Part]> {
+        let is_certain = |parts: &Vec<Part>| parts.iter().all(|part| !part.is_optional() || is_present(part));
+        let last = self.0.iter().position(is_certain).unwrap_or(self.0.len());
+        self.0.iter().map(Vec::as_slice).chain([BY_ADDRESS]).take(last + 1).collect()
+    }
+
+    /// Whether any of the ways joins several values.
+    #[must_use]
+    pub fn joins(&self) -> bool {
+        self.0.iter().any(|parts| parts.len() > 1)
+    }
+}
+
+/// The value of a part.
+#[derive(Clone)]
+struct Value<'a> {
+    text: Cow<'a, str>,
+    /// Whether the value is an address. Only other values are quoted if they look like one.
+    is_address: bool,
+}
+
+/// Each way to give all `parts` a value; none if the request lacks a part.
+fn combinations<'a>(parts: &'a [Part], client: &'a Forwarded<'_>) -> Result<Vec<Vec<Value<'a>>>, TooManyKeys> {
+    parts.iter().try_fold(vec![Vec::new()], |starts, part| {
+        let texts = match part {
+            Part::Header(name) => client.header(name).into_iter().collect(),
+            _ => part.readings(client),
+        };
+        if starts.len() * texts.len() > KEYS_MAX {
+            return Err(TooManyKeys);
+        }
+        let values = texts.into_iter().map(|text| Value { text, is_address: *part == Part::Address });
+        Ok(values
+            .flat_map(|value| starts.iter().map(move |start| [&start[..], std::slice::from_ref(&value)].concat()))
+            .collect())
+    })
+}
+
+/// Joins values to a key. Different values give different keys.
+#[must_use]
+pub fn key_of<T: AsRef<str>>(values: impl IntoIterator<Item = T>) -> String {
+    let values: Vec<T> = values.into_iter().collect();
+    join(values.iter().map(|text| Value { text: text.as_ref().into(), is_address: true }).collect(), true)
+}
+
+/// Joins the values with `|`. A value that could be mistaken for several values, or for an address, is quoted: clients
+/// choose some of the values and must not be able to imitate another key. A value with a `|` can only be mistaken
+/// `among_joined` keys.
+fn join(values: Vec<Value<'_>>, among_joined: bool) -> String {
+    let mut key = String::new();
+    for (i, Value { text, is_address }) in values.into_iter().enumerate() {
+        if i > 0 {
+            key.push('|');
+        }
+        let looks_like_address = !is_address && is_address_key(&text);
+        if text.is_empty() || text.contains('"') || among_joined && text.contains('|') || looks_like_address {
+            key.push('"');
+            key.push_str(&text.replace('\\', "\\\\").replace('"', "\\\""));
+            key.push('"');
+        } else {
+            key.push_str(&text);
+        }
+    }
+    fit(key)
+}
+
+fn is_address_key(text: &str) -> bool {
+    text.trim_end_matches("/64").parse::<IpAddr>().is_ok() || text.contains('/') && text.parse::<Ipv6Net>().is_ok()
+}
+
+/// Shortens a key that is too long: replaces its end by the hash of the whole key.
+fn fit(mut key: String) -> String {
+    const HASH_DIGITS: usize = 64;
+    if key.len() > KEY_BYTES_MAX {
+        let hash = digest::digest(&digest::SHA256, key.as_bytes());
+        key.truncate(key.floor_char_boundary(KEY_BYTES_MAX - HASH_DIGITS - 1));
+        key.push('#');
+        key.extend(hash.as_ref().iter().map(|byte| format!("{byte:02x}")));
+    }
+    key
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{HeaderMap, HeaderName, HeaderValue, Method};
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::Addressing;
+
+    fn key(parts: &[&[&str]], headers: &[(&'static str, &str)]) -> String {
+        let key = Key(parts.iter().map(|all| all.iter().map(|part| part.parse().unwrap()).collect()).collect());
+        let headers: HeaderMap = headers
+            .iter()
+            .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_bytes(value.as_bytes()).unwrap()))
+            .collect();
+        let client = Forwarded::new(&Method::HEAD, &headers, None, b"/Files/a/", Addressing::default());
+        key.of(&client, key.joins()).map_or_else(|error| error.to_string(), |keys| keys.join(" "))
+    }
+
+    #[test]
+    fn the_first_complete_list_of_parts_makes_the_key() {
+        let preferred: &[&[&str]] = &[&["header:x-api-key"], &["header:x-tenant", "path"], &["address"]];
+        let from = ("x-forwarded-for", "192.0.2.7");
+        assert_eq!(key(preferred, &[from, ("x-tenant", "t"), ("x-api-key", "k")]), "k");
+        assert_eq!(key(preferred, &[from, ("x-tenant", "t"), ("x-api-key", "")]), "t|/files/a");
+        assert_eq!(key(preferred, &[from]), "192.0.2.7");
+        // a client that leaves the header out is counted by its address
+        assert_eq!(key(&[&["header:x-api-key"]], &[from]), "192.0.2.7");
+        assert_eq!(key(&[&["address"]], &[]), "unknown");
+        assert_eq!(key(&[&["text:all", "method", "host"]], &[("host", "Api.Example:443")]), "all|GET|api.example");
+    }
+
+    #[test]
+    fn no_value_can_pass_for_another() {
+        let one = |value| key(&[&["header:a"]], &[("a", value)]);
+        assert_eq!(one("192.0.2.7"), "\"192.0.2.7\"");
+        assert_eq!(one("2001:db8::/64"), "\"2001:db8::/64\"");
+        assert_eq!(one("2001:db8::/48"), "\"2001:db8::/48\"");
+        assert_eq!(one("x\",\"cost\":0"), "\"x\\\",\\\"cost\\\":0\"");
+        let two = |a, b| key(&[&["header:a", "header:b"]], &[("a", a), ("b", b)]);
+        let keys =
+            [two("x|y", "z"), two("x", "y|z"), two("\"x", "y\"|z"), two("\"x\"", "y"), two("x\\", "y"), two("x", "y")];
+        for (i, key) in keys.iter().enumerate() {
+            assert!(!keys[..i].contains(key), "{key}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn keys_are_the_same_only_where_all_values_are(a in vec(r#"[a1.|"\\]{0,3}"#, 1..4), b in vec(r#"[a1.|"\\]{0,3}"#, 1..4)) {
+            let key = |values: &[String]| join(values.iter().map(|v| Value { text: v.into(), is_address: false }).collect(), true);
+            prop_assert_eq!(key(&a) == key(&b), a == b, "{} {}", key(&a), key(&b));
+        }
+    }
+
+    #[test]
+    fn a_request_with_two_paths_has_a_key_for_each() {
+        let both = |original| [("x-forwarded-uri", "/a"), ("x-original-url", original)];
+        assert_eq!(key(&[&["text:t", "path"]], &both("http://h/b")), "t|/a t|/b");
+        assert_eq!(key(&[&["text:t", "path"]], &both("http://h/A/")), "t|/a");
+    }
+
+    #[test]
+    fn one_client_of_ipv6_has_one_key() {
+        let of = |address| key(&[&["address"]], &[("x-forwarded-for", address)]);
+        assert_eq!(of("2001:db8:1:2:3:4:5:6"), "2001:db8:1:2::/64");
+        assert_eq!(of("2001:db8:1:2::9"), "2001:db8:1:2::/64");
+        assert_eq!(of("::ffff:192.0.2.7"), "192.0.2.7");
+    }
+
+    #[test]
+    fn long_keys_are_told_apart_by_their_ends() {
+        let long = |end: char| key(&[&["header:a"]], &[("a", &("ü".repeat(5000) + &end.to_string()))]);
+        assert!(long('a').len() <= KEY_BYTES_MAX && long('a').len() > KEY_BYTES_MAX - 4, "{}", long('a').len());
+        assert_ne!(long('a'), long('b'));
+    }
+
+    #[test]
+    fn a_repeated_parameter_does_not_choose_its_key() {
+        let of = |uri: &str| key(&[&["query:k"], &["cookie:c"]], &[("x-forwarded-uri", uri), ("cookie", "c=cookie")]);
+        assert_eq!(
+            ["/?k=a&k=%61", "/?k=b&k=a", "/?k=&k=a", "/?K=a", "/?k="].map(of),
+            ["a", "a b", "a cookie", "a cookie", "cookie"]
+        );
+        let many = |count| of(&(0..count).fold("/?".to_owned(), |uri, n| format!("{uri}k={n}&")));
+        assert_eq!(many(KEYS_MAX).split(' ').count(), KEYS_MAX);
+        assert_eq!(many(KEYS_MAX + 1), TooManyKeys.to_string());
+    }
+}
