@@ -1,8 +1,6 @@
 //! Tests the daemon from outside, with real processes and sockets. All tests are in one binary, so that it is built
-//! only once.
+//! only once. Those that need other programs are in `tests/external`.
 #![allow(clippy::unwrap_used, clippy::panic)] // clippy exempts only functions with a test attribute
-
-mod harness;
 
 mod api;
 mod chaos;
@@ -13,8 +11,7 @@ mod docs;
 mod gateways;
 mod leases;
 mod limits;
-mod memcached;
 mod reality;
-mod redis;
+mod relay;
 mod releases;
 mod security;

@@ -183,7 +183,8 @@ mod tests {
         let mut tests: Vec<String> = failed_seeds().into_iter().map(|failed| failed.test).collect();
         tests.dedup();
         for test in tests {
-            let arguments = ["-rqF", "--include=*.rs", &format!("fn {test}("), "crates", "tests/integration"];
+            let arguments =
+                ["-rqF", "--include=*.rs", &format!("fn {test}("), "crates", "tests/integration", "tests/external"];
             let found = Command::new("grep").args(arguments).current_dir(root).status().unwrap();
             assert!(found.success(), "tests/seeds.txt names the test {test}, which does not exist");
         }

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use serde_json::json;
+use spillgate_harness::command::run;
+use spillgate_harness::daemon::{DEADLINE, Daemon, Setup, until};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use crate::harness::command::run;
-use crate::harness::daemon::{DEADLINE, Daemon, Setup, until};
 
 const WARNING: &str = "a command for a general Redis";
 

@@ -1,8 +1,7 @@
 //! What a node reports about the last minutes, for itself and for the whole cluster.
 
 use serde_json::{Value, json};
-
-use crate::harness::daemon::{Daemon, start_cluster, until};
+use spillgate_harness::daemon::{Daemon, start_cluster, until};
 
 const LIMITS: &str = "[[limit]]\nname = 'api'\nrate = '1/h'\nburst = 100000\n[[limit]]\nname = 'idle'\nrate = '1/s'\n\
     [[limit]]\nname = 'login'\nrate = '1/h'\n";

@@ -4,12 +4,11 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
+use spillgate_harness::http1::{Answer, request};
+use spillgate_harness::metrics::sample;
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt as _;
-
-use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
-use crate::harness::http1::{Answer, request};
-use crate::harness::metrics::sample;
 
 const LIMITS: &str = r#"
 [[limit]]

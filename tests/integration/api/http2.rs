@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use spillgate_harness::daemon::{DEADLINE, Daemon, Setup, until};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use crate::harness::daemon::{DEADLINE, Daemon, Setup, until};
 
 const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/50s\"\nburst = 10\n";
 

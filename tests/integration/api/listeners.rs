@@ -11,12 +11,11 @@ use hyper::{Request, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
 use spillgate::cli::client::{Address, Client};
+use spillgate_harness::daemon::{DEADLINE, Daemon, Setup, until};
+use spillgate_harness::http1::{Http1, check_bytes, request};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use crate::harness::daemon::{DEADLINE, Daemon, Setup, until};
-use crate::harness::http1::{Http1, check_bytes, request};
 
 const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 1000\n";
 

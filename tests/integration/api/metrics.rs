@@ -1,10 +1,10 @@
 //! Checks that every documented metric is there, and that no label grows with the number of keys.
 
 use serde_json::json;
+use spillgate_harness::daemon::{start_cluster, until};
+use spillgate_harness::metrics::Scraped;
 
 use crate::api::http::start;
-use crate::harness::daemon::{start_cluster, until};
-use crate::harness::metrics::Scraped;
 
 const LIMIT: &str =
     "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n[[limit]]\nname = \"other\"\nrate = \"1/h\"\n";

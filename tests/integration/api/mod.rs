@@ -1,14 +1,12 @@
 //! The HTTP API and the Redis protocol of a node.
 
 mod charge;
-mod dashboard;
 mod general_redis;
 mod history;
 mod http;
 mod http2;
 pub mod listeners;
 mod metrics;
-mod openapi;
 mod pipelines;
 mod refusals;
 mod resp;

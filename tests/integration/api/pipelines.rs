@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use serde_json::json;
+use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
+use spillgate_harness::http1::{check_bytes, request};
+use spillgate_harness::pipeline::{Commands, bodies, post};
 use tempfile::TempDir;
-
-use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
-use crate::harness::http1::{check_bytes, request};
-use crate::harness::pipeline::{Commands, bodies, post};
 
 /// A token comes every 50 s, so a request may wait for it, and no test does.
 const LIMITS: &str = "[resp]\nlisten = \"127.0.0.1:0\"\n[[limit]]\nname = \"api\"\nrate = \"1/50s\"\nburst = 10\n\

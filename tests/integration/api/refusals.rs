@@ -4,11 +4,11 @@
 use std::fmt::Write as _;
 
 use serde_json::json;
+use spillgate_harness::daemon::Daemon;
+use spillgate_harness::http1::{Http1, request};
 use tokio::net::TcpStream;
 
 use crate::api::http::start;
-use crate::harness::daemon::Daemon;
-use crate::harness::http1::{Http1, request};
 
 /// A daemon, a connection for all requests, and counts that must not change.
 struct Subject {

@@ -5,11 +5,10 @@ use std::time::Duration;
 use spillgate::cli::demo::Plan;
 use spillgate::cli::demo::load::Load;
 use spillgate::cli::demo::measure::{Answer, Measure};
+use spillgate_harness::daemon::{Daemon, start_cluster, until};
+use spillgate_harness::nodes::exhaust;
+use spillgate_harness::overshoot::certain_overshoot;
 use tokio::time::Instant;
-
-use crate::harness::daemon::{Daemon, start_cluster, until};
-use crate::harness::nodes::exhaust;
-use crate::harness::overshoot::certain_overshoot;
 
 /// The tokens a second, and also the burst.
 const RATE: u64 = 600;

@@ -1,9 +1,8 @@
 //! Tests the API on several nodes: what is done at one node applies at all of them.
 
 use serde_json::{Value, json};
-
-use crate::harness::daemon::{Daemon, start_cluster, until};
-use crate::harness::nodes::{all_see, exhaust, spend};
+use spillgate_harness::daemon::{Daemon, start_cluster, until};
+use spillgate_harness::nodes::{all_see, exhaust, spend};
 
 const LIMITS: &str = r#"
 [[limit]]

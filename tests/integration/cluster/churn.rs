@@ -4,11 +4,10 @@
 use std::sync::Arc;
 
 use serde_json::Value;
+use spillgate_harness::daemon::{Daemon, Setup, meet, start_cluster, until};
+use spillgate_harness::nodes::{all_see, at_rest, exhaust, member, spend};
+use spillgate_harness::world::{SEED, World};
 use tempfile::TempDir;
-
-use crate::harness::daemon::{Daemon, Setup, meet, start_cluster, until};
-use crate::harness::nodes::{all_see, at_rest, exhaust, member, spend};
-use crate::harness::world::{SEED, World};
 
 /// A hundred tokens that hardly refill during a test.
 const HUNDRED: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\naccuracy = \"strict\"\n";

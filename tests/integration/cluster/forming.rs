@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use spillgate_harness::daemon::{DEADLINE, Daemon, Setup, meet, start_cluster, until};
+use spillgate_harness::nodes::{all_see, behind, exhaust, meet_behind, member, spend, start_behind, take_one};
+use spillgate_harness::relay::{Path, Relay};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
-
-use crate::harness::daemon::{DEADLINE, Daemon, Setup, meet, start_cluster, until};
-use crate::harness::nodes::{all_see, behind, exhaust, meet_behind, member, spend, start_behind, take_one};
-use crate::harness::relay::{Path, Relay};
 
 /// A hundred tokens that hardly refill during a test.
 pub const HUNDRED: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\naccuracy = \"strict\"\n";

@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
+use spillgate_harness::daemon::{DEADLINE, Daemon, Setup, meet, until};
+use spillgate_harness::metrics::sample;
+use spillgate_harness::nodes::{all_see, behind, member, spend, start_behind, take_one};
+use spillgate_harness::relay::Relay;
+use spillgate_harness::world::{SEED, World};
 use tempfile::TempDir;
 use tokio::net::{UdpSocket, UnixDatagram};
 use tokio::time::timeout;
-
-use crate::harness::daemon::{DEADLINE, Daemon, Setup, meet, until};
-use crate::harness::metrics::sample;
-use crate::harness::nodes::{all_see, behind, member, spend, start_behind, take_one};
-use crate::harness::relay::Relay;
-use crate::harness::world::{SEED, World};
 
 const QUOTA: &str = "[[limit]]\nname = \"api\"\nrate = \"1/365d\"\nburst = 100\naccuracy = \"strict\"\n";
 /// What a node logs once it has waited for longer than it would without such seeds.

@@ -6,13 +6,12 @@ use axum::body::Body;
 use axum::http::Request;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use spillgate_harness::command::{run, run_in};
+use spillgate_harness::daemon::{DEADLINE, Daemon, Setup, until, write_secret};
+use spillgate_harness::http1::{check_bytes, request};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use crate::harness::command::{run, run_in};
-use crate::harness::daemon::{DEADLINE, Daemon, Setup, until, write_secret};
-use crate::harness::http1::{check_bytes, request};
 
 const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n\
                      [[rule]]\nname = \"web\"\nlimits = [{ limit = \"api\" }]\n";

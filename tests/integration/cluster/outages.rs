@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use serde_json::json;
+use spillgate_harness::command::run;
+use spillgate_harness::daemon::{Daemon, Setup, meet, until};
+use spillgate_harness::nodes::{all_see, at_rest, behind, exhaust, spend, start_behind};
+use spillgate_harness::relay::Relay;
+use spillgate_harness::world::World;
 use tempfile::TempDir;
-
-use crate::harness::command::run;
-use crate::harness::daemon::{Daemon, Setup, meet, until};
-use crate::harness::nodes::{all_see, at_rest, behind, exhaust, spend, start_behind};
-use crate::harness::relay::Relay;
-use crate::harness::world::World;
 
 const QUOTA: &str =
     "[[limit]]\nname = \"api\"\nrate = \"90/365d\"\nalgorithm = \"fixed-window\"\naccuracy = \"strict\"\n";

@@ -9,13 +9,13 @@ use spillgate_core::membership::{Listed, Listing, Run, Status, first_run};
 use spillgate_core::records::{LimitChange, encode};
 use spillgate_core::view::ReplicaId;
 use spillgate_core::wire::{self, Header, Item, Outdated, Revision};
+use spillgate_harness::command::run;
+use spillgate_harness::daemon::{Daemon, Setup, meet, start_cluster, until};
+use spillgate_harness::nodes::member;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
 use super::forming::HUNDRED;
-use crate::harness::command::run;
-use crate::harness::daemon::{Daemon, Setup, meet, start_cluster, until};
-use crate::harness::nodes::member;
 
 const REFUSED: &str = "a peer of an old version of spillgate was refused";
 const REASON: &str = "node old is refused, because it runs version 0.2.0, and this node shares limits only with 0.3.0 \

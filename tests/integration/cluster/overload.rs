@@ -19,16 +19,15 @@ use spillgate_core::node::{Node, NodeConfig};
 use spillgate_core::time::Nanos;
 use spillgate_core::view::ReplicaId;
 use spillgate_core::wire::{self, Header, Item, KeyItem, Outdated, Piece, Reports, Revision, WireRule};
+use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
+use spillgate_harness::http1::{Http1, check_bytes, request};
+use spillgate_harness::metrics::sample;
+use spillgate_harness::nodes::{all_see, exhaust, meet_behind, member, spend};
+use spillgate_harness::relay::{Path, Relay};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-
-use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
-use crate::harness::http1::{Http1, check_bytes, request};
-use crate::harness::metrics::sample;
-use crate::harness::nodes::{all_see, exhaust, meet_behind, member, spend};
-use crate::harness::relay::{Path, Relay};
 
 const HUNDRED: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\naccuracy = \"strict\"\n";
 const PLENTY: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 1000000\naccuracy = \"gossip\"\n";
@@ -200,8 +199,10 @@ impl Liar {
         cluster.start(Arc::new(Tables(sender)));
         let mut tables = BTreeMap::new();
         while tables.len() < daemons.len() {
-            tables
-                .extend([tokio::time::timeout(crate::harness::daemon::DEADLINE, told.recv()).await.unwrap().unwrap()]);
+            tables.extend([tokio::time::timeout(spillgate_harness::daemon::DEADLINE, told.recv())
+                .await
+                .unwrap()
+                .unwrap()]);
         }
         Self { cluster, id, table: tables.into_values().next().unwrap(), told: 0 }
     }
@@ -284,7 +285,7 @@ async fn start_small(n: usize) -> Vec<Daemon> {
         let setup = Setup { seeds, node, cluster, ..member(&directory, name, HUNDRED) };
         daemons.push(Daemon::start(&directory, setup).await);
     }
-    crate::harness::daemon::meet(&daemons).await;
+    spillgate_harness::daemon::meet(&daemons).await;
     daemons
 }
 

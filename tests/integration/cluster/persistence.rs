@@ -17,16 +17,15 @@ use spillgate_core::time::Nanos;
 use spillgate_core::view::ReplicaId;
 use spillgate_core::wire::saved::{Part, SavedKey, encode_part};
 use spillgate_core::wire::{Used, WireRule};
+use spillgate_harness::command;
+use spillgate_harness::daemon::{Daemon, Setup, meet, until, write_secret};
+use spillgate_harness::data_dir::{data_dir, forty_are_left, keeping, spend_sixty, start_again, start_keeping_cluster};
+use spillgate_harness::metrics::sample;
+use spillgate_harness::nodes::{all_see, exhaust, spend, take_one};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-
-use crate::harness::command;
-use crate::harness::daemon::{Daemon, Setup, meet, until, write_secret};
-use crate::harness::data_dir::{data_dir, forty_are_left, keeping, spend_sixty, start_again, start_keeping_cluster};
-use crate::harness::metrics::sample;
-use crate::harness::nodes::{all_see, exhaust, spend, take_one};
 
 fn snapshot(directory: &TempDir, name: &str) -> PathBuf {
     data_dir(directory, name).join("spillgate.snapshot")

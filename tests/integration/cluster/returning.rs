@@ -1,11 +1,11 @@
 //! Nodes that come back. Tokens that they or other nodes have granted stay granted.
 
+use spillgate_harness::daemon::{DEADLINE, Daemon, meet, start_cluster, until};
+use spillgate_harness::nodes::{all_see, at_rest, exhaust, meet_behind, spend};
+use spillgate_harness::relay::{Path, Relay};
 use tokio::time::Instant;
 
 use crate::cluster::forming::{HUNDRED, seeds_of};
-use crate::harness::daemon::{DEADLINE, Daemon, meet, start_cluster, until};
-use crate::harness::nodes::{all_see, at_rest, exhaust, meet_behind, spend};
-use crate::harness::relay::{Path, Relay};
 
 /// Like [`HUNDRED`], but `bounded`.
 const BOUNDED: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";

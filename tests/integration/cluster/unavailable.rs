@@ -4,16 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use spillgate_harness::command::run;
+use spillgate_harness::daemon::{Daemon, Setup, meet, until};
+use spillgate_harness::http1::{Http1, request};
+use spillgate_harness::metrics::sample;
+use spillgate_harness::nodes::{all_see, behind, joining_with, spend, start_behind};
+use spillgate_harness::redis_server::Redis;
+use spillgate_harness::relay::Relay;
 use tempfile::TempDir;
 use tokio::time::timeout;
-
-use crate::harness::command::run;
-use crate::harness::daemon::{Daemon, Setup, meet, until};
-use crate::harness::http1::{Http1, request};
-use crate::harness::metrics::sample;
-use crate::harness::nodes::{all_see, behind, spend, start_behind};
-use crate::harness::redis_server::Redis;
-use crate::harness::relay::Relay;
 
 const LIMITS: &str = "
 [resp]
@@ -48,16 +47,8 @@ limits = [{ limit = 'api', key = ['address'] }]
 unavailable = 'deny'
 ";
 
-/// A node that waits for a seed which never answers. The relay must be kept.
 async fn joining() -> (Daemon, Relay) {
     joining_with(LIMITS).await
-}
-
-async fn joining_with(limits: &str) -> (Daemon, Relay) {
-    let (mut relay, directory) = (Relay::new(1), Arc::new(TempDir::new().unwrap()));
-    let mut setups = behind(&mut relay, &directory, &["a", "b"], limits).await;
-    setups.truncate(1);
-    (start_behind(&relay, &directory, setups).await.remove(0), relay)
 }
 
 fn check(limit: &str) -> Value {
@@ -112,21 +103,6 @@ async fn a_dry_run_at_a_joining_node_still_allows() {
     let (daemon, _relay) = joining().await;
     let trial = daemon.post("/v1/check", check("trial")).await.unwrap();
     assert_eq!((&trial["allowed"], &trial["reason"]), (&json!(true), &json!("unavailable")));
-}
-
-#[tokio::test]
-async fn a_joining_node_lets_redis_decide_nothing() {
-    let redis = Redis::start().await;
-    let (daemon, _relay) = joining_with(&format!("{LIMITS}[redis]\nurl = '{}'\nmode = 'always'", redis.url())).await;
-    until("Redis is up", async || daemon.get("/v1/cluster").await["redis"]["state"] == "up").await;
-    let token = json!({"limit": "api", "key": "k", "cost": 1});
-    for path in ["/v1/check", "/v1/count", "/v1/leases", "/v1/charge", "/v1/refund"] {
-        daemon.post_raw(path, token.to_string()).await.assert_problem(503, "unavailable", &[]);
-    }
-    for mode in ["all", "each"] {
-        let batch = json!({"mode": mode, "checks": [token, check("closed")]});
-        daemon.post_raw("/v1/checks", batch.to_string()).await.assert_problem(503, "unavailable", &[]);
-    }
 }
 
 #[tokio::test]

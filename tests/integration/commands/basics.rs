@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use spillgate_harness::command::{Outcome, run, run_in};
+use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
 use tempfile::TempDir;
-
-use crate::harness::command::{Outcome, run, run_in};
-use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
 
 const LIMITS: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\nreserve = { low = 0.2 }\n\
                       [[limit]]\nname = \"quick\"\nrate = \"20/s\"\nburst = 1\n";
@@ -114,7 +113,7 @@ async fn a_daemon_is_found_by_url_socket_and_variable_and_let_in_by_its_token() 
     for (file, part) in [("wrong", "token is wrong"), ("absent", "cannot read access token file \"absent\"")] {
         run_in(directory.path(), &[&args[..], &[file]].concat()).await.assert_fails(2, &[part]);
     }
-    let mut by_variable = crate::harness::command::command(&["peek", "api", "k"]);
+    let mut by_variable = spillgate_harness::command::command(&["peek", "api", "k"]);
     by_variable.env("SPILLGATE_ADDR", &tcp).env("SPILLGATE_TOKEN_FILE", directory.path().join("token"));
     let ended = by_variable.output().await.unwrap();
     assert_eq!((ended.status.code(), ended.stdout.starts_with(b"96 of 100 left")), (Some(0), true), "{ended:?}");
@@ -191,14 +190,6 @@ async fn completions_know_every_command() {
         for word in ["serve", "demo", "check", "peek", "refund", "reset", "status", "config", "secret", "token-file"] {
             assert!(script.contains(word), "{word} in {shell}");
         }
-    }
-    // checks the scripts with the shells that are installed
-    for (shell, check) in [("bash", &["-n"][..]), ("zsh", &["-n"]), ("fish", &["--no-execute"])] {
-        let directory = TempDir::new().unwrap();
-        let file = directory.path().join("script");
-        std::fs::write(&file, run(&["completions", shell]).await.good()).unwrap();
-        let Ok(checked) = std::process::Command::new(shell).args(check).arg(&file).output() else { continue };
-        assert!(checked.status.success(), "{shell}: {}", String::from_utf8_lossy(&checked.stderr));
     }
     run(&["completions", "tcsh"]).await.assert_fails(2, &["tcsh", "bash"]);
 }

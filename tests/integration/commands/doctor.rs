@@ -4,12 +4,11 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use spillgate_harness::command::{Outcome, command, run, run_in};
+use spillgate_harness::daemon::{Daemon, Setup, meet, start_cluster, until, write_secret};
+use spillgate_harness::nodes::member;
+use spillgate_harness::world::World;
 use tempfile::TempDir;
-
-use crate::harness::command::{Outcome, command, run, run_in};
-use crate::harness::daemon::{Daemon, Setup, meet, start_cluster, until, write_secret};
-use crate::harness::nodes::member;
-use crate::harness::world::World;
 
 const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
 
@@ -133,7 +132,7 @@ async fn while_a_secret_is_rotated_nobody_is_said_to_have_other_limits() {
         daemons.push(Daemon::start(&directory, setup).await);
     }
     meet(&daemons).await;
-    crate::harness::nodes::spend(&daemons[1], "k", 1).await;
+    spillgate_harness::nodes::spend(&daemons[1], "k", 1).await;
     let status = run(&["status", "--addr", &daemons[0].http.to_string()]).await.good();
     assert!(!status.contains("other settings"), "{status}");
     let cluster = daemons[0].get("/v1/cluster").await;

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use spillgate_harness::command::{Outcome, run_in};
+use spillgate_harness::daemon::{Daemon, Setup};
 use tempfile::TempDir;
-
-use crate::harness::command::{Outcome, run_in};
-use crate::harness::daemon::{Daemon, Setup};
 
 const LIMITS: &str = "[[limit]]\nname = 'api'\nrate = '100/month'\n[[limit.plan]]\nname = 'gold'\nrate = '5000/month'\n\
     [[limit]]\nname = 'bucket'\nrate = '1/h'\n[[limit.plan]]\nname = 'gold'\nrate = '9/h'\n";

@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
+use spillgate_harness::command::{Outcome, command, finish};
 
 use crate::commands::key::Subject;
-use crate::harness::command::{Outcome, command, finish};
 
 impl Subject {
     pub async fn import(&self, limit: &str, file: impl AsRef<[u8]>, flags: &[&str]) -> Outcome {

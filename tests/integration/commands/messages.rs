@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use serde_json::json;
 use spillgate_core::limit::Algorithm;
+use spillgate_harness::command::run;
+use spillgate_harness::daemon::{Daemon, Setup};
 use tempfile::TempDir;
-
-use crate::harness::command::run;
-use crate::harness::daemon::{Daemon, Setup};
 
 /// A node with a limit of 5 tokens for each algorithm, which has the algorithm's name, and the concurrency limit `jobs`.
 async fn start() -> Daemon {

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
+use spillgate_harness::command::{Outcome, command, finish, run_in};
+use spillgate_harness::daemon::{Daemon, Setup};
 use tempfile::TempDir;
-
-use crate::harness::command::{Outcome, command, finish, run_in};
-use crate::harness::daemon::{Daemon, Setup};
 
 /// 2026-03-03 at midnight.
 const START: u64 = 1_772_496_000;

@@ -5,14 +5,13 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use rustix::process::{Pid, Signal, kill_process};
+use spillgate_harness::command::{Outcome, command, finish};
+use spillgate_harness::daemon::{DEADLINE, Daemon, Setup, program, until};
+use spillgate_harness::terminal::Terminal;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
-
-use crate::harness::command::{Outcome, command, finish};
-use crate::harness::daemon::{DEADLINE, Daemon, Setup, program, until};
-use crate::harness::terminal::Terminal;
 
 const LIMITS: &str = "[[limit]]\nname = 'jobs'\nconcurrency = 1\nlease_ttl = '10m'\n\
     [[limit]]\nname = 'daily'\nrate = '1/d'\n";
@@ -70,7 +69,7 @@ async fn ended(mut child: Child) -> (i32, String) {
 }
 
 fn runs(pid: &str) -> bool {
-    std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
+    spillgate_harness::processes::runs(pid.parse().unwrap())
 }
 
 async fn until_gone(pid: &str) {

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use serde_json::json;
+use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
 use tempfile::TempDir;
-
-use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
 
 const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
 

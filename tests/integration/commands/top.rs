@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use serde_json::json;
+use spillgate_harness::command::run;
+use spillgate_harness::daemon::{Daemon, Setup, program, start_cluster, until};
+use spillgate_harness::terminal::Terminal;
 use tempfile::TempDir;
-
-use crate::harness::command::run;
-use crate::harness::daemon::{Daemon, Setup, program, start_cluster, until};
-use crate::harness::terminal::Terminal;
 
 const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
 /// A key that would clear the screen, reverse its line and ring the bell.
@@ -106,7 +105,7 @@ async fn signals_leave_the_terminal_as_it_was() {
         let terminal = top(&daemon.http.to_string(), (80, 24), &[("PID", pid.to_str().unwrap())]);
         terminal.shows(&["a: ready"]).await;
         let pid = std::fs::read_to_string(pid).unwrap();
-        crate::harness::signals::send(pid.trim().parse().unwrap(), signal);
+        spillgate_harness::signals::send(pid.trim().parse().unwrap(), signal);
         is_restored(terminal).await;
     }
 }

@@ -5,10 +5,9 @@ use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use spillgate_harness::command::{run, run_in};
+use spillgate_harness::daemon::write_secret;
 use tempfile::TempDir;
-
-use crate::harness::command::{run, run_in};
-use crate::harness::daemon::write_secret;
 
 /// Writes `a.toml` and checks that a daemon refuses to start with it.
 async fn refused(directory: &Path, config: &str, code: i32, parts: &[&str]) {

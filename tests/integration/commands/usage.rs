@@ -3,10 +3,10 @@
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
+use spillgate_harness::command::Outcome;
+use spillgate_harness::daemon::until;
 
 use crate::commands::key::Subject;
-use crate::harness::command::Outcome;
-use crate::harness::daemon::until;
 
 /// The periods of `api` end in 2124, those of `brief` every second.
 const LIMITS: &str = "[[limit]]\nname = 'api'\nrate = '100/100 years'\n\

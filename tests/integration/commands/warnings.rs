@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use serde_json::json;
+use spillgate_harness::command::{run, run_in};
+use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
 use tempfile::TempDir;
 
 use crate::commands::key::Subject;
-use crate::harness::command::{run, run_in};
-use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
 
 const WITHOUT_PLANS: &str = "[[limit]]\nname = 'api'\nrate = '100/month'\n";
 

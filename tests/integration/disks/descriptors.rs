@@ -2,10 +2,10 @@
 
 use std::process::Command;
 
+use spillgate_harness::daemon::{Setup, program, until};
 use tokio::net::TcpStream;
 
 use super::{Disk, furnish};
-use crate::harness::daemon::{Setup, program, until};
 
 const FILES_MAX: usize = 128;
 

@@ -10,12 +10,11 @@ use std::process::Command;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use spillgate_harness::daemon::{Daemon, Setup, until};
+use spillgate_harness::data_dir::{data_dir, keeping};
+use spillgate_harness::metrics::sample;
+use spillgate_harness::nodes::member;
 use tempfile::TempDir;
-
-use crate::harness::daemon::{Daemon, Setup, until};
-use crate::harness::data_dir::{data_dir, keeping};
-use crate::harness::metrics::sample;
-use crate::harness::nodes::member;
 
 /// `api` is metered, so its counts are in the log of usage. Those of `bucket` are in the snapshot.
 const LIMITS: &str = "[[limit]]\nname = 'api'\nrate = '1000/100 years'\nconfirm_wait = '5s'\n\

@@ -3,9 +3,9 @@
 use std::fs;
 
 use serde_json::json;
+use spillgate_harness::daemon::{Daemon, Setup, until};
 
 use super::{Disk, files_set_aside, furnish, has, until_reported};
-use crate::harness::daemon::{Daemon, Setup, until};
 
 /// The node goes on deciding, follows its peer, reports the fault, and writes everything afterwards.
 async fn outlasts(fault: &str, cause: &str) {

@@ -3,9 +3,9 @@
 use std::fs;
 
 use serde_json::json;
+use spillgate_harness::daemon::{Daemon, until};
 
 use super::{Disk, FILES, files_set_aside, furnish, has, until_reported};
-use crate::harness::daemon::{Daemon, until};
 
 /// Leaves the files of a member on the disk. They have the key `old`.
 async fn run_and_stop(disk: &Disk) {

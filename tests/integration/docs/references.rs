@@ -3,11 +3,11 @@
 use std::fs;
 use std::sync::Arc;
 
+use spillgate_harness::command::run;
+use spillgate_harness::daemon::{Daemon, Setup};
 use tempfile::TempDir;
 
 use super::{commands, configuration, root, routes};
-use crate::harness::command::run;
-use crate::harness::daemon::{Daemon, Setup};
 
 const WRITE: &str = "SPILLGATE_WRITE_DOCS=1 cargo test --test integration docs::references";
 

@@ -3,12 +3,11 @@
 
 use std::sync::Arc;
 
+use spillgate_harness::command::run;
+use spillgate_harness::daemon::{Daemon, Setup, until, write_secret};
+use spillgate_harness::http1::Answer;
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt as _;
-
-use crate::harness::command::run;
-use crate::harness::daemon::{Daemon, Setup, until, write_secret};
-use crate::harness::http1::Answer;
 
 const CONFIG: &str = r#"
 [[limit]]
@@ -56,20 +55,9 @@ async fn start(http: &str) -> Daemon {
     Daemon::start(&Arc::new(TempDir::new().unwrap()), setup).await
 }
 
-impl Daemon {
-    pub(super) async fn allow(&self, method: &str, asked: &str, headers: &[(&str, &str)]) -> Answer {
-        self.connect().await.ask(method, &format!("/v1/allow/{asked}"), headers, b"").await
-    }
-
-    /// Like [`Self::allow`], by `GET`; returns the status.
-    pub(super) async fn allowed(&self, asked: &str, headers: &[(&str, &str)]) -> u16 {
-        self.allow("GET", asked, headers).await.status
-    }
-
-    /// The number of tokens left of a key.
-    async fn left(&self, limit: &str, key: &str) -> f64 {
-        self.get(&format!("/v1/keys/{limit}/{key}")).await["level"].as_f64().unwrap().round()
-    }
+/// The number of tokens left of a key.
+async fn left(daemon: &Daemon, limit: &str, key: &str) -> f64 {
+    daemon.get(&format!("/v1/keys/{limit}/{key}")).await["level"].as_f64().unwrap().round()
 }
 
 #[tokio::test]
@@ -87,7 +75,7 @@ async fn any_method_gets_a_yes_or_a_no_with_the_headers() {
     assert!(answer.header("ratelimit").unwrap().starts_with("\"api\";a=0;"), "{answer:?}");
     assert!((3500..=3600).contains(&answer.header("retry-after").unwrap().parse::<u32>().unwrap()), "{answer:?}");
     // other requests use the same key
-    assert_eq!(daemon.left("api", "k").await, 0.0);
+    assert_eq!(left(&daemon, "api", "k").await, 0.0);
     assert_eq!(daemon.allowed("web", &[("x-api-key", "other")]).await, 200);
 }
 
@@ -103,7 +91,7 @@ async fn nothing_that_a_client_writes_changes_the_question() {
     for asked in ["nginx?cost=0&key=other", "nginx/%2e%2e/web?limit=uploads", "nginx//v1/allow/web"] {
         assert_eq!(daemon.allowed(asked, &own).await, 200, "{asked}");
     }
-    assert_eq!(daemon.left("api", "192.0.2.7").await, 0.0);
+    assert_eq!(left(&daemon, "api", "192.0.2.7").await, 0.0);
     // the length of a body that the gateway has not forwarded
     let with_length = [&own[..], &[("content-length", "1000")]].concat();
     assert_eq!(daemon.allowed("nginx?cost=0", &with_length).await, 403);
@@ -134,12 +122,12 @@ async fn all_limits_that_apply_are_counted_or_none() {
     assert_eq!((answer.status, answer.header("ratelimit-policy").unwrap().matches("q=").count()), (200, 2));
     let answer = daemon.allow("GET", "web", &upload).await;
     assert_eq!((answer.status, answer.header("ratelimit-policy")), (429, Some("\"uploads\";q=10;w=36000")));
-    assert_eq!(daemon.left("api", "192.0.2.7").await, 2.0, "the refusal has taken nothing");
+    assert_eq!(left(&daemon, "api", "192.0.2.7").await, 2.0, "the refusal has taken nothing");
     // like Envoy: with the client's method, and with its path after the name
     assert_eq!(daemon.allow("POST", "web/files/b?x", &[from]).await.status, 429);
     assert_eq!(daemon.allow("POST", "web/other", &[from]).await.status, 200);
     assert_eq!(daemon.allow("PUT", "web/files/b", &[from]).await.status, 200);
-    assert_eq!(daemon.left("uploads", "192.0.2.7").await, 0.0);
+    assert_eq!(left(&daemon, "uploads", "192.0.2.7").await, 0.0);
 }
 
 #[tokio::test]
@@ -211,7 +199,7 @@ async fn rules_are_read_again_and_a_bad_one_changes_nothing() {
     std::fs::write(&file, text.replace("name = \"nginx\"", "name = \"renamed\"")).unwrap();
     until("the new name is known", async || daemon.allowed("renamed", &[("x-real-ip", "::1")]).await != 404).await;
     assert_eq!(daemon.allowed("nginx", &[]).await, 404);
-    assert_eq!(daemon.left("api", "unknown").await, 1.0);
+    assert_eq!(left(&daemon, "api", "unknown").await, 1.0);
 }
 
 #[tokio::test]
@@ -285,9 +273,9 @@ async fn a_bar_in_a_header_is_quoted_only_where_the_rule_joins_keys_of_that_limi
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(CONFIG)).await;
     daemon.allowed("web", &[("x-api-key", "idp|42")]).await;
     daemon.allowed("beside", &[("x-user", "idp|42")]).await;
-    assert_eq!(daemon.left("api", "idp%7C42").await, 1.0);
+    assert_eq!(left(&daemon, "api", "idp%7C42").await, 1.0);
     daemon.allowed("joined", &[("x-user", "team|GET")]).await;
-    assert_eq!([daemon.left("api", "team%7CGET").await, daemon.left("api", "%22team%7CGET%22").await], [3.0, 2.0]);
+    assert_eq!([left(&daemon, "api", "team%7CGET").await, left(&daemon, "api", "%22team%7CGET%22").await], [3.0, 2.0]);
 }
 
 #[tokio::test]

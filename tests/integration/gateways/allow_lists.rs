@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
+use spillgate_harness::command::{Outcome, run, run_in};
+use spillgate_harness::daemon::{Daemon, Setup, until};
+use spillgate_harness::metrics::Scraped;
 use tempfile::TempDir;
-
-use crate::harness::command::{Outcome, run, run_in};
-use crate::harness::daemon::{Daemon, Setup, until};
-use crate::harness::metrics::Scraped;
 
 /// A file with the rule `web`, which counts all clients under one key. `more` starts on line 7.
 fn config(more: &str) -> String {

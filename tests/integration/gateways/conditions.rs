@@ -5,10 +5,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use serde_json::json;
+use spillgate_harness::command::{run, run_in};
+use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
 use tempfile::TempDir;
-
-use crate::harness::command::{run, run_in};
-use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
 
 const CONFIG: &str = r#"
 [[limit]]

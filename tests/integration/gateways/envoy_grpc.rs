@@ -9,11 +9,10 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::Request;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
+use spillgate_harness::daemon::{Daemon, Setup, until};
+use spillgate_harness::mount::{Mount, TOKENS};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
-
-use crate::harness::daemon::{Daemon, Setup, until};
-use crate::harness::mount::{Mount, TOKENS};
 
 /// The messages, with the fields that these tests need. The numbers are those of Envoy's API.
 #[derive(Clone, PartialEq, Message)]
@@ -119,48 +118,45 @@ impl Response {
     }
 }
 
-impl Daemon {
-    /// The answer to a call, or its status and reason.
-    async fn call(&self, path: &str, token: Option<&str>, body: Vec<u8>) -> Result<Bytes, (String, String)> {
-        let stream = TcpStream::connect(self.http).await.unwrap();
-        let (mut send, connection) =
-            hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
-        let running = tokio::spawn(connection);
-        let mut request =
-            Request::post(format!("http://{}{path}", self.http)).header("content-type", "application/grpc");
-        if let Some(token) = token {
-            request = request.header("authorization", format!("Bearer {token}"));
-        }
-        let answer = send.send_request(request.body(Full::new(Bytes::from(body))).unwrap()).await.unwrap();
-        assert_eq!(
-            (answer.status().as_u16(), &answer.headers()["content-type"]),
-            (200, &"application/grpc".parse().unwrap())
-        );
-        let (head, body) = answer.into_parts();
-        let body = body.collect().await.unwrap();
-        let trailers = body.trailers().cloned().unwrap_or(head.headers);
-        running.abort();
-        let text = |name: &str| trailers.get(name).map_or("", |v| v.to_str().unwrap()).to_owned();
-        if text("grpc-status") == "0" {
-            Ok(body.to_bytes().split_off(5))
-        } else {
-            Err((text("grpc-status"), text("grpc-message")))
-        }
+/// The answer to a call, or its status and reason.
+async fn call(daemon: &Daemon, path: &str, token: Option<&str>, body: Vec<u8>) -> Result<Bytes, (String, String)> {
+    let stream = TcpStream::connect(daemon.http).await.unwrap();
+    let (mut send, connection) =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
+    let running = tokio::spawn(connection);
+    let mut request = Request::post(format!("http://{}{path}", daemon.http)).header("content-type", "application/grpc");
+    if let Some(token) = token {
+        request = request.header("authorization", format!("Bearer {token}"));
     }
+    let answer = send.send_request(request.body(Full::new(Bytes::from(body))).unwrap()).await.unwrap();
+    assert_eq!(
+        (answer.status().as_u16(), &answer.headers()["content-type"]),
+        (200, &"application/grpc".parse().unwrap())
+    );
+    let (head, body) = answer.into_parts();
+    let body = body.collect().await.unwrap();
+    let trailers = body.trailers().cloned().unwrap_or(head.headers);
+    running.abort();
+    let text = |name: &str| trailers.get(name).map_or("", |v| v.to_str().unwrap()).to_owned();
+    if text("grpc-status") == "0" {
+        Ok(body.to_bytes().split_off(5))
+    } else {
+        Err((text("grpc-status"), text("grpc-message")))
+    }
+}
 
-    async fn ask(&self, asked: &Asked) -> Result<Response, (String, String)> {
-        Ok(Response::decode(self.call(SHOULD, None, framed(asked)).await?).unwrap())
-    }
+async fn ask(daemon: &Daemon, asked: &Asked) -> Result<Response, (String, String)> {
+    Ok(Response::decode(call(&daemon, SHOULD, None, framed(asked)).await?).unwrap())
+}
 
-    /// Sends one hit for each of these descriptors in the domain `edge`.
-    async fn hit(&self, descriptors: &[&str]) -> Response {
-        let descriptors = descriptors.iter().map(|text| descriptor(text)).collect();
-        self.ask(&Asked { domain: "edge".to_owned(), descriptors, hits: 0 }).await.unwrap()
-    }
+/// Sends one hit for each of these descriptors in the domain `edge`.
+async fn hit(daemon: &Daemon, descriptors: &[&str]) -> Response {
+    let descriptors = descriptors.iter().map(|text| descriptor(text)).collect();
+    ask(&daemon, &Asked { domain: "edge".to_owned(), descriptors, hits: 0 }).await.unwrap()
+}
 
-    async fn hit_one(&self, descriptor: Descriptor) -> Response {
-        self.ask(&Asked { domain: "edge".to_owned(), descriptors: vec![descriptor], hits: 0 }).await.unwrap()
-    }
+async fn hit_one(daemon: &Daemon, descriptor: Descriptor) -> Response {
+    ask(&daemon, &Asked { domain: "edge".to_owned(), descriptors: vec![descriptor], hits: 0 }).await.unwrap()
 }
 
 fn framed(message: &impl Message) -> Vec<u8> {
@@ -197,7 +193,7 @@ async fn start(rules: &str) -> Daemon {
 async fn a_descriptor_is_counted_and_described() {
     let daemon = start(RULES).await;
     for left in [2, 1, 0] {
-        let answer = daemon.hit(&["api_key=k"]).await;
+        let answer = hit(&daemon, &["api_key=k"]).await;
         let [status] = &answer.statuses[..] else { panic!("{answer:?}") };
         assert_eq!((answer.code, status.code, status.remaining), (OK, OK, left));
         let limit = Limit { requests: 3, unit: 4, name: "by-key".to_owned(), multiplier: None };
@@ -206,14 +202,14 @@ async fn a_descriptor_is_counted_and_described() {
         assert_eq!(answer.header("ratelimit-policy"), Some("\"edge:api_key\";q=3;w=86400"));
         assert_eq!(answer.header("retry-after"), None);
     }
-    let answer = daemon.hit(&["api_key=k"]).await;
+    let answer = hit(&daemon, &["api_key=k"]).await;
     assert_eq!((answer.code, answer.codes()), (OVER, vec![OVER]));
     let reset = answer.statuses[0].reset.as_ref().unwrap().seconds;
     assert!(answer.header("retry-after").unwrap().parse::<i64>().unwrap().abs_diff(reset) <= 1, "{answer:?}");
     assert!(answer.header("ratelimit").unwrap().starts_with("\"edge:api_key\";a=0;"));
-    assert_eq!(daemon.hit(&["api_key=other"]).await.code, OK);
+    assert_eq!(hit(&daemon, &["api_key=other"]).await.code, OK);
     // a descriptor without a rule is allowed, and the answer says nothing about it
-    let answer = daemon.hit(&["other=k", "api_key=other,path=/"]).await;
+    let answer = hit(&daemon, &["other=k", "api_key=other,path=/"]).await;
     assert_eq!((answer.code, answer.codes(), answer.headers.len()), (OK, vec![OK, OK], 0));
     assert_eq!(answer.statuses[0].limit, None);
 }
@@ -222,31 +218,31 @@ async fn a_descriptor_is_counted_and_described() {
 async fn a_refused_request_uses_up_nothing_else() {
     let daemon = start(RULES).await;
     for _ in 0..2 {
-        assert_eq!(daemon.hit(&["all=1", "api_key=k"]).await.codes(), [OK, OK]);
+        assert_eq!(hit(&daemon, &["all=1", "api_key=k"]).await.codes(), [OK, OK]);
     }
     for _ in 0..3 {
-        let answer = daemon.hit(&["all=1", "api_key=k"]).await;
+        let answer = hit(&daemon, &["all=1", "api_key=k"]).await;
         assert_eq!((answer.code, answer.codes()), (OVER, vec![OVER, OK]));
         assert_eq!(answer.header("ratelimit-policy"), Some("\"edge:all\";q=2;w=86400"));
-        assert_eq!(daemon.hit(&["blocked=x", "api_key=k"]).await.codes(), [OVER, OK]);
+        assert_eq!(hit(&daemon, &["blocked=x", "api_key=k"]).await.codes(), [OVER, OK]);
     }
-    assert_eq!(daemon.hit(&["api_key=k"]).await.statuses[0].remaining, 0);
-    assert_eq!(daemon.hit(&["api_key=k"]).await.code, OVER);
+    assert_eq!(hit(&daemon, &["api_key=k"]).await.statuses[0].remaining, 0);
+    assert_eq!(hit(&daemon, &["api_key=k"]).await.code, OVER);
     // the rule of the second descriptor replaces that of the first
-    assert_eq!(daemon.hit(&["api_key=k", "free=x"]).await.codes(), [OK, OK]);
+    assert_eq!(hit(&daemon, &["api_key=k", "free=x"]).await.codes(), [OK, OK]);
 }
 
 #[tokio::test]
 async fn dry_runs_never_refuse_and_quotas_only_together() {
     let daemon = start(RULES).await;
     for _ in 0..3 {
-        assert_eq!(daemon.hit(&["dry=x"]).await.code, OK);
+        assert_eq!(hit(&daemon, &["dry=x"]).await.code, OK);
     }
     let quotas = ["quota=a", "quota=b"];
-    assert_eq!(daemon.hit(&quotas[..1]).await.code, OK);
-    let answer = daemon.hit(&quotas).await;
+    assert_eq!(hit(&daemon, &quotas[..1]).await.code, OK);
+    let answer = hit(&daemon, &quotas).await;
     assert_eq!((answer.code, answer.codes(), answer.header("retry-after")), (OK, vec![OVER, OK], None));
-    let answer = daemon.hit(&quotas).await;
+    let answer = hit(&daemon, &quotas).await;
     assert_eq!((answer.code, answer.codes()), (OVER, vec![OVER, OVER]));
     assert!(answer.header("retry-after").is_some());
 }
@@ -267,14 +263,18 @@ async fn hits_are_counted_given_back_or_only_looked_at() {
         hits(None, false),
         hits(None, false),
     ] {
-        let answer = daemon.hit_one(one).await;
+        let answer = hit_one(&daemon, one).await;
         left.push((answer.code, answer.statuses[0].remaining));
     }
     // 1 left, then overdrawn by 3, then none, and so on
     assert_eq!(left, [(OK, 1), (OK, 1), (OVER, 0), (OVER, 0), (OK, 0), (OK, 0), (OVER, 0), (OVER, 0)]);
-    assert_eq!(daemon.hit_one(hits(Some(1), true)).await.statuses[0].remaining, 1, "what was refused was not charged");
+    assert_eq!(
+        hit_one(&daemon, hits(Some(1), true)).await.statuses[0].remaining,
+        1,
+        "what was refused was not charged"
+    );
     let asked = Asked { domain: "edge".to_owned(), descriptors: vec![descriptor("api_key=other")], hits: 3 };
-    assert_eq!(daemon.ask(&asked).await.unwrap().statuses[0].remaining, 0);
+    assert_eq!(ask(&daemon, &asked).await.unwrap().statuses[0].remaining, 0);
 }
 
 #[tokio::test]
@@ -286,23 +286,23 @@ async fn a_rule_may_come_with_the_request() {
         ..descriptor("api_key=k")
     };
     for daemon in [&none, &daemon] {
-        let answer = daemon.hit_one(own(1, 4, None)).await;
+        let answer = hit_one(&daemon, own(1, 4, None)).await;
         assert_eq!((answer.code, answer.statuses[0].remaining), (OK, 0));
-        let answer = daemon.hit_one(own(1, 4, None)).await;
+        let answer = hit_one(&daemon, own(1, 4, None)).await;
         assert_eq!((answer.code, answer.statuses[0].limit.as_ref().unwrap().unit), (OVER, 4));
-        assert_eq!(daemon.hit_one(own(0, 4, None)).await.code, OVER);
-        let answer = daemon.hit_one(Descriptor { limit: own(7, 1, Some(30)).limit, ..descriptor("a=b") }).await;
+        assert_eq!(hit_one(&daemon, own(0, 4, None)).await.code, OVER);
+        let answer = hit_one(&daemon, Descriptor { limit: own(7, 1, Some(30)).limit, ..descriptor("a=b") }).await;
         let limit = answer.statuses[0].limit.clone().unwrap();
         assert_eq!((limit.requests, limit.unit, limit.multiplier), (7, 1, Some(30)));
     }
-    assert_eq!(daemon.hit(&["api_key=k"]).await.statuses[0].remaining, 1, "the file's rule has the same count");
+    assert_eq!(hit(&daemon, &["api_key=k"]).await.statuses[0].remaining, 1, "the file's rule has the same count");
 }
 
 #[tokio::test]
 async fn without_files_a_domain_is_the_limit_of_its_name() {
     let limits = "[[limit]]\nname = 'edge'\nrate = '3/10s'\n[[limit.override]]\nkey = 'plan=gold*'\nrate = '90/m'";
     let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(limits)).await;
-    let answer = daemon.hit(&["api_key=k", "plan=gold"]).await;
+    let answer = hit(&daemon, &["api_key=k", "plan=gold"]).await;
     let limits: Vec<_> = answer.statuses.iter().map(|s| s.limit.clone().unwrap()).collect();
     let of = |requests, unit, multiplier| Limit { requests, unit, name: "edge".to_owned(), multiplier };
     assert_eq!(limits, [of(3, 1, Some(10)), of(90, 2, None)]);
@@ -310,7 +310,7 @@ async fn without_files_a_domain_is_the_limit_of_its_name() {
     // a mistyped name switches the limit off, so the log has to say so, once
     let mistyped = Asked { domain: "egde".to_owned(), descriptors: vec![descriptor("api_key=k")], hits: 0 };
     for _ in 0..3 {
-        daemon.ask(&mistyped).await.unwrap();
+        ask(&daemon, &mistyped).await.unwrap();
     }
     until("it is logged", async || daemon.logged("pass uncounted") == 1).await;
 }
@@ -319,22 +319,23 @@ async fn without_files_a_domain_is_the_limit_of_its_name() {
 async fn calls_that_cannot_be_answered_say_why() {
     let daemon = start(RULES).await;
     let code = |answer: Result<Bytes, (String, String)>| answer.unwrap_err();
-    let (status, reason) =
-        code(daemon.call("/envoy.service.ratelimit.v3.RateLimitService/Other", None, framed(&descriptor("a=b"))).await);
+    let (status, reason) = code(
+        call(&daemon, "/envoy.service.ratelimit.v3.RateLimitService/Other", None, framed(&descriptor("a=b"))).await,
+    );
     assert_eq!((status.as_str(), reason.contains("there is no /envoy")), ("12", true), "{reason}");
-    assert_eq!(code(daemon.call(SHOULD, None, vec![0, 0]).await).0, "3");
-    assert_eq!(code(daemon.call(SHOULD, None, vec![0, 0, 0, 0, 2, 0xff, 0xff]).await).0, "3");
-    assert_eq!(code(daemon.call(SHOULD, None, framed(&Asked::default())).await).0, "3");
+    assert_eq!(code(call(&daemon, SHOULD, None, vec![0, 0]).await).0, "3");
+    assert_eq!(code(call(&daemon, SHOULD, None, vec![0, 0, 0, 0, 2, 0xff, 0xff]).await).0, "3");
+    assert_eq!(code(call(&daemon, SHOULD, None, framed(&Asked::default())).await).0, "3");
     // the health of the service, by each of its names
     let service = |name: &str| framed(&Pair { key: name.to_owned(), value: String::new() });
     for name in ["", "ratelimit", "envoy.service.ratelimit.v3.RateLimitService"] {
-        until("it serves", async || daemon.call(HEALTH, None, service(name)).await.unwrap() == [8, 1][..]).await;
+        until("it serves", async || call(&daemon, HEALTH, None, service(name)).await.unwrap() == [8, 1][..]).await;
     }
-    assert_eq!(code(daemon.call(HEALTH, None, service("other")).await).0, "5");
+    assert_eq!(code(call(&daemon, HEALTH, None, service("other")).await).0, "5");
     assert_eq!(daemon.post_raw("/v1/drain", "").await.status, 200);
-    assert_eq!(daemon.call(HEALTH, None, service("")).await.unwrap(), &[8, 2][..]);
+    assert_eq!(call(&daemon, HEALTH, None, service("")).await.unwrap(), &[8, 2][..]);
     let asked = Asked { domain: "edge".to_owned(), descriptors: vec![descriptor("api_key=k")], hits: 0 };
-    assert_eq!(daemon.ask(&asked).await.unwrap_err().0, "14");
+    assert_eq!(ask(&daemon, &asked).await.unwrap_err().0, "14");
 }
 
 #[tokio::test]
@@ -345,13 +346,13 @@ async fn a_token_is_asked_for_but_not_for_health() {
     let daemon = Daemon::start(&directory, setup).await;
     let asked = framed(&Asked { domain: "edge".to_owned(), descriptors: vec![descriptor("a=b")], hits: 0 });
     for wrong in [None, Some("other")] {
-        assert_eq!(daemon.call(SHOULD, wrong, asked.clone()).await.unwrap_err().0, "16");
+        assert_eq!(call(&daemon, SHOULD, wrong, asked.clone()).await.unwrap_err().0, "16");
     }
-    assert_eq!(daemon.call(SHOULD, Some("read"), asked.clone()).await.unwrap_err().0, "7");
+    assert_eq!(call(&daemon, SHOULD, Some("read"), asked.clone()).await.unwrap_err().0, "7");
     for right in ["app", "admin"] {
-        assert!(daemon.call(SHOULD, Some(right), asked.clone()).await.is_ok());
+        assert!(call(&daemon, SHOULD, Some(right), asked.clone()).await.is_ok());
     }
-    assert!(daemon.call(HEALTH, None, framed(&Asked::default())).await.is_ok());
+    assert!(call(&daemon, HEALTH, None, framed(&Asked::default())).await.is_ok());
 }
 
 #[tokio::test]
@@ -359,7 +360,7 @@ async fn a_limit_may_grant_nothing_or_everything() {
     for (rate, expected) in [("0/m", (OVER, 0)), ("unlimited", (OK, u32::MAX))] {
         let limits = format!("[[limit]]\nname = 'edge'\nrate = '{rate}'");
         let daemon = Daemon::start(&Arc::new(TempDir::new().unwrap()), Setup::single(&limits)).await;
-        let answer = daemon.hit(&["a=b"]).await;
+        let answer = hit(&daemon, &["a=b"]).await;
         assert_eq!((answer.code, answer.statuses[0].remaining), expected, "{answer:?}");
         assert!((0..=60).contains(&answer.statuses[0].reset.as_ref().unwrap().seconds), "{answer:?}");
     }
@@ -383,20 +384,23 @@ async fn files_that_change_behind_links_are_read_again() {
     version("..1", 5);
     symlink(Path::new("..data/edge.yaml"), at("rules/edge.yaml")).unwrap();
     let daemon = Daemon::start(&directory, Setup::single("[envoy]\nrules = ['rules/*.yaml']")).await;
-    assert_eq!(daemon.hit(&["a=1"]).await.statuses[0].remaining, 4);
+    assert_eq!(hit(&daemon, &["a=1"]).await.statuses[0].remaining, 4);
     version("..2", 9);
-    until("the new rule holds", async || daemon.hit(&["a=2"]).await.statuses[0].limit.as_ref().unwrap().requests == 9)
-        .await;
+    until("the new rule holds", async || {
+        hit(&daemon, &["a=2"]).await.statuses[0].limit.as_ref().unwrap().requests == 9
+    })
+    .await;
     version("..3", 11);
-    until("and the next", async || daemon.hit(&["a=3"]).await.statuses[0].limit.as_ref().unwrap().requests == 11).await;
+    until("and the next", async || hit(&daemon, &["a=3"]).await.statuses[0].limit.as_ref().unwrap().requests == 11)
+        .await;
     // a new file whose name matches the pattern
     std::fs::write(
         at("rules/other.yaml"),
         "domain: edge\ndescriptors: [{key: b, rate_limit: {unit: day, requests_per_unit: 1}}]",
     )
     .unwrap();
-    until("the new file is read", async || daemon.hit(&["b=1"]).await.statuses[0].limit.is_some()).await;
+    until("the new file is read", async || hit(&daemon, &["b=1"]).await.statuses[0].limit.is_some()).await;
     std::fs::write(at("rules/other.yaml"), "domain: edge\ndescriptors: [{key: a}]").unwrap();
     until("the mistake is told", async || daemon.logged("\\\"a\\\" stands there already") > 0).await;
-    assert!(daemon.hit(&["b=2"]).await.statuses[0].limit.is_some(), "the old rules stay");
+    assert!(hit(&daemon, &["b=2"]).await.statuses[0].limit.is_some(), "the old rules stay");
 }

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
+use spillgate_harness::daemon::{Daemon, Setup, until};
+use spillgate_harness::http1::Answer;
+use spillgate_harness::metrics::sample;
 use tempfile::TempDir;
-
-use crate::harness::daemon::{Daemon, Setup, until};
-use crate::harness::http1::Answer;
-use crate::harness::metrics::sample;
 
 const YEAR: u64 = 365 * 86_400;
 const RULES: &str = "

@@ -1,4 +1,4 @@
-//! Leases over HTTP: on one node, on a cluster, beside Redis, and through restarts.
+//! Leases over HTTP: on one node, on a cluster, and through restarts.
 
 mod workers;
 
@@ -6,15 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
+use spillgate_harness::data_dir::keeping;
+use spillgate_harness::http1::{Answer, request};
+use spillgate_harness::metrics::sample;
+use spillgate_harness::redis_node::{ALWAYS, start_with};
+use spillgate_harness::redis_server::Redis;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
-
-use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
-use crate::harness::data_dir::keeping;
-use crate::harness::http1::{Answer, request};
-use crate::harness::metrics::sample;
-use crate::harness::redis_node::{ALWAYS, start_with};
-use crate::harness::redis_server::Redis;
 
 const JOBS: &str = "[[limit]]\nname = 'jobs'\nconcurrency = 2\nlease_ttl = '10m'\naccuracy = 'strict'\n\
                     [[limit.override]]\nkey = 'big'\nconcurrency = 5\n";
@@ -91,9 +90,17 @@ async fn the_command_changes_a_concurrency_and_keeps_its_overrides() {
     let daemon = single(JOBS).await;
     let address = daemon.http.to_string();
     for (name, overrides) in [("jobs", 1), ("new", 0)] {
-        let outcome =
-            crate::harness::command::run(&["limit", "set", name, "--concurrency", "7", "--json", "--addr", &address])
-                .await;
+        let outcome = spillgate_harness::command::run(&[
+            "limit",
+            "set",
+            name,
+            "--concurrency",
+            "7",
+            "--json",
+            "--addr",
+            &address,
+        ])
+        .await;
         assert_eq!(outcome.code, 0, "{}", outcome.err);
         let limit: Value = serde_json::from_str(&outcome.out).unwrap();
         assert_eq!((&limit["concurrency"], limit["overrides"].as_array().unwrap().len()), (&json!(7), overrides));
@@ -181,21 +188,4 @@ async fn a_single_node_that_stops_in_order_keeps_its_leases() {
     assert_eq!((remaining(&daemon, "jobs", "k").await, renew(&daemon, &job).await.status), (json!(1), 200));
     settle(&daemon, &estimate, 150).await;
     assert_eq!(remaining(&daemon, "api", "k").await, 850);
-}
-
-#[tokio::test]
-async fn redis_decides_a_reservation_and_hears_of_its_settlement() {
-    let redis = Redis::start().await;
-    let limits = format!("{QUOTA}{}", redis.section(ALWAYS));
-    let daemons = [start_with("a", &limits).await, start_with("b", &limits).await];
-    let lease = take(&daemons[0], json!({"limit": "api", "key": "k", "cost": 900})).await;
-    assert_eq!(take(&daemons[1], json!({"limit": "api", "key": "k", "cost": 101})).await["allowed"], false);
-    for _ in 0..2 {
-        settle(&daemons[0], &lease, 250).await;
-    }
-    until("the other sees it", async || remaining(&daemons[1], "api", "k").await == 750).await;
-    let body = br#"{"concurrency":2}"#;
-    let refused =
-        daemons[0].connect().await.ask("PUT", "/v1/limits/jobs", &[("content-type", "application/json")], body).await;
-    refused.assert_problem(422, "invalid-value", &["Redis keeps no leases"]);
 }

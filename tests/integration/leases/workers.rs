@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use serde_json::json;
 use spillgate::cli::client::Client;
+use spillgate_harness::daemon::{Daemon, meet, start_cluster, until};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::{path, take};
-use crate::harness::daemon::{Daemon, meet, start_cluster, until};
 
 const LIMIT: &str = "[[limit]]\nname = 'jobs'\nconcurrency = 3\naccuracy = 'strict'\nlease_ttl = '2s'\n";
 const TTL: Duration = Duration::from_secs(2);

@@ -5,13 +5,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use spillgate_core::limit::parse_instant;
+use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
+use spillgate_harness::data_dir::keeping;
+use spillgate_harness::nodes::all_see;
+use spillgate_harness::redis_node::{ALWAYS, start_with};
+use spillgate_harness::redis_server::Redis;
 use tempfile::TempDir;
-
-use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
-use crate::harness::data_dir::keeping;
-use crate::harness::nodes::all_see;
-use crate::harness::redis_node::{ALWAYS, start_with};
-use crate::harness::redis_server::Redis;
 
 const LIMITS: &str = r#"
 [resp]
@@ -121,18 +120,6 @@ async fn bans_by_hand_are_listed_and_lifted_and_survive_a_restart() {
         let answer = daemon.send(method, path, body).await;
         assert!(answer.status == status && answer.text().contains(part), "{}", answer.text());
     }
-}
-
-#[tokio::test]
-async fn a_ban_holds_while_redis_decides() {
-    let redis = Redis::start().await;
-    let daemon =
-        start_with("a", &(LIMITS.replace("[resp]\nlisten = \"127.0.0.1:0\"", "") + &redis.section(ALWAYS))).await;
-    daemon.check("k", 5).await;
-    for _ in 0..3 {
-        assert_eq!(reason(&daemon, "k", 2).await, "over_limit");
-    }
-    assert_eq!(reason(&daemon, "k", 1).await, "banned");
 }
 
 #[tokio::test]

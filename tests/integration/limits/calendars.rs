@@ -1,4 +1,4 @@
-//! Calendar windows: their boundaries, and the end of a month on a cluster, in a snapshot and in Redis.
+//! Calendar windows: the end of a month on a cluster, in a snapshot and for Envoy.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -6,15 +6,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde_json::json;
 use spillgate_core::limit::{Algorithm, Anchor, Origin, Rule, RuleSpec, parse_instant};
 use spillgate_core::time::Nanos;
+use spillgate_harness::daemon::{Daemon, Setup, meet, until};
+use spillgate_harness::data_dir::keeping;
+use spillgate_harness::nodes::{all_see, member};
+use spillgate_harness::redis_node::{ALWAYS, start_with};
+use spillgate_harness::redis_server::Redis;
+use spillgate_harness::world::{World, seconds_now};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
-
-use crate::harness::daemon::{Daemon, Setup, meet, until};
-use crate::harness::data_dir::keeping;
-use crate::harness::nodes::{all_see, member};
-use crate::harness::redis_node::{ALWAYS, start_with};
-use crate::harness::redis_server::Redis;
-use crate::harness::world::World;
 
 const MONTHLY: &str = r#"
 [[limit]]
@@ -29,33 +28,9 @@ confirm_wait = "5s"
 const BOUNDARY: &str = "2027-02-27T15:00:00Z";
 const NEXT: &str = "2027-03-30T15:00:00Z";
 
-fn seconds_now() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs().cast_signed()
-}
-
 /// Sets the clock to that many seconds before the boundary.
 fn set_before(world: &World, seconds: i64) {
     world.set_clock((parse_instant(BOUNDARY).unwrap() / 1000).cast_signed() - seconds - seconds_now());
-}
-
-#[test]
-fn boundaries_agree_with_zoneinfo_in_every_zone_over_ten_years() {
-    let root = env!("CARGO_MANIFEST_DIR");
-    let mut python = std::process::Command::new("python3");
-    // the zones of the package tzdata, not those of the system, which may be older than ours
-    python.env("PYTHONPATH", format!("{root}/target/tzdata")).env("PYTHONTZPATH", "");
-    let output = python.arg(format!("{root}/tests/integration/limits/zones.py")).output().unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
-    assert!(text.lines().count() > 590 * 21, "run tests/packages: {}", String::from_utf8_lossy(&output.stderr));
-    for line in text.lines() {
-        let [zone, rate, starts, first, count, checksum] = line.split(' ').collect::<Vec<_>>().try_into().unwrap();
-        let anchor = Anchor { zone: zone.parse().unwrap(), starts: starts.parse().unwrap() };
-        let spec = RuleSpec { anchor, ..RuleSpec::new(Algorithm::CalendarWindow, rate.parse().unwrap()) };
-        let rule = Rule::new("api", Origin::Configured, spec).unwrap();
-        let before = rule.part_at(Nanos::from_secs(first.parse().unwrap()).0 - 1);
-        let weighted = |place: u64| place * (rule.part_start(before + place) / Nanos::SECOND.0);
-        assert_eq!((1..=count.parse().unwrap()).map(weighted).sum::<u64>().to_string(), checksum, "{line}");
-    }
 }
 
 /// Requests tokens until the node refuses one in the month after the boundary. Returns its grants in both months.
@@ -108,26 +83,6 @@ async fn a_snapshot_keeps_the_usage_of_a_month_until_it_ends() {
         daemon = daemon.restart().await;
         assert_eq!(daemon.level("k").await, left);
     }
-}
-
-#[tokio::test]
-async fn redis_counts_until_the_boundary_and_keeps_the_usage_when_the_calendar_changes() {
-    let redis = Redis::start().await;
-    let [a, b] = [start_with("a", &redis.section(ALWAYS)).await, start_with("b", &redis.section(ALWAYS)).await];
-    let take = async |daemon: &Daemon, ends: i64, cost: u64| {
-        let starts = spillgate_core::limit::format_instant(ends.unsigned_abs() * 1000).replace('Z', "");
-        let limit = json!({"name": "plan", "rate": "10/month", "starts": starts});
-        daemon.post("/v1/check", json!({"limit": limit, "key": "k", "cost": cost})).await.unwrap()
-    };
-    let later = seconds_now() + 3600;
-    assert_eq!(take(&a, later, 6).await["remaining"], 4);
-    let refused = take(&b, later, 5).await;
-    assert!((3_000_000..=3_600_000).contains(&refused["retry_after_ms"].as_u64().unwrap()), "{refused}");
-    let soon = seconds_now() + 4;
-    let moved = take(&b, soon, 1).await;
-    assert!(moved["remaining"] == 3 || seconds_now() >= soon, "{moved}");
-    until("the month ends", async || take(&b, soon, 0).await["remaining"].as_u64() >= Some(9)).await;
-    assert!(seconds_now() >= soon);
 }
 
 #[tokio::test]

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use spillgate::cli::client::Client;
+use spillgate_harness::command::run;
+use spillgate_harness::daemon::{Daemon, Setup, meet, start_cluster, until, write_secret};
+use spillgate_harness::metrics::sample;
+use spillgate_harness::nodes::{all_see, exhaust, meet_behind, member};
+use spillgate_harness::relay::Relay;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
 use crate::cluster::outdated::set_limit;
 use crate::cluster::overload::Liar;
-use crate::harness::command::run;
-use crate::harness::daemon::{Daemon, Setup, meet, start_cluster, until, write_secret};
-use crate::harness::metrics::sample;
-use crate::harness::nodes::{all_see, exhaust, meet_behind, member};
-use crate::harness::relay::Relay;
 
 const HUNDRED: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
 

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use spillgate_harness::daemon::{Daemon, Setup, meet, until};
+use spillgate_harness::data_dir::{keeping, start_again};
+use spillgate_harness::http1::Answer;
+use spillgate_harness::nodes::{behind, member, start_behind};
+use spillgate_harness::relay::Relay;
 use tempfile::TempDir;
-
-use crate::harness::daemon::{Daemon, Setup, meet, until};
-use crate::harness::data_dir::{keeping, start_again};
-use crate::harness::http1::Answer;
-use crate::harness::nodes::{behind, member, start_behind};
-use crate::harness::relay::Relay;
 
 const LIMITS: &str = r#"
 [resp]
@@ -36,27 +35,19 @@ name = "web"
 limits = [{ limit = "api", key = ["header:x-customer"], plan = "header:x-plan" }]
 "#;
 
-impl Daemon {
-    /// Sends a request with a JSON body, or without a body for `null`.
-    pub async fn send(&self, method: &str, path: &str, body: Value) -> Answer {
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        self.connect().await.ask(method, path, &[], body.as_bytes()).await
-    }
+async fn capacity(daemon: &Daemon, key: &str) -> u64 {
+    daemon.check(key, 0).await["capacity"].as_u64().unwrap()
+}
 
-    async fn capacity(&self, key: &str) -> u64 {
-        self.check(key, 0).await["capacity"].as_u64().unwrap()
+/// The settings of all keys.
+async fn all_settings(daemon: &Daemon) -> Vec<Value> {
+    let (mut all, mut after) = (Vec::new(), Some(String::new()));
+    while let Some(key) = after {
+        let mut page = daemon.get(&format!("/v1/limits/api/keys?n=7000&after={key}")).await;
+        all.append(page["keys"].as_array_mut().unwrap());
+        after = page["next"].as_str().map(str::to_owned);
     }
-
-    /// The settings of all keys.
-    async fn all_settings(&self) -> Vec<Value> {
-        let (mut all, mut after) = (Vec::new(), Some(String::new()));
-        while let Some(key) = after {
-            let mut page = self.get(&format!("/v1/limits/api/keys?n=7000&after={key}")).await;
-            all.append(page["keys"].as_array_mut().unwrap());
-            after = page["next"].as_str().map(str::to_owned);
-        }
-        all
-    }
+    all
 }
 
 async fn single() -> Daemon {
@@ -129,7 +120,7 @@ async fn settings_are_set_read_and_removed() {
     let body = json!({"rate": "1k per year", "timezone": "asia/tokyo", "starts": "2026-01-31", "expires_at": "2400-01-01T09:00:00+09:00"});
     let shown = json!({"key": "a/b", "rate": "1000/year", "timezone": "Asia/Tokyo", "starts": "2026-01-31T00:00", "expires_at": "2400-01-01T00:00:00Z"});
     assert_eq!(daemon.send("PUT", path, body).await.json()["persistent"], false);
-    assert_eq!((daemon.get(path).await, daemon.all_settings().await), (shown.clone(), vec![shown]));
+    assert_eq!((daemon.get(path).await, all_settings(&daemon,).await), (shown.clone(), vec![shown]));
     assert_eq!(daemon.check("a/b", 0).await["remaining"], 1000, "a shorter period begins at zero");
     assert_eq!(daemon.send("DELETE", path, Value::Null).await.status, 204);
     daemon.get_raw(path).await.assert_problem(404, "no-settings", &["\"a/b\""]);
@@ -165,7 +156,7 @@ async fn a_list_with_a_mistake_names_it_and_changes_nothing() {
     assert_eq!(daemon.post("/v1/limits/api/keys", dry).await.unwrap(), json!({"set": 0, "new": 1, "room": 2_000_000}));
     let many = json!({"keys": vec![json!({"key": "a"}); 10_001]});
     daemon.send("POST", "/v1/limits/api/keys", many).await.assert_problem(422, "invalid-value", &["may have 10000"]);
-    assert_eq!(daemon.capacity("a").await, 10);
+    assert_eq!(capacity(&daemon, "a").await, 10);
 }
 
 #[tokio::test]
@@ -192,20 +183,20 @@ async fn settings_survive_a_crash_a_join_and_a_crash_of_all() {
         })
         .await;
     }
-    let all = daemons[0].all_settings().await;
+    let all = all_settings(&daemons[0]).await;
     let mut crashed = daemons.remove(0);
     crashed.kill().await;
     daemons.push(start("d", &daemons).await);
     until("the new node is ready", async || daemons[2].ready().await).await;
-    assert!(all.len() == 30_000 && daemons[2].all_settings().await == all);
+    assert!(all.len() == 30_000 && all_settings(&daemons[2],).await == all);
     daemons[1].send("DELETE", "/v1/limits/api/keys/c00000", Value::Null).await;
     for daemon in &mut daemons {
         daemon.kill().await;
     }
     daemons.push(crashed);
     for daemon in &start_again(daemons).await {
-        until("the removal has arrived", async || daemon.capacity("c00000").await == 10).await;
-        assert!(daemon.all_settings().await == all[1..], "{}", daemon.name);
+        until("the removal has arrived", async || capacity(&daemon, "c00000").await == 10).await;
+        assert!(all_settings(&daemon,).await == all[1..], "{}", daemon.name);
     }
 }
 
@@ -222,11 +213,11 @@ async fn changes_on_both_sides_of_a_partition_merge_and_the_later_wins() {
         let body = json!({"rate": format!("{tokens}/year")});
         assert_eq!(daemons[side].send("PUT", &format!("/v1/limits/api/keys/{key}"), body).await.status, 200);
     }
-    assert_eq!((daemons[0].capacity("both").await, daemons[1].capacity("a").await), (20, 10));
+    assert_eq!((capacity(&daemons[0], "both").await, capacity(&daemons[1], "a").await), (20, 10));
     relay.heal();
     for daemon in &daemons {
         let capacities =
-            async || [daemon.capacity("a").await, daemon.capacity("b").await, daemon.capacity("both").await];
+            async || [capacity(&daemon, "a").await, capacity(&daemon, "b").await, capacity(&daemon, "both").await];
         until("the sides have merged", async || capacities().await == [30, 40, 50]).await;
     }
 }

@@ -3,12 +3,11 @@
 use std::fs;
 use std::sync::Arc;
 
+use spillgate_harness::daemon::{Daemon, Setup, meet, until, write_secret};
+use spillgate_harness::data_dir::{forty_are_left, keeping, spend_sixty, start_again, start_keeping_cluster};
+use spillgate_harness::nodes::{all_see, behind, exhaust, spend, start_behind};
+use spillgate_harness::relay::Relay;
 use tempfile::TempDir;
-
-use crate::harness::daemon::{Daemon, Setup, meet, until, write_secret};
-use crate::harness::data_dir::{forty_are_left, keeping, spend_sixty, start_again, start_keeping_cluster};
-use crate::harness::nodes::{all_see, behind, exhaust, spend, start_behind};
-use crate::harness::relay::Relay;
 
 const QUOTA: &str =
     "[[limit]]\nname = \"api\"\nalgorithm = \"fixed-window\"\nrate = \"100/365d\"\naccuracy = \"strict\"\n";
@@ -39,7 +38,7 @@ fn new_secret(directory: &TempDir) -> String {
 
 #[tokio::test]
 async fn a_quota_is_exact_after_each_node_was_killed() {
-    let mut daemons = crate::harness::daemon::start_cluster(3, QUOTA).await;
+    let mut daemons = spillgate_harness::daemon::start_cluster(3, QUOTA).await;
     for left in [80.0, 60.0, 40.0] {
         spend(&daemons[0], "k", 20).await;
         all_see(&daemons, "k", left).await;

@@ -4,10 +4,9 @@ use std::fs;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
+use spillgate_harness::mount::{Mount, TOKENS};
 use tempfile::TempDir;
-
-use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
-use crate::harness::mount::{Mount, TOKENS};
 
 const API: &str = "[[limit]]\nname = 'api'\nrate = '5/h'\n";
 const KEY: &str = "sk_live_0123456789abcdef";

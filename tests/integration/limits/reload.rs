@@ -5,11 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
+use spillgate_harness::metrics::sample;
+use spillgate_harness::nodes::all_see;
 use tempfile::TempDir;
-
-use crate::harness::daemon::{Daemon, Setup, start_cluster, until};
-use crate::harness::metrics::sample;
-use crate::harness::nodes::all_see;
 
 fn limit(burst: u64) -> String {
     format!("[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = {burst}\n")

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use spillgate_harness::command::run;
+use spillgate_harness::daemon::{Daemon, Setup, meet, start_cluster, until, write_secret};
+use spillgate_harness::data_dir::{data_dir, keeping};
+use spillgate_harness::metrics::sample;
 use tempfile::TempDir;
-
-use crate::harness::command::run;
-use crate::harness::daemon::{Daemon, Setup, meet, start_cluster, until, write_secret};
-use crate::harness::data_dir::{data_dir, keeping};
-use crate::harness::metrics::sample;
 
 const QUOTA: &str = r#"
 [[limit]]

@@ -1,8 +1,3 @@
-//! The program under test takes over from released versions: it reads their data, and runs beside the last of them.
+//! The program under test reads the data of all released versions.
 
-mod facts;
-mod fleet;
-mod ledger;
-mod load;
 mod samples;
-mod upgrade;

@@ -9,13 +9,12 @@ use std::path::{Path, PathBuf};
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
+use spillgate_harness::command::run_in;
+use spillgate_harness::daemon::program;
+use spillgate_harness::data_dir::data_dir;
+use spillgate_harness::facts::{Fact, all_report, change, grants_exactly};
+use spillgate_harness::fleet::Fleet;
 use tempfile::TempDir;
-
-use super::facts::{Fact, all_report, change, grants_exactly};
-use super::fleet::Fleet;
-use crate::harness::command::run_in;
-use crate::harness::daemon::program;
-use crate::harness::data_dir::data_dir;
 
 struct Sample {
     /// The version, or the commit if the release had no version of its own.

@@ -10,12 +10,11 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, date_time_ymd,
 };
 use serde_json::json;
+use spillgate_harness::command::run;
+use spillgate_harness::daemon::{Daemon, Setup, meet, until};
+use spillgate_harness::metrics::sample;
+use spillgate_harness::world::World;
 use tempfile::TempDir;
-
-use crate::harness::command::run;
-use crate::harness::daemon::{Daemon, Setup, meet, until};
-use crate::harness::metrics::sample;
-use crate::harness::world::World;
 
 const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
 const DAY: Duration = Duration::from_secs(24 * 3600);

@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use serde_json::json;
+use spillgate_harness::daemon::{DEADLINE, Daemon, Setup, until};
+use spillgate_harness::http1::{Http1, check_bytes, request};
+use spillgate_harness::metrics::sample;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::api::listeners::server_end;
-use crate::harness::daemon::{DEADLINE, Daemon, Setup, until};
-use crate::harness::http1::{Http1, check_bytes, request};
-use crate::harness::metrics::sample;
 
 /// In debug builds on a busy machine, a check takes a few milliseconds. A client that has to wait for a hostile one
 /// waits for seconds.

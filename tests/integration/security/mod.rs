@@ -1,9 +1,7 @@
 //! Tokens, certificates and secrets, and callers that must be refused.
 
 mod certificates;
-mod foreign_page;
 mod hostile;
 mod rights;
 mod secrecy;
 mod strangers;
-mod tls;

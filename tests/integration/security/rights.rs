@@ -6,12 +6,11 @@ use std::time::Duration;
 use hyper::Method;
 use serde_json::{Value, json};
 use spillgate_client::{Client, Tls};
+use spillgate_harness::command::{command, run};
+use spillgate_harness::daemon::{DEADLINE, Daemon, Setup, until};
+use spillgate_harness::metrics::sample;
+use spillgate_harness::mount::{Mount, TLS, TOKENS};
 use tempfile::TempDir;
-
-use crate::harness::command::{command, run};
-use crate::harness::daemon::{DEADLINE, Daemon, Setup, until};
-use crate::harness::metrics::sample;
-use crate::harness::mount::{Mount, TLS, TOKENS};
 
 const LIMITS: &str = "[resp]\nlisten = '127.0.0.1:0'\n[[limit]]\nname = 'api'\nrate = '100/h'\n\
     [[rule]]\nname = 'web'\nlimits = [{ limit = 'api' }]\n";

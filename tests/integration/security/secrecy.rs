@@ -7,10 +7,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde_json::json;
+use spillgate_harness::daemon::{Daemon, Setup, until};
+use spillgate_harness::nodes::member;
 use tempfile::TempDir;
-
-use crate::harness::daemon::{Daemon, Setup, until};
-use crate::harness::nodes::member;
 
 const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
 const TOKEN: &str = "token-0f8a6c1e2b7d4953";

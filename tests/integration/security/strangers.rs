@@ -4,11 +4,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spillgate_harness::daemon::{Daemon, Setup, meet, until, write_secret};
+use spillgate_harness::nodes::{all_see, behind, meet_behind, spend, start_behind};
+use spillgate_harness::relay::{Datagram, Relay};
 use tempfile::TempDir;
-
-use crate::harness::daemon::{Daemon, Setup, meet, until, write_secret};
-use crate::harness::nodes::{all_see, behind, meet_behind, spend, start_behind};
-use crate::harness::relay::{Datagram, Relay};
 
 const LIMIT: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 100\n";
 /// QUIC version 1, RFC 9000.

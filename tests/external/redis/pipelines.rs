@@ -1,0 +1,138 @@
+//! The requests of one connection go to Redis together, and those for one key keep their order.
+
+use serde_json::json;
+use spillgate_harness::daemon::{Daemon, until};
+use spillgate_harness::http1::check_bytes;
+use spillgate_harness::pipeline::{Commands, bodies, post};
+use spillgate_harness::redis_node::{outcome, start};
+use spillgate_harness::redis_server::Redis;
+use spillgate_harness::seeds;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{RwLockWriteGuard, mpsc, watch};
+
+/// A daemon whose requests reach Redis at once, while the replies can be held back.
+struct Distant {
+    daemon: Daemon,
+    redis: Redis,
+    replies_pass: watch::Sender<bool>,
+    _without_random_tests: RwLockWriteGuard<'static, ()>,
+}
+
+impl Distant {
+    /// Returns with the replies held back.
+    async fn start() -> Self {
+        let without_random_tests = seeds::exclude().await;
+        let (redis, listener) = (Redis::start().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let (port, address, (replies_pass, passes)) =
+            (redis.port, listener.local_addr().unwrap(), watch::channel(true));
+        tokio::spawn(async move {
+            while let Ok((daemon, _)) = listener.accept().await {
+                tokio::spawn(relay(daemon, port, passes.clone()));
+            }
+        });
+        // the longest timeout, because a busy machine holds the replies back for seconds
+        let redis_section = format!("url = \"redis://{address}\"\nmode = \"always\"\ntimeout = \"10s\"");
+        let section = format!("[resp]\nlisten = \"127.0.0.1:0\"\n[redis]\n{redis_section}\n");
+        let daemon = start("a", &section).await;
+        replies_pass.send_replace(false);
+        Self { daemon, redis, replies_pass, _without_random_tests: without_random_tests }
+    }
+
+    /// Lets the replies pass as soon as Redis has counted these tokens of `key`.
+    async fn reply_once_used(&self, key: &str, tokens: f64) {
+        until("Redis has the last request", async || (self.redis.used(key, "api").await - tokens).abs() < 0.5).await;
+        self.replies_pass.send_replace(true);
+    }
+
+    async fn assert_redis_has_decided_all(&self) {
+        for failure in ["timeout", "error", "skipped"] {
+            assert_eq!(outcome(&self.daemon, failure).await, 0, "{failure}");
+        }
+    }
+}
+
+/// Holds replies back in memory, so that a full socket can't delay the requests.
+async fn relay(mut daemon: TcpStream, port: u16, mut passes: watch::Receiver<bool>) {
+    let mut redis = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    daemon.set_nodelay(true).and(redis.set_nodelay(true)).unwrap();
+    let ((mut requests, mut to_daemon), (mut replies, mut to_redis)) = (daemon.split(), redis.split());
+    let (hold, mut held) = mpsc::unbounded_channel();
+    let read = async {
+        let mut bytes = vec![0; 16 << 10];
+        while let Ok(n @ 1..) = replies.read(&mut bytes).await
+            && hold.send(bytes[..n].to_vec()).is_ok()
+        {}
+    };
+    let write = async {
+        while let Some(bytes) = held.recv().await
+            && passes.wait_for(|passes| *passes).await.is_ok()
+            && to_daemon.write_all(&bytes).await.is_ok()
+        {}
+    };
+    tokio::select! {
+        _ = tokio::io::copy(&mut requests, &mut to_redis) => {}
+        () = read => {}
+        () = write => {}
+    }
+}
+
+#[tokio::test]
+async fn requests_for_different_keys_wait_together_and_those_for_one_key_keep_their_order() {
+    let distant = Distant::start().await;
+    let mut connection = distant.daemon.connect().await;
+    let steps = [("check", 10, 90), ("charge", 20, 70), ("refund", 5, 75), ("count", 7, 68), ("check", 0, 68)];
+    for i in 0..30 {
+        let key = format!("k{i}");
+        let step = |(path, cost, _)| post(&format!("/v1/{path}"), &json!({"limit": "api", "key": key, "cost": cost}));
+        let reset = post("/v1/reset", &json!({"limit": "api", "key": key}));
+        connection.send([steps.map(step).concat(), reset, check_bytes(&key)].concat()).await;
+    }
+    distant.reply_once_used("k29", 10.0).await;
+    for i in 0..30 {
+        let answers = bodies(&mut connection, 7).await;
+        assert!(answers.iter().all(|answer| answer["key"] == format!("k{i}")), "{answers:?}");
+        let left: Vec<_> = answers.iter().map(|answer| answer["remaining"].as_i64().unwrap()).collect();
+        assert_eq!(left, [&steps.map(|step| step.2)[..], &[100, 99]].concat());
+    }
+    distant.assert_redis_has_decided_all().await;
+}
+
+#[tokio::test]
+async fn checks_and_batches_for_one_key_wait_together_and_in_order() {
+    let distant = Distant::start().await;
+    let mut connection = distant.daemon.connect().await;
+    for i in 0..100 {
+        let checks = json!([{"limit": "api", "key": "k"}, {"limit": "fixed-window", "key": format!("user{i}")}]);
+        connection
+            .send([check_bytes("k"), post("/v1/checks", &json!({"checks": checks, "mode": "all"}))].concat())
+            .await;
+    }
+    distant.reply_once_used("k", 100.0).await;
+    for (i, answer) in (0..).zip(bodies(&mut connection, 200).await) {
+        let decision = answer.pointer("/results/0").unwrap_or(&answer);
+        assert_eq!((&answer["allowed"], &decision["remaining"]), (&json!(i < 100), &json!(0.max(99 - i))), "{i}");
+    }
+    distant.assert_redis_has_decided_all().await;
+}
+
+#[tokio::test]
+async fn commands_for_different_keys_wait_together_and_those_for_one_key_keep_their_order() {
+    let distant = Distant::start().await;
+    let mut commands = Commands::connect(&distant.daemon).await;
+    for i in 0..100 {
+        let three = format!("SPILLGATE.CHECK api k{i} 10\nSPILLGATE.CHARGE api k{i} 20\nSPILLGATE.CHECK api k{i}\n");
+        commands.send(&if i < 50 { three } else { format!("MULTI\n{three}EXEC\n") }).await;
+    }
+    commands.send(&"SPILLGATE.CHECK api hot\n".repeat(300)).await;
+    until("Redis has the last transaction", async || distant.redis.used("k99", "api").await > 9.5).await;
+    distant.reply_once_used("hot", 100.0).await;
+    let mut decisions = Vec::new();
+    for _ in 0..600 {
+        decisions.push(commands.decision().await);
+    }
+    // after a timeout, the counts would differ for a moment
+    distant.assert_redis_has_decided_all().await;
+    let of_many = [90, 70, 69].repeat(100).into_iter().map(|left| (true, left));
+    assert_eq!(decisions, Vec::from_iter(of_many.chain((0..300).map(|i| (i < 100, 0.max(99 - i))))));
+}

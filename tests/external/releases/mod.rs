@@ -1,0 +1,5 @@
+//! The program under test runs beside the last release.
+
+mod ledger;
+mod load;
+mod upgrade;

@@ -1,0 +1,183 @@
+//! Three nodes of the last release are upgraded and rolled back. No count is lost, and none is counted twice.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use spillgate_harness::daemon::{program, until};
+use spillgate_harness::facts::{all_report, grants_exactly};
+use spillgate_harness::fleet::Fleet;
+use tempfile::TempDir;
+
+use super::ledger::{LIMITS, Ledger, time};
+use super::load::{Caller, PAUSE, Use};
+
+/// The usual requests at every node. They use the same keys everywhere.
+const USES: [Use; 6] = [
+    Use { limit: "daily", key: "acme", tokens: 7 },
+    Use { limit: "live", key: "acme", tokens: 3 },
+    Use { limit: "daily", key: "bolt", tokens: 5 },
+    Use { limit: "daily", key: "acme", tokens: -2 },
+    Use { limit: "live", key: "acme", tokens: -1 },
+    Use { limit: "daily", key: "core", tokens: 1 },
+];
+
+/// The cluster may forget what a killed node has granted in its last 0.1 s. A [`Caller`] gets at most this many grants
+/// in that time.
+const FORGOTTEN_MAX: usize = (100 / PAUSE.as_millis()) as usize + 1;
+
+/// The program of the last release. The first call in a clone builds it.
+fn last_release() -> PathBuf {
+    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/last-release"));
+    let output = script.stdin(Stdio::null()).output().unwrap();
+    assert!(output.status.success(), "tests/last-release: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap().trim_end().into()
+}
+
+/// A cluster, and what it must report.
+struct Site {
+    fleet: Fleet,
+    ledger: Ledger,
+}
+
+impl Site {
+    /// Starts three nodes, and gives them a day that has ended.
+    async fn start(program: &Path) -> Self {
+        let fleet = Fleet::start(TempDir::new().unwrap(), &["a", "b", "c"], LIMITS, program, &time(0, 12)).await;
+        let ledger = Ledger::open(&fleet.daemons[0]).await;
+        let mut site = Self { fleet, ledger };
+        site.check("at the start").await;
+        site.work("on the first day").await;
+        site.end_day().await;
+        site
+    }
+
+    async fn check(&self, when: &str) {
+        all_report(&self.fleet.daemons, &self.ledger.facts(), when).await;
+    }
+
+    async fn end_day(&mut self) {
+        self.ledger.end_day(&self.fleet.world, &self.fleet.daemons).await;
+        self.check("after the end of a day").await;
+    }
+
+    fn callers(&self) -> Vec<Caller> {
+        self.fleet.daemons.iter().map(|daemon| Caller::start(daemon, USES.into())).collect()
+    }
+
+    /// Lets each caller make all usual requests, and notes what the nodes have counted.
+    async fn finish(&mut self, callers: Vec<Caller>) {
+        for caller in &callers {
+            caller.until_counted(2 * USES.len()).await;
+        }
+        for caller in callers {
+            self.ledger.note(caller.finish().await);
+        }
+    }
+
+    /// Uses all nodes in every way, and checks them.
+    async fn work(&mut self, when: &str) {
+        let daemon = &self.fleet.daemons[1];
+        let lease = self.ledger.reserve(daemon).await;
+        self.ledger.settle(daemon, &lease).await;
+        self.ledger.change_records(daemon).await;
+        self.finish(self.callers()).await;
+        self.check(when).await;
+    }
+
+    /// Stops a node and starts `program` in its place, while all nodes get requests. A lease spans the two runs.
+    async fn replace(&mut self, node: usize, program: &Path, step: &str) {
+        let lease = self.ledger.reserve(&self.fleet.daemons[node]).await;
+        let mut callers = self.callers();
+        let caller = callers.remove(node);
+        caller.until_counted(2 * USES.len()).await;
+        self.ledger.note(caller.outlast(self.fleet.daemons[node].stop()).await);
+        self.fleet.start_again([node], program).await;
+
+        let daemon = &self.fleet.daemons[node];
+        callers.push(Caller::start(daemon, USES.into()));
+        self.ledger.settle(daemon, &lease).await;
+        self.ledger.renew(daemon).await;
+        self.ledger.change_records(daemon).await;
+        self.finish(callers).await;
+        self.check(&format!("after the {step} of node {}", self.fleet.daemons[node].name)).await;
+    }
+
+    /// Like [`Self::replace`], but kills the node. It uses only `key` before that, so all other counts stay exact.
+    async fn replace_killed(&mut self, node: usize, program: &Path, key: &'static str) {
+        let one = Use { limit: "daily", key, tokens: 1 };
+        let others = self.fleet.daemons.iter().enumerate().filter(|(other, _)| *other != node);
+        let mut callers: Vec<Caller> = others.map(|(_, daemon)| Caller::start(daemon, USES.into())).collect();
+        let caller = Caller::start(&self.fleet.daemons[node], vec![one]);
+        caller.until_counted(4 * FORGOTTEN_MAX).await;
+        let granted = caller.outlast(self.fleet.daemons[node].kill()).await.len();
+        self.fleet.start_again([node], program).await;
+        callers.push(Caller::start(&self.fleet.daemons[node], USES.into()));
+        self.finish(callers).await;
+
+        // The node may have counted one more request, whose response was not sent.
+        let (used, possible) = (self.agreed_usage(key).await, granted - FORGOTTEN_MAX..=granted + 1);
+        assert!(possible.contains(&used), "{key} was granted {granted} tokens, but has used {used}");
+        self.ledger.note(vec![one; used]);
+        self.check(&format!("after node {} was killed", self.fleet.daemons[node].name)).await;
+    }
+
+    /// Waits until all nodes report the same usage of a key under `daily`, and returns it.
+    async fn agreed_usage(&self, key: &str) -> usize {
+        let mut reports = Vec::new();
+        until("the nodes agree on the usage", async || {
+            reports.clear();
+            for daemon in &self.fleet.daemons {
+                reports.push(daemon.get(&format!("/v1/keys/daily/{key}")).await["used"].as_u64().unwrap());
+            }
+            reports.iter().all(|used| *used == reports[0])
+        })
+        .await;
+        reports[0].try_into().unwrap()
+    }
+
+    /// Checks that the nodes have kept everything on disk too, and that a key's remaining tokens can be used.
+    async fn end(mut self, program: &Path) {
+        self.fleet.restart_all(program).await;
+        self.check("after a restart of all nodes").await;
+        grants_exactly(&self.fleet.daemons[0], "monthly", "sleeper", 600).await;
+    }
+}
+
+#[tokio::test]
+async fn nodes_are_upgraded_and_rolled_back_one_at_a_time_under_load() {
+    let (old, new) = (&last_release(), Path::new(program()));
+    let mut site = Site::start(old).await;
+    for (program, step) in [(new, "upgrade"), (old, "rollback")] {
+        site.replace(0, program, step).await;
+        // Both versions have a part in the rows of this day.
+        site.end_day().await;
+        site.replace(1, program, step).await;
+        site.replace(2, program, step).await;
+    }
+    site.end(old).await;
+}
+
+/// No running peer can make up for a file that the other version misreads. A second upgrade must not use outdated files
+/// of the first one.
+#[tokio::test]
+async fn all_nodes_are_upgraded_at_once_and_rolled_back_and_upgraded_again() {
+    let (old, new) = (&last_release(), Path::new(program()));
+    let mut site = Site::start(old).await;
+    for (program, step) in [(new, "upgrade"), (old, "rollback")] {
+        site.fleet.restart_all(program).await;
+        site.check(&format!("after the {step}")).await;
+        site.work(&format!("after requests that followed the {step}")).await;
+    }
+    site.end(new).await;
+}
+
+#[tokio::test]
+async fn a_node_that_is_killed_for_an_upgrade_or_a_rollback_loses_only_its_last_grants() {
+    let (old, new) = (&last_release(), Path::new(program()));
+    let mut site = Site::start(old).await;
+    site.replace(0, new, "upgrade").await;
+    site.replace_killed(1, new, "killed-old").await;
+    site.replace_killed(0, old, "killed-new").await;
+    site.end_day().await;
+    site.end(new).await;
+}

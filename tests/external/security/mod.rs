@@ -1,0 +1,4 @@
+//! What browsers and TLS clients may read.
+
+mod foreign_page;
+mod tls;
