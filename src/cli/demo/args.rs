@@ -1,5 +1,6 @@
 //! The arguments of `spillgate demo`.
 
+use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use spillgate_core::rate::Rate;
 use spillgate_core::time::Nanos;
@@ -10,6 +11,7 @@ use crate::cli::{Exit, duration};
 const EXAMPLES: &str = "\
 Examples:
   spillgate demo                                  three nodes with a limit of 1000/s, under three times that load
+  spillgate demo --crash                          kills a node under that load, and starts it again
   spillgate demo --nodes 5 --accuracy strict      never exceeds the limit, but refuses some more requests
   spillgate demo --limit 600/m --burst 50 --load 10 --for 30s
   spillgate demo --stay                           leaves the nodes running, to try them with curl";
@@ -36,6 +38,9 @@ pub struct DemoArgs {
     /// How long to send requests.
     #[arg(long = "for", value_name = "TIME", default_value = "10s", value_parser = run_time)]
     pub run_for: Nanos,
+    /// Kill the node b after a third of the time, and start it again after another third.
+    #[arg(long)]
+    pub crash: bool,
     /// Leave the nodes running, and print commands to try on them.
     #[arg(long)]
     pub stay: bool,
@@ -65,6 +70,11 @@ impl AccuracyName {
 }
 
 pub(in crate::cli) fn run(args: &DemoArgs) -> anyhow::Result<Exit> {
+    if args.crash {
+        ensure!(args.nodes >= 2, "--crash needs --nodes 2 or more, so that a node survives");
+        ensure!(args.run_for >= Nanos::from_secs(3), "--crash needs --for 3s or more, to start the node again");
+    }
+
     let plan = Plan {
         nodes: usize::from(args.nodes),
         rate: args.limit,
@@ -72,6 +82,7 @@ pub(in crate::cli) fn run(args: &DemoArgs) -> anyhow::Result<Exit> {
         accuracy: args.accuracy.as_str(),
         load: args.load,
         run_for: args.run_for.into(),
+        crash: args.crash,
         stay: args.stay,
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;

@@ -11,7 +11,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use tokio::net::TcpStream;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
@@ -41,9 +41,18 @@ enum Report {
     Failed(anyhow::Error),
 }
 
+/// The node that gets a part of the load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Target {
+    pub node: usize,
+    pub address: SocketAddr,
+}
+
 /// The running load.
 pub struct Load {
     reports: mpsc::UnboundedReceiver<Report>,
+    /// Where the requests for each node go.
+    targets: Vec<watch::Sender<Target>>,
     // dropping the set stops the senders
     _tasks: JoinSet<()>,
 }
@@ -56,15 +65,23 @@ impl Load {
         let (report, reports) = mpsc::unbounded_channel();
         let start = Instant::now();
         let mut tasks = JoinSet::new();
+        let mut targets = Vec::new();
         for (node, (address, share)) in nodes.iter().zip(shares(nodes.len())).enumerate() {
             let rate = plan.offered_per_second() * share;
             let (due, queue) = async_queue();
+            let target = watch::Sender::new(Target { node, address: *address });
             for _ in 0..CONNECTIONS {
-                tasks.spawn(send(node, *address, start, queue.clone(), report.clone()));
+                tasks.spawn(send(target.subscribe(), start, queue.clone(), report.clone()));
             }
             tasks.spawn(schedule(rate, start, plan.run_for, due, report.clone()));
+            targets.push(target);
         }
-        Self { reports, _tasks: tasks }
+        Self { reports, targets, _tasks: tasks }
+    }
+
+    /// Sends the requests for `node` to `target`. Those that fail at the previous target are retried there.
+    pub(super) fn redirect(&self, node: usize, target: Target) {
+        self.targets[node].send_replace(target);
     }
 
     /// Passes every response that arrives before `until` to `measure`.
@@ -131,28 +148,56 @@ struct Allowed {
     allowed: bool,
 }
 
-/// Sends requests over one connection until the queue ends.
-async fn send(node: usize, address: SocketAddr, start: Instant, queue: Queue, report: mpsc::UnboundedSender<Report>) {
+/// Sends requests, one at a time, until the queue ends.
+async fn send(target: watch::Receiver<Target>, start: Instant, queue: Queue, report: mpsc::UnboundedSender<Report>) {
     let run = async {
-        let stream = TcpStream::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
-        stream.set_nodelay(true)?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        let connection = tokio::spawn(connection);
+        let mut connection = Connection::open(&target).await?;
         while let Some(()) = { queue.lock().await.recv().await } {
             let sent = start.elapsed();
-            let allowed = ask(&mut sender, address).await?;
-            let answer = Answer { node, sent, answered: start.elapsed(), allowed };
+            let allowed = connection.check(&target).await?;
+            let answer = Answer { node: connection.target.node, sent, answered: start.elapsed(), allowed };
             if report.send(Report::Answered(answer)).is_err() {
                 break;
             }
         }
-        drop(sender);
-        let _ = connection.await;
         anyhow::Ok(())
     };
     if let Err(error) = run.await {
         // fails only after the demonstration has ended
         let _ = report.send(Report::Failed(error));
+    }
+}
+
+struct Connection {
+    target: Target,
+    sender: SendRequest<Full<Bytes>>,
+}
+
+impl Connection {
+    async fn open(current: &watch::Receiver<Target>) -> anyhow::Result<Self> {
+        let target = *current.borrow();
+        let address = target.address;
+        let stream = TcpStream::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
+        stream.set_nodelay(true)?;
+
+        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+        // ends when the sender is dropped
+        tokio::spawn(connection);
+        Ok(Self { target, sender })
+    }
+
+    /// Sends a check to the `current` target, and returns whether it is allowed.
+    async fn check(&mut self, current: &watch::Receiver<Target>) -> anyhow::Result<bool> {
+        loop {
+            if self.target != *current.borrow() {
+                *self = Self::open(current).await?;
+            }
+
+            let result = ask(&mut self.sender, self.target.address).await;
+            if result.is_ok() || self.target == *current.borrow() {
+                return result;
+            }
+        }
     }
 }
 

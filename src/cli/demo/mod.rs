@@ -2,6 +2,7 @@
 //! and shows how many were allowed.
 
 pub(super) mod args;
+mod crash;
 pub mod load;
 pub mod measure;
 mod nodes;
@@ -15,6 +16,7 @@ use spillgate_core::rate::Rate;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep_until};
 
+use crash::Crash;
 use load::Load;
 use measure::Measure;
 use nodes::Nodes;
@@ -35,6 +37,8 @@ pub struct Plan {
     pub load: f64,
     /// How long to send requests.
     pub run_for: Duration,
+    /// Kill a daemon under load, and start it again.
+    pub crash: bool,
     /// Leave the daemons running until interrupted.
     pub stay: bool,
 }
@@ -59,12 +63,12 @@ impl Plan {
 /// A daemon could not start or exited by itself. The error contains the last line of its log.
 pub async fn run(plan: &Plan) -> anyhow::Result<()> {
     let mut end = Interrupt::listen()?;
-    let (nodes, mut ended) = tokio::select! {
+    let (mut nodes, mut ended) = tokio::select! {
         nodes = Nodes::start(plan) => nodes?,
         () = end.wait() => return Ok(()),
     };
     let shown = tokio::select! {
-        shown = show(plan, &nodes) => shown.map(|()| plan.stay),
+        shown = show(plan, &mut nodes) => shown.map(|()| plan.stay),
         error = ended.wait() => Err(error),
         () = end.wait() => Ok(false),
     };
@@ -103,14 +107,16 @@ impl Interrupt {
     }
 }
 
-async fn show(plan: &Plan, nodes: &Nodes) -> anyhow::Result<()> {
+async fn show(plan: &Plan, nodes: &mut Nodes) -> anyhow::Result<()> {
     let mut out = std::io::stdout();
     writeln!(out, "{}\n\n{}\n{}", table::introduction(plan), table::legend(plan), table::header(plan))?;
+
     let start = Instant::now();
     let mut measure = Measure::new(plan.rate, plan.burst, plan.nodes);
-    let mut load = Load::start(plan, nodes.addresses());
+    let mut load = Load::start(plan, &nodes.addresses());
     let seconds = plan.run_for.as_secs().max(1);
     let mut before = vec![0; plan.nodes];
+    let mut crash = plan.crash.then(|| Crash::during(seconds));
     for second in 1..=seconds {
         let until = start + plan.run_for.mul_f64(second as f64 / seconds as f64);
         load.collect(until, &mut measure).await?;
@@ -119,7 +125,14 @@ async fn show(plan: &Plan, nodes: &Nodes) -> anyhow::Result<()> {
         out.flush()?;
         before = measure.admitted_by_node().to_vec();
         sleep_until(until).await;
+
+        if let Some(crash) = &mut crash
+            && let Some(event) = crash.after(second, nodes, &load).await?
+        {
+            writeln!(out, "  -- {event}")?;
+        }
     }
+
     load.finish(&mut measure).await?;
     let verdict = measure.verdict();
     if measure.unsent() > 0 {

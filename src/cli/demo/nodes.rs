@@ -1,7 +1,7 @@
 //! Configures, starts and stops the daemons, and reads their logs.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Plan;
@@ -31,12 +32,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 struct Node {
     child: Child,
     http: SocketAddr,
+    config: PathBuf,
+    log_reader: JoinHandle<()>,
 }
 
 /// The running daemons.
 pub(super) struct Nodes {
     nodes: Vec<Node>,
-    addresses: Vec<SocketAddr>,
+    report_end: mpsc::UnboundedSender<String>,
     _directory: TempDir,
 }
 
@@ -59,15 +62,35 @@ impl Nodes {
             seed = seed.or(cluster);
             nodes.push(node);
         }
-        let addresses = nodes.iter().map(|n| n.http).collect();
-        let nodes = Self { nodes, addresses, _directory: directory };
+        let nodes = Self { nodes, report_end: report, _directory: directory };
         nodes.meet().await?;
         Ok((nodes, Ended(ended)))
     }
 
     /// The addresses of the HTTP APIs.
-    pub(super) fn addresses(&self) -> &[SocketAddr] {
-        &self.addresses
+    pub(super) fn addresses(&self) -> Vec<SocketAddr> {
+        self.nodes.iter().map(|node| node.http).collect()
+    }
+
+    /// Kills a daemon with SIGKILL. [`Ended`] does not report that.
+    pub(super) async fn kill(&mut self, index: usize) -> anyhow::Result<()> {
+        let node = &mut self.nodes[index];
+        node.log_reader.abort();
+        // the error says that the task was aborted
+        let _ = (&mut node.log_reader).await;
+
+        node.child.kill().await.context("cannot kill a daemon")
+    }
+
+    /// Starts a killed daemon again, on new ports. It has yet to join the others.
+    pub(super) async fn restart(&mut self, index: usize) -> anyhow::Result<()> {
+        let (node, _) = spawn(node_name(index), &self.nodes[index].config, self.report_end.clone()).await?;
+        self.nodes[index] = node;
+        Ok(())
+    }
+
+    pub(super) async fn is_ready(&self, index: usize) -> bool {
+        ready(&self.nodes[index]).await
     }
 
     /// Waits until every node is ready and hears from all others.
@@ -184,13 +207,13 @@ async fn spawn(
         .context("cannot start a daemon")?;
     let stderr = child.stderr.take().context("a daemon has no standard error")?;
     let (listening, mut addresses) = mpsc::channel(1);
-    tokio::spawn(read_log(name.clone(), BufReader::new(stderr), listening, ended));
+    let log_reader = tokio::spawn(read_log(name.clone(), BufReader::new(stderr), listening, ended));
     let start = timeout(START_TIMEOUT, addresses.recv()).await;
     let fields = start.with_context(|| format!("daemon {name} did not start in time"))?;
     let Some(fields) = fields else { bail!("daemon {name} could not start: see its message above") };
     let address = |field: &str| fields[field].as_str().and_then(|a| a.parse().ok());
     let http = address("http").with_context(|| format!("daemon {name} does not log its address"))?;
-    Ok((Node { child, http }, address("cluster")))
+    Ok((Node { child, http, config: file.to_owned(), log_reader }, address("cluster")))
 }
 
 /// Reads a daemon's log. Reports the addresses when the daemon listens, and its last message when it exits.

@@ -84,7 +84,7 @@ mod tests {
     fn plan(rate: &str, nodes: usize, load: f64) -> Plan {
         let rate: spillgate_core::rate::Rate = rate.parse().unwrap();
         let run_for = Duration::from_secs(10);
-        Plan { nodes, rate, burst: rate.tokens(), accuracy: "bounded", load, run_for, stay: false }
+        Plan { nodes, rate, burst: rate.tokens(), accuracy: "bounded", load, run_for, crash: false, stay: false }
     }
 
     #[test]

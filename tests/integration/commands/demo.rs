@@ -85,3 +85,38 @@ async fn an_interrupt_ends_all_of_it() {
         until("its daemons have ended", async || !children.iter().any(|pid| runs(*pid))).await;
     }
 }
+
+/// What the nodes a, b and c have allowed in the next row of the table.
+async fn next_row(running: &mut Running) -> Vec<u64> {
+    let row = running.read_to("").await.remove(0);
+    row.split_whitespace().skip(1).take(3).map(|number| number.parse().expect(&row)).collect()
+}
+
+#[tokio::test]
+async fn the_other_nodes_grant_while_one_is_killed_and_it_grants_again_after_its_restart() {
+    let mut running = Running::start(&["--crash", "--for", "24s", "--limit", "100/s"]);
+    running.read_to("news age").await;
+    let before = running.children();
+
+    running.read_to("-- b is killed").await;
+    assert_eq!(before.iter().filter(|pid| runs(**pid)).count(), 2);
+    // this row may have the last responses of b
+    next_row(&mut running).await;
+    let row = next_row(&mut running).await;
+    assert!(row[0] > 0 && row[1] == 0 && row[2] > 0, "{row:?}");
+
+    running.read_to("-- b is started again").await;
+    running.read_to("-- b is ready").await;
+    while next_row(&mut running).await[1] == 0 {}
+
+    let after = running.children();
+    assert_eq!(after.iter().filter(|pid| !before.contains(pid)).count(), 1);
+    assert_eq!(running.end(Signal::INT).await, Some(0));
+    until("its daemons have ended", async || !after.iter().any(|pid| runs(*pid))).await;
+}
+
+#[tokio::test]
+async fn a_crash_needs_a_second_node_and_enough_time() {
+    run(&["demo", "--crash", "--nodes", "1"]).await.assert_fails(2, &["--nodes 2"]);
+    run(&["demo", "--crash", "--for", "2s"]).await.assert_fails(2, &["--for 3s"]);
+}
