@@ -1,27 +1,13 @@
 //! The `spillgate` program: parses the arguments, runs the command and returns its exit code.
 
+#[cfg(target_os = "linux")]
+mod allocator;
+
 use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::Parser as _;
 use spillgate::cli::{self, Cli, Exit};
-use tikv_jemallocator::Jemalloc;
-
-#[global_allocator]
-static HEAP: Jemalloc = Jemalloc;
-
-/// The settings that jemalloc reads when it starts. They return free memory to the system soon.
-///
-/// - `background_thread`, `dirty_decay_ms`: a background thread returns free memory after a second. Otherwise, an idle
-///   node would keep all memory that it ever needed for messages.
-/// - `oversize_threshold`: allocations of 72 KiB or more are returned at once. The response to a batch of 100 checks is
-///   smaller, or batches would cost a tenth more. So is the 64 KiB buffer into which chitchat unpacks each message.
-/// - `tcache_nslots_large`: each thread caches few large allocations.
-///
-/// Without the last two, the growing vectors of a table leave behind 200 bytes of unused memory per key.
-#[unsafe(export_name = "_rjem_malloc_conf")]
-pub static HEAP_SETTINGS: &[u8; 90] =
-    b"background_thread:true,dirty_decay_ms:1000,oversize_threshold:73728,tcache_nslots_large:2\0";
 
 fn main() -> ExitCode {
     match cli::run(Cli::parse()) {

@@ -71,6 +71,18 @@ jobs:
           rustup toolchain install "$RUST" --profile minimal --no-self-update
           cargo "+$RUST" check --workspace --all-targets --locked
 
+  macos:
+    name: macOS
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install stable --profile minimal --no-self-update
+      - run: cargo +stable run --locked --release -- demo --crash
+      - run: cargo +stable test --locked --no-fail-fast
+
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 30

@@ -54,6 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs clocks with nanoseconds")]
     fn the_clock_runs_exactly_as_fast_as_that_of_the_kernel() {
         let (clock, read) = (Clock::new(), std::time::Instant::now);
         let first = (read(), clock.look().at, read());

@@ -13,7 +13,6 @@ use metrics::{
     with_local_recorder,
 };
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
-use metrics_process::Collector;
 use spillgate_cluster::Validity;
 use spillgate_core::decision::Reason;
 use spillgate_core::lease::LeaseTally;
@@ -421,7 +420,11 @@ fn troubles(sample: &Sample<'_>) {
 fn process(sample: &Sample<'_>) {
     describe_gauge!("spillgate_build_info", "Always 1; the version is the label");
     gauge!("spillgate_build_info", "version" => sample.version).set(1.0);
-    let collector = Collector::default();
-    collector.describe();
-    collector.collect();
+
+    #[cfg(target_os = "linux")]
+    {
+        let collector = metrics_process::Collector::default();
+        collector.describe();
+        collector.collect();
+    }
 }

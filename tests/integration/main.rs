@@ -6,6 +6,8 @@ mod api;
 mod chaos;
 mod cluster;
 mod commands;
+// its faults need LD_PRELOAD
+#[cfg(target_os = "linux")]
 mod disks;
 mod docs;
 mod gateways;

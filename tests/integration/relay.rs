@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use spillgate_harness::relay::{Path, Relay};
+use spillgate_harness::relay::{Datagram, Fates, Path, Relay};
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout};
 

@@ -232,6 +232,7 @@ fn a_lost_connection_is_no_event_and_comes_back() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs 127.0.0.2")]
 fn a_seed_by_name_may_come_later_and_be_this_node_itself() {
     let reserved = UdpSocket::bind("127.0.0.1:0").unwrap();
     let port = reserved.local_addr().unwrap();

@@ -137,6 +137,7 @@ fn what_is_no_file_is_set_aside_and_not_waited_for() {
 /// Writes the snapshot to a device that is always full. Only the temporary file links to it, so the directory itself
 /// works.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn a_full_disk_costs_the_snapshot_and_leaves_the_last_one() {
     let directory = tempfile::tempdir().unwrap();
     let snapshots = snapshots(directory.path());

@@ -113,6 +113,7 @@ pub fn server_end(server: SocketAddr, client: &TcpStream) -> Option<Vec<String>>
 
 /// Idle connections stay open. Without keepalive, the connection of a client that vanished would never end.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn the_system_asks_silent_clients_whether_they_are_there() {
     let directory = Arc::new(TempDir::new().unwrap());
     let limits = format!("[resp]\nlisten = \"127.0.0.1:0\"\n{LIMIT}");

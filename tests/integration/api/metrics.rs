@@ -85,7 +85,7 @@ async fn every_documented_metric_is_there_and_none_grows_with_keys() {
     })
     .await;
     let scraped = Scraped::of(&daemons[0]).await;
-    let documented: [(&str, &str, &[&str]); 26] = [
+    let documented: [(&str, &str, &[&str]); 24] = [
         ("checks_total", "counter", &["limit", "outcome"]),
         ("check_duration_seconds", "histogram", &["le"]),
         ("unavailable_total", "counter", &["limit"]),
@@ -110,11 +110,9 @@ async fn every_documented_metric_is_there_and_none_grows_with_keys() {
         ("mode", "gauge", &["mode"]),
         ("clock_offset_seconds", "gauge", &["peer"]),
         ("build_info", "gauge", &["version"]),
-        ("process_cpu_seconds_total", "counter", &[]),
-        ("process_resident_memory_bytes", "gauge", &[]),
     ];
     for (name, kind, labels) in documented {
-        let name = if name.starts_with("process_") { name.to_owned() } else { format!("spillgate_{name}") };
+        let name = format!("spillgate_{name}");
         assert_eq!(scraped.types.get(&name).map(String::as_str), Some(kind), "{name}");
         assert_eq!(scraped.labels(&name), labels.iter().copied().collect(), "{name}");
     }
@@ -123,7 +121,13 @@ async fn every_documented_metric_is_there_and_none_grows_with_keys() {
     }
     assert!(!scraped.text.contains("nowhere"));
     assert_eq!(scraped.value("spillgate_members{state=\"alive\"}"), 2.0);
-    assert!(scraped.value("process_resident_memory_bytes") > 1e6);
+    if cfg!(target_os = "linux") {
+        for (name, kind) in [("process_cpu_seconds_total", "counter"), ("process_resident_memory_bytes", "gauge")] {
+            assert_eq!(scraped.types[name], kind);
+            assert!(scraped.labels(name).is_empty(), "{name}");
+        }
+        assert!(scraped.value("process_resident_memory_bytes") > 1e6);
+    }
     // three nodes may exceed the limit by 5 % of the capacity; the bound shows that in advance
     let bound = scraped.value("spillgate_overshoot_bound_tokens{limit=\"api\"}");
     assert!((1.0..=100.0).contains(&bound), "{bound}");

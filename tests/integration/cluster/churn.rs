@@ -77,6 +77,7 @@ async fn offset(daemon: &Daemon, peer: &str, expected: i64) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_clock_that_jumps_a_day_either_way_gives_no_token_of_a_bucket_and_stops_nobody() {
     let world = World::new();
     let mut daemons = start_cluster(2, HUNDRED).await;
@@ -100,6 +101,7 @@ async fn a_clock_that_jumps_a_day_either_way_gives_no_token_of_a_bucket_and_stop
 /// A node whose clock is a day ahead has its own window, and its peers don't follow it. When the clock is right again,
 /// the node has forgotten its own grants in the present window, but no others.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_node_that_is_a_day_ahead_stays_in_the_window_of_the_cluster() {
     let world = World::new();
     let mut daemons = start_cluster(2, DAILY).await;
@@ -122,6 +124,7 @@ async fn a_node_that_is_a_day_ahead_stays_in_the_window_of_the_cluster() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_node_whose_clock_was_put_back_before_its_restart_is_taken_up() {
     let world = World::new();
     let mut daemons = start_cluster(2, BOUNDED).await;
@@ -144,6 +147,7 @@ async fn a_node_whose_clock_was_put_back_before_its_restart_is_taken_up() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_seed_s_name_may_lead_nowhere_then_somewhere_then_elsewhere() {
     let world = World::new();
     let directory = Arc::new(TempDir::new().unwrap());

@@ -27,6 +27,7 @@ async fn began_alone(daemon: &Daemon) -> bool {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_node_whose_seed_has_only_old_addresses_waits_and_so_does_systemd() {
     let (world, directory) = (World::new(), Arc::new(TempDir::new().unwrap()));
     let a = Daemon::start(&directory, member(&directory, "a", QUOTA)).await;
@@ -50,6 +51,7 @@ async fn a_node_whose_seed_has_only_old_addresses_waits_and_so_does_systemd() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_node_whose_seed_has_no_address_waits_until_the_name_stands_for_itself() {
     let (world, directory) = (World::new(), Arc::new(TempDir::new().unwrap()));
     let mut relay = Relay::new(1);

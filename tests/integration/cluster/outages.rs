@@ -84,6 +84,7 @@ async fn a_node_that_restarts_while_it_is_cut_off_brings_its_grants() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_node_that_starts_in_another_year_takes_the_time_of_its_cluster() {
     let (mut relay, world) = (Relay::new(1), World::new());
     let mut daemons = cluster(&mut relay, |setup| if setup.name == "a" { world.of(setup) } else { setup }).await;
@@ -99,6 +100,7 @@ async fn a_node_that_starts_in_another_year_takes_the_time_of_its_cluster() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_single_node_has_its_count_again_when_its_clock_returns() {
     let world = World::new();
     let daemons = [Daemon::start(&Arc::new(TempDir::new().unwrap()), world.of(Setup::single(QUOTA))).await];

@@ -243,6 +243,7 @@ async fn a_snapshot_that_can_not_be_used_is_set_aside_and_the_node_starts() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 async fn a_full_disk_stops_nothing_and_is_told_of_once() {
     let directory = Arc::new(TempDir::new().unwrap());
     let mut a = Daemon::start(&directory, keeping(&directory, "a")).await;
@@ -300,8 +301,8 @@ async fn two_processes_do_not_share_a_data_dir() {
     let log = Daemon::try_start(&directory, other).await.err().expect("the directory is taken");
     assert!(log.contains("is in use by another process"), "{log}");
     assert_eq!(a.check("k", 1).await["allowed"], true);
-    let nowhere = command::run(&["serve", "--http", "127.0.0.1:0", "--data-dir", "/proc/nowhere"]).await;
-    nowhere.assert_fails(3, &["/proc/nowhere", "can't be used"]);
+    let nowhere = command::run(&["serve", "--http", "127.0.0.1:0", "--data-dir", "/dev/null/nowhere"]).await;
+    nowhere.assert_fails(3, &["/dev/null/nowhere", "can't be used"]);
 }
 
 #[tokio::test]

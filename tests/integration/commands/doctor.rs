@@ -182,6 +182,7 @@ async fn a_peer_that_advertises_a_wrong_address_is_found() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_clock_that_is_wrong_and_too_few_files_are_found() {
     let (directory, world) = (Arc::new(TempDir::new().unwrap()), World::new());
     let a = Daemon::start(&directory, member(&directory, "a", LIMIT)).await;

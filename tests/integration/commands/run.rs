@@ -132,7 +132,13 @@ async fn signals_reach_the_command_and_its_children() {
         until_gone(&pid).await;
         assert_eq!(subject.holders().await, 0);
     }
-    // nobody would renew its lease
+}
+
+/// Nobody would renew its lease.
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs a signal at the parent's death")]
+async fn the_command_ends_when_spillgate_run_is_killed() {
+    let subject = Subject::start().await;
     let (mut child, pid) = subject.holding(&[], "echo $$; exec cat").await;
     let _input = child.stdin.take();
     child.kill().await.unwrap();
@@ -181,6 +187,7 @@ async fn a_lost_lease_stops_the_command_unless_it_is_to_go_on() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs a subreaper")]
 async fn the_lease_is_held_until_all_processes_of_the_command_have_ended() {
     let subject = Subject::start().await;
     for script in leaving_behind("echo $MAIN; exec cat <&3") {
@@ -194,6 +201,7 @@ async fn the_lease_is_held_until_all_processes_of_the_command_have_ended() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs a subreaper")]
 async fn signals_reach_the_processes_that_outlive_the_command() {
     let subject = Subject::start().await;
     for script in leaving_behind("echo $MAIN; exec cat <&3") {
@@ -207,6 +215,7 @@ async fn signals_reach_the_processes_that_outlive_the_command() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs a subreaper")]
 async fn a_lost_lease_kills_all_processes_of_the_command() {
     let subject = Subject::start().await;
     let stubborn = r#"trap "" TERM; echo $$; cat <&3"#;
@@ -234,6 +243,7 @@ async fn a_child_from_before_the_command_is_neither_awaited_nor_killed() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs a subreaper")]
 async fn on_a_terminal_ctrl_c_stops_the_processes_that_outlive_the_command() {
     let subject = Subject::start().await;
     // these processes end with the test, which removes the socket

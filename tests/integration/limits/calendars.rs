@@ -48,6 +48,7 @@ async fn load(daemon: spillgate::cli::client::Client) -> [u64; 2] {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_month_ends_under_load_and_one_quota_is_granted_on_each_side() {
     let (directory, world) = (Arc::new(TempDir::new().unwrap()), World::new());
     set_before(&world, 3600);
@@ -71,6 +72,7 @@ async fn a_month_ends_under_load_and_one_quota_is_granted_on_each_side() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_snapshot_keeps_the_usage_of_a_month_until_it_ends() {
     let (directory, world) = (Arc::new(TempDir::new().unwrap()), World::new());
     set_before(&world, 20 * 86_400);
@@ -86,6 +88,7 @@ async fn a_snapshot_keeps_the_usage_of_a_month_until_it_ends() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn the_months_of_envoy_follow_the_calendar_on_request() {
     let (directory, world) = (Arc::new(TempDir::new().unwrap()), World::new());
     set_before(&world, 0);

@@ -177,11 +177,13 @@ fn samples() -> &'static Path {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_cluster_has_all_that_each_release_has_stored() {
     join_all(SAMPLES.iter().map(|sample| sample.open(&["a", "b", "c"], 250))).await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_single_node_has_all_that_each_release_has_stored() {
     assert_eq!(fs::read_dir(samples()).unwrap().count(), SAMPLES.len(), "each folder needs an entry in SAMPLES");
     for sample in &SAMPLES {

@@ -202,6 +202,7 @@ async fn a_certificate_that_no_peer_would_accept_is_refused_at_the_start() {
 
 /// The certificate expires while the node runs, so the check at the start does not find the mistake.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn an_expired_certificate_is_named_where_it_keeps_a_node_out() {
     let (authority, directory) = (Authority::new(), Arc::new(TempDir::new().unwrap()));
     let world = World::new();

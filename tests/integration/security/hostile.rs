@@ -176,6 +176,7 @@ async fn a_client_that_half_closes_has_its_whole_answer_at_once() {
 
 /// A client that disconnects while it waits can't use tokens, so it must not take any.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn a_client_that_goes_while_it_waits_takes_nothing() {
     let daemon = start().await;
     assert_eq!(daemon.check("full", 1_000_000).await["allowed"], true);
@@ -333,6 +334,7 @@ async fn a_flood_of_keys_pushes_out_none_that_is_used() {
 
 /// Both ends of each connection are on this machine. Each process has its own limit of open files.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn ten_thousand_idle_connections_hold_nobody_up() {
     // reserves files for the listeners, pipes and files of the other tests in this process
     const KEPT: u64 = 1000;

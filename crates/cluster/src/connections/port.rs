@@ -9,6 +9,8 @@ use socket2::SockRef;
 
 /// Where Linux lists the UDP sockets in this process's network namespace.
 const TABLES: [&str; 2] = ["/proc/self/net/udp", "/proc/self/net/udp6"];
+/// Linux doubles the requested size of a buffer, and reports the doubled size.
+const REPORTED_TIMES: usize = if cfg!(target_os = "linux") { 2 } else { 1 };
 
 /// Identifies the UDP socket without owning it.
 #[derive(Clone, Copy, Debug)]
@@ -20,8 +22,7 @@ pub(crate) struct Port {
 impl Port {
     pub(crate) fn of(socket: &UdpSocket) -> Self {
         let inode = fs::metadata(format!("/proc/self/fd/{}", socket.as_raw_fd())).ok().map(|file| file.ino());
-        // Linux doubles the requested size, and reports the doubled size
-        let buffer_bytes = SockRef::from(socket).recv_buffer_size().ok().map(|doubled| doubled / 2);
+        let buffer_bytes = SockRef::from(socket).recv_buffer_size().ok().map(|reported| reported / REPORTED_TIMES);
         Self { inode, buffer_bytes }
     }
 
@@ -53,7 +54,7 @@ mod tests {
         let (socket, sender) = (UdpSocket::bind("127.0.0.1:0").unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
         SockRef::from(&socket).set_recv_buffer_size(4096).unwrap();
         let port = Port::of(&socket);
-        assert!(port.buffer_bytes().is_some_and(|bytes| (1024..100_000).contains(&bytes)), "{port:?}");
+        assert_eq!(port.buffer_bytes(), Some(4096));
         // not every system reports drops
         let Some(before) = port.dropped() else { return };
         assert_eq!(before, 0);

@@ -253,7 +253,8 @@ pub fn data_dir(daemon: &str, directory: &std::path::Path) -> std::path::PathBuf
     directory.join(format!("data-{daemon}"))
 }
 
-/// Makes every write of the daemon's snapshot fail as if the disk were full.
+/// Makes every write of the daemon's snapshot fail as if the disk were full. macOS lacks the device, so the file
+/// can't be opened there.
 async fn fill_disk(daemon: &Daemon, over: Instant) {
     let partial = data_dir(&daemon.name, daemon.directory.path()).join("spillgate.snapshot.tmp");
     while Instant::now() < over {
