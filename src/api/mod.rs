@@ -20,7 +20,7 @@ use std::time::SystemTime;
 
 use serde_json::{Map, Value};
 use spillgate_core::time::Nanos;
-use spillgate_gateways::{Gateways, Listed};
+use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed};
 use tokio::sync::Semaphore;
 
 use crate::driver::Driver;
@@ -158,6 +158,9 @@ pub trait Control: Send + Sync + 'static {
     fn note_unknown_address(&self, _rule: &str) -> bool {
         false
     }
+
+    /// Gets each request for a rule, to notice a proxy that is taken for a client.
+    fn observe_client(&self, _name: &str, _rule: &GatewayRule, _client: &Forwarded<'_>) {}
 
     /// Records that a request has named a limit that the node does not have.
     fn note_unknown_limit(&self, _name: &str) {}

@@ -76,7 +76,7 @@ pub(super) fn explain(args: &ExplainArgs) -> anyhow::Result<String> {
     let headers = args.headers()?;
     let mut lines = Vec::new();
     for (name, rule) in rules.iter().filter(|(name, _)| args.rule.as_ref().is_none_or(|only| only == *name)) {
-        let client = Forwarded::new(&args.method, &headers, None, b"", rule.addressing);
+        let client = Forwarded::new(&args.method, &headers, None, b"", &rule.addressing);
         lines.push(format!("rule {name}"));
         if let Some(reason) = why_listed(rule, &client) {
             lines.push(format!("  {reason}"));
@@ -135,6 +135,11 @@ fn how_counted(config: &Config, rule: &GatewayRule, entry: &RuleLimit, client: &
     let limit = config.limits.find(&entry.limit);
     if let Some(plan) = limit.and_then(|limit| entry.plan_of(limit, client)) {
         text += &format!(", with the plan {plan}");
+    }
+    if let Some(limit) = limit
+        && let Some(index) = entry.priority_of(limit, client)
+    {
+        text += &format!(", with the priority {}", limit.rule().spec().reserve[index].priority);
     }
     if limit.is_some_and(|limit| !limit.rule().spec().enforce) {
         text += ", as a dry run";

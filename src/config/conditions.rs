@@ -9,11 +9,19 @@ use super::section::Section;
 
 const PARTS: &str = "\"header:NAME\", \"query:NAME\", \"cookie:NAME\", address, path, method or host";
 
+/// What is wrong with rules, but does not stop a node.
+#[derive(Default)]
+pub(super) struct Notes {
+    /// The patterns that can't match.
+    pub dead: Vec<Problem>,
+    /// The settings that may be mistakes.
+    pub warnings: Vec<Problem>,
+}
+
 /// Reads the conditions of the entry `section`.
 pub(super) struct Reader<'a, 's> {
     pub section: &'a Section<'s>,
-    /// Gets the patterns that can't match.
-    pub dead: &'a mut Vec<Problem>,
+    pub notes: &'a mut Notes,
 }
 
 impl Reader<'_, '_> {
@@ -87,8 +95,20 @@ impl Reader<'_, '_> {
             _ if is_expression() => Some("it is not a regular expression; write * for any text"),
             _ => None,
         };
-        self.dead.extend(mistake.map(|why| Problem::new(place, format!("{part} {text:?} matches no request: {why}"))));
+        if mistake.is_none() && !matches!(part, Part::Path | Part::Address) && may_be_expression(text) {
+            let advice = "it is not a regular expression; write * for any text, and a list like [\"*a*\", \"*b*\"]";
+            self.notes.warnings.push(Problem::new(place, format!("{part} {text:?} is matched literally: {advice}")));
+        }
+        self.notes.dead.extend(mistake.map(|why| Problem::new(place, format!("{part} {text:?} matches no request: {why}"))));
     }
+}
+
+/// Whether a pattern has the signs of a regular expression, although a value could contain them too.
+fn may_be_expression(text: &str) -> bool {
+    let is_auth0_id = text.starts_with("auth0|") || text.contains("oauth2|");
+    let has_slashes = text.len() > 2 && text.starts_with('/') && text.ends_with("/i");
+    let has_operator = [".+", "]+", "]*", "]{", "-9]", "-z]", "\\.", "\\d", "\\w", "\\s", "\\b"].iter().any(|sign| text.contains(sign));
+    text.contains('|') && !is_auth0_id || has_slashes || has_operator || text.ends_with('$')
 }
 
 /// Reads a text or a list of texts.

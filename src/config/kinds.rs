@@ -57,6 +57,8 @@ pub(super) enum Kind {
     Conditions,
     /// A list of host names.
     Hosts,
+    /// A list of web origins.
+    Origins,
     /// A list of HTTP methods.
     Methods,
     /// A list of IP addresses and networks.
@@ -96,6 +98,7 @@ impl Kind {
             Self::Conditions => "a table like { \"header:x-user\" = \"*\" }, or a list of such tables".to_owned(),
             Self::Paths => "a list of paths like [\"ratelimit/*.yaml\"]".to_owned(),
             Self::Hosts => "a list of host names like [\"limits.example\"]".to_owned(),
+            Self::Origins => "a list of origins like [\"https://app.example\"]".to_owned(),
             Self::Methods => "a list of methods like [\"POST\", \"PUT\"]".to_owned(),
             Self::Networks => "a list of addresses and networks like [\"192.0.2.7\", \"10.0.0.0/8\"]".to_owned(),
             Self::Table(_) => "a table".to_owned(),

@@ -1,7 +1,9 @@
 //! The configuration: reads TOML, flags and defaults, and returns checked values. Only this module knows the keys and
 //! their defaults.
 
+mod addressing;
 mod cluster;
+mod denial;
 mod conditions;
 mod envoy;
 mod error;
@@ -218,7 +220,7 @@ impl Config {
         if memcached.is_some() && cluster.is_none() {
             memcached::warn_of_unshared(&root, &limits, &mut warnings);
         }
-        let mut notes = rules::Notes::default();
+        let mut notes = conditions::Notes::default();
         gateways.rules = rules::read_rules(&root, &limits, &mut notes);
         let counted = gateways.rules.values().flat_map(|rule| &rule.limits);
         gateways.secret_limits = counted.filter(|one| one.is_secret).map(|one| one.limit.clone()).collect();

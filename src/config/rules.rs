@@ -1,28 +1,21 @@
 //! Reads `[[rule]]`, the rules that gateways refer to by name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use spillgate_core::limit::{Algorithm, Limit, Limits, NAME_BYTES_MAX};
 use spillgate_gateways::{
-    AddressLists, Addressing, GatewayRule, Gateways, Key, ListError, Listed, PARTS, Part, RuleLimit, Unavailable,
+    AddressLists, KeyForm, Prefixes, GatewayRule, Gateways, Key, ListError, Listed, PARTS, Part, RuleLimit, Unavailable,
 };
 use spillgate_toml::Problem;
 use toml::de::DeValue;
 
-use super::conditions::{Reader, one_or_many};
+use super::addressing::{read_addressing, read_prefixes};
+use super::denial::read_denial;
+use super::conditions::{Notes, Reader, one_or_many};
 use super::keys::known;
 use super::limits::report_repeated;
 use super::placed::Placed;
 use super::section::Section;
-
-/// What is wrong with rules, but does not stop a node.
-#[derive(Default)]
-pub(super) struct Notes {
-    /// The patterns that can't match.
-    pub dead: Vec<Problem>,
-    /// The settings that may be mistakes.
-    pub warnings: Vec<Problem>,
-}
 
 /// Reads all rules. The limits that they name may be missing, because callers can set limits while the node runs.
 pub(super) fn read_rules(root: &Section<'_>, limits: &Limits, notes: &mut Notes) -> BTreeMap<String, GatewayRule> {
@@ -35,7 +28,21 @@ pub(super) fn read_rules(root: &Section<'_>, limits: &Limits, notes: &mut Notes)
         check_name(section, &name);
         Some((name.value.to_owned(), rule))
     });
-    rules.collect()
+
+    let mut rules = rules.collect();
+    mark_limits_with_networks(&mut rules);
+    rules
+}
+
+/// Tells each entry whether any rule counts networks of IPv4 under its limit.
+fn mark_limits_with_networks(rules: &mut BTreeMap<String, GatewayRule>) {
+    let entries = rules.values().flat_map(|rule| &rule.limits);
+    let with_networks = entries.filter(|entry| entry.key_form.prefixes.ipv4 != Prefixes::default().ipv4);
+    let limits: BTreeSet<_> = with_networks.map(|entry| entry.limit.clone()).collect();
+
+    for entry in rules.values_mut().flat_map(|rule| &mut rule.limits) {
+        entry.key_form.among_networks = limits.contains(&entry.limit);
+    }
 }
 
 fn check_name(section: &Section<'_>, name: &Placed<&str>) {
@@ -51,30 +58,32 @@ fn read_rule(section: &Section<'_>, limits: &Limits, notes: &mut Notes) -> Gatew
     if section.is_empty("limits") {
         section.report(section.place(known!("limits")), "limits is empty: name one limit at least");
     }
-    let count = |key: &str, default: u64| section.count(key).map_or(default, |n| n.value);
+    let prefixes = read_prefixes(section, Prefixes::default());
     let unavailable = section.choice("unavailable").map(|word| word.value);
     let is_secret = section.flag("secret").is_some_and(|flag| flag.value);
     let delays = section.flag("delay").map(|flag| flag.value);
+
     let mut entries = Vec::new();
     for section in &counted {
-        let Some(entry) = read_counted(section, limits, &mut notes.dead) else { continue };
+        let Some(entry) = read_counted(section, limits, prefixes, notes) else { continue };
         let undelayed = if delays.is_none() { undelayed(&entry, limits) } else { None };
-        let warnings = charged_twice(&entry, &entries).into_iter().chain(undelayed);
+        let warnings = charged_twice(&entry, &entries).into_iter().chain(undelayed).chain(unused_priority(&entry, limits));
         notes.warnings.extend(warnings.map(|text| Problem::new(section.place(known!("limit")), text)));
         entries.push(RuleLimit { is_secret: is_secret || entry.is_secret, ..entry });
     }
+
+    let denial = read_denial(section, &mut notes.warnings);
+    // a browser hides a denied preflight from the page, whatever headers it has
+    let allows_preflights = section.choice("preflight").map_or(!denial.cors_origins.is_empty(), |word| word.value == "allow");
     GatewayRule {
         limits: entries,
-        addressing: Addressing {
-            trusted_hops: usize::try_from(count("trusted_hops", 1)).unwrap_or(1),
-            ipv6_prefix: u8::try_from(count("ipv6_prefix", 64)).unwrap_or(64),
-        },
+        addressing: read_addressing(section, &mut notes.warnings),
         delays: delays.unwrap_or(false),
-        deny_status: u16::try_from(count("deny_status", 429)).unwrap_or(429),
+        denial,
         unavailable: Unavailable::ALL.into_iter().find(|u| Some(u.as_str()) == unavailable).unwrap_or_default(),
         public: section.flag("public").is_some_and(|flag| flag.value),
         addresses: read_addresses(section),
-        allows_preflights: section.choice("preflight").is_some_and(|word| word.value == "allow"),
+        allows_preflights,
     }
 }
 
@@ -101,6 +110,14 @@ fn undelayed(entry: &RuleLimit, limits: &Limits) -> Option<String> {
     })
 }
 
+/// Warns of a `priority` that the limit does not have.
+fn unused_priority(entry: &RuleLimit, limits: &Limits) -> Option<String> {
+    let rule = limits.find(&entry.limit)?.rule();
+    let is_unknown = matches!(entry.priority.as_ref()?, Part::Text(name) if rule.reserved(name).is_none());
+    (is_unknown || rule.spec().reserve.is_empty())
+        .then(|| format!("priority has no effect: name it in the reserve of limit {:?}", entry.limit))
+}
+
 /// Warns of overrides for an address or a network that the rules count under another key.
 pub(super) fn missed_overrides(gateways: &Gateways, limits: &Limits) -> Vec<String> {
     let overrides =
@@ -119,13 +136,15 @@ fn read_addresses(section: &Section<'_>) -> AddressLists {
     lists
 }
 
-fn read_counted(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>) -> Option<RuleLimit> {
+fn read_counted(section: &Section<'_>, limits: &Limits, prefixes: Prefixes, notes: &mut Notes) -> Option<RuleLimit> {
     let limit = section.text("limit");
     let key = section.has("key").then(|| section.list("key", PARTS, parts)).flatten();
     let plan = section.parsed::<Part>("plan");
+    let priority = section.parsed::<Part>("priority");
+    let prefixes = read_prefixes(section, prefixes);
     let cost = section.count("cost");
     let is_secret = section.flag("secret").is_some_and(|flag| flag.value);
-    let mut reader = Reader { section, dead };
+    let mut reader = Reader { section, notes };
     let scope = reader.scope();
     let when = reader.conditions("when");
     let unless = reader.conditions("unless");
@@ -148,8 +167,10 @@ fn read_counted(section: &Section<'_>, limits: &Limits, dead: &mut Vec<Problem>)
     Some(RuleLimit {
         limit,
         key: Key(key.map_or_else(|| vec![vec![Part::Address]], |key| key.value)),
+        key_form: KeyForm { prefixes, among_networks: false },
         is_secret,
         plan: plan.map(|plan| plan.value),
+        priority: priority.map(|priority| priority.value),
         cost: cost.map_or(1, |cost| cost.value),
         scope,
         when,

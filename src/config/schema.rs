@@ -95,6 +95,7 @@ fn value(kind: Kind) -> Value {
         })),
         Kind::Paths => json!({"type": "array", "items": {"type": "string", "minLength": 1}}),
         Kind::Hosts | Kind::Methods => json!({"type": "array", "items": {"type": "string"}}),
+        Kind::Origins => json!({ "type": "array", "items": { "type": "string" } }),
         Kind::Networks => {
             json!({"type": "array", "items": {"type": "string", "pattern": r"^[0-9A-Fa-f.:\[\] ]+(/[0-9 ]+)?$"}})
         }

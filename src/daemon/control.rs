@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use spillgate_cluster::{Cluster, MemberState, Validity};
-use spillgate_gateways::{Gateways, Listed, ListedCounts};
+use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed, ListedCounts};
 
 use super::LoadConfig;
 use super::absences::{Absences, Sighting};
@@ -19,6 +19,7 @@ use super::disk::Disk;
 use super::file_reader::FileReader;
 use super::health;
 use super::live_config::{LiveConfig, Unused};
+use super::proxy_watch::ProxyWatch;
 use super::records::LiveRecords;
 use super::store::Store;
 use super::traffic::Traffic;
@@ -70,6 +71,7 @@ pub(super) struct DaemonControl {
     config: LiveConfig,
     /// The rules that have needed a client's address, and did not get it.
     unknown_addresses: RecentMistakes,
+    proxies: ProxyWatch,
     /// The routes that have got an `Idempotency-Key`, and ignore it.
     ignored_idempotency_keys: RecentMistakes,
     /// The limits and rules that requests have named, and that the node did not have.
@@ -114,6 +116,7 @@ impl DaemonControl {
             absences: Mutex::default(),
             lost_after: Nanos(config.cluster.as_ref().map_or(0, |c| c.forget_after.0 / 4)),
             is_drained: AtomicBool::new(false),
+            proxies: ProxyWatch::new(),
             unknown_addresses: RecentMistakes::default(),
             ignored_idempotency_keys: RecentMistakes::default(),
             unknown_limits: RecentMistakes::default(),
@@ -341,6 +344,8 @@ impl Control for DaemonControl {
             configuration_error: error.or_else(|| self.access_error.lock().clone()),
             restart_needed,
             rules_without_address: Some(self.unknown_addresses.names(Instant::now())),
+            shared_addresses: self.proxies.findings(),
+            rules_denying_with_5xx: gateways.rules_denying_with_5xx(),
             unsupported_commands: Some(self.resp.data_commands()),
             unknown_limits: Some(shown_names(unknown_limits, &limits, &gateways)),
             unknown_rules: Some(shown_names(unknown_rules, &limits, &gateways)),
@@ -363,6 +368,10 @@ impl Control for DaemonControl {
 
     fn note_unknown_address(&self, rule: &str) -> bool {
         self.unknown_addresses.note(rule, Instant::now())
+    }
+
+    fn observe_client(&self, name: &str, rule: &GatewayRule, client: &Forwarded<'_>) {
+        self.proxies.observe(name, rule, client);
     }
 
     fn note_unknown_limit(&self, name: &str) {

@@ -17,6 +17,7 @@ mod join;
 mod limits;
 mod live_config;
 mod orphans;
+mod proxy_watch;
 mod records;
 mod reload;
 mod runtime_thread;

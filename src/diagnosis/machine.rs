@@ -25,7 +25,7 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
         checks.extend([configuration(health), open_files(health), memory(health), tokens(), snapshots(health)]);
         checks.extend(bills(health));
         checks.extend(names(health, &facts.limits));
-        checks.extend(health.rules_without_address.as_deref().map(client_addresses));
+        checks.extend(super::gateways::check(health));
         checks.extend(health.unsupported_commands.as_deref().map(redis_clients));
         checks.extend(health.orphans.as_deref().map(customers));
         checks.extend(certificate("certificate", health.certificate, "[cluster.tls]", "peers"));
@@ -148,17 +148,6 @@ fn missing(kind: &str, names: &[&String]) -> Option<String> {
     let plural = if names.len() > 1 { "s" } else { "" };
     let more = if names.len() > list.len() { " and others" } else { "" };
     (!list.is_empty()).then(|| format!("{kind}{plural} {}{more}, which this node does not have", list.join(", ")))
-}
-
-fn client_addresses(rules: &[String]) -> Check {
-    let finding = |rule: &String| {
-        Finding::new(
-            format!("requests for the rule {} came without a client's address", printable(rule)),
-            "Such clients share one key and are on no list. Let the gateway write the address into X-Forwarded-For, \
-             and check the rule's `trusted_hops`.",
-        )
-    };
-    Check::new("gateways", "no request lacked a client's address", rules.iter().map(finding))
 }
 
 fn redis_clients(commands: &[String]) -> Check {

@@ -1,6 +1,7 @@
 //! Finds common mistakes in the state of a running node, and says what to do. `spillgate doctor` and the dashboard show
 //! the findings.
 
+mod gateways;
 mod machine;
 mod peers;
 mod waits;

@@ -62,6 +62,13 @@ pub struct Health {
     // `None` if the node is too old to report them
     #[schema(nullable = false)]
     pub rules_without_address: Option<Vec<String>>,
+    /// Addresses that rules have taken for a client's in the last five minutes, but that look like proxies. It is absent
+    /// if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared_addresses: Vec<SharedAddress>,
+    /// Rules with a `deny_status` of 500 or more. It is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rules_denying_with_5xx: Vec<String>,
     /// Commands for a general Redis, such as `GET`, that clients have sent to the Redis port in the last five minutes.
     // `None` if the node is too old to report them
     #[schema(nullable = false)]
@@ -81,6 +88,16 @@ pub struct Health {
     // `None` if the node is too old to report them
     #[schema(nullable = false)]
     pub orphans: Option<Vec<Orphans>>,
+}
+
+/// An address that many clients seem to share.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct SharedAddress {
+    /// The rule that has taken it for a client's address.
+    pub rule: String,
+    /// The address. There may be others like it.
+    pub address: String,
 }
 
 /// A configured address through which the node joins the cluster.

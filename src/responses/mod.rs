@@ -17,7 +17,7 @@ use spillgate_core::time::Nanos;
 
 pub use checks::{Decision, Lease, Leases, Problem, Refunded};
 pub use cluster::{Cluster, Member, MemcachedServer, Redis};
-pub use health::{CertificateHealth, Health, LinkHealth, SeedHealth};
+pub use health::{CertificateHealth, Health, LinkHealth, SeedHealth, SharedAddress};
 pub use history::{History, LimitHistory, NodeRates, Rates};
 pub use keys::{Ban, BansPage, Key, KeySettings, KeysPage, KeysSet, Replica, Top, TopKey};
 pub use limits::{BanRule, DeletedLimit, Limit, Limits, Override, Plan, Rate, SetLimit};

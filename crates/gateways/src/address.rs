@@ -2,64 +2,125 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use http::{HeaderMap, HeaderValue};
-use ipnet::Ipv6Net;
+use http::{HeaderMap, HeaderName};
+use ipnet::IpNet;
 
-/// How a rule finds a client's address, and which addresses it takes for one client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+use super::networks::{Networks, ipv4_within};
+
+/// How a rule finds a client's address.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addressing {
     /// How many entries at the end of `X-Forwarded-For` come from the user's own proxies; at least 1.
     pub trusted_hops: usize,
-    /// How many bits of an IPv6 address identify a client; at most 128.
-    pub ipv6_prefix: u8,
+    /// The proxies in front of those. What they say about their own client is believed.
+    pub trusted_proxies: Networks<()>,
+    /// The header in which a trusted proxy names the client.
+    pub client_header: Option<HeaderName>,
 }
 
 impl Default for Addressing {
     fn default() -> Self {
-        Self { trusted_hops: 1, ipv6_prefix: 64 }
+        Self { trusted_hops: 1, trusted_proxies: Networks::default(), client_header: None }
     }
 }
 
-/// The address that the outermost of `trusted_hops` proxies saw. Entries before that come from the client and may be
-/// forged. Only the first of the headers that the request has is read: a proxy that writes one passes the others on.
-pub(super) fn of(headers: &HeaderMap, trusted_hops: usize) -> Option<IpAddr> {
-    let hop = |name: &str| {
-        let hops = headers.get_all(name).iter().rev().flat_map(|value| value.as_bytes().rsplit(|byte| *byte == b','));
-        hops.take(trusted_hops).last()
-    };
-    if let Some(text) = hop("x-forwarded-for").or_else(|| headers.get("x-real-ip").map(HeaderValue::as_bytes)) {
-        return parse(str::from_utf8(text).ok()?);
+impl Addressing {
+    /// The address that the outermost trusted proxy saw. Entries before that come from the client and may be forged.
+    /// Only the first of the headers that the request has is read: a proxy that writes one passes the others on.
+    pub(super) fn client(&self, headers: &HeaderMap) -> Option<IpAddr> {
+        if headers.contains_key("x-forwarded-for") {
+            return self.follow(entries(headers, "x-forwarded-for"), parse_bytes, headers);
+        }
+        if let Some(value) = headers.get("x-real-ip") {
+            return self.follow([value.as_bytes()].into_iter(), parse_bytes, headers);
+        }
+        self.follow(entries(headers, "forwarded"), parse_forwarded, headers)
     }
-    let mut pairs = str::from_utf8(hop("forwarded")?).ok()?.split(';').filter_map(|pair| pair.split_once('='));
+
+    /// Follows a chain of `hops`, the nearest first, to the first address that is no trusted proxy.
+    fn follow<'h>(
+        &self,
+        mut hops: impl Iterator<Item = &'h [u8]>,
+        parse_hop: fn(&[u8]) -> Option<IpAddr>,
+        headers: &HeaderMap,
+    ) -> Option<IpAddr> {
+        let mut address = parse_hop(hops.by_ref().take(self.trusted_hops).last()?)?;
+        if !self.trusts(address) {
+            return Some(address);
+        }
+
+        let named = self.client_header.as_ref().and_then(|name| entries(headers, name.as_str()).next());
+        if let Some(client) = named.and_then(parse_bytes) {
+            return Some(client);
+        }
+
+        for hop in hops.filter(|hop| !hop.trim_ascii().is_empty()) {
+            address = parse_hop(hop)?;
+            if !self.trusts(address) {
+                break;
+            }
+        }
+        Some(address)
+    }
+
+    fn trusts(&self, address: IpAddr) -> bool {
+        self.trusted_proxies.longest(address.to_canonical()).is_some()
+    }
+}
+
+/// The entries of a header that is a list, the last first.
+pub(super) fn entries<'h>(headers: &'h HeaderMap, name: &str) -> impl Iterator<Item = &'h [u8]> + use<'h> {
+    headers.get_all(name).into_iter().rev().flat_map(|value| value.as_bytes().rsplit(|byte| *byte == b','))
+}
+
+/// Parses an entry of the header `Forwarded`, like `for=192.0.2.7;proto=https`.
+fn parse_forwarded(entry: &[u8]) -> Option<IpAddr> {
+    let mut pairs = str::from_utf8(entry).ok()?.split(';').filter_map(|pair| pair.split_once('='));
     parse(pairs.rfind(|(name, _)| name.trim().eq_ignore_ascii_case("for"))?.1)
 }
 
+pub(super) fn parse_bytes(text: &[u8]) -> Option<IpAddr> {
+    parse(str::from_utf8(text).ok()?)
+}
+
 /// Parses an address with or without quotes, brackets, a zone and a port.
-pub(super) fn parse(text: &str) -> Option<IpAddr> {
+#[must_use]
+pub fn parse(text: &str) -> Option<IpAddr> {
     let text = text.trim().trim_matches('"');
     let bare = text.trim_start_matches('[').split([']', '%']).next()?;
     bare.parse().ok().or_else(|| text.parse::<SocketAddr>().ok().map(|address| address.ip()))
 }
 
-/// The IPv4 address that one of IPv6 stands for: mapped by a listener for both, or with the well-known prefix of NAT64.
-pub(super) fn ipv4_within(address: IpAddr) -> Option<Ipv4Addr> {
-    let IpAddr::V6(address) = address else { return None };
-    matches!(address.segments(), [0, 0, 0, 0, 0, 0xffff, ..] | [0x64, 0xff9b, 0, 0, 0, 0, ..])
-        .then(|| Ipv4Addr::from_bits(address.to_bits() as u32))
+/// How many bits of an address identify a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Prefixes {
+    /// At most 32.
+    pub ipv4: u8,
+    /// At most 128.
+    pub ipv6: u8,
 }
 
-/// The key of the client with this address. One client has a whole network of IPv6, except where the address stands
-/// for one of IPv4.
-pub(super) fn key(address: IpAddr, ipv6_prefix: u8) -> String {
-    let address = match ipv4_within(address).map_or(address, IpAddr::V4) {
-        IpAddr::V4(address) => return address.to_string(),
-        IpAddr::V6(address) => address,
-    };
-    // under NAT64's prefix for local use, the place of the IPv4 address varies
-    let is_translated = matches!(address.segments(), [0x64, 0xff9b, 1, ..]);
-    match Ipv6Net::new(address, ipv6_prefix) {
-        Ok(network) if !is_translated && ipv6_prefix < network.max_prefix_len() => network.trunc().to_string(),
-        _ => address.to_string(),
+impl Default for Prefixes {
+    fn default() -> Self {
+        Self { ipv4: 32, ipv6: 64 }
+    }
+}
+
+impl Prefixes {
+    /// The key of the client with this address: the address itself, or its network.
+    pub(super) fn key(self, address: IpAddr) -> String {
+        let address = ipv4_within(address).map_or(address, IpAddr::V4);
+        let length = match address {
+            IpAddr::V4(_) => self.ipv4,
+            // under NAT64's prefix for local use, the place of the IPv4 address varies
+            IpAddr::V6(address) if matches!(address.segments(), [0x64, 0xff9b, 1, ..]) => 128,
+            IpAddr::V6(_) => self.ipv6,
+        };
+
+        match IpNet::new(address, length) {
+            Ok(network) if length < network.max_prefix_len() => network.trunc().to_string(),
+            _ => address.to_string(),
+        }
     }
 }
 
@@ -69,16 +130,19 @@ pub fn key_of_address(text: &str) -> Option<String> {
     if text.parse::<Ipv4Addr>().is_ok() {
         return Some(text.to_owned());
     }
-    parse(text).map(|address| key(address, Addressing::default().ipv6_prefix))
+    parse(text).map(|address| Prefixes::default().key(address))
 }
 
 #[cfg(test)]
 mod tests {
+    use http::HeaderValue;
+
     use super::*;
 
     fn key_of(hops: usize, all: &[(&'static str, &'static str)]) -> String {
         let headers = all.iter().map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_static(value)));
-        of(&headers.collect(), hops).map(|address| key(address, 64)).unwrap_or_default()
+        let addressing = Addressing { trusted_hops: hops, ..Addressing::default() };
+addressing.client(&headers.collect()).map(|address| Prefixes::default().key(address)).unwrap_or_default()
     }
 
     #[test]

@@ -6,7 +6,8 @@
 use std::fmt;
 
 use super::forwarded::Forwarded;
-use super::lists::{AddressLists, ListError, Listed};
+use super::lists::{AddressLists, Listed};
+use super::networks::ListError;
 use super::part::Part;
 use super::path::PathPattern;
 use super::pattern::Pattern;
@@ -184,7 +185,8 @@ mod tests {
                 let lines = request.lines().map(|line| line.split_once(": ").unwrap_or(("x-forwarded-uri", line)));
                 let headers: HeaderMap =
                     lines.map(|(name, value)| (name.parse::<HeaderName>().unwrap(), value.parse().unwrap())).collect();
-                let client = Forwarded::new(&Method::HEAD, &headers, None, b"", Addressing::default());
+                let addressing = Addressing::default();
+let client = Forwarded::new(&Method::HEAD, &headers, None, b"", &addressing);
                 assert_eq!(
                     [clause.may_match(&client), clause.surely_matches(&client)],
                     expected,

@@ -10,9 +10,10 @@ use std::sync::OnceLock;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
-use super::address::{self, Addressing};
+use super::address::{self, Addressing, Prefixes};
 use super::parameters;
 use super::path::{Path, split_uri, text_of};
+use super::proxies::Sender;
 
 /// A client's request, as the gateway's request to spillgate describes it.
 #[derive(Debug)]
@@ -23,7 +24,7 @@ pub struct Forwarded<'r> {
     authority: Option<&'r str>,
     /// The part of the gateway's path after the rule's name, with its query.
     rest: &'r [u8],
-    addressing: Addressing,
+    addressing: &'r Addressing,
     /// The key that replaces that of the address.
     identity: Option<&'r str>,
     paths: OnceLock<Vec<Path>>,
@@ -38,7 +39,7 @@ impl<'r> Forwarded<'r> {
         headers: &'r HeaderMap,
         authority: Option<&'r str>,
         rest: &'r [u8],
-        addressing: Addressing,
+        addressing: &'r Addressing,
     ) -> Self {
         Self { method, headers, authority, rest, addressing, identity: None, paths: OnceLock::new() }
     }
@@ -84,16 +85,25 @@ impl<'r> Forwarded<'r> {
     /// The client's address, as the outermost trusted proxy saw it.
     #[must_use]
     pub fn address(&self) -> Option<IpAddr> {
-        address::of(self.headers, self.addressing.trusted_hops)
+        self.addressing.client(self.headers)
+    }
+
+    /// What may show that [`Self::address`] is that of a proxy.
+    #[must_use]
+    pub fn sender(&self) -> Option<Sender<'r>> {
+        let address = self.address()?;
+        let hops = address::entries(self.headers, "x-forwarded-for").filter_map(address::parse_bytes);
+        let forwards_for = hops.skip_while(|hop| *hop != address).find(|hop| *hop != address);
+        Some(Sender { address, forwards_for, user_agent: self.bytes("user-agent").unwrap_or_default() })
     }
 
     /// The key of the client's address.
     #[must_use]
-    pub fn address_key(&self) -> Option<String> {
+    pub fn address_key(&self, prefixes: Prefixes) -> Option<String> {
         if let Some(identity) = self.identity {
             return Some(identity.to_owned());
         }
-        self.address().map(|found| address::key(found, self.addressing.ipv6_prefix))
+        self.address().map(|found| prefixes.key(found))
     }
 
     /// The methods, in upper case.
@@ -166,7 +176,8 @@ mod tests {
     fn described(rest: &str, all: &[(&'static str, &'static str)]) -> [String; 3] {
         let headers = all.iter().map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_static(value)));
         let headers: HeaderMap = headers.collect();
-        let client = Forwarded::new(&Method::PUT, &headers, Some("[::1]:80"), rest.as_bytes(), Addressing::default());
+        let addressing = Addressing::default();
+let client = Forwarded::new(&Method::PUT, &headers, Some("[::1]:80"), rest.as_bytes(), &addressing);
         let paths: Vec<_> = client.paths().iter().map(Path::as_str).collect();
         [client.methods().join(" "), paths.join(" "), client.hosts().join(" ")]
     }

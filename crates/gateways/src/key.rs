@@ -3,10 +3,11 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use ipnet::Ipv6Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use ring::digest;
 use spillgate_core::limit::KEY_BYTES_MAX;
 
+use super::address::Prefixes;
 use super::forwarded::Forwarded;
 use super::part::Part;
 
@@ -27,17 +28,26 @@ pub struct TooManyKeys;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Key(pub Vec<Vec<Part>>);
 
+/// How the values of a request are written in a key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyForm {
+    /// Which addresses have one key.
+    pub prefixes: Prefixes,
+    /// Whether some rule counts networks of IPv4 under the same limit. A value that looks like one is then quoted.
+    pub among_networks: bool,
+}
+
 impl Key {
     /// The keys of the client's request, each of 1 to [`KEY_BYTES_MAX`] bytes. There is one, unless a part has several
     /// values (see [`Forwarded`]). `among_joined` says whether the same limit also counts keys that join several values.
     ///
     /// # Errors
     /// [`TooManyKeys`].
-    pub fn of(&self, client: &Forwarded<'_>, among_joined: bool) -> Result<Vec<String>, TooManyKeys> {
+    pub fn of(&self, client: &Forwarded<'_>, form: KeyForm, among_joined: bool) -> Result<Vec<String>, TooManyKeys> {
         let mut keys = Vec::new();
         let mut is_certain = false;
         for parts in &self.0 {
-            let all = combinations(parts, client)?;
+            let all = combinations(parts, client, form)?;
             let is_complete = |values: &Vec<Value<'_>>| values.iter().all(|value| !value.text.is_empty());
             // if a server may miss a part, the next way counts too
             is_certain = !all.is_empty() && all.iter().all(is_complete);
@@ -47,7 +57,7 @@ impl Key {
             }
         }
         if !is_certain {
-            keys.push(client.address_key().unwrap_or_else(|| UNKNOWN_ADDRESS.to_owned()));
+            keys.push(client.address_key(form.prefixes).unwrap_or_else(|| UNKNOWN_ADDRESS.to_owned()));
         }
         keys.sort_unstable();
         keys.dedup();
@@ -72,21 +82,22 @@ impl Key {
 #[derive(Clone)]
 struct Value<'a> {
     text: Cow<'a, str>,
-    /// Whether the value is an address. Only other values are quoted if they look like one.
-    is_address: bool,
+    /// Whether the value looks like the key of an address, but is not the client's address.
+    imitates_address: bool,
 }
 
 /// Each way to give all `parts` a value; none if the request lacks a part.
-fn combinations<'a>(parts: &'a [Part], client: &'a Forwarded<'_>) -> Result<Vec<Vec<Value<'a>>>, TooManyKeys> {
+fn combinations<'a>(parts: &'a [Part], client: &'a Forwarded<'_>, form: KeyForm) -> Result<Vec<Vec<Value<'a>>>, TooManyKeys> {
     parts.iter().try_fold(vec![Vec::new()], |starts, part| {
         let texts = match part {
             Part::Header(name) => client.header(name).into_iter().collect(),
+            Part::Address => client.address_key(form.prefixes).into_iter().map(Cow::Owned).collect(),
             _ => part.readings(client),
         };
         if starts.len() * texts.len() > KEYS_MAX {
             return Err(TooManyKeys);
         }
-        let values = texts.into_iter().map(|text| Value { text, is_address: *part == Part::Address });
+        let values = texts.into_iter().map(|text| Value { imitates_address: *part != Part::Address && is_address_key(&text, form), text });
         Ok(values
             .flat_map(|value| starts.iter().map(move |start| [&start[..], std::slice::from_ref(&value)].concat()))
             .collect())
@@ -97,7 +108,7 @@ fn combinations<'a>(parts: &'a [Part], client: &'a Forwarded<'_>) -> Result<Vec<
 #[must_use]
 pub fn key_of<T: AsRef<str>>(values: impl IntoIterator<Item = T>) -> String {
     let values: Vec<T> = values.into_iter().collect();
-    join(values.iter().map(|text| Value { text: text.as_ref().into(), is_address: true }).collect(), true)
+    join(values.iter().map(|text| Value { text: text.as_ref().into(), imitates_address: false }).collect(), true)
 }
 
 /// Joins the values with `|`. A value that could be mistaken for several values, or for an address, is quoted: clients
@@ -105,12 +116,11 @@ pub fn key_of<T: AsRef<str>>(values: impl IntoIterator<Item = T>) -> String {
 /// `among_joined` keys.
 fn join(values: Vec<Value<'_>>, among_joined: bool) -> String {
     let mut key = String::new();
-    for (i, Value { text, is_address }) in values.into_iter().enumerate() {
+    for (i, Value { text, imitates_address }) in values.into_iter().enumerate() {
         if i > 0 {
             key.push('|');
         }
-        let looks_like_address = !is_address && is_address_key(&text);
-        if text.is_empty() || text.contains('"') || among_joined && text.contains('|') || looks_like_address {
+        if text.is_empty() || text.contains('"') || among_joined && text.contains('|') || imitates_address {
             key.push('"');
             key.push_str(&text.replace('\\', "\\\\").replace('"', "\\\""));
             key.push('"');
@@ -121,8 +131,8 @@ fn join(values: Vec<Value<'_>>, among_joined: bool) -> String {
     fit(key)
 }
 
-fn is_address_key(text: &str) -> bool {
-    text.trim_end_matches("/64").parse::<IpAddr>().is_ok() || text.contains('/') && text.parse::<Ipv6Net>().is_ok()
+fn is_address_key(text: &str, form: KeyForm) -> bool {
+    text.trim_end_matches("/64").parse::<IpAddr>().is_ok() || text.contains('/') && text.parse::<Ipv6Net>().is_ok() || form.among_networks && text.parse::<Ipv4Net>().is_ok()
 }
 
 /// Shortens a key that is too long: replaces its end by the hash of the whole key.
@@ -152,8 +162,9 @@ mod tests {
             .iter()
             .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_bytes(value.as_bytes()).unwrap()))
             .collect();
-        let client = Forwarded::new(&Method::HEAD, &headers, None, b"/Files/a/", Addressing::default());
-        key.of(&client, key.joins()).map_or_else(|error| error.to_string(), |keys| keys.join(" "))
+        let addressing = Addressing::default();
+let client = Forwarded::new(&Method::HEAD, &headers, None, b"/Files/a/", &addressing);
+        key.of(&client, KeyForm::default(), key.joins()).map_or_else(|error| error.to_string(), |keys| keys.join(" "))
     }
 
     #[test]
@@ -187,7 +198,7 @@ mod tests {
     proptest! {
         #[test]
         fn keys_are_the_same_only_where_all_values_are(a in vec(r#"[a1.|"\\]{0,3}"#, 1..4), b in vec(r#"[a1.|"\\]{0,3}"#, 1..4)) {
-            let key = |values: &[String]| join(values.iter().map(|v| Value { text: v.into(), is_address: false }).collect(), true);
+            let key = |values: &[String]| join(values.iter().map(|v| Value { text: v.into(), imitates_address: false }).collect(), true);
             prop_assert_eq!(key(&a) == key(&b), a == b, "{} {}", key(&a), key(&b));
         }
     }

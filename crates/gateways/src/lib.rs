@@ -2,7 +2,10 @@
 
 mod address;
 mod condition;
+mod denial;
 mod forwarded;
+mod networks;
+mod proxies;
 mod key;
 mod listed_counts;
 mod lists;
@@ -20,12 +23,15 @@ use std::path::PathBuf;
 
 use spillgate_core::limit::Limits;
 
-pub use address::{Addressing, key_of_address};
+pub use address::{Addressing, Prefixes, key_of_address, parse as parse_address};
+pub use denial::{Denial, Origin};
+pub use networks::{ListError, Networks};
+pub use proxies::{Sender, Senders, is_private};
 pub use condition::{Clause, Condition};
 pub use forwarded::Forwarded;
-pub use key::{Key, TooManyKeys, UNKNOWN_ADDRESS, key_of};
+pub use key::{Key, KeyForm, TooManyKeys, UNKNOWN_ADDRESS, key_of};
 pub use listed_counts::{ListedCounts, ListedTally};
-pub use lists::{AddressLists, ListError, Listed};
+pub use lists::{AddressLists, Listed};
 pub use named_address::network_in;
 pub use part::{PARTS, Part, PartError};
 pub use path::{Path, PathPattern, text_of};
@@ -88,6 +94,12 @@ impl Gateways {
         let named =
             self.rules.iter().flat_map(|(name, rule)| rule.limits.iter().map(move |c| (name.as_str(), &*c.limit)));
         named.filter(|(_, limit)| limits.find(limit).is_none())
+    }
+
+    /// The rules whose denials some gateways take for an outage.
+    #[must_use]
+    pub fn rules_denying_with_5xx(&self) -> Vec<String> {
+        self.rules.iter().filter(|(_, rule)| rule.denial.status.is_server_error()).map(|(name, _)| name.clone()).collect()
     }
 
     /// Says what to name instead, if `key` is an address or a network that the rules count under another key.

@@ -1,11 +1,8 @@
 //! A rule's lists of addresses: clients that are not counted, and clients that are refused.
 
-use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
-use ipnet::IpNet;
-
-use super::address;
+use super::networks::{Networks, ipv4_within};
 
 /// The list that an address is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,100 +13,22 @@ pub enum Listed {
     Denied,
 }
 
-/// Why a text is no entry of a list.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ListError {
-    /// It is no address and no network.
-    #[error("must be an address or a network like \"192.0.2.7\", \"10.0.0.0/8\" or \"2001:db8::/32\"")]
-    Malformed,
-    /// It has bits after the prefix, so the address or the prefix may be mistyped.
-    #[error("has bits after its prefix: write \"{}\" for the network, or \"{}\" for the address", .0.trunc(), .0.addr())]
-    HostBits(IpNet),
-    /// It is the network of all IPv4-mapped addresses. Published lists of reserved networks contain it, and don't mean
-    /// every client of IPv4.
-    #[error("stands for all IPv4 addresses: write \"0.0.0.0/0\" if you mean that, otherwise leave it out")]
-    AllMapped,
-    /// The other list has it too.
-    #[error("is in both exempt and deny: take it out of one")]
-    InBoth,
-}
-
-/// Both lists of a rule. The time of a look-up depends only on how many different prefix lengths they have.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AddressLists {
-    networks: HashMap<IpNet, Listed>,
-    prefix_lengths: BTreeSet<u8>,
-}
+/// Both lists of a rule.
+pub type AddressLists = Networks<Listed>;
 
 impl AddressLists {
-    /// Adds an address or a network to a list.
-    ///
-    /// # Errors
-    /// [`ListError`]; the lists then stay as they are.
-    pub fn add(&mut self, text: &str, listed: Listed) -> Result<(), ListError> {
-        let network = parse(text)?;
-        if *self.networks.entry(network).or_insert(listed) != listed {
-            return Err(ListError::InBoth);
-        }
-        self.prefix_lengths.insert(network.prefix_len());
-        Ok(())
-    }
-
-    /// Whether both lists are empty.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.networks.is_empty()
-    }
-
-    /// The number of networks on a list.
-    #[must_use]
-    pub fn count(&self, listed: Listed) -> usize {
-        self.networks.values().filter(|on| **on == listed).count()
-    }
-
     /// The list with the longest prefix that contains a client's address. A client of unknown address is denied if
     /// there is a denied prefix of length 0, because such a rule is for known clients only.
     #[must_use]
     pub fn find(&self, client: Option<IpAddr>) -> Option<Listed> {
         let Some(client) = client else {
-            let all = [IpNet::V4(ipnet::Ipv4Net::default()), IpNet::V6(ipnet::Ipv6Net::default())];
-            return all.iter().filter_map(|all| self.networks.get(all).copied()).find(|on| *on == Listed::Denied);
+            return self.has_all(Listed::Denied).then_some(Listed::Denied);
         };
-        match address::ipv4_within(client) {
+        match ipv4_within(client) {
             // behind NAT64, a client is on a list by either of its addresses
             Some(within) => self.longest(within.into()).or_else(|| self.longest(client.to_canonical())),
             None => self.longest(client),
         }
     }
 
-    /// Whether some address is on these lists and on the `other` ones.
-    pub(super) fn overlaps(&self, other: &Self) -> bool {
-        let begins_in = |one: &Self, other: &Self| one.networks.keys().any(|net| other.longest(net.addr()).is_some());
-        begins_in(self, other) || begins_in(other, self)
-    }
-
-    fn longest(&self, address: IpAddr) -> Option<Listed> {
-        let mut networks = self.prefix_lengths.iter().rev().filter_map(|length| IpNet::new(address, *length).ok());
-        networks.find_map(|network| self.networks.get(&network.trunc()).copied())
-    }
-}
-
-/// Parses an address with an optional prefix length. An IPv4-mapped network becomes one of IPv4.
-fn parse(text: &str) -> Result<IpNet, ListError> {
-    const MAPPED_PREFIX: u8 = 96;
-    let (address, length) = text.split_once('/').map_or((text, None), |(address, length)| (address, Some(length)));
-    let address: IpAddr = address.trim().trim_matches(['[', ']']).parse().map_err(|_| ListError::Malformed)?;
-    let network = match length {
-        Some(length) => length.trim().parse().ok().and_then(|length| IpNet::new(address, length).ok()),
-        None => Some(address.into()),
-    };
-    let network = network.ok_or(ListError::Malformed)?;
-    if network != network.trunc() {
-        return Err(ListError::HostBits(network));
-    }
-    match (address.to_canonical(), network.prefix_len()) {
-        (canonical, _) if canonical == address => Ok(network),
-        (_, ..=MAPPED_PREFIX) => Err(ListError::AllMapped),
-        (ipv4, length) => IpNet::new(ipv4, length - MAPPED_PREFIX).map_err(|_| ListError::Malformed),
-    }
 }

@@ -3,10 +3,11 @@
 //! The named key is never replaced, because an application may send the same text as its own key.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::address;
+use super::address::{self, Prefixes};
 use super::part::Part;
 use super::rule::GatewayRule;
 
@@ -28,10 +29,8 @@ pub(super) fn advice(rules: &BTreeMap<String, GatewayRule>, limit: &str, key: &s
     let network = network_in(key)?;
     let mut by_key = BTreeMap::new();
     for (name, rule) in rules {
-        let client = address::key(network.addr(), rule.addressing.ipv6_prefix);
-        let ends = [network.network(), network.broadcast()];
-        let is_one_client = ends.iter().all(|end| address::key(*end, rule.addressing.ipv6_prefix) == client);
-        let keys = keys_of(rule, limit, &client);
+        let keys = keys_of(rule, limit, network.addr());
+        let is_one_client = keys_of(rule, limit, network.network()) == keys_of(rule, limit, network.broadcast());
         if keys.is_empty() || keys.contains(key) {
             continue;
         }
@@ -50,17 +49,30 @@ pub(super) fn advice(rules: &BTreeMap<String, GatewayRule>, limit: &str, key: &s
 }
 
 /// The keys of `limit` that `rule` makes of the address `client`.
-fn keys_of(rule: &GatewayRule, limit: &str, client: &str) -> BTreeSet<String> {
-    let entries = rule.limits.iter().filter(|entry| entry.limit == limit);
-    let ways = entries.flat_map(|entry| entry.key.possible_ways(|_| false)).filter(|way| way.contains(&Part::Address));
-    ways.map(|way| way.iter().map(|part| placeholder(part, client)).collect::<Vec<_>>().join("|")).collect()
+fn keys_of(rule: &GatewayRule, limit: &str, client: IpAddr) -> BTreeSet<String> {
+    let mut keys = BTreeSet::new();
+    for entry in rule.limits.iter().filter(|entry| entry.limit == limit) {
+        let ways = entry.key.possible_ways(has_address);
+        for way in ways.into_iter().filter(|way| way.iter().any(has_address)) {
+            let values: Vec<_> = way.iter().map(|part| placeholder(part, client, entry.key_form.prefixes)).collect();
+            keys.insert(values.join("|"));
+        }
+    }
+    keys
 }
 
-/// What stands for `part` in the keys of the client whose address has the key `client`.
-fn placeholder(part: &Part, client: &str) -> String {
+/// Whether `part` is the address, or a header that has one by its name, like `x-real-ip`.
+fn has_address(part: &Part) -> bool {
+    let Part::Header(name) = part else { return *part == Part::Address };
+    ["-ip", "clientip", "-addr", "-address", "forwarded-for"].iter().any(|end| name.as_str().ends_with(end))
+}
+
+/// What stands for `part` in the keys of the client with this address.
+fn placeholder(part: &Part, client: IpAddr, prefixes: Prefixes) -> String {
     match part {
-        Part::Address => client.to_owned(),
+        Part::Address => prefixes.key(client),
         Part::Text(text) => text.clone(),
+        header if has_address(header) => format!("\"{client}\""),
         other => format!("<{other}>"),
     }
 }

@@ -1,6 +1,7 @@
 //! Finds entries of a rule that charge one key twice for one request.
 
 use super::condition::Clause;
+use super::part::Part;
 use super::rule::RuleLimit;
 
 impl RuleLimit {
@@ -10,10 +11,13 @@ impl RuleLimit {
         if self.limit != other.limit {
             return false;
         }
+
+        let own = self.key_form.prefixes;
+        let shares_prefix = own.ipv4 == other.key_form.prefixes.ipv4 || own.ipv6 == other.key_form.prefixes.ipv6;
         let shares_key = |clauses: &[&Clause]| {
             let is_present = |part: &_| clauses.iter().any(|clause| clause.part() == part);
             let others = other.key.possible_ways(is_present);
-            self.key.possible_ways(is_present).iter().any(|way| others.contains(way))
+            self.key.possible_ways(is_present).iter().any(|way| others.contains(way) && (shares_prefix || !way.contains(&Part::Address)))
         };
         let others = other.alternatives();
         self.alternatives().iter().any(|own| {

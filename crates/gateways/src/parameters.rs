@@ -22,10 +22,47 @@ pub(super) fn in_query(uri: &[u8], name: &str) -> Vec<String> {
 /// The readings of the cookie `name` in the `lines` of the header `Cookie`.
 pub(super) fn in_cookies<'a>(lines: impl Iterator<Item = &'a [u8]>, name: &str) -> Vec<String> {
     let cookies: Vec<_> = lines.flat_map(|line| pairs(line, b";")).collect();
+    let spaced = cookies.iter().flat_map(|(name, value)| split_at_spaces(name, value));
     let unquoted = |value: &[u8]| decode(value.trim_ascii()).trim_matches('"').to_owned();
     let standard = cookies.iter().map(|(name, value)| (text_of(name.trim_ascii()).into_owned(), unquoted(value)));
-    let lenient = cookies.iter().map(|(name, value)| (decode(name), unquoted(&unescape(value))));
+    let lenient = cookies.iter().copied().chain(spaced).map(|(name, value)| (decode(name), unquoted(&unescape(value))));
     readings(name, standard, lenient)
+}
+
+/// The cookies that Python's `SimpleCookie` finds in one. It also ends a value at a space, as in `sid=a x=1`.
+fn split_at_spaces<'a>(mut name: &'a [u8], mut text: &'a [u8]) -> Vec<(&'a [u8], &'a [u8])> {
+    let mut cookies = Vec::new();
+    if !name.trim_ascii().iter().chain(text).any(u8::is_ascii_whitespace) {
+        return cookies;
+    }
+
+    while !name.is_empty() {
+        let (value, rest) = first_value(text.trim_ascii());
+        // all values like `Bearer abc=` would share one key
+        let is_scheme = is_any_of(value, &["basic", "bearer", "jwt", "token"]);
+        let is_flag = is_any_of(first_value(rest).0, &["secure", "httponly", "partitioned"]) || rest.starts_with(b"$");
+        if !is_scheme && (rest.is_empty() || is_flag || rest.contains(&b'=')) {
+            cookies.push((name.trim_ascii().rsplit(u8::is_ascii_whitespace).next().unwrap_or(name), value));
+        }
+        (name, text) = split_at(rest, b'=');
+    }
+    cookies
+}
+
+/// Splits `text` at the first space outside of quotes.
+fn first_value(text: &[u8]) -> (&[u8], &[u8]) {
+    let mut is_quoted = false;
+    let end = text.iter().position(|byte| {
+        is_quoted ^= *byte == b'"';
+        !is_quoted && byte.is_ascii_whitespace()
+    });
+
+    let (value, rest) = text.split_at(end.unwrap_or(text.len()));
+    (value, rest.trim_ascii())
+}
+
+fn is_any_of(text: &[u8], words: &[&str]) -> bool {
+    words.iter().any(|word| text.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 /// The values of `name` among the pairs that all servers find, and among those that only some do.
@@ -122,6 +159,11 @@ mod tests {
             (&["sid = \"%61\" ;"], &["a"]),
             (&["sid=a", "x=1;sid=b"], &["a", "b"]),
             (&[r#"sid="\141\bc""#], &[r"\141\bc", "abc"]),
+            (&["sid=a x=1"], &["a", "a x=1"]),
+            (&["sid=a\tSecure"], &["a", "a\tSecure"]),
+            (&["x=1 sid = \"a b\" y=2"], &["", "a b"]),
+            (&["sid=ann lee"], &["ann lee"]),
+            (&["sid=Bearer YQ=="], &["Bearer YQ=="]),
             (&["%53ID=a"], &["", "a"]),
             (&["xsid=a; x=sid=b"], &[]),
         ] {

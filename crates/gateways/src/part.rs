@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use http::HeaderName;
 
+use super::address::Prefixes;
 use super::forwarded::Forwarded;
 
 /// A part of the client's request.
@@ -91,7 +92,7 @@ impl Part {
             Self::Header(name) => client.header_lines(name).collect(),
             Self::Query(name) => owned(client.parameter(name)),
             Self::Cookie(name) => owned(client.cookie(name)),
-            Self::Address => client.address_key().into_iter().map(Cow::Owned).collect(),
+            Self::Address => client.address_key(Prefixes::default()).into_iter().map(Cow::Owned).collect(),
             Self::Path => client.paths().iter().map(|path| path.as_str().into()).collect(),
             Self::Method => {
                 client.methods().into_iter().map(|m| if m == "HEAD" { "GET".into() } else { m.into() }).collect()

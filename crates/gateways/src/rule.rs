@@ -4,8 +4,9 @@ use spillgate_core::limit::Limit;
 
 use super::address::Addressing;
 use super::condition::{Clause, Condition};
+use super::denial::Denial;
 use super::forwarded::Forwarded;
-use super::key::{Key, TooManyKeys};
+use super::key::{Key, KeyForm, TooManyKeys};
 use super::lists::{AddressLists, Listed};
 use super::part::Part;
 
@@ -14,10 +15,10 @@ use super::part::Part;
 pub struct GatewayRule {
     /// The limits of the rule. A request takes tokens from all that apply to it, or from none.
     pub limits: Vec<RuleLimit>,
-    /// How the client's address is found, and made a key.
+    /// How the client's address is found.
     pub addressing: Addressing,
-    /// The HTTP status for a denied request.
-    pub deny_status: u16,
+    /// The response to a denied request.
+    pub denial: Denial,
     /// The response if no decision is possible.
     pub unavailable: Unavailable,
     /// Whether gateways can use the rule without the API's token.
@@ -38,13 +39,23 @@ impl GatewayRule {
         by_address.or_else(|| (self.allows_preflights && client.is_preflight()).then_some(Listed::Exempt))
     }
 
-    /// The parts of a request that the rule's keys, plans and conditions read.
+    /// The parts of a request that the rule's keys, plans, priorities and conditions read.
     pub fn parts(&self) -> impl Iterator<Item = &Part> {
         self.limits.iter().flat_map(|entry| {
-            let conditions = [&entry.scope].into_iter().chain(&entry.when).chain(&entry.unless);
-            let tested = conditions.flat_map(|condition| &condition.0).map(Clause::part);
-            entry.key.0.iter().flatten().chain(&entry.plan).chain(tested)
+            entry.key.0.iter().flatten().chain(&entry.plan).chain(&entry.priority).chain(entry.tested_parts())
         })
+    }
+
+    /// Whether the client's address can matter for this request.
+    #[must_use]
+    pub fn uses_address(&self, client: &Forwarded<'_>) -> bool {
+        let is_present = |part: &Part| !part.readings(client).is_empty();
+        let mut in_keys = self.limits.iter().flat_map(|entry| entry.key.possible_ways(is_present)).flatten();
+        let mut in_conditions = self.limits.iter().flat_map(RuleLimit::tested_parts);
+
+        !self.addresses.is_empty()
+            || in_keys.any(|part| *part == Part::Address)
+            || in_conditions.any(|part| *part == Part::Address)
     }
 
     /// The keys under which `counted`, one of the rule's limits, counts a request. `is_known` says whether a key has
@@ -59,12 +70,12 @@ impl GatewayRule {
         is_known: impl Fn(&str) -> bool,
     ) -> Result<Vec<String>, TooManyKeys> {
         let among_joined = self.limits.iter().any(|other| other.key.joins() && other.limit == counted.limit);
-        let keys = counted.key.of(client, among_joined)?;
+        let keys = counted.key.of(client, counted.key_form, among_joined)?;
         if among_joined || !keys.iter().any(|key| key.contains('|')) || keys.iter().any(|key| is_known(key)) {
             return Ok(keys);
         }
         // version 0.2.0 quoted every value with a bar, so a customer's plan or ban may be stored under that key
-        let quoted = counted.key.of(client, true)?;
+        let quoted = counted.key.of(client, counted.key_form, true)?;
         Ok(if quoted.iter().any(|key| is_known(key)) { quoted } else { keys })
     }
 }
@@ -100,10 +111,14 @@ pub struct RuleLimit {
     pub limit: String,
     /// How to build the key that is counted.
     pub key: Key,
+    /// How that key is written.
+    pub key_form: KeyForm,
     /// Whether the keys are secrets, of which lists show only the ends.
     pub is_secret: bool,
     /// Where the client's request names its plan.
     pub plan: Option<Part>,
+    /// Where the client's request names its priority.
+    pub priority: Option<Part>,
     /// Tokens that a request takes.
     pub cost: u64,
     /// The `method` and the `path` of the requests that it counts.
@@ -128,6 +143,25 @@ impl RuleLimit {
     #[must_use]
     pub fn plan_of(&self, limit: &Limit, client: &Forwarded<'_>) -> Option<String> {
         self.plan.as_ref()?.single_value(client).filter(|plan| limit.find_plan(plan).is_some())
+    }
+
+    /// The lowest of the limit's priorities that the client's request names, as an index into its `reserve`.
+    #[must_use]
+    pub fn priority_of(&self, limit: &Limit, client: &Forwarded<'_>) -> Option<usize> {
+        let readings = self.priority.as_ref()?.readings(client);
+        let reserve = &limit.rule().spec().reserve;
+        let index_of = |name: &str| reserve.iter().position(|known| known.priority == name.trim());
+
+        // Apache joins the lines of a header with commas
+        let names = readings.iter().flat_map(|text| text.split(','));
+        let named = names.filter_map(|name| index_of(name).or_else(|| index_of("normal")));
+        named.max_by(|one, other| reserve[*one].fraction.total_cmp(&reserve[*other].fraction))
+    }
+
+    /// The parts of a request that the conditions read.
+    fn tested_parts(&self) -> impl Iterator<Item = &Part> {
+        let conditions = [&self.scope].into_iter().chain(&self.when).chain(&self.unless);
+        conditions.flat_map(|condition| &condition.0).map(Clause::part)
     }
 
     /// Why no request has the method `text`, and what to write instead.

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use axum::http::header::RETRY_AFTER;
-use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, Response};
 use bytes::Bytes;
 use spillgate_core::decision::Check;
 use spillgate_core::limit::Limits;
@@ -30,7 +30,8 @@ pub const PATH: &str = "/v1/allow/";
 
 /// Decides a request that a gateway describes in its headers.
 ///
-/// The `[[rule]]` of that name says which limits and keys apply. The response to a decision has no body.
+/// The `[[rule]]` of that name says which limits and keys apply. A denial has the header `Spillgate-Denied`, and
+/// the rule's `deny_body`.
 // `asked` is the part of the request's target after `PATH`. `Http` calls this function without the router.
 #[utoipa::path(method(get, put, post, delete, options, head, patch, trace), path = "/v1/allow/{rule}",
     operation_id = "allow",
@@ -69,13 +70,15 @@ pub async fn answer(
         api.control.note_unknown_rule(&shorten(name));
         return Err(Problem::unknown_rule(name, &gateways.rules));
     };
-    let client = Forwarded::new(method, headers, authority, path, rule.addressing);
+    let client = Forwarded::new(method, headers, authority, path, &rule.addressing);
+    api.control.observe_client(name, rule, &client);
+
     let listed = rule.listed(&client);
     let limits = api.driver.limits();
     let wanted = match listed.map_or_else(|| checks_of(api, &limits, rule, &client), |_| Ok(Vec::new())) {
         Ok(wanted) => wanted,
-        Err(Refusal::MissingLimit) => return Ok(undecided(rule)),
-        Err(Refusal::TooManyKeys) => return Ok(with_status(denied(rule))),
+        Err(Refusal::MissingLimit) => return Ok(undecided(rule, headers)),
+        Err(Refusal::TooManyKeys) => return Ok(rule.denial.response(headers)),
     };
     let needs_address = !rule.addresses.is_empty() || wanted.iter().any(|check| check.key == UNKNOWN_ADDRESS);
     if needs_address && client.address().is_none() && api.control.note_unknown_address(name) {
@@ -91,9 +94,9 @@ pub async fn answer(
         api.control.count_listed(name, listed);
     }
     Ok(match listed {
-        Some(Listed::Exempt) => with_status(StatusCode::OK),
-        Some(Listed::Denied) => with_status(denied(rule)),
-        None => decide(api, &limits, rule, &wanted, eof).await,
+        Some(Listed::Exempt) => Response::default(),
+        Some(Listed::Denied) => rule.denial.response(headers),
+        None => decide(api, &limits, rule, headers, &wanted, eof).await,
     })
 }
 
@@ -106,7 +109,7 @@ enum Refusal {
 /// The checks that `rule` makes of a client's request.
 fn checks_of<'r>(
     api: &Api,
-    limits: &Limits,
+    limits: &'r Limits,
     rule: &'r GatewayRule,
     client: &Forwarded<'_>,
 ) -> Result<Vec<CheckRequest<'r>>, Refusal> {
@@ -128,12 +131,14 @@ fn checks_of<'r>(
             Err(_) => continue,
         };
         let plan = counted.plan_of(limit, client);
+        let reserve = &limit.rule().spec().reserve;
+        let priority = counted.priority_of(limit, client).map_or("normal", |index| &reserve[index].priority);
         wanted.extend(keys.into_iter().map(|key| CheckRequest {
             limit: plan.clone().map_or(Limit::Named(name.into()), |plan| Limit::Plan(name.into(), plan.into())),
             key: Cow::Owned(key),
             cost: counted.cost,
             wait: Nanos::ZERO,
-            priority: Cow::Borrowed("normal"),
+            priority: Cow::Borrowed(priority),
         }));
     }
     Ok(wanted)
@@ -143,6 +148,7 @@ async fn decide(
     api: &Api,
     limits: &Limits,
     rule: &GatewayRule,
+    headers: &HeaderMap,
     wanted: &[CheckRequest<'_>],
     eof: Option<&Eof>,
 ) -> Response<Bytes> {
@@ -150,21 +156,21 @@ async fn decide(
     // a node that waits for Redis can grant, but knows only its own counts
     let awaits_store = readiness == Readiness::Joining && api.driver.store_status().is_awaited;
     if readiness == Readiness::Draining || awaits_store && rule.unavailable == Unavailable::Deny {
-        return undecided(rule);
+        return undecided(rule, headers);
     }
     let checks: Vec<Check<'_>> = wanted.iter().map(CheckRequest::check).collect();
     let decisions = match wanted {
-        [] => return with_status(StatusCode::OK),
+        [] => return Response::default(),
         [one] => api.check(one, eof).await.ok().map(|decision| vec![decision]),
         _ => api.checks(&checks, Mode::All, |_| Nanos::ZERO, eof).await.ok(),
     };
     // the limit has been deleted, or the node is unavailable
-    let Some(mut decisions) = decisions else { return undecided(rule) };
+    let Some(mut decisions) = decisions else { return undecided(rule, headers) };
     if require_decisions(&mut decisions, Mode::All).is_err() {
-        return undecided(rule);
+        return undecided(rule, headers);
     }
     let allowed = decisions.iter().all(|decision| decision.allowed);
-    let mut response = with_status(if allowed { StatusCode::OK } else { denied(rule) });
+    let mut response = if allowed { Response::default() } else { rule.denial.response(headers) };
     // clients must not notice a dry run
     let enforced =
         checks.iter().zip(&decisions).filter(|(check, _)| LimitKind::of(check.limit, limits) != LimitKind::DryRun);
@@ -179,24 +185,15 @@ async fn decide(
     response
 }
 
-fn denied(rule: &GatewayRule) -> StatusCode {
-    StatusCode::from_u16(rule.deny_status).unwrap_or(StatusCode::TOO_MANY_REQUESTS)
-}
-
 /// The response that the rule has for requests that can't be decided.
-fn undecided(rule: &GatewayRule) -> Response<Bytes> {
+fn undecided(rule: &GatewayRule, headers: &HeaderMap) -> Response<Bytes> {
     match rule.unavailable {
-        Unavailable::Allow => with_status(StatusCode::OK),
+        Unavailable::Allow => Response::default(),
         Unavailable::Deny => {
-            let mut response = with_status(denied(rule));
+            let mut response = rule.denial.response(headers);
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
             response
         }
     }
 }
 
-fn with_status(status: StatusCode) -> Response<Bytes> {
-    let mut response = Response::new(Bytes::new());
-    *response.status_mut() = status;
-    response
-}

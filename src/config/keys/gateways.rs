@@ -43,9 +43,27 @@ pub(super) static RULE: &[Key] = &[
         "trusted_hops",
         Kind::Count { least: 1, most: 32 },
         "How many of your own proxies in front of spillgate write X-Forwarded-For, including the gateway that asks. \
-         Entries before theirs come from the client and are not trusted.",
+         Entries before theirs come from the client. If the number is too high, a client can forge its address.",
     )
     .defaults_to("1"),
+    key(
+        "trusted_proxies",
+        Kind::Networks,
+        "The load balancers and CDNs in front of the gateway. From the entry that trusted_hops selects, the node goes \
+         left in X-Forwarded-For while the address is one of these. Default: none.",
+    ),
+    key(
+        "client_header",
+        Kind::Text,
+        "A header with the client's address, like cf-connecting-ip. It counts only in requests from trusted_proxies, \
+         which must overwrite it. Default: none.",
+    ),
+    key(
+        "ipv4_prefix",
+        Kind::Count { least: 1, most: 32 },
+        "How many bits of an IPv4 address make a key. With 24, a key looks like 203.0.113.0/24.",
+    )
+    .defaults_to("32"),
     key(
         "ipv6_prefix",
         Kind::Count { least: 1, most: 128 },
@@ -62,9 +80,23 @@ pub(super) static RULE: &[Key] = &[
     key(
         "deny_status",
         Kind::Count { least: 400, most: 599 },
-        "The status of a refusal. Use 403 for NGINX's auth_request, which doesn't pass on 429.",
+        "The status of a refusal. Use 403 for NGINX's auth_request, which doesn't pass on 429. Envoy and Traefik can \
+         take 500 or more for an outage.",
     )
     .defaults_to("429"),
+    key(
+        "deny_body",
+        Kind::Text,
+        "The body of a denial, up to 8192 bytes. Replace NGINX's script of version 0.5.0 first: it lets a request pass \
+         if the denial has a body. Default: none.",
+    ),
+    key("deny_content_type", Kind::Text, "The media type of deny_body.").defaults_to("\"text/plain; charset=utf-8\""),
+    key(
+        "cors_origins",
+        Kind::Origins,
+        "Pages of these origins can read a denial, with its Retry-After. `*` stands for all origins, but only in \
+         requests without credentials. Default: none.",
+    ),
     key(
         "unavailable",
         Kind::Choice(&[Unavailable::Allow.as_str(), Unavailable::Deny.as_str()]),
@@ -95,9 +127,8 @@ pub(super) static RULE: &[Key] = &[
         "preflight",
         Kind::Choice(&["count", "allow"]),
         "What happens to the CORS preflights of browsers. count: they count like other requests. allow: they are \
-         allowed and not counted.",
-    )
-    .defaults_to("\"count\""),
+         allowed and not counted. Default: allow if the rule has cors_origins, and otherwise count.",
+    ),
 ];
 
 static COUNTED: &[Key] = &[
@@ -117,6 +148,14 @@ static COUNTED: &[Key] = &[
         "Where the request's plan comes from: header:NAME for a header that the gateway sets, or text:NAME for a \
          fixed plan. A request with an unknown plan gets the limit's own rate. Default: none.",
     ),
+    key(
+        "priority",
+        Kind::Text,
+        "Where the request's priority comes from, written like plan. A value that the limit's reserve lacks means \
+         normal. Of several values, the lowest counts. Default: normal.",
+    ),
+    key("ipv4_prefix", Kind::Count { least: 1, most: 32 }, "The bits of an IPv4 address in a key. Default: as the rule says."),
+    key("ipv6_prefix", Kind::Count { least: 1, most: 128 }, "The bits of an IPv6 address in a key. Default: as the rule says."),
     key("cost", Kind::Count { least: 0, most: COST_MAX }, "Tokens that a request takes. Default: 1."),
     key("method", Kind::Methods, "Only requests with these methods are counted; GET includes HEAD. Default: all."),
     key(

@@ -1,6 +1,6 @@
 //! Tests of `[[rule]]`: accepted rules, and every kind of mistake.
 
-use spillgate_gateways::{AddressLists, Addressing, Condition, GatewayRule, Key, Part, RuleLimit, Unavailable};
+use spillgate_gateways::{AddressLists, Addressing, Condition, Denial, KeyForm, Prefixes, GatewayRule, Key, Part, RuleLimit, Unavailable};
 
 use super::read;
 use super::refused::refused;
@@ -17,7 +17,9 @@ fn a_rule_has_its_defaults() {
         is_secret: false,
         limit: "api".to_owned(),
         key: Key(vec![vec![Part::Address]]),
-        plan: None,
+        key_form: KeyForm { prefixes: Prefixes { ipv4: 32, ipv6: 64 }, among_networks: false },
+plan: None,
+priority: None,
         cost: 1,
         scope: Condition::default(),
         when: Vec::new(),
@@ -25,9 +27,9 @@ fn a_rule_has_its_defaults() {
     };
     let expected = GatewayRule {
         limits: vec![counted],
-        addressing: Addressing { trusted_hops: 1, ipv6_prefix: 64 },
+        addressing: Addressing { trusted_hops: 1, ..Addressing::default() },
         delays: false,
-        deny_status: 429,
+        denial: Denial { status: 429.try_into().unwrap(), ..Denial::default() },
         unavailable: Unavailable::Allow,
         public: false,
         addresses: AddressLists::default(),
@@ -55,7 +57,7 @@ fn a_rule_says_whom_and_what_it_counts() {
     );
     let rule = &config.gateways.rules["web"];
     assert_eq!(
-        (rule.deny_status, rule.unavailable, rule.addressing.trusted_hops, rule.public),
+        (rule.denial.status.as_u16(), rule.unavailable, rule.addressing.trusted_hops, rule.public),
         (403, Unavailable::Deny, 2, true)
     );
     let [counted] = rule.limits.as_slice() else { panic!("{rule:?}") };
@@ -215,5 +217,42 @@ fn an_address_that_is_not_its_own_key_gets_advice() {
         let found = config.warnings().next();
         assert_eq!(found.is_some(), advice.is_some(), "{key}: {found:?}");
         assert!(found.zip(advice).is_none_or(|(found, advice)| found.contains(advice)), "{key}: {found:?}");
+    }
+}
+
+#[test]
+fn settings_for_proxies_and_denials_that_cannot_work_are_rejected() {
+    for (setting, error) in [
+        ("trusted_proxies = ['balancer']", "must be an address or a network"),
+        ("client_header = 'cf-connecting-ip'", "set trusted_proxies too"),
+        ("client_header = 'X-Forwarded-For'", "leave it out"),
+        ("client_header = 'a b'", "the name of a header"),
+        ("ipv4_prefix = 33", "from 1 to 32"),
+        ("cors_origins = ['app.example']", "one origin"),
+        ("cors_origins = ['https://app.example/shop']", "without a path"),
+        ("cors_origins = ['https://*.example']", "or a wildcard"),
+        ("deny_content_type = 'text/html'", "needs a deny_body"),
+        ("deny_content_type = \"a/b\\r\\nx: 1\"\ndeny_body = 'no'", "a media type"),
+        (&format!("deny_body = '{}'", "x".repeat(8193)), "at most 8192"),
+    ] {
+        refused(&rule("limit = 'api'", setting), 7, &[error]);
+    }
+}
+
+#[test]
+fn settings_that_can_switch_a_limit_off_cause_a_warning() {
+    for (entry, setting, expected) in [
+        ("", "deny_status = 503", Some("for an outage")),
+        ("", "deny_status = 403", None),
+        ("", "trusted_proxies = ['0.0.0.0/0']", Some("choose its own")),
+        (", priority = 'header:x-tier'", "", Some("has no effect")),
+        (", when = { 'header:user-agent' = 'AlphaBot|BetaBot' }", "", Some("matched literally")),
+        (", when = { 'query:page' = '[0-9]+' }", "", Some("matched literally")),
+        (", when = { 'header:x-user' = 'auth0|*' }", "", None),
+    ] {
+        let config = read(&rule(&format!("limit = 'api'{entry}"), setting));
+        let warnings: Vec<_> = config.warnings().collect();
+        assert_eq!(warnings.len(), expected.iter().len(), "{entry}{setting}: {warnings:?}");
+        assert!(expected.is_none_or(|part| warnings[0].contains(part)), "{warnings:?}");
     }
 }

@@ -112,7 +112,7 @@ fn schema_properties() -> BTreeMap<String, Value> {
 fn the_file_is_good_as_it_is_and_with_all_switched_on() {
     let config = read(SHIPPED);
     assert_eq!(config.cluster, None);
-    assert_eq!(config.limits.len(), 4);
+    assert_eq!(config.limits.len(), 5);
     // all settings but one of the two that exclude each other
     let read = |secret: bool| {
         let text = switched_on(secret);

@@ -1,0 +1,77 @@
+//! Samples the requests of gateways, so that `spillgate doctor` can name a proxy that a rule takes for a client.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use spillgate_gateways::{Forwarded, GatewayRule, Senders, is_private};
+
+use crate::responses::SharedAddress;
+
+/// The requests of one rule that are judged together. It is also the most requests that are sampled in a second.
+const SAMPLE_REQUESTS: u64 = 100;
+/// Public addresses are reported only if they forward this part of a sample, because any client can pose as a proxy.
+const PUBLIC_PERCENT: u64 = 90;
+/// How long a finding lasts.
+const REPORTED_FOR: Duration = Duration::from_secs(300);
+
+pub(super) struct ProxyWatch {
+    started: Instant,
+    /// The number of the next request to sample. Each second since the start has [`SAMPLE_REQUESTS`] numbers.
+    next: AtomicU64,
+    rules: Mutex<BTreeMap<String, WatchedRule>>,
+}
+
+#[derive(Default)]
+struct WatchedRule {
+    sample: Senders,
+    proxy: Option<(IpAddr, Instant)>,
+}
+
+impl ProxyWatch {
+    pub(super) fn new() -> Self {
+        Self { started: Instant::now(), next: AtomicU64::new(0), rules: Mutex::default() }
+    }
+
+    pub(super) fn observe(&self, name: &str, rule: &GatewayRule, client: &Forwarded<'_>) {
+        if !self.takes_sample() || !rule.uses_address(client) {
+            return;
+        }
+        let Some(sender) = client.sender() else { return };
+
+        let mut rules = self.rules.lock();
+        let watched = rules.entry(name.to_owned()).or_default();
+        let is_shared = watched.sample.add(sender);
+        if is_shared && is_private(sender.address) {
+            watched.proxy = Some((sender.address, Instant::now()));
+        }
+
+        if watched.sample.requests() == SAMPLE_REQUESTS {
+            let sample = std::mem::take(&mut watched.sample);
+            if sample.are_proxied(PUBLIC_PERCENT) {
+                watched.proxy = sample.busiest().map(|(address, _)| (address, Instant::now()));
+            }
+        }
+    }
+
+    fn takes_sample(&self) -> bool {
+        let first = self.started.elapsed().as_secs() * SAMPLE_REQUESTS;
+        let advance = |next: u64| (next < first + SAMPLE_REQUESTS).then(|| next.max(first) + 1);
+        self.next.fetch_update(Relaxed, Relaxed, advance).is_ok()
+    }
+
+    /// The recent findings, at most one for each rule.
+    pub(super) fn findings(&self) -> Vec<SharedAddress> {
+        let mut findings = Vec::new();
+        for (rule, watched) in &*self.rules.lock() {
+            if let Some((address, seen)) = watched.proxy
+                && seen.elapsed() < REPORTED_FOR
+            {
+                findings.push(SharedAddress { rule: rule.clone(), address: address.to_canonical().to_string() });
+            }
+        }
+        findings
+    }
+}

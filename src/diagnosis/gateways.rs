@@ -1,0 +1,53 @@
+//! The check that rules count the right clients, and that gateways obey their denials.
+
+use spillgate_gateways::is_private;
+
+use super::{Check, Finding};
+use crate::responses::{Health, SharedAddress};
+use crate::text::printable;
+
+/// `None` if the node is too old to report these facts.
+pub(super) fn check(health: &Health) -> Option<Check> {
+    let mut findings: Vec<_> = health.rules_without_address.as_ref()?.iter().map(|rule| no_address(rule)).collect();
+    findings.extend(health.shared_addresses.iter().map(shared_address));
+    findings.extend(health.rules_denying_with_5xx.iter().map(|rule| status_of_outage(rule)));
+    Some(Check::new("gateways", "no request lacked a client's address", findings))
+}
+
+fn no_address(rule: &str) -> Finding {
+    Finding::new(
+        format!("requests for the rule {} came without a client's address", printable(rule)),
+        "Such clients share one key and are on no list. Let the gateway write the address into X-Forwarded-For, \
+         and check the rule's `trusted_hops`.",
+    )
+}
+
+fn shared_address(shared: &SharedAddress) -> Finding {
+    let rule = printable(&shared.rule);
+    let address = printable(&shared.address);
+    let remedy = if address.parse().is_ok_and(is_private) {
+        format!(
+            "If that is your load balancer, add it or its network to the rule: `trusted_proxies = [\"{address}\"]`. The \
+             gateway must append to X-Forwarded-For."
+        )
+    } else {
+        "Any client can pose as a proxy, so don't trust this public address for what it sends. If you use a CDN or a \
+         load balancer, take its networks from your provider's list."
+            .to_owned()
+    };
+
+    Finding::new(
+        format!("the rule {rule} takes {address} for one client, but it looks like a proxy with many"),
+        format!(
+            "{remedy} See \"Behind a load balancer or a CDN\" in the manual. This finding ends five minutes after the \
+             last such request."
+        ),
+    )
+}
+
+fn status_of_outage(rule: &str) -> Finding {
+    Finding::new(
+        format!("the rule {} has a `deny_status` of 500 or more", printable(rule)),
+        "Envoy and Traefik can take that for an outage, and then let every request pass. Use 429 or 403.",
+    )
+}
