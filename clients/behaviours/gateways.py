@@ -14,16 +14,17 @@ def before(old, new):
     return {old: f"{new}{old}"}
 
 
-def hops_in_rule_web(page):
-    return {'name = "web"': 'name = "web"\n' + on_page(page, "trusted_hops = 2")}
+def for_proxy(text):
+    """A line from the page on proxies, for a proxy on this machine."""
+    return on_page("proxies", text).replace("10.", "127.")
 
 
+RULES_TRUST = before("limits = [", for_proxy('trusted_proxies = ["10.0.0.1"]') + "\n")
 NGINX_USERS = {"users": "staff:{PLAIN}right\n"}
 NGINX_PASSWORD = "auth_basic staff; auth_basic_user_file /etc/nginx/users;"
 NGINX_PRIVATE = f"{NGINX_PASSWORD} proxy_pass http://127.0.0.1:3000;"
-NGINX_TRUSTS = on_page("nginx", "set_real_ip_from 10.0.0.1; real_ip_header X-Forwarded-For;").replace("10.", "127.")
 NGINX_EDITS = {
-    "proxy": before("location / {", NGINX_TRUSTS),
+    "proxy": RULES_TRUST,
     "protected": before(
         "location / {",
         f"""location /private {{ {NGINX_PRIVATE} }}
@@ -63,7 +64,7 @@ AUTH_REQUEST = gateway(
 
 # has the form of bcrypt, and is the hash of no known password
 PASSWORD_HASH = "$2a$04$" + "a" * 53
-CADDY_TRUSTS = on_page("caddy", "trusted_proxies static 10.0.0.1").replace("10.", "127.")
+CADDY_TRUSTS = for_proxy("trusted_proxies static 10.0.0.1")
 CADDY = gateway(
     "Caddy",
     [PROGRAMS / "bin/caddy", "run", "--config", "Caddyfile"],
@@ -74,7 +75,7 @@ CADDY = gateway(
         "token": before("lb_policy", on_page("caddy", 'header_up Authorization "Bearer TOKEN"') + "\n"),
         "deny": {" 127.0.0.1:8469": "", "fail_duration 100ms": ""},
         "protected": before("reverse_proxy", f"basic_auth /private* {{\nstaff {PASSWORD_HASH}\n}}\n"),
-        "proxy": before("&(spillgate)", f"{{\nservers {{\n{CADDY_TRUSTS}\n}}\n}}\n") | hops_in_rule_web("caddy"),
+        "proxy": before("&(spillgate)", f"{{\nservers {{\n{CADDY_TRUSTS}\n}}\n}}\n") | RULES_TRUST,
     },
     environment={"HOME": ".", "XDG_CONFIG_HOME": ".", "XDG_DATA_HOME": ".", "CADDY_ADMIN": "unix/admin"},
 )
@@ -82,6 +83,7 @@ CADDY = gateway(
 TRAEFIK_TOKEN = on_page("traefik", "customRequestHeaders: { Authorization: Bearer TOKEN }")
 TRAEFIK_PRIVATE = "private: { rule: PathPrefix(`/private`), middlewares: [spillgate, password], service: app }"
 TRAEFIK_PASSWORD = f'password: {{ basicAuth: {{ users: ["staff:{PASSWORD_HASH}"] }} }}'
+TRAEFIK_REMOVES = for_proxy('customRequestHeaders: { X-Forwarded-Uri: "", X-Forwarded-Method: "", X-Forwarded-Host: "" }')
 TRAEFIK = gateway(
     "Traefik",
     [PROGRAMS / "bin/traefik", "--configFile=traefik.yml"],
@@ -94,14 +96,15 @@ TRAEFIK = gateway(
         | before("priority:", "middlewares: [token]\n      "),
         "protected": {"  routers:\n": f"    {TRAEFIK_PASSWORD}\n  routers:\n    {TRAEFIK_PRIVATE}\n"},
         "deny": {"service: spillgate-or-yes": on_page("traefik", "service: spillgate")},
-        "proxy": before("address: 127.0.0.1:8080", "forwardedHeaders: { trustedIPs: [127.0.0.1] }\n    ")
-        | before("address: http://", on_page("traefik", "trustForwardHeader: true") + "\n        ")
-        | {"trusted_hops = 2": on_page("traefik", "trusted_hops = 3")},
+        "proxy": before("address: 127.0.0.1:8080", for_proxy("forwardedHeaders: { trustedIPs: [10.0.0.1] }") + "\n    ")
+        | before("address: http://", for_proxy("trustForwardHeader: true") + "\n        ")
+        | before("  routers:\n", f"    unforged: {{ headers: {{ {TRAEFIK_REMOVES} }} }}\n")
+        | {"middlewares: [spillgate]": "middlewares: [unforged, spillgate]"}
+        | RULES_TRUST,
     },
 )
 
 HAPROXY_ASKS = "http-request lua.spillgate web"
-HAPROXY_SOURCE = on_page("haproxy", "http-request set-src req.hdr_ip(x-forwarded-for,-1) if { src 10.0.0.1 }")
 HAPROXY = gateway(
     "HAProxy",
     ["/usr/sbin/haproxy", "-f", "haproxy.cfg"],
@@ -115,19 +118,15 @@ HAPROXY = gateway(
         ),
         "protected": before("frontend web", "userlist staff\nuser staff insecure-password right\n")
         | before("default_backend", "http-request auth if { path_beg /private } !{ http_auth(staff) }\n"),
-        "proxy": before(HAPROXY_ASKS, HAPROXY_SOURCE.replace("10.", "127.") + "\n"),
+        "proxy": RULES_TRUST,
     },
 )
 
-APACHE_MODULES = ("mpm_event", "authz_core", "lua", "proxy", "proxy_http", "remoteip")
+APACHE_MODULES = ("mpm_event", "authz_core", "lua", "proxy", "proxy_http")
 APACHE_MODULES += ("access_compat", "auth_basic", "authn_core", "authn_file", "authz_user")
 APACHE_SERVER = "".join(f"LoadModule {name}_module /usr/lib/apache2/modules/mod_{name}.so\n" for name in APACHE_MODULES)
 APACHE_SERVER += """ServerName localhost\nUser nobody\nGroup nogroup\nPidFile apache.pid\nErrorLog log
     DefaultRuntimeDir /etc/apache2\nMutex file:/etc/apache2\nInclude /etc/apache2/apache.conf\n"""
-APACHE_TRUSTS = [
-    on_page("apache", "RemoteIPHeader X-Forwarded-For"),
-    on_page("apache", "RemoteIPInternalProxy 10.0.0.1"),
-]
 APACHE_PRIVATE = """<Location /private>\nAuthType Basic\nAuthName staff\nAuthUserFile /etc/apache2/users
     Require valid-user\n</Location>
     <Location /private/office>\nOrder allow,deny\nAllow from 192.0.2.0/24\nSatisfy Any\n</Location>\n"""
@@ -141,7 +140,7 @@ APACHE = gateway(
         "token": before('["X-Forwarded-For"]', on_page("apache", '["Authorization"] = "Bearer TOKEN"') + ","),
         "deny": {"apache2.DECLINED -- the request passes": "503 -- the request is refused"},
         "protected": before("</VirtualHost>", APACHE_PRIVATE),
-        "proxy": before("LuaScope", "\n".join(APACHE_TRUSTS).replace("10.", "127.") + "\n"),
+        "proxy": RULES_TRUST,
     },
     {"server.conf": APACHE_SERVER, "users": f"staff:{PASSWORD_HASH}\n"},
 )
@@ -186,7 +185,7 @@ ENVOY = envoy(
     {
         "token": {"cluster_name: spillgate }": f"cluster_name: spillgate }}, {ENVOY_TOKEN}"},
         "deny": {"failure_mode_deny: false": on_page("envoy", "failure_mode_deny: true")},
-        "proxy": before("stat_prefix: web", on_page("envoy", "xff_num_trusted_hops: 1") + "\n" + 16 * " "),
+        "proxy": before("stat_prefix: web", for_proxy("xff_num_trusted_hops: 1") + "\n" + 16 * " "),
         "own limit": before("- match: { prefix: / }", ENVOY_OWN_ROUTE)
         | before("- name: envoy.filters.http.ratelimit", ENVOY_OWN_LIMIT),
     },
@@ -199,7 +198,7 @@ EXT_AUTHZ = envoy(
     {
         "token": before("path_prefix:", on_page("envoy", AUTHZ_TOKEN) + "\n" + 24 * " "),
         "deny": {"failure_mode_allow: true": on_page("envoy", "failure_mode_allow: false")},
-        "proxy": hops_in_rule_web("envoy"),
+        "proxy": RULES_TRUST,
     },
 )
 

@@ -8,6 +8,7 @@ from contextlib import ExitStack
 import clients
 import gateways
 import recipes
+import rule_situations  # noqa: F401 (it adds to SITUATIONS)
 from application import Application
 from situations import SITUATIONS
 from table import expected_results

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import re
 import signal
 import time
 from base64 import b64encode
@@ -43,6 +44,8 @@ def situation(text, variations=USUAL):
 def node(app, ports=None):
     """Runs a daemon for the application, and waits until it decides. The key `spent` then has no requests left."""
     text = (app.directory / "spillgate.toml").read_text().replace('rate = "60/m"', LIMIT)
+    # the situations look at whole keys
+    text = text.replace("secret = true", "")
     if "tls" in app.variations:
         text += '[http]\ntls = { cert = "api.pem", key = "api.key" }\n'
     (app.directory / "node.toml").write_text(text)
@@ -57,6 +60,15 @@ def ask_node(app, method, path):
     response = request(app.daemon_ports["http"], path, method)
     assert response.status == 200, response.body
     return json.loads(response.body)
+
+
+def reconfigure(app, pattern, new):
+    """Replaces text in the configuration of the running daemon."""
+    config = app.directory / "node.toml"
+    draft = config.with_suffix(".new")
+    draft.write_text(re.sub(pattern, new, config.read_text()))
+    draft.replace(config)
+    ask_node(app, "POST", "/v1/reload")
 
 
 def is_refused(response):
@@ -86,7 +98,8 @@ def is_limited(app, path="/"):
 def counted_key(app, key, headers=None):
     """Sends a request, and returns the key under which the daemon has counted it."""
     app.get(key, headers=headers)
-    keys = [row["key"] for row in ask_node(app, "GET", "/v1/top")["keys"] if "spent" not in row["key"]]
+    rows = [row for row in ask_node(app, "GET", "/v1/top")["keys"] if row["limit"] != "addresses"]
+    keys = [row["key"] for row in rows if "spent" not in row["key"]]
     return " and ".join(keys) or "nothing"
 
 
@@ -133,10 +146,7 @@ def wrong_passwords(app):
 @situation("A rule uses the query, a cookie and the user agent.")
 def parts_of_request(app):
     with node(app):
-        config = app.directory / "node.toml"
-        parts = '["query:key", "cookie:sid", "header:user-agent"]'
-        config.write_text(config.read_text().replace('"header:x-api-key"', parts))
-        ask_node(app, "POST", "/v1/reload")
+        reconfigure(app, '"header:x-api-key"', '["query:key", "cookie:sid", "header:user-agent"]')
         key = counted_key(app, "k", {"cookie": "theme=dark; sid=s", "user-agent": "a, b"})
         return "counted by them" if key == "k|s|a, b" else f"counted as `{key}`"
 
@@ -310,14 +320,6 @@ def fake_timers(app):
         during = is_limited(app)
         app.get("other", "/real-timers")
         return during if is_refused(app.get("fresh")) else "not limited afterwards"
-
-
-@situation("A proxy is in front, and you have named it.", DENYING)
-def behind_proxy(app):
-    with node(app):
-        # the client has made up the first address, and the proxy has added the second
-        key = counted_key(app, "", {"x-forwarded-for": "203.0.113.9, 198.51.100.7"})
-        return "counted by the client's address" if "198.51.100.7" in key else f"counted as `{key}`"
 
 
 @situation("A local process asks the second entry point for another route.")

@@ -17,6 +17,19 @@ OWN_LOCATIONS = """location /missing { try_files $uri /fallback; }
     location /guarded { rewrite_by_lua_block { assert(loadfile("/etc/nginx/spillgate-nginx.lua"))() ngx.exit(401) } }
     location /members { auth_request /login; }
 """
+# A `set` in these locations would be ignored, or lost after the redirect.
+INDIRECT_LOCATIONS = r"""set $spillgate_rule paths;
+    location /named { try_files $uri @app; }
+    location @app { proxy_pass http://127.0.0.1:3000; }
+    location /nested { location ~ \.php$ { proxy_pass http://127.0.0.1:3000; } }
+    location /except { limit_except POST { allow all; } proxy_pass http://127.0.0.1:3000; }
+    location /free { try_files $uri /fallback; }
+"""
+RULE_WITH_PATHS = """[[rule]]
+name = "paths"
+limits = [{ limit = "api", key = ["header:x-api-key"], unless = { path = "/free" } }]
+deny_status = 403
+"""
 
 
 class OwnSettings(unittest.TestCase):
@@ -29,6 +42,14 @@ class OwnSettings(unittest.TestCase):
                 self.assertEqual((response.status, len(response.headers.get_all("ratelimit"))), (status, 1))
                 self.assertEqual(app.get("spent", "/free").status, 200)
 
+    def test_a_servers_rule_and_its_paths_hold_in_all_kinds_of_locations(self):
+        edits = before("location / {", INDIRECT_LOCATIONS) | before("# The same for Traefik", RULE_WITH_PATHS)
+        app = Application(NGINX, self.enterContext(ExitStack()), "patient", edits=edits)
+        with node(app):
+            for path in ("/named", "/nested/login.php", "/except"):
+                self.assertEqual([app.get(path, path).status for _ in range(3)], [200, 200, 403], path)
+            self.assertEqual(app.get("spent", "/free").status, 200)
+
 
 def client(address, path="/", method="GET", **headers):
     headers = {name.replace("_", "-"): value for name, value in headers.items()}
@@ -39,8 +60,9 @@ class SocialSite(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         stack = cls.enterClassContext(ExitStack())
-        cls.gateways = [Application(NGINX, stack, "patient", "proxy") for _ in range(3)]
+        cls.gateways = [Application(NGINX, stack, "patient") for _ in range(3)]
         limits = (ROOT / "docs/recipes/social-site.md").read_text().split("```toml\n")[1].split("```")[0]
+        limits = limits.replace('name = "web"', 'name = "web"\ntrusted_proxies = ["127.0.0.1"]')
         udp_ports = [free_port() for _ in cls.gateways]
         addresses = [f"127.0.0.1:{port}" for port in udp_ports]
         nodes = {f"n{n}": app.daemon_ports for n, app in enumerate(cls.gateways)}
@@ -67,7 +89,7 @@ class SocialSite(unittest.TestCase):
         self.assertEqual(self.send(client("2001:db8::1", cookie="session=bob")).status, 200)
 
     def test_members(self):
-        self.assert_limit("members", 300, lambda n: client(f"192.0.2.{n % 2}", cookie=f"a={n}; session=ann"))
+        self.assert_limit("members", 300, lambda n: client(f"192.0.2.{n % 2}", cookie=f"a={n}; session=ann x={n}"))
 
     def test_made_up_sessions(self):
         self.assert_limit("addresses", 1000, lambda n: client("192.0.2.2", cookie=f"session={n}"))
@@ -83,7 +105,15 @@ class SocialSite(unittest.TestCase):
     def test_paging(self):
         self.assert_limit("paging", 60, lambda n: client("192.0.2.5", ["/?p%61ge=2", "/?a&max_id=7"][n % 2]))
         self.assertEqual(self.send(client("192.0.2.5", "/?a")).status, 200)
+        self.assertEqual(self.send(client("192.0.2.5", "/?page=2", cookie="session=di")).status, 200)
 
     def test_crawlers(self):
         self.assert_limit("crawlers", 50, lambda n: client(f"198.51.100.{n % 250}", user_agent="ExampleBot/1"))
-        self.assertEqual(self.send(client("10.0.0.1", user_agent="ExampleBot/1")).status, 200)
+        self.assertEqual(self.send(client("10.99.0.1", user_agent="ExampleBot/1")).status, 200)
+
+    def test_phones_of_the_brand_cubot_are_no_crawlers(self):
+        for agent in ("Mozilla/5.0 (Linux; Android 10; CUBOT_X30)", "Mozilla/5.0 (Linux; Android 9; Cubot P30 Build/1)"):
+            self.assertNotIn("crawlers", self.send(client("192.0.2.6", user_agent=agent)).headers["ratelimit"])
+
+    def test_the_monitoring_is_not_counted(self):
+        self.assertNotIn("ratelimit", self.send(client("10.99.0.1")).headers)

@@ -24,13 +24,13 @@ static_resources:
                       failure_mode_allow: true              # false: refuse while spillgate is gone
                       # only the headers that rules use: a client could write x-forwarded-uri itself
                       allowed_headers:
-                        patterns: [{ exact: x-api-key }, { exact: cookie }, { exact: user-agent }, { exact: x-forwarded-for }, { exact: origin }, { exact: access-control-request-method }]
+                        patterns: [{ exact: x-api-key }, { exact: cookie }, { exact: user-agent }, { exact: x-forwarded-for }, { exact: origin }, { exact: access-control-request-method }, { suffix: -ip }]
                       encode_raw_headers: true              # or Envoy joins a header's lines to a new key
                       http_service:
                         server_uri: { uri: "http://127.0.0.1:8470", cluster: spillgate, timeout: 1s }
                         path_prefix: /v1/allow/web          # the client's path follows
                         authorization_response:
-                          allowed_client_headers: { patterns: [{ prefix: ratelimit }, { exact: retry-after }] }
+                          allowed_client_headers: { patterns: [{ prefix: ratelimit }, { exact: retry-after }, { exact: content-type }, { exact: vary }, { prefix: access-control- }] }
                           allowed_client_headers_on_success: { patterns: [{ prefix: ratelimit }] }
                   - name: envoy.filters.http.router
                     typed_config: { "@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router }

@@ -29,7 +29,20 @@ static_resources:
                                       expect_match: false
                                       headers: [{ name: x-api-key, present_match: true }]
                                   - masked_remote_address: { v4_prefix_mask_len: 32, v6_prefix_mask_len: 64 }
+                              # a client can make up API keys, so each address has a ceiling too
+                              - stage: 1
+                                actions: [{ masked_remote_address: { v4_prefix_mask_len: 32, v6_prefix_mask_len: 64 } }]
                 http_filters:
+                  - name: envoy.filters.http.ratelimit
+                    typed_config:
+                      "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
+                      domain: addresses
+                      stage: 1
+                      timeout: 1s
+                      failure_mode_deny: false
+                      rate_limit_service:
+                        transport_api_version: V3
+                        grpc_service: { envoy_grpc: { cluster_name: spillgate } }
                   - name: envoy.filters.http.ratelimit
                     typed_config:
                       "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit

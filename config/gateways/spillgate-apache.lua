@@ -1,10 +1,20 @@
 -- LuaHookTranslateName .../spillgate-apache.lua allow early: asks spillgate whether a request may pass.
 
 local http = require "socket.http"
+local ltn12 = require "ltn12"
 
 local RULE = "http://127.0.0.1:8470/v1/allow/web"
--- The client's headers that the rule uses. The last two mark a CORS preflight.
-local NAMED = { "X-Api-Key", "Cookie", "User-Agent", "Origin", "Access-Control-Request-Method" }
+-- The client's headers that the rule uses: for keys and conditions, for CORS, and as its client_header.
+local NAMED = {
+    "X-Api-Key", "Cookie", "User-Agent",
+    "Origin", "Access-Control-Request-Method",
+    "CF-Connecting-IP", "Fastly-Client-IP", "True-Client-IP", "X-Real-IP",
+}
+-- The headers of a decision that the client gets.
+local RETURNED = {
+    "RateLimit", "RateLimit-Policy", "Retry-After", "Vary",
+    "Access-Control-Allow-Origin", "Access-Control-Allow-Credentials", "Access-Control-Expose-Headers",
+}
 http.TIMEOUT = 1
 
 function allow(r)
@@ -12,8 +22,10 @@ function allow(r)
     if not r.is_initial_req then
         return apache2.DECLINED
     end
+
+    local proxies = r.headers_in["X-Forwarded-For"]
     local headers = {
-        ["X-Forwarded-For"] = r.useragent_ip,
+        ["X-Forwarded-For"] = (proxies and proxies .. ", " or "") .. r.useragent_ip,
         ["X-Forwarded-Host"] = r.hostname,
         ["X-Forwarded-Method"] = r.method,
         ["X-Forwarded-Uri"] = r.unparsed_uri,
@@ -21,13 +33,30 @@ function allow(r)
     for _, name in ipairs(NAMED) do
         headers[name] = r.headers_in[name]
     end
-    local _, status, answer = http.request { url = RULE, headers = headers }
-    if status ~= 200 and status ~= 429 then
+
+    local body = {}
+    local _, status, answer = http.request { url = RULE, headers = headers, sink = ltn12.sink.table(body) }
+    -- a node of version 0.5.0 does not mark its denials
+    local is_decision = answer and (status == 200 or status == 429 or answer["spillgate-denied"] or answer["ratelimit"])
+    if not is_decision then
         r:warn("spillgate did not decide: " .. tostring(status))
         return apache2.DECLINED -- the request passes; to refuse it, return 503
     end
-    for _, name in ipairs { "RateLimit", "RateLimit-Policy", "Retry-After" } do
-        r.err_headers_out[name] = answer[name:lower()]
+
+    for _, name in ipairs(RETURNED) do
+        if answer[name:lower()] then
+            r.err_headers_out[name] = answer[name:lower()]
+        end
     end
-    return status == 429 and 429 or apache2.DECLINED
+    if status == 200 then
+        return apache2.DECLINED
+    end
+    if not answer["content-type"] then
+        return status
+    end
+
+    r.status = status
+    r.content_type = answer["content-type"]
+    r:write(table.concat(body))
+    return apache2.DONE
 end

@@ -7,13 +7,18 @@ local CONNECT_TIMEOUT_MS = 50
 local TIMEOUT_MS = 1000
 -- The client's headers that describe its own connection and body, or that would pass for those of ingress-nginx.
 local DROPPED = { "connection", "content-length", "expect", "transfer-encoding", "upgrade", "x-original-method", "x-original-url" }
+-- The headers of a decision that the client gets.
+local RETURNED = {
+    "RateLimit", "RateLimit-Policy", "Retry-After", "Vary",
+    "Access-Control-Allow-Origin", "Access-Control-Allow-Credentials", "Access-Control-Expose-Headers",
+}
 
 local function request_for(rule)
     local headers = ngx.req.get_headers(0)
     for _, name in ipairs(DROPPED) do
         headers[name] = nil
     end
-    headers["x-forwarded-for"] = ngx.var.remote_addr
+    headers["x-forwarded-for"] = ngx.var.proxy_add_x_forwarded_for
     headers["x-forwarded-host"] = ngx.var.host
     headers["x-forwarded-method"] = ngx.var.request_method
     headers["x-forwarded-uri"] = ngx.var.request_uri
@@ -52,19 +57,31 @@ local answer = {}
 for name, value in (head or ""):gmatch("\n([%w-]+): ([^\r]*)") do
     answer[name] = value
 end
--- a decision has no body, and an error has one
-if answer["content-length"] ~= "0" then
+local has_body = answer["content-length"] ~= "0"
+-- an error has a body, and lacks the mark of a denial
+if has_body and not answer["spillgate-denied"] then
     socket:close()
     ngx.log(ngx.ERR, "spillgate did not decide for the rule ", rule, ": ", cause or head:match("[^\r]*"))
     return -- the request passes; to refuse it, return ngx.exit(503)
 end
-if answer["connection"] ~= "close" then
+
+local body = has_body and socket:receive(tonumber(answer["content-length"]))
+if answer["connection"] ~= "close" and (body or not has_body) then
     socket:setkeepalive()
 end
-for _, name in ipairs { "RateLimit", "RateLimit-Policy", "Retry-After" } do
-    ngx.header[name] = answer[name:lower()]
+for _, name in ipairs(RETURNED) do
+    if answer[name:lower()] then
+        ngx.header[name] = answer[name:lower()]
+    end
 end
+
 local status = tonumber(head:match(" (%d+)"))
-if status ~= 200 then
+if body then
+    ngx.status = status
+    ngx.header["Content-Type"] = answer["content-type"]
+    ngx.header["Content-Length"] = #body
+    ngx.print(body)
+    return ngx.exit(ngx.HTTP_OK) -- ends the request, with the status above
+elseif status ~= 200 then
     return ngx.exit(status)
 end

@@ -1,39 +1,76 @@
--- http-request lua.spillgate RULE: asks spillgate whether a request may pass, and stores the answer in variables of the
--- transaction. If spillgate does not answer, or does not have the rule, the request passes.
+-- http-request lua.spillgate RULE: asks spillgate whether a request may pass. It responds to a denied request. For an
+-- allowed one, it stores the RateLimit headers in variables of the transaction. If spillgate does not answer, or does not
+-- have the rule, the request passes.
 
 local ADDRESS = "http://127.0.0.1:8470"
--- The client's headers that the rules use. The last two mark a CORS preflight.
-local NAMED = { "x-api-key", "user-agent", "origin", "access-control-request-method" }
+-- The client's headers that the rules use: for keys and conditions, for CORS, and as their client_header.
+local NAMED = {
+    "x-api-key", "user-agent",
+    "origin", "access-control-request-method",
+    "cf-connecting-ip", "fastly-client-ip", "true-client-ip", "x-real-ip",
+}
+-- The headers of a denial that the client gets.
+local RETURNED = {
+    "ratelimit", "ratelimit-policy", "retry-after", "content-type", "vary",
+    "access-control-allow-origin", "access-control-allow-credentials", "access-control-expose-headers",
+}
 
-core.register_action("spillgate", { "http-req" }, function(txn, rule)
-    -- another rule has already refused the request
-    if txn:get_var("txn.denied") then
-        return
-    end
-    -- req_fhdr(name, 1) is the whole first line of a header; req_hdr would be what follows the last comma of the last line
+-- Describes the client's request. HAProxy numbers the lines of a header from 0.
+local function describe(txn)
+    local received = txn.http:req_get_headers()
+    local proxies = received["x-forwarded-for"]
+    local chain = proxies and table.concat(proxies, ", ", 0, #proxies) .. ", " or ""
+    local cookies = received["cookie"]
+
     local headers = {
-        ["x-forwarded-for"] = { txn.f:src() or "" },
+        ["x-forwarded-for"] = { chain .. (txn.f:src() or "") },
         ["x-forwarded-host"] = { txn.f:req_fhdr("host", 1) or "" },
         ["x-forwarded-method"] = { txn.f:method() },
         ["x-forwarded-uri"] = { txn.f:pathq() or "/" },
+        ["cookie"] = cookies and { table.concat(cookies, "; ", 0, #cookies) },
     }
     for _, name in ipairs(NAMED) do
-        local value = txn.f:req_fhdr(name, 1)
-        headers[name] = value and { value }
+        -- only the first and the last line, because HAProxy fails on more than 100
+        local lines = received[name:lower()]
+        headers[name] = lines and { lines[0], #lines > 0 and lines[#lines] or nil }
     end
-    local cookies = txn.http:req_get_headers()["cookie"]
-    headers["cookie"] = cookies and { table.concat(cookies, "; ", 0, #cookies) }
-    local answer = core.httpclient():get{ url = ADDRESS .. "/v1/allow/" .. rule, headers = headers, timeout = 1000 }
-    -- leaves the variable unset instead of false: HAProxy 2.6 returns false as 0, which is true in Lua
-    if answer.status == 429 then
-        txn:set_var("txn.denied", true)
-    elseif answer.status ~= 200 then
-        txn:Warning("spillgate did not decide: status " .. tostring(answer.status) .. " for the rule " .. rule)
-    end
-    for name, variable in pairs({ ["ratelimit"] = "ratelimit", ["ratelimit-policy"] = "ratelimit_policy", ["retry-after"] = "retry_after" }) do
-        local values = answer.headers and answer.headers[name]
-        if values then
-            txn:set_var("txn." .. variable, values[0])
+    return headers
+end
+
+local function header(answer, name)
+    local lines = answer.headers and answer.headers[name]
+    return lines and lines[0]
+end
+
+local function deny(txn, answer)
+    local reply = txn:reply { status = answer.status }
+    for _, name in ipairs(RETURNED) do
+        if header(answer, name) then
+            reply:add_header(name, header(answer, name))
         end
+    end
+
+    if header(answer, "content-type") then
+        reply:set_body(answer.body)
+    else
+        reply:add_header("content-type", "text/plain")
+        reply:set_body("too many requests\n")
+    end
+    txn:done(reply)
+end
+
+core.register_action("spillgate", { "http-req" }, function(txn, rule)
+    local answer = core.httpclient():get { url = ADDRESS .. "/v1/allow/" .. rule, headers = describe(txn), timeout = 1000 }
+    if answer.status == 200 then
+        if header(answer, "ratelimit") then
+            txn:set_var("txn.ratelimit", header(answer, "ratelimit"))
+            txn:set_var("txn.ratelimit_policy", header(answer, "ratelimit-policy"))
+        end
+    -- a node of version 0.5.0 does not mark its denials
+    elseif header(answer, "spillgate-denied") or answer.status == 429 or header(answer, "ratelimit") then
+        txn:set_var("txn.denied", true)
+        deny(txn, answer)
+    else
+        txn:Warning("spillgate did not decide: status " .. tostring(answer.status) .. " for the rule " .. rule)
     end
 end, 1)

@@ -29,7 +29,7 @@ http:
       failover:
         service: spillgate
         fallback: ping@internal
-        errors: { status: ["500-504"] }
+        errors: { status: ["500", "502", "504"] }
 
   serversTransports:
     quick:

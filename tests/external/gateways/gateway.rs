@@ -46,6 +46,11 @@ impl Drop for Group {
     }
 }
 
+/// The policy of the limit `api`, which comes before that of the ceiling for addresses.
+pub fn first_policy(answer: &Answer) -> Option<&str> {
+    answer.header("ratelimit-policy")?.split(", ").next()
+}
+
 impl Gateway {
     /// Starts `command` in a directory with the configurations, where free ports replace the original ones.
     pub async fn start(command: impl FnOnce(&Path) -> Command) -> Self {
@@ -142,7 +147,7 @@ impl Gateway {
                     answer.header("ratelimit").is_some_and(|text| text.starts_with(&left)),
                     "request {i}: {answer:?}"
                 );
-                assert_eq!(answer.header("ratelimit-policy"), Some("\"api\";q=3;w=3600"));
+                assert_eq!(first_policy(&answer), Some("\"api\";q=3;w=3600"));
             }
             let retry_after = answer.header("retry-after").map(|seconds| seconds.parse::<u32>().unwrap());
             assert_eq!(retry_after.is_some_and(|seconds| (1000..=1200).contains(&seconds)), i == 3, "{answer:?}");

@@ -1,6 +1,7 @@
 //! Runs real gateways in front of an application, with the configurations in `config/gateways`. Each gateway asks a
 //! real spillgate, and lets requests pass if it does not answer.
 
+mod cors;
 mod gateway;
 mod pasted;
 mod secured;

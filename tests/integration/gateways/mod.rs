@@ -5,3 +5,4 @@ mod allow_lists;
 mod conditions;
 mod envoy_grpc;
 mod envoy_json;
+mod proxies;

@@ -1,0 +1,143 @@
+//! Rules behind load balancers and CDNs: the client's address, its network, its priority and its denial.
+
+use serde_json::json;
+use spillgate_harness::command::run;
+use spillgate_harness::daemon::{Daemon, start_cluster, until};
+
+const TRUSTED: &str = "trusted_proxies = ['10.0.0.0/8', '198.51.100.0/24']\n";
+const CHAIN: &str = "x-forwarded-for";
+
+/// A node with the rule `web`. `entry` has more settings for its one entry.
+async fn start(entry: &str, settings: &str) -> Daemon {
+    let limit = "[[limit]]\nname = 'api'\nrate = '10/365d'\nreserve = { free = 0.5, trial = 0.8 }";
+    let config = format!("{limit}\n[[rule]]\nname = 'web'\nlimits = [{{ limit = 'api'{entry} }}]\n{settings}\n");
+    start_cluster(1, &config).await.remove(0)
+}
+
+async fn assert_counts_under(daemon: &Daemon, headers: &[(&str, &str)], key: &str) {
+    let before = daemon.check(key, 0).await["remaining"].as_u64().unwrap();
+    assert_eq!(daemon.allowed("web", headers).await, 200);
+    assert_eq!(daemon.check(key, 0).await["remaining"], before - 1, "{headers:?}");
+}
+
+async fn doctor(daemon: &Daemon) -> String {
+    let printed = run(&["doctor", "--addr", &daemon.http.to_string()]).await.out;
+    printed.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[tokio::test]
+async fn the_client_is_the_last_address_that_is_no_trusted_proxy() {
+    let daemon = start("", TRUSTED).await;
+    for (chain, key) in [
+        ("203.0.113.5, 192.0.2.1:80, 198.51.100.9,, ::ffff:10.0.0.7", "192.0.2.1"),
+        ("10.9.9.9, 192.0.2.1", "192.0.2.1"),
+        ("10.9.9.9, 10.0.0.7", "10.9.9.9"),
+        ("203.0.113.5, hidden, 10.0.0.7", "unknown"),
+    ] {
+        assert_counts_under(&daemon, &[(CHAIN, chain)], key).await;
+    }
+    assert_counts_under(&daemon, &[("forwarded", "for=192.0.2.2, for=10.0.0.7")], "192.0.2.2").await;
+}
+
+#[tokio::test]
+async fn a_client_header_is_an_address_and_counts_only_from_a_trusted_proxy() {
+    let daemon = start("", &format!("{TRUSTED}client_header = 'CF-Connecting-IP'\ndeny = ['192.0.2.66']")).await;
+    for (chain, named, key) in [
+        ("198.51.100.9", "2001:db8::7", "2001:db8::/64"),
+        ("198.51.100.9, 203.0.113.5", "192.0.2.1", "203.0.113.5"),
+        ("192.0.2.2, 198.51.100.9", "0.0.0.0/0", "192.0.2.2"),
+    ] {
+        assert_counts_under(&daemon, &[(CHAIN, chain), ("cf-connecting-ip", named)], key).await;
+    }
+
+    daemon.send("PUT", "/v1/bans/api/192.0.2.50", json!({"for": "1h"})).await;
+    for client in ["192.0.2.50", "192.0.2.66"] {
+        assert_eq!(daemon.allowed("web", &[(CHAIN, "198.51.100.9"), ("cf-connecting-ip", client)]).await, 429);
+    }
+}
+
+#[tokio::test]
+async fn a_header_cannot_reach_the_count_of_a_network() {
+    let imitation = [("x-api-key", "203.0.113.0/24")];
+    let daemon = start(", key = ['header:x-api-key'], ipv4_prefix = 24", "ipv4_prefix = 16\nipv6_prefix = 48").await;
+    assert_counts_under(&daemon, &[(CHAIN, "::ffff:203.0.113.9")], "203.0.113.0/24").await;
+    assert_counts_under(&daemon, &[(CHAIN, "2001:db8:1:2::9")], "2001:db8:1::/48").await;
+    assert_counts_under(&daemon, &imitation, "\"203.0.113.0/24\"").await;
+
+    let without_networks = start(", key = ['header:x-api-key']", "").await;
+    assert_counts_under(&without_networks, &imitation, "203.0.113.0/24").await;
+}
+
+#[tokio::test]
+async fn a_ban_that_misses_an_address_names_its_key() {
+    for (entry, key) in [(", key = ['header:x-real-ip']", "\"192.0.2.50\""), (", ipv4_prefix = 24", "192.0.2.0/24")] {
+        let ban = start(entry, "").await.send("PUT", "/v1/bans/api/192.0.2.50", json!({"for": "1h"})).await.json();
+        assert!(ban["warnings"][0]["detail"].as_str().unwrap().contains(key), "{ban}");
+    }
+}
+
+#[tokio::test]
+async fn the_lowest_known_priority_counts_and_an_unknown_one_is_normal() {
+    let daemon = start(", priority = 'header:x-tier'", "").await;
+    let cases: [(&[&str], usize); 5] =
+        [(&["free"], 5), (&["paid"], 10), (&[], 10), (&["paid", "trial", "free"], 2), (&["paid, free"], 5)];
+    for (index, (tiers, expected)) in cases.into_iter().enumerate() {
+        let client = format!("192.0.2.{index}");
+        let headers: Vec<_> = tiers.iter().map(|tier| ("x-tier", *tier)).chain([(CHAIN, &*client)]).collect();
+        for sent in 0..12 {
+            assert_eq!(daemon.allowed("web", &headers).await == 200, sent < expected, "{tiers:?}: request {sent}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_kind_of_denial_has_the_mark_the_body_and_the_cors_headers() {
+    let settings = "deny = ['192.0.2.66']\nunavailable = 'deny'\ndeny_status = 503\ndeny_body = 'no'\n\
+                    cors_origins = ['HTTPS://App.example:443/']";
+    let daemon = start(", cost = 10", settings).await;
+    let visit = async |client| daemon.allow("GET", "web", &[(CHAIN, client), ("origin", "https://app.example")]).await;
+
+    let allowed = visit("192.0.2.1").await;
+    assert_eq!((allowed.status, allowed.header("spillgate-denied"), allowed.text()), (200, None, ""));
+
+    let mut denials = vec![visit("192.0.2.1").await, visit("192.0.2.66").await];
+    daemon.post("/v1/drain", json!({})).await.unwrap();
+    denials.push(visit("192.0.2.2").await);
+    for denial in denials {
+        assert_eq!((denial.status, denial.header("spillgate-denied"), denial.text()), (503, Some("1"), "no"));
+        assert_eq!(denial.header("access-control-allow-origin"), Some("https://app.example"));
+    }
+    assert!(doctor(&daemon).await.contains("the rule web has a `deny_status` of 500 or more"));
+}
+
+/// Sends the requests of 200 visitors. `N` in the chain stands for a visitor's number.
+async fn send_visitors(daemon: &Daemon, chain: &str) {
+    for n in (0..200).map(|n| n.to_string()) {
+        daemon.allowed("web", &[(CHAIN, &chain.replace('N', &n)), ("user-agent", &n)]).await;
+    }
+}
+
+#[tokio::test]
+async fn doctor_names_a_proxy_but_advises_trust_only_in_a_private_one() {
+    for (chain, settings, is_private) in [
+        ("192.0.2.N, 10.0.0.7", "", true),
+        ("10.0.0.7", "exempt = ['10.0.0.0/8']", true),
+        ("192.0.2.N, 198.51.100.N", "", false),
+    ] {
+        let daemon = start("", settings).await;
+        send_visitors(&daemon, chain).await;
+        until("doctor names it", async || doctor(&daemon).await.contains("looks like a proxy")).await;
+
+        let said = doctor(&daemon).await;
+        assert_eq!([said.contains("trusted_proxies"), said.contains("10.0.0.7")], [is_private; 2], "{said}");
+    }
+}
+
+#[tokio::test]
+async fn doctor_reports_no_proxy_that_is_trusted_or_does_not_matter() {
+    for (entry, settings) in [("", TRUSTED), (", key = ['header:user-agent']", "")] {
+        let daemon = start(entry, settings).await;
+        send_visitors(&daemon, "192.0.2.N, 10.0.0.7").await;
+        assert!(!doctor(&daemon).await.contains("proxy"));
+    }
+}
