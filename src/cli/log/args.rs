@@ -13,6 +13,12 @@ pub struct LogArgs {
     /// The field with a request's time. A field is a column's name or number, or a JSON member like request.start.
     #[arg(long, value_name = "FIELD", aliases = ["time-field", "time-column"])]
     pub time: Option<String>,
+    /// The field with the client's address. Of a list like x_forwarded_for, the last entry counts.
+    #[arg(long, value_name = "FIELD", aliases = ["address-field", "address-column"])]
+    pub address: Option<String>,
+    /// The field with a request's path or URL.
+    #[arg(long, value_name = "FIELD", aliases = ["path-field", "path-column"])]
+    pub path: Option<String>,
     /// The field that identifies the client, in place of its address [default: key].
     #[arg(long, value_name = "FIELD", aliases = ["key-field", "key-column"])]
     pub key: Option<String>,

@@ -1,6 +1,7 @@
 //! The fields of a request, and the names that logs give them.
 
 use axum::http::HeaderName;
+use spillgate_gateways::parse_address;
 
 use super::args::LogArgs;
 use super::text::method_and_uri;
@@ -12,6 +13,10 @@ pub(in crate::cli) enum Field {
     Time,
     /// The date, if it is not part of the time.
     Date,
+    /// How long the request took.
+    Duration,
+    /// The part of Caddy that has written the line.
+    Logger,
     Key,
     Cost,
     Node,
@@ -20,20 +25,25 @@ pub(in crate::cli) enum Field {
     ForwardedFor,
     Method,
     Uri,
+    /// The query, if it is not part of the URI.
+    Query,
     Host,
+    UserAgent,
     /// One of the headers that the caller wants, by its index.
     Header(usize),
 }
 
 /// The usual names of each field. If a line has several, the first in this list counts. Case and punctuation don't
 /// matter, so `client_ip` is also Cloudflare's `ClientIP`.
-const NAMES: [(Field, &str); 11] = [
+const NAMES: [(Field, &str); 15] = [
     (
         Field::Time,
         "StartUTC EdgeStartTimestamp start_time timestamp ts msec time_iso8601 time_local datetime time time_utc \
          timestamp_utc event_time created_at unix_time epoch timestamp_ms",
     ),
     (Field::Date, "date"),
+    (Field::Duration, "request_time time_taken duration"),
+    (Field::Logger, "logger"),
     (Field::Key, "key"),
     (Field::Cost, "cost"),
     (Field::Node, "node"),
@@ -42,16 +52,19 @@ const NAMES: [(Field, &str); 11] = [
         Field::Address,
         "request.client_ip request.remote_ip request.remote_addr client_ip ClientHost ClientAddr client_address \
          remote_addr remote_address remote_ip remote_host source_ip src_ip c_ip ip_address ip address client \
-         downstream_remote_address",
+         downstream_remote_address httpRequest.remoteIp",
     ),
     (Field::ForwardedFor, ""),
-    (Field::Method, "request.method ClientRequestMethod http_method method"),
-    (Field::Uri, "request.uri ClientRequestURI ClientRequestPath RequestPath uri url path request"),
-    (Field::Host, "request.host ClientRequestHost http_host authority host"),
+    (Field::Method, "request.method ClientRequestMethod http_method httpRequest.requestMethod cs-method method"),
+    (Field::Uri, "request.uri ClientRequestURI ClientRequestPath RequestPath httpRequest.requestUrl cs-uri-stem request_uri request_url uri \
+         url path request"),
+    (Field::Query, "cs-uri-query"),
+    (Field::Host, "request.host ClientRequestHost http_host x-host-header cs-host authority host"),
+    (Field::UserAgent, ""),
 ];
 /// What logs write before the name of a request's header.
-const HEADER_PREFIXES: [&str; 7] =
-    ["request.headers", "req.headers", "headers", "request", "ClientRequest", "http", ""];
+const HEADER_PREFIXES: [&str; 9] =
+    ["request.headers", "req.headers", "headers", "request", "ClientRequest", "httpRequest", "http", "cs", ""];
 
 impl Field {
     fn index(self) -> usize {
@@ -68,13 +81,15 @@ impl LogArgs {
     pub(super) fn named(&self) -> impl Iterator<Item = (Field, &'static str, &str)> {
         let flags = [
             (Field::Time, "--time", &self.time),
+            (Field::Address, "--address", &self.address),
+            (Field::Uri, "--path", &self.path),
             (Field::Key, "--key", &self.key),
             (Field::Cost, "--cost", &self.cost),
             (Field::Node, "--node", &self.node),
         ];
         flags.into_iter().filter_map(|(field, flag, name)| {
             let name = name.as_deref()?;
-            let is_header = field == Field::Key && plain(name).ends_with("xforwardedfor");
+            let is_header = matches!(field, Field::Key | Field::Address) && plain(name).ends_with("xforwardedfor");
             Some((if is_header { Field::ForwardedFor } else { field }, flag, name))
         })
     }
@@ -92,33 +107,55 @@ impl Meaning {
     pub const fn assumed(field: Field) -> Self {
         Self { field, rank: usize::MAX }
     }
+
+    /// Whether `text` counts in place of an earlier value. A real address beats a word, whatever their names are.
+    fn replaces(self, text: &str, earlier_rank: usize, earlier: &str) -> bool {
+        let is_word = |text| self.field == Field::Address && parse_address(text).is_none();
+        (is_word(text), self.rank) < (is_word(earlier), earlier_rank)
+    }
 }
 
-/// All names that stand for a field, in their plain form and in the order of their ranks.
-pub(super) struct Names(Vec<(String, Field)>);
+/// All names that stand for a field, in the order of their ranks.
+pub(super) struct Names(Vec<Name>);
+
+struct Name {
+    written: String,
+    /// Without case and punctuation.
+    plain: String,
+    field: Field,
+}
+
+impl Name {
+    fn new(written: &str, field: Field) -> Self {
+        Self { written: written.to_owned(), plain: plain(written), field }
+    }
+}
 
 impl Names {
     pub fn new(args: &LogArgs, headers: &[HeaderName]) -> Self {
-        let mut names: Vec<_> = args.named().map(|(field, _, name)| (plain(name), field)).collect();
+        let mut names: Vec<_> = args.named().map(|(field, _, name)| Name::new(name, field)).collect();
         let is_named = |field| args.named().any(|(named, ..)| named == field);
         for (field, usual) in NAMES {
             let is_replaced = is_named(field) || field == Field::Address && is_named(Field::ForwardedFor);
             if !is_replaced {
-                names.extend(usual.split_whitespace().map(|name| (plain(name), field)));
+                names.extend(usual.split_whitespace().map(|name| Name::new(name, field)));
             }
         }
         let wanted = headers.iter().enumerate().map(|(index, name)| (name.as_str(), Field::Header(index)));
-        let as_key = args.key.as_deref().filter(|_| is_named(Field::Key)).map(|name| (name, Field::Key));
-        for (header, field) in wanted.chain([("x-forwarded-for", Field::ForwardedFor)]).chain(as_key) {
-            names.extend(HEADER_PREFIXES.map(|prefix| (plain(&format!("{prefix}{header}")), field)));
+        let usual = [("x-forwarded-for", Field::ForwardedFor), ("user-agent", Field::UserAgent)];
+        let of_client = args.named().filter(|(field, ..)| matches!(field, Field::Key | Field::Address));
+        for (header, field) in wanted.chain(usual).chain(of_client.map(|(field, _, name)| (name, field))) {
+            for prefix in HEADER_PREFIXES {
+                names.push(Name { plain: plain(&format!("{prefix}{header}")), ..Name::new(header, field) });
+            }
         }
         Self(names)
     }
 
     pub fn meanings(&self, name: &str) -> Vec<Meaning> {
         let name = plain(name);
-        let equal = self.0.iter().enumerate().filter(|(_, (known, _))| *known == name);
-        equal.map(|(rank, (_, field))| Meaning { field: *field, rank }).collect()
+        let equal = self.0.iter().enumerate().filter(|(_, known)| known.plain == name);
+        equal.map(|(rank, known)| Meaning { field: known.field, rank }).collect()
     }
 
     pub fn columns<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Columns {
@@ -182,7 +219,7 @@ impl Values {
         for meaning in meanings {
             let is_placeholder = matches!(text, "" | "-" | "REDACTED") || cells::is_null(text);
             let value = &mut self.all[meaning.field.index()];
-            if value.rank.is_none_or(|rank| !is_placeholder && meaning.rank < rank) {
+            if value.rank.is_none_or(|rank| !is_placeholder && meaning.replaces(text, rank, &value.text)) {
                 text.clone_into(&mut value.text);
                 value.rank = (!is_placeholder).then_some(meaning.rank);
                 value.was_seen |= !is_placeholder;
@@ -197,6 +234,18 @@ impl Values {
         let (method, uri) = method_and_uri(&line);
         self.set(&[Meaning::assumed(Field::Method)], method);
         uri.clone_into(&mut self.all[Field::Uri.index()].text);
+    }
+
+    /// Appends a query that has a field of its own to the URI.
+    pub fn join_query(&mut self) {
+        if let Some(query) = self.get(Field::Query).map(str::to_owned) {
+            self.all[Field::Uri.index()].text.extend(["?", &query]);
+        }
+    }
+
+    /// The name under which the line has `field`. `None` if it lacks the field, or the field has only a position.
+    pub fn name<'n>(&self, field: Field, names: &'n Names) -> Option<&'n str> {
+        Some(&names.0.get(self.all[field.index()].rank?)?.written)
     }
 
     pub fn get(&self, field: Field) -> Option<&str> {

@@ -42,14 +42,15 @@ pub(super) struct JsonLines {
 }
 
 impl JsonLines {
-    /// Sets `values` from the object on a line. Text before the object is ignored, except for the time in Caddy's
-    /// format `console`.
+    /// Sets `values` from the object on a line. Text before the object is ignored, except for the time and the
+    /// logger in Caddy's format `console`.
     pub fn read(&mut self, line: &str, names: &Names, values: &mut Values) -> Result<(), String> {
         let object = line[line.find('{').unwrap_or(0)..].trim_end_matches([' ', '\t', ',', ']']);
         if !is_json(line)
-            && let Some((time, _)) = line.split_once('\t')
+            && let Some((time, rest)) = line.split_once('\t')
         {
             values.set(&[Meaning::assumed(Field::Time)], time);
+            values.set(&[Meaning::assumed(Field::Logger)], rest.split('\t').nth(1).unwrap_or_default());
         }
         self.path.clear();
         Object { lines: self, names, values, depth: 0 }.read(object).map_err(|error| {

@@ -7,6 +7,8 @@ mod args;
 mod fields;
 mod json;
 mod source;
+mod sources;
+mod w3c;
 mod table;
 mod text;
 mod time;
@@ -15,6 +17,7 @@ mod time;
 mod tests;
 
 use std::borrow::Cow;
+use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
@@ -22,17 +25,19 @@ use axum::http::HeaderName;
 use indicatif::ProgressBar;
 use spillgate_core::limit::{COST_MAX, KEY_BYTES_MAX};
 use spillgate_core::time::Nanos;
+use spillgate_gateways::{Sender, key_of_address, parse_address};
 
 pub use self::args::LogArgs;
 pub(super) use self::fields::Field;
 use self::fields::{Columns, Names, Values};
 use self::json::JsonLines;
 use self::source::Source;
+pub(super) use self::sources::Sources;
+use self::w3c::W3c;
 use self::table::Table;
 use self::time::Times;
 use super::sheet::{NEEDS_DATE_ORDER, cells};
 use super::terminal_text::{counted, escaped, printable};
-use spillgate_gateways::key_of_address;
 
 /// How many characters of a line that can't be read are shown.
 const LINE_CHARS_SHOWN: usize = 160;
@@ -59,14 +64,33 @@ impl<'r> Request<'r> {
             return Ok(key_of_address(client).map_or(client.into(), Cow::Owned));
         }
         match self.values.literal(Field::Key) {
-            "" => Err("it has no key and no client address; name a field with --key".to_owned()),
+            "" => Err("it has no key and no client address; name a field with --key or --address".to_owned()),
             placeholder => Ok(placeholder.into()),
         }
     }
 
     /// The client's address or host name, as the server that wrote the log has seen it.
     pub fn client(&self) -> Option<&'r str> {
-        self.get(Field::Address).or_else(|| self.last_hop())
+        let Some(client) = self.get(Field::Address).and_then(|list| list.rsplit(',').next()) else {
+            return self.last_hop();
+        };
+        match self.last_hop() {
+            Some(hop) if parse_address(client).is_none() && parse_address(hop).is_some() => Some(hop),
+            _ => Some(client.trim()),
+        }
+    }
+
+    /// The addresses in `X-Forwarded-For`, the last first.
+    pub fn hops(&self) -> impl Iterator<Item = IpAddr> + use<'r> {
+        self.get(Field::ForwardedFor).into_iter().flat_map(|chain| chain.rsplit(',')).filter_map(parse_address)
+    }
+
+    /// What may show that [`Self::client`] is a proxy. `None` if it is no address.
+    pub fn sender(&self) -> Option<Sender<'r>> {
+        let address = parse_address(self.client()?)?;
+        let is_in_chain = self.hops().any(|hop| hop == address);
+        let forwards_for = self.hops().skip_while(|hop| is_in_chain && *hop != address).find(|hop| *hop != address);
+        Some(Sender { address, forwards_for, user_agent: self.get(Field::UserAgent).unwrap_or_default().as_bytes() })
     }
 
     /// The last address in `X-Forwarded-For`.
@@ -101,6 +125,9 @@ pub(super) struct Reader<'o> {
     values: Values,
     times: Times,
     file: String,
+    /// The columns, if the file has the W3C format.
+    w3c: Option<W3c>,
+    pub sources: Sources,
     pub requests: u64,
     pub skipped: u64,
     /// The place of the first line that was skipped, with the cause.
@@ -119,6 +146,8 @@ impl<'o> Reader<'o> {
             times: Times::new(options.args.date_order),
             options,
             file: String::new(),
+            w3c: None,
+            sources: Sources::default(),
             requests: 0,
             skipped: 0,
             first_skipped: None,
@@ -134,6 +163,7 @@ impl<'o> Reader<'o> {
         let mut source = Source::open(path, self.options.args.encoding, progress).context(failure.clone())?;
         let table = Table::detect(&mut source, self)?;
         self.has_table |= table.is_some();
+        self.w3c = None;
         let mut json = JsonLines::default();
         let text_columns = self.names.columns(text::NAMES);
         while !source.block().is_empty() {
@@ -154,6 +184,13 @@ impl<'o> Reader<'o> {
     /// Sets the values from a line of JSON or text.
     fn split(&mut self, line: &str, text_columns: &Columns, json: &mut JsonLines) -> Result<(), String> {
         self.values.clear();
+        if let Some(w3c) = W3c::of_line(line, &self.names) {
+            self.w3c = Some(w3c);
+        }
+        if let Some(w3c) = &self.w3c {
+            return w3c.read(line, &mut self.values);
+        }
+
         if !json::is_json(line)
             && let Some(cells) = text::split(line)
         {
@@ -206,12 +243,20 @@ impl<'o> Reader<'o> {
 
     fn pass_on(&mut self, take: &mut Take<'_>) -> Result<(), String> {
         self.values.split_request_line();
+        self.values.join_query();
         let values = &self.values;
+        if sources::is_other_message(values) {
+            return Err("it is no access line".to_owned());
+        }
+
         let quoted = |text| if self.options.has_secrets { String::new() } else { format!(" \"{}\"", printable(text)) };
         let Some(text) = time::joined(values.get(Field::Date), values.get(Field::Time)) else {
             return Err(format!("it has no time; {}", self.options.args.time_advice()));
         };
         let time = self.times.read(&text).map_err(|why| format!("the time{} {why}", quoted(&text)))?;
+        let duration = sources::duration(values, &self.names, time);
+        let time = time.since(duration.unwrap_or(Nanos::ZERO));
+
         let least = u64::from(self.options.is_trace && self.has_table);
         let read_cost = |text| {
             let cost = cells::count(text, values.decimal_mark).or_else(|| with_exponent(text));
@@ -223,7 +268,9 @@ impl<'o> Reader<'o> {
         if key_bytes > KEY_BYTES_MAX {
             return Err(format!("the key has {key_bytes} bytes, it must have 1 to {KEY_BYTES_MAX}"));
         }
+
         take(&request)?;
+        self.sources.add(values, &self.names, duration.is_some());
         self.has_fractions |= !time.0.is_multiple_of(Nanos::SECOND.0);
         Ok(())
     }

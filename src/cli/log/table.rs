@@ -5,6 +5,7 @@ use csv::StringRecord;
 
 use super::fields::{Columns, Field};
 use super::source::{BLOCK_BYTES, Source};
+use super::w3c::W3c;
 use super::{Reader, Take, json, text};
 use crate::cli::sheet::{NEEDS_DATE_ORDER, Rows, cells};
 
@@ -33,6 +34,11 @@ fn cells_of(line: &str, separator: u8) -> Option<StringRecord> {
 impl Table {
     /// Recognises a table by its header or by its first row. Drops the lines before a header.
     pub fn detect(source: &mut Source, reader: &mut Reader<'_>) -> anyhow::Result<Option<Self>> {
+        let mut comments = source.block().lines().take_while(|line| line.is_empty() || line.starts_with('#'));
+        if comments.any(|line| !line.contains(',') && W3c::of_line(line, &reader.names).is_some()) {
+            return Ok(None);
+        }
+
         let lines = source.block().split_inclusive('\n').scan(0, |end, line| {
             *end += line.len();
             Some((*end - line.len(), line))

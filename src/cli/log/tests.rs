@@ -66,7 +66,42 @@ GET /a shop cli
 {"ClientAddr":"10.0.0.9:1","ClientHost":"192.0.2.7","RequestHost":"shop","RequestMethod":"GET","RequestPath":"/a","StartUTC":"2026-01-31T09:30:07Z","request_User-Agent":"cli","time":"2026-01-31T09:30:09Z"}
 GET /a shop cli
 {"ClientIP":"192.0.2.7","ClientRequestHost":"shop","ClientRequestMethod":"GET","ClientRequestURI":"/a","ClientRequestUserAgent":"cli","EdgeStartTimestamp":1769851807000000000}
-GET /a shop cli"#;
+GET /a shop cli
+192.0.2.7 shop.example - - [31/Jan/2026:09:30:10 +0000] "GET /a HTTP/1.1" 200 5 "-" "cli" "4f1c" rt=3.002 urt=1.000
+GET /a shop.example cli
+198.51.100.1, 192.0.2.7 - - [31/Jan/2026:09:30:07 +0000] "GET /a HTTP/1.1" 200 5 "-" "cli" 80 0.004 [web] []
+GET /a cli
+[2026-01-31T09:30:07.000Z] "GET /a HTTP/1.1" 200 - via_upstream - "-" 0 5 3 2 "192.0.2.7,10.0.0.5" "cli" "4f1c" "shop" "10.0.0.1:80" outbound|80|| 10.0.0.2:1 10.0.0.2:80 192.0.2.7:0 - default
+GET /a shop cli
+h2 2026-01-31T09:30:09.500000Z app/shop/1 192.0.2.7:4711 10.0.0.1:80 0.001 2.4 0.000 200 200 30 50 "GET https://shop:443/a HTTP/2.0" "cli" - - arn "Root=1" "shop" "-" 0 2026-01-31T09:30:07.000000Z "forward"
+GET https://shop:443/a cli
+2026-01-31T09:30:07.000000Z shop 192.0.2.7:4711 10.0.0.1:80 0.001 2.4 0.000 200 200 0 50 "GET http://shop:80/a HTTP/1.1" "cli" - -
+GET http://shop:80/a cli
+{"httpRequest":{"remoteIp":"192.0.2.7","requestMethod":"GET","requestUrl":"https://shop/a","userAgent":"cli","latency":"2s"},"timestamp":"2026-01-31T09:30:07Z"}
+GET https://shop/a cli
+{"ts":1769851809.5,"logger":"http.log.access.log0","request":{"client_ip":"192.0.2.7","uri":"/a"},"duration":2.5}
+/a
+{"start_time":"2026-01-31T09:30:07Z","duration":2500,"client":"web","downstream_remote_address":"192.0.2.7:0","path":"/a"}
+/a"#;
+
+#[test]
+fn a_w3c_log_is_read_by_its_latest_fields() {
+    let iis = "#Software: IIS\n#Fields: date time s-ip cs-uri-stem cs-uri-query c-ip cs(User-Agent) time-taken\n\
+               2026-01-31 09:30:09 10.0.0.1 /a b=1 192.0.2.7 my+cli 2000\n";
+    let cloudfront = "#Version: 1.0\n#Fields: date time c-ip cs-uri-stem cs(User-Agent) cs-uri-query time-taken\n\
+                      2026-01-31\t09:30:09\t192.0.2.7\t/a\tmy%20cli\tb=1\t2.001\n";
+    for log in [[iis, cloudfront], [cloudfront, iis]] {
+        assert_eq!(read(log.concat()).unwrap(), ["1769851807000 192.0.2.7 /a?b=1 my cli"; 2]);
+    }
+}
+
+#[test]
+fn only_access_lines_are_requests() {
+    let lines = ["http.log.error", "admin.api", "http.log.access"]
+        .map(|logger| format!(r#"{{"ts":1,"logger":"{logger}","request":{{"client_ip":"192.0.2.7"}}}}"#));
+    let all = read(lines.join("\n")).unwrap();
+    assert!(all.len() == 2 && all[1].contains("Skipped 2 lines"), "{all:?}");
+}
 
 #[test]
 fn each_format_is_recognised() {
@@ -170,7 +205,7 @@ fn a_file_without_a_readable_line_is_explained() {
 
 proptest! {
     #[test]
-    fn no_damage_to_a_line_causes_a_panic(line in 0..14_usize, at in 0..250_usize, cut in 0..30_usize, new in "[\\[\\]\"\\\\ä ,:{\n]{0,4}") {
+    fn no_damage_to_a_line_causes_a_panic(line in 0..FORMATS.lines().count() / 2, at in 0..250_usize, cut in 0..30_usize, new in "[\\[\\]\"\\\\ä ,:{\n]{0,4}") {
         let mut bytes = FORMATS.lines().nth(2 * line).unwrap().as_bytes().to_vec();
         let at = at % bytes.len();
         bytes.splice(at..bytes.len().min(at + cut), new.into_bytes());

@@ -1,18 +1,22 @@
-//! Splits the lines of text logs: the common and combined formats, and the default formats of Envoy and HAProxy.
+//! Splits the lines of text logs: the common and combined formats, the default formats of Envoy and HAProxy, and that
+//! of Amazon's load balancers.
 //!
-//! In all of them, the time is the first date in square brackets. Text that syslog or a container runtime has put
+//! In all but the last, the time is the first date in square brackets. Text that syslog or a container runtime has put
 //! before a line is ignored.
 
 use std::borrow::Cow;
 
-use spillgate_gateways::key_of_address;
+use spillgate_gateways::parse_address;
 
 /// The names of the values that [`split`] returns.
-pub(super) const NAMES: [&str; 11] =
-    ["time", "address", "user", "host", "method", "uri", "bytes", "referer", "user_agent", "x_forwarded_for", "server"];
+pub(super) const NAMES: [&str; 12] =
+    ["time", "address", "user", "host", "method", "uri", "bytes", "referer", "user_agent", "x_forwarded_for", "server", "request_time"];
 
 #[derive(Default)]
 struct Line<'l> {
+    time: &'l str,
+    /// The seconds from the request's start until `time`.
+    duration: &'l str,
     address: &'l str,
     user: &'l str,
     host: &'l str,
@@ -28,6 +32,13 @@ struct Line<'l> {
 
 /// Returns the values of a line, or `None` if it has none of the formats.
 pub(super) fn split(line: &str) -> Option<[Cow<'_, str>; NAMES.len()]> {
+    let line = amazon(line).or_else(|| with_bracketed_time(line))?;
+    let (method, uri) = method_and_uri(line.request);
+    let Line { time, address, user, host, bytes, referer, user_agent, forwarded_for, server, duration, .. } = line;
+    Some([time, address, user, host, method, uri, bytes, referer, user_agent, forwarded_for, server, duration].map(unescaped))
+}
+
+fn with_bracketed_time(line: &str) -> Option<Line<'_>> {
     let is_date = |at: &usize| {
         matches!(line.as_bytes()[at + 1..], [b'0'..=b'9', _, b'/', ..] | [b'0'..=b'9', _, _, b'0'..=b'9', b'-', ..])
     };
@@ -40,9 +51,31 @@ pub(super) fn split(line: &str) -> Option<[Cow<'_, str>; NAMES.len()]> {
     } else {
         haproxy(before, after)?
     };
-    let (method, uri) = method_and_uri(line.request);
-    let Line { address, user, host, bytes, referer, user_agent, forwarded_for, server, .. } = line;
-    Some([time, address, user, host, method, uri, bytes, referer, user_agent, forwarded_for, server].map(unescaped))
+    Some(Line { time, ..line })
+}
+
+/// `[TYPE] TIME BALANCER ADDRESS:PORT TARGET SECONDS SECONDS SECONDS STATUS STATUS BYTES BYTES "REQUEST" "AGENT" ...`
+///
+/// A Classic Load Balancer writes no type, and the time of the request. An Application Load Balancer writes the time of
+/// the response, and later that of the request.
+fn amazon(line: &str) -> Option<Line<'_>> {
+    let is_time = |word: &&str| word.ends_with('Z') && word.get(4..5) == Some("-") && word.get(10..11) == Some("T");
+    let mut words = line[..line.find('"')?].split_ascii_whitespace().rev();
+    let bytes = words.next().filter(|word| !word.ends_with(']'))?;
+    let target_seconds = words.nth(4)?;
+    let server = words.nth(1)?;
+    let address = words.next()?.rsplit_once(':').map(|(address, _)| address).filter(|word| is_address(word))?;
+    let logged = words.nth(1).filter(is_time)?;
+    let has_type = words.next().is_some();
+
+    let ([request, user_agent], rest) = all_quoted(line);
+    let created = rest.unwrap_or_default().split_ascii_whitespace().find(is_time);
+    let duration = if has_type && created.is_none() { target_seconds } else { "" };
+    Some(Line { time: created.unwrap_or(logged), duration, address, request, bytes, user_agent, server, ..Line::default() })
+}
+
+fn is_address(word: &str) -> bool {
+    parse_address(word).is_some()
 }
 
 /// Splits a text like `GET /items HTTP/1.1`.
@@ -54,12 +87,12 @@ pub(super) fn method_and_uri(request: &str) -> (&str, &str) {
 /// Removes the name of a file, which grep puts before an address.
 fn without_file(address: &str) -> &str {
     match address.split_once(':') {
-        Some((_, rest)) if key_of_address(address).is_none() && key_of_address(rest).is_some() => rest,
+        Some((_, rest)) if !is_address(address) && is_address(rest) => rest,
         _ => address,
     }
 }
 
-/// `[HOST:PORT] ADDRESS IDENT USER [TIME] "REQUEST" STATUS BYTES ["REFERER" "AGENT" ["FORWARDED-FOR"]]`
+/// `[HOST:PORT] ADDRESS IDENT USER [TIME] "REQUEST" STATUS BYTES ["REFERER" "AGENT" ["FORWARDED-FOR"]] ... [SECONDS]`
 fn common<'l>(before: &'l str, rest: &'l str) -> Option<Line<'l>> {
     // the identity is nearly always a dash, and the user's name may contain spaces
     let (start, user) = match before.rsplit_once(" - ") {
@@ -69,21 +102,56 @@ fn common<'l>(before: &'l str, rest: &'l str) -> Option<Line<'l>> {
             (start.trim_end().rsplit_once([' ', '\t'])?.0, user)
         }
     };
-    let mut words = start.split_ascii_whitespace().rev();
-    let address = without_file(words.next()?);
-    let has_port = |word: &&str| word.split_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-    let host = words.next().filter(has_port).unwrap_or_default();
+    let client = client_and_host(start.trim_end())?;
+
     let bytes = rest.split_ascii_whitespace().nth(1).unwrap_or_default();
     let ([referer, user_agent], rest) = all_quoted(rest);
     // Traefik has a number next, and then its router in quotes
-    let ([forwarded_for], _) = all_quoted(rest.filter(|rest| rest.starts_with(" \"")).unwrap_or_default());
-    Some(Line { address, user, host, bytes, referer, user_agent, forwarded_for, ..Line::default() })
+    let ([third], _) = all_quoted(rest.filter(|rest| rest.starts_with(" \"")).unwrap_or_default());
+    let forwarded_for = if third.rsplit(',').any(is_address) { third } else { client.forwarded_for };
+    let duration = rest.unwrap_or_default().split_ascii_whitespace().find_map(request_time).unwrap_or_default();
+    Some(Line { user, bytes, referer, user_agent, forwarded_for, duration, ..client })
+}
+
+/// Reads `[HOST:PORT] ADDRESS`, `ADDRESS HOST` or `ADDRESS, ADDRESS`. Without any address, the last word is a host name.
+fn client_and_host(text: &str) -> Option<Line<'_>> {
+    let has_port = |word: &str| word.split_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    let (mut before, mut client) = split_last_word(text);
+    let previous = split_last_word(before).1;
+    let mut host = if has_port(previous) { previous } else { "" };
+
+    let ends_in_address = |word: &str| word.rsplit(',').next().is_some_and(|last| is_address(without_file(last)));
+    if host.is_empty() && ends_in_address(previous) && !ends_in_address(client) {
+        host = client;
+        (before, client) = split_last_word(before);
+    }
+
+    let end = before.len() + client.len();
+    while before.trim_end().ends_with(',') {
+        before = split_last_word(before).0;
+    }
+    let chain = &text[before.len()..end];
+    let (forwarded_for, address) = chain.rsplit_once(',').unwrap_or(("", chain));
+    (!chain.is_empty()).then(|| Line { address: without_file(address.trim()), host, forwarded_for, ..Line::default() })
+}
+
+/// The text before the last word, and that word.
+fn split_last_word(text: &str) -> (&str, &str) {
+    let text = text.trim_end();
+    text.split_at(text.rfind([' ', '\t']).map_or(0, |space| space + 1))
+}
+
+/// The value of NGINX's `$request_time`, from a word like `0.025` or `rt=0.025`.
+fn request_time(word: &str) -> Option<&str> {
+    let value = word.trim_start_matches("rt=").trim_start_matches("request_time=").trim_matches('"');
+    let (_, fraction) = value.split_once('.')?;
+    (fraction.len() == 3 && value.parse::<f64>().is_ok()).then_some(value)
 }
 
 /// `[TIME] "REQUEST" STATUS FLAGS ... "FORWARDED-FOR" "AGENT" "ID" "AUTHORITY" "UPSTREAM"`
 ///
 /// Istio has one more quoted value before the numbers. After them, it has the cluster and three addresses, of which the
-/// last is the client's.
+/// last is the client's, as Envoy has resolved it.
 fn envoy<'l>(time: &str, rest: &'l str) -> Option<Line<'l>> {
     // the common format has only two values between the request and the next quote
     if !time.contains('T') || rest.split('"').next()?.split_ascii_whitespace().count() <= 2 {
@@ -93,7 +161,7 @@ fn envoy<'l>(time: &str, rest: &'l str) -> Option<Line<'l>> {
     let rest = if after_first.starts_with(" \"") { rest } else { after_first };
     let bytes = rest.split('"').next()?.split_ascii_whitespace().nth_back(2).unwrap_or_default();
     let ([forwarded_for, user_agent, _, host, server], end) = all_quoted(rest);
-    let address = end?.split_ascii_whitespace().nth(3).filter(|_| forwarded_for == "-").unwrap_or_default();
+    let address = end?.split_ascii_whitespace().nth(3).filter(|word| is_address(word)).unwrap_or_default();
     Some(Line { address, host, bytes, user_agent, forwarded_for, server, ..Line::default() })
 }
 

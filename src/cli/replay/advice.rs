@@ -9,7 +9,10 @@ use spillgate_core::limit::Rule;
 use spillgate_core::rate::Rate;
 use spillgate_core::time::Now;
 
-use super::results::Smallest;
+use super::results::{Ordinary, Smallest};
+
+/// A key is no ordinary client if it needs this many times what nine in ten keys need.
+const OUTLIER_TIMES: u64 = 10;
 
 /// What the keys of one limit need, at each of some rates.
 pub(super) struct Needs(Vec<AtRate>);
@@ -68,6 +71,18 @@ impl Needs {
         let mut capacities: Vec<_> = keys.map(|key| at_rate.capacities[key].max(1)).collect();
         capacities.sort_unstable();
         capacities
+    }
+
+    /// The capacity for 99 % of `keys`, without outliers. In a small log, one scraper is more than 1 % of the keys.
+    pub fn ordinary(&self, rate: Rate, keys: impl Iterator<Item = usize>) -> Option<Ordinary> {
+        let capacities = self.capacities(rate, keys);
+        let usual = capacities[capacities.len().checked_sub(1)? * 9 / 10];
+        // most visitors may send a single request, but a page has several parts
+        let highest = usual.max(2).saturating_mul(OUTLIER_TIMES);
+
+        let most = &capacities[..(capacities.len() * 99).div_ceil(100)];
+        let capacity = *most.iter().rfind(|capacity| **capacity <= highest)?;
+        Some(Ordinary { capacity, keys: capacities.partition_point(|need| *need <= capacity) as u64 })
     }
 
     /// For each rate, the smallest capacities that serve most or all of `keys`.

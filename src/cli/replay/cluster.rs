@@ -12,7 +12,8 @@ use spillgate_sim::scenario::{RecordedRequest, Scenario, ScenarioLimit, Setup};
 use spillgate_sim::strategy;
 
 use super::args::ReplayArgs;
-use super::decide::{BUSIEST_SECONDS, Replayed};
+use super::decide::Replayed;
+use super::timeline::BUSIEST_SECONDS;
 use super::results::{AccuracyResults, ClusterResults, Results, format_time};
 use super::route::{Names, Routed};
 use super::sorted::{self, LoggedCheck};
@@ -104,6 +105,7 @@ pub(super) fn simulate(
             requests: sample.checks.len() as u64,
             whole_log: !sample.is_partial,
             denied_by_one_node: sample.checks.len() as u64 - central,
+            denied_in_replay: limit.busiest.most.denied,
             accuracies: runs.into_iter().map(accuracy_results).collect(),
             description: setup.description.clone(),
         });

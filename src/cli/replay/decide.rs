@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
@@ -11,31 +11,22 @@ use spillgate_core::decision::{Check, Decision, LimitRef};
 use spillgate_core::key::masked;
 use spillgate_core::limit::Rule;
 use spillgate_core::node::{Attempt, Node, Outbox};
-use spillgate_core::time::{Instant, Nanos, Now};
+use spillgate_core::time::{Instant, Now};
 use spillgate_core::view::ReplicaId;
 use spillgate_sim::cluster::WALL_AT_START;
 use spillgate_sim::scenario::UNIX_TIME_MIN;
 
 use super::advice::Needs;
+use super::examples::Examples;
+use super::timeline::{Busiest, Counts, Timeline};
 use super::results::{KeyResults, LimitResults};
 use super::route::{Names, Routed, RoutedLimit};
 use super::sorted::LoggedCheck;
 
 /// How many of the most refused keys are named.
 const NAMED_KEYS: usize = 10;
-/// The length of a limit's busiest time, in seconds.
-pub(super) const BUSIEST_SECONDS: u64 = 120;
-/// The most intervals in the plot over time.
-const INTERVALS_MAX: u64 = 120;
 /// The node gets one tick for so many checks. A tick drops several times as many idle keys.
 const CHECKS_PER_TICK: usize = 2048;
-
-/// Numbers of requests.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Counts {
-    pub requests: u64,
-    pub denied: u64,
-}
 
 /// What has become of the requests under one limit.
 pub(super) struct Replayed {
@@ -49,38 +40,9 @@ pub(super) struct Replayed {
     /// The rules of the keys with a plan, an override or settings.
     pub other_rules: HashMap<u32, Arc<Rule>>,
     pub needs: Needs,
-    /// The counts of each `interval` since the first request of the log.
-    pub timeline: Vec<Counts>,
-    pub interval: Nanos,
+    examples: Examples,
+    pub timeline: Timeline,
     pub busiest: Busiest,
-}
-
-/// Finds the [`BUSIEST_SECONDS`] with the most requests.
-#[derive(Default)]
-pub(super) struct Busiest {
-    pub start: Nanos,
-    most: u64,
-    /// The latest seconds that had requests, each with the number of all requests before it.
-    seconds: VecDeque<(u64, u64)>,
-    requests: u64,
-}
-
-impl Busiest {
-    fn add(&mut self, time: Nanos) {
-        let second = time.0 / Nanos::SECOND.0;
-        if self.seconds.back().is_none_or(|(last, _)| *last < second) {
-            self.seconds.push_back((second, self.requests));
-        }
-        self.requests += 1;
-        while self.seconds[0].0 + BUSIEST_SECONDS <= second {
-            self.seconds.pop_front();
-        }
-        let (first, before) = self.seconds[0];
-        if self.requests - before > self.most {
-            self.most = self.requests - before;
-            self.start = Nanos::from_secs(first);
-        }
-    }
 }
 
 /// A node without peers sends nothing, and no request of a replay waits.
@@ -95,7 +57,7 @@ impl Outbox for NoPeers {
 /// Replays all checks. The limits move from `routed` to the result.
 pub(super) fn replay(node: &Node, routed: &mut Routed, progress: &ProgressBar) -> io::Result<Vec<Replayed>> {
     let Routed { checks, limits, plans, first, last, .. } = routed;
-    let mut limits: Vec<_> = limits.drain(..).map(|limit| Replayed::new(limit, last.since(*first))).collect();
+    let mut limits: Vec<_> = limits.drain(..).map(|limit| Replayed::new(limit, Timeline::new(*first, *last))).collect();
     // a log without dates begins when simulations do
     let epoch = if *last < UNIX_TIME_MIN { WALL_AT_START } else { 0 };
     let mut batch = Vec::new();
@@ -133,8 +95,7 @@ fn decide(node: &Node, batch: &[LoggedCheck], limits: &mut [Replayed], plans: &N
 }
 
 impl Replayed {
-    fn new(routed: RoutedLimit, duration: Nanos) -> Self {
-        let interval = Nanos::from_secs(duration.0 / Nanos::SECOND.0 / INTERVALS_MAX + 1);
+    fn new(routed: RoutedLimit, timeline: Timeline) -> Self {
         let rule = Arc::clone(routed.limit.rule());
         Self {
             keys: vec![Counts::default(); routed.keys.len()],
@@ -142,8 +103,8 @@ impl Replayed {
             denied_elsewhere: 0,
             other_rules: HashMap::new(),
             needs: Needs::new(&rule, routed.keys.len()),
-            timeline: vec![Counts::default(); (duration.0 / interval.0 + 1) as usize],
-            interval,
+            examples: routed.examples,
+            timeline,
             busiest: Busiest::default(),
             rule,
             names: routed.keys,
@@ -154,7 +115,8 @@ impl Replayed {
     fn check<'c>(&'c self, logged: &LoggedCheck, plans: &'c Names) -> Check<'c> {
         let plan = logged.plan.map(|plan| &*plans[usize::from(plan)]);
         let limit = LimitRef::Named(self.rule.limit()).or_plan(plan);
-        Check { limit, key: &self.names[logged.key as usize], cost: logged.cost.into(), priority: "normal" }
+        let priority = logged.priority.map_or("normal", |index| &self.rule.spec().reserve[usize::from(index)].priority);
+        Check { limit, key: &self.names[logged.key as usize], cost: logged.cost.into(), priority }
     }
 
     fn count(&mut self, node: &Node, logged: &LoggedCheck, plans: &Names, mut decision: Decision, now: Now) {
@@ -171,14 +133,13 @@ impl Replayed {
         }
         self.is_banned[key] |= is_banned;
         self.denied_elsewhere += u64::from(!decision.allowed && decision.reason.is_none());
-        let interval = (now.at.since_start().0 / self.interval.0) as usize;
-        for counts in [&mut self.keys[key], &mut self.timeline[interval]] {
-            counts.requests += 1;
-            // a dry run allows, and still has a reason
-            counts.denied += u64::from(decision.reason.is_some());
-        }
+
+        // a dry run allows, and still has a reason
+        let is_denied = decision.reason.is_some();
+        self.keys[key].add(is_denied);
+        self.timeline.add(logged.time, is_denied);
+        self.busiest.add(logged.time, is_denied);
         self.needs.add(key, logged.cost.into(), now);
-        self.busiest.add(logged.time);
     }
 
     /// The keys that had a request denied, the most denied first.
@@ -189,7 +150,9 @@ impl Replayed {
             let name = &*self.names[key];
             let shown = if self.is_secret { masked(name).into() } else { Cow::Borrowed(name) };
             let Counts { requests, denied } = self.keys[key];
-            KeyResults { key: shown.into_owned(), requests, denied, banned: self.is_banned[key] }
+            let hides_key = |text: &String| !self.is_secret || !text.contains(name);
+            let [user_agent, path] = self.examples.of(key).map(|text| text.filter(hides_key));
+            KeyResults { user_agent, path, key: shown.into_owned(), requests, denied, banned: self.is_banned[key] }
         })
     }
 
@@ -215,6 +178,7 @@ impl Replayed {
             keys_with_own_rate: self.other_rules.len() as u64,
             most_denied: denied_keys.take(NAMED_KEYS).collect(),
             smallest: self.needs.advice(&self.usual_keys()),
+            ordinary: self.needs.ordinary(self.rule.rate(), self.usual_keys()),
             cluster: None,
             rule: Arc::clone(&self.rule),
         }

@@ -4,16 +4,20 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use spillgate_sim::report::page_start;
-use spillgate_sim::report::plot::{Line, bars, curves, escape, figure};
+use spillgate_sim::report::plot::{Axis, Line, bars, curves_along, escape, figure};
+use spillgate_sim::scenario::UNIX_TIME_MIN;
+use spillgate_core::limit::format_instant;
+use spillgate_core::time::Nanos;
 
-use super::decide::{Counts, Replayed};
+use super::decide::Replayed;
+use super::timeline::{Counts, DAY_SECONDS, Timeline, round_interval};
 use super::results::{LimitResults, Results};
 use super::words::{self, Answer};
 use crate::cli::sheet::{mark_as_utf8, write_cell};
 use crate::cli::terminal_text::escaped;
 
-/// The units of the plot over time, with their seconds.
-const TIME_UNITS: [(&str, f64); 4] = [("seconds", 1.0), ("minutes", 60.0), ("hours", 3600.0), ("days", 86_400.0)];
+/// The most labels on the axis of time.
+const TICKS_MAX: u64 = 4;
 /// How many round capacities the plot of refused keys has at most.
 const CAPACITIES_MAX: usize = 10;
 
@@ -47,12 +51,13 @@ fn element(name: &str, text: &str) -> String {
 
 fn html(results: &Results, limits: &[Replayed]) -> String {
     let mut out = page_start("spillgate replay") + &element("p", &words::introduction(results));
+    out += &element("p", &words::sources(&results.fields));
     out.extend(results.notes.iter().map(|note| element("p", note)));
     for (limit, replayed) in results.limits.iter().zip(limits) {
         out += &element("h2", &words::heading(limit));
         if limit.requests > 0 {
             out += "<div class=\"plots\">";
-            plot_over_time(&mut out, replayed, &results.from);
+            plot_over_time(&mut out, &replayed.timeline);
             plot_refused_keys(&mut out, replayed, limit);
             out += "</div>";
         }
@@ -76,24 +81,40 @@ fn section(answer: &Answer) -> String {
     out + "</section>"
 }
 
-fn plot_over_time(out: &mut String, limit: &Replayed, from: &str) {
-    let interval = limit.interval.as_secs_f64();
-    let seconds = interval * limit.timeline.len() as f64;
-    let (unit, unit_seconds) = TIME_UNITS.into_iter().rfind(|(_, unit)| seconds >= 3.0 * unit).unwrap_or(TIME_UNITS[0]);
-    let width = interval / unit_seconds;
+fn plot_over_time(out: &mut String, timeline: &Timeline) {
+    let seconds = timeline.interval * timeline.counts.len() as u64;
     let line = |class, count: fn(&Counts) -> u64, filled| {
         let mut points = vec![(0.0, 0.0)];
-        for (index, counts) in limit.timeline.iter().enumerate() {
-            points.extend([index, index + 1].map(|edge| (edge as f64 * width, count(counts) as f64)));
+        for (index, counts) in (0..).zip(&timeline.counts) {
+            points.extend([index, index + 1].map(|edge: u64| ((edge * timeline.interval) as f64, count(counts) as f64)));
         }
-        points.push((seconds / unit_seconds, 0.0));
+        points.push((seconds as f64, 0.0));
         Line { class, points, filled }
     };
     let lines = [line("admitted", |counts| counts.requests, false), line("over", |counts| counts.denied, true)];
+
     let title = "Refusals over time";
-    let axes = (format!("{unit} since {from}"), format!("requests in {interval} s"));
+    let unit = format!("requests in {}", Nanos::from_secs(timeline.interval));
     let key = "<span><i class=\"a\"></i>all requests</span><span><i class=\"v\"></i>refused</span>";
-    figure(out, title, key, &curves(title, (&axes.0, &axes.1), seconds / unit_seconds, &lines, &[]));
+    figure(out, title, key, &curves_along(title, &time_axis(timeline.start, seconds), &unit, &lines, &[]));
+}
+
+/// An axis with round clock times. `start` is in seconds.
+fn time_axis(start: u64, seconds: u64) -> Axis {
+    if Nanos::from_secs(start) < UNIX_TIME_MIN {
+        return Axis::numbered(&format!("seconds since {start} s"), seconds as f64);
+    }
+
+    let step = round_interval(seconds.div_ceil(TICKS_MAX));
+    // the part of a text like 2026-01-31T09:30:07Z
+    let shown = match step {
+        ..60 => 11..19,
+        60..DAY_SECONDS => 11..16,
+        _ => 0..10,
+    };
+    let times = (start.next_multiple_of(step)..=start + seconds).step_by(step as usize);
+    let ticks = times.map(|time| ((time - start) as f64, format_instant(time * 1000)[shown.clone()].to_owned()));
+    Axis { name: format!("UTC, from {}", &format_instant(start * 1000)[..10]), end: seconds as f64, ticks: ticks.collect() }
 }
 
 fn plot_refused_keys(out: &mut String, replayed: &Replayed, limit: &LimitResults) {

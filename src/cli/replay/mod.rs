@@ -1,11 +1,15 @@
 //! `spillgate replay`: sends a log through the daemon's rules and limits, in virtual time.
 //!
 //! `route` turns each request into checks, and `sorted` puts them in the order of time. `decide` gives them to a real
-//! node without peers, and `advice` measures what each key needs. `cluster` simulates the busiest minutes on several
-//! nodes. `words` describes the `results`, for the terminal and for the `files`.
+//! node without peers, and `advice` measures what each key needs. `cluster` simulates the minutes with the most
+//! denials on several nodes.
+//! `words` describes the `results`, for the terminal and for the `files`.
 
 mod advice;
 mod args;
+mod clients;
+mod examples;
+mod timeline;
 mod cluster;
 mod decide;
 mod files;
@@ -133,6 +137,7 @@ fn read(args: &ReplayArgs, config: &Config, node: &Node, results: &mut Results) 
     reader.require_usable()?;
     ensure!(reader.requests > 0, "the log has no request");
     results.requests = reader.requests;
+    results.fields = reader.sources.clone();
     results.skipped = reader.skipped;
     results.notes.extend(reader.skipped_note());
     if !reader.has_fractions {

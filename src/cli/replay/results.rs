@@ -7,12 +7,15 @@ use spillgate_core::limit::{Rule, format_instant};
 use spillgate_core::time::Nanos;
 use spillgate_sim::scenario::UNIX_TIME_MIN;
 
+use crate::cli::log::Sources;
+
 #[derive(Default, Serialize)]
 pub(super) struct Results {
     pub requests: u64,
     pub skipped: u64,
     pub from: String,
     pub until: String,
+    pub fields: Sources,
     pub notes: Vec<String>,
     pub limits: Vec<LimitResults>,
 }
@@ -43,6 +46,7 @@ pub(super) struct LimitResults {
     pub keys_with_own_rate: u64,
     pub most_denied: Vec<KeyResults>,
     pub smallest: Vec<Smallest>,
+    pub ordinary: Option<Ordinary>,
     pub cluster: Option<ClusterResults>,
     #[serde(skip)]
     pub rule: Arc<Rule>,
@@ -56,6 +60,18 @@ pub(super) struct KeyResults {
     pub requests: u64,
     #[serde(skip)]
     pub banned: bool,
+    #[serde(skip)]
+    pub user_agent: Option<String>,
+    #[serde(skip)]
+    pub path: Option<String>,
+}
+
+/// The smallest burst or quota that serves the ordinary clients at the limit's rate.
+#[derive(Serialize)]
+pub(super) struct Ordinary {
+    pub capacity: u64,
+    /// The keys that it serves.
+    pub keys: u64,
 }
 
 /// The smallest bursts or quotas that serve 99 %, 99.9 % and all of the keys.
@@ -77,6 +93,9 @@ pub(super) struct ClusterResults {
     pub whole_log: bool,
     pub denied_by_one_node: u64,
     pub accuracies: Vec<AccuracyResults>,
+    /// The denials of the same time in the replay of the whole log.
+    #[serde(skip)]
+    pub denied_in_replay: u64,
     /// The cluster in words.
     #[serde(skip)]
     pub description: String,

@@ -3,15 +3,18 @@
 use std::sync::Arc;
 
 use anyhow::{bail, ensure};
+use axum::http::header::USER_AGENT;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use indexmap::IndexSet;
 use spillgate_core::limit::{Limit, Limits};
 use spillgate_core::node::Node;
 use spillgate_core::time::Nanos;
-use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed, Part, key_of_address};
+use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed, Part, Sender, parse_address};
 use spillgate_sim::report::words::grouped;
 
 use super::args::ReplayArgs;
+use super::clients::Clients;
+use super::examples::Examples;
 use super::sorted::{LoggedCheck, RUN_CHECKS, SortedChecks};
 use crate::cli::log::{Field, Reader, Request};
 use crate::cli::terminal_text::printable;
@@ -32,6 +35,8 @@ pub(super) struct Routed {
     /// The times of the first and the last request.
     pub first: Nanos,
     pub last: Nanos,
+    /// Whether user agents and paths may be shown, because no secret key is made of them.
+    keeps_examples: bool,
 }
 
 /// A limit that is replayed, with the keys that the log has for it.
@@ -39,6 +44,7 @@ pub(super) struct RoutedLimit {
     pub limit: Limit,
     pub is_secret: bool,
     pub keys: Names,
+    pub examples: Examples,
     /// Whether no rule names the limit, so that it counts all requests.
     counts_all: bool,
 }
@@ -49,6 +55,7 @@ struct RoutedRule<'r> {
     rule: &'r GatewayRule,
     passed: u64,
     denied: u64,
+    clients: Clients,
 }
 
 /// Makes the checks of each request.
@@ -57,6 +64,8 @@ pub(super) struct Router<'r> {
     /// The headers that the rules read.
     headers: Vec<HeaderName>,
     routed: Routed,
+    /// The clients of the limits that count all requests.
+    clients: Clients,
     /// The requests that a rule got without an address or a key.
     anonymous: u64,
     /// The first plan in the log that no limit has.
@@ -83,7 +92,7 @@ fn select_rules<'r>(
             Some(RoutedRule { name: other, .. }) => {
                 notes.push(format!("The rule {name} is left out, because it shares a limit with the rule {other}."));
             }
-            None => rules.push(RoutedRule { name, rule, passed: 0, denied: 0 }),
+            None => rules.push(RoutedRule { name, rule, passed: 0, denied: 0, clients: Clients::default() }),
         }
     }
     if wanted.is_empty() && gateways.rules.len() > 1 {
@@ -107,6 +116,18 @@ fn header_of(part: &Part) -> Option<HeaderName> {
     }
 }
 
+/// Whether the keys of `limit` can be made of a path or a user agent.
+fn has_example_in_key(limit: &RoutedLimit, rules: &[RoutedRule<'_>], args: &ReplayArgs) -> bool {
+    let entries = rules.iter().flat_map(|rule| &rule.rule.limits).filter(|entry| entry.limit == limit.limit.rule().limit());
+    let mut parts = entries.flat_map(|entry| entry.key.0.iter().flatten());
+    args.reading.key.is_some() || parts.any(|part| *part == Part::Path || *part == Part::Header(USER_AGENT))
+}
+
+/// Whether a request counts under its client's address or host name, because it has no key of its own.
+fn counts_by_client(request: &Request<'_>) -> bool {
+    request.get(Field::Key).is_none() && request.client().is_some()
+}
+
 impl<'r> Router<'r> {
     pub fn new(
         args: &ReplayArgs,
@@ -125,7 +146,7 @@ impl<'r> Router<'r> {
                 notes.push(format!("The limit {name} is left out, because no replayed rule names it."));
             } else {
                 let is_secret = limit.has_secret_keys() || gateways.secret_limits.contains(name);
-                limits.push(RoutedLimit { limit: limit.clone(), is_secret, keys: Names::new(), counts_all });
+                limits.push(RoutedLimit { limit: limit.clone(), is_secret, keys: Names::new(), examples: Examples::default(), counts_all });
             }
         }
         // these limits have the same keys
@@ -143,7 +164,9 @@ impl<'r> Router<'r> {
         if rules.iter().any(|rule| rule.rule.allows_preflights) {
             headers.extend(["origin", "access-control-request-method"].map(HeaderName::from_static));
         }
+        headers.extend(rules.iter().filter_map(|rule| rule.rule.addressing.client_header.clone()));
         let routed = Routed {
+            keeps_examples: !limits.iter().any(|limit| limit.is_secret && has_example_in_key(limit, &rules, args)),
             checks: SortedChecks::new(RUN_CHECKS),
             limits,
             plans: Names::new(),
@@ -151,7 +174,7 @@ impl<'r> Router<'r> {
             first: Nanos::MAX,
             last: Nanos::ZERO,
         };
-        Ok(Self { rules, headers: headers.into_iter().collect(), routed, anonymous: 0, unknown_plan: None })
+        Ok(Self { rules, headers: headers.into_iter().collect(), routed, clients: Clients::default(), anonymous: 0, unknown_plan: None })
     }
 
     pub fn headers(&self) -> &[HeaderName] {
@@ -169,6 +192,9 @@ impl<'r> Router<'r> {
                 let check = self.routed.check(request, index, &request.key()?, 1, None);
                 self.routed.checks.push(check);
             }
+        }
+        if counts_by_client(request) && self.routed.limits.iter().any(|limit| limit.counts_all) {
+            self.clients.add(request.sender());
         }
         if !self.rules.is_empty() {
             self.route_by_rules(request)?;
@@ -191,15 +217,20 @@ impl<'r> Router<'r> {
             }
             self.anonymous += 1;
         }
-        let host_name = || request.client().filter(|client| key_of_address(client).is_none());
+        let host_name = || request.client().filter(|client| parse_address(client).is_none());
         let identity = request.get(Field::Key).or_else(host_name);
         let method = request.get(Field::Method).and_then(|method| method.parse().ok()).unwrap_or(Method::GET);
         let uri = request.get(Field::Uri).unwrap_or("/");
         let host_in_uri = || uri.split_once("://").filter(|_| !uri.starts_with('/'))?.1.split(['/', '?']).next();
         let host = request.get(Field::Host).or_else(host_in_uri);
-        for RoutedRule { rule, passed, denied, .. } in &mut self.rules {
+        for RoutedRule { rule, passed, denied, clients, .. } in &mut self.rules {
             let client =
-                Forwarded::new(&method, &headers, host, uri.as_bytes(), rule.addressing).identified_as(identity);
+                Forwarded::new(&method, &headers, host, uri.as_bytes(), &rule.addressing).identified_as(identity);
+            if counts_by_client(request) && rule.uses_address(&client) {
+                let user_agent = request.get(Field::UserAgent).unwrap_or_default().as_bytes();
+                clients.add(client.sender().map(|sender| Sender { user_agent, ..sender }));
+            }
+
             let Some(mut batch) = self.routed.batch(request, rule, &client) else {
                 *denied += 1;
                 continue;
@@ -214,24 +245,35 @@ impl<'r> Router<'r> {
     }
 
     /// The headers that a gateway would send. It appends its peer's address to `X-Forwarded-For`. Envoy has done
-    /// that before it logs the header.
+    /// that before it logs the header. If the logged address is further left in the header, the gateway has resolved it.
     fn gateway_headers(&self, request: &Request<'_>) -> HeaderMap {
         let forwarded_for = HeaderName::from_static("x-forwarded-for");
         let wanted = self.headers.iter().enumerate().map(|(index, name)| (name, Field::Header(index)));
         let others = wanted.filter(|(name, _)| *name != forwarded_for);
-        let is_appended =
-            request.last_hop().is_some_and(|hop| key_of_address(hop) == request.client().and_then(key_of_address));
-        let peer = (!is_appended).then_some((&forwarded_for, Field::Address));
-        let all = others.chain([(&forwarded_for, Field::ForwardedFor)]).chain(peer);
+
+        let address = request.client().and_then(parse_address);
+        let chain = match request.hops().position(|hop| Some(hop) == address) {
+            Some(0) => &[Field::ForwardedFor][..],
+            Some(_) => &[Field::Address],
+            None => &[Field::ForwardedFor, Field::Address],
+        };
+
+        let all = others.chain(chain.iter().map(|field| (&forwarded_for, *field)));
         let value = |field| HeaderValue::from_bytes(request.get(field)?.as_bytes()).ok();
         all.filter_map(|(name, field)| Some((name.clone(), value(field)?))).collect()
     }
 
     /// Returns the checks. Notes what the rules have lacked, and what they have not counted.
     pub fn finish(self, reader: &Reader<'_>, notes: &mut Vec<String>) -> Routed {
-        for RoutedRule { name, rule, passed, denied } in &self.rules {
+        let clients = self.rules.iter().map(|rule| &rule.clients).chain([&self.clients]);
+        notes.extend(clients.flat_map(Clients::notes).collect::<IndexSet<_>>());
+
+        for RoutedRule { name, rule, passed, denied, .. } in &self.rules {
             let mut lacking: IndexSet<_> = rule.parts().filter_map(|part| self.lack(part, reader)).collect();
-            if rule.addressing.trusted_hops > 1 && !reader.has_seen(Field::ForwardedFor) {
+            let client_header = rule.addressing.client_header.clone().map(Part::Header);
+            lacking.extend(client_header.as_ref().and_then(|part| self.lack(part, reader)));
+            let follows_chain = client_header.is_none() && !rule.addressing.trusted_proxies.is_empty();
+            if (follows_chain || rule.addressing.trusted_hops > 1) && !reader.has_seen(Field::ForwardedFor) {
                 lacking.insert("the header x-forwarded-for".to_owned());
             }
             for part in lacking {
@@ -253,7 +295,7 @@ impl<'r> Router<'r> {
         if self.anonymous > 0 {
             let requests = grouped(self.anonymous);
             notes.push(format!(
-                "The log lacks the address for {requests} of the requests. --key names a field in its place."
+                "The log lacks the address for {requests} of the requests. --address names its field."
             ));
         }
         self.routed
@@ -292,9 +334,11 @@ impl Routed {
                 Err(_) => continue,
             };
             let plan = entry.plan_of(limit, client);
+            let priority = entry.priority_of(limit, client).and_then(|index| index.try_into().ok());
             for key in keys {
                 batch.push(LoggedCheck {
-                    continues: true,
+                    priority,
+continues: true,
                     ..self.check(request, index, &key, entry.cost, plan.as_deref())
                 });
             }
@@ -304,18 +348,25 @@ impl Routed {
 
     /// A check of the limit with this index. A cost in the log replaces `cost`.
     fn check(&mut self, request: &Request<'_>, index: usize, key: &str, cost: u64, plan: Option<&str>) -> LoggedCheck {
-        let RoutedLimit { limit, keys, .. } = &mut self.limits[index];
+        let RoutedLimit { limit, keys, examples, .. } = &mut self.limits[index];
+        let known_keys = keys.len();
+        let key = index_in(keys, key);
+        if key == known_keys && self.keeps_examples {
+            examples.push(request);
+        }
+
         let plan = plan.or(request.get(Field::Plan)).and_then(|plan| limit.find_plan(plan)?.asked_plan());
         let has_room = |node: &&str| self.nodes.len() < usize::from(u16::MAX) || self.nodes.contains(*node);
         let node = request.get(Field::Node).filter(has_room);
         LoggedCheck {
             time: request.time,
             limit: index as u32,
-            key: index_in(keys, key) as u32,
+            key: key as u32,
             cost: request.cost.unwrap_or(cost) as u32,
             plan: plan.map(|plan| index_in(&mut self.plans, plan) as u16),
             node: node.map(|node| index_in(&mut self.nodes, node) as u16),
-            continues: false,
+            priority: None,
+continues: false,
         }
     }
 }

@@ -20,6 +20,8 @@ pub(super) struct LoggedCheck {
     pub cost: u32,
     pub plan: Option<u16>,
     pub node: Option<u16>,
+    /// An index into the limit's `reserve`.
+    pub priority: Option<u8>,
     /// Whether the next check belongs to the same batch, which takes tokens from all its limits or from none.
     pub continues: bool,
 }
@@ -27,15 +29,17 @@ pub(super) struct LoggedCheck {
 impl LoggedCheck {
     fn to_bytes(self) -> [[u8; 4]; 8] {
         let optional = |index: Option<u16>| index.map_or(u32::MAX, u32::from);
-        let Self { time: Nanos(time), limit, key, cost, plan, node, continues } = self;
-        [(time >> 32) as u32, time as u32, limit, key, cost, optional(plan), optional(node), continues.into()]
+        let Self { time: Nanos(time), limit, key, cost, plan, node, priority, continues } = self;
+let rest = u32::from_le_bytes([continues.into(), priority.is_some().into(), priority.unwrap_or(0), 0]);
+        [(time >> 32) as u32, time as u32, limit, key, cost, optional(plan), optional(node), rest]
             .map(u32::to_le_bytes)
     }
 
     fn read(from: &mut impl Read) -> io::Result<Self> {
         let mut bytes = [[0; 4]; 8];
         from.read_exact(bytes.as_flattened_mut())?;
-        let [high, low, limit, key, cost, plan, node, continues] = bytes.map(u32::from_le_bytes);
+        let [high, low, limit, key, cost, plan, node, rest] = bytes.map(u32::from_le_bytes);
+let [continues, has_priority, priority, _] = rest.to_le_bytes();
         let time = Nanos(u64::from(high) << 32 | u64::from(low));
         Ok(Self {
             time,
@@ -44,6 +48,7 @@ impl LoggedCheck {
             cost,
             plan: plan.try_into().ok(),
             node: node.try_into().ok(),
+            priority: (has_priority != 0).then_some(priority),
             continues: continues != 0,
         })
     }
@@ -120,11 +125,11 @@ mod tests {
     proptest! {
         #[test]
         fn runs_in_files_give_the_order_of_a_stable_sort(
-            rows in proptest::collection::vec((0..5_u64, any::<(u32, Option<u16>, bool)>()), 0..40),
+            rows in proptest::collection::vec((0..5_u64, any::<(u32, Option<u16>, Option<u8>, bool)>()), 0..40),
             run_checks in 1..20_usize,
         ) {
-            let check = |(time, (key, plan, continues))| {
-                LoggedCheck { time: Nanos::from_secs(3 * time), limit: 1, key, cost: 2, plan, node: Some(3), continues }
+            let check = |(time, (key, plan, priority, continues))| {
+                LoggedCheck { time: Nanos::from_secs(3 * time), limit: 1, key, cost: 2, plan, node: Some(3), priority, continues }
             };
             let mut expected: Vec<_> = rows.into_iter().map(check).collect();
             let mut sorted = SortedChecks::new(run_checks);

@@ -2,7 +2,8 @@
 
 use spillgate_sim::report::words::{grouped, part_of, short, wrapped};
 
-use super::results::{AccuracyResults, LimitResults, Results};
+use super::results::{AccuracyResults, KeyResults, LimitResults, Results};
+use crate::cli::log::Sources;
 use crate::cli::terminal_text::{escaped, format_millis, printable, table};
 
 /// A question about a limit, and its answer.
@@ -17,6 +18,16 @@ pub(super) struct Answer {
 pub(super) fn introduction(results: &Results) -> String {
     let noun = if results.requests == 1 { "request" } else { "requests" };
     format!("Replayed {} {noun}, from {} to {}.", grouped(results.requests), results.from, results.until)
+}
+
+/// Says which fields of the log were read.
+pub(super) fn sources(fields: &Sources) -> String {
+    let name = |field: &Option<String>| field.as_deref().map_or_else(|| "no field".to_owned(), |name| format!("\"{}\"", printable(name)));
+    let mut time = name(&fields.time);
+    if fields.duration.is_some() {
+        time += &format!(" minus {}", name(&fields.duration));
+    }
+    format!("The client is read from {}, the time from {time}, and the cost from {}.", name(&fields.client), name(&fields.cost))
 }
 
 pub(super) fn heading(limit: &LimitResults) -> String {
@@ -52,21 +63,41 @@ fn refusals(limit: &LimitResults) -> Answer {
     if limit.denied_elsewhere > 0 {
         text += &format!(" Other limits of the rule would refuse {} more.", grouped(limit.denied_elsewhere));
     }
-    let rows = limit.most_denied.iter().map(|key| {
-        let ban = if key.banned { ", banned" } else { "" };
-        vec![printable(&key.key), grouped(key.requests), grouped(key.denied) + ban]
-    });
-    Answer { question: "Who would be refused?", text, header: vec!["key", "requests", "refused"], rows: rows.collect() }
+
+    let has_examples = limit.most_denied.iter().any(|key| key.user_agent.is_some() || key.path.is_some());
+    let mut header = vec!["key", "requests", "refused"];
+    if has_examples {
+        header.extend(["first path", "user agent"]);
+    }
+    let rows = limit.most_denied.iter().map(|key| denied_row(key)[..header.len()].to_vec()).collect();
+    Answer { question: "Who would be refused?", text, header, rows }
+}
+
+fn denied_row(key: &KeyResults) -> [String; 5] {
+    let ban = if key.banned { ", banned" } else { "" };
+    let path = key.path.as_deref().unwrap_or("-");
+    // many bots begin like a browser, and have their name after this word
+    let user_agent = key.user_agent.as_deref().and_then(|text| text.rsplit("compatible; ").next()).unwrap_or("-");
+    [printable(&key.key), grouped(key.requests), grouped(key.denied) + ban, printable(path), printable(user_agent)]
 }
 
 fn advice(limit: &LimitResults) -> Option<Answer> {
     let rate = limit.rule.rate().to_string();
     let own = limit.smallest.iter().find(|smallest| smallest.rate == rate)?;
     let is_window = limit.rule.algorithm().windowed();
-    let mut text = if is_window {
-        format!("A quota of {} refuses nobody. These are the smallest quotas that serve a part of the keys.", own.all)
+    let ordinary = limit.ordinary.as_ref()?;
+
+    let mut text = if is_window { "A quota".to_owned() } else { format!("At {rate}, a burst") };
+    if ordinary.capacity < own.all {
+        let keys = part_of(ordinary.keys, limit.keys - limit.keys_with_own_rate, "keys");
+        text += &format!(" of {} serves the ordinary clients: {keys}. The busiest key needs {}.", ordinary.capacity, own.all);
     } else {
-        format!("At {rate}, a burst of {} refuses nobody. These are the smallest bursts for some rates.", own.all)
+        text += &format!(" of {} refuses nobody.", own.all);
+    }
+    text += if is_window {
+        " These are the smallest quotas that serve a part of the keys."
+    } else {
+        " These are the smallest bursts for some rates."
     };
     if limit.keys_with_own_rate > 0 {
         text += &format!(" Keys with a rate of their own are left out ({}).", grouped(limit.keys_with_own_rate));
@@ -87,6 +118,9 @@ fn cluster(limit: &LimitResults) -> Option<Answer> {
     let cluster = limit.cluster.as_ref()?;
     let part = match cluster.seconds {
         _ if cluster.whole_log => "the whole log".to_owned(),
+        seconds if limit.denied > 0 => {
+            format!("only the {seconds} s with the most denials, from {}, with full limits at first", cluster.from)
+        }
         seconds => format!("only the busiest {seconds} s from {}, with full limits at first", cluster.from),
     };
     let without_bans = if limit.rule.spec().ban.is_some() { " Bans are left out." } else { "" };
@@ -96,6 +130,10 @@ fn cluster(limit: &LimitResults) -> Option<Answer> {
         cluster.description,
         part_of(cluster.denied_by_one_node, cluster.requests, "requests"),
     );
+    if cluster.denied_in_replay > cluster.denied_by_one_node {
+        let denied = grouped(cluster.denied_in_replay);
+        text += &format!(" The replay denies {denied} in that time, because it knows earlier usage, bans and priorities.");
+    }
     if limit.keys_with_own_rate > 0 {
         text += " A key keeps its first plan throughout.";
     }
@@ -118,7 +156,7 @@ fn cluster(limit: &LimitResults) -> Option<Answer> {
 }
 
 pub(super) fn for_terminal(results: &Results) -> String {
-    let mut out = wrapped("", &introduction(results));
+    let mut out = wrapped("", &introduction(results)) + &wrapped("", &sources(&results.fields));
     out.extend(results.notes.iter().map(|note| wrapped("", &escaped(note))));
     for limit in &results.limits {
         out += &format!("\n{}\n", heading(limit));

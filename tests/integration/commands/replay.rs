@@ -247,3 +247,55 @@ async fn a_simulation_needs_no_file_and_begins_with_the_answer() {
     assert!(table.lines().nth(1).unwrap().starts_with("  bounded "), "{printed}");
     assert!(printed.lines().all(|line| line.chars().count() <= 100), "{printed}");
 }
+
+#[tokio::test]
+async fn clients_behind_a_balancer_are_found_or_the_balancer_is_named() {
+    let rows: String = (1..=3).map(|n| format!("{n},10.0.0.5,192.0.2.{n},192.0.2.{n}:4711,/login\n")).collect();
+    let rule = "[[limit]]\nname = 'api'\nrate = '1/h'\n[[rule]]\nname = 'web'\nexempt = ['192.0.2.3']\n\
+                limits = [{ limit = 'api', path = '/login' }]\n";
+    let folder = Folder::with(&[
+        ("log", &format!("time,ip,x_forwarded_for,visitor,page\n{rows}")),
+        ("plain.toml", rule),
+        ("chain.toml", &format!("{rule}trusted_proxies = ['10.0.0.5']")),
+        ("header.toml", &format!("{rule}trusted_proxies = ['10.0.0.5']\nclient_header = 'visitor'")),
+    ]);
+
+    for (flags, keys, client) in [
+        ("--limit api=1/h", 1, "ip"),
+        ("--limit api=1/h --address x_forwarded_for", 3, "x_forwarded_for"),
+        ("--config plain.toml", 1, "ip"),
+        ("--config plain.toml --address visitor", 2, "visitor"),
+        ("--config chain.toml", 2, "ip"),
+        ("--config header.toml", 2, "ip"),
+    ] {
+        let results = folder.replay(&format!("log --path page {flags}")).await;
+        assert_eq!(results["limits"][0]["keys"], keys, "{flags}");
+        assert_eq!(results["fields"], json!({"client": client, "time": "time", "duration": null, "cost": null}));
+        assert_eq!(results["notes"].to_string().contains("10.0.0.5 looks like a proxy"), keys == 1, "{flags}");
+    }
+}
+
+#[tokio::test]
+async fn a_scraper_is_described_and_simulated_but_does_not_set_the_advice() {
+    let scraper = format!("{},192.0.2.66,/prices?key=s3cret,Mozilla/5.0 (compatible; AlphaBot/1)\n", START + 7);
+    let visitors: String = (0..60).map(|n| format!("{},192.0.2.{},/,browser\n", START + 3500, n / 2)).collect();
+    let folder = Folder::with(&[("log", &format!("time,ip,path,user_agent\n{}{visitors}", scraper.repeat(50)))]);
+
+    let limit = folder.replay("log --limit api=3/m --nodes 3 --out .").await["limits"][0].take();
+    assert_eq!(limit["ordinary"], json!({"capacity": 2, "keys": 30}));
+    assert_eq!(limit["cluster"]["denied_by_one_node"], 47);
+
+    let report = folder.read("report.html");
+    for part in ["a burst of 2 serves the ordinary", ">/prices<", ">AlphaBot/1", ">00:15<", "requests in 30s"] {
+        assert!(report.contains(part), "{part}");
+    }
+}
+
+#[tokio::test]
+async fn the_priority_of_a_rule_applies() {
+    let config = "[[limit]]\nname = 'api'\nrate = '10/h'\nreserve = { free = 0.7 }\n\
+                  [[rule]]\nname = 'web'\nlimits = [{ limit = 'api', priority = 'header:x-tier' }]";
+    let log = format!("time,ip,x_tier\n{}", "1,192.0.2.1,free\n1,192.0.2.2,paid\n".repeat(10));
+    let results = Folder::with(&[("log", &log), ("a.toml", config)]).replay("log --config a.toml").await;
+    assert_eq!(results["limits"][0]["most_denied"], json!([{"key": "192.0.2.1", "denied": 7}]));
+}

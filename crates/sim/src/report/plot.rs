@@ -88,10 +88,33 @@ pub(super) fn over_time(title: &str, unit: &str, end: f64, lines: &[Line], shade
 
 /// A plot of lines from 0 to `end`. `along` is the unit of the x axis.
 pub fn curves(title: &str, (along, unit): (&str, &str), end: f64, lines: &[Line], shades: &[Shade]) -> String {
+    curves_along(title, &Axis::numbered(along, end), unit, lines, shades)
+}
+
+/// An x axis that begins at 0.
+pub struct Axis {
+    /// What it measures.
+    pub name: String,
+    /// Above 0.
+    pub end: f64,
+    /// The places with a label.
+    pub ticks: Vec<(f64, String)>,
+}
+
+impl Axis {
+    /// An axis with round numbers as labels.
+    pub fn numbered(name: &str, end: f64) -> Self {
+        let end = if end > 0.0 { end } else { 1.0 };
+        Self { name: name.to_owned(), end, ticks: ticks(end).into_iter().map(|tick| (tick, short(tick))).collect() }
+    }
+}
+
+/// A plot of lines. `unit` is that of the y axis.
+pub fn curves_along(title: &str, along: &Axis, unit: &str, lines: &[Line], shades: &[Shade]) -> String {
     let height = 260.0;
     let most = lines.iter().flat_map(|l| &l.points).map(|p| p.1).fold(0.0, f64::max);
     let most = if most > 0.0 { most * 1.08 } else { 1.0 };
-    let end = if end > 0.0 { end } else { 1.0 };
+    let end = along.end;
     let x = |at: f64| LEFT + (WIDTH - LEFT - RIGHT) * at.clamp(0.0, end) / end;
     let y = |value: f64| height - BOTTOM - (height - TOP - BOTTOM) * value / most;
     let mut out = String::new();
@@ -104,9 +127,9 @@ pub fn curves(title: &str, (along, unit): (&str, &str), end: f64, lines: &[Line]
             "<rect class=\"fault\" x=\"{from:.1}\" y=\"{TOP}\" width=\"{wide:.1}\" height=\"{tall}\"><title>{label}</title></rect>"
         );
     }
-    axes(&mut out, height, along, (most, unit), &y);
-    for tick in ticks(end) {
-        label(&mut out, height, x(tick), &short(tick));
+    axes(&mut out, height, &along.name, (most, unit), &y);
+    for (tick, text) in &along.ticks {
+        label(&mut out, height, x(*tick), text);
     }
     for line in lines.iter().filter(|l| !l.points.is_empty()) {
         let points: Vec<String> = line.points.iter().map(|(at, v)| format!("{:.1},{:.1}", x(*at), y(*v))).collect();

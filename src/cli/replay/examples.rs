@@ -1,0 +1,43 @@
+//! Keeps the user agent and the path of each key's first request, so that a reader can tell a bot from a customer.
+
+use indexmap::IndexSet;
+
+use crate::cli::log::{Field, Request};
+
+/// Longer texts are cut off.
+const TEXT_BYTES_MAX: usize = 256;
+
+/// The examples of one limit, by the index of the key.
+#[derive(Default)]
+pub(super) struct Examples {
+    texts: IndexSet<Box<str>>,
+    /// The indices of the user agent and the path.
+    by_key: Vec<[u32; 2]>,
+}
+
+impl Examples {
+    /// Adds the example of the next key.
+    pub fn push(&mut self, request: &Request<'_>) {
+        let texts = [request.get(Field::UserAgent), request.get(Field::Uri).map(path_of)];
+        let indices = texts.map(Option::unwrap_or_default).map(|text| {
+            let start = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
+            self.texts.insert_full(start.into()).0 as u32
+        });
+        self.by_key.push(indices);
+    }
+
+    /// The user agent and the path, as far as they are known.
+    pub fn of(&self, key: usize) -> [Option<String>; 2] {
+        let Some(indices) = self.by_key.get(key) else { return [None, None] };
+        indices.map(|index| Some(self.texts[index as usize].to_string()).filter(|text| !text.is_empty()))
+    }
+}
+
+/// The path of a URI. Its query may contain secrets.
+fn path_of(uri: &str) -> &str {
+    let uri = uri.split(['?', '#', ';']).next().unwrap_or_default();
+    match uri.split_once("://") {
+        Some((_, rest)) if !uri.starts_with('/') => rest.find('/').map_or("/", |start| &rest[start..]),
+        _ => uri,
+    }
+}
