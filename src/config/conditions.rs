@@ -99,7 +99,9 @@ impl Reader<'_, '_> {
             let advice = "it is not a regular expression; write * for any text, and a list like [\"*a*\", \"*b*\"]";
             self.notes.warnings.push(Problem::new(place, format!("{part} {text:?} is matched literally: {advice}")));
         }
-        self.notes.dead.extend(mistake.map(|why| Problem::new(place, format!("{part} {text:?} matches no request: {why}"))));
+        self.notes
+            .dead
+            .extend(mistake.map(|why| Problem::new(place, format!("{part} {text:?} matches no request: {why}"))));
     }
 }
 
@@ -107,7 +109,9 @@ impl Reader<'_, '_> {
 fn may_be_expression(text: &str) -> bool {
     let is_auth0_id = text.starts_with("auth0|") || text.contains("oauth2|");
     let has_slashes = text.len() > 2 && text.starts_with('/') && text.ends_with("/i");
-    let has_operator = [".+", "]+", "]*", "]{", "-9]", "-z]", "\\.", "\\d", "\\w", "\\s", "\\b"].iter().any(|sign| text.contains(sign));
+    let has_operator = [".+", "]+", "]*", "]{", "-9]", "-z]", "\\.", "\\d", "\\w", "\\s", "\\b"]
+        .iter()
+        .any(|sign| text.contains(sign));
     text.contains('|') && !is_auth0_id || has_slashes || has_operator || text.ends_with('$')
 }
 

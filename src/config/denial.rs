@@ -27,7 +27,10 @@ pub(super) fn read_denial(rule: &Section<'_>, warnings: &mut Vec<Problem>) -> De
 
     if let Some(body) = rule.text("deny_body") {
         if body.value.len() > BODY_BYTES_MAX {
-            rule.report(body.place, &format!("deny_body has {} bytes, but may have at most {BODY_BYTES_MAX}", body.value.len()));
+            rule.report(
+                body.place,
+                &format!("deny_body has {} bytes, but may have at most {BODY_BYTES_MAX}", body.value.len()),
+            );
         }
         denial.body = body.value.to_owned().into();
     }
@@ -35,12 +38,16 @@ pub(super) fn read_denial(rule: &Section<'_>, warnings: &mut Vec<Problem>) -> De
     if let Some(kind) = rule.text("deny_content_type") {
         match HeaderValue::from_str(kind.value.trim()) {
             _ if !rule.has("deny_body") => rule.report(kind.place, "deny_content_type needs a deny_body"),
-            Ok(value) if kind.value.contains('/') && value.len() <= CONTENT_TYPE_BYTES_MAX => denial.content_type = value,
+            Ok(value) if kind.value.contains('/') && value.len() <= CONTENT_TYPE_BYTES_MAX => {
+                denial.content_type = value
+            }
             _ => rule.report(kind.place, "deny_content_type must be a media type like \"application/json\""),
         }
     }
 
-    if let Some(origins) = rule.list_explained("cors_origins", |item| item.as_str().unwrap_or_default().parse::<Origin>()) {
+    if let Some(origins) =
+        rule.list_explained("cors_origins", |item| item.as_str().unwrap_or_default().parse::<Origin>())
+    {
         denial.cors_origins = origins.value;
     }
     denial

@@ -3,8 +3,8 @@
 
 mod addressing;
 mod cluster;
-mod denial;
 mod conditions;
+mod denial;
 mod envoy;
 mod error;
 mod keys;

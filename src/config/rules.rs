@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use spillgate_core::limit::{Algorithm, Limit, Limits, NAME_BYTES_MAX};
 use spillgate_gateways::{
-    AddressLists, KeyForm, Prefixes, GatewayRule, Gateways, Key, ListError, Listed, PARTS, Part, RuleLimit, Unavailable,
+    AddressLists, GatewayRule, Gateways, Key, KeyForm, ListError, Listed, PARTS, Part, Prefixes, RuleLimit, Unavailable,
 };
 use spillgate_toml::Problem;
 use toml::de::DeValue;
 
 use super::addressing::{read_addressing, read_prefixes};
-use super::denial::read_denial;
 use super::conditions::{Notes, Reader, one_or_many};
+use super::denial::read_denial;
 use super::keys::known;
 use super::limits::report_repeated;
 use super::placed::Placed;
@@ -67,14 +67,16 @@ fn read_rule(section: &Section<'_>, limits: &Limits, notes: &mut Notes) -> Gatew
     for section in &counted {
         let Some(entry) = read_counted(section, limits, prefixes, notes) else { continue };
         let undelayed = if delays.is_none() { undelayed(&entry, limits) } else { None };
-        let warnings = charged_twice(&entry, &entries).into_iter().chain(undelayed).chain(unused_priority(&entry, limits));
+        let warnings =
+            charged_twice(&entry, &entries).into_iter().chain(undelayed).chain(unused_priority(&entry, limits));
         notes.warnings.extend(warnings.map(|text| Problem::new(section.place(known!("limit")), text)));
         entries.push(RuleLimit { is_secret: is_secret || entry.is_secret, ..entry });
     }
 
     let denial = read_denial(section, &mut notes.warnings);
     // a browser hides a denied preflight from the page, whatever headers it has
-    let allows_preflights = section.choice("preflight").map_or(!denial.cors_origins.is_empty(), |word| word.value == "allow");
+    let allows_preflights =
+        section.choice("preflight").map_or(!denial.cors_origins.is_empty(), |word| word.value == "allow");
     GatewayRule {
         limits: entries,
         addressing: read_addressing(section, &mut notes.warnings),

@@ -152,6 +152,14 @@ fn plain_requests() {
 }
 
 #[test]
+fn connections_of_gateways() {
+    let seen = run("gateway", ROUNDS_TEXT);
+    for outcome in ["200", "429", "404", "400", "200 429 200 200"] {
+        assert!(seen.contains(outcome), "{outcome} was not seen: {seen:?}");
+    }
+}
+
+#[test]
 fn commands_of_redis_clients() {
     let seen = run("resp", ROUNDS_TEXT);
     for part in ["PONG", "OK", "ERRunknownlimit", "ERRProtocolerror", "ERRunknowncommand", "ERRwrongnumber"] {

@@ -2,6 +2,9 @@
 //! mutates the corpora and the libFuzzer targets in `libfuzzer/` share these functions. Each returns a short
 //! description of the outcome. An input with a new outcome is worth mutating further.
 
+#[path = "gateway.rs"]
+mod gateway;
+
 use std::cell::RefCell;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -24,15 +27,18 @@ use spillgate_core::time::{Nanos, Now};
 use spillgate_core::view::ReplicaId;
 use spillgate_core::wire::saved::{decode_part, encode_part};
 use spillgate_core::wire::{self, Item};
+use spillgate_gateways::Gateways;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, watch};
+
+pub use self::gateway::gateway;
 
 /// A target. Returns a description of the outcome.
 pub type Target = fn(&[u8]) -> String;
 
 /// All targets, by the name of their corpus.
-pub const TARGETS: [(&str, Target); 8] = [
+pub const TARGETS: [(&str, Target); 9] = [
     ("message", message),
     ("part", part),
     ("config", config),
@@ -40,6 +46,7 @@ pub const TARGETS: [(&str, Target); 8] = [
     ("http", http),
     ("envoy", envoy),
     ("plain", plain),
+    ("gateway", gateway),
     ("resp", resp),
 ];
 
@@ -388,6 +395,10 @@ impl Control for Alone {
     }
 
     fn drain(&self) {}
+
+    fn gateways(&self) -> Arc<Gateways> {
+        gateway::RULES.clone()
+    }
 
     fn metrics(&self) -> String {
         String::new()

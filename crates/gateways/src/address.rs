@@ -142,7 +142,7 @@ mod tests {
     fn key_of(hops: usize, all: &[(&'static str, &'static str)]) -> String {
         let headers = all.iter().map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_static(value)));
         let addressing = Addressing { trusted_hops: hops, ..Addressing::default() };
-addressing.client(&headers.collect()).map(|address| Prefixes::default().key(address)).unwrap_or_default()
+        addressing.client(&headers.collect()).map(|address| Prefixes::default().key(address)).unwrap_or_default()
     }
 
     #[test]

@@ -186,7 +186,7 @@ mod tests {
                 let headers: HeaderMap =
                     lines.map(|(name, value)| (name.parse::<HeaderName>().unwrap(), value.parse().unwrap())).collect();
                 let addressing = Addressing::default();
-let client = Forwarded::new(&Method::HEAD, &headers, None, b"", &addressing);
+                let client = Forwarded::new(&Method::HEAD, &headers, None, b"", &addressing);
                 assert_eq!(
                     [clause.may_match(&client), clause.surely_matches(&client)],
                     expected,

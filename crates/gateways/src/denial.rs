@@ -67,7 +67,10 @@ impl Denial {
         } else {
             return;
         }
-        headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("Retry-After, RateLimit, RateLimit-Policy"));
+        headers.insert(
+            ACCESS_CONTROL_EXPOSE_HEADERS,
+            HeaderValue::from_static("Retry-After, RateLimit, RateLimit-Policy"),
+        );
     }
 }
 
@@ -79,7 +82,8 @@ impl FromStr for Origin {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const FORM: &str = "must be \"*\", or one origin in ASCII like \"https://app.example\", without a path or a wildcard";
+        const FORM: &str =
+            "must be \"*\", or one origin in ASCII like \"https://app.example\", without a path or a wildcard";
 
         let text = text.trim().trim_end_matches('/').to_ascii_lowercase();
         if text == "*" {

@@ -177,7 +177,7 @@ mod tests {
         let headers = all.iter().map(|(name, value)| (name.parse().unwrap(), HeaderValue::from_static(value)));
         let headers: HeaderMap = headers.collect();
         let addressing = Addressing::default();
-let client = Forwarded::new(&Method::PUT, &headers, Some("[::1]:80"), rest.as_bytes(), &addressing);
+        let client = Forwarded::new(&Method::PUT, &headers, Some("[::1]:80"), rest.as_bytes(), &addressing);
         let paths: Vec<_> = client.paths().iter().map(Path::as_str).collect();
         [client.methods().join(" "), paths.join(" "), client.hosts().join(" ")]
     }

@@ -87,7 +87,11 @@ struct Value<'a> {
 }
 
 /// Each way to give all `parts` a value; none if the request lacks a part.
-fn combinations<'a>(parts: &'a [Part], client: &'a Forwarded<'_>, form: KeyForm) -> Result<Vec<Vec<Value<'a>>>, TooManyKeys> {
+fn combinations<'a>(
+    parts: &'a [Part],
+    client: &'a Forwarded<'_>,
+    form: KeyForm,
+) -> Result<Vec<Vec<Value<'a>>>, TooManyKeys> {
     parts.iter().try_fold(vec![Vec::new()], |starts, part| {
         let texts = match part {
             Part::Header(name) => client.header(name).into_iter().collect(),
@@ -97,7 +101,9 @@ fn combinations<'a>(parts: &'a [Part], client: &'a Forwarded<'_>, form: KeyForm)
         if starts.len() * texts.len() > KEYS_MAX {
             return Err(TooManyKeys);
         }
-        let values = texts.into_iter().map(|text| Value { imitates_address: *part != Part::Address && is_address_key(&text, form), text });
+        let values = texts
+            .into_iter()
+            .map(|text| Value { imitates_address: *part != Part::Address && is_address_key(&text, form), text });
         Ok(values
             .flat_map(|value| starts.iter().map(move |start| [&start[..], std::slice::from_ref(&value)].concat()))
             .collect())
@@ -132,7 +138,9 @@ fn join(values: Vec<Value<'_>>, among_joined: bool) -> String {
 }
 
 fn is_address_key(text: &str, form: KeyForm) -> bool {
-    text.trim_end_matches("/64").parse::<IpAddr>().is_ok() || text.contains('/') && text.parse::<Ipv6Net>().is_ok() || form.among_networks && text.parse::<Ipv4Net>().is_ok()
+    text.trim_end_matches("/64").parse::<IpAddr>().is_ok()
+        || text.contains('/') && text.parse::<Ipv6Net>().is_ok()
+        || form.among_networks && text.parse::<Ipv4Net>().is_ok()
 }
 
 /// Shortens a key that is too long: replaces its end by the hash of the whole key.
@@ -163,7 +171,7 @@ mod tests {
             .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_bytes(value.as_bytes()).unwrap()))
             .collect();
         let addressing = Addressing::default();
-let client = Forwarded::new(&Method::HEAD, &headers, None, b"/Files/a/", &addressing);
+        let client = Forwarded::new(&Method::HEAD, &headers, None, b"/Files/a/", &addressing);
         key.of(&client, KeyForm::default(), key.joins()).map_or_else(|error| error.to_string(), |keys| keys.join(" "))
     }
 

@@ -4,17 +4,17 @@ mod address;
 mod condition;
 mod denial;
 mod forwarded;
-mod networks;
-mod proxies;
 mod key;
 mod listed_counts;
 mod lists;
 mod named_address;
+mod networks;
 mod overlap;
 mod parameters;
 mod part;
 mod path;
 mod pattern;
+mod proxies;
 pub mod ratelimit;
 mod rule;
 
@@ -24,18 +24,18 @@ use std::path::PathBuf;
 use spillgate_core::limit::Limits;
 
 pub use address::{Addressing, Prefixes, key_of_address, parse as parse_address};
-pub use denial::{Denial, Origin};
-pub use networks::{ListError, Networks};
-pub use proxies::{Sender, Senders, is_private};
 pub use condition::{Clause, Condition};
+pub use denial::{Denial, Origin};
 pub use forwarded::Forwarded;
 pub use key::{Key, KeyForm, TooManyKeys, UNKNOWN_ADDRESS, key_of};
 pub use listed_counts::{ListedCounts, ListedTally};
 pub use lists::{AddressLists, Listed};
 pub use named_address::network_in;
+pub use networks::{ListError, Networks};
 pub use part::{PARTS, Part, PartError};
 pub use path::{Path, PathPattern, text_of};
 pub use pattern::Pattern;
+pub use proxies::{Sender, Senders, is_private};
 pub use rule::{GatewayRule, RuleLimit, Unavailable};
 
 /// All rules for gateways.
@@ -99,7 +99,11 @@ impl Gateways {
     /// The rules whose denials some gateways take for an outage.
     #[must_use]
     pub fn rules_denying_with_5xx(&self) -> Vec<String> {
-        self.rules.iter().filter(|(_, rule)| rule.denial.status.is_server_error()).map(|(name, _)| name.clone()).collect()
+        self.rules
+            .iter()
+            .filter(|(_, rule)| rule.denial.status.is_server_error())
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     /// Says what to name instead, if `key` is an address or a network that the rules count under another key.

@@ -30,5 +30,4 @@ impl AddressLists {
             None => self.longest(client),
         }
     }
-
 }

@@ -108,4 +108,3 @@ pub(super) fn ipv4_within(address: IpAddr) -> Option<Ipv4Addr> {
     matches!(address.segments(), [0, 0, 0, 0, 0, 0xffff, ..] | [0x64, 0xff9b, 0, 0, 0, 0, ..])
         .then(|| Ipv4Addr::from_bits(address.to_bits() as u32))
 }
-

@@ -17,7 +17,10 @@ impl RuleLimit {
         let shares_key = |clauses: &[&Clause]| {
             let is_present = |part: &_| clauses.iter().any(|clause| clause.part() == part);
             let others = other.key.possible_ways(is_present);
-            self.key.possible_ways(is_present).iter().any(|way| others.contains(way) && (shares_prefix || !way.contains(&Part::Address)))
+            self.key
+                .possible_ways(is_present)
+                .iter()
+                .any(|way| others.contains(way) && (shares_prefix || !way.contains(&Part::Address)))
         };
         let others = other.alternatives();
         self.alternatives().iter().any(|own| {

@@ -196,4 +196,3 @@ fn undecided(rule: &GatewayRule, headers: &HeaderMap) -> Response<Bytes> {
         }
     }
 }
-

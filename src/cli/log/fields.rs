@@ -56,8 +56,11 @@ const NAMES: [(Field, &str); 15] = [
     ),
     (Field::ForwardedFor, ""),
     (Field::Method, "request.method ClientRequestMethod http_method httpRequest.requestMethod cs-method method"),
-    (Field::Uri, "request.uri ClientRequestURI ClientRequestPath RequestPath httpRequest.requestUrl cs-uri-stem request_uri request_url uri \
-         url path request"),
+    (
+        Field::Uri,
+        "request.uri ClientRequestURI ClientRequestPath RequestPath httpRequest.requestUrl cs-uri-stem request_uri request_url uri \
+         url path request",
+    ),
     (Field::Query, "cs-uri-query"),
     (Field::Host, "request.host ClientRequestHost http_host x-host-header cs-host authority host"),
     (Field::UserAgent, ""),

@@ -8,10 +8,10 @@ mod fields;
 mod json;
 mod source;
 mod sources;
-mod w3c;
 mod table;
 mod text;
 mod time;
+mod w3c;
 
 #[cfg(test)]
 mod tests;
@@ -33,9 +33,9 @@ use self::fields::{Columns, Names, Values};
 use self::json::JsonLines;
 use self::source::Source;
 pub(super) use self::sources::Sources;
-use self::w3c::W3c;
 use self::table::Table;
 use self::time::Times;
+use self::w3c::W3c;
 use super::sheet::{NEEDS_DATE_ORDER, cells};
 use super::terminal_text::{counted, escaped, printable};
 

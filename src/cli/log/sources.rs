@@ -23,7 +23,8 @@ pub(in crate::cli) struct Sources {
 impl Sources {
     /// Adds the fields of a line that earlier lines have lacked. Fields without a name are in the usual columns.
     pub(super) fn add(&mut self, values: &Values, names: &Names, has_duration: bool) {
-        let name = |field, usual: &str| values.get(field).map(|_| values.name(field, names).unwrap_or(usual).to_owned());
+        let name =
+            |field, usual: &str| values.get(field).map(|_| values.name(field, names).unwrap_or(usual).to_owned());
 
         if self.client.is_none() {
             let fields = [(Field::Key, "key"), (Field::Address, "address"), (Field::ForwardedFor, "")];

@@ -9,8 +9,20 @@ use std::borrow::Cow;
 use spillgate_gateways::parse_address;
 
 /// The names of the values that [`split`] returns.
-pub(super) const NAMES: [&str; 12] =
-    ["time", "address", "user", "host", "method", "uri", "bytes", "referer", "user_agent", "x_forwarded_for", "server", "request_time"];
+pub(super) const NAMES: [&str; 12] = [
+    "time",
+    "address",
+    "user",
+    "host",
+    "method",
+    "uri",
+    "bytes",
+    "referer",
+    "user_agent",
+    "x_forwarded_for",
+    "server",
+    "request_time",
+];
 
 #[derive(Default)]
 struct Line<'l> {
@@ -35,7 +47,10 @@ pub(super) fn split(line: &str) -> Option<[Cow<'_, str>; NAMES.len()]> {
     let line = amazon(line).or_else(|| with_bracketed_time(line))?;
     let (method, uri) = method_and_uri(line.request);
     let Line { time, address, user, host, bytes, referer, user_agent, forwarded_for, server, duration, .. } = line;
-    Some([time, address, user, host, method, uri, bytes, referer, user_agent, forwarded_for, server, duration].map(unescaped))
+    Some(
+        [time, address, user, host, method, uri, bytes, referer, user_agent, forwarded_for, server, duration]
+            .map(unescaped),
+    )
 }
 
 fn with_bracketed_time(line: &str) -> Option<Line<'_>> {
@@ -71,7 +86,16 @@ fn amazon(line: &str) -> Option<Line<'_>> {
     let ([request, user_agent], rest) = all_quoted(line);
     let created = rest.unwrap_or_default().split_ascii_whitespace().find(is_time);
     let duration = if has_type && created.is_none() { target_seconds } else { "" };
-    Some(Line { time: created.unwrap_or(logged), duration, address, request, bytes, user_agent, server, ..Line::default() })
+    Some(Line {
+        time: created.unwrap_or(logged),
+        duration,
+        address,
+        request,
+        bytes,
+        user_agent,
+        server,
+        ..Line::default()
+    })
 }
 
 fn is_address(word: &str) -> bool {

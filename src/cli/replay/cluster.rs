@@ -13,10 +13,10 @@ use spillgate_sim::strategy;
 
 use super::args::ReplayArgs;
 use super::decide::Replayed;
-use super::timeline::BUSIEST_SECONDS;
 use super::results::{AccuracyResults, ClusterResults, Results, format_time};
 use super::route::{Names, Routed};
 use super::sorted::{self, LoggedCheck};
+use super::timeline::BUSIEST_SECONDS;
 use crate::cli::terminal_text::counted;
 use crate::config::Config;
 

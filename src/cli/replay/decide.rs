@@ -18,10 +18,10 @@ use spillgate_sim::scenario::UNIX_TIME_MIN;
 
 use super::advice::Needs;
 use super::examples::Examples;
-use super::timeline::{Busiest, Counts, Timeline};
 use super::results::{KeyResults, LimitResults};
 use super::route::{Names, Routed, RoutedLimit};
 use super::sorted::LoggedCheck;
+use super::timeline::{Busiest, Counts, Timeline};
 
 /// How many of the most refused keys are named.
 const NAMED_KEYS: usize = 10;

@@ -3,15 +3,15 @@
 use std::path::Path;
 
 use anyhow::Context as _;
+use spillgate_core::limit::format_instant;
+use spillgate_core::time::Nanos;
 use spillgate_sim::report::page_start;
 use spillgate_sim::report::plot::{Axis, Line, bars, curves_along, escape, figure};
 use spillgate_sim::scenario::UNIX_TIME_MIN;
-use spillgate_core::limit::format_instant;
-use spillgate_core::time::Nanos;
 
 use super::decide::Replayed;
-use super::timeline::{Counts, DAY_SECONDS, Timeline, round_interval};
 use super::results::{LimitResults, Results};
+use super::timeline::{Counts, DAY_SECONDS, Timeline, round_interval};
 use super::words::{self, Answer};
 use crate::cli::sheet::{mark_as_utf8, write_cell};
 use crate::cli::terminal_text::escaped;
@@ -86,7 +86,8 @@ fn plot_over_time(out: &mut String, timeline: &Timeline) {
     let line = |class, count: fn(&Counts) -> u64, filled| {
         let mut points = vec![(0.0, 0.0)];
         for (index, counts) in (0..).zip(&timeline.counts) {
-            points.extend([index, index + 1].map(|edge: u64| ((edge * timeline.interval) as f64, count(counts) as f64)));
+            points
+                .extend([index, index + 1].map(|edge: u64| ((edge * timeline.interval) as f64, count(counts) as f64)));
         }
         points.push((seconds as f64, 0.0));
         Line { class, points, filled }
@@ -114,7 +115,11 @@ fn time_axis(start: u64, seconds: u64) -> Axis {
     };
     let times = (start.next_multiple_of(step)..=start + seconds).step_by(step as usize);
     let ticks = times.map(|time| ((time - start) as f64, format_instant(time * 1000)[shown.clone()].to_owned()));
-    Axis { name: format!("UTC, from {}", &format_instant(start * 1000)[..10]), end: seconds as f64, ticks: ticks.collect() }
+    Axis {
+        name: format!("UTC, from {}", &format_instant(start * 1000)[..10]),
+        end: seconds as f64,
+        ticks: ticks.collect(),
+    }
 }
 
 fn plot_refused_keys(out: &mut String, replayed: &Replayed, limit: &LimitResults) {

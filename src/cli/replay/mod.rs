@@ -8,14 +8,14 @@
 mod advice;
 mod args;
 mod clients;
-mod examples;
-mod timeline;
 mod cluster;
 mod decide;
+mod examples;
 mod files;
 mod results;
 mod route;
 mod sorted;
+mod timeline;
 mod words;
 
 use std::io::Write;

@@ -118,7 +118,8 @@ fn header_of(part: &Part) -> Option<HeaderName> {
 
 /// Whether the keys of `limit` can be made of a path or a user agent.
 fn has_example_in_key(limit: &RoutedLimit, rules: &[RoutedRule<'_>], args: &ReplayArgs) -> bool {
-    let entries = rules.iter().flat_map(|rule| &rule.rule.limits).filter(|entry| entry.limit == limit.limit.rule().limit());
+    let entries =
+        rules.iter().flat_map(|rule| &rule.rule.limits).filter(|entry| entry.limit == limit.limit.rule().limit());
     let mut parts = entries.flat_map(|entry| entry.key.0.iter().flatten());
     args.reading.key.is_some() || parts.any(|part| *part == Part::Path || *part == Part::Header(USER_AGENT))
 }
@@ -146,7 +147,13 @@ impl<'r> Router<'r> {
                 notes.push(format!("The limit {name} is left out, because no replayed rule names it."));
             } else {
                 let is_secret = limit.has_secret_keys() || gateways.secret_limits.contains(name);
-                limits.push(RoutedLimit { limit: limit.clone(), is_secret, keys: Names::new(), examples: Examples::default(), counts_all });
+                limits.push(RoutedLimit {
+                    limit: limit.clone(),
+                    is_secret,
+                    keys: Names::new(),
+                    examples: Examples::default(),
+                    counts_all,
+                });
             }
         }
         // these limits have the same keys
@@ -174,7 +181,14 @@ impl<'r> Router<'r> {
             first: Nanos::MAX,
             last: Nanos::ZERO,
         };
-        Ok(Self { rules, headers: headers.into_iter().collect(), routed, clients: Clients::default(), anonymous: 0, unknown_plan: None })
+        Ok(Self {
+            rules,
+            headers: headers.into_iter().collect(),
+            routed,
+            clients: Clients::default(),
+            anonymous: 0,
+            unknown_plan: None,
+        })
     }
 
     pub fn headers(&self) -> &[HeaderName] {
@@ -294,9 +308,7 @@ impl<'r> Router<'r> {
         }
         if self.anonymous > 0 {
             let requests = grouped(self.anonymous);
-            notes.push(format!(
-                "The log lacks the address for {requests} of the requests. --address names its field."
-            ));
+            notes.push(format!("The log lacks the address for {requests} of the requests. --address names its field."));
         }
         self.routed
     }
@@ -338,7 +350,7 @@ impl Routed {
             for key in keys {
                 batch.push(LoggedCheck {
                     priority,
-continues: true,
+                    continues: true,
                     ..self.check(request, index, &key, entry.cost, plan.as_deref())
                 });
             }
@@ -366,7 +378,7 @@ continues: true,
             plan: plan.map(|plan| index_in(&mut self.plans, plan) as u16),
             node: node.map(|node| index_in(&mut self.nodes, node) as u16),
             priority: None,
-continues: false,
+            continues: false,
         }
     }
 }

@@ -30,16 +30,15 @@ impl LoggedCheck {
     fn to_bytes(self) -> [[u8; 4]; 8] {
         let optional = |index: Option<u16>| index.map_or(u32::MAX, u32::from);
         let Self { time: Nanos(time), limit, key, cost, plan, node, priority, continues } = self;
-let rest = u32::from_le_bytes([continues.into(), priority.is_some().into(), priority.unwrap_or(0), 0]);
-        [(time >> 32) as u32, time as u32, limit, key, cost, optional(plan), optional(node), rest]
-            .map(u32::to_le_bytes)
+        let rest = u32::from_le_bytes([continues.into(), priority.is_some().into(), priority.unwrap_or(0), 0]);
+        [(time >> 32) as u32, time as u32, limit, key, cost, optional(plan), optional(node), rest].map(u32::to_le_bytes)
     }
 
     fn read(from: &mut impl Read) -> io::Result<Self> {
         let mut bytes = [[0; 4]; 8];
         from.read_exact(bytes.as_flattened_mut())?;
         let [high, low, limit, key, cost, plan, node, rest] = bytes.map(u32::from_le_bytes);
-let [continues, has_priority, priority, _] = rest.to_le_bytes();
+        let [continues, has_priority, priority, _] = rest.to_le_bytes();
         let time = Nanos(u64::from(high) << 32 | u64::from(low));
         Ok(Self {
             time,

@@ -10,7 +10,8 @@ pub(super) const BUSIEST_SECONDS: u64 = 120;
 const INTERVALS_MAX: u64 = 120;
 pub(super) const DAY_SECONDS: u64 = 86_400;
 /// The round intervals below a day, in seconds.
-const ROUND_SECONDS: [u64; 17] = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200];
+const ROUND_SECONDS: [u64; 17] =
+    [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200];
 
 /// Numbers of requests.
 #[derive(Clone, Copy, Debug, Default)]
@@ -79,7 +80,8 @@ impl Busiest {
         }
 
         let (first, before) = self.seconds[0];
-        let latest = Counts { requests: self.total.requests - before.requests, denied: self.total.denied - before.denied };
+        let latest =
+            Counts { requests: self.total.requests - before.requests, denied: self.total.denied - before.denied };
         if latest.denied > self.most.denied || self.total.denied == 0 && latest.requests > self.most.requests {
             self.most = latest;
             self.start = Nanos::from_secs(first);

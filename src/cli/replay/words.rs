@@ -22,12 +22,18 @@ pub(super) fn introduction(results: &Results) -> String {
 
 /// Says which fields of the log were read.
 pub(super) fn sources(fields: &Sources) -> String {
-    let name = |field: &Option<String>| field.as_deref().map_or_else(|| "no field".to_owned(), |name| format!("\"{}\"", printable(name)));
+    let name = |field: &Option<String>| {
+        field.as_deref().map_or_else(|| "no field".to_owned(), |name| format!("\"{}\"", printable(name)))
+    };
     let mut time = name(&fields.time);
     if fields.duration.is_some() {
         time += &format!(" minus {}", name(&fields.duration));
     }
-    format!("The client is read from {}, the time from {time}, and the cost from {}.", name(&fields.client), name(&fields.cost))
+    format!(
+        "The client is read from {}, the time from {time}, and the cost from {}.",
+        name(&fields.client),
+        name(&fields.cost)
+    )
 }
 
 pub(super) fn heading(limit: &LimitResults) -> String {
@@ -90,7 +96,10 @@ fn advice(limit: &LimitResults) -> Option<Answer> {
     let mut text = if is_window { "A quota".to_owned() } else { format!("At {rate}, a burst") };
     if ordinary.capacity < own.all {
         let keys = part_of(ordinary.keys, limit.keys - limit.keys_with_own_rate, "keys");
-        text += &format!(" of {} serves the ordinary clients: {keys}. The busiest key needs {}.", ordinary.capacity, own.all);
+        text += &format!(
+            " of {} serves the ordinary clients: {keys}. The busiest key needs {}.",
+            ordinary.capacity, own.all
+        );
     } else {
         text += &format!(" of {} refuses nobody.", own.all);
     }
@@ -132,7 +141,8 @@ fn cluster(limit: &LimitResults) -> Option<Answer> {
     );
     if cluster.denied_in_replay > cluster.denied_by_one_node {
         let denied = grouped(cluster.denied_in_replay);
-        text += &format!(" The replay denies {denied} in that time, because it knows earlier usage, bans and priorities.");
+        text +=
+            &format!(" The replay denies {denied} in that time, because it knows earlier usage, bans and priorities.");
     }
     if limit.keys_with_own_rate > 0 {
         text += " A key keeps its first plan throughout.";

@@ -154,8 +154,16 @@ static COUNTED: &[Key] = &[
         "Where the request's priority comes from, written like plan. A value that the limit's reserve lacks means \
          normal. Of several values, the lowest counts. Default: normal.",
     ),
-    key("ipv4_prefix", Kind::Count { least: 1, most: 32 }, "The bits of an IPv4 address in a key. Default: as the rule says."),
-    key("ipv6_prefix", Kind::Count { least: 1, most: 128 }, "The bits of an IPv6 address in a key. Default: as the rule says."),
+    key(
+        "ipv4_prefix",
+        Kind::Count { least: 1, most: 32 },
+        "The bits of an IPv4 address in a key. Default: as the rule says.",
+    ),
+    key(
+        "ipv6_prefix",
+        Kind::Count { least: 1, most: 128 },
+        "The bits of an IPv6 address in a key. Default: as the rule says.",
+    ),
     key("cost", Kind::Count { least: 0, most: COST_MAX }, "Tokens that a request takes. Default: 1."),
     key("method", Kind::Methods, "Only requests with these methods are counted; GET includes HEAD. Default: all."),
     key(

@@ -1,6 +1,8 @@
 //! Tests of `[[rule]]`: accepted rules, and every kind of mistake.
 
-use spillgate_gateways::{AddressLists, Addressing, Condition, Denial, KeyForm, Prefixes, GatewayRule, Key, Part, RuleLimit, Unavailable};
+use spillgate_gateways::{
+    AddressLists, Addressing, Condition, Denial, GatewayRule, Key, KeyForm, Part, Prefixes, RuleLimit, Unavailable,
+};
 
 use super::read;
 use super::refused::refused;
@@ -18,8 +20,8 @@ fn a_rule_has_its_defaults() {
         limit: "api".to_owned(),
         key: Key(vec![vec![Part::Address]]),
         key_form: KeyForm { prefixes: Prefixes { ipv4: 32, ipv6: 64 }, among_networks: false },
-plan: None,
-priority: None,
+        plan: None,
+        priority: None,
         cost: 1,
         scope: Condition::default(),
         when: Vec::new(),
