@@ -2,13 +2,11 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process_group};
-use spillgate_harness::command::run_in;
 use spillgate_harness::daemon::{DEADLINE, program};
-use spillgate_harness::pages::{blocks, files, pages, root};
+use spillgate_harness::pages::{blocks, pages, root};
 use spillgate_harness::redis_server::Redis;
 use tempfile::TempDir;
 use tokio::process::Command;

@@ -7,8 +7,8 @@ use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 use tokio::time::timeout;
 
-use crate::command::{Outcome, command, run};
-use crate::daemon::{DEADLINE, until};
+use crate::command::command;
+use crate::daemon::DEADLINE;
 
 /// A demo that runs until it is stopped.
 pub struct Running {

@@ -1,21 +1,15 @@
 //! Tests the Redis protocol with common programs and libraries.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde_json::json;
-use spillgate_harness::command::run;
 use spillgate_harness::daemon::{DEADLINE, Daemon, Setup, meet, until};
 use spillgate_harness::nodes::member;
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::process::Command;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 const LIMITS: &str = "[resp]\nlisten = \"127.0.0.1:0\"\n[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 1000\n";
 

@@ -1,15 +1,11 @@
 //! Runs the scripts and commands that spillgate prints in real shells.
 
-use std::process::Stdio;
-
-use rustix::process::{Pid, Signal, kill_process};
-use spillgate_harness::command::{Outcome, command, run};
+use rustix::process::Signal;
+use spillgate_harness::command::run;
 use spillgate_harness::daemon::{DEADLINE, until};
 use spillgate_harness::demo::Running;
 use spillgate_harness::processes::runs;
 use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
-use tokio::process::{Child, ChildStdout};
 use tokio::time::timeout;
 
 #[tokio::test]

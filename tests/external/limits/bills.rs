@@ -1,14 +1,11 @@
 //! A bill stays right through retries, changed periods and very large numbers, with and without Redis.
 
-use serde_json::{Value, json};
+use serde_json::json;
 use spillgate_harness::bills::{QUOTA, SETTINGS, send, tokens, with_id};
-use spillgate_harness::command::run;
 use spillgate_harness::daemon::{Daemon, start_cluster, until};
-use spillgate_harness::http1::{Answer, request};
-use spillgate_harness::nodes::meet_behind;
+use spillgate_harness::http1::request;
 use spillgate_harness::redis_node::{ALWAYS, all_decide};
 use spillgate_harness::redis_server::Redis;
-use spillgate_harness::relay::{Path, Relay};
 
 /// Two clusters of three nodes. Redis decides for the second.
 async fn clusters(redis: &Redis) -> [Vec<Daemon>; 2] {

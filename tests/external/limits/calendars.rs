@@ -1,19 +1,12 @@
 //! Calendar windows: their boundaries beside Python's, and the end of a month in Redis.
 
-use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
 use serde_json::json;
-use spillgate_core::limit::{Algorithm, Anchor, Origin, Rule, RuleSpec, parse_instant};
+use spillgate_core::limit::{Algorithm, Anchor, Origin, Rule, RuleSpec};
 use spillgate_core::time::Nanos;
-use spillgate_harness::daemon::{Daemon, Setup, meet, until};
-use spillgate_harness::data_dir::keeping;
-use spillgate_harness::nodes::{all_see, member};
+use spillgate_harness::daemon::{Daemon, until};
 use spillgate_harness::redis_node::{ALWAYS, start_with};
 use spillgate_harness::redis_server::Redis;
-use spillgate_harness::world::{World, seconds_now};
-use tempfile::TempDir;
-use tokio::task::JoinSet;
+use spillgate_harness::world::seconds_now;
 
 #[test]
 fn boundaries_agree_with_zoneinfo_in_every_zone_over_ten_years() {

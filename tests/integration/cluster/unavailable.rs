@@ -9,7 +9,6 @@ use spillgate_harness::daemon::{Daemon, Setup, meet, until};
 use spillgate_harness::http1::{Http1, request};
 use spillgate_harness::metrics::sample;
 use spillgate_harness::nodes::{all_see, behind, joining_with, spend, start_behind};
-use spillgate_harness::redis_server::Redis;
 use spillgate_harness::relay::Relay;
 use tempfile::TempDir;
 use tokio::time::timeout;

@@ -1,15 +1,10 @@
 //! Tests `spillgate demo` as a process: its result, and that all processes of it end.
 
-use std::process::Stdio;
-
-use rustix::process::{Pid, Signal, kill_process};
-use spillgate_harness::command::{Outcome, command, run};
-use spillgate_harness::daemon::{DEADLINE, until};
+use rustix::process::Signal;
+use spillgate_harness::command::{Outcome, run};
+use spillgate_harness::daemon::until;
 use spillgate_harness::demo::Running;
 use spillgate_harness::processes::runs;
-use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
-use tokio::process::{Child, ChildStdout};
-use tokio::time::timeout;
 
 /// The figures in the last line.
 #[derive(Debug)]

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use spillgate_harness::command::run;
 use spillgate_harness::daemon::{Daemon, Setup, until, write_secret};
-use spillgate_harness::http1::Answer;
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt as _;
 

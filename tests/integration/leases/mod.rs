@@ -10,8 +10,6 @@ use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
 use spillgate_harness::data_dir::keeping;
 use spillgate_harness::http1::{Answer, request};
 use spillgate_harness::metrics::sample;
-use spillgate_harness::redis_node::{ALWAYS, start_with};
-use spillgate_harness::redis_server::Redis;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 

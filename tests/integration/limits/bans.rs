@@ -8,8 +8,6 @@ use spillgate_core::limit::parse_instant;
 use spillgate_harness::daemon::{Daemon, Setup, start_cluster, until};
 use spillgate_harness::data_dir::keeping;
 use spillgate_harness::nodes::all_see;
-use spillgate_harness::redis_node::{ALWAYS, start_with};
-use spillgate_harness::redis_server::Redis;
 use tempfile::TempDir;
 
 const LIMITS: &str = r#"

@@ -1,13 +1,11 @@
 //! A bill stays right through retries and changes of settings.
 
 use serde_json::{Value, json};
-use spillgate_harness::bills::{QUOTA, SETTINGS, send, tokens, with_id};
+use spillgate_harness::bills::{QUOTA, SETTINGS, send, with_id};
 use spillgate_harness::command::run;
-use spillgate_harness::daemon::{Daemon, start_cluster, until};
-use spillgate_harness::http1::{Answer, request};
+use spillgate_harness::daemon::{start_cluster, until};
+use spillgate_harness::http1::request;
 use spillgate_harness::nodes::meet_behind;
-use spillgate_harness::redis_node::{ALWAYS, all_decide};
-use spillgate_harness::redis_server::Redis;
 use spillgate_harness::relay::{Path, Relay};
 
 #[tokio::test]

@@ -1,16 +1,13 @@
 //! Calendar windows: the end of a month on a cluster, in a snapshot and for Envoy.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use serde_json::json;
-use spillgate_core::limit::{Algorithm, Anchor, Origin, Rule, RuleSpec, parse_instant};
-use spillgate_core::time::Nanos;
-use spillgate_harness::daemon::{Daemon, Setup, meet, until};
+use spillgate_core::limit::parse_instant;
+use spillgate_harness::daemon::{Daemon, Setup, meet};
 use spillgate_harness::data_dir::keeping;
 use spillgate_harness::nodes::{all_see, member};
-use spillgate_harness::redis_node::{ALWAYS, start_with};
-use spillgate_harness::redis_server::Redis;
 use spillgate_harness::world::{World, seconds_now};
 use tempfile::TempDir;
 use tokio::task::JoinSet;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use spillgate_harness::daemon::{Daemon, Setup, meet, until};
 use spillgate_harness::data_dir::{keeping, start_again};
-use spillgate_harness::http1::Answer;
 use spillgate_harness::nodes::{behind, member, start_behind};
 use spillgate_harness::relay::Relay;
 use tempfile::TempDir;
