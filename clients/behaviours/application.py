@@ -14,6 +14,8 @@ from servers import TOKEN, free_port, listens, origin, request, running, until
 ROOT = Path(__file__).resolve().parents[2]
 # where clients/test has built and installed the clients
 BUILT = ROOT / "target/client-packages"
+# The requests of the variation `proxy` come from here. Envoy would replace 127.0.0.1 with its own address.
+PROXY = "127.0.0.2"
 # as an editor on Windows saves the file during a rotation
 TOKEN_FILE = f"\ufeff{TOKEN}\r\nthe-next-token\r\n"
 
@@ -122,7 +124,8 @@ class Application:
         headers = {"host": f"127.0.0.1:{self.ports['3000']}", **(headers or {})}
         if key and self.integration.group != "pasted code":
             headers["x-api-key"] = key.encode()
-        return request(self.ports["8080"], f"{path}?key={quote(key, safe='')}", headers=headers)
+        source = PROXY if "proxy" in self.variations else "127.0.0.1"
+        return request(self.ports["8080"], f"{path}?key={quote(key, safe='')}", headers=headers, source=source)
 
     @contextmanager
     def logging(self, text):

@@ -1,6 +1,6 @@
 """The configurations in config/gateways, in the real gateways, with the variations that their pages describe."""
 
-from application import ROOT, Integration, on_page, read
+from application import PROXY, ROOT, Integration, on_page, read
 
 PROGRAMS = ROOT / "target/gateways"
 
@@ -16,7 +16,7 @@ def before(old, new):
 
 def for_proxy(text):
     """A line from the page on proxies, for a proxy on this machine."""
-    return on_page("proxies", text).replace("10.", "127.")
+    return on_page("proxies", text).replace("10.0.0.1", PROXY)
 
 
 RULES_TRUST = before("limits = [", for_proxy('trusted_proxies = ["10.0.0.1"]') + "\n")
@@ -83,7 +83,9 @@ CADDY = gateway(
 TRAEFIK_TOKEN = on_page("traefik", "customRequestHeaders: { Authorization: Bearer TOKEN }")
 TRAEFIK_PRIVATE = "private: { rule: PathPrefix(`/private`), middlewares: [spillgate, password], service: app }"
 TRAEFIK_PASSWORD = f'password: {{ basicAuth: {{ users: ["staff:{PASSWORD_HASH}"] }} }}'
-TRAEFIK_REMOVES = for_proxy('customRequestHeaders: { X-Forwarded-Uri: "", X-Forwarded-Method: "", X-Forwarded-Host: "" }')
+TRAEFIK_REMOVES = for_proxy(
+    'customRequestHeaders: { X-Forwarded-Uri: "", X-Forwarded-Method: "", X-Forwarded-Host: "" }'
+)
 TRAEFIK = gateway(
     "Traefik",
     [PROGRAMS / "bin/traefik", "--configFile=traefik.yml"],
@@ -112,7 +114,7 @@ HAPROXY = gateway(
     {
         "patient": {"timeout = 1000": "timeout = 20000"},
         "impatient": {"timeout = 1000": "timeout = 100"},
-        "token": before('["x-forwarded-for"]', on_page("haproxy", '["authorization"] = { "Bearer TOKEN" }') + ","),
+        "token": before('["x-forwarded-host"]', on_page("haproxy", '["authorization"] = { "Bearer TOKEN" }') + ","),
         "deny": before(
             HAPROXY_ASKS, on_page("haproxy", "http-request deny deny_status 503 if { nbsrv(spillgate) eq 0 }") + "\n"
         ),
@@ -137,7 +139,7 @@ APACHE = gateway(
     {
         "patient": {"TIMEOUT = 1": "TIMEOUT = 20"},
         "impatient": {"TIMEOUT = 1": "TIMEOUT = 0.1"},
-        "token": before('["X-Forwarded-For"]', on_page("apache", '["Authorization"] = "Bearer TOKEN"') + ","),
+        "token": before('["X-Forwarded-Host"]', on_page("apache", '["Authorization"] = "Bearer TOKEN"') + ","),
         "deny": {"apache2.DECLINED -- the request passes": "503 -- the request is refused"},
         "protected": before("</VirtualHost>", APACHE_PRIVATE),
         "proxy": RULES_TRUST,
@@ -185,7 +187,7 @@ ENVOY = envoy(
     {
         "token": {"cluster_name: spillgate }": f"cluster_name: spillgate }}, {ENVOY_TOKEN}"},
         "deny": {"failure_mode_deny: false": on_page("envoy", "failure_mode_deny: true")},
-        "proxy": before("stat_prefix: web", for_proxy("xff_num_trusted_hops: 1") + "\n" + 16 * " "),
+        "proxy": before("stat_prefix: web", for_proxy("xff_num_trusted_hops: 1") + "\n" + 16 * " ") | RULES_TRUST,
         "own limit": before("- match: { prefix: / }", ENVOY_OWN_ROUTE)
         | before("- name: envoy.filters.http.ratelimit", ENVOY_OWN_LIMIT),
     },

@@ -51,7 +51,7 @@ def other_status(app):
             reconfigure(app, r"(?m)^deny(_status)? = .*\n", "")
             add_to_rules(app, f"deny_status = {status}")
             by_limit = app.get("spent")
-            add_to_rules(app, 'deny = ["127.0.0.1"]')
+            add_to_rules(app, 'deny = ["0.0.0.0/0"]')
             result = outcome(by_limit, app.get("spent"))
             if result != f"status {status}":
                 differences.append(f"{status}: {result}")

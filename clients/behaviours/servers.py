@@ -43,10 +43,12 @@ def until(what, look):
         time.sleep(0.02)
 
 
-def request(port, path, method="GET", body=None, headers=None):
+def request(port, path, method="GET", body=None, headers=None, source="127.0.0.1"):
     """Sends a request. Without `headers`, it has those for a daemon."""
     headers = headers or {"content-type": "application/json", "authorization": f"Bearer {TOKEN}"}
-    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)) as connection:
+    with closing(
+        http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE, source_address=(source, 0))
+    ) as connection:
         connection.request(method, path, body, headers)
         response = connection.getresponse()
         return SimpleNamespace(status=response.status, headers=response.headers, body=response.read().decode())

@@ -112,7 +112,10 @@ class SocialSite(unittest.TestCase):
         self.assertEqual(self.send(client("10.99.0.1", user_agent="ExampleBot/1")).status, 200)
 
     def test_phones_of_the_brand_cubot_are_no_crawlers(self):
-        for agent in ("Mozilla/5.0 (Linux; Android 10; CUBOT_X30)", "Mozilla/5.0 (Linux; Android 9; Cubot P30 Build/1)"):
+        for agent in (
+            "Mozilla/5.0 (Linux; Android 10; CUBOT_X30)",
+            "Mozilla/5.0 (Linux; Android 9; Cubot P30 Build/1)",
+        ):
             self.assertNotIn("crawlers", self.send(client("192.0.2.6", user_agent=agent)).headers["ratelimit"])
 
     def test_the_monitoring_is_not_counted(self):

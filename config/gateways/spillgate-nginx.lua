@@ -13,18 +13,24 @@ local RETURNED = {
     "Access-Control-Allow-Origin", "Access-Control-Allow-Credentials", "Access-Control-Expose-Headers",
 }
 
+local function lines_of(header)
+    return type(header) == "table" and header or { header }
+end
+
 local function request_for(rule)
     local headers = ngx.req.get_headers(0)
     for _, name in ipairs(DROPPED) do
         headers[name] = nil
     end
-    headers["x-forwarded-for"] = ngx.var.proxy_add_x_forwarded_for
+    local chain = lines_of(headers["x-forwarded-for"])
+    table.insert(chain, ngx.var.remote_addr)
+    headers["x-forwarded-for"] = table.concat(chain, ", ")
     headers["x-forwarded-host"] = ngx.var.host
     headers["x-forwarded-method"] = ngx.var.request_method
     headers["x-forwarded-uri"] = ngx.var.request_uri
     local lines = { "GET /v1/allow/" .. rule .. " HTTP/1.1" }
     for name, values in pairs(headers) do
-        for _, value in ipairs(type(values) == "table" and values or { values }) do
+        for _, value in ipairs(lines_of(values)) do
             table.insert(lines, name .. ": " .. value)
         end
     end
