@@ -24,7 +24,8 @@ pub struct Sender<'r> {
 #[derive(Debug, Default)]
 pub struct Senders {
     requests: u64,
-    /// The requests whose sender says that it forwards them.
+    /// The requests whose sender says that it forwards them. A public sender with a private client is left out, because
+    /// that is the visitor's own proxy.
     forwarded: u64,
     by_address: HashMap<IpAddr, Traffic>,
 }
@@ -46,7 +47,8 @@ impl Senders {
     /// Counts a request. Returns whether many clients share its address.
     pub fn add(&mut self, sender: Sender<'_>) -> bool {
         self.requests += 1;
-        self.forwarded += u64::from(sender.forwards_for.is_some());
+        self.forwarded +=
+            u64::from(sender.forwards_for.is_some_and(|client| is_private(sender.address) || !is_private(client)));
         if self.by_address.len() == ADDRESSES_MAX && !self.by_address.contains_key(&sender.address) {
             return false;
         }

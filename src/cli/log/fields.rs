@@ -98,6 +98,11 @@ impl LogArgs {
     }
 }
 
+/// The last entry of a list, if that is an address.
+pub(super) fn last_address(list: &str) -> Option<&str> {
+    list.rsplit(',').next().map(str::trim).filter(|last| parse_address(last).is_some())
+}
+
 /// A field that a name stands for. Of several names for a field, the one with the lowest rank counts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Meaning {
@@ -113,7 +118,7 @@ impl Meaning {
 
     /// Whether `text` counts in place of an earlier value. A real address beats a word, whatever their names are.
     fn replaces(self, text: &str, earlier_rank: usize, earlier: &str) -> bool {
-        let is_word = |text| self.field == Field::Address && parse_address(text).is_none();
+        let is_word = |text| self.field == Field::Address && last_address(text).is_none();
         (is_word(text), self.rank) < (is_word(earlier), earlier_rank)
     }
 }

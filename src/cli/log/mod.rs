@@ -29,7 +29,7 @@ use spillgate_gateways::{Sender, key_of_address, parse_address};
 
 pub use self::args::LogArgs;
 pub(super) use self::fields::Field;
-use self::fields::{Columns, Names, Values};
+use self::fields::{Columns, Names, Values, last_address};
 use self::json::JsonLines;
 use self::source::Source;
 pub(super) use self::sources::Sources;
@@ -71,25 +71,30 @@ impl<'r> Request<'r> {
 
     /// The client's address or host name, as the server that wrote the log has seen it.
     pub fn client(&self) -> Option<&'r str> {
-        let Some(client) = self.get(Field::Address).and_then(|list| list.rsplit(',').next()) else {
-            return self.last_hop();
-        };
-        match self.last_hop() {
-            Some(hop) if parse_address(client).is_none() && parse_address(hop).is_some() => Some(hop),
-            _ => Some(client.trim()),
+        match self.client_field() {
+            Field::Address => self.get(Field::Address).map(|text| last_address(text).unwrap_or(text)),
+            _ => self.last_hop(),
         }
     }
 
-    /// The addresses in `X-Forwarded-For`, the last first.
-    pub fn hops(&self) -> impl Iterator<Item = IpAddr> + use<'r> {
-        self.get(Field::ForwardedFor).into_iter().flat_map(|chain| chain.rsplit(',')).filter_map(parse_address)
+    /// The field with the client. A word like `unix:` counts only if the line has no address.
+    fn client_field(&self) -> Field {
+        let Some(peer) = self.get(Field::Address) else { return Field::ForwardedFor };
+        let has_hop = self.get(Field::ForwardedFor).and_then(last_address).is_some();
+        if has_hop && last_address(peer).is_none() { Field::ForwardedFor } else { Field::Address }
+    }
+
+    /// The address in each entry of `X-Forwarded-For`, the last first.
+    pub fn hops(&self) -> impl Iterator<Item = Option<IpAddr>> + use<'r> {
+        self.get(Field::ForwardedFor).into_iter().flat_map(|chain| chain.rsplit(',')).map(parse_address)
     }
 
     /// What may show that [`Self::client`] is a proxy. `None` if it is no address.
     pub fn sender(&self) -> Option<Sender<'r>> {
         let address = parse_address(self.client()?)?;
-        let is_in_chain = self.hops().any(|hop| hop == address);
-        let forwards_for = self.hops().skip_while(|hop| is_in_chain && *hop != address).find(|hop| *hop != address);
+        let is_in_chain = self.hops().flatten().any(|hop| hop == address);
+        let forwards_for =
+            self.hops().flatten().skip_while(|hop| is_in_chain && *hop != address).find(|hop| *hop != address);
         Some(Sender { address, forwards_for, user_agent: self.get(Field::UserAgent).unwrap_or_default().as_bytes() })
     }
 
@@ -254,7 +259,8 @@ impl<'o> Reader<'o> {
             return Err(format!("it has no time; {}", self.options.args.time_advice()));
         };
         let time = self.times.read(&text).map_err(|why| format!("the time{} {why}", quoted(&text)))?;
-        let duration = sources::duration(values, &self.names, time);
+        let duration =
+            if self.options.args.time.is_none() { sources::duration(values, &self.names, time) } else { None };
         let time = time.since(duration.unwrap_or(Nanos::ZERO));
 
         let least = u64::from(self.options.is_trace && self.has_table);
@@ -270,7 +276,7 @@ impl<'o> Reader<'o> {
         }
 
         take(&request)?;
-        self.sources.add(values, &self.names, duration.is_some());
+        self.sources.add(&request, &self.names, duration.is_some());
         self.has_fractions |= !time.0.is_multiple_of(Nanos::SECOND.0);
         Ok(())
     }

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use spillgate_core::time::Nanos;
 
+use super::Request;
 use super::fields::{Field, Names, Values};
 
 /// A larger value is no duration, but perhaps a Unix time.
@@ -22,12 +23,13 @@ pub(in crate::cli) struct Sources {
 
 impl Sources {
     /// Adds the fields of a line that earlier lines have lacked. Fields without a name are in the usual columns.
-    pub(super) fn add(&mut self, values: &Values, names: &Names, has_duration: bool) {
+    pub(super) fn add(&mut self, request: &Request<'_>, names: &Names, has_duration: bool) {
+        let values = request.values;
         let name =
             |field, usual: &str| values.get(field).map(|_| values.name(field, names).unwrap_or(usual).to_owned());
 
         if self.client.is_none() {
-            let fields = [(Field::Key, "key"), (Field::Address, "address"), (Field::ForwardedFor, "")];
+            let fields = [(Field::Key, "key"), (request.client_field(), "address")];
             self.client = fields.into_iter().find_map(|(field, usual)| name(field, usual));
         }
         if self.time.is_none() {
@@ -51,12 +53,16 @@ pub(super) fn duration(values: &Values, names: &Names, time: Nanos) -> Option<Na
     }
 
     let is_caddy = values.name(Field::Uri, names) == Some("request.uri");
+    let has_milliseconds = text.split_once('.').is_some_and(|(_, fraction)| fraction.len() == 3);
+    let is_nginx = has_milliseconds || values.name(Field::Address, names) == Some("remote_addr");
+    let is_w3c =
+        values.name(Field::Uri, names) == Some("cs-uri-stem") || values.name(Field::Address, names) == Some("c_ip");
     let seconds = match values.name(Field::Duration, names)? {
-        "request_time" => number,
+        "request_time" if is_nginx => number,
         "duration" if is_caddy => number,
         // CloudFront writes seconds with a fraction, and IIS milliseconds
-        "time_taken" if text.contains('.') => number,
-        "time_taken" => number / 1000.0,
+        "time_taken" if is_w3c && text.contains('.') => number,
+        "time_taken" if is_w3c => number / 1000.0,
         _ => return None,
     };
 
@@ -69,12 +75,8 @@ pub(super) fn duration(values: &Values, names: &Names, time: Nanos) -> Option<Na
 /// Whether a line is one of Caddy's other messages. Its errors repeat the request of an access line.
 pub(super) fn is_other_message(values: &Values) -> bool {
     let Some(logger) = values.get(Field::Logger) else { return false };
-    let module = logger.split('.').next().unwrap_or_default();
-    let has_request = values.get(Field::Uri).is_some() || values.get(Field::Key).is_some();
-
-    match module {
-        _ if logger.contains("access") => false,
-        "http" if logger == module => !has_request,
-        _ => ["admin", "events", "http", "pki", "tls"].contains(&module),
-    }
+    let has_request = [Field::Uri, Field::Key].iter().any(|field| values.get(*field).is_some());
+    let repeats_request =
+        ["http.log.error", "http.handlers", "http.auth", "admin.api"].iter().any(|name| logger.starts_with(name));
+    repeats_request || !has_request && ["admin", "http", "tls"].contains(&logger)
 }

@@ -69,6 +69,12 @@ GET /a shop cli
 GET /a shop cli
 192.0.2.7 shop.example - - [31/Jan/2026:09:30:10 +0000] "GET /a HTTP/1.1" 200 5 "-" "cli" "4f1c" rt=3.002 urt=1.000
 GET /a shop.example cli
+{"ClientAddr":"10.0.0.9:1","ClientHost":"198.51.100.1, 192.0.2.7","RequestPath":"/a","StartUTC":"2026-01-31T09:30:07Z"}
+/a
+{"time":"2026-01-31T09:30:07Z","logger":"http.server","ip":"192.0.2.7","path":"/a","request_time":2500}
+/a
+192.0.2.7 (198.51.100.1, 198.51.100.2) - - [31/Jan/2026:09:30:07 +0000] "GET /a HTTP/1.1" 200 5
+GET /a
 198.51.100.1, 192.0.2.7 - - [31/Jan/2026:09:30:07 +0000] "GET /a HTTP/1.1" 200 5 "-" "cli" 80 0.004 [web] []
 GET /a cli
 [2026-01-31T09:30:07.000Z] "GET /a HTTP/1.1" 200 - via_upstream - "-" 0 5 3 2 "192.0.2.7,10.0.0.5" "cli" "4f1c" "shop" "10.0.0.1:80" outbound|80|| 10.0.0.2:1 10.0.0.2:80 192.0.2.7:0 - default
@@ -121,6 +127,7 @@ fn a_table_is_read_by_its_header_or_its_order() {
     ] {
         assert_eq!(read(text), Ok(vec!["500 ä 2".to_owned()]), "{text}");
     }
+    assert_eq!(read("time,client\n1,\"Acme, Inc.\"").unwrap(), ["1000 Acme, Inc."]);
     let apart = read("date,time,ip\n1/2/2026,0:00:00,2001:db8::1\n1/31/2026,9:30:07,pc.example\n").unwrap();
     assert_eq!(apart, ["1767312000000 2001:db8::/64", "1769851807000 pc.example"]);
 }

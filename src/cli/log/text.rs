@@ -81,7 +81,7 @@ fn amazon(line: &str) -> Option<Line<'_>> {
     let server = words.nth(1)?;
     let address = words.next()?.rsplit_once(':').map(|(address, _)| address).filter(|word| is_address(word))?;
     let logged = words.nth(1).filter(is_time)?;
-    let has_type = words.next().is_some();
+    let has_type = words.next().is_some_and(|word| ["http", "https", "h2", "grpcs", "ws", "wss"].contains(&word));
 
     let ([request, user_agent], rest) = all_quoted(line);
     let created = rest.unwrap_or_default().split_ascii_whitespace().find(is_time);
@@ -137,8 +137,13 @@ fn common<'l>(before: &'l str, rest: &'l str) -> Option<Line<'l>> {
     Some(Line { user, bytes, referer, user_agent, forwarded_for, duration, ..client })
 }
 
-/// Reads `[HOST:PORT] ADDRESS`, `ADDRESS HOST` or `ADDRESS, ADDRESS`. Without any address, the last word is a host name.
+/// Reads `[HOST:PORT] ADDRESS`, `ADDRESS HOST`, `ADDRESS (FORWARDED-FOR)` or `ADDRESS, ADDRESS`.
+/// Without any address, the last word is a host name.
 fn client_and_host(text: &str) -> Option<Line<'_>> {
+    if let Some((start, forwarded_for)) = text.strip_suffix(')').and_then(|text| text.rsplit_once(" (")) {
+        return Some(Line { address: split_last_word(start).1, forwarded_for, ..Line::default() });
+    }
+
     let has_port = |word: &str| word.split_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     let (mut before, mut client) = split_last_word(text);
     let previous = split_last_word(before).1;

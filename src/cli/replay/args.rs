@@ -17,7 +17,8 @@ Examples:
   spillgate replay calls.csv --limit llm=90k/m --time started --key customer --cost tokens
 
 These logs need no flags: the common and combined formats of NGINX and Apache, the default formats
-of Envoy and HAProxy, the JSON of Caddy, Traefik and Cloudflare, and CSV or TSV with the columns
+of Envoy and HAProxy, the JSON of Caddy, Traefik and Cloudflare, the logs of Amazon's and Google's
+load balancers, the W3C format of CloudFront and IIS, and CSV or TSV with the columns
 time and key. A log may be compressed with gzip, and its lines may have any order.
 
 A replay opens no port, and does not write to data_dir. It exits with 0 also if requests would be

@@ -3,6 +3,8 @@
 use spillgate_gateways::{Sender, Senders, is_private};
 use spillgate_sim::report::words::{grouped, part_of};
 
+use crate::cli::log::{Field, Reader};
+
 /// The clients of a rule, or of the limits that no rule names.
 #[derive(Default)]
 pub(super) struct Clients {
@@ -19,7 +21,7 @@ impl Clients {
         }
     }
 
-    pub fn notes(&self) -> impl Iterator<Item = String> {
+    pub fn notes(&self, reader: &Reader<'_>) -> impl Iterator<Item = String> + use<> {
         let names = (self.without_address > 0).then(|| {
             format!(
                 "The client is no IP address in {} of the requests, so it counts as a name, and is on no list. \
@@ -27,18 +29,23 @@ impl Clients {
                 grouped(self.without_address)
             )
         });
-        self.proxy_note().into_iter().chain(names)
+        self.proxy_note(reader).into_iter().chain(names)
     }
 
-    fn proxy_note(&self) -> Option<String> {
+    fn proxy_note(&self, reader: &Reader<'_>) -> Option<String> {
         let (address, requests) = self.senders.busiest()?;
         let has_most = 2 * requests > self.senders.requests();
         let is_suspect = self.senders.are_proxied(50) || has_most && is_private(address);
 
+        let remedy = if reader.has_seen(Field::ForwardedFor) {
+            "name it in a rule's trusted_proxies, or add --address x_forwarded_for"
+        } else {
+            "replay its own log, or name the field with the client's address with --address"
+        };
         is_suspect.then(|| {
             format!(
                 "Warning: {address} looks like a proxy, and has {}. All clients behind it count as one. If it is \
-                 yours, name it in a rule's trusted_proxies, or name the client's field, as in --address x_forwarded_for.",
+                 yours, {remedy}.",
                 part_of(requests, self.senders.requests(), "requests")
             )
         })

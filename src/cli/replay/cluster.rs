@@ -1,11 +1,13 @@
 //! Simulates the busiest time of each limit on a cluster, with each accuracy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use indicatif::ProgressBar;
-use spillgate_core::limit::OverrideSpec;
-use spillgate_core::time::Nanos;
+use spillgate_core::algorithm::Meter;
+use spillgate_core::amount::Amount;
+use spillgate_core::limit::{COST_MAX, OverrideSpec};
+use spillgate_core::time::{Nanos, Now};
 use spillgate_sim::observe::Reason;
 use spillgate_sim::run::{Options, RunResult, run_watched};
 use spillgate_sim::scenario::{RecordedRequest, Scenario, ScenarioLimit, Setup};
@@ -22,6 +24,8 @@ use crate::config::Config;
 
 /// The most requests that are simulated for one limit.
 const REQUESTS_MAX: usize = 200_000;
+/// The time in which a cluster grants the earlier usage, before the requests of the log begin.
+const WARM_UP: Nanos = Nanos::from_secs(2);
 const ACCURACIES: [&str; 3] = ["strict", "bounded", "gossip"];
 
 /// The cluster to simulate, if a flag asks for one. By default, it has as many nodes as the log names.
@@ -50,6 +54,46 @@ pub(super) fn setup(
 struct Sample {
     checks: Vec<LoggedCheck>,
     is_partial: bool,
+    start: Nanos,
+    /// The denied keys' meters before the simulated time. A slow limit would deny nothing in two minutes without them.
+    earlier: BTreeMap<u32, Meter>,
+}
+
+impl Sample {
+    fn count_earlier(&mut self, limit: &Replayed, check: LoggedCheck) {
+        let rule = limit.other_rules.get(&check.key).unwrap_or(&limit.rule);
+        let is_slow =
+            !rule.rate().is_fixed() && rule.capacity() as f64 > rule.rate().per_second() * BUSIEST_SECONDS as f64;
+        if !is_slow || !limit.has_denied(check.key) {
+            return;
+        }
+
+        let now = Now { wall: check.time.0, ..Now::at(check.time) };
+        let meter = self.earlier.entry(check.key).or_insert_with(|| Meter::full(rule, rule.whole(), now));
+        let level = meter.level(rule, rule.whole(), now);
+        let cost = Amount::tokens(check.cost.into());
+        if cost <= level {
+            meter.spend(rule, rule.whole(), now, level, cost);
+        }
+    }
+
+    /// Sets the start, and puts a check with each key's earlier usage before the others.
+    fn begin(&mut self, limit: &Replayed) {
+        let now = Now { wall: limit.busiest.start.0, ..Now::at(limit.busiest.start) };
+        let time = limit.busiest.start.since(WARM_UP);
+        let mut warm_up = Vec::new();
+        for check in &self.checks {
+            let Some(meter) = self.earlier.remove(&check.key) else { continue };
+            let rule = limit.other_rules.get(&check.key).unwrap_or(&limit.rule);
+            let used = (rule.whole() - meter.level(rule, rule.whole(), now)).ceil().min(COST_MAX);
+            if used > 0 {
+                warm_up.push(LoggedCheck { time, cost: used as u32, ..*check });
+            }
+        }
+
+        self.start = if warm_up.is_empty() { limit.busiest.start } else { time };
+        self.checks.splice(..0, warm_up);
+    }
 }
 
 fn samples(routed: &mut Routed, limits: &[Replayed]) -> std::io::Result<Vec<Sample>> {
@@ -58,6 +102,9 @@ fn samples(routed: &mut Routed, limits: &[Replayed]) -> std::io::Result<Vec<Samp
         let limit = &limits[check.limit as usize];
         let sample = &mut samples[check.limit as usize];
         let busiest = limit.busiest.start..limit.busiest.start.plus(Nanos::from_secs(BUSIEST_SECONDS));
+        if check.time < busiest.start {
+            sample.count_earlier(limit, check);
+        }
         if !busiest.contains(&check.time) || sample.checks.len() == REQUESTS_MAX {
             sample.is_partial = true;
             return;
@@ -68,6 +115,8 @@ fn samples(routed: &mut Routed, limits: &[Replayed]) -> std::io::Result<Vec<Samp
             sample.checks.push(check);
         }
     })?;
+
+    samples.iter_mut().zip(limits).for_each(|(sample, limit)| sample.begin(limit));
     Ok(samples)
 }
 
@@ -90,7 +139,7 @@ pub(super) fn simulate(
         if sample.checks.is_empty() {
             continue;
         }
-        let scenario = scenario(setup, limit, &sample.checks, &routed.nodes)?;
+        let scenario = scenario(setup, limit, &sample, &routed.nodes)?;
         let seconds = scenario.duration.0.div_ceil(Nanos::SECOND.0);
         if scenario.events.iter().any(|event| event.at >= scenario.duration) {
             let name = &limit_results.name;
@@ -100,7 +149,8 @@ pub(super) fn simulate(
         let central = runs[0].measures.central.count;
         limit_results.cluster = Some(ClusterResults {
             nodes,
-            from: format_time(limit.busiest.start),
+            from: format_time(sample.start),
+            has_earlier_usage: sample.start < limit.busiest.start,
             seconds,
             requests: sample.checks.len() as u64,
             whole_log: !sample.is_partial,
@@ -114,7 +164,8 @@ pub(super) fn simulate(
 }
 
 /// The keys of the scenario are the indices of the log's keys.
-fn scenario(setup: &Setup, limit: &Replayed, checks: &[LoggedCheck], nodes: &Names) -> anyhow::Result<Scenario> {
+fn scenario(setup: &Setup, limit: &Replayed, sample: &Sample, nodes: &Names) -> anyhow::Result<Scenario> {
+    let checks = &sample.checks;
     let override_of = |key: u32| {
         let rule = limit.other_rules.get(&key)?;
         Some(OverrideSpec { key: key.to_string(), rate: Some(rule.rate()), burst: rule.spec().burst })
@@ -122,7 +173,7 @@ fn scenario(setup: &Setup, limit: &Replayed, checks: &[LoggedCheck], nodes: &Nam
     let keys: BTreeSet<u32> = checks.iter().map(|check| check.key).collect();
     let simulated = ScenarioLimit::like(&limit.rule, keys.into_iter().filter_map(override_of).collect())?;
     let request = |check: &LoggedCheck| RecordedRequest {
-        at: check.time.since(limit.busiest.start),
+        at: check.time.since(sample.start),
         key: check.key.to_string(),
         cost: check.cost.into(),
         node: check.node.map(|node| nodes[usize::from(node)].to_string()),

@@ -142,6 +142,10 @@ impl Replayed {
         self.needs.add(key, logged.cost.into(), now);
     }
 
+    pub fn has_denied(&self, key: u32) -> bool {
+        self.keys[key as usize].denied > 0
+    }
+
     /// The keys that had a request denied, the most denied first.
     pub fn denied_keys(&self) -> impl ExactSizeIterator<Item = KeyResults> {
         let mut denied: Vec<_> = (0..self.keys.len()).filter(|key| self.keys[*key].denied > 0).collect();

@@ -7,6 +7,15 @@ use crate::cli::log::{Field, Request};
 /// Longer texts are cut off.
 const TEXT_BYTES_MAX: usize = 256;
 
+/// How much of a request an example shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shown {
+    All,
+    /// The path ends before the first segment that is no short word, because that may be a secret key.
+    StartOfPath,
+    Nothing,
+}
+
 /// The examples of one limit, by the index of the key.
 #[derive(Default)]
 pub(super) struct Examples {
@@ -17,8 +26,15 @@ pub(super) struct Examples {
 
 impl Examples {
     /// Adds the example of the next key.
-    pub fn push(&mut self, request: &Request<'_>) {
-        let texts = [request.get(Field::UserAgent), request.get(Field::Uri).map(path_of)];
+    pub fn push(&mut self, request: &Request<'_>, shown: Shown) {
+        let path = request.get(Field::Uri).map(path_of);
+        let path = match shown {
+            Shown::All => path,
+            Shown::StartOfPath => path.map(leading_words),
+            Shown::Nothing => return,
+        };
+
+        let texts = [request.get(Field::UserAgent), path];
         let indices = texts.map(Option::unwrap_or_default).map(|text| {
             let start = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
             self.texts.insert_full(start.into()).0 as u32
@@ -31,6 +47,15 @@ impl Examples {
         let Some(indices) = self.by_key.get(key) else { return [None, None] };
         indices.map(|index| Some(self.texts[index as usize].to_string()).filter(|text| !text.is_empty()))
     }
+}
+
+/// The start of a path that consists of short words, like `/v1/items/`.
+fn leading_words(path: &str) -> &str {
+    let is_word = |segment: &&str| {
+        segment.len() <= 3
+            || segment.len() <= 12 && segment.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'.' | b'/'))
+    };
+    &path[..path.split_inclusive('/').take_while(is_word).map(str::len).sum()]
 }
 
 /// The path of a URI. Its query may contain secrets.

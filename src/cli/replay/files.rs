@@ -70,15 +70,22 @@ fn section(answer: &Answer) -> String {
     let mut out = format!("<section>{}{}", element("h3", answer.question), element("p", &answer.text));
     if !answer.rows.is_empty() {
         out += "<table><thead><tr>";
-        out.extend(answer.header.iter().map(|head| element("th", head)));
+        out.extend(answer.header.iter().map(|head| format!("<th{}>{head}</th>", class_of(head))));
         out += "</tr></thead><tbody>";
         for row in &answer.rows {
-            let cell = |(head, text): (&&str, &String)| format!("<td data-head=\"{head}\">{}</td>", escape(text));
+            let cell = |(head, text): (&&str, &String)| {
+                format!("<td data-head=\"{head}\"{}>{}</td>", class_of(head), escape(text))
+            };
             out += &format!("<tr>{}</tr>", answer.header.iter().zip(row).map(cell).collect::<String>());
         }
         out += "</tbody></table>";
     }
     out + "</section>"
+}
+
+/// The attribute that gives a column of text a minimum width, and aligns it to the left.
+fn class_of(head: &str) -> &'static str {
+    if ["key", "first path", "user agent"].contains(&head) { " class=\"words small\"" } else { "" }
 }
 
 fn plot_over_time(out: &mut String, timeline: &Timeline) {

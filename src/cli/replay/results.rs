@@ -96,6 +96,9 @@ pub(super) struct ClusterResults {
     /// The denials of the same time in the replay of the whole log.
     #[serde(skip)]
     pub denied_in_replay: u64,
+    /// Whether the first requests stand for what keys had used before the simulated time.
+    #[serde(skip)]
+    pub has_earlier_usage: bool,
     /// The cluster in words.
     #[serde(skip)]
     pub description: String,

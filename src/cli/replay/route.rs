@@ -14,7 +14,7 @@ use spillgate_sim::report::words::grouped;
 
 use super::args::ReplayArgs;
 use super::clients::Clients;
-use super::examples::Examples;
+use super::examples::{Examples, Shown};
 use super::sorted::{LoggedCheck, RUN_CHECKS, SortedChecks};
 use crate::cli::log::{Field, Reader, Request};
 use crate::cli::terminal_text::printable;
@@ -35,8 +35,7 @@ pub(super) struct Routed {
     /// The times of the first and the last request.
     pub first: Nanos,
     pub last: Nanos,
-    /// Whether user agents and paths may be shown, because no secret key is made of them.
-    keeps_examples: bool,
+    shown: Shown,
 }
 
 /// A limit that is replayed, with the keys that the log has for it.
@@ -68,6 +67,8 @@ pub(super) struct Router<'r> {
     clients: Clients,
     /// The requests that a rule got without an address or a key.
     anonymous: u64,
+    /// Whether a request has had a host, perhaps in its URL.
+    has_seen_host: bool,
     /// The first plan in the log that no limit has.
     unknown_plan: Option<String>,
 }
@@ -116,12 +117,19 @@ fn header_of(part: &Part) -> Option<HeaderName> {
     }
 }
 
-/// Whether the keys of `limit` can be made of a path or a user agent.
-fn has_example_in_key(limit: &RoutedLimit, rules: &[RoutedRule<'_>], args: &ReplayArgs) -> bool {
-    let entries =
-        rules.iter().flat_map(|rule| &rule.rule.limits).filter(|entry| entry.limit == limit.limit.rule().limit());
-    let mut parts = entries.flat_map(|entry| entry.key.0.iter().flatten());
-    args.reading.key.is_some() || parts.any(|part| *part == Part::Path || *part == Part::Header(USER_AGENT))
+/// What the examples of requests may show without revealing a secret key.
+fn shown(limits: &[RoutedLimit], rules: &[RoutedRule<'_>]) -> Shown {
+    let is_secret = |name: &str| limits.iter().any(|one| one.is_secret && one.limit.rule().limit() == name);
+    let secret_entries = rules.iter().flat_map(|rule| &rule.rule.limits).filter(|entry| is_secret(&entry.limit));
+    let secret_parts: Vec<_> = secret_entries.flat_map(|entry| entry.key.0.iter().flatten()).collect();
+
+    if secret_parts.iter().any(|part| **part == Part::Path || **part == Part::Header(USER_AGENT)) {
+        Shown::Nothing
+    } else if limits.iter().any(|limit| limit.is_secret) {
+        Shown::StartOfPath
+    } else {
+        Shown::All
+    }
 }
 
 /// Whether a request counts under its client's address or host name, because it has no key of its own.
@@ -173,7 +181,7 @@ impl<'r> Router<'r> {
         }
         headers.extend(rules.iter().filter_map(|rule| rule.rule.addressing.client_header.clone()));
         let routed = Routed {
-            keeps_examples: !limits.iter().any(|limit| limit.is_secret && has_example_in_key(limit, &rules, args)),
+            shown: shown(&limits, &rules),
             checks: SortedChecks::new(RUN_CHECKS),
             limits,
             plans: Names::new(),
@@ -187,6 +195,7 @@ impl<'r> Router<'r> {
             routed,
             clients: Clients::default(),
             anonymous: 0,
+            has_seen_host: false,
             unknown_plan: None,
         })
     }
@@ -237,6 +246,7 @@ impl<'r> Router<'r> {
         let uri = request.get(Field::Uri).unwrap_or("/");
         let host_in_uri = || uri.split_once("://").filter(|_| !uri.starts_with('/'))?.1.split(['/', '?']).next();
         let host = request.get(Field::Host).or_else(host_in_uri);
+        self.has_seen_host |= host.is_some();
         for RoutedRule { rule, passed, denied, clients, .. } in &mut self.rules {
             let client =
                 Forwarded::new(&method, &headers, host, uri.as_bytes(), &rule.addressing).identified_as(identity);
@@ -259,28 +269,30 @@ impl<'r> Router<'r> {
     }
 
     /// The headers that a gateway would send. It appends its peer's address to `X-Forwarded-For`. Envoy has done
-    /// that before it logs the header. If the logged address is further left in the header, the gateway has resolved it.
+    /// that before it logs the header. If the logged address is further left in the header, the gateway has resolved it,
+    /// and the chain ends there.
     fn gateway_headers(&self, request: &Request<'_>) -> HeaderMap {
         let forwarded_for = HeaderName::from_static("x-forwarded-for");
         let wanted = self.headers.iter().enumerate().map(|(index, name)| (name, Field::Header(index)));
         let others = wanted.filter(|(name, _)| *name != forwarded_for);
 
+        let values = others.filter_map(|(name, field)| Some((name, request.get(field)?)));
+
         let address = request.client().and_then(parse_address);
-        let chain = match request.hops().position(|hop| Some(hop) == address) {
-            Some(0) => &[Field::ForwardedFor][..],
-            Some(_) => &[Field::Address],
-            None => &[Field::ForwardedFor, Field::Address],
+        let chain = request.get(Field::ForwardedFor).unwrap_or_default();
+        let lines = match request.hops().position(|hop| hop.is_some() && hop == address) {
+            Some(later_hops) => [chain.rsplitn(later_hops + 1, ',').last(), None],
+            None => [request.get(Field::ForwardedFor), request.get(Field::Address)],
         };
 
-        let all = others.chain(chain.iter().map(|field| (&forwarded_for, *field)));
-        let value = |field| HeaderValue::from_bytes(request.get(field)?.as_bytes()).ok();
-        all.filter_map(|(name, field)| Some((name.clone(), value(field)?))).collect()
+        let all = values.chain(lines.into_iter().flatten().map(|line| (&forwarded_for, line)));
+        all.filter_map(|(name, text)| Some((name.clone(), HeaderValue::from_bytes(text.as_bytes()).ok()?))).collect()
     }
 
     /// Returns the checks. Notes what the rules have lacked, and what they have not counted.
     pub fn finish(self, reader: &Reader<'_>, notes: &mut Vec<String>) -> Routed {
         let clients = self.rules.iter().map(|rule| &rule.clients).chain([&self.clients]);
-        notes.extend(clients.flat_map(Clients::notes).collect::<IndexSet<_>>());
+        notes.extend(clients.flat_map(|clients| clients.notes(reader)).collect::<IndexSet<_>>());
 
         for RoutedRule { name, rule, passed, denied, .. } in &self.rules {
             let mut lacking: IndexSet<_> = rule.parts().filter_map(|part| self.lack(part, reader)).collect();
@@ -318,6 +330,7 @@ impl<'r> Router<'r> {
         let (field, name) = match part {
             Part::Path | Part::Query(_) => (Field::Uri, "the path".to_owned()),
             Part::Method => (Field::Method, "the method".to_owned()),
+            Part::Host if self.has_seen_host => return None,
             Part::Host => (Field::Host, "the host".to_owned()),
             _ => {
                 let header = header_of(part)?;
@@ -363,8 +376,8 @@ impl Routed {
         let RoutedLimit { limit, keys, examples, .. } = &mut self.limits[index];
         let known_keys = keys.len();
         let key = index_in(keys, key);
-        if key == known_keys && self.keeps_examples {
-            examples.push(request);
+        if key == known_keys {
+            examples.push(request, self.shown);
         }
 
         let plan = plan.or(request.get(Field::Plan)).and_then(|plan| limit.find_plan(plan)?.asked_plan());

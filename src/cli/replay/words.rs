@@ -82,9 +82,14 @@ fn refusals(limit: &LimitResults) -> Answer {
 fn denied_row(key: &KeyResults) -> [String; 5] {
     let ban = if key.banned { ", banned" } else { "" };
     let path = key.path.as_deref().unwrap_or("-");
-    // many bots begin like a browser, and have their name after this word
-    let user_agent = key.user_agent.as_deref().and_then(|text| text.rsplit("compatible; ").next()).unwrap_or("-");
+    let user_agent = key.user_agent.as_deref().map_or("-", distinctive_part);
     [printable(&key.key), grouped(key.requests), grouped(key.denied) + ban, printable(path), printable(user_agent)]
+}
+
+/// Leaves out the start of a user agent that many bots share with browsers.
+fn distinctive_part(user_agent: &str) -> &str {
+    let rest = ["compatible; ", "like Gecko) "].iter().find_map(|start| user_agent.split_once(start));
+    rest.map_or(user_agent, |(_, rest)| rest)
 }
 
 fn advice(limit: &LimitResults) -> Option<Answer> {
@@ -127,6 +132,12 @@ fn cluster(limit: &LimitResults) -> Option<Answer> {
     let cluster = limit.cluster.as_ref()?;
     let part = match cluster.seconds {
         _ if cluster.whole_log => "the whole log".to_owned(),
+        seconds if cluster.has_earlier_usage => {
+            format!(
+                "only the {seconds} s with the most denials, from {}. Each denied key first takes what it had used before",
+                cluster.from
+            )
+        }
         seconds if limit.denied > 0 => {
             format!("only the {seconds} s with the most denials, from {}, with full limits at first", cluster.from)
         }
@@ -141,8 +152,9 @@ fn cluster(limit: &LimitResults) -> Option<Answer> {
     );
     if cluster.denied_in_replay > cluster.denied_by_one_node {
         let denied = grouped(cluster.denied_in_replay);
-        text +=
-            &format!(" The replay denies {denied} in that time, because it knows earlier usage, bans and priorities.");
+        text += &format!(
+            " The replay denies {denied} in that time, because it knows all earlier usage, bans and priorities."
+        );
     }
     if limit.keys_with_own_rate > 0 {
         text += " A key keeps its first plan throughout.";

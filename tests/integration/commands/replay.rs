@@ -299,3 +299,20 @@ async fn the_priority_of_a_rule_applies() {
     let results = Folder::with(&[("log", &log), ("a.toml", config)]).replay("log --config a.toml").await;
     assert_eq!(results["limits"][0]["most_denied"], json!([{"key": "192.0.2.1", "denied": 7}]));
 }
+
+#[tokio::test]
+async fn a_cluster_knows_what_a_key_had_used_of_a_slow_limit() {
+    let log = format!("{}{}", "10,k\n".repeat(95), "1000,k\n".repeat(20));
+    let limit = Folder::with(&[("log", &log)]).replay("log --limit api=100/365d --nodes 3").await["limits"][0].take();
+    let cluster = &limit["cluster"];
+    assert_eq!([&limit["denied"], &cluster["denied_by_one_node"], &cluster["accuracies"][0]["denied"]], [15; 3]);
+}
+
+#[tokio::test]
+async fn a_path_does_not_reveal_the_secret_key_of_another_limit() {
+    let config = "[[limit]]\nname = 'api'\nrate = '9/h'\nsecret = true\n[[limit]]\nname = 'addresses'\nrate = '0/h'\n\
+                  [[rule]]\nname = 'web'\nlimits = [{ limit = 'api', key = ['header:x-api-key'] }, { limit = 'addresses' }]";
+    let log = "time,ip,path,x_api_key\n1,192.0.2.1,/v1/keys/sk_live_12345678,sk_live_12345678";
+    let printed = Folder::with(&[("log", log), ("a.toml", config)]).run("replay log --config a.toml").await.good();
+    assert!(printed.contains("/v1/keys/") && !printed.contains("sk_live"), "{printed}");
+}
