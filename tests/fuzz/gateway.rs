@@ -32,6 +32,7 @@ limits = [{ limit = 'api' }]
 const CHECK: &[u8] =
     b"POST /v1/check HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\ncontent-length: 34\r\n\r\n\
     {\"limit\":\"api\",\"key\":\"k\",\"cost\":0}";
+const VALID_VISIT: &[u8] = b"GET /v1/allow/closed HTTP/1.1\r\nhost: x\r\n\r\n";
 const FOR_HYPER: &[u8] = b"GET /nowhere HTTP/1.1\r\nhost: x\r\n\r\n";
 
 pub static RULES: LazyLock<Arc<Gateways>> = LazyLock::new(|| {
@@ -50,9 +51,17 @@ pub fn gateway(bytes: &[u8]) -> String {
         let text: Vec<u8> = bytes.iter().copied().filter(|byte| !b"\r\n".contains(byte)).take(8192).collect();
         let visit =
             [b"GET /v1/allow/closed/", &text[..], b" HTTP/1.1\r\nx-forwarded-for: ", &text, b"\r\n\r\n"].concat();
-        let requests = [CHECK, &visit, FOR_HYPER, &visit, CHECK, &visit].concat();
+        // hyper keeps a connection if the head of its request arrives in pieces, and accepts only valid requests
+        let is_one_read = read_bytes > 4096 && visit.len() < 600;
+        let later = if is_one_read { &visit } else { VALID_VISIT };
+        let requests = [CHECK, &visit, &visit, FOR_HYPER, later, CHECK, later].concat();
         let responses = runtime.block_on(exchange(http, &requests, read_bytes));
-        assert_eq!(statuses(&responses), ["200", "418", "404", "418", "200", "418"], "{}", responses.escape_ascii());
+        assert_eq!(
+            statuses(&responses),
+            ["200", "418", "418", "404", "418", "200", "418"],
+            "{}",
+            responses.escape_ascii()
+        );
 
         let responses = runtime.block_on(exchange(http, bytes, read_bytes));
         let mut statuses = statuses(&responses);
