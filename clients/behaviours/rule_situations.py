@@ -20,6 +20,9 @@ def add_to_rules(app, lines):
 def made_up_keys(app):
     with node(app):
         reconfigure(app, '"600/m"', '"20/365d"')
+        for _ in range(20):
+            # these are denied, and must not count toward the ceiling
+            app.get("spent")
         denials = [is_refused(app.get(f"made-up-{n}")) for n in range(21)]
         return "limited by its address" if denials[-1] and not denials[0] else f"denied: {denials}"
 

@@ -24,7 +24,7 @@ static_resources:
                       failure_mode_allow: true              # false: refuse while spillgate is gone
                       # only the headers that rules use: a client could write x-forwarded-uri itself
                       allowed_headers:
-                        patterns: [{ exact: x-api-key }, { exact: cookie }, { exact: user-agent }, { exact: x-forwarded-for }, { exact: origin }, { exact: access-control-request-method }, { suffix: -ip }]
+                        patterns: [{ exact: x-api-key }, { exact: x-tier }, { exact: cookie }, { exact: user-agent }, { exact: x-forwarded-for }, { exact: origin }, { exact: access-control-request-method }, { suffix: -ip }]
                       encode_raw_headers: true              # or Envoy joins a header's lines to a new key
                       http_service:
                         server_uri: { uri: "http://127.0.0.1:8470", cluster: spillgate, timeout: 1s }

@@ -36,19 +36,20 @@ static_resources:
                   - name: envoy.filters.http.ratelimit
                     typed_config:
                       "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
+                      domain: api
+                      timeout: 1s                           # 20 ms where it is left out
+                      failure_mode_deny: false              # true: refuse while spillgate is gone
+                      rate_limit_service:
+                        transport_api_version: V3
+                        grpc_service: { envoy_grpc: { cluster_name: spillgate } }
+                  # second, so that a client over its own limit does not use up the ceiling of its neighbours
+                  - name: envoy.filters.http.ratelimit
+                    typed_config:
+                      "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
                       domain: addresses
                       stage: 1
                       timeout: 1s
                       failure_mode_deny: false
-                      rate_limit_service:
-                        transport_api_version: V3
-                        grpc_service: { envoy_grpc: { cluster_name: spillgate } }
-                  - name: envoy.filters.http.ratelimit
-                    typed_config:
-                      "@type": type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit
-                      domain: api
-                      timeout: 1s                           # 20 ms where it is left out
-                      failure_mode_deny: false              # true: refuse while spillgate is gone
                       rate_limit_service:
                         transport_api_version: V3
                         grpc_service: { envoy_grpc: { cluster_name: spillgate } }

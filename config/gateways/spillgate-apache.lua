@@ -6,7 +6,7 @@ local ltn12 = require "ltn12"
 local RULE = "http://127.0.0.1:8470/v1/allow/web"
 -- The client's headers that the rule uses: for keys and conditions, for CORS, and as its client_header.
 local NAMED = {
-    "X-Api-Key", "Cookie", "User-Agent",
+    "X-Api-Key", "X-Tier", "Cookie", "User-Agent",
     "Origin", "Access-Control-Request-Method",
     "CF-Connecting-IP", "Fastly-Client-IP", "True-Client-IP", "X-Real-IP",
 }
@@ -36,8 +36,11 @@ function allow(r)
 
     local body = {}
     local _, status, answer = http.request { url = RULE, headers = headers, sink = ltn12.sink.table(body) }
-    -- a node of version 0.5.0 does not mark its denials
-    local is_decision = answer and (status == 200 or status == 429 or answer["spillgate-denied"] or answer["ratelimit"])
+    if status == 408 then
+        return status -- a deny_status, of which LuaSocket reads no headers
+    end
+    -- a node of version 0.5.0 does not mark its denials, but only its errors have a body
+    local is_decision = answer and (status == 200 or status == 429 or answer["spillgate-denied"] or answer["content-length"] == "0")
     if not is_decision then
         r:warn("spillgate did not decide: " .. tostring(status))
         return apache2.DECLINED -- the request passes; to refuse it, return 503

@@ -5,7 +5,7 @@
 local ADDRESS = "http://127.0.0.1:8470"
 -- The client's headers that the rules use: for keys and conditions, for CORS, and as their client_header.
 local NAMED = {
-    "x-api-key", "user-agent",
+    "x-api-key", "x-tier", "user-agent",
     "origin", "access-control-request-method",
     "cf-connecting-ip", "fastly-client-ip", "true-client-ip", "x-real-ip",
 }
@@ -66,8 +66,8 @@ core.register_action("spillgate", { "http-req" }, function(txn, rule)
             txn:set_var("txn.ratelimit", header(answer, "ratelimit"))
             txn:set_var("txn.ratelimit_policy", header(answer, "ratelimit-policy"))
         end
-    -- a node of version 0.5.0 does not mark its denials
-    elseif header(answer, "spillgate-denied") or answer.status == 429 or header(answer, "ratelimit") then
+    -- a node of version 0.5.0 does not mark its denials, but only its errors have a body
+    elseif header(answer, "spillgate-denied") or answer.status == 429 or header(answer, "content-length") == "0" then
         txn:set_var("txn.denied", true)
         deny(txn, answer)
     else

@@ -37,7 +37,6 @@ pub(super) fn read_denial(rule: &Section<'_>, warnings: &mut Vec<Problem>) -> De
 
     if let Some(kind) = rule.text("deny_content_type") {
         match HeaderValue::from_str(kind.value.trim()) {
-            _ if !rule.has("deny_body") => rule.report(kind.place, "deny_content_type needs a deny_body"),
             Ok(value) if kind.value.contains('/') && value.len() <= CONTENT_TYPE_BYTES_MAX => {
                 denial.content_type = value
             }

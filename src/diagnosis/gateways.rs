@@ -28,7 +28,7 @@ fn shared_address(shared: &SharedAddress) -> Finding {
     let remedy = if address.parse().is_ok_and(is_private) {
         format!(
             "If that is your load balancer, add it or its network to the rule: `trusted_proxies = [\"{address}\"]`. The \
-             gateway must append to X-Forwarded-For."
+             gateway must pass X-Forwarded-For on, for which Caddy and Traefik need a setting too."
         )
     } else {
         "Any client can pose as a proxy, so don't trust this public address for what it sends. If you use a CDN or a \

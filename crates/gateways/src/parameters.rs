@@ -38,15 +38,19 @@ fn split_at_spaces<'a>(mut name: &'a [u8], mut text: &'a [u8]) -> Vec<(&'a [u8],
 
     while !name.is_empty() {
         let (value, rest) = first_value(text.trim_ascii());
-        // all values like `Bearer abc=` would share one key
-        let is_scheme = is_any_of(value, &["basic", "bearer", "jwt", "token"]);
         let is_flag = is_any_of(first_value(rest).0, &["secure", "httponly", "partitioned"]) || rest.starts_with(b"$");
-        if !is_scheme && (rest.is_empty() || is_flag || rest.contains(&b'=')) {
+        if !is_common_start(value) && (rest.is_empty() || is_flag || rest.contains(&b'=')) {
             cookies.push((name.trim_ascii().rsplit(u8::is_ascii_whitespace).next().unwrap_or(name), value));
         }
         (name, text) = split_at(rest, b'=');
     }
     cookies
+}
+
+/// Whether the values of many users can begin with this word, as `Bearer YQ==`, `v2 YQ==` and JSON do.
+fn is_common_start(word: &[u8]) -> bool {
+    matches!(word, [b'v' | b'V', b'0'..=b'9'] | [b'{' | b'[', ..] | [b'j', b':', b'{', ..])
+        || is_any_of(word, &["basic", "bearer", "jwt", "token"])
 }
 
 /// Splits `text` at the first space outside of quotes.
@@ -164,6 +168,8 @@ mod tests {
             (&["x=1 sid = \"a b\" y=2"], &["", "a b"]),
             (&["sid=ann lee"], &["ann lee"]),
             (&["sid=Bearer YQ=="], &["Bearer YQ=="]),
+            (&["sid=v2 YQ=="], &["v2 YQ=="]),
+            (&[r#"sid={"sig": "YQ=="}"#], &[r#"{"sig": "YQ=="}"#]),
             (&["%53ID=a"], &["", "a"]),
             (&["xsid=a; x=sid=b"], &[]),
         ] {

@@ -233,7 +233,6 @@ fn settings_for_proxies_and_denials_that_cannot_work_are_rejected() {
         ("cors_origins = ['app.example']", "one origin"),
         ("cors_origins = ['https://app.example/shop']", "without a path"),
         ("cors_origins = ['https://*.example']", "or a wildcard"),
-        ("deny_content_type = 'text/html'", "needs a deny_body"),
         ("deny_content_type = \"a/b\\r\\nx: 1\"\ndeny_body = 'no'", "a media type"),
         (&format!("deny_body = '{}'", "x".repeat(8193)), "at most 8192"),
     ] {

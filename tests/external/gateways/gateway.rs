@@ -46,9 +46,13 @@ impl Drop for Group {
     }
 }
 
-/// The policy of the limit `api`, which comes before that of the ceiling for addresses.
-pub fn first_policy(answer: &Answer) -> Option<&str> {
-    answer.header("ratelimit-policy")?.split(", ").next()
+/// What a header says about the limit `api`. It also lists the ceiling for addresses, and Envoy gives that a line of its own.
+pub fn about_api<'a>(answer: &'a Answer, header: &str) -> Option<&'a str> {
+    let lines = answer.headers.iter().filter(|(name, _)| name == header);
+    let mut items = lines.flat_map(|(_, line)| line.split(", ")).filter(|item| item.starts_with("\"api\""));
+    let item = items.next();
+    assert_eq!(items.next(), None, "{header} has the limit twice");
+    item
 }
 
 impl Gateway {
@@ -144,10 +148,10 @@ impl Gateway {
             if i == 3 || telling == Telling::Always {
                 let left = format!("\"api\";a={};", 2usize.saturating_sub(i));
                 assert!(
-                    answer.header("ratelimit").is_some_and(|text| text.starts_with(&left)),
+                    about_api(&answer, "ratelimit").is_some_and(|text| text.starts_with(&left)),
                     "request {i}: {answer:?}"
                 );
-                assert_eq!(first_policy(&answer), Some("\"api\";q=3;w=3600"));
+                assert_eq!(about_api(&answer, "ratelimit-policy"), Some("\"api\";q=3;w=3600"));
             }
             let retry_after = answer.header("retry-after").map(|seconds| seconds.parse::<u32>().unwrap());
             assert_eq!(retry_after.is_some_and(|seconds| (1000..=1200).contains(&seconds)), i == 3, "{answer:?}");

@@ -3,7 +3,7 @@
 
 use spillgate_harness::http1::{Answer, Http1};
 
-use super::gateway::{Gateway, first_policy};
+use super::gateway::{Gateway, about_api};
 
 /// More than NGINX accepts by default, and than gateways keep in memory.
 const UPLOAD_BYTES: usize = 2 << 20;
@@ -70,7 +70,7 @@ impl Gateway {
     pub async fn keeps_the_servers_settings(&self) {
         let answer = self.counted("GET /missing", "own", b"").await;
         assert_eq!((answer.status, answer.header("x-path")), (200, Some("/fallback")), "{answer:?}");
-        assert_eq!(first_policy(&answer), Some("\"api\";q=3;w=3600"));
+        assert_eq!(about_api(&answer, "ratelimit-policy"), Some("\"api\";q=3;w=3600"));
         for status in [200, 200, 429] {
             let answer = self.send("GET /missing", b"own", b"", b"").await;
             assert_eq!((answer.status, answer.header("strict-transport-security")), (status, Some("max-age=1")));
