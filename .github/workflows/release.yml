@@ -99,7 +99,7 @@ jobs:
       - name: Check that each crate builds from its package
         run: |
           rustup toolchain install stable --profile minimal --no-self-update
-          cargo package --locked --workspace --exclude spillgate-seeds
+          cargo package --locked --workspace --exclude spillgate-seeds --exclude spillgate-harness
       - uses: actions/upload-artifact@v7
         with:
           name: packages

@@ -13,6 +13,7 @@ mod docs;
 mod gateways;
 mod leases;
 mod limits;
+mod profiles;
 mod reality;
 mod relay;
 mod releases;

@@ -34,7 +34,7 @@ impl Crash {
             load.redirect(VICTIM, Target { node: SURVIVOR, address: nodes.addresses()[SURVIVOR] });
             nodes.kill(VICTIM).await?;
             let survivor = node_name(SURVIVOR);
-            return Ok(Some(format!("{victim} is killed: {survivor} gets its requests, but not its share")));
+            return Ok(Some(format!("{victim} is killed, and {survivor} gets its requests")));
         }
 
         if second == self.restart_after {

@@ -120,17 +120,23 @@ async fn show(plan: &Plan, nodes: &mut Nodes) -> anyhow::Result<()> {
     for second in 1..=seconds {
         let until = start + plan.run_for.mul_f64(second as f64 / seconds as f64);
         load.collect(until, &mut measure).await?;
+        let mut event = None;
+        if let Some(crash) = &mut crash
+            && second < seconds
+        {
+            event = crash.after(second, nodes, &load).await?;
+            // the last responses of a killed node belong above the mark
+            load.collect(Instant::now(), &mut measure).await?;
+        }
+
         let age = nodes.slowest_news().await?;
         writeln!(out, "{}", table::row(plan, second, &measure, &before, age))?;
+        if let Some(event) = event {
+            writeln!(out, "  -- {event}")?;
+        }
         out.flush()?;
         before = measure.admitted_by_node().to_vec();
         sleep_until(until).await;
-
-        if let Some(crash) = &mut crash
-            && let Some(event) = crash.after(second, nodes, &load).await?
-        {
-            writeln!(out, "  -- {event}")?;
-        }
     }
 
     load.finish(&mut measure).await?;

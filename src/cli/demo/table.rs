@@ -28,6 +28,9 @@ pub(super) fn introduction(plan: &Plan) -> String {
              {peers}. --accuracy strict exceeds none."
         );
     }
+    if plan.crash && *accuracy != "gossip" {
+        text += "\n\nA killed node's share stays unused. When it is back, the nodes can grant those tokens, up to the burst.";
+    }
     text
 }
 

@@ -36,6 +36,7 @@ const PLENTY: &str = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 1000000
 const HELD_MAX: usize = spillgate::driver::WAITING_MAX / 2;
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs a listen backlog above 128")]
 async fn callers_that_wait_keep_nobody_out_and_no_grant_is_lost() {
     spillgate::api::raise_file_limit().unwrap();
     let limit = "[[limit]]\nname = \"api\"\nrate = \"1/h\"\nburst = 1000\n";

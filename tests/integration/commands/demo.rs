@@ -98,7 +98,7 @@ async fn the_other_nodes_grant_while_one_is_killed_and_it_grants_again_after_its
     // this row may have the last responses of b
     next_row(&mut running).await;
     let row = next_row(&mut running).await;
-    assert!(row[0] > 0 && row[1] == 0 && row[2] > 0, "{row:?}");
+    assert!(row[0] + row[2] > 0 && row[1] == 0, "{row:?}");
 
     running.read_to("-- b is started again").await;
     running.read_to("-- b is ready").await;

@@ -14,7 +14,7 @@ const STEERING: &str = "steer\u{1b}[2J\u{202e}\u{7}ing";
 
 /// Runs `spillgate top` from a shell, which then prints the exit code and the terminal's settings.
 fn top(address: &str, size: (u16, u16), variables: &[(&str, &str)]) -> Terminal {
-    let inner = format!("echo $$ >\"$PID\"; exec {} top --addr {address}", program());
+    let inner = format!("echo $$ >\"$PID\"; exec \"{}\" top --addr {address}", program());
     let script = format!("sh -c '{inner}'; echo ended with $?; stty -a | grep -o -w -e '-*icanon' -e '-*echo'");
     let variables = [&[("PID", "/dev/null")], variables].concat();
     Terminal::run(&script, size, &variables)

@@ -114,6 +114,7 @@ impl Pair {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn the_doctor_tells_of_a_certificate_that_expires_soon() {
     let pair = Pair::start().await;
     let outcome = run(&["doctor", "--addr", &pair.daemons[0].http.to_string()]).await;
@@ -124,6 +125,7 @@ async fn the_doctor_tells_of_a_certificate_that_expires_soon() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_certificate_whose_files_were_replaced_is_taken_up_and_no_peer_is_lost() {
     let pair = Pair::start().await;
     let expiry = "spillgate_certificate_expiry_timestamp_seconds";
@@ -159,6 +161,7 @@ async fn a_certificate_that_is_swapped_as_kubernetes_does_is_taken_up() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn a_certificate_is_renewed_on_request_and_a_bad_one_keeps_the_old() {
     let pair = Pair::start().await;
     let (a, files) = (&pair.daemons[0], pair.authority.path("a"));

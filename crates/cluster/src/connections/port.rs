@@ -55,13 +55,11 @@ mod tests {
         SockRef::from(&socket).set_recv_buffer_size(4096).unwrap();
         let port = Port::of(&socket);
         assert_eq!(port.buffer_bytes(), Some(4096));
-        // not every system reports drops
-        let Some(before) = port.dropped() else { return };
-        assert_eq!(before, 0);
+        assert_eq!(port.dropped(), cfg!(target_os = "linux").then_some(0));
         for _ in 0..1000 {
             sender.send_to(&[0; 1000], socket.local_addr().unwrap()).unwrap();
         }
-        assert!(port.dropped().is_some_and(|dropped| dropped > 0));
+        assert_eq!(port.dropped().is_some_and(|dropped| dropped > 0), cfg!(target_os = "linux"));
     }
 
     #[test]
