@@ -1,5 +1,5 @@
 //! Starts and observes what the tests need: daemons, commands, Redis, browsers, terminals and a bad network.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic)] // only tests use this crate
+#![allow(missing_docs, clippy::unwrap_used, clippy::panic, clippy::new_without_default)] // only tests use this crate
 
 pub mod bills;
 pub mod browser;

@@ -122,11 +122,7 @@ async fn every_documented_metric_is_there_and_none_grows_with_keys() {
     assert!(!scraped.text.contains("nowhere"));
     assert_eq!(scraped.value("spillgate_members{state=\"alive\"}"), 2.0);
     if cfg!(target_os = "linux") {
-        for (name, kind) in [("process_cpu_seconds_total", "counter"), ("process_resident_memory_bytes", "gauge")] {
-            assert_eq!(scraped.types[name], kind);
-            assert!(scraped.labels(name).is_empty(), "{name}");
-        }
-        assert!(scraped.value("process_resident_memory_bytes") > 1e6);
+        assert_process_metrics(&scraped);
     }
     // three nodes may exceed the limit by 5 % of the capacity; the bound shows that in advance
     let bound = scraped.value("spillgate_overshoot_bound_tokens{limit=\"api\"}");
@@ -147,4 +143,12 @@ async fn every_documented_metric_is_there_and_none_grows_with_keys() {
         daemons[0].post("/v1/checks", json!({"checks": checks})).await.unwrap();
     }
     assert_eq!(Scraped::of(&daemons[0]).await.samples.len(), lines);
+}
+
+fn assert_process_metrics(scraped: &Scraped) {
+    for (name, kind) in [("process_cpu_seconds_total", "counter"), ("process_resident_memory_bytes", "gauge")] {
+        assert_eq!(scraped.types[name], kind);
+        assert!(scraped.labels(name).is_empty(), "{name}");
+    }
+    assert!(scraped.value("process_resident_memory_bytes") > 1e6);
 }

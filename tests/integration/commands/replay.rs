@@ -205,7 +205,10 @@ async fn a_cluster_gets_the_busiest_minutes_and_the_faults_of_a_scenario() {
     let mut piped = command(&["replay", "-", "--limit", "api=100/d", "--nodes", "3"]);
     piped.stdin(fs::File::open(folder.0.path().join("a.csv")).unwrap());
     let printed = finish(piped).await.good();
-    assert!(printed.contains("busiest 10 s") && printed.lines().all(|line| line.chars().count() <= 100), "{printed}");
+    assert!(
+        printed.contains("10 s with the most denials") && printed.lines().all(|line| line.chars().count() <= 100),
+        "{printed}"
+    );
 }
 
 /// Simulates a trace. Returns the decisions, from the time to the cost.

@@ -146,17 +146,17 @@ async fn call(daemon: &Daemon, path: &str, token: Option<&str>, body: Vec<u8>) -
 }
 
 async fn ask(daemon: &Daemon, asked: &Asked) -> Result<Response, (String, String)> {
-    Ok(Response::decode(call(&daemon, SHOULD, None, framed(asked)).await?).unwrap())
+    Ok(Response::decode(call(daemon, SHOULD, None, framed(asked)).await?).unwrap())
 }
 
 /// Sends one hit for each of these descriptors in the domain `edge`.
 async fn hit(daemon: &Daemon, descriptors: &[&str]) -> Response {
     let descriptors = descriptors.iter().map(|text| descriptor(text)).collect();
-    ask(&daemon, &Asked { domain: "edge".to_owned(), descriptors, hits: 0 }).await.unwrap()
+    ask(daemon, &Asked { domain: "edge".to_owned(), descriptors, hits: 0 }).await.unwrap()
 }
 
 async fn hit_one(daemon: &Daemon, descriptor: Descriptor) -> Response {
-    ask(&daemon, &Asked { domain: "edge".to_owned(), descriptors: vec![descriptor], hits: 0 }).await.unwrap()
+    ask(daemon, &Asked { domain: "edge".to_owned(), descriptors: vec![descriptor], hits: 0 }).await.unwrap()
 }
 
 fn framed(message: &impl Message) -> Vec<u8> {
@@ -286,12 +286,12 @@ async fn a_rule_may_come_with_the_request() {
         ..descriptor("api_key=k")
     };
     for daemon in [&none, &daemon] {
-        let answer = hit_one(&daemon, own(1, 4, None)).await;
+        let answer = hit_one(daemon, own(1, 4, None)).await;
         assert_eq!((answer.code, answer.statuses[0].remaining), (OK, 0));
-        let answer = hit_one(&daemon, own(1, 4, None)).await;
+        let answer = hit_one(daemon, own(1, 4, None)).await;
         assert_eq!((answer.code, answer.statuses[0].limit.as_ref().unwrap().unit), (OVER, 4));
-        assert_eq!(hit_one(&daemon, own(0, 4, None)).await.code, OVER);
-        let answer = hit_one(&daemon, Descriptor { limit: own(7, 1, Some(30)).limit, ..descriptor("a=b") }).await;
+        assert_eq!(hit_one(daemon, own(0, 4, None)).await.code, OVER);
+        let answer = hit_one(daemon, Descriptor { limit: own(7, 1, Some(30)).limit, ..descriptor("a=b") }).await;
         let limit = answer.statuses[0].limit.clone().unwrap();
         assert_eq!((limit.requests, limit.unit, limit.multiplier), (7, 1, Some(30)));
     }

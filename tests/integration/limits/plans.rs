@@ -194,8 +194,8 @@ async fn settings_survive_a_crash_a_join_and_a_crash_of_all() {
     }
     daemons.push(crashed);
     for daemon in &start_again(daemons).await {
-        until("the removal has arrived", async || capacity(&daemon, "c00000").await == 10).await;
-        assert!(all_settings(&daemon,).await == all[1..], "{}", daemon.name);
+        until("the removal has arrived", async || capacity(daemon, "c00000").await == 10).await;
+        assert!(all_settings(daemon,).await == all[1..], "{}", daemon.name);
     }
 }
 
@@ -216,7 +216,7 @@ async fn changes_on_both_sides_of_a_partition_merge_and_the_later_wins() {
     relay.heal();
     for daemon in &daemons {
         let capacities =
-            async || [capacity(&daemon, "a").await, capacity(&daemon, "b").await, capacity(&daemon, "both").await];
+            async || [capacity(daemon, "a").await, capacity(daemon, "b").await, capacity(daemon, "both").await];
         until("the sides have merged", async || capacities().await == [30, 40, 50]).await;
     }
 }
