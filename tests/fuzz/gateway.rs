@@ -33,7 +33,7 @@ const CHECK: &[u8] =
     b"POST /v1/check HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\ncontent-length: 34\r\n\r\n\
     {\"limit\":\"api\",\"key\":\"k\",\"cost\":0}";
 const VALID_VISIT: &[u8] = b"GET /v1/allow/closed HTTP/1.1\r\nhost: x\r\n\r\n";
-const FOR_HYPER: &[u8] = b"GET /nowhere HTTP/1.1\r\nhost: x\r\n\r\n";
+const FOR_HYPER: &[u8] = b"GET /v1/nowhere HTTP/1.1\r\nhost: x\r\n\r\n";
 
 pub static RULES: LazyLock<Arc<Gateways>> = LazyLock::new(|| {
     let file = tempfile::NamedTempFile::new().expect("a file");
