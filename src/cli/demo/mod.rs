@@ -144,8 +144,13 @@ async fn show(plan: &Plan, nodes: &mut Nodes) -> anyhow::Result<()> {
     if measure.unsent() > 0 {
         writeln!(
             out,
-            "\n{} requests could not be sent in time: this machine is too busy for the load",
-            measure.unsent()
+            "\n{} requests could not be sent in time: {}",
+            measure.unsent(),
+            if plan.crash {
+                "earlier ones waited for the dead node, or this machine is too busy"
+            } else {
+                "this machine is too busy for the load"
+            }
         )?;
     }
     let per_cent = 100.0 * verdict.overshoot / plan.burst as f64;
