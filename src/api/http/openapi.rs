@@ -15,7 +15,7 @@ use crate::responses::Problem;
 /// The responses that leave out all members without a value.
 const SPARSE: [&str; 6] = ["DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only members that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 11] = [
+const OPTIONAL: [(&str, &str); 13] = [
     ("Cluster", "memcached"),
     ("Limit", "secret"),
     ("Limit", "protect_usage"),
@@ -25,6 +25,8 @@ const OPTIONAL: [(&str, &str); 11] = [
     ("Key", "warnings"),
     ("Refunded", "warnings"),
     ("Health", "missing_rule_limits"),
+    ("Health", "rules_denying_with_5xx"),
+    ("Health", "shared_addresses"),
     ("SetLimit", "warnings"),
     ("DeletedLimit", "warnings"),
 ];
