@@ -26,6 +26,13 @@ impl Cluster {
         self.shared.agreement.differing()
     }
 
+    /// Returns, for each live peer that has rules for gateways, the names of this node's rules that differ there or are
+    /// missing.
+    #[must_use]
+    pub fn differing_gateway_rules(&self) -> BTreeMap<ReplicaId, Vec<String>> {
+        self.shared.gateway_rules.differing()
+    }
+
     /// Returns whether peers refuse this node because they know another process with its id, and no peer is up.
     #[must_use]
     pub fn is_refused(&self) -> bool {

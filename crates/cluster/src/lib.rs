@@ -93,6 +93,11 @@ pub trait Inbox: Send + Sync + 'static {
     fn notice(&self, _peer: &ReplicaId, _text: &str) {}
     /// A message about limits, settings and bans. Such messages may arrive in any order or be lost.
     fn records(&self, _peer: &ReplicaId, _bytes: Vec<u8>) {}
+    /// Returns the response to a peer's [`Cluster::query`], or `None` if there is none. This method may block.
+    fn respond(&self, _query: &[u8]) -> Option<Vec<u8>> {
+        None
+    }
+
     /// A message from the peer was dropped because it was too long.
     fn too_long(&self, _peer: &ReplicaId) {}
 }
@@ -143,6 +148,7 @@ struct Shared {
     mesh: Arc<Mesh>,
     roster: Arc<Mutex<Roster>>,
     agreement: Arc<Agreement>,
+    gateway_rules: Arc<Agreement>,
     notices: Arc<Notices>,
     local: SocketAddr,
     port: Port,
@@ -210,6 +216,7 @@ impl Cluster {
                 mesh: Arc::new(mesh),
                 roster,
                 agreement: Arc::default(),
+                gateway_rules: Arc::new(Agreement::of_gateway_rules()),
                 notices: Arc::default(),
                 local,
                 port,
@@ -248,7 +255,16 @@ impl Cluster {
         }
         let interval = self.shared.membership_interval;
         let (agreement, notices) = (self.shared.agreement.clone(), self.shared.notices.clone());
-        let member = Membership { mesh: mesh.clone(), roster: roster.clone(), inbox, agreement, notices, interval };
+        let gateway_rules = self.shared.gateway_rules.clone();
+        let member = Membership {
+            gateway_rules,
+            mesh: mesh.clone(),
+            roster: roster.clone(),
+            inbox,
+            agreement,
+            notices,
+            interval,
+        };
         let stopped = self.shared.stopped.clone();
         let run = async move {
             let error = member.run(membership, events).await;
@@ -274,6 +290,18 @@ impl Cluster {
     /// connection to the peer or if its queue is full, and may be lost if the connection breaks.
     pub fn send(&self, to: &ReplicaId, bytes: Vec<u8>) {
         self.shared.mesh.send(to, bytes);
+    }
+
+    /// Sends a query to a peer's [`Inbox::respond`], and returns its response. The caller must set a timeout. Versions up
+    /// to 0.5.0 never respond.
+    pub async fn query(&self, peer: &ReplicaId, query: &[u8]) -> Option<Vec<u8>> {
+        let session = self.shared.mesh.registry.session(peer)?;
+        connections::queries::send(&session.connection, query).await
+    }
+
+    /// Publishes this node's rules for gateways, so that nodes notice differences.
+    pub fn set_gateway_rules(&self, rules: Definitions) {
+        self.shared.gateway_rules.set(rules);
     }
 
     /// Returns the newest known run of every other node, sorted by node id. A node that is gone stays in the list for

@@ -99,6 +99,11 @@ impl Clause {
         &self.part
     }
 
+    /// The patterns as the configuration has them.
+    pub(super) fn written(&self) -> &[String] {
+        &self.written
+    }
+
     fn may_match(&self, client: &Forwarded<'_>) -> bool {
         match &self.matcher {
             Matcher::Methods => client.methods().iter().any(|method| self.has_method(method)),

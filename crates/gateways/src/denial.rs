@@ -76,7 +76,7 @@ impl Denial {
 
 /// An origin as browsers write it, or `*` for all.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Origin(String);
+pub struct Origin(pub(super) String);
 
 impl FromStr for Origin {
     type Err = &'static str;

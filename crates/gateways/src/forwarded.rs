@@ -144,6 +144,17 @@ impl<'r> Forwarded<'r> {
         self.paths.get_or_init(|| self.uris().map(Path::of).collect())
     }
 
+    /// The method and the path as the gateway has written them, without the query.
+    #[must_use]
+    pub fn request_line(&self) -> (&'r [u8], &'r [u8]) {
+        let own = Some(self.method.as_str().as_bytes());
+        let method = self.told("x-forwarded-method", self.bytes("x-original-method"), own).next();
+
+        let uri = self.uris().next().unwrap_or_default();
+        let path = split_uri(uri).1.split(|byte| b"?#;".contains(byte)).next();
+        (method.unwrap_or_default(), path.unwrap_or_default())
+    }
+
     /// The URIs as the client has written them.
     pub(super) fn uris(&self) -> impl Iterator<Item = &'r [u8]> + use<'r> {
         self.told("x-forwarded-uri", self.bytes("x-original-url"), Some(self.rest))

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::address::{self, Prefixes};
+use super::networks::ipv4_within;
 use super::part::Part;
 use super::rule::GatewayRule;
 
@@ -22,6 +23,19 @@ pub fn network_in(key: &str) -> Option<IpNet> {
         Some((address, length)) => IpNet::new(address::parse(address)?, length.trim().parse().ok()?).ok(),
         None => address::parse(key).map(IpNet::from),
     }
+}
+
+/// The IPv4 address that `address` stands for, or else the address itself.
+#[must_use]
+pub fn canonical_address(address: IpAddr) -> IpAddr {
+    ipv4_within(address).map_or(address, IpAddr::V4)
+}
+
+/// The network without bits after its prefix, and as one of IPv4 if it stands for one.
+#[must_use]
+pub fn canonical_network(network: IpNet) -> IpNet {
+    let as_ipv4 = ipv4_within(network.addr()).zip(network.prefix_len().checked_sub(96));
+    as_ipv4.and_then(|(address, length)| IpNet::new(address.into(), length).ok()).unwrap_or(network).trunc()
 }
 
 /// Says what to name instead, if `key` is an address or a network that `rules` count under another key of `limit`.

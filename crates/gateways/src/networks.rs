@@ -62,6 +62,12 @@ impl<T: Copy + PartialEq> Networks<T> {
         self.networks.values().filter(|on| **on == listed).count()
     }
 
+    /// The networks on a list, in order.
+    pub(super) fn sorted(&self, listed: T) -> Vec<String> {
+        let networks: BTreeSet<_> = self.networks.iter().filter(|(_, on)| **on == listed).map(|(net, _)| net).collect();
+        networks.into_iter().map(IpNet::to_string).collect()
+    }
+
     /// Whether a list has all addresses of IPv4, or all of IPv6.
     #[must_use]
     pub fn has_all(&self, listed: T) -> bool {

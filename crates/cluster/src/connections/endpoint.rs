@@ -21,6 +21,8 @@ use crate::identity::tls::Tls;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(40);
 /// The time between keep-alives. Firewalls and NATs may forget a UDP flow after 30 s.
 const KEEP_ALIVE: Duration = Duration::from_secs(25);
+/// How many queries a peer may have open at once. Each has a stream in both directions.
+const QUERIES_MAX: u32 = 8;
 /// How many streams a peer may have open at once on one connection.
 pub(crate) const STREAMS_MAX: u32 = 32;
 /// The receive buffer holds the messages that many peers send while this process isn't scheduled.
@@ -85,7 +87,7 @@ pub(crate) fn as_client(tls: &Tls) -> ClientConfig {
 fn transport() -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport
-        .max_concurrent_bidi_streams(VarInt::from_u32(0))
+        .max_concurrent_bidi_streams(VarInt::from_u32(QUERIES_MAX))
         .max_concurrent_uni_streams(VarInt::from_u32(STREAMS_MAX))
         .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("40 s fit a QUIC integer of milliseconds")))
         .keep_alive_interval(Some(KEEP_ALIVE))

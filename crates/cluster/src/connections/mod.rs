@@ -9,6 +9,7 @@ mod log_throttle;
 pub(super) mod mesh;
 pub(super) mod pacing;
 pub(super) mod port;
+pub(crate) mod queries;
 pub(super) mod reachability;
 pub(super) mod refusal;
 mod registry;

@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
 
 use super::close_code;
+use super::queries;
 use crate::Inbox;
 
 /// How long received messages wait for their sender to come up.
@@ -116,6 +117,7 @@ pub(crate) async fn read(session: &Session, gate: &watch::Receiver<bool>, receiv
     tokio::select! {
         () = read_datagrams(session, &receivers) => {}
         () = read_streams(session, gate, &receivers) => {}
+        () = queries::serve(&session.connection, gate, &receivers.inbox) => {}
     }
     session.connection.closed().await
 }

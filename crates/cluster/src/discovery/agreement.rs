@@ -50,6 +50,17 @@ impl Definitions {
         Self { digests, names }
     }
 
+    /// Returns the names of the rules that the other node lacks, or has with different settings. A node without any
+    /// rules serves no gateway, so it lacks none.
+    fn differing_or_missing(&self, other: &Digests) -> Vec<String> {
+        if other.each.is_empty() || other.each.len() >= EACH_MAX {
+            return self.differing(other);
+        }
+
+        let rules = self.digests.each.iter().zip(&self.names);
+        rules.filter(|(rule, _)| other.each.binary_search(rule).is_err()).map(|(_, name)| name.clone()).collect()
+    }
+
     /// Returns the names of the rules that both nodes have with different settings.
     fn differing(&self, other: &Digests) -> Vec<String> {
         let own = &self.digests;
@@ -102,6 +113,7 @@ pub(crate) struct Agreement {
 
 #[derive(Default)]
 struct State {
+    is_of_gateways: bool,
     own: Definitions,
     /// The last text of each peer, not decoded.
     published: BTreeMap<ReplicaId, String>,
@@ -111,6 +123,11 @@ struct State {
 }
 
 impl Agreement {
+    /// Compares rules for gateways. The default compares the rules of limits.
+    pub(crate) fn of_gateway_rules() -> Self {
+        Self { state: Mutex::new(State { is_of_gateways: true, ..State::default() }), changed: Notify::new() }
+    }
+
     pub(crate) fn set(&self, own: Definitions) {
         let mut state = self.state.lock();
         state.own = own;
@@ -147,15 +164,20 @@ impl Agreement {
 impl State {
     /// Computes `differing` again, and logs the changes.
     fn compare(&mut self) {
-        let differing = self.peers.iter().map(|(peer, digests)| (peer.clone(), self.own.differing(digests)));
+        let compare = if self.is_of_gateways { Definitions::differing_or_missing } else { Definitions::differing };
+        let differing = self.peers.iter().map(|(peer, digests)| (peer.clone(), compare(&self.own, digests)));
         let differing: BTreeMap<_, _> = differing.filter(|(_, names)| !names.is_empty()).collect();
         for (peer, names) in &differing {
             if self.differing.get(peer) == Some(names) {
                 continue;
             }
             let more = if names.len() > LOGGED_MAX { ", ..." } else { "" };
-            let limits = names[..names.len().min(LOGGED_MAX)].join(", ") + more;
-            tracing::warn!(%peer, limits, "this node and a peer have different rules for these limits");
+            let shown = names[..names.len().min(LOGGED_MAX)].join(", ") + more;
+            if self.is_of_gateways {
+                tracing::warn!(%peer, rules = shown, "this node and a peer have different rules for gateways");
+            } else {
+                tracing::warn!(%peer, limits = shown, "this node and a peer have different rules for these limits");
+            }
         }
         for peer in self.differing.keys().filter(|peer| !differing.contains_key(peer) && self.peers.contains_key(peer))
         {

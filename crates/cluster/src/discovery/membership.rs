@@ -40,6 +40,8 @@ const DEAD_GRACE: Duration = Duration::from_secs(300);
 const FORGET_INTERVAL: Duration = Duration::from_secs(10);
 /// The chitchat key under which a node publishes the digests of its rules.
 const RULES: &str = "rules";
+/// The same for its rules for gateways.
+const GATEWAY_RULES: &str = "gateways";
 /// The chitchat key under which a node publishes the text of [`crate::Cluster::set_notice`].
 const NOTICE: &str = "notice";
 /// No further suspect is dialed while this many dials are in progress. Nodes that start at once would otherwise be so
@@ -52,6 +54,7 @@ pub(crate) struct Membership {
     pub(crate) roster: Arc<Mutex<Roster>>,
     pub(crate) inbox: Arc<dyn Inbox>,
     pub(crate) agreement: Arc<Agreement>,
+    pub(crate) gateway_rules: Arc<Agreement>,
     pub(crate) notices: Arc<Notices>,
     /// The time between rounds of membership.
     pub(crate) interval: Duration,
@@ -89,6 +92,9 @@ impl Membership {
                     }
                 }
                 Ok(()) = live.changed() => self.update_alive(&mut alive, &live.borrow_and_update(), &watchdog),
+                rules = self.gateway_rules.changed() => {
+                    chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(GATEWAY_RULES, &rules)).await;
+                }
                 rules = self.agreement.changed() => {
                     chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(RULES, &rules)).await;
                 }
@@ -165,6 +171,7 @@ impl Membership {
         if liveness.update(live, &self.mesh.registry.sessions(), watchdog, now) {
             self.mesh.pacing.note_update(now);
             self.agreement.set_published(liveness.published(RULES, me));
+            self.gateway_rules.set_published(liveness.published(GATEWAY_RULES, me));
             let notices = self.notices.set_published(liveness.published(NOTICE, me));
             notices.iter().for_each(|(peer, text)| self.inbox.notice(peer, text));
             self.on_alive(liveness.addresses());
