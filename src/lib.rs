@@ -7,6 +7,7 @@ pub mod config;
 pub mod daemon;
 mod diagnosis;
 pub mod driver;
+mod journal;
 pub mod memcached;
 pub mod redis;
 mod responses;

@@ -5,7 +5,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason};
-use spillgate_core::limit::{Limit, Origin};
+use spillgate_core::limit::{Limit, Limits, Origin};
 use spillgate_core::time::Nanos;
 use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 
@@ -18,7 +18,6 @@ use super::server::rights::{Need, Rights};
 use super::unavailable::require_decision;
 use super::{Api, Readiness};
 use crate::driver::{BatchError, Held, TIMEOUT_MIN, worth_holding};
-use crate::responses::Warning;
 
 /// The first result of a check.
 #[derive(Debug)]
@@ -236,15 +235,17 @@ impl Api {
 
     /// The kind of a limit. All connections share the table of named limits, so don't call this for every response.
     pub(super) fn kind_of(&self, limit: LimitRef<'_>) -> LimitKind {
-        LimitKind::of(limit, &self.driver.limits())
+        self.kind_among(limit, &self.driver.limits())
     }
 
-    /// Warns if `key` is an address or a network that a rule counts under another key of `limit`.
-    pub(super) fn address_warnings(&self, limit: LimitRef<'_>, key: &str) -> Vec<Warning> {
-        if limit.origin() != Origin::Configured {
-            return Vec::new();
-        }
-        Vec::from_iter(self.control.gateways().address_advice(limit.name(), key).map(Warning::other_key))
+    /// Like [`Self::kind_of`], for a caller that has the named `limits`.
+    pub(super) fn kind_among(&self, limit: LimitRef<'_>, limits: &Limits) -> LimitKind {
+        if self.is_off(limit) { LimitKind::DryRun } else { LimitKind::of(limit, limits) }
+    }
+
+    /// Whether `limit` is switched off.
+    pub(super) fn is_off(&self, limit: LimitRef<'_>) -> bool {
+        self.driver.node().table().is_off(limit.name(), limit.origin())
     }
 
     /// Returns an error if the caller asked for more than the limit can ever grant.

@@ -38,6 +38,10 @@ impl Operation {
             "/v1/limits" | "/v1/limits/{name}" | "/v1/limits/{name}/keys" | "/v1/limits/{name}/keys/{*key}" => {
                 Self::Records
             }
+            // it finds a limit that requests define by its counts
+            "/v1/limits/{name}/off" => Self::Usage,
+            // the records say which keys are secret
+            "/v1/denials" | "/v1/changes" | "/v1/inline-limits" | "/v1/rules" => Self::Records,
             // this also resets the count of the key's refusals
             "/v1/bans/{limit}/{*key}" if method == Method::DELETE => Self::Change,
             "/v1/ban" | "/v1/bans" | "/v1/bans/{limit}/{*key}" => Self::Records,

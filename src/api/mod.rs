@@ -5,6 +5,7 @@ mod decide;
 mod envoy;
 mod gate;
 mod http;
+mod incidents;
 mod limit_kind;
 mod pipeline;
 mod problem;
@@ -19,14 +20,17 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde_json::{Map, Value};
+use spillgate_cluster::Cluster;
 use spillgate_core::time::Nanos;
 use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed};
 use tokio::sync::Semaphore;
 
 use crate::driver::Driver;
+use crate::journal::Journal;
 use crate::telemetry::history::History;
 
 pub use self::http::{Http, Reader};
+pub use self::incidents::Polls;
 pub use self::resp::{Resp, RespCounts};
 pub use self::secret_keys::shown_names;
 pub use self::server::access::{Access, AccessError, AccessSettings};
@@ -139,6 +143,15 @@ pub trait Control: Send + Sync + 'static {
     /// The other nodes of the cluster.
     fn members(&self) -> Vec<Member>;
 
+    /// The node's connections to its peers. `None` for a single node.
+    fn cluster(&self) -> Option<&Cluster>;
+
+    /// The ids of the peers that have vanished, and are neither back nor replaced.
+    fn members_away(&self) -> Vec<String>;
+
+    /// Applies the records that switch limits off and on. May take as long as a change of a limit.
+    fn follow_switches(&self);
+
     /// Findings that may need an operator's attention. May wait for the disk for a moment.
     fn health(&self) -> Health {
         Health::default()
@@ -212,6 +225,10 @@ pub struct Api {
     pub control: Arc<dyn Control>,
     /// Who may do what.
     pub access: Arc<Access>,
+    /// What this node remembers for its operator.
+    pub journal: Arc<Journal>,
+    /// The peers' latest responses to queries that many callers repeat.
+    pub polls: Polls,
     /// Permits to wait for Redis, or for a peer to book a lease. Without a free permit, the node responds at once.
     pub hold_permits: Arc<Semaphore>,
 }

@@ -1,6 +1,7 @@
 //! Hides keys that are secrets, such as API keys, wherever the node lists or logs keys.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use spillgate_core::decision::LimitRef;
@@ -21,6 +22,18 @@ impl Api {
     pub(super) fn has_secret_keys(&self, limit: &str, origin: Origin) -> bool {
         self.control.gateways().secret_limits.contains(limit)
             || self.driver.limits().find(limit).map_or(origin == Origin::Configured, Limit::has_secret_keys)
+    }
+
+    /// Like [`Self::has_secret_keys`], but a name that is not configured has no secrets.
+    pub(super) fn is_marked_secret(&self, limit: &str) -> bool {
+        self.has_secret_keys(limit, Origin::Inline)
+    }
+
+    /// The names of all limits that are marked as secret.
+    pub(super) fn secret_limits(&self) -> BTreeSet<String> {
+        let limits = self.driver.limits();
+        let marked = limits.iter().filter(|(_, limit)| limit.has_secret_keys()).map(|(name, _)| name.to_owned());
+        marked.chain(self.control.gateways().secret_limits.iter().cloned()).collect()
     }
 
     /// The text that a list or the log shows for a key of `limit`: the key, or only its end if it is secret.

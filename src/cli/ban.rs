@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use serde_json::json;
 use spillgate_core::time::Nanos;
+use spillgate_gateways::network_in;
 
 use super::client::{Client, ClientError, parse};
 use super::key::args::OneKey;
@@ -16,6 +17,7 @@ use crate::responses::{Ban, BansPage};
 const EXAMPLES: &str = "\
 Examples:
   spillgate ban set api 203.0.113.9 --for 1h    all nodes refuse the key within a second
+  spillgate ban set api 203.0.113.0/24 --for 1h
   spillgate ban delete api 203.0.113.9
   spillgate ban list";
 
@@ -31,7 +33,7 @@ pub struct BanArgs {
 /// The subcommands of `spillgate ban`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum BanCommand {
-    /// Refuse a key on all nodes for some time.
+    /// Deny a key on all nodes for some time, or a whole network in the rules for gateways.
     Set {
         /// The key.
         #[command(flatten)]
@@ -73,7 +75,10 @@ fn path(which: &OneKey) -> String {
 
 async fn set(client: &Client, which: &OneKey, length: Nanos, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let ban = client.put(&path(which), &json!({ "for": length.to_string() })).await?;
-    output.print(&ban, |ban: &Ban| format!("{} is banned until {}", printable(&which.key), printable(&ban.until)))?;
+    output.print(&ban, |ban: &Ban| {
+        let kind = if ban.network { "the network " } else { "" };
+        format!("{kind}{} is banned until {}", printable(&ban.key), printable(&ban.until))
+    })?;
     warn(&parse::<Ban>(&ban)?.warnings);
     Ok(Exit::Ok)
 }
@@ -81,7 +86,9 @@ async fn set(client: &Client, which: &OneKey, length: Nanos, output: &mut Output
 async fn delete(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let answer = client.delete(&path(which)).await?;
     output.print_text(&answer, &format!("{} is not banned now", printable(&which.key)))?;
-    warn_if_other_key(client, &which.limit, &which.key).await;
+    if !which.key.contains('/') || network_in(&which.key).is_none() {
+        warn_if_other_key(client, &which.limit, &which.key).await;
+    }
     Ok(Exit::Ok)
 }
 
@@ -94,7 +101,8 @@ async fn list(
     let limit = limit.map(|limit| format!("&limit={}", escape(limit))).unwrap_or_default();
     let page = client.get(&format!("/v1/bans?{}{limit}", page.query())).await?;
     let row = |ban: &Ban| {
-        vec![printable(&ban.limit), printable(&ban.key), printable(&ban.until), format_millis(ban.ends_in_ms as f64)]
+        let key = printable(&ban.key) + if ban.network { " (network)" } else { "" };
+        vec![printable(&ban.limit), key, printable(&ban.until), format_millis(ban.ends_in_ms as f64)]
     };
     output.print(&page, |page: &BansPage| {
         table(&["LIMIT", "KEY", "UNTIL", "LEFT"], page.bans.iter().map(row).collect()) + &more(page.next.as_deref())

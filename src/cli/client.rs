@@ -154,6 +154,18 @@ pub struct Client {
     inner: spillgate_client::Client,
 }
 
+impl ClientError {
+    /// Explains the error of a route that versions up to 0.5.0 lack.
+    pub(super) fn of_new_route(mut self) -> Self {
+        if let Self::Refused { kind, detail, .. } = &mut self
+            && kind.ends_with("not-found")
+        {
+            "this node is too old for this command: upgrade it, or ask a newer node".clone_into(detail);
+        }
+        self
+    }
+}
+
 impl Client {
     /// Creates a client of the daemon at `address`. It sends the token in `token_file`, if there is one.
     ///

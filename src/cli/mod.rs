@@ -10,6 +10,7 @@ pub mod demo;
 mod doctor;
 mod exit;
 mod explain;
+mod journal;
 mod key;
 mod lease;
 mod limit;
@@ -41,6 +42,7 @@ pub use config::{ConfigArgs, ConfigCommand};
 pub use credentials::CredentialArgs;
 pub use demo::args::{AccuracyName, DemoArgs};
 pub use doctor::args::DoctorArgs;
+pub use journal::{ChangesArgs, DenialsArgs};
 pub use key::args::{KeyArgs, KeyCommand};
 pub use lease::{LeaseArgs, LeaseCommand};
 pub use limit::args::{LimitArgs, LimitCommand};
@@ -99,14 +101,18 @@ pub enum Command {
     Run(RunArgs),
     /// Show who holds leases.
     Lease(LeaseArgs),
-    /// Set or delete a limit on all nodes while they run.
+    /// Set, delete or switch off a limit on all nodes while they run.
     Limit(LimitArgs),
     /// Give single keys a plan, a rate or a calendar of their own, also from a CSV file.
     Key(KeyArgs),
     /// List, export or import what keys have used under a metered limit, or give a key a top-up.
     Usage(UsageArgs),
-    /// Ban a key on all nodes, lift a ban, or list the bans.
+    /// Ban a key or a network on all nodes, lift a ban, or list the bans.
     Ban(BanArgs),
+    /// Show who was denied in the last hour, and why, on all nodes.
+    Denials(DenialsArgs),
+    /// Show the latest changes of limits, rules, keys and bans, on all nodes.
+    Changes(ChangesArgs),
     /// Show the nodes, limits and busiest keys that a running node knows.
     Status(StatusArgs),
     /// Watch a running node and its cluster: rates, busiest and most denied keys, round trips.
@@ -145,6 +151,8 @@ pub fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Key(args) => key::run(&args),
         Command::Usage(args) => usage::run(&args),
         Command::Ban(args) => ban::run(&args),
+        Command::Denials(args) => journal::denials(&args),
+        Command::Changes(args) => journal::changes(&args),
         Command::Status(args) => status::args::run(&args),
         Command::Top(args) => top::args::run(&args),
         Command::Doctor(args) => doctor::args::run(&args),

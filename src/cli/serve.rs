@@ -152,7 +152,7 @@ fn load_and_warn(args: &ServeArgs) -> Result<Config, ConfigError> {
 
 /// Runs the daemon until it is stopped.
 pub(super) fn run(args: ServeArgs) -> anyhow::Result<Exit> {
-    logs::start();
+    let _log = logs::start();
     let config = load_and_warn(&args)?;
     if let (Some(file), Some(redis)) = (&args.config, &config.redis)
         && redis.url.has_password()

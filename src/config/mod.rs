@@ -52,6 +52,7 @@ pub use node::{HTTP_LISTEN_DEFAULT, RESP_LISTEN_DEFAULT};
 pub use overrides::Overrides;
 pub use schema::json_schema;
 pub use spillgate_toml::{Problem, Problems};
+pub(crate) use summary::LimitLine;
 
 use placed::Placed;
 use section::Section;
@@ -95,6 +96,8 @@ pub struct NodeConfig {
     pub max_keys: usize,
     /// How many charges and refunds with an idempotency key are remembered.
     pub max_idempotency_keys: usize,
+    /// Whether the log gets the rows of the journal of denials.
+    pub log_denials: bool,
     /// The directory for data that survives a restart, or `None` if nothing does.
     pub data_dir: Option<PathBuf>,
     /// The time between snapshots.

@@ -48,6 +48,7 @@ pub(super) fn read_node(section: &Section<'_>, overrides: &Overrides) -> NodeCon
         id: id.value,
         max_keys: max_keys.unwrap_or(MAX_KEYS_DEFAULT),
         max_idempotency_keys: max_idempotency_keys.unwrap_or(IDEMPOTENCY_KEYS_DEFAULT),
+        log_denials: section.flag("log_denials").is_some_and(|flag| flag.value),
         data_dir: overrides.data_dir.clone().or(data_dir),
         snapshot_interval: every.unwrap_or(SNAPSHOT_INTERVAL_DEFAULT),
     }

@@ -156,7 +156,8 @@ impl fmt::Display for RedisLine<'_> {
     }
 }
 
-struct LimitLine<'a>(&'a Limit);
+/// Describes a limit in one line, without any key.
+pub struct LimitLine<'a>(pub &'a Limit);
 
 impl fmt::Display for LimitLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -29,6 +29,7 @@ use crate::api::{
 use crate::config::{Config, CredentialFiles};
 use crate::config::{NEEDS_CLUSTER, limit_of_json};
 use crate::driver::Driver;
+use crate::journal::Journal;
 use crate::responses;
 use crate::telemetry::history::History;
 use crate::telemetry::metrics::{Metrics, Sample};
@@ -77,7 +78,8 @@ pub(super) struct DaemonControl {
     /// The limits and rules that requests have named, and that the node did not have.
     unknown_limits: RecentMistakes,
     unknown_rules: RecentMistakes,
-    listed: ListedCounts,
+    pub(super) listed: ListedCounts,
+    pub(super) journal: Arc<Journal>,
     pub(super) records: Arc<LiveRecords>,
 }
 
@@ -122,6 +124,7 @@ impl DaemonControl {
             unknown_limits: RecentMistakes::default(),
             unknown_rules: RecentMistakes::default(),
             listed: ListedCounts::default(),
+            journal: Arc::default(),
             history: Arc::default(),
             driver,
             metrics,
@@ -234,7 +237,11 @@ impl Control for DaemonControl {
         // even if the configuration has a mistake, because a certificate or a token can't wait
         let renewed = self.renew_certificate().into_iter().chain(self.renew_access());
         let renewed: String = renewed.map(|text| format!("; {text}")).collect();
-        match self.config.reload(&self.files) {
+        let reloaded = self.config.reload(&self.files, |row| {
+            self.journal.changes.add(row, self.driver.now());
+            self.journal.clients.forget_outcomes();
+        });
+        match reloaded {
             Ok(changes) => Ok(changes + &renewed),
             Err(error) => Err(error + &renewed),
         }
@@ -259,6 +266,10 @@ impl Control for DaemonControl {
             crowds: self.driver.crowds(),
             listed: self.listed.of(&self.gateways()),
             peers: self.driver.peers(),
+            inline_limits: self.journal.inline_limits.list(),
+            limits_off: self.driver.node().table().switched_off().len(),
+            rejected_checks: self.access.rejected_checks(),
+            rules_differing: self.differing_rules().len(),
             forgotten_idempotency_keys: self.driver.node().forgotten_idempotency_keys(),
             evictions: self.driver.node().table().evictions(),
             forgotten: self.forgotten_tokens(),
@@ -350,8 +361,21 @@ impl Control for DaemonControl {
             unknown_limits: Some(shown_names(unknown_limits, &limits, &gateways)),
             unknown_rules: Some(shown_names(unknown_rules, &limits, &gateways)),
             orphans: Some(self.records.limits.orphans.all()),
+            enforcement: self.enforcement(),
             ..health::of(self.cluster.as_ref())
         }
+    }
+
+    fn cluster(&self) -> Option<&Cluster> {
+        self.cluster.as_ref()
+    }
+
+    fn members_away(&self) -> Vec<String> {
+        self.absences.lock().away()
+    }
+
+    fn follow_switches(&self) {
+        self.records.limits.follow_switches();
     }
 
     fn history(&self) -> Arc<History> {

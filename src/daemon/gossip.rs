@@ -1,8 +1,8 @@
 //! Connects the driver and the cluster: passes messages in both directions, and calls the driver at regular intervals.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use spillgate_cluster::{Cluster, Inbox};
@@ -14,6 +14,7 @@ use tokio::time::{Instant, MissedTickBehavior, sleep};
 
 use super::early_records::EarlyRecords;
 use super::traffic::Traffic;
+use crate::api::Api;
 use crate::driver::{Driver, Transport};
 use crate::shutdown::wait_for_shutdown;
 use crate::telemetry::history::{History, Report};
@@ -96,6 +97,8 @@ pub(super) async fn settle(driver: &Driver, most: Duration) {
 
 /// Passes what the cluster receives to the driver.
 pub(super) struct Inbound {
+    /// Weak, because the API holds the cluster, which holds this.
+    pub(super) api: Weak<Api>,
     pub(super) driver: Driver,
     pub(super) traffic: Arc<Traffic>,
     pub(super) history: Arc<History>,
@@ -153,6 +156,10 @@ impl Inbox for Inbound {
 
     fn records(&self, peer: &ReplicaId, bytes: Vec<u8>) {
         self.records.add(peer, bytes);
+    }
+
+    fn respond(&self, query: &[u8]) -> Option<Vec<u8>> {
+        self.api.upgrade()?.respond(query)
     }
 
     fn too_long(&self, _: &ReplicaId) {

@@ -5,9 +5,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
-use spillgate_cluster::Cluster;
-use spillgate_core::limit::{Limit, Limits};
-use spillgate_core::records::{LimitChange, Source};
+use spillgate_cluster::{Cluster, Definitions};
+use spillgate_core::limit::{Limit, Limits, format_instant};
+use spillgate_core::records::{LimitChange, Source, SwitchedOff};
+use spillgate_gateways::Gateways;
 
 use super::definitions::definitions;
 use super::orphans::OrphanWatch;
@@ -130,10 +131,38 @@ impl LiveLimits {
             state.changes.insert(change.name.clone(), (change, limit));
         }
         changed.extend(before.into_values().filter(|(_, limit)| limit.is_some()).map(|(change, _)| change.name));
-        if !changed.is_empty() {
+        if !changed.is_empty() || self.has_new_switches() {
             self.enforce(state);
         }
         changed
+    }
+
+    fn has_new_switches(&self) -> bool {
+        let node = self.driver.node();
+        node.records().switched_off(self.driver.now()) != node.table().switched_off()
+    }
+
+    /// Switches on the limits whose time to be off has ended, and applies any other new switch.
+    pub(super) fn follow_switches(&self) {
+        if self.has_new_switches() {
+            self.enforce(&mut self.state.lock());
+        }
+    }
+
+    /// The limits that the configuration enforces, but that a caller has made unlimited or a dry run.
+    pub(super) fn lifted(&self) -> Vec<String> {
+        let denies = |limit: &Limit| limit.rule().spec().enforce && !limit.rule().rate().is_unlimited();
+        let state = self.state.lock();
+        let open = state.set_limits().filter(|(_, limit)| !denies(limit)).map(|(change, _)| &change.name);
+        open.filter(|name| state.configured.find(name).is_some_and(denies)).cloned().collect()
+    }
+
+    /// Tells the peers this node's rules for gateways.
+    pub(super) fn publish_rules(&self, gateways: &Gateways) {
+        if let Some(cluster) = &self.cluster {
+            let rules = gateways.rules.iter().map(|(name, rule)| (name.clone(), rule.definition()));
+            cluster.set_gateway_rules(Definitions::new(rules));
+        }
     }
 
     /// For each limit that callers have set, when and by whom it was set.
@@ -154,14 +183,28 @@ impl LiveLimits {
         if let Some(told) = &mut state.unsaved {
             warn_of_unsaved(&limits, told);
         }
+        let were_off = self.driver.node().table().switched_off();
         if *self.driver.limits() != limits {
             self.orphans.note_change(&limits);
             self.driver.set_limits(limits);
+        } else if self.has_new_switches() {
+            self.driver.set_limits(limits);
         }
+        log_switches(&were_off, &self.driver.node().table().switched_off());
+
         if let Some(cluster) = &self.cluster {
             // limits that callers have set are not compared, because they differ while a change is on its way
             cluster.set_definitions(definitions(&Limits::new(unchanged()).expect("their names differ")));
         }
+    }
+}
+
+fn log_switches(were_off: &[SwitchedOff], are_off: &[SwitchedOff]) {
+    for off in are_off.iter().filter(|off| !were_off.contains(off)) {
+        tracing::warn!(limit = off.limit, until = off.until.map(format_instant), "a limit is switched off");
+    }
+    for on in were_off.iter().filter(|was| are_off.iter().all(|off| off.limit != was.limit)) {
+        tracing::info!(limit = on.limit, "a limit is switched on again");
     }
 }
 

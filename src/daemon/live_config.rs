@@ -7,9 +7,11 @@ use parking_lot::{Mutex, RwLock};
 use spillgate_gateways::{Gateways, ratelimit};
 
 use super::LoadConfig;
+use super::file_changes;
 use super::file_reader::FileReader;
 use super::limits::LiveLimits;
 use crate::config::Config;
+use crate::responses::ChangeRow;
 
 /// The configuration in force.
 pub(super) struct LiveConfig {
@@ -34,6 +36,7 @@ pub(super) struct Unused {
 
 impl LiveConfig {
     pub(super) fn new(config: Config, file: Option<PathBuf>, load: LoadConfig, limits: Arc<LiveLimits>) -> Self {
+        limits.publish_rules(&config.gateways);
         let gateways = RwLock::new(Arc::new(config.gateways.clone()));
         Self { file, load, limits, running: Mutex::new(config), gateways, unused: Mutex::default() }
     }
@@ -56,14 +59,15 @@ impl LiveConfig {
         self.unused.lock().clone()
     }
 
-    /// Reads the configuration, and puts its limits and its rules for gateways in force. Returns what has changed.
-    pub(super) fn reload(&self, files: &FileReader) -> Result<String, String> {
-        let reloaded = self.try_reload(files);
+    /// Reads the configuration, and puts its limits and its rules for gateways in force. Returns what has changed,
+    /// and passes each change to `record`.
+    pub(super) fn reload(&self, files: &FileReader, record: impl Fn(ChangeRow)) -> Result<String, String> {
+        let reloaded = self.try_reload(files, record);
         self.unused.lock().error = reloaded.as_ref().err().cloned();
         reloaded
     }
 
-    fn try_reload(&self, files: &FileReader) -> Result<String, String> {
+    fn try_reload(&self, files: &FileReader, record: impl Fn(ChangeRow)) -> Result<String, String> {
         // one reload at a time, or an older configuration could replace a newer one
         let mut running = self.running.lock();
         let load = self.load.clone();
@@ -74,6 +78,12 @@ impl LiveConfig {
         if emptied && new.limits.is_empty() && !running.limits.is_empty() {
             return Err("the file is empty; to remove every limit, leave a comment in it".to_owned());
         }
+
+        let file = self.file.as_ref().map(|file| file.display().to_string()).unwrap_or_default();
+        for row in file_changes::between(&running, &new) {
+            record(ChangeRow { by: file.clone(), ..row });
+        }
+
         let mut report = report(&running, &new);
         self.unused.lock().restart_needed = sections(&running) != sections(&new);
         if running.limits != new.limits {
@@ -87,6 +97,7 @@ impl LiveConfig {
         if running.gateways != new.gateways {
             self.limits.mark_secret(&(&running.gateways.secret_limits | &new.gateways.secret_limits));
             *self.gateways.write() = Arc::new(new.gateways.clone());
+            self.limits.publish_rules(&new.gateways);
             running.gateways = new.gateways;
         }
         // also those of an earlier reload: the watcher may have read the file just before a caller asks for it

@@ -8,12 +8,15 @@ mod could_not_start;
 mod definitions;
 mod disk;
 mod early_records;
+mod enforcement;
+mod file_changes;
 mod file_reader;
 mod file_watcher;
 mod from_config;
 mod gossip;
 mod health;
 mod join;
+mod journal;
 mod limits;
 mod live_config;
 mod orphans;
@@ -187,11 +190,12 @@ impl Daemon {
         if let Some(hangup) = self.hangup.take() {
             tasks.spawn(reload::watch(self.control.clone(), hangup, stopped.clone()));
         }
-        self.start_listeners(&mut tasks, &stopped);
+        let api = self.api();
+        self.start_listeners(api.clone(), &mut tasks, &stopped);
+        tasks.spawn(journal::run(api.clone(), self.config.node.log_denials, stopped.clone()));
         tasks.spawn(upkeep(self.metrics.clone(), self.driver.clone(), self.control.clone(), stopped.clone()));
-        let history = self.control.history();
-        tasks.spawn(sampling::run(self.driver.clone(), self.cluster.clone(), history, stopped.clone()));
-        self.start_gossip(&mut tasks, &stopped);
+        tasks.spawn(sampling::run(self.driver.clone(), self.control.clone(), stopped.clone()));
+        self.start_gossip(api, &mut tasks, &stopped);
         if let Some(task) = self.store_task.take() {
             tasks.spawn(task.run(self.driver.clone(), stopped.clone()));
         }
@@ -243,11 +247,19 @@ impl Daemon {
         }
     }
 
-    fn start_listeners(&mut self, tasks: &mut JoinSet<()>, stopped: &watch::Receiver<bool>) {
-        let control = self.control.clone();
-        let access = control.access.clone();
-        let hold_permits = Arc::new(Semaphore::new(api::HELD_MAX));
-        let api = Arc::new(Api { driver: self.driver.clone(), control, access: access.clone(), hold_permits });
+    fn api(&self) -> Arc<Api> {
+        Arc::new(Api {
+            driver: self.driver.clone(),
+            control: self.control.clone(),
+            access: self.control.access.clone(),
+            journal: self.control.journal.clone(),
+            polls: api::Polls::default(),
+            hold_permits: Arc::new(Semaphore::new(api::HELD_MAX)),
+        })
+    }
+
+    fn start_listeners(&mut self, api: Arc<Api>, tasks: &mut JoinSet<()>, stopped: &watch::Receiver<bool>) {
+        let access = api.access.clone();
         let http = Http::new(api.clone());
         if let Some(listener) = self.tcp.take() {
             match access.tls() {
@@ -267,7 +279,7 @@ impl Daemon {
         }
     }
 
-    fn start_gossip(&self, tasks: &mut JoinSet<()>, stopped: &watch::Receiver<bool>) {
+    fn start_gossip(&self, api: Arc<Api>, tasks: &mut JoinSet<()>, stopped: &watch::Receiver<bool>) {
         let (records, received) = mpsc::channel(records::MESSAGES_MAX);
         tasks.spawn(self.control.records.clone().run(received, stopped.clone()));
         let (Some(cluster), Some(gossip_thread), Some(section)) =
@@ -283,7 +295,13 @@ impl Daemon {
         tasks.spawn_on(run, gossip_thread.handle());
         let history = self.control.history();
         let records = early_records::EarlyRecords::new(self.driver.clone(), records);
-        cluster.start(Arc::new(gossip::Inbound { driver: self.driver.clone(), traffic, history, records }));
+        cluster.start(Arc::new(gossip::Inbound {
+            api: Arc::downgrade(&api),
+            driver: self.driver.clone(),
+            traffic,
+            history,
+            records,
+        }));
         let join = join::Join {
             driver: self.driver.clone(),
             cluster: cluster.clone(),

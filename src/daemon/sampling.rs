@@ -4,25 +4,24 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spillgate_cluster::{Cluster, NOTICE_BYTES_MAX};
+use spillgate_cluster::NOTICE_BYTES_MAX;
+use spillgate_core::decision::Reason;
 use spillgate_core::node::Tally;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::control::DaemonControl;
+use crate::api::Control as _;
 use crate::driver::Driver;
+use crate::journal::name_of_rule;
 use crate::shutdown::wait_for_shutdown;
-use crate::telemetry::history::{History, INTERVAL, Rates, Report};
+use crate::telemetry::history::{INTERVAL, Rates, Report};
 
 /// Reports each interval after its end, until stopped.
-pub(super) async fn run(
-    driver: Driver,
-    cluster: Option<Cluster>,
-    history: Arc<History>,
-    mut stopped: watch::Receiver<bool>,
-) {
+pub(super) async fn run(driver: Driver, control: Arc<DaemonControl>, mut stopped: watch::Receiver<bool>) {
     let length = INTERVAL.as_nanos() as u64;
     let me = driver.node().replica().node.clone();
-    let look = || (driver.now(), driver.node().table().counts().into_iter().collect::<HashMap<String, Tally>>());
+    let look = || (driver.now(), tallies(&driver, &control));
     let (mut before, mut was_empty) = (look(), false);
     loop {
         // rounded to the nearest start of an interval, because timers and the clock may differ by a millisecond
@@ -40,10 +39,19 @@ pub(super) async fn run(
         let ended = ((after.0.wall + length / 2) / length).saturating_sub(1);
         let report = Report::new(ended, after.1.iter().map(rates));
         let is_repeated = std::mem::replace(&mut was_empty, report.is_empty()) && report.is_empty();
-        if let Some(cluster) = cluster.as_ref().filter(|_| !is_repeated) {
+        if let Some(cluster) = control.cluster().filter(|_| !is_repeated) {
             cluster.set_notice(report.encode(NOTICE_BYTES_MAX));
         }
-        history.add_own_report(&me, &report);
+        control.history().add_own_report(&me, &report);
         before = after;
     }
+}
+
+/// The counts of each limit. What a rule's `deny` has denied counts as banned, under a name of its own.
+fn tallies(driver: &Driver, control: &DaemonControl) -> HashMap<String, Tally> {
+    let mut tallies: HashMap<_, _> = driver.node().table().counts().into_iter().collect();
+    for (rule, listed) in control.listed.of(&control.gateways()) {
+        tallies.entry(name_of_rule(&rule)).or_default().denied[Reason::Banned as usize] = listed.denied;
+    }
+    tallies
 }

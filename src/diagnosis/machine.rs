@@ -24,7 +24,7 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
     if let Some(health) = &cluster.health {
         checks.extend([configuration(health), open_files(health), memory(health), tokens(), snapshots(health)]);
         checks.extend(bills(health));
-        checks.extend(names(health, &facts.limits));
+        checks.extend(names(health, &Vec::from_iter(facts.limits.limits.iter().map(|limit| limit.name.as_str()))));
         checks.extend(super::gateways::check(health));
         checks.extend(health.unsupported_commands.as_deref().map(redis_clients));
         checks.extend(health.orphans.as_deref().map(customers));
@@ -87,7 +87,7 @@ fn memcached(cluster: &Cluster, limits: &Limits) -> Option<Check> {
     (!cluster.memcached.is_empty()).then(|| Check::new("memcached", "all servers answer", failing.chain(unshared)))
 }
 
-fn configuration(health: &Health) -> Check {
+pub(super) fn configuration(health: &Health) -> Check {
     let error = health.configuration_error.as_ref().map(|error| {
         Finding::new(
             format!("the configuration has a mistake, so an earlier one stays in force: {}", one_line(error)),
@@ -104,7 +104,7 @@ fn configuration(health: &Health) -> Check {
 }
 
 /// The check for limits and rules that requests name in vain. `None` if the node is too old to report them.
-fn names(health: &Health, limits: &Limits) -> Option<Check> {
+pub(super) fn names(health: &Health, limits: &[&str]) -> Option<Check> {
     let limit = |subject: String| {
         Finding::new(
             format!("requests have named the {subject}"),
@@ -129,7 +129,7 @@ fn names(health: &Health, limits: &Limits) -> Option<Check> {
     let mut findings = Vec::from_iter(missing("limit", &Vec::from_iter(&health.missing_rule_limits)).map(entry));
     let mut unrelated = Vec::new();
     for name in health.unknown_limits.as_ref()? {
-        match nearest(name, limits.limits.iter().map(|limit| limit.name.as_str())) {
+        match nearest(name, limits.iter().copied()) {
             Some(similar) => findings
                 .extend(missing("limit", &[name]).map(|subject| limit(format!("{subject}; it has {similar:?}")))),
             None => unrelated.push(name),
@@ -150,7 +150,7 @@ fn missing(kind: &str, names: &[&String]) -> Option<String> {
     (!list.is_empty()).then(|| format!("{kind}{plural} {}{more}, which this node does not have", list.join(", ")))
 }
 
-fn redis_clients(commands: &[String]) -> Check {
+pub(super) fn redis_clients(commands: &[String]) -> Check {
     let finding = (!commands.is_empty()).then(|| {
         let names = commands.iter().map(|name| printable(name)).collect::<Vec<_>>().join(", ");
         Finding::new(

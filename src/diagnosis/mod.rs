@@ -1,15 +1,18 @@
 //! Finds common mistakes in the state of a running node, and says what to do. `spillgate doctor` and the dashboard show
 //! the findings.
 
+mod enforcement;
 mod gateways;
 mod machine;
 mod peers;
 mod waits;
 
-use serde::Serialize;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::responses::{Cluster, History, Limits};
+use crate::responses::{Cluster, Health, History, Limits};
 use crate::text::escaped;
 
 /// A check and its findings.
@@ -22,7 +25,7 @@ pub struct Check {
 }
 
 /// A mistake, and what to do about it.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Finding {
     pub cause: String,
     pub remedy: String,
@@ -59,7 +62,40 @@ impl Facts {
 
 /// All checks of a running node.
 pub fn checks(facts: &Facts) -> Vec<Check> {
-    machine::checks(facts).into_iter().chain(peers::checks(facts)).chain(waits::checks(facts)).collect()
+    let own = machine::checks(facts).into_iter().chain(enforcement::checks(facts));
+    own.chain(peers::checks(facts)).chain(waits::checks(facts)).collect()
+}
+
+/// The name of the check that has the findings of peers.
+pub const OTHER_NODES: &str = "other nodes";
+
+/// The findings about a node's own requests and files, which no peer can make. The node has these `limits`.
+pub fn findings_for_peers(health: &Health, limits: &[&str]) -> Vec<Finding> {
+    let checks = [
+        machine::names(health, limits),
+        gateways::check(health),
+        health.unsupported_commands.as_deref().map(machine::redis_clients),
+        Some(machine::configuration(health)),
+    ];
+    checks.into_iter().flatten().chain(enforcement::of_node(health)).flat_map(|check| check.findings).collect()
+}
+
+/// Joins the findings of peers, without those that this node's `own` checks have too. `None` if there are none.
+pub fn other_nodes(own: &[Check], by_peer: impl Iterator<Item = (String, Vec<Finding>)>) -> Option<Check> {
+    let mut by_cause: BTreeMap<String, (Vec<String>, String)> = BTreeMap::new();
+    for (peer, findings) in by_peer {
+        for Finding { cause, remedy } in findings {
+            by_cause.entry(cause).or_insert((Vec::new(), remedy)).0.push(peer.clone());
+        }
+    }
+    for finding in own.iter().flat_map(|check| &check.findings) {
+        by_cause.remove(&finding.cause);
+    }
+
+    let findings = by_cause.into_iter().map(|(cause, (peers, remedy))| {
+        Finding::new(escaped(&format!("at {}: {cause}", peers.join(", "))), escaped(&remedy))
+    });
+    Some(Check::new(OTHER_NODES, "", findings)).filter(|check| !check.findings.is_empty())
 }
 
 /// Joins the lines of a reason into one line.

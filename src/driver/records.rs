@@ -10,12 +10,16 @@ use super::Driver;
 
 /// The most records that wait for the disk, beside those of the last change.
 const UNSAVED_MAX: usize = 100_000;
+/// The most automatic bans that wait for the journal.
+const AUTOMATIC_BANS_MAX: usize = 10_000;
 
 /// The changes that the daemon has not taken yet.
 #[derive(Default)]
 pub(super) struct Unsaved {
     changes: Mutex<Changes>,
     ban_added: Notify,
+    /// The automatic bans that the journal has not taken yet.
+    automatic_bans: Mutex<Vec<Record>>,
 }
 
 #[derive(Default)]
@@ -104,9 +108,26 @@ impl Driver {
     pub fn conclude(&self, check: &Check<'_>, mut decision: Decision) -> Decision {
         if !decision.allowed {
             self.count_if_banned(check, &decision);
-            self.0.node.note_refusal(check, &mut decision, self.now()).into_iter().for_each(|ban| self.keep_ban(ban));
+            if let Some(ban) = self.0.node.note_refusal(check, &mut decision, self.now()) {
+                self.keep_automatic_ban(ban);
+            }
         }
         decision
+    }
+
+    fn keep_automatic_ban(&self, record: Record) {
+        self.keep_ban(record.clone());
+
+        let mut bans = self.0.unsaved.automatic_bans.lock();
+        if bans.len() < AUTOMATIC_BANS_MAX {
+            bans.push(record);
+        }
+    }
+
+    /// The automatic bans that this node has made since the last call.
+    #[must_use]
+    pub fn take_automatic_bans(&self) -> Vec<Record> {
+        std::mem::take(&mut self.0.unsaved.automatic_bans.lock())
     }
 
     fn keep_ban(&self, record: Record) {

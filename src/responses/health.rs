@@ -88,6 +88,35 @@ pub struct Health {
     // `None` if the node is too old to report them
     #[schema(nullable = false)]
     pub orphans: Option<Vec<Orphans>>,
+    /// What may let all requests pass, or deny all. It is absent if there is nothing.
+    #[serde(skip_serializing_if = "Enforcement::is_fine")]
+    pub enforcement: Enforcement,
+}
+
+/// What may let all requests pass, or deny all.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Enforcement {
+    /// Why checks were rejected in the last five minutes: the access token was `missing`, `wrong` or `read-only`.
+    pub rejected_tokens: Vec<String>,
+    /// This node's rules that differ or are missing at some peers, each with those peers.
+    pub differing_rules: BTreeMap<String, Vec<String>>,
+    /// Rules that have lately denied many clients and allowed none, or that have all addresses in `deny`.
+    pub rules_denying_all: Vec<String>,
+    /// Rules that have all addresses in `exempt`.
+    pub rules_exempting_all: Vec<String>,
+    /// How many patterns in rules can't match any request.
+    pub dead_patterns: usize,
+    /// Limits with a rate of 0 that no rule names.
+    pub closed_limits: Vec<String>,
+    /// Limits that the file enforces, but that a caller has made unlimited or a dry run.
+    pub lifted_limits: Vec<String>,
+}
+
+impl Enforcement {
+    fn is_fine(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// An address that many clients seem to share.

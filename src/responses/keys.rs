@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
 
+use super::BusyClient;
 use super::warnings::Warning;
 use crate::schemas;
 
@@ -87,6 +88,12 @@ pub struct Top {
     pub by: String,
     /// The keys, busiest first.
     pub keys: Vec<TopKey>,
+    /// The busiest networks (/24 and /48) in the rules of all nodes. It is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub networks: Vec<BusyClient>,
+    /// The same for user agents.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub user_agents: Vec<BusyClient>,
 }
 
 /// A key in the list of the busiest.
@@ -213,6 +220,9 @@ pub struct Ban {
     pub limit: String,
     /// Whether the limit is one that requests define, and not a configured one.
     pub inline: bool,
+    /// `true` if rules deny all addresses in the network that `key` names. Otherwise it is absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub network: bool,
     /// The key. A list has only the end of a secret key.
     pub key: String,
     /// When the ban ends, in RFC 3339.

@@ -14,6 +14,9 @@ use crate::schemas;
 pub struct Limits {
     /// One item for each limit.
     pub limits: Vec<Limit>,
+    /// The limits that are switched off, whatever their `enforce` says. It is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub off: Vec<OffLimit>,
 }
 
 /// A limit with all its settings.
@@ -173,4 +176,34 @@ impl Limits {
     pub fn find(&self, name: &str) -> Option<&Limit> {
         self.limits.iter().find(|limit| limit.name == name)
     }
+}
+
+/// A limit that is switched off.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct OffLimit {
+    /// The limit's name.
+    pub limit: String,
+    /// Whether the limit is one that requests define.
+    pub inline: bool,
+    /// When it was switched off, in RFC 3339.
+    pub since: String,
+    /// When it is on again by itself.
+    pub until: Option<String>,
+}
+
+/// The result of switching a limit off or on.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Switched {
+    /// The limit's name.
+    pub limit: String,
+    /// Whether it is off now.
+    pub off: bool,
+    /// When it is on again by itself, in RFC 3339.
+    pub until: Option<String>,
+    /// Whether the change is saved on this node's disk.
+    pub persistent: bool,
+    /// What the change does not reach.
+    pub warnings: Vec<Warning>,
 }

@@ -8,6 +8,7 @@ mod checks;
 mod cluster;
 mod health;
 mod history;
+mod journal;
 mod keys;
 mod limits;
 mod usage;
@@ -17,10 +18,13 @@ use spillgate_core::time::Nanos;
 
 pub use checks::{Decision, Lease, Leases, Problem, Refunded};
 pub use cluster::{Cluster, Member, MemcachedServer, Redis};
-pub use health::{CertificateHealth, Health, LinkHealth, SeedHealth, SharedAddress};
+pub use health::{CertificateHealth, Enforcement, Health, LinkHealth, SeedHealth, SharedAddress};
 pub use history::{History, LimitHistory, NodeRates, Rates};
+pub use journal::{
+    BusyClient, ChangeRow, Changes, Coverage, CoveredNode, DenialRow, Denials, DeniedKey, InlineLimit, InlineLimits,
+};
 pub use keys::{Ban, BansPage, Key, KeySettings, KeysPage, KeysSet, Replica, Top, TopKey};
-pub use limits::{BanRule, DeletedLimit, Limit, Limits, Override, Plan, Rate, SetLimit};
+pub use limits::{BanRule, DeletedLimit, Limit, Limits, OffLimit, Override, Plan, Rate, SetLimit, Switched};
 pub use usage::{UsagePage, UsagePeriods, UsageRaised, UsageRow};
 pub use warnings::{Orphans, Warning};
 

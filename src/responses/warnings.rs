@@ -12,8 +12,8 @@ const OTHER_KEY: &str = "other-key";
 /// A warning in the response to a change. The change has been made all the same.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Warning {
-    /// `ambiguous-rate`, `burst-dropped`, `calendar-changed`, `expired`, `orphaned-keys`, `other-key` or `unprotected`.
-    /// A later version may have more.
+    /// `ambiguous-rate`, `burst-dropped`, `calendar-changed`, `expired`, `orphaned-keys`, `other-key`, `unprotected`
+    /// or `unreached`. A later version may have more.
     pub r#type: String,
     /// What has happened, in words.
     pub detail: String,
@@ -52,7 +52,12 @@ impl Warning {
         )
     }
 
-    /// The key is an address or a network that a rule counts under another key.
+    /// The change does not reach some nodes or requests.
+    pub fn unreached(detail: String) -> Self {
+        Self::new("unreached", detail)
+    }
+
+    /// The requests that the caller may mean are counted under another key.
     pub fn other_key(detail: String) -> Self {
         Self::new(OTHER_KEY, detail)
     }

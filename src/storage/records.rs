@@ -246,7 +246,15 @@ mod tests {
     }
 
     fn ban_record(node: &Node, key: &str) -> Vec<Record> {
-        let ban = bans::prepare(&node.limits(), node.records(), LimitRef::Named("api"), key, Nanos::SECOND, NOW);
+        let ban = bans::prepare(
+            &node.limits(),
+            node.records(),
+            LimitRef::Named("api"),
+            key,
+            Nanos::SECOND,
+            bans::Author::Administrator,
+            NOW,
+        );
         node.merge(vec![ban.unwrap()], Source::Own, NOW).news
     }
 

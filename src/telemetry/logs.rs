@@ -2,6 +2,7 @@
 
 use std::io::IsTerminal as _;
 
+use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
@@ -13,14 +14,20 @@ pub const FORMAT_VARIABLE: &str = "SPILLGATE_LOG_FORMAT";
 /// The default filter. It hides chitchat's info lines about every member, because the daemon logs these itself.
 const FILTER_DEFAULT: &str = "info,chitchat=error,quinn=error,quinn_proto=error,quinn_udp=error";
 
-/// Starts logging for the process; a second call does nothing.
-pub fn start() {
+/// The most lines that wait while nobody reads standard error. Further ones are dropped.
+const LINES_QUEUED_MAX: usize = 8192;
+
+/// Starts logging for the process; a second call does nothing. Dropping the result writes the last lines.
+pub fn start() -> WorkerGuard {
+    let (writer, guard) =
+        NonBlockingBuilder::default().buffered_lines_limit(LINES_QUEUED_MAX).finish(std::io::stderr());
+
     let asked = std::env::var(FILTER_VARIABLE).unwrap_or_default();
     let filter = parse(&asked);
     let bad = filter.is_none() && !asked.trim().is_empty();
     let logs = tracing_subscriber::fmt()
         .with_env_filter(filter.unwrap_or_else(|| EnvFilter::new(FILTER_DEFAULT)))
-        .with_writer(std::io::stderr)
+        .with_writer(writer)
         .with_target(false)
         // tracing-subscriber prints its own errors with `eprintln!`, which panics if standard error can't be written,
         // for example because the disk is full or the pipe is closed
@@ -37,6 +44,7 @@ pub fn start() {
             "{FILTER_VARIABLE} {asked:?} is not a valid filter, so the default applies; it must be {levels}"
         );
     }
+    guard
 }
 
 /// Parses a filter, or returns `None` if it is invalid. A single word that is no level is invalid, too: `EnvFilter`

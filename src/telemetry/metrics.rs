@@ -25,7 +25,7 @@ use spillgate_gateways::ListedTally;
 
 use crate::driver::{Crowd, Durations};
 use crate::redis;
-use crate::responses::MemcachedServer;
+use crate::responses::{InlineLimit, MemcachedServer};
 use crate::storage::snapshot::Written;
 
 const CONVERGENCE: &str = "spillgate_gossip_convergence_seconds";
@@ -45,6 +45,14 @@ pub struct Sample<'a> {
     pub crowds: Vec<Crowd>,
     /// For each rule for gateways, the requests that its lists have decided.
     pub listed: Vec<(String, ListedTally)>,
+    /// The limits that requests define.
+    pub inline_limits: Vec<InlineLimit>,
+    /// How many limits are switched off.
+    pub limits_off: usize,
+    /// The checks that were rejected because of their access token.
+    pub rejected_checks: u64,
+    /// How many of this node's rules differ or are missing at a peer.
+    pub rules_differing: usize,
     /// The peers.
     pub peers: Vec<PeerView>,
     /// Keys evicted although some of their tokens were used.
@@ -144,6 +152,8 @@ impl Metrics {
             leases(sample);
             queues(sample);
             listed(sample);
+            inline_limits(sample);
+            enforcement(sample);
             gossip(sample);
             deciding(sample);
             disk(sample);
@@ -274,6 +284,27 @@ fn listed(sample: &Sample<'_>) {
             counter!("spillgate_listed_requests_total", "rule" => rule.clone(), "outcome" => outcome).absolute(n);
         }
     }
+}
+
+fn inline_limits(sample: &Sample<'_>) {
+    describe_counter!(
+        "spillgate_inline_checks_total",
+        "Checks under the limits that requests define, for up to 100 names"
+    );
+    for limit in &sample.inline_limits {
+        for (outcome, n) in [("allowed", limit.allowed), ("denied", limit.denied), ("would_deny", limit.would_deny)] {
+            counter!("spillgate_inline_checks_total", "limit" => limit.name.clone(), "outcome" => outcome).absolute(n);
+        }
+    }
+}
+
+fn enforcement(sample: &Sample<'_>) {
+    describe_gauge!("spillgate_limits_off", "Limits that are switched off");
+    describe_counter!("spillgate_unauthorized_checks_total", "Checks rejected because of their access token");
+    describe_gauge!("spillgate_rules_differing", "Rules for gateways that differ or are missing at a peer");
+    gauge!("spillgate_limits_off").set(sample.limits_off as f64);
+    counter!("spillgate_unauthorized_checks_total").absolute(sample.rejected_checks);
+    gauge!("spillgate_rules_differing").set(sample.rules_differing as f64);
 }
 
 fn gossip(sample: &Sample<'_>) {

@@ -16,6 +16,7 @@ import checks
 import clients
 import core
 import customers
+import denials
 import gateways
 import gossip
 import growth
@@ -46,9 +47,21 @@ MODULES = (
     shared,
     stores,
     replay,
+    denials,
 )
 PARTS = {part.__name__: part.measure for part in MODULES}
-NEED_ONLY_THE_DAEMON = {"clients", "customers", "gossip", "growth", "network", "nodes", "replay", "settings", "usage"}
+NEED_ONLY_THE_DAEMON = {
+    "clients",
+    "customers",
+    "denials",
+    "gossip",
+    "growth",
+    "network",
+    "nodes",
+    "replay",
+    "settings",
+    "usage",
+}
 PAGE = page.ROOT / "docs/internals/benchmarks.md"
 PROFILE = os.environ.get("SPILLGATE_BENCH_PROFILE", "dist")
 

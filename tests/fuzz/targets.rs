@@ -337,6 +337,8 @@ fn api() -> Arc<Api> {
         driver,
         control: Arc::new(Alone),
         access: Arc::default(),
+        journal: Arc::default(),
+        polls: Default::default(),
         hold_permits: Arc::new(Semaphore::new(2)),
     })
 }
@@ -413,6 +415,13 @@ impl Control for Alone {
         Vec::new()
     }
 
+    fn cluster(&self) -> Option<&spillgate_cluster::Cluster> {
+        None
+    }
+    fn members_away(&self) -> Vec<String> {
+        Vec::new()
+    }
+    fn follow_switches(&self) {}
     fn decider(&self) -> DeciderView {
         DeciderView::LOCAL
     }

@@ -11,6 +11,7 @@ mod commands;
 mod disks;
 mod docs;
 mod gateways;
+mod incidents;
 mod leases;
 mod limits;
 mod profiles;

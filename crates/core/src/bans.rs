@@ -26,9 +26,18 @@ pub enum BanError {
     Full(usize),
 }
 
-/// Automatic bans, and bans under limits that requests define, are only added while there are fewer bans than this. So
-/// a flood of them leaves room for an operator's bans under configured limits.
+/// Automatic bans, and those of applications, are only added while there are fewer bans than this. So a flood of them
+/// leaves room for an administrator's bans.
 const AUTOMATIC_MAX: usize = BANS_MAX / 2;
+
+/// Who has set a ban. While a limit is switched off, only the bans of administrators stay in force.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Author {
+    /// An administrator.
+    Administrator,
+    /// A limit's `ban`, or an application.
+    Program,
+}
 
 /// Builds the record that bans `key` for `time`, in place of any earlier ban. The record is not stored yet.
 ///
@@ -40,20 +49,22 @@ pub fn prepare(
     limit: LimitRef<'_>,
     key: &str,
     time: Nanos,
+    author: Author,
     now: Now,
 ) -> Result<Record, BanError> {
     validate(key, 0)?;
-    let is_full = match limit.origin() {
-        Origin::Inline => !has_automatic_room(all, limit),
-        Origin::Configured => {
-            limits.find(limit.name()).ok_or_else(|| CheckError::unknown_limit(limit.name()))?;
-            all.counts().bans >= BANS_MAX
-        }
+    if limit.origin() == Origin::Configured {
+        limits.find(limit.name()).ok_or_else(|| CheckError::unknown_limit(limit.name()))?;
+    }
+
+    let is_full = match author {
+        Author::Administrator => all.counts().bans >= BANS_MAX,
+        Author::Program => !has_automatic_room(all, limit),
     };
     if is_full && all.get(limit.ban_of(key), now).is_none() {
         return Err(BanError::Full(all.counts().bans));
     }
-    Ok(ban_for(all, limit, key, time, now))
+    Ok(ban_for(all, limit, key, time, author, now))
 }
 
 /// Whether there is room for another ban under `limit`, within `AUTOMATIC_MAX`.
@@ -71,8 +82,10 @@ fn has_automatic_room(all: &Records, limit: LimitRef<'_>) -> bool {
     bans < AUTOMATIC_MAX && has_room(all.bans_under(name), bans, AUTOMATIC_MAX)
 }
 
-fn ban_for(all: &Records, limit: LimitRef<'_>, key: &str, time: Nanos, now: Now) -> Record {
-    all.make(limit.ban_of(key), Vec::new(), Some(now.wall_millis() + time.as_millis_ceil()), now)
+fn ban_for(all: &Records, limit: LimitRef<'_>, key: &str, time: Nanos, author: Author, now: Now) -> Record {
+    // see `Value::is_administrators_ban`
+    let content = if author == Author::Administrator { Vec::new() } else { vec![1] };
+    all.make(limit.ban_of(key), content, Some(now.wall_millis() + time.as_millis_ceil()), now)
 }
 
 /// The record that lifts the ban of a key, if it has one.
@@ -127,7 +140,7 @@ impl RefusalCounter {
         }
         decision.retry_after = decision.retry_after.max(self.ban.time);
         decision.reset_after = decision.reset_after.max(self.ban.time);
-        Some(ban_for(all, check.limit, check.key, self.ban.time, now))
+        Some(ban_for(all, check.limit, check.key, self.ban.time, Author::Program, now))
     }
 }
 

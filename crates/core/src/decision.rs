@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::limit::{CAPACITY_MAX, COST_MAX, Catalog, KEY_BYTES_MAX, Limit, NAME_BYTES_MAX, Origin, Rule, UnknownPlan};
-use crate::records::{Kind, Subject};
+use crate::records::{Kind, Subject, Value};
 use crate::time::{Nanos, Now};
 
 /// The limit of a request.
@@ -79,8 +79,17 @@ impl Catalog {
     ) -> Result<Cow<'a, Arc<Rule>>, CheckError> {
         let (asked, configured) = self.asked_rule(limit, key)?;
         let own = configured.and_then(|configured| self.rule_by_settings(configured, asked, key, now));
-        let rule = own.map_or(Cow::Borrowed(asked), Cow::Owned);
+        let mut rule = own.map_or(Cow::Borrowed(asked), Cow::Owned);
         let ban = if self.records.counts().bans > 0 { self.records.get(limit.ban_of(key), now) } else { None };
+
+        if self.is_off(limit.name(), limit.origin()) {
+            let is_kept_out = ban.as_ref().is_some_and(Value::is_administrators_ban);
+            let enforce = is_kept_out && self.enforces_when_on(limit.name(), limit.origin());
+            if enforce != rule.spec().enforce {
+                rule = Cow::Owned(Arc::new(rule.with_enforce(enforce)));
+            }
+        }
+
         Ok(match ban {
             Some(ban) => Cow::Owned(Arc::new(rule.with_ban(Some(ban.ends.unwrap_or(u64::MAX))))),
             None => rule,

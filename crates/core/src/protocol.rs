@@ -16,6 +16,7 @@ pub const VERSION: u8 = 3;
 /// | 0.3.0 | 30 |
 /// | 0.4.0 | 31 |
 /// | 0.5.0 | 32 |
+/// | 0.6.0 | 33 |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Revision(pub u32);
 
@@ -26,7 +27,9 @@ impl Revision {
     ///
     /// Code that needs an addition compares the peer's revision with the revision of that addition, never with this
     /// one.
-    pub const CURRENT: Self = Self(32);
+    pub const CURRENT: Self = Self(33);
+    /// From this revision on, a node obeys a limit's switch and the bans of networks, and responds to its peers' queries.
+    pub const OBEYS_SWITCHES: Self = Self(33);
     /// From this revision on, a node sends ended leases after the recount, and says when it has sent all.
     pub(crate) const DEFERS_LEASES: Self = Self(32);
     /// From this revision on, a reset of a metered key names the stays that it cancels.

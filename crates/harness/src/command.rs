@@ -48,6 +48,13 @@ pub async fn run(args: &[&str]) -> Outcome {
     finish(command(args)).await
 }
 
+impl crate::daemon::Daemon {
+    /// Runs a command against this daemon. Single spaces separate its arguments.
+    pub async fn command(&self, line: &str) -> Outcome {
+        run(&Vec::from_iter(line.split(' ').chain(["--addr", &self.http.to_string()]))).await
+    }
+}
+
 /// Runs the program to its end in `directory`.
 pub async fn run_in(directory: &Path, args: &[&str]) -> Outcome {
     let mut command = command(args);

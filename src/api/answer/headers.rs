@@ -81,7 +81,13 @@ pub fn policy(decision: &Decision, text: &mut Vec<u8>) {
 /// Writes a limit's parameters for [`LIMIT`]: the available tokens, and the number of seconds in which there are no
 /// more than these. Drafts 10 and 11 call them `r` and `t`. A concurrency limit has no such time.
 pub fn left(answer: Answer<'_>, kind: LimitKind, text: &mut Vec<u8>) {
-    let available = if kind == LimitKind::DryRun { answer.decision.capacity.max(1) } else { answer.decision.remaining };
+    // a limit that is switched off still denies banned keys
+    let is_banned = !answer.decision.allowed && answer.decision.reason.is_some();
+    let available = if kind == LimitKind::DryRun && !is_banned {
+        answer.decision.capacity.max(1)
+    } else {
+        answer.decision.remaining
+    };
     numbered(b";a=", available, text);
     if answer.decision.window == Nanos::ZERO {
         return numbered(b";r=", available, text);

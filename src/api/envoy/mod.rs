@@ -72,6 +72,8 @@ pub async fn should_rate_limit(
     if is_undecided && !is_over && !gateways.shadow_mode {
         return Err(of_problem(unavailable()));
     }
+    record(api, &asked, &decisions, is_over, gateways.shadow_mode);
+
     let headers = match gateways.headers {
         EnvoyHeaders::Policy if !gateways.shadow_mode => headers::policy(api, &asked, &decisions, is_over),
         EnvoyHeaders::Numbers => headers::numbers(&statuses, is_over),
@@ -82,6 +84,18 @@ pub async fn should_rate_limit(
         response_headers_to_add: headers,
         statuses,
     })
+}
+
+/// Adds the decisions to the journal. A quota that is used up denies nothing while another one serves the request.
+fn record(api: &Api, asked: &[MatchedDescriptor], decisions: &[Option<Decision>], is_over: bool, is_shadow: bool) {
+    for (one, decision) in asked.iter().zip(decisions).filter(|(one, _)| !one.gives_back) {
+        let Some(decision) = decision else { continue };
+        let Some(check) = check(one, decision.cost) else { continue };
+
+        if decision.allowed || is_over || is_shadow {
+            api.record_request(&check, &Decision { allowed: decision.allowed || is_shadow, ..*decision }, None);
+        }
+    }
 }
 
 /// Keeps the descriptors that the node could not decide from being over their limits. Returns whether there are any.

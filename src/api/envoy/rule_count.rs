@@ -20,6 +20,8 @@ pub(super) struct RuleCount {
     key: String,
     /// The capacity of the descriptor's own limit.
     own_capacity: u64,
+    /// Whether the descriptor's own limit is switched off.
+    is_off: bool,
     /// The length of the running window.
     window: Nanos,
 }
@@ -54,7 +56,8 @@ impl RuleCount {
         let window = |rule: &Rule| [0, 1].map(|later| rule.part_start(rule.part_at(now.wall) + later));
         let is_shared = has_windows && rule.has_counts() && own.has_counts() && window(&rule) == window(own);
         let (own_capacity, window) = (own.capacity(), own.window_at(now.wall));
-        is_shared.then(|| Self { limit: limit.to_owned(), key, own_capacity, window })
+        let is_off = api.driver.node().table().is_off(own.limit(), Origin::Inline);
+        is_shared.then(|| Self { is_off, limit: limit.to_owned(), key, own_capacity, window })
     }
 
     /// Reads the count, and tells whether the descriptor's own limit has room for `hits` more. This is no check, so the
@@ -74,7 +77,7 @@ impl RuleCount {
         Ok(Reading {
             remaining: self.own_capacity.saturating_sub(usage.used),
             reset_after: Nanos(usage.resets_at.unwrap_or_default()).since(Nanos(now.wall)),
-            refusal: (usage.used.saturating_add(hits) > self.own_capacity).then_some(Reason::OverLimit),
+            refusal: (!self.is_off && usage.used.saturating_add(hits) > self.own_capacity).then_some(Reason::OverLimit),
         })
     }
 

@@ -7,20 +7,26 @@ use axum::extract::State;
 use axum::http::{Request, StatusCode, Uri};
 use axum::response::IntoResponse as _;
 use serde::Deserialize;
-use spillgate_core::bans::{self, BanError};
+use spillgate_core::bans::{self, Author, BanError};
 use spillgate_core::decision::LimitRef;
 use spillgate_core::limit::{Origin, format_instant};
-use spillgate_core::records::{Kind as RecordKind, Record, Source, Subject, decode, encode};
+use spillgate_core::records::{Kind as RecordKind, Record, Source, Subject, Value, decode, encode};
 use spillgate_core::time::{Nanos, Now};
+use spillgate_gateways::IpNet;
 use utoipa::ToSchema;
 
 use super::parameters::{self, KEYS_MAX, Page, PageQuery, PathResult};
-use super::{Answered, Shared, guard, run_blocking};
+use super::{Answered, Shared, audit, run_blocking};
+use crate::api::incidents::{Freshness, network_bans};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Limit, invalid};
 use crate::api::server::body;
 use crate::api::{Api, answer};
-use crate::responses::{Ban, BansPage};
+use crate::responses::{Ban, BansPage, Warning};
+
+const ONLY_RULES: &str = "only rules for gateways deny a network, and any other key must have exactly this text";
+/// The kinds of bans, in the order of a list. A position in that list has the index of its kind.
+const KINDS: [RecordKind; 3] = [RecordKind::Ban, RecordKind::InlineBan, RecordKind::NetworkBan];
 
 /// A ban of the key in the path.
 #[derive(Deserialize, ToSchema)]
@@ -38,6 +44,7 @@ impl Ban {
         Some(Self {
             limit: limit.to_owned(),
             inline: kind == RecordKind::InlineBan,
+            network: kind == RecordKind::NetworkBan,
             key: key.to_owned(),
             until: format_instant(ends),
             ends_in_ms: ends.saturating_sub(now.wall_millis()),
@@ -56,27 +63,81 @@ pub async fn save(api: &Api) -> Result<bool, Problem> {
     run_blocking(move || control.save_records()).await
 }
 
-async fn ban(api: &Api, limit: LimitRef<'_>, key: &str, time: Nanos) -> Answered {
+/// Builds the record that bans exactly this key.
+fn prepare(api: &Api, limit: LimitRef<'_>, key: &str, time: Nanos, author: Author) -> Result<Record, Problem> {
     api.refuse_if_draining()?;
-    let (node, now) = (api.driver.node(), api.driver.now());
-    let record = bans::prepare(&node.limits(), node.records(), limit, key, time, now).map_err(|error| match error {
-        BanError::Check(error) => api.operator_problem(&error),
-        BanError::Full(_) => invalid(error.to_string()),
-    })?;
-    let shown = Ban::of(&record, now);
-    api.driver.merge(vec![record], Source::Own).map_err(|error| invalid(error.to_string()))?;
-    let persistent = Some(save(api).await?);
-    Ok(answer::json(&shown.map(|shown| Ban { persistent, warnings: api.address_warnings(limit, key), ..shown })))
+    let node = api.driver.node();
+    bans::prepare(&node.limits(), node.records(), limit, key, time, author, api.driver.now()).map_err(|error| {
+        match error {
+            BanError::Check(error) => api.operator_problem(&error),
+            BanError::Full(_) => invalid(error.to_string()),
+        }
+    })
 }
 
-/// Bans a key on all nodes.
+/// Applies bans at all nodes. The response describes the last one.
+async fn apply(api: &Api, records: Vec<Record>, warnings: Vec<Warning>) -> Answered {
+    let shown = records.last().and_then(|record| Ban::of(record, api.driver.now()));
+    api.driver.merge(records, Source::Own).map_err(|error| invalid(error.to_string()))?;
+
+    let persistent = Some(save(api).await?);
+    Ok(answer::json(&shown.map(|shown| Ban { persistent, warnings, ..shown })))
+}
+
+/// Bans a network, beside the `exact` key with its text. That may be an application's key, or a rule's.
+async fn ban_network(api: &Api, limit: &str, network: IpNet, exact: Record) -> Answered {
+    let ends = exact.value().ok().and_then(|value| value.ends);
+    let network = network.to_string();
+    let record =
+        api.driver.node().records().make(network_bans::subject(limit, &network), Vec::new(), ends, api.driver.now());
+
+    let mut warnings = api.node_warnings();
+    let gateways = api.control.gateways();
+    if !gateways.rules.values().flat_map(|rule| &rule.limits).any(|entry| entry.limit == limit) {
+        warnings.push(Warning::unreached(format!("no rule of this node counts the limit {limit:?}: {ONLY_RULES}")));
+    }
+    apply(api, vec![exact, record], warnings).await
+}
+
+/// Lifts the ban of the network that `key` names. Returns whether there was one.
+pub fn lift_network(api: &Api, limit: &str, key: &str) -> Result<bool, Problem> {
+    let Some(network) = api.network_ban(limit, key) else { return Ok(false) };
+    api.driver.lift_ban(LimitRef::Named(limit), &network);
+
+    let lifting =
+        api.driver.node().records().make(network_bans::subject(limit, &network), Vec::new(), Some(0), api.driver.now());
+    api.driver.merge(vec![lifting], Source::Own).map_err(|error| invalid(error.to_string()))?;
+    Ok(true)
+}
+
+/// Bans a key or a network on all nodes.
+///
+/// A network like `203.0.113.0/24` applies to the requests that rules count under the limit. The limit may also be one
+/// that requests define.
 #[utoipa::path(put, path = "/v1/bans/{limit}/{*key}", operation_id = "set_ban", request_body = BanBody,
     responses((status = 200, body = Ban), (status = 404), (status = 503)))]
 pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let (limit, key) = parameters::limit_and_key(path)?;
     let body: BanBody = request::read(&body, r#"{"for":"1h"}"#)?;
-    ban(&api, LimitRef::Named(&limit), &key, request::ban_time(&body.r#for)?).await
+    let time = request::ban_time(&body.r#for)?;
+    api.refuse_if_draining()?;
+
+    let found = api.resolve(&limit, &key, Freshness::Now).await?;
+    let exact = prepare(&api, found.as_ref(), &key, time, Author::Administrator)?;
+    let mut warnings = match network_bans::named_by(&key) {
+        None => api.resolved_key_warnings(found.as_ref(), &key),
+        Some(_) if matches!(found, Limit::Inline(_)) => vec![Warning::unreached(ONLY_RULES.to_owned())],
+        Some(network) if network_bans::is_too_wide(network) => {
+            let detail = "this bans only the key with exactly this text: a banned network is at most a /8, or a /16 in \
+                          IPv6; name a wider one in a rule's deny";
+            vec![Warning::unreached(detail.to_owned())]
+        }
+        Some(network) => return ban_network(&api, &limit, network, exact).await,
+    };
+
+    warnings.extend(api.unshared_warning());
+    apply(&api, vec![exact], warnings).await
 }
 
 /// Bans a key under a limit that requests define.
@@ -91,10 +152,20 @@ pub async fn set_inline(State(api): Shared, request: Request<Body>) -> Answered 
         return Err(invalid("limit must be an object; for a configured limit, use PUT /v1/bans/{limit}/{key}"));
     }
     let (limit, key) = (target.limit.as_ref(), &target.key);
-    Ok(guard::Subject::note(limit, key, ban(&api, limit, key, time).await?))
+
+    // an application must not shorten an administrator's ban, or make it one that a switch suspends
+    let now = api.driver.now();
+    let record = match api.driver.node().records().get(limit.ban_of(key), now).filter(Value::is_administrators_ban) {
+        Some(known) => {
+            let left = Nanos::from_millis(known.ends.unwrap_or_default()).since(Nanos(now.wall));
+            prepare(&api, limit, key, time.max(left), Author::Administrator)?
+        }
+        None => prepare(&api, limit, key, time, Author::Program)?,
+    };
+    Ok(audit::Subject::note(limit, key, apply(&api, vec![record], Vec::new()).await?))
 }
 
-/// Lifts the ban of a key on all nodes.
+/// Lifts the ban of a key or a network on all nodes.
 ///
 /// The name may be that of a configured limit, or of a limit that requests define.
 #[utoipa::path(delete, path = "/v1/bans/{limit}/{*key}", operation_id = "delete_ban",
@@ -104,8 +175,9 @@ pub async fn delete(State(api): Shared, path: PathResult<(String, String)>) -> A
     api.refuse_if_draining()?;
     let inline = request::any_rule(&limit);
     let limits = [Some(LimitRef::Named(&limit)), inline.as_ref().map(LimitRef::Inline)];
-    if !limits.iter().flatten().any(|limit| is_banned(&api, *limit, &key)) {
-        api.refuse_unknown(&limit)?;
+    let was_network = lift_network(&api, &limit, &key)?;
+    if !was_network && !limits.iter().flatten().any(|limit| is_banned(&api, *limit, &key)) {
+        api.resolve(&limit, &key, Freshness::Now).await?;
     }
     limits.into_iter().flatten().for_each(|limit| api.driver.lift_ban(limit, &key));
     save(&api).await?;
@@ -124,22 +196,29 @@ pub async fn list(State(api): Shared, uri: Uri) -> Answered {
 /// encrypted, because the key may be a secret.
 fn page_of(api: &Api, page: &Page) -> Result<BansPage, Problem> {
     let malformed = || Problem::new(Kind::InvalidValue, "after must be the `next` of an earlier response");
-    let last: (bool, String, String) = match page.after.as_str() {
+    let last: (u8, String, String) = match page.after.as_str() {
         "" => Default::default(),
         sealed => api.unseal(sealed).and_then(|position| decode(&position).ok()).ok_or_else(malformed)?,
     };
     let now = api.driver.now();
-    let of_kind = |(kind, inline)| {
-        let (_, limit, key) = (last.0, &*last.1, &*last.2).max((inline, page.limit.as_deref().unwrap_or_default(), ""));
+    let of_kind = |(kind, index)| {
+        let (_, limit, key) = (last.0, &*last.1, &*last.2).max((index, page.limit.as_deref().unwrap_or_default(), ""));
         let within =
             move |ban: Subject<'_>| ban.kind == kind && page.limit.as_ref().is_none_or(|only| ban.limit == only);
         api.driver.node().records().list(Subject { kind, limit, key }, within, now)
     };
-    let kinds = [(RecordKind::Ban, false), (RecordKind::InlineBan, true)].into_iter().skip(last.0.into());
-    let mut all = kinds.flat_map(of_kind).filter_map(|record| Ban::of(&record, now));
+    let kinds = KINDS.into_iter().zip(0..).skip(last.0.into());
+    let all = kinds.flat_map(of_kind).filter_map(|record| Ban::of(&record, now));
+    // the ban of a network stands for that of its text too
+    let mut all = all.filter(|ban| ban.network || ban.inline || api.network_ban(&ban.limit, &ban.key).is_none());
+
     let mut bans: Vec<_> = all.by_ref().take(page.n).collect();
-    let next = all.next().and(bans.last()).map(|last| api.seal(encode(&(last.inline, &last.limit, &last.key))));
-    for ban in &mut bans {
+    let next = all.next().and(bans.last()).map(|last| {
+        let index = if last.network { 2 } else { u8::from(last.inline) };
+        api.seal(encode(&(index, &last.limit, &last.key)))
+    });
+
+    for ban in bans.iter_mut().filter(|ban| !ban.network) {
         let origin = if ban.inline { Origin::Inline } else { Origin::Configured };
         ban.key = api.shown_key(&ban.limit, origin, &ban.key).into_owned();
     }

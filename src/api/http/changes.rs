@@ -3,23 +3,24 @@
 use axum::body::Body;
 use axum::extract::{Extension, State};
 use axum::http::Request;
-use axum::response::IntoResponse as _;
-use spillgate_core::decision::{Decision, LimitRef};
+use axum::response::{IntoResponse as _, Response};
+use spillgate_core::decision::{self, Decision, LimitRef};
 use spillgate_core::lease::Once;
 use spillgate_core::limit::CAPACITY_MAX;
 
-use super::guard::Subject;
+use super::audit::{Routine, Subject};
 use super::idempotency::{Headers, idempotency_key, replayed_if};
-use super::{Answered, Shared};
+use super::{Answered, Shared, bans};
 use crate::api::Api;
 use crate::api::answer::{self, Answer};
 use crate::api::gate::Operation;
+use crate::api::incidents::Freshness;
 use crate::api::problem::Problem;
-use crate::api::request::{self, Target};
+use crate::api::request::{self, Limit, Target};
 use crate::api::server::body;
-use crate::api::server::rights::Rights;
+use crate::api::server::rights::{Need, Rights};
 use crate::driver::Turn;
-use crate::responses::{self, Refunded};
+use crate::responses::{self, Refunded, Warning};
 
 /// The turn of a request, if it has an `idempotency_key`.
 async fn take_turn<'a>(
@@ -80,27 +81,71 @@ async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, tar
     }
     let mut refunded = refunded.map_err(|error| api.problem(&error))?;
     refunded.refunded = done.unwrap_or(refunded.refunded);
-    Ok(replayed_if(done.is_some(), answer::refunded(limit.name(), key, refunded, api.address_warnings(limit, key))))
+    Ok(replayed_if(done.is_some(), respond(limit, key, refunded, api.key_warnings(limit, key))))
 }
 
 /// Gives a key its whole capacity back, and lifts its ban.
 ///
+/// The name may be that of a limit that requests define.
 /// Under a limit with `protect_usage`, this needs an administrator's access token.
 #[utoipa::path(post, path = "/v1/reset", request_body = request::ResetBody<'_>,
     responses((status = 200, body = Refunded), (status = 404), (status = 503)))]
 pub async fn reset(State(api): Shared, Extension(rights): Extension<Rights>, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let Target { limit, key, .. } = request::reset(&body)?;
-    Ok(Subject::note(limit.as_ref(), &key, fill(&api, rights, limit.as_ref(), &key).await.into_response()))
+
+    let is_by_name = !matches!(limit, Limit::Inline(_));
+    let limit = match &limit {
+        Limit::Named(name) => match api.resolve(name, &key, Freshness::Cached).await {
+            Ok(found) => found,
+            Err(problem) => return Ok(Subject::note(limit.as_ref(), &key, problem.into_response())),
+        },
+        _ => limit,
+    };
+    let limit = limit.as_ref();
+    let mut warnings = if is_by_name { api.resolved_key_warnings(limit, &key) } else { Vec::new() };
+
+    let response = fill(&api, rights, limit, &key, is_by_name).await.map(|refunded| {
+        warnings.extend(api.banned_network_warning(limit.name(), &key));
+        let mut response = respond(limit, &key, refunded, warnings);
+        if !is_by_name {
+            response.extensions_mut().insert(Routine);
+        }
+        response
+    });
+    Ok(Subject::note(limit, &key, response.into_response()))
 }
 
-async fn fill(api: &Api, rights: Rights, limit: LimitRef<'_>, key: &str) -> Answered {
+/// Resets a key. A store that defines its limit resets the key's companions by itself, but a caller by name does not.
+async fn fill(
+    api: &Api,
+    rights: Rights,
+    limit: LimitRef<'_>,
+    key: &str,
+    is_by_name: bool,
+) -> Result<decision::Refunded, Problem> {
     api.refuse_if_protected(limit, rights)?;
     let _admitted = api.admit_change()?;
-    let was_banned = super::bans::is_banned(api, limit, key);
+
+    let mut was_banned = bans::is_banned(api, limit, key);
     let refunded = api.driver.reset(limit, key).await.map_err(|error| api.operator_problem(&error))?;
-    if was_banned {
-        super::bans::save(api).await?;
+    match limit {
+        LimitRef::Inline(rule) if is_by_name => {
+            api.reset_companions(rule, key).await.map_err(|error| api.operator_problem(&error))?
+        }
+        LimitRef::Named(name) if rights.allow(Need::Admin) => was_banned |= bans::lift_network(api, name, key)?,
+        _ => {}
     }
-    Ok(answer::refunded(limit.name(), key, refunded, api.address_warnings(limit, key)))
+
+    if was_banned {
+        bans::save(api).await?;
+    }
+    Ok(refunded)
+}
+
+/// The response to a refund or a reset. The journal of changes reads `refunded` from its extensions.
+fn respond(limit: LimitRef<'_>, key: &str, refunded: decision::Refunded, warnings: Vec<Warning>) -> Response {
+    let mut response = answer::refunded(limit.name(), key, refunded, warnings);
+    response.extensions_mut().insert(refunded);
+    response
 }

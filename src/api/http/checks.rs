@@ -6,6 +6,7 @@ use axum::http::{Request, Response};
 use bytes::Bytes;
 use spillgate_core::decision::Decision;
 use spillgate_core::limit::COST_MAX;
+use spillgate_core::limit::Origin;
 use spillgate_core::time::Nanos;
 use utoipa::ToSchema;
 
@@ -13,6 +14,8 @@ use super::{Answered, Shared};
 use crate::api::Api;
 use crate::api::answer::{self, Answer};
 use crate::api::decide::FirstResult;
+use crate::api::gate::Operation;
+use crate::api::incidents::Freshness;
 use crate::api::problem::Problem;
 use crate::api::request::{self, CheckRequest, Target};
 use crate::api::server::body;
@@ -54,10 +57,26 @@ pub(super) async fn decide<'b>(
     first: Option<FirstResult>,
     eof: Option<&Eof>,
 ) -> Result<(CheckRequest<'b>, Decision), Problem> {
-    let wanted = request::check(body)?;
+    let mut wanted = request::check(body)?;
+    if needs_resolving(api, &wanted) {
+        api.refuse_if_draining()?;
+        api.admit(Operation::Check)?;
+        // boxed, because a connection's task is as large as the largest future in it
+        wanted.limit = Box::pin(api.resolve(wanted.limit.as_ref().name(), &wanted.key, Freshness::Cached)).await?;
+    }
+
     let decision = api.finish(&wanted, first.map_or_else(|| api.begin(&wanted), Ok)?, eof).await?;
+    api.record(&wanted.check(), &decision);
     api.refuse_too_large(wanted.limit.as_ref(), &decision)?;
     Ok((wanted, decision))
+}
+
+/// Whether the check is a peek under a name that is not configured. An operator peeks so under a limit that requests
+/// define.
+#[inline]
+pub(super) fn needs_resolving(api: &Api, wanted: &CheckRequest<'_>) -> bool {
+    let limit = wanted.limit.as_ref();
+    wanted.cost == 0 && limit.origin() == Origin::Configured && !api.configured(limit, |_| true)
 }
 
 /// Answers the batch of checks in `body`; `eof` works as in [`one`].
@@ -69,6 +88,8 @@ pub async fn many(api: &Api, body: &[u8], eof: Option<&Eof>) -> Result<Response<
     let mut decisions = api.checks(&asked, batch.mode, wait, eof).await.map_err(|e| api.problem_of_item(&e))?;
     require_decisions(&mut decisions, batch.mode)?;
     let answers = asked.iter().zip(&decisions);
+    answers.clone().for_each(|(check, decision)| api.record(check, decision));
+
     let answers: Vec<_> =
         answers.map(|(asked, decision)| Answer { limit: asked.limit, key: asked.key, decision }).collect();
     Ok(answer::many(&answers, batch.mode, |limit| api.kind_of(limit)))
@@ -101,6 +122,8 @@ pub async fn count(State(api): Shared, request: Request<Body>) -> Answered {
     if decision.reason.is_some() && cost > 0 {
         decision = api.driver.count_refused(&wanted.check(), &decision).await.map_err(|e| api.problem(&e))?;
     }
+    let decision = api.conclude_count(&wanted.check(), decision);
+
     let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
     Ok(answer::counted(answer, |limit| api.kind_of(limit)).map(Body::from))
 }

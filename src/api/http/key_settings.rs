@@ -17,6 +17,7 @@ use spillgate_core::settings::{self, KeyChange, KeysError, Prepared};
 use utoipa::ToSchema;
 use utoipa::openapi::{AllOfBuilder, ArrayBuilder, ObjectBuilder, Ref};
 
+use super::audit::Imported;
 use super::parameters::{self, KEYS_MAX, PageQuery, PathResult};
 use super::{Answered, Shared, run_blocking};
 use crate::api::problem::{Kind, Problem};
@@ -96,7 +97,7 @@ fn many_keys() -> ArrayBuilder {
 }
 
 impl responses::KeySettings {
-    fn new(key: &str, value: &records::Value) -> Self {
+    pub(super) fn new(key: &str, value: &records::Value) -> Self {
         let KeySettings { plan, rate, burst, timezone, starts } =
             KeySettings::decode(&value.content).unwrap_or_default();
         let expires_at = value.ends.map(format_instant);
@@ -227,7 +228,11 @@ fn dropped_calendar(api: &Api, limit: &str, KeyChange { key, settings, .. }: &Ke
 pub async fn set_many(State(api): Shared, limit: PathResult<String>, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let limit = parameters::limit(limit)?;
-    run_blocking(move || Ok(answer::json(&set_all(&api, &limit, &body)?))).await?
+    let result = run_blocking(move || set_all(&api, &limit, &body)).await??;
+
+    let is_dry_run = result.persistent.is_none();
+    let keys = if is_dry_run { 0 } else { result.set + result.removed.unwrap_or(0) };
+    Ok(Imported(keys).note(answer::json(&result)))
 }
 
 fn set_all(api: &Api, limit: &str, body: &[u8]) -> Result<KeysSet, Problem> {
@@ -269,7 +274,7 @@ fn review(api: &Api, limit: &str, changes: &mut [KeyChange]) -> Vec<Warning> {
             settings.rate = Some(read.spelled);
             warn(Warning::ambiguous_rate(read.warning));
         }
-        api.address_warnings(LimitRef::Named(limit), key).into_iter().for_each(&mut warn);
+        api.key_warnings(LimitRef::Named(limit), key).into_iter().for_each(&mut warn);
         if let Some(ended) = expires_at.filter(|at| *at <= now) {
             warn(Warning::expired(&format_instant(ended)));
         }

@@ -2,23 +2,24 @@
 
 use axum::extract::State;
 use axum::http::Uri;
-use spillgate_core::decision::LimitRef;
 
 use super::parameters::{self, PathResult, TopQuery};
 use super::{Answered, Shared, run_blocking, view};
 use crate::api::answer;
+use crate::api::incidents::{Freshness, Query};
+use crate::journal::ClientCounts;
 use crate::responses::{Key, Top};
 
 /// Returns the state of a key on this node. While Redis decides, the usage is the one in Redis.
 #[utoipa::path(get, path = "/v1/keys/{limit}/{*key}", responses((status = 200, body = Key), (status = 404), (status = 503)))]
 pub async fn get_key(State(api): Shared, path: PathResult<(String, String)>) -> Answered {
     let (limit, key) = parameters::limit_and_key(path)?;
-    // an operator's typing mistake is not noted for `spillgate doctor`
-    api.refuse_unknown(&limit)?;
-    let stored = api.driver.stored_state(LimitRef::Named(&limit), &key).await.map_err(|e| api.problem(&e))?;
-    let explanation = api.driver.explain(LimitRef::Named(&limit), &key).map_err(|e| api.problem(&e))?;
-    let mut usage =
-        api.driver.node().usage(LimitRef::Named(&limit), &key, api.driver.now()).map_err(|e| api.problem(&e))?;
+    let found = api.resolve(&limit, &key, Freshness::Cached).await?;
+    let found = found.as_ref();
+
+    let stored = api.driver.stored_state(found, &key).await.map_err(|e| api.problem(&e))?;
+    let explanation = api.driver.explain(found, &key).map_err(|e| api.problem(&e))?;
+    let mut usage = api.driver.node().usage(found, &key, api.driver.now()).map_err(|e| api.problem(&e))?;
     let mut state = match &explanation {
         Some(explanation) if usage.rule.has_counts() => view::key(&limit, &key, explanation),
         _ => view::unknown_key(&limit, &key, &usage.rule),
@@ -27,15 +28,25 @@ pub async fn get_key(State(api): Shared, path: PathResult<(String, String)>) -> 
         state.level = stored.level;
         usage.set_used(stored.used, stored.decision.reset_after, stored.wall);
     }
-    let waiting =
-        api.driver.waiting_for(LimitRef::Named(&limit).or_plan(usage.rule.asked_plan().map(|plan| &**plan)), &key);
-    let warnings = api.address_warnings(LimitRef::Named(&limit), &key);
+    let waiting = api.driver.waiting_for(found.or_plan(usage.rule.asked_plan().map(|plan| &**plan)), &key);
+    let mut warnings = api.resolved_key_warnings(found, &key);
+    warnings.splice(..0, api.banned_network_warning(&limit, &key));
     Ok(answer::json(&view::with_usage(Key { waiting, warnings, ..state }, &usage)))
 }
 
-/// Lists the busiest keys.
+/// Lists the busiest keys of this node, and the busiest networks and user agents of all nodes.
 #[utoipa::path(get, path = "/v1/top", params(TopQuery), responses((status = 200, body = Top), (status = 503)))]
 pub async fn list_busiest_keys(State(api): Shared, uri: Uri) -> Answered {
     let (by, n) = parameters::top(&uri)?;
-    run_blocking(move || answer::json(&view::top(&api, by, n))).await
+    let (parts, _) = api.ask_all(&Query::Clients, Freshness::Cached).await;
+
+    run_blocking(move || {
+        let clients = ClientCounts::sum(parts);
+        answer::json(&Top {
+            networks: clients.networks(n),
+            user_agents: clients.user_agents(n),
+            ..view::top(&api, by, n)
+        })
+    })
+    .await
 }

@@ -113,6 +113,7 @@ pub async fn take(api: &Api, body: &[u8], idempotency_key: Option<&str>, eof: Op
         decision = api.driver.conclude(&request.check, decision);
     }
     let decision = require_decision(decision)?;
+    api.record(&request.check, &decision);
     api.refuse_too_large(request.check.limit, &decision)?;
     let lease = api.driver.node().lease(request.terms.id, api.driver.now()).filter(|_| decision.allowed);
     let answer = Answer { limit: request.check.limit, key: &wanted.key, decision: &decision };

@@ -8,6 +8,7 @@ use axum::http::{Request, Response, Uri};
 use serde::Deserialize;
 use serde::de::{self, Deserializer, MapAccess, Visitor};
 use serde_json::{Map, Value};
+use spillgate_core::decision::LimitRef;
 use spillgate_core::limit::{Algorithm, CONFIRM_SLOT_DEFAULT, CONFIRM_WAIT_DEFAULT, Limit};
 
 use super::parameters::{self, ByQuery, PathResult};
@@ -27,8 +28,7 @@ const READ_ONLY: [&str; 5] = ["capacity", "window_ms", "source", "changed_at", "
 /// Lists the limits in force.
 #[utoipa::path(get, path = "/v1/limits", responses((status = 200, body = responses::Limits), (status = 503)))]
 pub async fn list_limits(State(api): Shared, Extension(rights): Extension<Rights>) -> Response<Body> {
-    let (limits, changes) = (api.driver.limits(), api.control.changes());
-    let mut limits = view::limits(&limits, &changes);
+    let mut limits = view::limits_in_force(&api);
     // an administrator sends a limit back with its overrides in order to change it
     if !rights.allow(Need::Admin) {
         view::hide_secret_keys(&mut limits, &api);
@@ -46,7 +46,20 @@ pub async fn set_limit(State(api): Shared, name: PathResult<String>, request: Re
     let uri = request.uri().clone();
     let body = body::read(request).await?;
     let (name, by) = (parameters::limit(name)?, parameters::author(&uri)?);
-    run_blocking(move || set(&api, &name, &body, by.as_deref())).await?
+
+    let mut result = run_blocking({
+        let api = api.clone();
+        let name = name.clone();
+        move || set(&api, &name, &body, by.as_deref())
+    })
+    .await??;
+
+    result.warnings.extend(api.namesake_warning(&name).await);
+    result.warnings.extend(api.unshared_warning());
+    if api.is_off(LimitRef::Named(&name)) {
+        result.warnings.push(Warning::unreached(format!("the limit is switched off: see `spillgate limit on {name}`")));
+    }
+    Ok(answer::json(&result))
 }
 
 /// Deletes a limit that was set through the API.
@@ -61,7 +74,7 @@ pub async fn delete_limit(State(api): Shared, name: PathResult<String>, uri: Uri
 ///
 /// # Errors
 /// A [`Problem`] that names the member and the value.
-fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<Response<Body>, Problem> {
+fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<SetLimit, Problem> {
     api.refuse_if_draining()?;
     let mut limit = read(name, body)?;
     // the limit may outlive the part of the configuration that marks its keys
@@ -82,7 +95,7 @@ fn set(api: &Api, name: &str, body: &[u8], by: Option<&str>) -> Result<Response<
     if is_protected() && !api.access.has_administrators() {
         warnings.push(Warning::unprotected(name));
     }
-    Ok(answer::json(&SetLimit { limit, persistent, warnings }))
+    Ok(SetLimit { limit, persistent, warnings })
 }
 
 /// Spells out the unit of rates like `50000/M`, so that nodes of all versions read the same. Returns a warning for each.

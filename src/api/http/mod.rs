@@ -1,6 +1,7 @@
 //! The HTTP API: which way a request takes, and what all handlers share. `router.rs` lists the routes.
 
 mod allow;
+mod audit;
 mod bans;
 mod changes;
 mod checks;
@@ -10,6 +11,7 @@ mod dashboard;
 mod guard;
 mod history;
 mod idempotency;
+mod journal;
 mod key_settings;
 mod keys;
 mod leases;
@@ -19,6 +21,7 @@ mod parameters;
 mod ratelimit;
 mod router;
 mod status;
+mod switches;
 mod usage;
 mod usage_list;
 mod view;

@@ -15,7 +15,12 @@ use crate::responses::Problem;
 /// The responses that leave out all members without a value.
 const SPARSE: [&str; 6] = ["DecisionAndLease", "KeySettings", "KeysSet", "Problem", "TopKey", "Warning"];
 /// The only members that any other response may leave out, each with the name of its response.
-const OPTIONAL: [(&str, &str); 13] = [
+const OPTIONAL: [(&str, &str); 18] = [
+    ("Ban", "network"),
+    ("Health", "enforcement"),
+    ("Limits", "off"),
+    ("Top", "networks"),
+    ("Top", "user_agents"),
     ("Cluster", "memcached"),
     ("Limit", "secret"),
     ("Limit", "protect_usage"),

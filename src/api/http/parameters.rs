@@ -13,6 +13,8 @@ use crate::api::request::{checked_key, shorten};
 use crate::schemas;
 use crate::telemetry::history::INTERVALS_MAX;
 
+/// The end of the path of a top-up.
+const EXTRA: &str = "/extra";
 const TOP_DEFAULT: usize = 20;
 const PAGE_DEFAULT: usize = 1000;
 /// The most keys that one request sets or lists.
@@ -48,6 +50,17 @@ pub fn limit(path: PathResult<String>) -> Result<String, Problem> {
 pub fn limit_and_key(path: PathResult<(String, String)>) -> Result<(String, String), Problem> {
     let Path((limit, key)) = path.map_err(|e| unreadable(&e))?;
     Ok((limit, checked_key(key.into())?.into_owned()))
+}
+
+/// Removes `/extra` from the `key` that the router has found, if the request is a top-up. Returns whether it is.
+///
+/// A key may contain slashes, so the router can't tell the two routes apart. `%2Fextra` is a part of the key.
+pub(super) fn strip_top_up(uri: &Uri, key: &mut String) -> bool {
+    let is_top_up = uri.path().starts_with("/v1/usage/") && uri.path().ends_with(EXTRA) && key.ends_with(EXTRA);
+    if is_top_up {
+        key.truncate(key.len() - EXTRA.len());
+    }
+    is_top_up
 }
 
 fn unreadable(path: &PathRejection) -> Problem {

@@ -14,7 +14,8 @@ use utoipa_axum::routes;
 
 use super::guard::guard;
 use super::{
-    bans, changes, checks, dashboard, key_settings, keys, leases, limits, openapi, ratelimit, status, usage, usage_list,
+    bans, changes, checks, dashboard, journal, key_settings, keys, leases, limits, openapi, ratelimit, status,
+    switches, usage, usage_list,
 };
 use crate::api::problem::{Kind, Problem};
 use crate::api::server::body;
@@ -42,6 +43,10 @@ fn all_routes() -> OpenApiRouter<Arc<Api>> {
         .routes(routes!(usage_list::list))
         .routes(routes!(usage::get))
         .routes(routes!(bans::list))
+        .routes(routes!(journal::denials))
+        .routes(routes!(journal::changes))
+        .routes(routes!(journal::inline_limits))
+        .routes(routes!(status::rules))
         .routes(routes!(status::cluster))
         .routes(routes!(status::history))
         .routes(routes!(status::doctor))
@@ -69,6 +74,7 @@ fn changing_routes() -> OpenApiRouter<Arc<Api>> {
         .routes(routes!(status::reload))
         .routes(routes!(status::drain, status::end_drain))
         .routes(routes!(limits::set_limit, limits::delete_limit))
+        .routes(routes!(switches::off, switches::on))
         .routes(routes!(key_settings::set_many))
         .routes(routes!(key_settings::set, key_settings::update, key_settings::delete))
         .routes(routes!(usage::raise_many))

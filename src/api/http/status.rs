@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 
 use super::{Answered, Shared, cluster, history, parameters, run_blocking, view};
 use crate::api::decide::draining;
+use crate::api::incidents::{Freshness, Query};
 use crate::api::problem::{Kind, Problem};
 use crate::api::{Api, Readiness, answer};
 use crate::diagnosis::{self, Facts, Findings};
@@ -34,17 +35,47 @@ pub async fn history(State(api): Shared, uri: Uri) -> Answered {
     Ok(answer::json(&history::history(&intervals, &keys)))
 }
 
-/// Returns what `spillgate doctor` finds at this node.
+/// Returns what `spillgate doctor` finds at this node, and the mistakes in the requests and files of its peers.
 #[utoipa::path(get, path = "/v1/doctor", operation_id = "get_findings",
     responses((status = 200, body = Findings<'_>), (status = 503)))]
 pub async fn doctor(State(api): Shared) -> Answered {
+    let (found, coverage) = api.ask_peers(&Query::Findings, Freshness::Cached).await;
+    let of_peers = coverage.nodes.into_iter().map(|covered| covered.node).zip(found);
+
     let facts = move || Facts {
         cluster: cluster_of(&api),
-        limits: view::limits(&api.driver.limits(), &api.control.changes()),
+        limits: view::limits_in_force(&api),
         // no check needs the number of keys
         history: history::history(&api.control.history().last(INTERVALS_MAX), &BTreeMap::new()),
     };
-    run_blocking(move || answer::json(&Findings::of(&diagnosis::checks(&facts())))).await
+    run_blocking(move || {
+        let mut checks = diagnosis::checks(&facts());
+        checks.extend(diagnosis::other_nodes(&checks, of_peers));
+        answer::json(&Findings::of(&checks))
+    })
+    .await
+}
+
+/// The rules for gateways that are in force at this node.
+#[derive(Serialize, ToSchema)]
+struct Rules {
+    /// Each rule by its name, with the keys of a `[[rule]]`. Values in conditions are masked if they can be secrets.
+    #[schema(value_type = BTreeMap<String, Object>)]
+    rules: BTreeMap<String, serde_json::Value>,
+}
+
+/// Returns the rules for gateways that are in force at this node.
+#[utoipa::path(get, path = "/v1/rules", operation_id = "list_rules", responses((status = 200, body = Rules), (status = 503)))]
+pub async fn rules(State(api): Shared) -> Answered {
+    run_blocking(move || {
+        let gateways = api.control.gateways();
+        let rules = gateways
+            .rules
+            .iter()
+            .map(|(name, rule)| (name.clone(), rule.describe(|limit| api.is_marked_secret(limit))));
+        answer::json(&Rules { rules: rules.collect() })
+    })
+    .await
 }
 
 fn keys_by_limit(api: &Api) -> BTreeMap<String, u64> {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{Request, Uri};
+use axum::http::Request;
 use serde::Deserialize;
 use spillgate_core::limit::{CAPACITY_MAX, format_instant};
 use spillgate_core::metering::{Import, Row, USAGE_MAX, UsageError};
@@ -12,8 +12,9 @@ use spillgate_core::time::Nanos;
 use utoipa::ToSchema;
 use utoipa::openapi::{ArrayBuilder, Ref};
 
+use super::audit::Imported;
 use super::key_settings::apply;
-use super::parameters::{self, KEYS_MAX, PathResult};
+use super::parameters::{self, KEYS_MAX, PathResult, strip_top_up};
 use super::{Answered, Shared, run_blocking};
 use crate::api::problem::{Kind, Problem};
 use crate::api::request::{self, Number, Object, checked_key, invalid};
@@ -22,8 +23,6 @@ use crate::api::{Api, answer};
 use crate::responses::{UsagePeriods, UsageRaised, UsageRow};
 use crate::schemas;
 
-/// The end of the path of a top-up.
-const EXTRA: &str = "/extra";
 /// How long an import waits for a recount to end, and how often it looks.
 const PATIENCE: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -183,17 +182,6 @@ pub async fn get(State(api): Shared, path: PathResult<(String, String)>) -> Answ
     .await?
 }
 
-/// Removes `/extra` from the `key` that the router has found, if the request is a top-up. Returns whether it is.
-///
-/// A key may contain slashes, so the router can't tell the two routes apart. `%2Fextra` is a part of the key.
-pub(super) fn strip_top_up(uri: &Uri, key: &mut String) -> bool {
-    let is_top_up = uri.path().starts_with("/v1/usage/") && uri.path().ends_with(EXTRA) && key.ends_with(EXTRA);
-    if is_top_up {
-        key.truncate(key.len() - EXTRA.len());
-    }
-    is_top_up
-}
-
 /// Raises the usage of a key's running period to at least a number.
 ///
 /// It is safe to repeat this request, at any node.
@@ -226,7 +214,8 @@ pub async fn raise(State(api): Shared, mut path: PathResult<(String, String)>, r
 pub async fn raise_many(State(api): Shared, limit: PathResult<String>, request: Request<Body>) -> Answered {
     let body = body::read(request).await?;
     let limit = parameters::limit(limit)?;
-    run_blocking(move || Ok(answer::json(&raise_all(&api, &limit, &body)?))).await?
+    let result = run_blocking(move || raise_all(&api, &limit, &body)).await??;
+    Ok(Imported(result.raised).note(answer::json(&result)))
 }
 
 fn raise_all(api: &Api, limit: &str, body: &[u8]) -> Result<UsageRaised, Problem> {

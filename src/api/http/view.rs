@@ -34,7 +34,21 @@ fn rate(rule: &Rule) -> responses::Rate {
 
 /// All limits. `changes` has those that were set through the API.
 pub fn limits(limits: &Limits, changes: &BTreeMap<String, ChangeView>) -> responses::Limits {
-    responses::Limits { limits: limits.iter().map(|(name, l)| limit(name, l, changes.get(name))).collect() }
+    responses::Limits {
+        limits: limits.iter().map(|(name, l)| limit(name, l, changes.get(name))).collect(),
+        off: Vec::new(),
+    }
+}
+
+/// All limits of the node, with their switches.
+pub fn limits_in_force(api: &Api) -> responses::Limits {
+    let off = api.driver.node().table().switched_off().into_iter().map(|off| responses::OffLimit {
+        limit: off.limit,
+        inline: off.is_inline,
+        since: format_instant(off.since),
+        until: off.until.map(format_instant),
+    });
+    responses::Limits { off: off.collect(), ..limits(&api.driver.limits(), &api.control.changes()) }
 }
 
 fn window_ms(rule: &Rule) -> u64 {
@@ -187,7 +201,7 @@ pub fn top(api: &Api, order: Order, n: usize) -> responses::Top {
             demand: (order == Order::Demand).then_some(k.demand),
         }
     };
-    responses::Top { by: by.to_owned(), keys: keys.into_iter().map(json).collect() }
+    responses::Top { by: by.to_owned(), keys: keys.into_iter().map(json).collect(), ..responses::Top::default() }
 }
 
 /// `None` for infinity, which JSON doesn't have.

@@ -243,7 +243,7 @@ pub(super) fn whole(arg: &[u8], name: &str, max: u64, usage: &str) -> Result<u64
     })
 }
 
-/// Writes the reply to a check in the format of its command.
+/// Records a check, and writes its reply in the format of its command.
 pub fn answer(
     api: &Api,
     form: Form,
@@ -251,6 +251,10 @@ pub fn answer(
     decided: &Result<Decision, Problem>,
     reply: &mut Reply<'_>,
 ) {
+    if let Ok(decision) = decided {
+        api.record(&wanted.check(), decision);
+    }
+
     match (form, decided) {
         (_, Err(problem)) => error(problem, reply),
         (_, Ok(decision)) if decision.is_unavailable() => error(&unavailable(), reply),

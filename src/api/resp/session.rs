@@ -113,6 +113,10 @@ impl Session {
             _ => None,
         };
         self.counts.commands[form.map_or(COMMANDS.len() - 1, |f| f as usize)] += 1;
+        if (form.is_some() || name == b"SPILLGATE.CHARGE") && !self.rights.allow(Need::Application) {
+            self.resp.api.access.note_rejected(self.rights, self.token.is_some());
+        }
+
         let start = out.len();
         let then = match form {
             Some(form) if self.rights.allow(Need::Application) => self.check(form, args, bytes, out),

@@ -54,6 +54,13 @@ impl Control for FixedControl {
     fn members(&self) -> Vec<Member> {
         Vec::new()
     }
+    fn cluster(&self) -> Option<&spillgate_cluster::Cluster> {
+        None
+    }
+    fn members_away(&self) -> Vec<String> {
+        Vec::new()
+    }
+    fn follow_switches(&self) {}
     fn decider(&self) -> DeciderView {
         DeciderView::LOCAL
     }
@@ -100,7 +107,14 @@ pub(in crate::api) fn api_of(driver: Driver, readiness: Readiness, token: Option
     let settings = AccessSettings { token_file: token.map(|_| file.path().to_owned()), ..AccessSettings::default() };
     let access = Arc::new(Access::read(settings).unwrap());
     let hold_permits = Arc::new(Semaphore::new(held_max));
-    Arc::new(Api { driver, control: Arc::new(FixedControl(readiness)), access, hold_permits })
+    Arc::new(Api {
+        driver,
+        control: Arc::new(FixedControl(readiness)),
+        access,
+        hold_permits,
+        journal: Arc::default(),
+        polls: Default::default(),
+    })
 }
 
 /// The client's side of a connection. A task serves the daemon's side.

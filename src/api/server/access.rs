@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
 
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, HeaderValue};
@@ -11,6 +13,7 @@ use super::rights::{Need, Rights};
 use super::tls::{Tls, TlsError, TlsFiles};
 use super::token::{Digest, TokenError, Tokens, bearer};
 use crate::api::problem::Problem;
+use crate::telemetry::recent::RecentMistakes;
 
 /// The settings that say who may use the API.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +49,9 @@ pub struct Access {
     of_certificates: Rights,
     has_administrators: bool,
     tls: Option<Arc<Tls>>,
+    /// How many checks were rejected for their token, and why the recent ones were.
+    rejected: AtomicU64,
+    rejections: RecentMistakes,
     hosts: Vec<String>,
 }
 
@@ -67,6 +73,8 @@ impl Access {
         let is_guarded = !files.is_empty() || tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
         Ok(Self {
             has_administrators,
+            rejected: AtomicU64::new(0),
+            rejections: RecentMistakes::default(),
             tokens: is_guarded.then(|| Tokens::read(files)).transpose()?,
             of_certificates: Rights::CERTIFICATE | more,
             tls: tls.map(Tls::read).transpose()?.map(Arc::new),
@@ -114,7 +122,12 @@ impl Access {
     /// The form in which a connection keeps the token `text`; `None` if the node doesn't accept it.
     pub(in crate::api) fn recognize(&self, text: &[u8]) -> Option<Digest> {
         let tokens = self.tokens.as_ref()?;
-        Some(tokens.digest(text)).filter(|token| tokens.rights(token).is_known())
+        let token = tokens.digest(text);
+        if !tokens.rights(&token).is_known() {
+            self.note_rejected(Rights::default(), true);
+            return None;
+        }
+        Some(token)
     }
 
     /// The rights of a caller with this token.
@@ -135,8 +148,34 @@ impl Access {
         self.of_header(remote, headers.get(AUTHORIZATION).map(HeaderValue::as_bytes))
     }
 
-    /// Checks that a request with these headers has the right that it needs.
+    /// Checks that a gateway's request with these headers has the right that it needs.
     pub(in crate::api) fn require(&self, need: Need, remote: Remote, headers: &HeaderMap) -> Result<(), Problem> {
-        self.of_request(remote, headers).require(need, headers.contains_key(AUTHORIZATION))
+        let rights = self.of_request(remote, headers);
+        let has_token = headers.contains_key(AUTHORIZATION);
+        rights.require(need, has_token).inspect_err(|_| self.note_rejected(rights, has_token))
+    }
+
+    /// Notes that an application or a gateway with these `rights` got no decision.
+    pub(in crate::api) fn note_rejected(&self, rights: Rights, has_token: bool) {
+        let token = match (rights.is_known(), has_token) {
+            (true, _) => "read-only",
+            (false, true) => "wrong",
+            (false, false) => "missing",
+        };
+
+        self.rejected.fetch_add(1, Relaxed);
+        if self.rejections.note(token, Instant::now()) {
+            tracing::warn!(token, "checks are rejected because of their access token");
+        }
+    }
+
+    /// How many checks were rejected because of their access token.
+    pub fn rejected_checks(&self) -> u64 {
+        self.rejected.load(Relaxed)
+    }
+
+    /// What was wrong with those tokens in the last five minutes.
+    pub fn recent_rejections(&self) -> Vec<String> {
+        self.rejections.names(Instant::now())
     }
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
-use crate::cli::named_address::warn_if_other_key;
+use crate::cli::named_address::{warn_if_other_key, warn_of_key};
 use crate::cli::output::{Output, warn};
 use crate::cli::terminal_text::format_millis;
 use crate::responses::{Decision, Refunded};
@@ -65,9 +65,10 @@ pub async fn check(
 /// # Errors
 /// [`ClientError`], with exit code 2.
 pub async fn peek(client: &Client, whose: Whose<'_>, output: &mut Output<'_>) -> Result<Exit, ClientError> {
-    let answer = client.post("/v1/check", &whose.check(0), Duration::ZERO).await?;
+    // with this query, a wrong access token is not reported as that of an application
+    let answer = client.post("/v1/check?lookup", &whose.check(0), Duration::ZERO).await?;
     output.print(&answer, peek_text)?;
-    warn_if_other_key(client, whose.limit, whose.key).await;
+    warn_of_key(client, whose.limit, whose.key).await;
     Ok(Exit::Ok)
 }
 

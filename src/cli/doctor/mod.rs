@@ -7,15 +7,15 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use spillgate_core::view::PeerState;
 use tokio::time::sleep;
 
-use crate::cli::client::{Client, ClientError};
+use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::config::{Config, ConfigError};
-use crate::diagnosis::{self, Check, Facts, Finding, Findings};
+use crate::diagnosis::{self, Check, Facts, Finding, Findings, OTHER_NODES};
 use crate::responses::{Cluster, Member};
 
 /// How many intervals of the node's history to read: all, which is some minutes.
@@ -31,6 +31,15 @@ async fn facts(client: &Client) -> Result<Facts, ClientError> {
         limits: client.read_if_joined("/v1/limits").await?.unwrap_or_default(),
         history,
     })
+}
+
+/// The findings that the node has got from its peers.
+async fn other_nodes(client: &Client) -> Result<Option<Check>, ClientError> {
+    let response: Value = client.find("/v1/doctor").await?.unwrap_or_default();
+    let all = response["findings"].as_array().into_iter().flatten();
+
+    let findings: Vec<Finding> = all.filter(|one| one["check"] == OTHER_NODES).map(parse).collect::<Result<_, _>>()?;
+    Ok((!findings.is_empty()).then(|| Check::new(OTHER_NODES, "", findings)))
 }
 
 /// Returns `GET /v1/cluster` once the node has tried to reach all its peers, or after [`REACH_MAX`].
@@ -68,6 +77,7 @@ pub async fn run(
     match facts(client).await {
         Ok(facts) => {
             checks.extend(diagnosis::checks(&facts));
+            checks.extend(other_nodes(client).await?);
             if let Some((path, Ok(config))) = file {
                 checks.push(file::is_in_force(path, config, &facts));
             }

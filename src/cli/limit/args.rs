@@ -2,8 +2,11 @@
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
+use serde_json::json;
 use spillgate_core::limit::Algorithm;
+use spillgate_core::time::Nanos;
 
+use crate::cli::duration;
 use crate::cli::{AccuracyName, ClientArgs, Exit};
 
 const EXAMPLES: &str = "\
@@ -12,6 +15,7 @@ Examples:
   spillgate limit set api 50/s:200 --accuracy strict
   spillgate limit set jobs --concurrency 4     four leases of a key at a time
   spillgate limit delete api                   the configuration file's limit applies again
+  spillgate limit off api --for 30m            counts, but denies nobody
   spillgate limit list                         what is in force, and who set it";
 
 /// Arguments of `spillgate limit`.
@@ -29,7 +33,18 @@ pub enum LimitCommand {
     /// Set a limit on all nodes. It overrides the configuration file's limit until it is deleted.
     Set(SetArgs),
     /// Delete a limit that was set. If the configuration file has a limit of that name, it applies again.
-    Delete(DeleteArgs),
+    Delete(NameArgs),
+    /// Make a limit a dry run on all nodes, with all its plans and keys. Counts, bills and bans by hand go on.
+    Off {
+        /// The limit.
+        #[command(flatten)]
+        which: NameArgs,
+        /// How long, like 30m [default: until it is switched on].
+        #[arg(long = "for", value_name = "TIME", value_parser = duration)]
+        length: Option<Nanos>,
+    },
+    /// Switch a limit on again.
+    On(NameArgs),
     /// Show the limits that are in force, and where each comes from.
     List(ClientArgs),
 }
@@ -60,9 +75,9 @@ pub struct SetArgs {
     pub common: CommonArgs,
 }
 
-/// Arguments of `spillgate limit delete`.
+/// Arguments of `spillgate limit delete`, `off` and `on`.
 #[derive(Args, Clone, Debug)]
-pub struct DeleteArgs {
+pub struct NameArgs {
     /// The limit's name.
     pub name: String,
     /// Who changes the limit, and on which node.
@@ -70,7 +85,7 @@ pub struct DeleteArgs {
     pub common: CommonArgs,
 }
 
-/// The arguments that `limit set` and `limit delete` share.
+/// The arguments that all changes of a limit share.
 #[derive(Args, Clone, Debug)]
 pub struct CommonArgs {
     /// Name of the user who changes the limit, for `changed_by` in GET /v1/limits [default: the node's name].
@@ -94,9 +109,16 @@ pub(in crate::cli) fn run(args: &LimitArgs) -> anyhow::Result<Exit> {
                 .client
                 .ask(async |client, output| super::set_limit(client, change, common.by.as_deref(), output).await)
         }
-        LimitCommand::Delete(DeleteArgs { name, common }) => common
+        LimitCommand::Delete(NameArgs { name, common }) => common
             .client
             .ask(async |client, output| super::delete_limit(client, name, common.by.as_deref(), output).await),
+        LimitCommand::Off { which: NameArgs { name, common }, length } => common.client.ask(async |client, output| {
+            let body = json!({ "for": length.map(|length| length.to_string()) });
+            super::print_switch(client.put(&super::path(name, "/off", common.by.as_deref()), &body).await, output)
+        }),
+        LimitCommand::On(NameArgs { name, common }) => common.client.ask(async |client, output| {
+            super::print_switch(client.delete(&super::path(name, "/off", common.by.as_deref())).await, output)
+        }),
         LimitCommand::List(client) => client.ask(async |client, output| super::list_limits(client, output).await),
     }
 }

@@ -3,15 +3,16 @@
 pub(super) mod args;
 
 use serde_json::{Map, Value, json};
+use spillgate_core::key::masked;
 use spillgate_core::limit::Algorithm;
 use spillgate_core::rate::Rate;
 
 use crate::cli::client::{Client, ClientError, parse};
 use crate::cli::exit::Exit;
-use crate::cli::output::{Output, warn};
+use crate::cli::output::{Output, warn, warn_if_in_memory};
 use crate::cli::paging::escape;
-use crate::cli::terminal_text::{printable, table};
-use crate::responses::{DeletedLimit, Limit, Limits, SetLimit};
+use crate::cli::terminal_text::{escaped, printable, table};
+use crate::responses::{DeletedLimit, InlineLimit, InlineLimits, Limit, Limits, OffLimit, SetLimit, Switched};
 
 /// A change to a limit.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +42,7 @@ pub async fn set_limit(
     let mut limits = client.get("/v1/limits").await?;
     let known = parse::<Limits>(&limits)?.limits.iter().position(|limit| limit.name == change.name);
     let limit = changed(known.map(|index| limits["limits"][index].take()), change);
-    let answer = client.put(&path(change.name, by), &limit).await?;
+    let answer = client.put(&path(change.name, "", by), &limit).await?;
     output.print(&answer, |answer| set_text(answer, known.is_none()))?;
     warn(&parse::<SetLimit>(&answer)?.warnings);
     Ok(Exit::Ok)
@@ -57,9 +58,25 @@ pub async fn delete_limit(
     by: Option<&str>,
     output: &mut Output<'_>,
 ) -> Result<Exit, ClientError> {
-    let answer = client.delete(&path(name, by)).await?;
+    let answer = client.delete(&path(name, "", by)).await?;
     output.print(&answer, deleted_text)?;
     warn(&parse::<DeletedLimit>(&answer)?.warnings);
+    Ok(Exit::Ok)
+}
+
+/// Prints the response to `limit off` or `limit on`.
+fn print_switch(response: Result<Value, ClientError>, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    let response = response.map_err(ClientError::of_new_route)?;
+    let Switched { limit, off, until, persistent, warnings } = parse(&response)?;
+
+    let until = until.unwrap_or_else(|| format!("`spillgate limit on {limit}`"));
+    let text = if off { format!("{limit} is off until {until}") } else { format!("{limit} is on") };
+    output.print_text(&response, &escaped(&text))?;
+
+    warn(&warnings);
+    if off {
+        warn_if_in_memory(Some(persistent));
+    }
     Ok(Exit::Ok)
 }
 
@@ -69,18 +86,23 @@ pub async fn delete_limit(
 /// [`ClientError`], with exit code 2.
 pub async fn list_limits(client: &Client, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let answer = client.get("/v1/limits").await?;
-    output.print(&answer, |all: &Limits| limits_text(&all.limits))?;
+    let inline: InlineLimits = client.find("/v1/inline-limits").await?.unwrap_or_default();
+    output.print(&answer, |all: &Limits| limits_text(&all.limits, &inline.limits, &all.off))?;
     Ok(Exit::Ok)
 }
 
 /// Formats the limits as a table.
-pub(super) fn limits_text(limits: &[Limit]) -> String {
+pub(super) fn limits_text(limits: &[Limit], inline: &[InlineLimit], off: &[OffLimit]) -> String {
+    let name = |name: &str, is_inline| {
+        let is_off = off.iter().any(|off| off.limit == name && off.inline == is_inline);
+        escaped(name) + if is_off { " (off)" } else { "" }
+    };
     let header = ["LIMIT", "ALGORITHM", "RATE", "CAPACITY", "ACCURACY", "OVERRIDES", "SOURCE"];
     let row = |limit: &Limit| {
         let overshoot = limit.max_overshoot.map(|part| format!(" {}%", (part * 1e6).round() / 1e4));
         let author = limit.changed_by.as_deref().map(|by| format!(", by {}", printable(by)));
         vec![
-            printable(&limit.name) + if limit.enforce { "" } else { " (dry run)" },
+            name(&limit.name, false) + if limit.enforce { "" } else { " (dry run)" },
             printable(&limit.algorithm),
             printable(&limit.rate),
             limit.capacity.to_string(),
@@ -89,12 +111,17 @@ pub(super) fn limits_text(limits: &[Limit]) -> String {
             printable(&limit.source) + &author.unwrap_or_default(),
         ]
     };
-    table(&header, limits.iter().map(row).collect())
+
+    let inline_rows = inline.iter().map(|limit| {
+        let others = [&limit.algorithm, &limit.rate, "-", &limit.accuracy, "-", "requests"].map(printable);
+        [name(&limit.name, true)].into_iter().chain(others).collect()
+    });
+    table(&header, limits.iter().map(row).chain(inline_rows).collect())
 }
 
-fn path(name: &str, by: Option<&str>) -> String {
+fn path(name: &str, rest: &str, by: Option<&str>) -> String {
     let by = by.filter(|by| !by.is_empty()).map_or_else(String::new, |by| format!("?by={}", escape(by)));
-    format!("/v1/limits/{}{by}", escape(name))
+    format!("/v1/limits/{}{rest}{by}", escape(name))
 }
 
 /// Applies `change` to the limit that the daemon has, if any.
@@ -144,7 +171,27 @@ fn set_text(answer: &SetLimit, is_new: bool) -> String {
         "\nit is kept in memory only: set data_dir, or repair its disk, to have it survive a restart of all nodes"
     };
     let limit = answer.limit.clone().unwrap_or_default();
-    format!("{} {is} {}{kept}", printable(&limit.name), limit_text(&limit))
+    format!("{} {is} {}{}{kept}", printable(&limit.name), limit_text(&limit), unchanged_text(&limit))
+}
+
+/// Names the plans and overrides, whose keys don't get the limit's new rate.
+fn unchanged_text(limit: &Limit) -> String {
+    const SHOWN_MAX: usize = 10;
+
+    let plans = limit.plans.iter().map(|plan| format!("plan {} {}", plan.name, plan.rate.rate));
+    let overrides = limit.overrides.iter().map(|one| {
+        let is_secret = limit.secret == Some(true) && !one.key.ends_with('*');
+        format!("override {} {}", if is_secret { masked(&one.key) } else { printable(&one.key) }, one.rate.rate)
+    });
+    let mut all: Vec<_> = plans.chain(overrides).collect();
+    if all.is_empty() {
+        return String::new();
+    }
+
+    if let more @ 1.. = all.len().saturating_sub(SHOWN_MAX) {
+        all.splice(SHOWN_MAX.., [format!("and {more} more")]);
+    }
+    format!("\nthese keep their rates: {}; `spillgate limit off` reaches all keys", escaped(&all.join(", ")))
 }
 
 fn deleted_text(answer: &DeletedLimit) -> String {

@@ -10,7 +10,7 @@ use crate::cli::client::{Client, ClientError};
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
 use crate::cli::terminal_text::{format_millis, printable, printable_or_dash, table};
-use crate::responses::{Cluster, Limit, Member, MemcachedServer, TopKey};
+use crate::responses::{BusyClient, Cluster, InlineLimit, Limit, Member, MemcachedServer, OffLimit, TopKey};
 use crate::text::escaped;
 
 /// How many keys each list of `status` shows.
@@ -23,6 +23,14 @@ struct Status {
     limits: Vec<Limit>,
     granted: Vec<TopKey>,
     denied: Vec<TopKey>,
+    #[serde(default)]
+    inline_limits: Vec<InlineLimit>,
+    #[serde(default)]
+    off: Vec<OffLimit>,
+    #[serde(default)]
+    networks: Vec<BusyClient>,
+    #[serde(default)]
+    user_agents: Vec<BusyClient>,
 }
 
 /// Shows the nodes, the limits, and the busiest and most denied keys. Exits with 0.
@@ -30,40 +38,56 @@ struct Status {
 /// # Errors
 /// [`ClientError`], with exit code 2.
 pub async fn status(client: &Client, output: &mut Output<'_>) -> Result<Exit, ClientError> {
+    let cluster = client.get("/v1/cluster").await?;
+    let limits = client.read_if_joined("/v1/limits").await?;
+    let granted = client.read_if_joined(&format!("/v1/top?by=granted&n={STATUS_KEYS}")).await?;
+    let denied = client.read_if_joined(&format!("/v1/top?by=denied&n={STATUS_KEYS}")).await?;
+    let inline = client.find("/v1/inline-limits").await?;
+
     let status = json!({
-        "cluster": client.get("/v1/cluster").await?,
-        "limits": list(client, "/v1/limits", "limits").await?,
-        "granted": busiest(client, "granted", STATUS_KEYS).await?,
-        "denied": busiest(client, "denied", STATUS_KEYS).await?,
+        "cluster": cluster,
+        "limits": list(limits.as_ref(), "limits"),
+        "granted": list(granted.as_ref(), "keys"),
+        "denied": list(denied.as_ref(), "keys"),
+        "inline_limits": list(inline.as_ref(), "limits"),
+        "off": list(limits.as_ref(), "off"),
+        "networks": list(granted.as_ref(), "networks"),
+        "user_agents": list(granted.as_ref(), "user_agents"),
     });
     output.print(&status, status_text)?;
     Ok(Exit::Ok)
 }
 
-async fn busiest(client: &Client, by: &str, n: usize) -> Result<Value, ClientError> {
-    list(client, &format!("/v1/top?by={by}&n={n}"), "keys").await
+/// The list in a `field` of the response. It is empty while the node joins.
+fn list(response: Option<&Value>, field: &str) -> Value {
+    response.and_then(|response| response.get(field)).cloned().unwrap_or(json!([]))
 }
 
-/// The list in a `member` of the response. It is empty while the node joins.
-async fn list(client: &Client, path: &str, member: &str) -> Result<Value, ClientError> {
-    Ok(client.read_if_joined::<Value>(path).await?.map_or(json!([]), |mut response| response[member].take()))
-}
-
-fn status_text(Status { cluster, limits, granted, denied }: &Status) -> String {
+fn status_text(status: &Status) -> String {
+    let Status { cluster, limits, granted, denied, .. } = status;
     let name = cluster.cluster.as_ref().map_or("no cluster".to_owned(), |name| format!("cluster {}", printable(name)));
     let [node, state, version] = [&cluster.node, &cluster.state, &cluster.version].map(|text| printable(text));
     let uptime = format_millis(cluster.uptime_ms as f64);
-    let parts = [
+    let mut parts = vec![
         format!("node {node}, {name}, {state}, up {uptime}, version {version}{}", store_text(cluster)),
         members_text(&cluster.members),
-        limits_text(limits),
+        limits_text(limits, &status.inline_limits, &status.off),
         keys_text("BUSIEST KEYS", granted),
         denied_text(denied),
     ];
     if cluster.state == "joining" && granted.is_empty() {
         return parts[..2].join("\n\n") + "\n\nlimits and keys are shown once the node has joined";
     }
+
+    parts.extend(clients_text("BUSIEST NETWORKS", &status.networks));
+    parts.extend(clients_text("BUSIEST USER AGENTS", &status.user_agents));
     parts.join("\n\n")
+}
+
+fn clients_text(title: &str, clients: &[BusyClient]) -> Option<String> {
+    let rows =
+        clients.iter().map(|one| vec![format!("{:.0} %", one.percent), one.requests.to_string(), escaped(&one.name)]);
+    (!clients.is_empty()).then(|| table(&["SHARE", "REQUESTS", title], rows.collect()))
 }
 
 fn memcached_line(server: &MemcachedServer) -> String {

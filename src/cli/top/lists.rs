@@ -8,8 +8,8 @@ use spillgate_core::rate::Rate;
 
 use super::seen::{Key, NodeState};
 use super::table::{Column, draw};
-use crate::cli::terminal_text::{format_millis, printable, printable_or_dash};
-use crate::responses::{Lease, Limit, Member, Rates, TopKey};
+use crate::cli::terminal_text::{escaped, format_millis, printable, printable_or_dash};
+use crate::responses::{BusyClient, Lease, Limit, Member, Rates, TopKey};
 
 /// A list on the screen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,15 +19,24 @@ pub(super) enum Kind {
     Denied,
     Members,
     Leases,
+    Networks,
+    UserAgents,
 }
 
 impl Kind {
     /// All lists, in the order in which Tab visits them.
-    pub(super) const ALL: [Self; 5] = [Self::Limits, Self::Busiest, Self::Denied, Self::Members, Self::Leases];
+    pub(super) const ALL: [Self; 7] =
+        [Self::Limits, Self::Busiest, Self::Denied, Self::Members, Self::Leases, Self::Networks, Self::UserAgents];
 
-    /// How many of them are shown. The last is only shown while leases are held.
-    pub(super) fn shown(seen: &NodeState) -> usize {
-        Self::ALL.len() - usize::from(seen.leases.is_empty())
+    /// The indices of those that are shown. The last three are only shown while they have rows.
+    pub(super) fn shown(seen: &NodeState) -> Vec<usize> {
+        let is_shown = |index: &usize| match Self::ALL[*index] {
+            Self::Leases => !seen.leases.is_empty(),
+            Self::Networks => !seen.networks.is_empty(),
+            Self::UserAgents => !seen.user_agents.is_empty(),
+            _ => true,
+        };
+        (0..Self::ALL.len()).filter(is_shown).collect()
     }
 
     const fn title(self) -> &'static str {
@@ -37,6 +46,8 @@ impl Kind {
             Self::Denied => "Most denied keys",
             Self::Members => "Nodes",
             Self::Leases => "Leases, the oldest first",
+            Self::Networks => "Busiest networks",
+            Self::UserAgents => "Busiest user agents",
         }
     }
 
@@ -60,6 +71,8 @@ impl Kind {
             Self::Members => {
                 vec![text("NODE", 12), text("STATE", 7), number("TRIP", 7), granted, denied, text("ADDRESS", 21)]
             }
+            Self::Networks => vec![text("NETWORK", 18), number("SHARE", 6), number("REQUESTS", 8)],
+            Self::UserAgents => vec![text("USER AGENT", 18), number("SHARE", 6), number("REQUESTS", 8)],
             Self::Leases => {
                 let [held, expires] = ["HELD", "EXPIRES"].map(|name| number(name, 8));
                 vec![
@@ -82,6 +95,8 @@ impl Kind {
             Self::Denied => denied(&seen.denied).map(denied_row).collect(),
             Self::Members => seen.cluster.members.iter().map(|member| member_row(member, seen)).collect(),
             Self::Leases => seen.leases.iter().map(lease_row).collect(),
+            Self::Networks => seen.networks.iter().map(client_row).collect(),
+            Self::UserAgents => seen.user_agents.iter().map(client_row).collect(),
         }
     }
 
@@ -94,7 +109,7 @@ impl Kind {
                 denied(&seen.denied).nth(row).filter(|top| !top.secret).map(|top| (&top.limit, &top.key))?
             }
             Self::Leases => seen.leases.get(row).map(|lease| (&lease.limit, &lease.key))?,
-            Self::Limits | Self::Members => return None,
+            Self::Limits | Self::Members | Self::Networks | Self::UserAgents => return None,
         };
         Some(Key { limit: limit.clone(), key: key.clone() })
     }
@@ -121,6 +136,10 @@ fn denied_row(key: &TopKey) -> Vec<String> {
 fn busy_row(key: &TopKey) -> Vec<String> {
     let (asked, waiting) = (rate(key.demand.unwrap_or_default()), key.waiting.to_string());
     vec![printable(&key.key), asked, waiting, key.denied.to_string(), printable(&key.limit)]
+}
+
+fn client_row(client: &BusyClient) -> Vec<String> {
+    vec![escaped(&client.name), format!("{:.0} %", client.percent), client.requests.to_string()]
 }
 
 fn lease_row(lease: &Lease) -> Vec<String> {

@@ -62,7 +62,7 @@ impl Screen {
             let moved = key.and_then(|key| (0..rows).find(|row| kind.key(&seen, *row).as_ref() == Some(&key)));
             *chosen = moved.unwrap_or(*chosen).min(rows.saturating_sub(1));
         }
-        self.focus = self.focus.min(Kind::shown(&seen) - 1);
+        self.focus = Kind::shown(&seen).into_iter().rfind(|index| *index <= self.focus).unwrap_or(0);
         (self.seen, self.away) = (seen, None);
     }
 
@@ -74,7 +74,10 @@ impl Screen {
     pub(super) fn press(&mut self, key: KeyCode) {
         let kind = Kind::ALL[self.focus];
         let last = kind.rows(&self.seen).len().saturating_sub(1);
-        let (lists, row) = (Kind::shown(&self.seen), &mut self.chosen[self.focus]);
+        let lists = Kind::shown(&self.seen);
+        let place = lists.partition_point(|index| *index < self.focus);
+        let row = &mut self.chosen[self.focus];
+
         match key {
             KeyCode::Esc | KeyCode::Enter | KeyCode::Backspace if self.detail.is_some() => self.detail = None,
             _ if self.detail.is_some() => {}
@@ -83,8 +86,10 @@ impl Screen {
             KeyCode::Down | KeyCode::Char('j') => *row = (*row + 1).min(last),
             KeyCode::Home => *row = 0,
             KeyCode::End => *row = last,
-            KeyCode::Tab | KeyCode::Right | KeyCode::Char('l') => self.focus = (self.focus + 1) % lists,
-            KeyCode::BackTab | KeyCode::Left | KeyCode::Char('h') => self.focus = (self.focus + lists - 1) % lists,
+            KeyCode::Tab | KeyCode::Right | KeyCode::Char('l') => self.focus = lists[(place + 1) % lists.len()],
+            KeyCode::BackTab | KeyCode::Left | KeyCode::Char('h') => {
+                self.focus = lists[(place + lists.len() - 1) % lists.len()]
+            }
             _ => {}
         }
     }
@@ -107,15 +112,21 @@ impl Screen {
     }
 
     fn draw_lists(&self, frame: &mut Frame<'_>, area: Rect) {
-        let (window, lists) = (frame.area(), Kind::shown(&self.seen));
+        let window = frame.area();
+        let shown = Kind::shown(&self.seen);
+        let lists = shown.len();
+
         let areas: Vec<(usize, Rect)> = if window.width >= GRID.0 && window.height >= GRID.1 {
             let bands = Layout::vertical(vec![Constraint::Fill(1); lists.div_ceil(2)]).split(area);
             let side_by_side = |(i, band): (usize, &Rect)| {
                 Layout::horizontal(vec![Constraint::Fill(1); (lists - 2 * i).min(2)]).spacing(2).split(*band).to_vec()
             };
-            bands.iter().enumerate().flat_map(side_by_side).enumerate().collect()
+            shown.into_iter().zip(bands.iter().enumerate().flat_map(side_by_side)).collect()
         } else if window.height >= STACK_HEIGHT {
-            Layout::vertical(vec![Constraint::Fill(1); lists]).split(area).iter().copied().enumerate().collect()
+            shown
+                .into_iter()
+                .zip(Layout::vertical(vec![Constraint::Fill(1); lists]).split(area).iter().copied())
+                .collect()
         } else {
             vec![(self.focus, area)]
         };
@@ -141,14 +152,17 @@ impl Screen {
         format!("{node}: {state}, {decides}{name}, up {uptime}")
     }
 
-    /// Warnings: the figures are old, or some nodes are silent.
+    /// Warnings: the figures are old, nodes are silent, or limits are off.
     fn notes(&self) -> Vec<String> {
         let age = || format_millis(self.seen.at.elapsed().as_millis() as f64);
         let away = self.away.as_ref().map(|reason| format!("No answer, figures are {} old: {reason}", age()));
         let silent = self.seen.cluster.members.iter().filter(|member| member.is(PeerState::Silent));
         let silent: Vec<String> = silent.map(|member| printable(&member.node)).collect();
         let silent = (!silent.is_empty()).then(|| format!("Silent: {}", silent.join(", ")));
-        away.into_iter().chain(silent).collect()
+
+        let off: Vec<String> = self.seen.off.iter().map(|off| printable(&off.limit)).collect();
+        let off = (!off.is_empty()).then(|| format!("Switched off: {}", off.join(", ")));
+        away.into_iter().chain(silent).chain(off).collect()
     }
 
     fn help(&self, width: u16) -> &'static str {

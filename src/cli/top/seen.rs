@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Instant;
 
 use crate::cli::client::{Client, ClientError};
-use crate::responses::{self, Cluster, History, Lease, Leases, Limit, Limits, Top, TopKey};
+use crate::responses::{self, BusyClient, Cluster, History, Lease, Leases, Limit, Limits, OffLimit, Top, TopKey};
 use crate::telemetry::history::INTERVAL;
 
 /// How many keys each list has.
@@ -29,6 +29,10 @@ pub(super) struct NodeState {
     /// The keys with the most demand.
     pub(super) busy: Vec<TopKey>,
     pub(super) denied: Vec<TopKey>,
+    /// The busiest networks and user agents in the rules for gateways.
+    pub(super) networks: Vec<BusyClient>,
+    pub(super) user_agents: Vec<BusyClient>,
+    pub(super) off: Vec<OffLimit>,
     /// The oldest leases that are held.
     pub(super) leases: Vec<Lease>,
     /// The key that the user has opened, and its state.
@@ -41,19 +45,26 @@ impl NodeState {
     pub(super) async fn ask(client: &Client, opened: Option<Key>) -> Result<Self, ClientError> {
         let top = async |by: &str| {
             Ok::<_, ClientError>(
-                client.read_if_joined::<Top>(&format!("/v1/top?by={by}&n={KEYS}")).await?.unwrap_or_default().keys,
+                client.read_if_joined::<Top>(&format!("/v1/top?by={by}&n={KEYS}")).await?.unwrap_or_default(),
             )
         };
         let known = match &opened {
             Some(Key { limit, key }) => client.find(&format!("/v1/keys/{}/{}", encoded(limit), encoded(key))).await?,
             None => None,
         };
+        let cluster = client.read("/v1/cluster").await?;
+        let Limits { limits, off } = client.read_if_joined("/v1/limits").await?.unwrap_or_default();
+        let Top { keys: busy, networks, user_agents, .. } = top("demand").await?;
+
         Ok(Self {
-            cluster: client.read("/v1/cluster").await?,
-            limits: client.read_if_joined::<Limits>("/v1/limits").await?.unwrap_or_default().limits,
+            cluster,
+            limits,
+            off,
             history: client.find(&format!("/v1/history?n={INTERVALS}")).await?.unwrap_or_default(),
-            busy: top("demand").await?,
-            denied: top("denied").await?,
+            busy,
+            networks,
+            user_agents,
+            denied: top("denied").await?.keys,
             leases: client.find::<Leases>(&format!("/v1/leases?n={KEYS}")).await?.unwrap_or_default().leases,
             opened: opened.map(|key| (key, known)),
             at: Instant::now(),

@@ -23,6 +23,9 @@ fn seen(keys: &[(&str, u64, u64)]) -> NodeState {
         .collect();
     NodeState {
         at: Instant::now(),
+        networks: Vec::new(),
+        user_agents: Vec::new(),
+        off: Vec::new(),
         cluster: typed(
             json!({"cluster": "prod", "node": "a", "state": "ready", "uptime_ms": 5000, "mode": "local", "members": [
             {"node": "a", "self": true, "state": "alive", "address": "10.0.0.1:8471"},

@@ -30,6 +30,13 @@ pub(super) static NODE: &[Key] = &[
     )
     .defaults_to("50_000"),
     key(
+        "log_denials",
+        Kind::Flag,
+        "Whether to log each row of the journal of denials: when it opens, and each minute while it grows. The lines \
+         have keys and addresses, which are personal data.",
+    )
+    .defaults_to("false"),
+    key(
         "data_dir",
         Kind::Path,
         "Directory in which the node saves its counts, and the limits, settings and bans that were set through the \

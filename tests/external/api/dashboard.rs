@@ -114,7 +114,10 @@ async fn a_browser_shows_a_cluster_under_load_in_which_a_node_dies() {
     wait(&mut browser, "document.querySelector('#key').open && !document.querySelector('#key-state').hidden").await;
     assert_eq!(text(&mut browser, "#key-title").await, HOSTILE);
     let denial = text(&mut browser, "#key-denial").await;
-    assert!(denial.starts_with("This node last denied a request ") && denial.contains(" because "), "{denial}");
+    assert!(denial.contains(" last denied a request ") && denial.contains(" because "), "{denial}");
+    let nodes =
+        "new Set([...document.querySelectorAll('#key-denial-list td:nth-child(2)')].map((td) => td.textContent))";
+    wait(&mut browser, &format!("{nodes}.size === 3")).await;
     // the nodes that have granted tokens of the key
     wait(&mut browser, "document.querySelectorAll('#key-nodes tr').length > 0").await;
     browser.press("Escape", 27).await;
@@ -322,6 +325,35 @@ async fn requests_that_wait_are_shown_until_they_have_their_tokens() {
     tokio::join!(work(), work(), watch);
     wait(&mut browser, "document.querySelector('#key-waiting').textContent === ''").await;
     wait(&mut browser, "document.querySelectorAll('#waiting-list tr').length === 0").await;
+    browser.close().await;
+}
+
+#[tokio::test]
+async fn a_scraper_a_rules_denials_and_an_applications_limit_are_shown() {
+    let config = format!("{LIMITS}[[rule]]\nname = 'web'\nlimits = [{{ limit = 'api' }}]\ndeny = ['203.0.113.0/24']\n");
+    let daemons = start_cluster(2, &config).await;
+    let headers = [("x-forwarded-for", "203.0.113.9"), ("user-agent", HOSTILE), ("x-forwarded-uri", "/<img>")];
+    daemons[1].allowed("web", &headers).await;
+    daemons[1].try_check(json!({"limit": {"name": "shop", "rate": "7/h"}, "key": "acme"})).await;
+    daemons[0].send("PUT", "/v1/limits/shop/off", json!({})).await;
+
+    let mut browser = open(&daemons[0], "").await;
+    wait(&mut browser, "document.querySelector('#findings').innerText.includes('shop is switched off')").await;
+    wait(&mut browser, "document.querySelector('#top-limits').innerText.includes('(rule:web)')").await;
+    go(&mut browser, "limits").await;
+    assert_eq!(text(&mut browser, "#inline-list tr").await, "shop\t7/h, switched off\t1\t0");
+    all_views_are_readable(&mut browser, &WIDTHS).await;
+
+    go(&mut browser, "keys").await;
+    assert_eq!(text(&mut browser, "#network-list td").await, "203.0.113.0/24");
+    assert_eq!(text(&mut browser, "#agent-list td").await, HOSTILE);
+    browser.evaluate("document.querySelector('#denied-list a').click()").await;
+    wait(&mut browser, "document.querySelector('#key-denial-list').innerText.includes('203.0.113.9 GET /<img>')").await;
+    browser.evaluate("location.hash = '#shop/acme'").await;
+    wait(&mut browser, "document.querySelector('#key-limit').textContent.startsWith('limit shop: 7/h')").await;
+
+    assert_eq!(browser.evaluate("document.images.length").await, 0);
+    assert!(browser.console().is_empty(), "{:?}", browser.console());
     browser.close().await;
 }
 

@@ -57,3 +57,22 @@ async fn a_joining_node_lets_redis_decide_nothing() {
         daemon.post_raw("/v1/checks", batch.to_string()).await.assert_problem(503, "unavailable", &[]);
     }
 }
+
+#[tokio::test]
+async fn the_journal_and_a_switch_work_with_redis_and_say_that_they_reach_one_node() {
+    let redis = Redis::start().await;
+    let daemon = start_with("a", &redis.section(ALWAYS)).await;
+    let check = json!({"limit": {"name": "shop", "rate": "1/h"}, "key": "k"});
+    let is_allowed = async || daemon.try_check(check.clone()).await["allowed"] == true;
+    assert_eq!([is_allowed().await, is_allowed().await], [true, false]);
+
+    let printed = daemon.command("denials k").await.good();
+    assert!(printed.contains("over_limit") && printed.contains("this node only"), "{printed}");
+    assert!(daemon.command("limit off shop").await.err.contains("this node only"));
+    assert!(is_allowed().await);
+
+    for command in ["limit on shop", "reset shop k"] {
+        daemon.command(command).await.good();
+    }
+    assert_eq!([is_allowed().await, is_allowed().await], [true, false]);
+}

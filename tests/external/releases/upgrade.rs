@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use spillgate_harness::daemon::{program, until};
+use spillgate_harness::daemon::{Daemon, program, until};
 use spillgate_harness::facts::{all_report, grants_exactly};
 use spillgate_harness::fleet::Fleet;
 use tempfile::TempDir;
@@ -180,4 +180,29 @@ async fn a_node_that_is_killed_for_an_upgrade_or_a_rollback_loses_only_its_last_
     site.replace_killed(0, old, "killed-new").await;
     site.end_day().await;
     site.end(new).await;
+}
+
+#[tokio::test]
+async fn a_node_of_the_last_release_is_named_and_keeps_switches_through_a_rollback() {
+    let limits = "[[limit]]\nname = 'api'\nrate = '0/s'\n";
+    let mut fleet = Fleet::start(TempDir::new().unwrap(), &["a", "b"], limits, &last_release(), &time(0, 12)).await;
+    let restart_as = async |mut daemon: Daemon, program: PathBuf| {
+        daemon.stop().await;
+        daemon.setup.program = program;
+        let daemon = daemon.restart().await;
+        until("it is ready", async || daemon.ready().await).await;
+        daemon
+    };
+
+    let new = restart_as(fleet.daemons.remove(1), program().into()).await;
+    for command in ["limit off api", "ban set api 192.0.2.0/24 --for 1h"] {
+        assert!(new.command(command).await.err.contains("too old to obey this: a"), "{command}");
+    }
+    assert_eq!(new.get("/v1/denials").await["missing"][0], "a");
+    fleet.daemons[0].command("denials").await.assert_fails(2, &["too old"]);
+
+    let old = restart_as(new, last_release()).await;
+    assert_eq!(old.check("k", 1).await["allowed"], false);
+    assert!(old.get("/v1/cluster").await["health"]["files_set_aside"][0].is_null());
+    assert_eq!(restart_as(old, program().into()).await.check("k", 1).await["allowed"], true);
 }

@@ -13,7 +13,7 @@ use super::rule::{Origin, Rule, RuleSource};
 use super::settings::KeySettings;
 use super::spec::RuleSpec;
 use crate::key::fnv;
-use crate::records::{Kind, Records, Subject};
+use crate::records::{Kind, Records, Subject, SwitchedOff};
 use crate::time::Now;
 
 /// The most rules that are cached, so that keys with the same settings can share one rule.
@@ -47,8 +47,11 @@ type SharedRules = BTreeMap<(usize, Vec<u8>), Arc<Rule>>;
 /// The configured limits, and the tally of each.
 #[derive(Debug)]
 pub struct Catalog {
-    /// The configured limits.
+    /// The configured limits as they apply: one that is switched off is a dry run.
     pub limits: Arc<Limits>,
+    /// The configured limits, whatever their switches say.
+    pub(crate) defined: Arc<Limits>,
+    pub(crate) switched_off: Vec<SwitchedOff>,
     /// The settings and bans of single keys.
     pub records: Arc<Records>,
     tallies: BTreeMap<String, TallyId>,
@@ -61,16 +64,25 @@ impl Catalog {
     /// A catalog of these limits.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
-        Self::empty(Arc::default(), BTreeMap::new(), vec![TALLY_OTHER_NAME.to_owned()]).replaced(limits)
+        Self::empty(Arc::default(), BTreeMap::new(), vec![TALLY_OTHER_NAME.to_owned()]).replaced(limits, Vec::new())
     }
 
     fn empty(records: Arc<Records>, tallies: BTreeMap<String, TallyId>, names: Vec<String>) -> Self {
-        Self { limits: Arc::default(), records, tallies, names, shared: Mutex::default(), has_own_counts: false }
+        Self {
+            limits: Arc::default(),
+            defined: Arc::default(),
+            switched_off: Vec::new(),
+            records,
+            tallies,
+            names,
+            shared: Mutex::default(),
+            has_own_counts: false,
+        }
     }
 
     /// Replaces the limits. Limits that stay keep their tallies, and no tally is reused.
     #[must_use]
-    pub fn replaced(&self, limits: Limits) -> Self {
+    pub fn replaced(&self, limits: Limits, switched_off: Vec<SwitchedOff>) -> Self {
         let mut next = Self::empty(Arc::clone(&self.records), self.tallies.clone(), self.names.clone());
         next.has_own_counts = limits.iter().any(|(_, limit)| !limit.count_tags().is_empty());
         for (name, _) in limits.iter() {
@@ -81,8 +93,24 @@ impl Catalog {
                 next.names.push(name.to_owned());
             }
         }
-        next.limits = Arc::new(limits);
+
+        next.defined = Arc::new(limits);
+        next.limits = Arc::clone(&next.defined);
+        for off in switched_off.iter().filter(|off| !off.is_inline) {
+            Arc::make_mut(&mut next.limits).switch_off(&off.limit);
+        }
+        next.switched_off = switched_off;
         next
+    }
+
+    /// Whether a limit is switched off.
+    pub(crate) fn is_off(&self, limit: &str, origin: Origin) -> bool {
+        self.switched_off.iter().any(|off| off.limit == limit && off.is_inline == (origin == Origin::Inline))
+    }
+
+    /// Whether a limit denies requests while it is switched on.
+    pub(crate) fn enforces_when_on(&self, limit: &str, origin: Origin) -> bool {
+        origin == Origin::Inline || self.defined.find(limit).is_some_and(|limit| limit.rule().spec().enforce)
     }
 
     /// Names by [`TallyId`].

@@ -290,6 +290,17 @@ impl Limits {
         Ok(Self(by_name))
     }
 
+    /// Makes a limit a dry run, with all its plans and overrides.
+    pub(super) fn switch_off(&mut self, name: &str) {
+        let Some(Limit { rule, exact, prefixes, patterns, plans, .. }) = self.0.get_mut(name) else { return };
+
+        let overrides =
+            exact.values_mut().chain(prefixes.iter_mut().map(|(_, rule)| rule)).chain(patterns.values_mut());
+        for rule in overrides.chain(plans.values_mut().flatten()).chain([rule]) {
+            *rule = Arc::new(rule.with_enforce(false));
+        }
+    }
+
     /// The limit of that name.
     #[must_use]
     pub fn find(&self, name: &str) -> Option<&Limit> {

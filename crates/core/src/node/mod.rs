@@ -240,13 +240,13 @@ impl Node {
         self.limiter.summary().get()
     }
 
-    /// The configured limits.
+    /// The configured limits, whether or not they are switched off.
     #[must_use]
     pub fn limits(&self) -> Arc<Limits> {
-        Arc::clone(&self.table().catalog().limits)
+        Arc::clone(&self.table().catalog().defined)
     }
 
-    /// Replaces the limits. Used tokens stay used.
+    /// Replaces the limits, and applies the records that switch them off. Used tokens stay used.
     pub fn set_limits(&self, limits: Limits, now: Now) {
         // Under a smaller limit, this node's slice may be in debt while peers still hold tokens. `cover_debt` asks the
         // peers for them.

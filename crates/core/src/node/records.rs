@@ -33,7 +33,7 @@ impl Node {
 
     /// Processes a message that a peer has passed to [`Outbox::send_records`]. This may take some milliseconds.
     ///
-    /// `follow_limits` is called if a limit has changed. It must parse the limits and call [`Self::set_limits`], because a
+    /// `follow_limits` is called if a limit or its switch has changed. It must parse the limits and call [`Self::set_limits`], because a
     /// starting node may begin to decide right afterwards.
     #[doc(hidden)]
     pub fn receive_records(
@@ -47,7 +47,7 @@ impl Node {
         let merge = |records| self.merge(records, Source::Copy, now);
         let send = |to: Option<&_>, bytes| outbox.send_records(to, bytes);
         let (merged, pulled) = self.exchange.receive(&self.records, (from, bytes), now.at, merge, send);
-        if merged.news.iter().any(Record::is_limit) {
+        if merged.news.iter().any(|record| record.is_limit() || record.is_switch()) {
             follow_limits();
         }
         if let Some(pulled) = pulled {
@@ -77,6 +77,10 @@ impl Node {
         for record in records {
             let Some(Subject { kind, limit, key }) = record.subject() else { continue };
             let Ok(value) = record.value() else { continue };
+            if matches!(kind, Kind::Off | Kind::NetworkBan) {
+                continue;
+            }
+
             let origin = if kind == Kind::InlineBan { Origin::Inline } else { Origin::Configured };
             let has_new_settings = are_news && kind == Kind::Settings;
             let since =

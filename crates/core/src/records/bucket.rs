@@ -150,8 +150,8 @@ impl Bucket {
                 }
                 self.counts.settings = self.counts.settings.wrapping_add_signed(change);
             }
-            Some(Subject { kind: kind @ (Kind::Ban | Kind::InlineBan), limit, .. }) => {
-                let limit = if kind == Kind::Ban { limit } else { "" };
+            Some(Subject { kind: kind @ (Kind::Ban | Kind::InlineBan | Kind::NetworkBan), limit, .. }) => {
+                let limit = if kind == Kind::InlineBan { "" } else { limit };
                 match self.bans_under(limit).wrapping_add_signed(change) {
                     0 => self.bans.remove(limit),
                     bans => self.bans.insert(limit.into(), bans),
@@ -166,7 +166,7 @@ impl Bucket {
                 }
                 self.limit_bytes = self.limit_bytes.wrapping_add_signed(change * record.size().cast_signed());
             }
-            Some(Subject { kind: Kind::TopUp, .. }) | None => {}
+            Some(Subject { kind: Kind::TopUp | Kind::Off, .. }) | None => {}
         }
     }
 

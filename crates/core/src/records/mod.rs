@@ -15,9 +15,11 @@ mod bucket;
 mod exchange;
 mod limits;
 mod message;
+mod networks;
 mod patches;
 mod pull;
 mod record;
+mod switches;
 #[cfg(test)]
 mod tests;
 
@@ -37,6 +39,7 @@ pub use self::limits::{AUTHOR_BYTES_MAX, LIMITS_MAX, LimitChange, LimitsFull};
 pub use self::patches::Setting;
 use self::record::REMOVAL_REMEMBERED;
 pub use self::record::{Kind, LIMIT_BYTES_MAX, Record, RecordError, Subject, Value, batches, decode, encode};
+pub use self::switches::SwitchedOff;
 use crate::time::Now;
 
 /// The most keys that can have settings.
@@ -82,13 +85,20 @@ pub struct Records {
     idle: (AtomicU64, AtomicU64),
     /// The bucket at which [`Self::expire`] continues.
     next_expired: AtomicUsize,
+    banned_prefixes: networks::BannedPrefixes,
 }
 
 impl Default for Records {
     fn default() -> Self {
         let buckets = (0..=LIMITS_BUCKET).map(|_| RwLock::default()).collect();
         let idle = (AtomicU64::new(0), AtomicU64::new(u64::MAX));
-        Self { buckets, counts: Default::default(), idle, next_expired: AtomicUsize::new(0) }
+        Self {
+            buckets,
+            counts: Default::default(),
+            idle,
+            next_expired: AtomicUsize::new(0),
+            banned_prefixes: Default::default(),
+        }
     }
 }
 
@@ -183,8 +193,8 @@ impl Records {
         let name = subject.name();
         let (version, known) = self.next_version(&name, now);
         let kept_until = ends.map(|ends| match subject.kind {
-            Kind::Settings | Kind::Limit => ends.max(now.wall_millis()) + REMOVAL_REMEMBERED,
-            Kind::Ban | Kind::InlineBan | Kind::TopUp => {
+            Kind::Settings | Kind::Limit | Kind::Off => ends.max(now.wall_millis()) + REMOVAL_REMEMBERED,
+            Kind::Ban | Kind::InlineBan | Kind::NetworkBan | Kind::TopUp => {
                 ends.max(known.and_then(|known| known.kept_until).unwrap_or(0))
             }
         });
@@ -225,6 +235,8 @@ impl Records {
         if record.is_limit() && LimitChange::of(record).is_none() {
             return Err(RecordError("the change of a limit has a name or a time out of range".to_owned()));
         }
+        self.banned_prefixes.note(record, &value);
+
         self.change(self.bucket(&record.name), |bucket| {
             if self.counts().records >= RECORDS_MAX && bucket.value(&record.name).is_none() {
                 return Err(RecordError(format!("this node has {RECORDS_MAX} records already")));

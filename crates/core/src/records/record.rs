@@ -58,6 +58,16 @@ pub enum Kind {
     Limit,
     /// The top-up of a key under a metered limit.
     TopUp,
+    /// A limit that is switched off. Its key names the limit's origin.
+    Off,
+    /// The ban of a network under a configured limit. Its key is the network, like `203.0.113.0/24`.
+    NetworkBan,
+}
+
+impl Kind {
+    /// All kinds, by their numbers.
+    const ALL: [Self; 7] =
+        [Self::Settings, Self::Ban, Self::InlineBan, Self::Limit, Self::TopUp, Self::Off, Self::NetworkBan];
 }
 
 /// What a record belongs to.
@@ -79,7 +89,7 @@ impl<'a> Subject<'a> {
 
     pub(super) fn of(name: &'a [u8]) -> Option<Self> {
         let (kind, rest) = name.split_first()?;
-        let kind = *[Kind::Settings, Kind::Ban, Kind::InlineBan, Kind::Limit, Kind::TopUp].get(usize::from(*kind))?;
+        let kind = *Kind::ALL.get(usize::from(*kind))?;
         let (limit, key) = std::str::from_utf8(rest).ok()?.split_once('\0')?;
         Some(Self { kind, limit, key })
     }
@@ -99,6 +109,12 @@ pub struct Value {
 }
 
 impl Value {
+    /// Whether this ban is an administrator's. Bans that versions up to 0.5.0 have made count as such.
+    #[must_use]
+    pub const fn is_administrators_ban(&self) -> bool {
+        self.content.is_empty()
+    }
+
     pub(super) fn applies_at(&self, millis: u64) -> bool {
         self.ends.is_none_or(|ends| ends > millis)
     }
@@ -138,6 +154,12 @@ impl Record {
     #[must_use]
     pub fn is_limit(&self) -> bool {
         is_limit(&self.name)
+    }
+
+    /// Whether the record switches a limit off or on.
+    #[must_use]
+    pub fn is_switch(&self) -> bool {
+        self.name.first() == Some(&(Kind::Off as u8))
     }
 
     /// Decodes and validates the record's value.

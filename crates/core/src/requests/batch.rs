@@ -225,7 +225,7 @@ impl Limiter {
             count(shard, tally, &decision, attempt, enforced);
             return Ok(decision);
         }
-        shard.tallies().undo(tally, attempt.reason(), enforced);
+        shard.tallies().undo(tally, attempt.counted_reason(check.cost), enforced);
         Ok(Decision { allowed: false, ..decision })
     }
 

@@ -40,6 +40,12 @@ impl Attempt {
             Self::Again(reason) => reason,
         }
     }
+
+    /// The reason under which the statistics have counted the last attempt of a request for `cost` tokens.
+    #[inline(always)]
+    pub(super) fn counted_reason(self, cost: u64) -> Option<Reason> {
+        self.reason().filter(|reason| is_counted(cost, Some(*reason)))
+    }
 }
 
 /// A check, with the key's id, the time and the state of the cluster that are needed to decide it.
@@ -435,10 +441,20 @@ pub(crate) fn reserved(rule: &Rule, priority: &str) -> Result<u64, CheckError> {
     })
 }
 
+/// Whether the statistics count a decision. A peek is neither a grant nor a denial.
+#[inline(always)]
+fn is_counted(cost: u64, reason: Option<Reason>) -> bool {
+    cost > 0 || reason == Some(Reason::Unavailable)
+}
+
 /// Adds a decision to the statistics of its limit. For a retry, first removes the previous attempt's refusal.
 #[inline(always)]
 pub(crate) fn count(shard: &mut Shard, tally: u16, decision: &Decision, attempt: Attempt, enforced: bool) {
-    shard.tallies().undo(tally, attempt.reason(), enforced);
+    shard.tallies().undo(tally, attempt.counted_reason(decision.cost), enforced);
+    if !is_counted(decision.cost, decision.reason) {
+        return;
+    }
+
     match decision.reason {
         None => shard.tallies().allow(tally, decision.cost),
         Some(reason) => shard.tallies().deny(tally, reason, enforced),

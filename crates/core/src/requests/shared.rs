@@ -251,7 +251,7 @@ impl Limiter {
         }
         let tally = shard.catalog().tally(rule);
         if !decision.allowed && decision.reason.is_none() {
-            shard.tallies().undo(tally, attempt.reason(), rule.spec().enforce);
+            shard.tallies().undo(tally, attempt.counted_reason(decision.cost), rule.spec().enforce);
         } else if is_request {
             count(&mut shard, tally, decision, attempt, rule.spec().enforce);
         }

@@ -193,7 +193,7 @@ impl Limiter {
         let tally = shard.catalog().tally(&query.rule);
         let enforced = query.rule.spec().enforce;
         if is_spared {
-            shard.tallies().undo(tally, attempt.reason(), enforced);
+            shard.tallies().undo(tally, attempt.counted_reason(decision.cost), enforced);
         } else {
             count(&mut shard, tally, &decision, attempt, enforced);
         }
@@ -273,7 +273,7 @@ impl Limiter {
         };
         match attempt {
             Some(attempt) if decision.reason.is_none() => {
-                shard.tallies().undo(tally, attempt.reason(), enforced);
+                shard.tallies().undo(tally, attempt.counted_reason(decision.cost), enforced);
                 return Ok(Some(Decision { allowed: false, ..decision }));
             }
             Some(attempt) => count(&mut shard, tally, &decision, attempt, enforced),

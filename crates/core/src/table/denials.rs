@@ -47,13 +47,13 @@ impl Denials {
         self.last
     }
 
-    /// Counts a decision if it is a denial.
+    /// Counts a decision if it is a denial. A peek is none.
     ///
     /// For a retry, `before` is the reason why the previous attempt was refused. That refusal is subtracted again, so
     /// that each request is counted once.
     #[inline(always)]
     pub fn note(&mut self, rule: &Rule, decision: &Decision, before: Option<Reason>, now: Instant) {
-        if decision.allowed && before.is_none() {
+        if decision.allowed && before.is_none() || decision.cost == 0 {
             return;
         }
         let undone = u32::from(rule.spec().enforce && before.is_some_and(is_denial));

@@ -42,6 +42,11 @@ pub(super) struct Eviction {
 }
 
 impl Eviction {
+    /// Whether the shard has a key of that limit.
+    pub fn has_keys_of(&self, limit: LimitId) -> bool {
+        self.keys.contains_key(&limit)
+    }
+
     pub fn note_added(&mut self, rule: &Rule) {
         *self.keys.entry(rule.limit_id()).or_default() += 1;
         self.metered += usize::from(rule.is_metered());

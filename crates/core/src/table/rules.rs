@@ -330,6 +330,9 @@ impl Shard {
                 let since = changed_at(&catalog).filter(|since| Some(*since) != changed_at(&before));
                 let index = self.renew(index, since.unwrap_or(now.wall), now);
                 visit(&mut self.entries[index]);
+            } else if catalog.is_off(rule.limit(), Origin::Inline) != before.is_off(rule.limit(), Origin::Inline) {
+                // in a new `Arc`, the rule matches that of no request, so the next one looks at the switch
+                self.entries[index].rule = Arc::new(rule.with_enforce(true));
             }
         }
     }

@@ -10,6 +10,7 @@ use super::{Entry, Shard, ShardIndex, Tally, Urgency};
 use crate::decision::LimitRef;
 use crate::key::{KeyHash, KeyId};
 use crate::limit::{Catalog, Limits, Origin, Rule};
+use crate::records::SwitchedOff;
 use crate::time::{Instant, Now};
 use crate::view::{TopBy, TopKey};
 
@@ -33,6 +34,8 @@ pub struct Table {
     hasher: Arc<Hasher>,
     /// [`Catalog::has_own_counts`], which a check reads without a lock.
     has_own_counts: AtomicBool,
+    /// Whether any limit is switched off. A request reads it without a lock.
+    has_switched_off: AtomicBool,
     shards: Box<[Padded]>,
     catalog: RwLock<Arc<Catalog>>,
     /// The wall-clock time at which the newest restored part of the log of metered usage was saved. A snapshot that is
@@ -56,7 +59,14 @@ impl Table {
             |_| Padded(Mutex::new(Shard::new(Arc::clone(&catalog), Arc::clone(&hasher), entries_max, clustered)));
         let shards = (0..shards).map(shard).collect();
         let has_own_counts = catalog.has_own_counts().into();
-        Self { hasher, has_own_counts, shards, catalog: RwLock::new(catalog), usage_saved: AtomicU64::new(0) }
+        Self {
+            hasher,
+            has_own_counts,
+            has_switched_off: false.into(),
+            shards,
+            catalog: RwLock::new(catalog),
+            usage_saved: AtomicU64::new(0),
+        }
     }
 
     /// The id under which a key's state is kept. A plan with another period than its limit has an id of its own.
@@ -128,8 +138,11 @@ impl Table {
     /// Replaces the limits, and passes each entry of a configured limit to `visit`. Used tokens stay used. Returns the
     /// catalog from before and the new one.
     pub(crate) fn set_limits(&self, limits: Limits, now: Now, visit: impl Fn(&mut Entry)) -> [Arc<Catalog>; 2] {
+        let switched_off = self.catalog().records.switched_off(now);
+        self.has_switched_off.store(!switched_off.is_empty(), Relaxed);
+
         let mut catalog = self.catalog.write();
-        let new = Arc::new(catalog.replaced(limits));
+        let new = Arc::new(catalog.replaced(limits, switched_off));
         let before = std::mem::replace(&mut *catalog, Arc::clone(&new));
         self.has_own_counts.store(new.has_own_counts(), Relaxed);
         drop(catalog);
@@ -137,6 +150,18 @@ impl Table {
             shard.set_catalog(Arc::clone(&new), now, &visit);
         }
         [before, new]
+    }
+
+    /// Whether a limit is switched off.
+    #[must_use]
+    pub fn is_off(&self, limit: &str, origin: Origin) -> bool {
+        self.has_switched_off.load(Relaxed) && self.catalog().is_off(limit, origin)
+    }
+
+    /// The limits that were switched off when the limits were last set.
+    #[must_use]
+    pub fn switched_off(&self) -> Vec<SwitchedOff> {
+        self.catalog().switched_off.clone()
     }
 
     /// Returns whether the level of any key that is not metered may have changed since the last call, other than by the

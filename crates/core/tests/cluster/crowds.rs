@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use spillgate_core::bans::{BanError, prepare};
+use spillgate_core::bans::{Author, BanError, prepare};
 use spillgate_core::decision::{Check, LimitRef, Reason};
 use spillgate_core::lease::{Change, ENDED_MAX, LEASES_MAX, LeaseError, LeaseId};
 use spillgate_core::limit::{Accuracy, Algorithm, Ban, Limit, Limits, Origin, Rule, RuleSpec};
@@ -110,7 +110,15 @@ fn the_bans_of_applications_leave_room_for_those_of_a_limit() {
         Arc::new(Rule::new("own", Origin::Inline, limit(Algorithm::TokenBucket, "1/s", Accuracy::Strict)).unwrap());
     for n in 0..=BANS_MAX / 4 {
         let (node, now) = (cluster.node(0), cluster.present(0));
-        match prepare(&node.limits(), node.records(), LimitRef::Inline(&own), &n.to_string(), Nanos(60 * SECOND), now) {
+        match prepare(
+            &node.limits(),
+            node.records(),
+            LimitRef::Inline(&own),
+            &n.to_string(),
+            Nanos(60 * SECOND),
+            Author::Program,
+            now,
+        ) {
             Ok(ban) if n < BANS_MAX / 4 => cluster.publish(vec![ban]),
             refused => assert_eq!((n, refused.err()), (BANS_MAX / 4, Some(BanError::Full(n)))),
         }

@@ -113,7 +113,9 @@ fn a_flood_of_bans_from_an_application_leaves_room_for_bans_by_hand() {
     let login = Arc::new(Rule::new("login", Origin::Inline, spec).unwrap());
     cluster().call(0, |node, now, _| {
         let ban = |limit, key: &str| {
-            let ban = bans::prepare(&node.limits(), node.records(), limit, key, Nanos::from_secs(60), now);
+            let author =
+                if matches!(limit, LimitRef::Inline(_)) { bans::Author::Program } else { bans::Author::Administrator };
+            let ban = bans::prepare(&node.limits(), node.records(), limit, key, Nanos::from_secs(60), author, now);
             ban.map(|ban| assert_eq!(node.merge(vec![ban], Source::Copy, now).news.len(), 1))
         };
         (0..BANS_MAX / 4).for_each(|i| ban(LimitRef::Inline(&login), &i.to_string()).unwrap());

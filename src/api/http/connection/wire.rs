@@ -89,7 +89,7 @@ impl CommonHead {
         let asked = (decision.capacity, decision.window, own, second);
         if self.limit != name || known != asked || self.text.is_empty() {
             (self.capacity, self.window, self.own, self.second) = asked;
-            self.kind = own.unwrap_or_else(|| kind_of(answer.limit));
+            self.kind = kind_of(answer.limit);
             name.clone_into(&mut self.limit);
             self.text.clear();
             self.text.extend_from_slice(b"HTTP/1.1 200 OK\r\ncontent-type: application/json");

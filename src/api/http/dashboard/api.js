@@ -26,11 +26,19 @@
  * @typedef {{ lease: string, limit: string, key: string, cost: number, holder: string | null, node: string, age_ms: number,
  *   expires_in_ms: number }} Lease
  */
-/** @typedef {{ limit: string, key: string, until: string, ends_in_ms: number }} Ban */
+/** @typedef {{ limit: string, key: string, until: string, ends_in_ms: number, network?: true }} Ban */
 /**
  * @typedef {{ limit: string, key: string, denied: number, demand?: number, waiting?: number, longest_wait_ms?: number,
- *   secret?: true }} TopKey
+ *   secret?: boolean }} TopKey
  */
+/**
+ * @typedef {{ limit: string, key: string, reason: string, dry_run: boolean, count: number, last: string, node: string,
+ *   address: string | null, method: string | null, path: string | null }} DenialRow
+ */
+/** @typedef {{ denials: DenialRow[], most_denied: TopKey[], omitted: number, missing: string[], this_node_only: boolean }} Denials */
+/** @typedef {{ name: string, requests: number, percent: number }} BusyClient */
+/** @typedef {{ name: string, rate: string, allowed: number, denied: number, would_deny: number }} InlineLimit */
+/** @typedef {{ limit: string, inline: boolean }} OffLimit */
 /** @typedef {{ node: string, incarnation: number, recent: number, age_ms: number }} Replica */
 /**
  * @typedef {{ limit: string, key: string, algorithm: string, accuracy: string, rate: string, capacity: number, level: number,

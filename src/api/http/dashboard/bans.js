@@ -31,7 +31,7 @@ export class Bans {
     // two secret keys may have the same end, so only its place tells a row apart
     const name = (/** @type {Ban} */ ban) => String(bans.indexOf(ban));
     table('ban-list', this.more.cut(bans, 'bans'), name, (row, ban) => {
-      fill(row, [visible(ban.key), ban.limit, moment(ban.until), time(ban.ends_in_ms)]);
+      fill(row, [visible(ban.key) + (ban.network ? ' (network)' : ''), ban.limit, moment(ban.until), time(ban.ends_in_ms)]);
     });
   }
 }

@@ -68,6 +68,11 @@ export const REASONS = {
   partition: 'the nodes that answered had too few tokens, and another node is silent',
   too_large: 'its cost was above the capacity',
   banned: 'the key is banned',
+  network_banned: 'the client\'s network is banned',
+  deny_list: 'the client\'s address is in the rule\'s deny',
+  too_many_keys: 'the request had too many values for its key',
+  queue_full: 'too many requests waited already',
+  unavailable: 'the node could not decide, and the rule denies then',
 };
 
 /**

@@ -1,15 +1,30 @@
 /** All that the node knows of one key. */
 
 /** @import { Named } from './address.js' */
-/** @import { Key, Limit, Replica, UsageRow } from './api.js' */
+/** @import { Denials, Key, Limit, Replica, UsageRow } from './api.js' */
 
 import { leaveKey } from './address.js';
 import { get } from './api.js';
-import { REASONS, age, compareNames, exact, moment, number, visible } from './format.js';
+import { getDenials, lastDenial, showRows } from './denials.js';
+import { age, compareNames, exact, moment, number, visible } from './format.js';
 import { fill, find, say, sayMessage, table } from './page.js';
 import { isMetered, showPeriods } from './usage.js';
 
 const EVERY_MS = 2000;
+const DENIAL_ROWS = 10;
+/** Stands for all limits. Like the name of a rule's own denials, it begins with a character that no limit has. */
+export const ANY_LIMIT = '(any)';
+
+/**
+ * The state of a key, or why a browser can't get it.
+ * @param {string} key
+ * @param {string} path
+ * @returns {Promise<Key | string>}
+ */
+async function stateOf(key, path) {
+  // browsers take these for steps in the path, however they are written
+  return /^\.\.?$/.test(key) ? 'A browser can\'t ask for this key. Use curl --path-as-is.' : await get(`v1/keys/${path}`);
+}
 
 /** One key, in a window of its own while the page's address names it. */
 export class KeyWindow {
@@ -58,6 +73,7 @@ export class KeyWindow {
     say(find('key-limit', HTMLElement), `limit ${visible(limit)}`);
     say(find('key-denial', HTMLElement), '');
     find('key-state', HTMLElement).hidden = true;
+    find('key-denials', HTMLElement).hidden = true;
     if (!this.dialog.open) {
       this.opener = document.activeElement;
       this.dialog.showModal();
@@ -73,12 +89,12 @@ export class KeyWindow {
     let answer;
     /** @type {UsageRow[]} */
     let periods = [];
+    /** @type {Denials | null} */
+    let denials = null;
     const path = `${encodeURIComponent(limit)}/${encodeURIComponent(key)}`;
     try {
-      // browsers take these for steps in the path, however they are written
-      answer = /^\.\.?$/.test(key)
-        ? 'A browser can\'t ask for this key. Use curl --path-as-is.'
-        : await get(`v1/keys/${path}`);
+      denials = await getDenials(limit === ANY_LIMIT ? { key } : { limit, key }, DENIAL_ROWS);
+      answer = limit.startsWith('(') ? lastDenial(denials) : await stateOf(key, path);
       metered ??= (await get('v1/limits')).limits.some((/** @type {Limit} */ known) => known.name === limit && isMetered(known));
       if (typeof answer !== 'string' && metered) {
         // nodes that share only Redis have a key's state, but no rows
@@ -91,23 +107,28 @@ export class KeyWindow {
       return;
     }
     this.metered = metered;
+    if (denials) {
+      showRows(denials);
+    }
     find('key-state', HTMLElement).hidden = typeof answer === 'string';
     if (typeof answer === 'string') {
       sayMessage(find('key-denial', HTMLElement), answer);
     } else {
-      this.update(answer);
+      this.update(answer, denials ? lastDenial(denials) : '');
       showPeriods(periods);
     }
     this.timer = setTimeout(() => void this.watch(named), EVERY_MS);
   }
 
-  /** @param {Key} key */
-  update(key) {
-    const { capacity, level, weight, allowance, last_denied: reason, last_denied_age_ms: since } = key;
+  /**
+   * @param {Key} key
+   * @param {string} last why it was last denied
+   */
+  update(key, last) {
+    const { capacity, level, weight, allowance } = key;
     say(find('key-limit', HTMLElement), `limit ${key.limit}${key.plan ? `, plan ${key.plan}` : ''}: ${key.rate}, ${key.algorithm}, ${key.accuracy}`);
-    const last = reason && `This node last denied a request ${since ? `${age(since)} ago ` : ''}because ${REASONS[reason] ?? reason} (${reason}).`;
     const ban = key.banned_until && `This key is banned until ${moment(key.banned_until)}.`;
-    say(find('key-denial', HTMLElement), key.warnings?.[0]?.detail ?? ban ?? last ?? 'This node has denied no request lately.');
+    sayMessage(find('key-denial', HTMLElement), [ban ?? last, visible(key.warnings?.[0]?.detail ?? '')].join(' ').trim());
     const requests = key.waiting === 1 ? '1 request waits' : `${exact(key.waiting)} requests wait`;
     say(find('key-waiting', HTMLElement), key.waiting > 0 ? `${requests} for this key at this node.` : '');
     // several nodes can grant the last token at the same moment, and costs can be charged afterwards

@@ -1,10 +1,12 @@
 /** The keys that are denied most, that are busiest, and for which requests wait. */
 
-/** @import { Limit, News, TopKey } from './api.js' */
+/** @import { BusyClient, News, TopKey } from './api.js' */
 
 import { fragment } from './address.js';
 import { ROWS, get } from './api.js';
+import { coverage, getDenials } from './denials.js';
 import { exact, number, time, visible } from './format.js';
+import { ANY_LIMIT } from './key.js';
 import { fill, find, list, make, more, say, table } from './page.js';
 
 const FEW = 15;
@@ -33,6 +35,17 @@ export function showKeys(id, keys, figures) {
   });
 }
 
+/**
+ * @param {string} id of a table's body
+ * @param {BusyClient[]} clients
+ */
+function showClients(id, clients) {
+  table(id, clients.slice(0, FEW), ({ name }) => name, (row, { name, percent, requests }) => {
+    fill(row, [visible(name), `${number(percent)} %`, number(requests)]);
+    row.title = visible(name);
+  });
+}
+
 export class Keys {
   /** Tokens asked for in each second, on average. @type {Map<string, TopKey & { demand: number }>} */
   busy = new Map();
@@ -54,18 +67,23 @@ export class Keys {
   async look({ all }) {
     this.waiting = (await get(`v1/top?by=waiting&n=${ROWS}`)).keys;
     if (all) {
-      const paths = ['v1/limits', `v1/top?by=demand&n=${ROWS}`, `v1/top?by=denied&n=${ROWS}`];
-      const [{ limits }, busy, denied] = await Promise.all(paths.map(get));
-      this.choose(limits);
-      this.add(busy.keys, denied.keys);
+      const paths = ['v1/limits', 'v1/inline-limits', `v1/top?by=demand&n=${ROWS}`];
+      const [denials, configured, inline, busy] = await Promise.all([getDenials({}, 1), ...paths.map(get)]);
+      this.choose([...configured.limits, ...inline.limits, { name: ANY_LIMIT }]);
+      this.add(busy.keys, denials.most_denied);
+      say(find('denied-coverage', HTMLElement), coverage(denials));
+
+      find('clients', HTMLElement).hidden = !busy.user_agents;
+      showClients('network-list', busy.networks ?? []);
+      showClients('agent-list', busy.user_agents ?? []);
     }
     this.show();
   }
 
-  /** @param {Limit[]} limits */
+  /** @param {{ name: string }[]} limits */
   choose(limits) {
     const option = () => make('option');
-    list(find('look-up-limit', HTMLElement), limits, ({ name }) => name, option, (element, { name }) => say(element, name));
+    list(find('look-up-limit', HTMLElement), [...new Set(limits.map(({ name }) => name))], (name) => name, option, say);
   }
 
   /**
@@ -88,7 +106,7 @@ export class Keys {
       known.demand += (key.demand ?? 0) * weight;
       this.busy.set(fragment(key.limit, key.key), known);
     });
-    this.denied = denied.filter((key) => key.denied > 0);
+    this.denied = denied;
   }
 
   show() {

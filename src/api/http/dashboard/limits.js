@@ -1,11 +1,11 @@
 /** The limits: what each has granted and denied in the last minutes. */
 
-/** @import { History, Limit, LimitHistory, News, Series } from './api.js' */
+/** @import { History, InlineLimit, Limit, LimitHistory, News, OffLimit, Series } from './api.js' */
 
 import { get } from './api.js';
 import { chart, draw, drawPeaks, markMinutes } from './chart.js';
 import { REASONS, number, rate, some, visible } from './format.js';
-import { find, list, make, more, say } from './page.js';
+import { fill, find, list, make, more, say, table } from './page.js';
 import { PLACES, PRESENT, added, means, ranked, sum } from './series.js';
 
 const FEW = 8;
@@ -42,11 +42,23 @@ function why(series, seconds) {
   return [reasons && `denied in ${(PLACES * seconds) / 60} min: ${reasons}`, dry, undecided].filter(Boolean).join('; ') || 'none denied';
 }
 
+/** @param {string} name */
+function aboutUnconfigured(name) {
+  if (name.startsWith('(rule:')) {
+    return 'requests from addresses in the rule\'s deny';
+  }
+  return name === '(other)' ? 'limits that callers define' : 'not configured at this node, or no longer';
+}
+
 export class Limits {
   /** @type {History | null} */
   history = null;
   /** @type {Limit[]} */
   limits = [];
+  /** @type {InlineLimit[]} */
+  inline = [];
+  /** @type {OffLimit[]} */
+  off = [];
   /** When `history` arrived. Its last interval ended about one and a half intervals earlier. */
   received = 0;
 
@@ -68,7 +80,10 @@ export class Limits {
     [this.history, this.received] = [history, Date.now()];
     try {
       if (all) {
-        this.limits = (await get('v1/limits')).limits;
+        const [configured, inline] = await Promise.all(['v1/limits', 'v1/inline-limits'].map(get));
+        this.limits = configured.limits;
+        this.off = configured.off ?? [];
+        this.inline = inline.limits;
       }
     } finally {
       // a joining node has no list of limits, but has counted its responses
@@ -92,6 +107,20 @@ export class Limits {
     say(find('limits-idle', HTMLElement), idle.length > 0 ? `Not asked for: ${some(idle, FEW)}` : none);
     const minutes = (PLACES * history.interval_ms) / 60_000;
     say(find('span', HTMLElement), `over the last ${minutes} minutes`);
+
+    find('inline-limits', HTMLElement).hidden = this.inline.length === 0;
+    table('inline-list', this.inline.filter(matches), ({ name }) => name, (row, limit) => {
+      const counts = [limit.allowed + limit.would_deny, limit.denied].map(number);
+      fill(row, [limit.name, limit.rate + this.switchOf(limit.name, true), ...counts]);
+    });
+  }
+
+  /**
+   * @param {string} name
+   * @param {boolean} inline
+   */
+  switchOf(name, inline) {
+    return this.off.some((off) => off.limit === name && off.inline === inline) ? ', switched off' : '';
   }
 
   /**
@@ -117,12 +146,11 @@ export class Limits {
     const burst = each * seconds + (rule?.capacity ?? 0);
     const single = limit.keys <= 1 && series.granted.every((rate) => rate * seconds <= burst * 1.05)
       && known !== null && rule !== undefined && rule.window_ms <= WINDOW_MS;
-    const dry = rule && !rule.enforce ? ', dry run' : '';
+    const dry = rule && !rule.enforce ? ', dry run' : this.switchOf(limit.name, false);
     const many = limit.keys > 1 ? ` for each of ${number(limit.keys)} keys` : '';
     const time = (/** @type {string} */ at) => new Date(at).toLocaleString([], { dateStyle: 'short', timeStyle: 'short' });
     const changed = rule?.changed_at ? `, set ${time(rule.changed_at)} by ${visible(rule.changed_by ?? '')}` : '';
-    const unknown = limit.name === '(other)' ? 'limits that callers define' : 'not configured at this node, or no longer';
-    const about = rule ? `${rule.rate}${many}, ${rule.accuracy}${dry}${changed}` : unknown;
+    const about = rule ? `${rule.rate}${many}, ${rule.accuracy}${dry}${changed}` : aboutUnconfigured(limit.name);
     say(row.querySelector('.rule'), about);
     say(row.querySelector('.now span'), single ? `${unit(grantedNow)} of ${unit(each)}` : unit(grantedNow));
     say(row.querySelector('.now .bad'), refusedNow > 0 ? `${unit(refusedNow)} denied` : '');

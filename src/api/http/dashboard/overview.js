@@ -4,6 +4,7 @@
 
 import { ROWS, get } from './api.js';
 import { chart, drawPeaks, markMinutes } from './chart.js';
+import { coverage, getDenials } from './denials.js';
 import { exact, number, time } from './format.js';
 import { showKeys } from './keys.js';
 import { fill, find, make, say, table } from './page.js';
@@ -86,8 +87,9 @@ export class Overview {
     showLimits(history);
     const [waiting, held] = await Promise.all([`v1/top?by=waiting&n=${ROWS}`, 'v1/leases?n=1'].map(get));
     if (all) {
-      const [top, banned] = await Promise.all([`v1/top?by=denied&n=${FEW}`, `v1/bans?n=${ROWS}`].map(get));
-      showKeys('top-keys', top.keys.filter((/** @type {TopKey} */ key) => key.denied > 0), (key) => [number(key.denied)]);
+      const [denials, banned] = await Promise.all([getDenials({}, 1), get(`v1/bans?n=${ROWS}`)]);
+      say(find('top-keys-coverage', HTMLElement), `most denied: ${coverage(denials)}`);
+      showKeys('top-keys', denials.most_denied.slice(0, FEW), (key) => [number(key.denied)]);
       tile('bans', `${banned.next === null ? '' : 'more than '}${banned.bans.length}`, 'on all nodes');
     }
     tile('leases', exact(held.total), 'on all nodes');

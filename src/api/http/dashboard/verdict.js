@@ -10,11 +10,15 @@ import { present, sum } from './series.js';
 const FEW = 3;
 const CAUSE_LENGTH = 260;
 /** The checks whose findings come first, because limits are not kept or data is lost meanwhile. */
-const URGENT = ['node', 'seeds', 'unavailable', 'peers', 'snapshots', 'redis', 'memcached', 'limits', 'configuration'];
+const URGENT = [
+  'node', 'switches', 'access', 'lockouts', 'rules', 'seeds', 'unavailable', 'peers', 'snapshots', 'redis', 'memcached', 'limits', 'configuration',
+];
 /** The view that has the details for a check. @type {Record<string, string>} */
 const DETAILS = {
   unavailable: 'nodes', peers: 'nodes', addresses: 'nodes', clocks: 'nodes', limits: 'nodes', snapshots: 'nodes',
-  confirmations: 'limits', waits: 'limits', timeouts: 'limits', names: 'limits', plans: 'usage', keys: 'keys',
+  confirmations: 'limits', waits: 'limits', timeouts: 'limits', names: 'limits',
+  switches: 'limits',
+  lockouts: 'limits', plans: 'usage', keys: 'keys',
 };
 
 /**

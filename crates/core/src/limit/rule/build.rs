@@ -59,6 +59,13 @@ impl Rule {
         Ok(Self::of_valid(limit, origin, spec.valid_history(origin)?, capacity, spec))
     }
 
+    /// Returns this rule as an enforced one, or as a dry run. It must have no top-up.
+    pub(crate) fn with_enforce(&self, enforce: bool) -> Self {
+        let spec = RuleSpec { enforce, ..self.spec.clone() };
+        let rule = Self::of_valid(&self.limit, self.origin, self.history, self.capacity, spec);
+        rule.with_count_tag(self.count_tag).chosen_by(self.source.clone(), self.plan.clone())
+    }
+
     pub(super) fn of_valid(limit: &str, origin: Origin, history: u8, capacity: u64, spec: RuleSpec) -> Self {
         debug_assert!(capacity <= CAPACITY_MAX, "the capacity has been validated");
         let allows_all = !spec.enforce || spec.rate.is_unlimited();

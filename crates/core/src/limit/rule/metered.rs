@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::Rule;
 use crate::limit::fill::Fill;
 use crate::limit::rate::CAPACITY_MAX;
-use crate::limit::spec::RuleSpec;
 
 impl Rule {
     /// How many ended periods of each key are kept.
@@ -43,9 +42,7 @@ impl Rule {
         if !self.is_metered() || self.has_counts() {
             return None;
         }
-        let spec = RuleSpec { enforce: false, ..self.spec.clone() };
-        let dry_run = Self::of_valid(&self.limit, self.origin, self.history, self.capacity, spec);
-        Some(Arc::new(dry_run.with_count_tag(self.count_tag).chosen_by(self.source.clone(), self.plan.clone())))
+        Some(Arc::new(self.with_enforce(false)))
     }
 
     /// The tokens of a top-up that the capacity includes.

@@ -52,7 +52,15 @@ impl Trial {
     /// Returns a ban that another node has made a moment ago, unless node `i` knows a ban already.
     fn ban_unnoticed_by(&mut self, i: usize) -> Option<Record> {
         self.cluster.call(i, |node, now, _| {
-            let ban = bans::prepare(&node.limits(), &Records::default(), CHECK.limit, CHECK.key, BAN.time, now);
+            let ban = bans::prepare(
+                &node.limits(),
+                &Records::default(),
+                CHECK.limit,
+                CHECK.key,
+                BAN.time,
+                bans::Author::Program,
+                now,
+            );
             node.records().get(CHECK.limit.ban_of(CHECK.key), now).is_none().then(|| ban.unwrap())
         })
     }

@@ -9,6 +9,7 @@ mod crowd;
 mod faults;
 mod leases;
 mod reference;
+mod switches;
 
 use std::sync::Arc;
 

@@ -74,8 +74,14 @@ impl Handlers<'_> {
         if request.kind != Kind::One || request.idempotency_key.is_some() || !self.api.driver.decides_alone() {
             return Continue(None);
         }
-        let next = request::check(request.body).and_then(|wanted| match self.api.begin(&wanted)? {
+        let wanted = request::check(request.body);
+        if wanted.as_ref().is_ok_and(|wanted| checks::needs_resolving(self.api, wanted)) {
+            return Continue(None);
+        }
+
+        let next = wanted.and_then(|wanted| match self.api.begin(&wanted)? {
             FirstResult::Decided(decision) => {
+                self.api.record(&wanted.check(), &decision);
                 self.api.refuse_too_large(wanted.limit.as_ref(), &decision)?;
                 self.write_decision(&wanted, &decision, writer, output);
                 Ok(Break(()))

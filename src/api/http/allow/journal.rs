@@ -1,0 +1,78 @@
+//! Adds the denial of a client's request to the journal, with its address, method and path.
+
+use spillgate_core::decision::Decision;
+use spillgate_core::limit::{Limit, Origin};
+use spillgate_gateways::{Part, Prefixes, UNKNOWN_ADDRESS};
+
+use super::visit::Visit;
+use crate::api::request::CheckRequest;
+use crate::journal::{ClientRequest, Denial, NETWORK_BANNED, name_of_rule};
+
+/// Under a rule with secret keys, a segment of a path may be a key if it is this long.
+const SECRET_BYTES_MIN: usize = 16;
+
+impl Visit<'_> {
+    pub(super) fn record_decisions(&self, wanted: &[CheckRequest<'_>], decisions: &[Decision]) {
+        for (one, decision) in wanted.iter().zip(decisions).filter(|(_, decision)| decision.reason.is_some()) {
+            self.api.record_request(&one.check(), decision, Some(self.request(wanted)));
+        }
+    }
+
+    /// All addresses of the network share one row.
+    pub(super) fn record_banned_network(
+        &self,
+        limit: &str,
+        network: &str,
+        is_dry_run: bool,
+        wanted: &[CheckRequest<'_>],
+    ) {
+        let request = Some(self.request(wanted));
+        self.api.record_denial(&Denial {
+            limit,
+            origin: Origin::Configured,
+            key: network,
+            reason: NETWORK_BANNED,
+            is_dry_run,
+            request,
+        });
+    }
+
+    /// Records a denial that is the rule's own, and no limit's.
+    pub(super) fn record_own_denial(&self, reason: &'static str) {
+        self.api.record_denial(&Denial {
+            limit: &name_of_rule(self.name),
+            origin: Origin::Configured,
+            key: self.client.address_key(Prefixes::default()).as_deref().unwrap_or(UNKNOWN_ADDRESS),
+            reason,
+            is_dry_run: false,
+            request: Some(self.request(&[])),
+        });
+    }
+
+    fn request(&self, wanted: &[CheckRequest<'_>]) -> ClientRequest<'_> {
+        let (method, path) = self.client.request_line();
+        ClientRequest { address: self.client.address(), method, path: self.without_secrets(path, wanted) }
+    }
+
+    /// The start of `path`, up to the first segment that may have a secret key.
+    fn without_secrets<'p>(&self, path: &'p [u8], wanted: &[CheckRequest<'_>]) -> &'p [u8] {
+        let mut secret_entries = self.rule.limits.iter().filter(|entry| self.is_secret(&entry.limit)).peekable();
+        if secret_entries.peek().is_none() {
+            return path;
+        }
+        if secret_entries.any(|entry| entry.key.0.iter().flatten().any(|part| *part == Part::Path)) {
+            return &[];
+        }
+
+        let keys =
+            wanted.iter().filter(|one| self.is_secret(one.limit.as_ref().name())).flat_map(|one| one.key.split('|'));
+        let segments = path.split_inclusive(|byte| *byte == b'/').take_while(|segment| {
+            segment.len() < SECRET_BYTES_MIN && !keys.clone().any(|key| String::from_utf8_lossy(segment).contains(key))
+        });
+        &path[..segments.map(<[u8]>::len).sum()]
+    }
+
+    fn is_secret(&self, limit: &str) -> bool {
+        self.gateways.secret_limits.contains(limit) || self.limits.find(limit).is_some_and(Limit::has_secret_keys)
+    }
+}

@@ -1,0 +1,200 @@
+//! Decides a client's request by its rule.
+
+use std::borrow::Cow;
+
+use axum::http::header::RETRY_AFTER;
+use axum::http::{HeaderMap, HeaderValue, Response};
+use bytes::Bytes;
+use spillgate_core::decision::{Check, LimitRef, Reason};
+use spillgate_core::limit::Limits;
+use spillgate_core::records::{self, Subject};
+use spillgate_core::time::Nanos;
+use spillgate_gateways::{Forwarded, GatewayRule, Gateways, Listed, UNKNOWN_ADDRESS, Unavailable};
+use tokio::time::timeout;
+
+use crate::api::answer::{self, Answer, LimitKind};
+use crate::api::decide::reached;
+use crate::api::request::{CheckRequest, Limit, Mode};
+use crate::api::server::cork::Eof;
+use crate::api::unavailable::require_decisions;
+use crate::api::{Api, Readiness};
+
+/// A client's request, with the rule that a gateway has named for it.
+pub(super) struct Visit<'r> {
+    pub api: &'r Api,
+    /// The rule's name.
+    pub name: &'r str,
+    pub rule: &'r GatewayRule,
+    pub gateways: &'r Gateways,
+    pub limits: &'r Limits,
+    pub headers: &'r HeaderMap,
+    pub client: &'r Forwarded<'r>,
+}
+
+/// Why a request is denied without a check.
+enum Refusal {
+    MissingLimit,
+    TooManyKeys,
+}
+
+impl<'r> Visit<'r> {
+    pub fn respond_by_list(&self, listed: Listed) -> Response<Bytes> {
+        self.warn_if_without_address(&[]);
+        self.api.control.count_listed(self.name, listed);
+
+        match listed {
+            Listed::Exempt => Response::default(),
+            Listed::Denied => self.deny("deny_list"),
+        }
+    }
+
+    /// Also returns whether any limit counts the request.
+    pub async fn respond_by_limits(&self, eof: Option<&Eof>) -> (Response<Bytes>, bool) {
+        let wanted = match self.checks() {
+            Ok(wanted) => wanted,
+            Err(Refusal::MissingLimit) => return (self.undecided(), false),
+            Err(Refusal::TooManyKeys) => return (self.deny("too_many_keys"), false),
+        };
+        self.warn_if_without_address(&wanted);
+
+        let response = match self.deny_banned_network(&wanted) {
+            Some(denial) => denial,
+            None => self.decide(&wanted, eof).await,
+        };
+        (response, !wanted.is_empty())
+    }
+
+    fn warn_if_without_address(&self, wanted: &[CheckRequest<'_>]) {
+        let Self { api, name, rule, headers, client, .. } = *self;
+        let needs_address = !rule.addresses.is_empty() || wanted.iter().any(|check| check.key == UNKNOWN_ADDRESS);
+        if needs_address && client.address().is_none() && api.control.note_unknown_address(name) {
+            let told =
+                headers.get_all("x-forwarded-for").iter().next_back().map(HeaderValue::as_bytes).unwrap_or_default();
+            tracing::warn!(
+                rule = name,
+                x_forwarded_for = ?String::from_utf8_lossy(&told[told.len().saturating_sub(128)..]),
+                "the client's address is unknown, so such clients share one key and are on no list: let the gateway write \
+                 it into X-Forwarded-For"
+            );
+        }
+    }
+
+    /// The checks that the rule makes of the request.
+    fn checks(&self) -> Result<Vec<CheckRequest<'r>>, Refusal> {
+        let Self { api, rule, limits, client, .. } = *self;
+        let is_known = |limit: &str, key: &str| {
+            let has = |kind| api.driver.node().records().get(Subject { kind, limit, key }, api.driver.now()).is_some();
+            has(records::Kind::Settings) || has(records::Kind::Ban)
+        };
+
+        let mut wanted = Vec::new();
+        for counted in rule.limits.iter().filter(|counted| counted.applies(client)) {
+            let name = counted.limit.as_str();
+            let limit = match limits.find(name) {
+                Some(limit) => limit,
+                None if rule.unavailable == Unavailable::Deny => return Err(Refusal::MissingLimit),
+                None => continue,
+            };
+            let keys = match rule.keys(counted, client, |key| is_known(name, key)) {
+                Ok(keys) => keys,
+                Err(_) if self.kind_of(LimitRef::Named(name)) != LimitKind::DryRun => return Err(Refusal::TooManyKeys),
+                Err(_) => continue,
+            };
+            let plan = counted.plan_of(limit, client);
+            let reserve = &limit.rule().spec().reserve;
+            let priority = counted.priority_of(limit, client).map_or("normal", |index| &reserve[index].priority);
+            wanted.extend(keys.into_iter().map(|key| CheckRequest {
+                limit: plan.clone().map_or(Limit::Named(name.into()), |plan| Limit::Plan(name.into(), plan.into())),
+                key: Cow::Owned(key),
+                cost: counted.cost,
+                wait: Nanos::ZERO,
+                priority: Cow::Borrowed(priority),
+            }));
+        }
+        Ok(wanted)
+    }
+
+    /// Returns a denial if the client's network is banned under a limit that counts the request.
+    fn deny_banned_network(&self, wanted: &[CheckRequest<'_>]) -> Option<Response<Bytes>> {
+        let node = self.api.driver.node();
+        if node.records().counts().bans == 0 {
+            return None;
+        }
+
+        let address = self.client.address()?;
+        for check in wanted.iter().map(CheckRequest::check) {
+            let Some((left, network)) = self.api.banned_network(check.limit.name(), address) else { continue };
+            let is_dry_run = LimitKind::of(check.limit, self.limits) == LimitKind::DryRun;
+            self.record_banned_network(check.limit.name(), &network, is_dry_run, wanted);
+
+            if !is_dry_run {
+                node.table().count_denial(&check, Reason::Banned, true);
+                let mut response = self.rule.denial.response(self.headers);
+                response.headers_mut().insert(RETRY_AFTER, left.as_secs_ceil().into());
+                return Some(response);
+            }
+        }
+        None
+    }
+
+    async fn decide(&self, wanted: &[CheckRequest<'_>], eof: Option<&Eof>) -> Response<Bytes> {
+        let Self { api, rule, headers, .. } = *self;
+        let readiness = api.control.readiness();
+        // a node that waits for Redis can grant, but knows only its own counts
+        let awaits_store = readiness == Readiness::Joining && api.driver.store_status().is_awaited;
+        if readiness == Readiness::Draining || awaits_store && rule.unavailable == Unavailable::Deny {
+            return self.undecided();
+        }
+
+        let checks: Vec<Check<'_>> = wanted.iter().map(CheckRequest::check).collect();
+        let decisions = match wanted {
+            [] => return Response::default(),
+            [one] => api.check(one, eof).await.ok().map(|decision| vec![decision]),
+            _ => api.checks(&checks, Mode::All, |_| Nanos::ZERO, eof).await.ok(),
+        };
+        // the limit has been deleted, or the node is unavailable
+        let Some(mut decisions) = decisions else { return self.undecided() };
+        if require_decisions(&mut decisions, Mode::All).is_err() {
+            return self.undecided();
+        }
+        self.record_decisions(wanted, &decisions);
+
+        let allowed = decisions.iter().all(|decision| decision.allowed);
+        let mut response = if allowed { Response::default() } else { rule.denial.response(headers) };
+        // clients must not notice a dry run
+        let enforced = checks.iter().zip(&decisions).filter(|(check, decision)| {
+            !decision.allowed && decision.reason.is_some() || self.kind_of(check.limit) != LimitKind::DryRun
+        });
+        let answers: Vec<_> =
+            enforced.map(|(check, decision)| Answer { limit: check.limit, key: check.key, decision }).collect();
+        let Some(delay) = answers.iter().map(|answer| answer.decision.delay).max() else { return response };
+        answer::describe_all(response.headers_mut(), &answers, Mode::All, |limit| self.kind_of(limit));
+
+        if allowed && rule.delays && delay > Nanos::ZERO {
+            // ends early if the gateway has given up
+            let _ = timeout(delay.into(), reached(eof)).await;
+        }
+        response
+    }
+
+    fn kind_of(&self, limit: LimitRef<'_>) -> LimitKind {
+        self.api.kind_among(limit, self.limits)
+    }
+
+    /// The response that the rule has for requests that can't be decided.
+    fn undecided(&self) -> Response<Bytes> {
+        if self.rule.unavailable == Unavailable::Allow {
+            return Response::default();
+        }
+
+        let mut response = self.deny("unavailable");
+        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        response
+    }
+
+    /// Denies the request without a limit's decision.
+    fn deny(&self, reason: &'static str) -> Response<Bytes> {
+        self.record_own_denial(reason);
+        self.rule.denial.response(self.headers)
+    }
+}

@@ -1,0 +1,101 @@
+//! Names the change that a route makes, and describes the value that it changes.
+
+use axum::http::Method;
+use serde_json::json;
+use spillgate_core::limit::format_instant;
+use spillgate_core::records::{Kind, Subject};
+
+use crate::api::Api;
+use crate::config::LimitLine;
+use crate::responses::KeySettings;
+
+/// A kind of change.
+#[derive(Clone, Copy)]
+pub struct Action {
+    /// Named like its command.
+    pub name: &'static str,
+    target: Target,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Target {
+    Limit,
+    Switch,
+    Settings,
+    Ban,
+    Usage,
+    Readiness,
+    /// The handler describes the change.
+    Other,
+}
+
+impl Action {
+    /// `None` for a reload, which adds its own rows.
+    pub fn of(method: &Method, route: &str) -> Option<Self> {
+        let (name, target) = match (route, method == Method::DELETE) {
+            ("/v1/limits/{name}", false) => ("limit set", Target::Limit),
+            ("/v1/limits/{name}", true) => ("limit delete", Target::Limit),
+            ("/v1/limits/{name}/off", false) => ("limit off", Target::Switch),
+            ("/v1/limits/{name}/off", true) => ("limit on", Target::Switch),
+            ("/v1/limits/{name}/keys", _) => ("key import", Target::Other),
+            ("/v1/limits/{name}/keys/{*key}", false) => ("key set", Target::Settings),
+            ("/v1/limits/{name}/keys/{*key}", true) => ("key delete", Target::Settings),
+            ("/v1/bans/{limit}/{*key}" | "/v1/ban", false) => ("ban set", Target::Ban),
+            ("/v1/bans/{limit}/{*key}", true) => ("ban delete", Target::Ban),
+            ("/v1/usage/{name}", _) => ("usage import", Target::Other),
+            ("/v1/usage/{name}/{*key}", _) => ("usage raise", Target::Usage),
+            ("/v1/usage/{name}/{key}/extra", _) => ("usage extra", Target::Usage),
+            ("/v1/reset", _) => ("reset", Target::Other),
+            ("/v1/refund", _) => ("refund", Target::Other),
+            ("/v1/drain", _) => ("drain", Target::Readiness),
+            _ => return None,
+        };
+        Some(Self { name, target })
+    }
+
+    pub fn is_about_ban(self) -> bool {
+        self.target == Target::Ban
+    }
+
+    /// The present value of what the action changes, in words and without the key. `None` if there is none.
+    pub fn value(self, api: &Api, limit: Option<&str>, key: Option<&str>) -> Option<String> {
+        match self.target {
+            Target::Limit => Some(LimitLine(api.driver.limits().find(limit?)?).to_string()),
+            Target::Switch => Some(switch(api, limit?)),
+            Target::Settings => settings(api, limit?, key?),
+            Target::Ban => ban(api, limit?, key?),
+            Target::Usage => {
+                let row = api.driver.node().metering().running(limit?, key?, None, api.driver.now()).ok()?;
+                Some(format!("{} used, {} extra", row.used, row.extra))
+            }
+            Target::Readiness => Some(api.control.readiness().as_str().to_owned()),
+            Target::Other => None,
+        }
+    }
+}
+
+fn switch(api: &Api, limit: &str) -> String {
+    let all = api.driver.node().records().switched_off(api.driver.now());
+    match all.iter().find(|off| off.limit == limit).map(|off| off.until) {
+        None => "on".to_owned(),
+        Some(None) => "off".to_owned(),
+        Some(Some(until)) => format!("off until {}", format_instant(until)),
+    }
+}
+
+fn settings(api: &Api, limit: &str, key: &str) -> Option<String> {
+    let value = api.driver.node().records().get(Subject { kind: Kind::Settings, limit, key }, api.driver.now())?;
+    let settings = json!(KeySettings::new("", &value));
+
+    let fields = settings.as_object()?.iter().filter(|(name, _)| *name != "key");
+    Some(
+        Vec::from_iter(fields.map(|(name, value)| format!("{name} {}", value.to_string().trim_matches('"'))))
+            .join(", "),
+    )
+}
+
+fn ban(api: &Api, limit: &str, key: &str) -> Option<String> {
+    let subjects = [Kind::NetworkBan, Kind::Ban, Kind::InlineBan].map(|kind| Subject { kind, limit, key });
+    let ban = subjects.into_iter().find_map(|subject| api.driver.node().records().get(subject, api.driver.now()))?;
+    Some(format!("banned until {}", format_instant(ban.ends?)))
+}

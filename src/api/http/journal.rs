@@ -1,0 +1,158 @@
+//! `/v1/denials`, `/v1/changes` and `/v1/inline-limits`: lists from the journals of all nodes.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use axum::extract::{self, State};
+use axum::http::Uri;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use spillgate_core::key::masked;
+use spillgate_core::limit::parse_instant;
+use spillgate_core::rate::parse_duration;
+use utoipa::IntoParams;
+
+use super::{Answered, Shared, parameters};
+use crate::api::incidents::{Freshness, Query, network_bans};
+use crate::api::problem::{Kind, Problem};
+use crate::api::request::{checked_key, invalid, shorten};
+use crate::api::{Api, answer};
+use crate::journal::{Found, KEPT_FOR, NETWORK_BANNED, Search};
+use crate::responses::{ChangeRow, Changes, Denials, InlineLimit, InlineLimits};
+use crate::schemas;
+
+const ROWS_MAX: usize = 1000;
+const CHANGES_DEFAULT: usize = 20;
+
+schemas::members! {
+    /// The most rows. The default is 1000.
+    rows = schemas::number(1, ROWS_MAX as u64);
+    /// The most rows of each kind of change. The default is 20.
+    rows_of_kind = schemas::number(1, ROWS_MAX as u64);
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct DenialsQuery {
+    /// A whole key, also a secret one. An address or a network also finds its requests, and the keys that contain it.
+    key: Option<String>,
+    /// The name of a limit.
+    limit: Option<String>,
+    /// Leaves out rows that have ended before this time: a duration like `20m`, or a time in RFC 3339.
+    #[param(example = "20m")]
+    since: Option<String>,
+    #[param(schema_with = rows)]
+    n: Option<String>,
+    /// For polls: the rows of peers may be a second old, and silent peers are not asked.
+    cached: Option<bool>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ChangesQuery {
+    #[param(schema_with = rows_of_kind)]
+    n: Option<String>,
+}
+
+fn read<T: DeserializeOwned>(uri: &Uri, example: &str) -> Result<T, Problem> {
+    let query = extract::Query::try_from_uri(uri).map(|query| query.0);
+    query.map_err(|error| Problem::new(Kind::Malformed, format!("{}; send for example {example}", error.body_text())))
+}
+
+/// Lists the denials of all nodes in the last hour.
+#[utoipa::path(get, path = "/v1/denials", operation_id = "list_denials", params(DenialsQuery),
+    responses((status = 200, body = Denials), (status = 503)))]
+pub async fn denials(State(api): Shared, uri: Uri) -> Answered {
+    let query: DenialsQuery = read(&uri, "?key=acme&limit=api&since=20m")?;
+    let freshness = if query.cached == Some(true) { Freshness::Cached } else { Freshness::Now };
+    let search = search_of(&api, query)?;
+
+    let (parts, coverage) = api.ask_all(&Query::Denials(search.clone()), freshness).await;
+    let mut found = Found::join(parts, search.n);
+
+    // a peer's configuration may lack the mark
+    let secret = api.secret_limits();
+    for row in found.rows.iter_mut().filter(|row| secret.contains(&row.limit) && row.reason != NETWORK_BANNED) {
+        if mask(&mut row.key) {
+            row.path = None;
+        }
+    }
+    for (_, key) in found.most_denied.iter_mut().filter(|(_, key)| secret.contains(&key.limit)) {
+        key.secret |= network_bans::named_by(&key.key).is_none() && mask(&mut key.key);
+    }
+
+    Ok(answer::json(&Denials {
+        denials: found.rows,
+        truncated: found.is_truncated,
+        most_denied: found.most_denied.into_iter().map(|(_, key)| key).collect(),
+        omitted: found.omitted,
+        coverage,
+    }))
+}
+
+fn search_of(api: &Api, DenialsQuery { key, limit, since, n, .. }: DenialsQuery) -> Result<Search, Problem> {
+    let [key, limit, since] = [key, limit, since].map(|text| text.filter(|text| !text.is_empty()));
+    for text in key.iter().chain(&limit) {
+        checked_key(text.into())?;
+    }
+
+    let within_ms = since.map_or(Ok(KEPT_FOR.as_millis_ceil()), |since| millis_since(api, &since))?;
+    let n = n.map_or(Ok(ROWS_MAX), |n| parameters::number(&n, ROWS_MAX))?;
+    Ok(Search { key, limit, within_ms: within_ms.min(KEPT_FOR.as_millis_ceil()), n })
+}
+
+fn millis_since(api: &Api, since: &str) -> Result<u64, Problem> {
+    if let Ok(duration) = parse_duration(since) {
+        return Ok(duration.as_millis_ceil());
+    }
+
+    let time = parse_instant(since)
+        .map_err(|_| invalid(format!("since {:?} must be like 20m, or like 2027-01-31T09:30:00Z", shorten(since))))?;
+    Ok(api.driver.now().wall_millis().saturating_sub(time))
+}
+
+/// Masks a key. Returns false if it was masked already.
+fn mask(key: &mut String) -> bool {
+    let is_whole = !key.starts_with('…');
+    if is_whole {
+        *key = masked(key);
+    }
+    is_whole
+}
+
+/// Lists the latest changes at all nodes.
+#[utoipa::path(get, path = "/v1/changes", operation_id = "list_changes", params(ChangesQuery),
+    responses((status = 200, body = Changes), (status = 503)))]
+pub async fn changes(State(api): Shared, uri: Uri) -> Answered {
+    let ChangesQuery { n } = read(&uri, "?n=20")?;
+    let n = n.map_or(Ok(CHANGES_DEFAULT), |n| parameters::number(&n, ROWS_MAX))?;
+
+    let (parts, coverage) = api.ask_all::<Vec<ChangeRow>>(&Query::Changes(n + 1), Freshness::Now).await;
+    let mut changes = Vec::new();
+    for (rows, covered) in parts.into_iter().zip(&coverage.nodes) {
+        changes.extend(rows.into_iter().map(|row| ChangeRow { node: covered.node.clone(), ..row }));
+    }
+    changes.sort_by_cached_key(|row| Reverse(parse_instant(&row.at).ok()));
+
+    let mut by_kind = BTreeMap::new();
+    changes.retain(|row| {
+        *by_kind.entry((row.action.clone(), row.routine)).and_modify(|rows| *rows += 1).or_insert(1) <= n
+    });
+
+    let secret = api.secret_limits();
+    let of_secrets = changes.iter_mut().filter(|row| row.limit.as_ref().is_some_and(|limit| secret.contains(limit)));
+    for key in of_secrets.filter_map(|row| row.key.as_mut()).filter(|key| network_bans::named_by(key).is_none()) {
+        mask(key);
+    }
+    Ok(answer::json(&Changes { changes, truncated: by_kind.values().any(|rows| *rows > n), coverage }))
+}
+
+/// Lists the limits that requests define, with their checks at all nodes.
+#[utoipa::path(get, path = "/v1/inline-limits", operation_id = "list_inline_limits",
+    responses((status = 200, body = InlineLimits), (status = 503)))]
+pub async fn inline_limits(State(api): Shared) -> Answered {
+    let (parts, coverage) = api.ask_all::<Vec<_>>(&Query::InlineLimits, Freshness::Cached).await;
+    Ok(answer::json(&InlineLimits { limits: InlineLimit::join(parts.into_iter().flatten()), coverage }))
+}

@@ -1,0 +1,12 @@
+//! What all protocols share for an operator: fills the [journal](crate::journal), reads those of the peers, and finds
+//! what a command reaches.
+
+mod names;
+pub(super) mod network_bans;
+mod queries;
+mod reach;
+mod record;
+mod stores;
+
+pub use self::queries::Polls;
+pub(super) use self::queries::{Freshness, Query};

@@ -1,0 +1,187 @@
+//! Asks the journals of all nodes, and responds when a peer does. Queries and responses are JSON.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use spillgate_cluster::Cluster;
+use spillgate_core::limit::{Origin, format_instant};
+use spillgate_core::view::{PeerState, PeerView};
+use spillgate_core::wire::Revision;
+use tokio::sync::OnceCell;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout};
+
+use crate::api::Api;
+use crate::diagnosis;
+use crate::journal::{Found, KEPT_FOR, Search};
+use crate::responses::{Coverage, CoveredNode};
+
+/// How long a peer has to respond.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long polls share a result.
+const CACHED_FOR: Duration = Duration::from_secs(1);
+const CACHED_MAX: usize = 16;
+
+/// What a node can be asked for.
+#[derive(Serialize, Deserialize)]
+pub enum Query {
+    /// [`Found`].
+    Denials(Search),
+    /// That many rows of each kind.
+    Changes(usize),
+    Clients,
+    InlineLimits,
+    /// See [`diagnosis::findings_for_peers`].
+    Findings,
+}
+
+/// How new the peers' responses must be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Freshness {
+    /// Every peer is asked.
+    Now,
+    /// For polls: the responses may be a second old, and silent peers are not asked.
+    Cached,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Response<T> {
+    /// Since when the node has kept rows, in milliseconds since the Unix epoch.
+    since: u64,
+    result: T,
+}
+
+/// Each peer's id, with its response if there is one.
+type Responses = Arc<[(String, Option<Vec<u8>>)]>;
+
+/// The cache of the peers' responses, by the encoded query.
+#[derive(Default)]
+pub struct Polls(Mutex<HashMap<Arc<[u8]>, Poll>>);
+
+struct Poll {
+    begun: Instant,
+    responses: Arc<OnceCell<Responses>>,
+}
+
+impl Polls {
+    fn slot(&self, query: &Arc<[u8]>) -> Arc<OnceCell<Responses>> {
+        let mut polls = self.0.lock();
+        polls.retain(|_, poll| poll.begun.elapsed() < CACHED_FOR);
+        if polls.len() >= CACHED_MAX && !polls.contains_key(query) {
+            return Arc::default();
+        }
+
+        let new = || Poll { begun: Instant::now(), responses: Arc::default() };
+        polls.entry(query.clone()).or_insert_with(new).responses.clone()
+    }
+}
+
+impl Api {
+    /// Asks this node and its peers. The results are in the order of [`Coverage::nodes`].
+    pub(in crate::api) async fn ask_all<T: DeserializeOwned>(
+        self: &Arc<Self>,
+        query: &Query,
+        freshness: Freshness,
+    ) -> (Vec<T>, Coverage) {
+        let api = Arc::clone(self);
+        let encoded = encode(query);
+        let own = spawn_blocking(move || api.respond(&encoded));
+
+        let (mut results, mut coverage) = self.ask_peers(query, freshness).await;
+        let own = own.await.ok().flatten();
+        results.extend(coverage.add(&self.driver.node().replica().node, own.as_deref()));
+        (results, coverage)
+    }
+
+    /// Like [`Self::ask_all`], without this node.
+    pub(in crate::api) async fn ask_peers<T: DeserializeOwned>(
+        &self,
+        query: &Query,
+        freshness: Freshness,
+    ) -> (Vec<T>, Coverage) {
+        let mut coverage = Coverage { this_node_only: self.has_store_without_cluster(), ..Coverage::default() };
+        let Some(cluster) = self.control.cluster() else { return (Vec::new(), coverage) };
+
+        let query: Arc<[u8]> = encode(query).into();
+        let slot = if freshness == Freshness::Cached { self.polls.slot(&query) } else { Arc::default() };
+        let responses = slot.get_or_init(async || {
+            join_all(self.driver.peers().into_iter().map(|peer| ask(cluster, peer, &query, freshness))).await.into()
+        });
+        let responses = responses.await.iter();
+        let results = responses.filter_map(|(node, response)| coverage.add(node, response.as_deref())).collect();
+
+        let mut missing: BTreeSet<_> = coverage.missing.drain(..).chain(self.control.members_away()).collect();
+        missing.retain(|node| coverage.nodes.iter().all(|covered| covered.node != *node));
+        coverage.missing.extend(missing);
+        (results, coverage)
+    }
+
+    /// Returns this node's response to an encoded query, or `None` if this version does not know it. This may take some
+    /// milliseconds.
+    pub(crate) fn respond(&self, query: &[u8]) -> Option<Vec<u8>> {
+        let now = self.driver.now();
+        let since = now.wall_millis().saturating_sub(now.at.since_start().as_millis_ceil());
+
+        Some(match serde_json::from_slice(query).ok()? {
+            Query::Denials(search) => {
+                let since = since.max(now.wall_millis().saturating_sub(KEPT_FOR.as_millis_ceil()));
+                encode(&Response { since, result: self.own_denials(&search) })
+            }
+            Query::Changes(n) => {
+                self.record_automatic_bans();
+                encode(&Response { since, result: self.journal.changes.latest(n) })
+            }
+            Query::Clients => encode(&Response { since, result: self.journal.clients.counts() }),
+            Query::InlineLimits => encode(&Response { since, result: self.journal.inline_limits.list() }),
+            Query::Findings => {
+                let limits = self.driver.limits();
+                let names: Vec<_> = limits.iter().map(|(name, _)| name).collect();
+                encode(&Response { since, result: diagnosis::findings_for_peers(&self.control.health(), &names) })
+            }
+        })
+    }
+
+    fn own_denials(&self, search: &Search) -> Found {
+        let secret = self.secret_limits();
+        if !secret.is_empty() {
+            self.journal.denials.mask(|limit| secret.contains(limit));
+        }
+
+        let is_configured = |name: &str| name.starts_with("(rule:") || self.driver.limits().find(name).is_some();
+        let origin =
+            if search.limit.as_deref().is_some_and(is_configured) { Origin::Configured } else { Origin::Inline };
+        self.journal.denials.find(search, origin, &self.driver.node().replica().node, self.driver.now())
+    }
+}
+
+impl Coverage {
+    /// Adds a node as covered or as missing. Returns the result in its response.
+    fn add<T: DeserializeOwned>(&mut self, node: &str, response: Option<&[u8]>) -> Option<T> {
+        let Some(Response { since, result }) = response.and_then(|bytes| serde_json::from_slice(bytes).ok()) else {
+            self.missing.push(node.to_owned());
+            return None;
+        };
+
+        self.nodes.push(CoveredNode { node: node.to_owned(), since: format_instant(since) });
+        Some(result)
+    }
+}
+
+async fn ask(cluster: &Cluster, peer: PeerView, query: &[u8], freshness: Freshness) -> (String, Option<Vec<u8>>) {
+    let node = peer.replica.node.to_string();
+    let is_skipped = freshness == Freshness::Cached && peer.state == PeerState::Silent;
+    if is_skipped || peer.revision < Some(Revision::OBEYS_SWITCHES) {
+        return (node, None);
+    }
+
+    (node, timeout(TIMEOUT, cluster.query(&peer.replica, query)).await.ok().flatten())
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("queries and responses are made of texts, numbers and lists")
+}

@@ -1,0 +1,97 @@
+//! Warns an operator of the nodes and the requests that a command does not reach.
+
+use spillgate_core::decision::LimitRef;
+use spillgate_core::limit::Origin;
+use spillgate_core::view::{PeerState, PeerView};
+use spillgate_core::wire::Revision;
+
+use super::queries::Freshness;
+use crate::api::Api;
+use crate::responses::Warning;
+
+const NO_PATTERN: &str = "a * in a key is no pattern, so this reaches only the key with exactly this text; for addresses, \
+    ban a network like 203.0.113.0/24; for keys with one prefix, give the limit an override like \"trial:*\"";
+
+impl Api {
+    /// Whether other nodes may share this node's Redis or Memcached, although it has no connection to them.
+    pub(super) fn has_store_without_cluster(&self) -> bool {
+        if self.control.cluster().is_some() {
+            return false;
+        }
+
+        let decider = self.control.decider();
+        decider.store.is_some() || !decider.memcached.is_empty()
+    }
+
+    /// Warns if a new record stays at this node.
+    pub(in crate::api) fn unshared_warning(&self) -> Option<Warning> {
+        let detail = "this applies to this node only: without [cluster], repeat it at each node that shares the store";
+        self.has_store_without_cluster().then(|| Warning::unreached(detail.to_owned()))
+    }
+
+    /// Warns of the nodes at which a switch or the ban of a network has no effect.
+    pub(in crate::api) fn node_warnings(&self) -> Vec<Warning> {
+        let peers = self.driver.peers();
+        let name = |peer: &PeerView| peer.replica.node.to_string();
+        let mut warnings = Vec::from_iter(self.unshared_warning());
+
+        let old = peers.iter().filter(|peer| peer.revision.is_some_and(|revision| revision < Revision::OBEYS_SWITCHES));
+        let old = Vec::from_iter(old.map(name)).join(", ");
+        if !old.is_empty() {
+            warnings.push(Warning::unreached(format!("these nodes are too old to obey this: {old}")));
+        }
+
+        let silent = peers.iter().filter(|peer| peer.state == PeerState::Silent).map(name);
+        let silent = Vec::from_iter(silent.chain(self.control.members_away())).join(", ");
+        if !silent.is_empty() {
+            warnings
+                .push(Warning::unreached(format!("these nodes are silent, and get this when they return: {silent}")));
+        }
+        warnings
+    }
+
+    /// Warns if requests define a limit with the name of this configured one.
+    pub(in crate::api) async fn namesake_warning(&self, limit: &str) -> Option<Warning> {
+        self.find_inline(limit, "", Freshness::Cached).await.is_ok().then(|| namesake(limit))
+    }
+
+    /// Warns if the requests that a caller may mean with `key` are counted elsewhere, under a configured `limit`.
+    pub(in crate::api) fn key_warnings(&self, limit: LimitRef<'_>, key: &str) -> Vec<Warning> {
+        if limit.origin() != Origin::Configured {
+            return Vec::new();
+        }
+
+        let mut warnings =
+            Vec::from_iter(self.control.gateways().address_advice(limit.name(), key).map(Warning::other_key));
+        warnings.extend(pattern_warning(key));
+        warnings.extend(self.driver.node().table().inline_rule_of(limit.name(), key).map(|_| namesake(limit.name())));
+        warnings
+    }
+
+    /// Like [`Self::key_warnings`], for any limit that [`Self::resolve`] has found.
+    pub(in crate::api) fn resolved_key_warnings(&self, limit: LimitRef<'_>, key: &str) -> Vec<Warning> {
+        if limit.origin() == Origin::Configured {
+            return self.key_warnings(limit, key);
+        }
+        if self.is_counted(limit.name(), key)
+            || self.driver.node().records().get(limit.ban_of(key), self.driver.now()).is_some()
+        {
+            return Vec::new();
+        }
+
+        let detail = "this node has no count of this key; frameworks add their own text to a key, so take it from \
+                      `spillgate denials` or `spillgate status`";
+        vec![pattern_warning(key).unwrap_or_else(|| Warning::other_key(detail.to_owned()))]
+    }
+}
+
+fn pattern_warning(key: &str) -> Option<Warning> {
+    key.contains('*').then(|| Warning::other_key(NO_PATTERN.to_owned()))
+}
+
+fn namesake(limit: &str) -> Warning {
+    Warning::unreached(format!(
+        "applications send their own limit {limit:?}, which is separate and stays as it is; commands reach that one \
+         only while no configured limit has its name"
+    ))
+}

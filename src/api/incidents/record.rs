@@ -1,0 +1,80 @@
+//! Adds decisions and automatic bans to the journal. Each protocol calls this once it knows a request's outcome.
+
+use spillgate_core::decision::{Check, Decision, LimitRef, Reason};
+use spillgate_core::limit::{Origin, format_instant};
+use spillgate_core::records::{Kind, Subject};
+
+use crate::api::Api;
+use crate::journal::{ClientRequest, Denial, KeyFacts, NETWORK_BANNED};
+use crate::responses::ChangeRow;
+
+impl Api {
+    /// Records an application's check, unless it is a peek.
+    #[inline]
+    pub(in crate::api) fn record(&self, check: &Check<'_>, decision: &Decision) {
+        if check.cost > 0 {
+            self.record_request(check, decision, None);
+        }
+    }
+
+    /// Records the check for a request. A gateway denies its client's request even after a peek.
+    #[inline]
+    pub(in crate::api) fn record_request(
+        &self,
+        check: &Check<'_>,
+        decision: &Decision,
+        request: Option<ClientRequest<'_>>,
+    ) {
+        if decision.reason == Some(Reason::Unavailable) {
+            return;
+        }
+        if let LimitRef::Inline(rule) = check.limit {
+            self.journal.inline_limits.add(rule.limit(), Some(rule), decision.allowed, decision.reason.is_some());
+        }
+
+        let Some(reason) = decision.reason else { return };
+        if check.cost == 0 {
+            self.driver.node().table().count_denial(check, reason, !decision.allowed);
+        }
+        self.record_denial(&Denial {
+            limit: check.limit.name(),
+            origin: check.limit.origin(),
+            key: check.key,
+            reason: reason.as_str(),
+            is_dry_run: decision.allowed,
+            request,
+        });
+    }
+
+    pub(in crate::api) fn record_denial(&self, denial: &Denial<'_>) {
+        let facts = || KeyFacts {
+            id: (self.driver.node().key_id(LimitRef::Named(denial.limit), denial.key).0 >> 64) as u64,
+            is_secret: denial.reason != NETWORK_BANNED && self.is_marked_secret(denial.limit),
+        };
+        self.journal.denials.add(denial, facts, self.driver.now().at);
+    }
+
+    /// Lists and logs the automatic bans since the last call.
+    pub(crate) fn record_automatic_bans(&self) {
+        for record in self.driver.take_automatic_bans() {
+            let Some(Subject { kind, limit, key }) = record.subject() else { continue };
+            let origin = if kind == Kind::InlineBan { Origin::Inline } else { Origin::Configured };
+            let key = self.shown_key(limit, origin, key).into_owned();
+            let until = format_instant(record.value().ok().and_then(|value| value.ends).unwrap_or_default());
+
+            if self.journal.changes.may_log("automatic ban") {
+                tracing::info!(limit, until, key, "a key was banned automatically");
+            }
+            let row = ChangeRow {
+                action: "ban set".to_owned(),
+                limit: Some(limit.to_owned()),
+                key: Some(key),
+                after: Some(format!("banned until {until}")),
+                by: "automatic".to_owned(),
+                routine: true,
+                ..ChangeRow::default()
+            };
+            self.journal.changes.add(row, self.driver.now());
+        }
+    }
+}

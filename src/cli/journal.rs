@@ -1,0 +1,170 @@
+//! `spillgate denials` and `spillgate changes`: the journals of all nodes.
+
+use super::paging::escape;
+use clap::Args;
+
+use super::check::args::ClientArgs;
+use super::client::ClientError;
+use super::exit::Exit;
+use super::terminal_text::{counted, escaped, printable, printable_or_dash, table};
+use crate::responses::{ChangeRow, Changes, Coverage, DenialRow, Denials};
+
+const DENIALS_EXAMPLES: &str = "\
+Examples:
+  spillgate denials                            the most denied keys, and the latest denials
+  spillgate denials acme                       why was this key denied?
+  spillgate denials 203.0.113.9 --since 20m    also finds keys that contain the address";
+const CHANGES_EXAMPLES: &str = "Example:\n  spillgate changes";
+const KEYS_SHOWN: usize = 10;
+
+/// Arguments of `spillgate denials`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = DENIALS_EXAMPLES)]
+pub struct DenialsArgs {
+    /// A whole key, an address or a network [default: all keys].
+    pub key: Option<String>,
+    /// The limit's name [default: all limits].
+    #[arg(long, value_name = "NAME")]
+    pub limit: Option<String>,
+    /// A duration like 20m, or a time like 2027-01-31T09:30:00Z [default: 1h].
+    #[arg(long, value_name = "TIME")]
+    pub since: Option<String>,
+    /// The most rows, up to 1000.
+    #[arg(short, value_name = "ROWS", default_value_t = 50)]
+    pub n: usize,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// Arguments of `spillgate changes`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = CHANGES_EXAMPLES)]
+pub struct ChangesArgs {
+    /// The most rows of each kind of change, up to 1000.
+    #[arg(short, value_name = "ROWS", default_value_t = 20)]
+    pub n: usize,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+pub(super) fn denials(args: &DenialsArgs) -> anyhow::Result<Exit> {
+    let [key, limit, since] =
+        [&args.key, &args.limit, &args.since].map(|text| escape(text.as_deref().unwrap_or_default()));
+    let path = format!("/v1/denials?key={key}&limit={limit}&since={since}&n={}", args.n);
+
+    args.client.ask(async |client, output| {
+        let response = client.get(&path).await.map_err(ClientError::of_new_route)?;
+        output.print(&response, |denials| denials_text(denials, args.key.as_deref())).map(|()| Exit::Ok)
+    })
+}
+
+pub(super) fn changes(args: &ChangesArgs) -> anyhow::Result<Exit> {
+    args.client.ask(async |client, output| {
+        let response = client.get(&format!("/v1/changes?n={}", args.n)).await.map_err(ClientError::of_new_route)?;
+        output.print(&response, changes_text).map(|()| Exit::Ok)
+    })
+}
+
+/// Keys and names are not cut off, because the next command needs them whole.
+fn denials_text(all: &Denials, key: Option<&str>) -> String {
+    let mut lines = Vec::new();
+    if key.is_none() && !all.most_denied.is_empty() {
+        let keys = all.most_denied.iter().take(KEYS_SHOWN);
+        let rows = keys.map(|key| vec![key.denied.to_string(), escaped(&key.limit), escaped(&key.key)]);
+        lines.push(table(&["DENIED", "LIMIT", "KEY"], rows.collect()) + "\n");
+    }
+
+    let header = ["FIRST (UTC)", "LAST", "NODE", "COUNT", "REASON", "LIMIT", "KEY"];
+    lines.push(table(&header, all.denials.iter().map(denial_row).collect()) + "\n");
+
+    if all.denials.is_empty() && key.is_some_and(|key| key.contains('*')) {
+        lines.push("A * is no pattern. Give a whole key, a network like 203.0.113.0/24, or only --limit.".to_owned());
+    }
+    if all.omitted > 0 {
+        lines
+            .push(format!("{} denials of any key got no row, because too many keys were denied at once.", all.omitted));
+    }
+    lines.extend(coverage_lines(&all.coverage, all.truncated));
+    lines.join("\n")
+}
+
+fn denial_row(row: &DenialRow) -> Vec<String> {
+    let [first, last] = [&row.first, &row.last].map(|time| printable_or_dash(time.get(11..19)));
+    let reason = printable(&row.reason) + if row.dry_run { " (dry run)" } else { "" };
+
+    let request: Vec<_> =
+        [&row.address, &row.method, &row.path].into_iter().flatten().map(|text| escaped(text)).collect();
+    let request = if request.is_empty() { String::new() } else { format!("  ({})", request.join(" ")) };
+    vec![
+        first,
+        last,
+        printable(&row.node),
+        row.count.to_string(),
+        reason,
+        escaped(&row.limit),
+        escaped(&row.key) + &request,
+    ]
+}
+
+fn changes_text(all: &Changes) -> String {
+    let rows = table(&["TIME", "NODE", "BY", "CHANGE"], all.changes.iter().map(change_row).collect());
+    format!("{rows}\n\n{}", coverage_lines(&all.coverage, all.truncated).join("\n"))
+}
+
+fn change_row(row: &ChangeRow) -> Vec<String> {
+    let subject: Vec<_> = [&row.action].into_iter().chain(&row.limit).chain(&row.key).map(String::as_str).collect();
+    let values = match row.keys {
+        Some(keys) => counted(keys, "key"),
+        None => difference(row.before.as_deref().unwrap_or("none"), row.after.as_deref().unwrap_or("none")),
+    };
+    vec![
+        to_seconds(&row.at),
+        printable(&row.node),
+        escaped(&row.by),
+        escaped(&format!("{}: {values}", subject.join(" "))),
+    ]
+}
+
+/// Shows two values without the settings that both have, except for the first.
+fn difference(before: &str, after: &str) -> String {
+    let only_in = |own: &str, other: &str| {
+        let settings =
+            own.split(", ").enumerate().filter(|(index, one)| *index == 0 || other.split(", ").all(|its| its != *one));
+        Vec::from_iter(settings.map(|(_, one)| one)).join(", ")
+    };
+    format!("{} -> {}", only_in(before, after), only_in(after, before))
+}
+
+/// Says what a list lacks.
+fn coverage_lines(coverage: &Coverage, is_truncated: bool) -> Vec<String> {
+    let mut lines = Vec::new();
+    if is_truncated {
+        lines.push("There are earlier rows: raise -n.".to_owned());
+    }
+    if let Some(latest) = coverage.nodes.iter().max_by_key(|covered| &covered.since) {
+        let nodes = counted(coverage.nodes.len(), "node");
+        lines.push(format!(
+            "From {nodes}. {} has no rows from before {}.",
+            printable(&latest.node),
+            to_seconds(&latest.since)
+        ));
+    }
+
+    if !coverage.missing.is_empty() {
+        lines.push(format!(
+            "Missing, because they did not respond or are too old: {}.",
+            escaped(&coverage.missing.join(", "))
+        ));
+    }
+    if coverage.this_node_only {
+        lines.push("This is this node only: without [cluster], ask each node that shares the store.".to_owned());
+    }
+    lines
+}
+
+/// Leaves the fraction out of a time in UTC.
+fn to_seconds(time: &str) -> String {
+    printable_or_dash(time.get(..19)) + "Z"
+}

@@ -1,0 +1,168 @@
+//! The responses that a node collects from the journals of all nodes.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The nodes that a list covers.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Coverage {
+    /// The nodes that have responded, including this one.
+    pub nodes: Vec<CoveredNode>,
+    /// The ids of the nodes that did not respond, or are too old to.
+    pub missing: Vec<String>,
+    /// Whether other nodes may share a store with this one. Without `[cluster]`, it can't ask them.
+    pub this_node_only: bool,
+}
+
+/// A node that has contributed to a list.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct CoveredNode {
+    /// The node's id.
+    pub node: String,
+    /// Since when it has kept rows, in RFC 3339. A restart erases them.
+    pub since: String,
+}
+
+/// The denials of the last hour.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Denials {
+    /// The rows, the latest first.
+    pub denials: Vec<DenialRow>,
+    /// Whether more than `n` rows match.
+    pub truncated: bool,
+    /// Up to 100 keys with the most denials in all matching rows. Dry runs are left out.
+    pub most_denied: Vec<DeniedKey>,
+    /// The denials of any key that got no row, because their limit had too many in that minute.
+    pub omitted: u64,
+    #[serde(flatten)]
+    pub coverage: Coverage,
+}
+
+/// Denials of one key at one node, with pauses of less than a minute.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct DenialRow {
+    /// The limit's name, or `(rule:NAME)` if a rule has denied the requests by itself.
+    pub limit: String,
+    /// Whether the limit is one that requests define.
+    pub inline: bool,
+    /// The key, or only its end if it is secret.
+    pub key: String,
+    /// That of a decision. A rule also has `network_banned`, `deny_list`, `too_many_keys` and `unavailable`.
+    pub reason: String,
+    /// Whether the requests were allowed, because the limit is a dry run or switched off.
+    pub dry_run: bool,
+    /// The number of denials.
+    pub count: u64,
+    /// The time of the first, in RFC 3339.
+    pub first: String,
+    /// The time of the last.
+    pub last: String,
+    /// The node that has denied them.
+    pub node: String,
+    /// From a rule, the client's address in the last request.
+    pub address: Option<String>,
+    /// From a rule, the method of the last request.
+    pub method: Option<String>,
+    /// From a rule, the start of its path.
+    pub path: Option<String>,
+}
+
+/// A key with its denials at all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct DeniedKey {
+    /// As in a row.
+    pub limit: String,
+    /// The key, or only its end if it is secret.
+    pub key: String,
+    /// Whether the key is secret.
+    pub secret: bool,
+    /// The number of denials.
+    pub denied: u64,
+}
+
+/// The latest changes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Changes {
+    /// The latest first.
+    pub changes: Vec<ChangeRow>,
+    /// Whether the nodes have more rows than are listed.
+    pub truncated: bool,
+    #[serde(flatten)]
+    pub coverage: Coverage,
+}
+
+/// A change of a limit, a rule, a key or a node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ChangeRow {
+    /// When it was made, in RFC 3339.
+    pub at: String,
+    /// The node at which it was made.
+    pub node: String,
+    /// The kind of change, named like its command: `limit set`, `ban set`, `reset`, `reload`, and so on.
+    pub action: String,
+    /// The limit's name, or `(rule:NAME)`.
+    pub limit: Option<String>,
+    /// The key, or only its end if it is secret.
+    pub key: Option<String>,
+    /// For an import, how many keys it has changed.
+    pub keys: Option<usize>,
+    /// The value before, in words.
+    pub before: Option<String>,
+    /// The value afterwards.
+    pub after: Option<String>,
+    /// The kind of access token with the caller's address and name, the configuration file, or `automatic`.
+    pub by: String,
+    /// Whether it is an automatic ban, or needs only an application's access token.
+    pub routine: bool,
+}
+
+/// The limits that requests have defined in the last hour.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct InlineLimits {
+    /// In the order of their names.
+    pub limits: Vec<InlineLimit>,
+    #[serde(flatten)]
+    pub coverage: Coverage,
+}
+
+/// A limit that requests define. Its keys may have other rates than the latest request.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct InlineLimit {
+    /// The limit's name.
+    pub name: String,
+    /// The algorithm in the latest request.
+    pub algorithm: String,
+    /// The rate in that request.
+    pub rate: String,
+    /// The burst in that request.
+    pub burst: Option<u64>,
+    /// The accuracy in that request.
+    pub accuracy: String,
+    /// The checks that were allowed.
+    pub allowed: u64,
+    /// The checks that were denied.
+    pub denied: u64,
+    /// The checks that were allowed only because the limit was switched off.
+    pub would_deny: u64,
+}
+
+/// A network or a user agent in the rules' requests of the last one to two minutes. The numbers are from a sample.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct BusyClient {
+    /// A network like `203.0.113.0/24`, or the start of a user agent.
+    pub name: String,
+    /// Its requests.
+    pub requests: u64,
+    /// Its part of all requests.
+    pub percent: f64,
+}

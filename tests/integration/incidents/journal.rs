@@ -1,0 +1,126 @@
+//! The journals of denials and changes.
+
+use serde_json::{Value, json};
+use spillgate_harness::daemon::{Daemon, start_cluster, until};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use super::{API, WEB, allowed_of_five, reconfigure, start, visit};
+
+/// These fields of each row that a search finds.
+async fn rows(daemon: &Daemon, query: &str, fields: &[&str]) -> Value {
+    let found = daemon.get(&format!("/v1/denials?{query}")).await;
+    let rows = found["denials"].as_array().unwrap().iter();
+    rows.map(|row| fields.iter().map(|field| row[field].clone()).collect::<Value>()).collect()
+}
+
+#[tokio::test]
+async fn any_node_lists_the_denials_of_all_and_names_the_missing() {
+    let mut daemons = start_cluster(3, API).await;
+    for daemon in &daemons[..2] {
+        allowed_of_five(daemon, &json!({"limit": "api", "key": "acme"})).await;
+    }
+    let all = daemons[2].get("/v1/denials").await;
+    assert_eq!((&all["most_denied"][0]["denied"], &all["missing"]), (&json!(7), &json!([])));
+
+    daemons[1].kill().await;
+    assert_eq!(rows(&daemons[2], "key=acme", &["node", "count", "reason"]).await, json!([["a", 2, "over_limit"]]));
+    assert!(daemons[2].command("denials acme").await.good().contains("did not respond or are too old: b."));
+    daemons[2].command("denials --since yesterday").await.assert_fails(2, &["like 20m"]);
+}
+
+#[tokio::test]
+async fn each_protocol_adds_its_denials_and_peeks_add_none() {
+    let daemon = start("", "[resp]\nlisten = '127.0.0.1:0'\n[[limit]]\nname = 'api'\nrate = '0/s'\n").await;
+    let check = json!({"limit": "api", "key": "k", "cost": 1});
+    for path in ["/v1/check", "/v1/count", "/v1/leases"] {
+        daemon.post(path, check.clone()).await.unwrap();
+    }
+    daemon.post("/v1/checks", json!({"checks": [check]})).await.unwrap();
+    let descriptor = json!({"entries": [{"key": "user", "value": "k"}]});
+    daemon.send("POST", "/json", json!({"domain": "api", "descriptors": [descriptor]})).await;
+
+    let mut redis = TcpStream::connect(daemon.resp.unwrap()).await.unwrap();
+    redis.write_all(b"SPILLGATE.CHECK api k\r\nSPILLGATE.CHECK api k 0\r\nQUIT\r\n").await.unwrap();
+    redis.read_to_end(&mut Vec::new()).await.unwrap();
+    daemon.command("peek api k").await.good();
+
+    assert_eq!(rows(&daemon, "limit=api", &["key", "count"]).await, json!([["k", 6]]));
+    assert!(daemon.text("/metrics").await.contains("spillgate_checks_total{limit=\"api\",outcome=\"over_limit\"} 6"));
+}
+
+#[tokio::test]
+async fn a_secret_key_is_found_but_never_shown() {
+    const KEY: &str = "sk_live_0123456789";
+    let rule = WEB.replace("}]", &format!(", unless = {{ 'header:x-pass' = '{KEY}' }} }}]"));
+    let daemon =
+        start("log_denials = true", &format!("{API}secret = true\nban = {{ after = 1, for = '1h' }}\n{rule}")).await;
+    let uri = format!("/keys/{KEY}?key={KEY}");
+    for _ in 0..4 {
+        daemon.allowed("web", &[("x-api-key", KEY), ("x-forwarded-for", "192.0.2.7"), ("x-forwarded-uri", &uri)]).await;
+    }
+
+    for wanted in [KEY, "192.0.2.7"] {
+        let found = rows(&daemon, &format!("key={wanted}"), &["key", "address", "method", "path"]).await;
+        assert_eq!(found, json!([["…6789", "192.0.2.7", "GET", "/keys/"]]));
+    }
+    daemon.command(&format!("reset api {KEY}")).await.good();
+    until("both are logged", async || daemon.logged("were denied") + daemon.logged("banned automatically") == 2).await;
+
+    for text in [daemon.text("/v1/changes").await, daemon.text("/v1/rules").await, daemon.log()] {
+        assert!(text.contains("…6789") && !text.contains("sk_live"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_key_with_control_characters_stays_text() {
+    let daemon = start("log_denials = true", API).await;
+    let key = "a\nb\u{1b}[2J<i>";
+    allowed_of_five(&daemon, &json!({"limit": "api", "key": key})).await;
+    daemon.command(&format!("ban set api {key} --for 1h")).await.good();
+
+    for command in ["denials", "changes"] {
+        assert!(daemon.command(command).await.good().contains(r"a\nb\u{1b}[2J<i>"), "{command}");
+    }
+    until("it is logged", async || daemon.logged("were denied") > 0).await;
+    assert!(!daemon.log().contains('\u{1b}'));
+}
+
+#[tokio::test]
+async fn a_rules_deny_is_in_the_journal_and_the_charts_but_not_in_the_log() {
+    let daemon = start("", &format!("{API}{WEB}deny = ['192.0.2.0/24']")).await;
+    assert_eq!(visit(&daemon, "192.0.2.7").await, 429);
+
+    assert_eq!(rows(&daemon, "key=192.0.2.7", &["limit", "reason"]).await, json!([["(rule:web)", "deny_list"]]));
+    until("the history has it", async || daemon.get("/v1/history").await["limits"][0]["name"] == "(rule:web)").await;
+    assert_eq!(daemon.logged("192.0.2.7"), 0);
+}
+
+#[tokio::test]
+async fn changes_have_their_values_and_outlast_the_resets_of_applications() {
+    let daemons = start_cluster(2, &format!("{API}{WEB}")).await;
+    reconfigure(&daemons[0], &format!("{}{WEB}deny = ['192.0.2.0/24']", API.replace("3/100 years", "4/h"))).await;
+    daemons[0].check("acme", 1).await;
+    for command in ["reset api acme", "limit set api 17/h --by alice", "key set api acme --rate 9/h", "limit off api"] {
+        daemons[0].command(command).await.good();
+    }
+    for n in 0..300 {
+        daemons[0]
+            .post("/v1/reset", json!({"limit": {"name": "shop", "rate": "1/h"}, "key": n.to_string()}))
+            .await
+            .unwrap();
+    }
+
+    let printed = daemons[1].command("changes").await.good();
+    for part in [
+        "a.toml",
+        "reload (rule:web): none -> deny \"192.0.2.0/24\"",
+        "reset api acme: 3 left -> 4 left",
+        "alice, no token, 127.0.0.1",
+        "limit set api: token-bucket 4/h, burst 4 -> token-bucket 17/h, burst 17",
+        "key set api acme: none -> rate 9/h",
+        "limit off api: on -> off",
+    ] {
+        assert!(printed.contains(part), "{part}:\n{printed}");
+    }
+}
