@@ -26,7 +26,10 @@ export interface Count {
   isBanned?: boolean;
 }
 
-/** The counters that all stores use. Their methods throw while no daemon answers; `decide` applies `unavailable`. */
+/**
+ * The counters that all stores use. Their methods throw while no daemon answers; `decide` applies `unavailable`. The daemon
+ * knows the names of the stores' further counters, so that an operator's commands reach them: see `src/api/incidents/stores.rs`.
+ */
 export class Counters {
   readonly #client: Client;
   readonly #unavailable: ClientOptions['unavailable'];
@@ -49,7 +52,7 @@ export class Counters {
     } catch (error) {
       if (this.#unavailable === 'error' || !isUnavailable(error)) throw error;
       if (this.#unavailable === 'allow') return { hits: cost, ms: cost > 0 ? period(window) : 0 };
-      return { hits: Math.min(Math.max(Math.floor(limit ?? Infinity), 0) + 1, Number.MAX_SAFE_INTEGER), ms: 1000, isUncertain: true };
+      return { hits: above(limit), ms: 1000, isUncertain: true };
     }
   }
 
@@ -60,8 +63,10 @@ export class Counters {
   async add(counter: Counter, cost: number): Promise<Count> {
     let last = Math.min(cost, CAPACITY_MAX + 1);
     for (; last > COST_MAX; last -= COST_MAX) await this.#client.count(this.#rule(counter), counter.key, COST_MAX);
-    const { allowed, used, reset_after_ms: ms } = await this.#client.count(this.#rule(counter), counter.key, last);
+    const { allowed, reason, used, reset_after_ms: ms } = await this.#client.count(this.#rule(counter), counter.key, last);
     const limit = Math.floor(counter.limit ?? 0);
+    // a ban by an administrator begins no block
+    if (!allowed && reason === 'banned') return { hits: Math.max(used, above(counter.limit)), ms, isUncertain: true, isBanned: true };
     if (!(limit >= 1 && limit <= CAPACITY_MAX)) return { hits: used, ms };
     if (allowed) return { hits: Math.min(used, limit), ms };
     return { hits: Math.max(used, limit + 1), ms, isUncertain: used <= limit };
@@ -97,6 +102,11 @@ export class Counters {
     if (last?.counter.name === counter.name && last.counter.limit === counter.limit && last.counter.window === counter.window) return last.rule;
     return (this.#last = { counter, rule: rule(counter) }).rule;
   }
+}
+
+/** The lowest count that the library refuses. */
+function above(limit: number | undefined): number {
+  return Math.min(Math.max(Math.floor(limit ?? Infinity), 0) + 1, Number.MAX_SAFE_INTEGER);
 }
 
 /** A window as a period that the daemon accepts. Throws if it is not a number. */

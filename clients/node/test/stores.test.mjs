@@ -1,5 +1,6 @@
 import 'reflect-metadata';
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
 import rateLimitOfFastify from '@fastify/rate-limit';
 import { Controller, Get, Module } from '@nestjs/common';
@@ -235,3 +236,51 @@ test('flexible: `blockOnConsumed` puts the block off', { skip: process.env.LIBRA
   for (let i = 0; i < 4; i++) seen.push(await limiter.consume('ann').catch((refusal) => refusal));
   assert.deepEqual(seen.map((each) => [each.consumedPoints, each.msBeforeNext > 3_600_000]), [[1, false], [2, false], [3, true], [4, true]]);
 });
+
+// These stores decide by themselves: from the count, or from a block.
+const deciding = {
+  'express with a function': (t, url) => serve(t, rateLimit({
+    windowMs: 60_000, limit: () => 3, keyGenerator: keyOf, store: new SpillgateStore({ url, timeout }),
+  })),
+
+  'flexible with a block'(t, url) {
+    const limiter = new RateLimiterSpillgate({ url, timeout, points: 3, duration: 60, blockDuration: 600 });
+    return serve(t, (request, response, next) => limiter.consume(keyOf(request)).then(() => next(), () => response.status(429).end()));
+  },
+};
+
+for (const [name, start] of Object.entries({ ...apps, ...deciding })) {
+  test(`${name} obeys an operator at another node`, async (t) => {
+    const [near, far] = await cluster(t, 2);
+    const app = await start(t, near, 'error');
+    const command = (...args) => JSON.parse(execFileSync(process.env.SPILLGATE, [...args, '--json', '--addr', far], { stdio: 'pipe' }));
+    const arrived = (path, holds) => until(path, async () => holds(await (await fetch(near + path)).json()));
+    const served = async (requests) => {
+      let count = 0;
+      for (let i = 0; i < requests; i++) count += Number((await get(app, 'acme')).ok);
+      return count;
+    };
+
+    assert.equal(await served(6), 3);
+    const listed = command('denials').most_denied;
+    // neither the store nor the daemon knows what a function returns
+    assert.deepEqual(listed.map(({ denied }) => denied), name.endsWith('function') ? [] : [3]);
+    const { limit, key } = listed[0] ?? { limit: 'express:function:60000', key: 'acme' };
+    await until('the count has arrived', () => command('peek', limit, key).remaining === 0);
+
+    command('limit', 'off', limit);
+    await arrived('/v1/limits', ({ off }) => off);
+    assert.equal(await served(6), 6);
+    command('limit', 'on', limit);
+    await arrived('/v1/limits', ({ off }) => !off);
+    assert.equal(await served(1), 0);
+
+    command('reset', limit, key);
+    await until('the key is reset', () => served(1));
+    command('ban', 'set', limit, key, '--for', '1h');
+    await arrived('/v1/bans', ({ bans }) => bans.some((ban) => ban.limit === limit));
+    assert.equal(await served(6), 0);
+    command('ban', 'delete', limit, key);
+    await until('the ban is lifted', () => served(1));
+  });
+}

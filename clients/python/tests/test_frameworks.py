@@ -1,6 +1,8 @@
 """Tests with the real frameworks. Each app allows 3 requests a year for each X-Api-Key."""
 
 import json
+import os
+import subprocess
 import time
 
 import pytest
@@ -168,3 +170,42 @@ def test_django_rest_framework(daemon, django_client):
     assert "throttled" in json.loads(refused.content)["detail"]
     spillgate.die()
     assert statuses("/wide", 1, "192.0.2.1") == [200]
+
+
+def operate(nodes, allows, key_part):
+    """Run an operator's commands at the last node. `allows` sends one request under a limit of 3."""
+
+    def command(*arguments):
+        subprocess.run([os.environ["SPILLGATE"], *arguments, "--addr", nodes[-1].url], check=True, capture_output=True)
+
+    def used_up():
+        return not all(allows() for _ in range(4))
+
+    assert [allows() for _ in range(5)] == [True, True, True, False, False]
+    [row] = [row for row in nodes[-1].get("/v1/denials")["denials"] if key_part in row["key"]]
+    assert row["count"] == 2
+
+    command("limit", "off", row["limit"])
+    until("the limit is off", allows)
+    assert not used_up()
+    command("ban", "set", row["limit"], row["key"], "--for", "1h")
+    until("the key is banned", lambda: not allows())
+
+    command("limit", "on", row["limit"])
+    until("the limit is on", lambda: "off" not in nodes[0].get("/v1/limits"))
+    command("reset", row["limit"], row["key"])
+    until("the key is reset", allows)
+    assert used_up()
+
+
+def test_django_obeys_an_operator_at_any_node(nodes, django_client):
+    django_client(nodes[0].url)
+    from rest_framework.test import APIClient
+
+    operate(nodes, lambda: APIClient().get("/wide", REMOTE_ADDR="192.0.2.77").status_code == 200, "192.0.2.77")
+
+
+@pytest.mark.parametrize("strategy", STRATEGIES)
+def test_limits_obeys_an_operator_at_any_node(nodes, strategy):
+    limiter = STRATEGIES[strategy](storage_from_string(f"spillgate://{nodes[0].address}", timeout=10))
+    operate(nodes, lambda: limiter.hit(parse("3/year"), f"operated-{strategy}"), f"operated-{strategy}")

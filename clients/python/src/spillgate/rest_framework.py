@@ -7,7 +7,7 @@ from django.conf import settings
 from rest_framework import throttling
 
 from .client import Client
-from .windows import window
+from .windows import closed, is_switched_off, window
 
 
 @cache
@@ -26,7 +26,7 @@ class SpillgateThrottle(throttling.SimpleRateThrottle):  # type: ignore[misc]
             return True
         if self.num_requests < 1:
             self.retry_after_ms = self.duration * 1000
-            return False
+            return is_switched_off(client().check(closed("django"), str(key)))
         decision = client().check(window("django", "sliding-window", self.num_requests, self.duration), str(key))
         self.retry_after_ms = decision["retry_after_ms"]
         return decision["allowed"]

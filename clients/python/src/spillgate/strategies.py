@@ -20,7 +20,7 @@ from limits.storage.base import TimestampedSlidingWindow
 from .aio import AsyncClient
 from .client import Client
 from .types import Check, Counted, Decision, Rule, SpillgateError, Unavailable
-from .windows import CAPACITY_MAX, COST_MAX, SECONDS_MAX, pieces, window
+from .windows import CAPACITY_MAX, COST_MAX, SECONDS_MAX, closed, is_switched_off, pieces, window
 
 T = TypeVar("T")
 Steps = Generator[Callable[[Client | AsyncClient], Any], Any, T]
@@ -116,6 +116,10 @@ class Strategies:
         self._remember(key, decision)
         return decision
 
+    def _deny(self, key: str) -> Steps[bool]:
+        """Tell the daemon of a denial by the storage itself. Return whether the request may pass all the same."""
+        return is_switched_off((yield call("check", closed(NAME), self._key(key))))
+
     # "fixed-window"
 
     def incr(self, key: str, expiry: float, amount: int) -> Steps[int]:
@@ -151,7 +155,9 @@ class Strategies:
     def acquire_entry(self, key: str, limit: int, expiry: int, amount: int) -> Steps[bool]:
         def steps() -> Steps[bool]:
             rule = window(NAME, "sliding-window", limit, expiry)
-            return amount <= limit and (amount <= 0 or (yield from self._take(rule, key, amount))["allowed"])
+            if amount > limit:
+                return (yield from self._deny(key))
+            return amount <= 0 or (yield from self._take(rule, key, amount))["allowed"]
 
         return self._decide(steps(), allow=amount <= limit, deny=False)
 
@@ -172,14 +178,14 @@ class Strategies:
             previous, previous_ttl, current, _ = yield from self._periods(rule, key, expiry, now)
             room = limit - math.floor(previous * previous_ttl / expiry)
             if amount > limit or current + amount > room:
-                return False
+                return (yield from self._deny(key))
             current_key = period_keys(key, expiry, now)[1]
             decision = yield from self._take(rule, current_key, amount)
             if decision["allowed"] and decision["capacity"] - decision["remaining"] > room:
                 # another request came in between
                 for piece in pieces(amount):
                     yield call("refund", rule, self._key(current_key), piece)
-                return False
+                return (yield from self._deny(key))
             return decision["allowed"]
 
         return self._decide(steps(), allow=amount <= limit, deny=False)
@@ -197,8 +203,14 @@ class Strategies:
         """Return the count of the previous period and how long it still counts, and the same of the current one."""
         keys = period_keys(key, expiry, now)
         checks: list[Check] = [{"limit": rule, "key": self._key(each), "cost": 0} for each in keys]
+        checks.append({"limit": closed(NAME), "key": self._key(key), "cost": 0})
         results: list[Decision] = (yield lambda client: client.checks(checks))["results"]
-        previous, current = (result["capacity"] - result["remaining"] for result in results)
+        previous, current = (result["capacity"] - result["remaining"] for result in results[:2])
+        if is_switched_off(results[2]):
+            previous = current = 0
+        elif results[2]["reason"] == "banned":
+            current = results[1]["capacity"]
+
         left = expiry - now % expiry
         return previous, left if previous else 0.0, current, left + expiry
 

@@ -3,7 +3,7 @@
 import math
 from functools import lru_cache
 
-from .types import Rule
+from .types import Decision, Rule
 
 CAPACITY_MAX = 10**12
 COST_MAX = 10**9
@@ -16,6 +16,19 @@ def window(name: str, algorithm: str, limit: float, seconds: float) -> Rule:
     capacity = int(min(max(limit, 1), CAPACITY_MAX))
     ms = max(math.ceil(min(seconds, SECONDS_MAX) * 1000), 1)
     return {"name": name, "rate": f"{capacity}/{ms}ms", "algorithm": algorithm}
+
+
+def closed(name: str) -> Rule:
+    """Return a rule for a request that a store denies by itself.
+
+    A check under it puts the denial into the daemon's journal, and tells whether the limit is switched off.
+    """
+    return {"name": name, "rate": "0/s"}
+
+
+def is_switched_off(decision: Decision) -> bool:
+    """Read the decision on a check under a `closed` rule. During an outage, the limit counts as on."""
+    return decision["allowed"] and decision["reason"] in ("over_limit", "banned")
 
 
 def pieces(cost: float) -> list[int]:
