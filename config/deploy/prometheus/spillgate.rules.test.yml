@@ -98,6 +98,45 @@ tests:
           - exp_labels: { severity: warning, job: spillgate, instance: a }
             exp_annotations: { summary: a has other rules for 2 limits than some peer }
 
+  - name: rules differ for longer than a rollout takes
+    interval: 1m
+    input_series:
+      - { series: 'spillgate_rules_differing{job="spillgate", instance="a"}', values: 0 2x20 }
+      - { series: 'spillgate_rules_differing{job="spillgate", instance="b"}', values: 0 2x5 0x15 }
+    alert_rule_test:
+      - { alertname: SpillgateRulesDiffer, eval_time: 10m }
+      - alertname: SpillgateRulesDiffer
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: spillgate, instance: a }
+            exp_annotations: { summary: 2 rules of a differ or are missing at some peer }
+
+  - name: tokens are rejected again and again, and not only once
+    interval: 1m
+    input_series:
+      - { series: 'spillgate_unauthorized_checks_total{job="spillgate", instance="a"}', values: 0+9x20 }
+      - { series: 'spillgate_unauthorized_checks_total{job="spillgate", instance="b"}', values: 0 1x20 }
+    alert_rule_test:
+      - { alertname: SpillgateTokensRejected, eval_time: 6m }
+      - alertname: SpillgateTokensRejected
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: spillgate, instance: a }
+            exp_annotations: { summary: a rejects checks because of their access token }
+
+  - name: a limit is left off
+    interval: 1m
+    input_series:
+      - { series: 'spillgate_limits_off{job="spillgate", instance="a"}', values: 0 1x70 }
+      - { series: 'spillgate_limits_off{job="spillgate", instance="b"}', values: 0 1x70 }
+    alert_rule_test:
+      - { alertname: SpillgateLimitOff, eval_time: 60m }
+      - alertname: SpillgateLimitOff
+        eval_time: 62m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: spillgate }
+            exp_annotations: { summary: A limit has been switched off for an hour }
+
   - name: Redis should decide and cannot
     interval: 15s
     input_series:

@@ -107,6 +107,27 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has other rules for {{ $value }} limits than some peer"
 
+      - alert: SpillgateRulesDiffer
+        expr: spillgate_rules_differing > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} rules of {{ $labels.instance }} differ or are missing at some peer"
+
+      - alert: SpillgateTokensRejected
+        expr: increase(spillgate_unauthorized_checks_total[5m]) > 0
+        for: 6m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} rejects checks because of their access token"
+
+      - alert: SpillgateLimitOff
+        expr: max by (job) (spillgate_limits_off) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: A limit has been switched off for an hour
+
       - alert: SpillgateRedisUnavailable
         expr: spillgate_mode{mode="degraded"} == 1
         for: 1m
