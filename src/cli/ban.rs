@@ -1,7 +1,7 @@
 //! `spillgate ban`: bans by hand.
 
 use clap::{Args, Subcommand};
-use serde_json::json;
+use serde_json::{Value, json};
 use spillgate_core::time::Nanos;
 use spillgate_gateways::network_in;
 
@@ -12,7 +12,7 @@ use super::output::{Output, warn};
 use super::paging::{PageArgs, escape, more};
 use super::terminal_text::{format_millis, printable, table};
 use super::{ClientArgs, Exit, duration};
-use crate::responses::{Ban, BansPage};
+use crate::responses::{Ban, BansPage, Key, Warning};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -86,10 +86,26 @@ async fn set(client: &Client, which: &OneKey, length: Nanos, output: &mut Output
 async fn delete(client: &Client, which: &OneKey, output: &mut Output<'_>) -> Result<Exit, ClientError> {
     let answer = client.delete(&path(which)).await?;
     output.print_text(&answer, &format!("{} is not banned now", printable(&which.key)))?;
-    if !which.key.contains('/') || network_in(&which.key).is_none() {
+    if which.key.contains('/') && network_in(&which.key).is_some() {
+        warn_if_still_banned(client, which).await;
+    } else {
         warn_if_other_key(client, &which.limit, &which.key).await;
     }
     Ok(Exit::Ok)
+}
+
+/// Warns if a wider network is banned, or if the node knows no bans of networks.
+async fn warn_if_still_banned(client: &Client, network: &OneKey) {
+    if matches!(client.find::<Value>("/v1/rules").await, Ok(None)) {
+        let detail = "this node is too old to lift the ban of a network: repeat this at a newer node, if there is one";
+        warn(&[Warning::unreached(detail.to_owned())]);
+    }
+
+    let path = format!("/v1/keys/{}/{}", escape(&network.limit), escape(&network.key));
+    if let Ok(Key { mut warnings, .. }) = client.read(&path).await {
+        warnings.retain(|warning| warning.r#type == "unreached");
+        warn(&warnings);
+    }
 }
 
 async fn list(

@@ -56,7 +56,7 @@ pub(super) fn denials(args: &DenialsArgs) -> anyhow::Result<Exit> {
 
     args.client.ask(async |client, output| {
         let response = client.get(&path).await.map_err(ClientError::of_new_route)?;
-        output.print(&response, |denials| denials_text(denials, args.key.as_deref())).map(|()| Exit::Ok)
+        output.print(&response, |denials| denials_text(denials, args)).map(|()| Exit::Ok)
     })
 }
 
@@ -68,7 +68,8 @@ pub(super) fn changes(args: &ChangesArgs) -> anyhow::Result<Exit> {
 }
 
 /// Keys and names are not cut off, because the next command needs them whole.
-fn denials_text(all: &Denials, key: Option<&str>) -> String {
+fn denials_text(all: &Denials, args: &DenialsArgs) -> String {
+    let key = args.key.as_deref();
     let mut lines = Vec::new();
     if key.is_none() && !all.most_denied.is_empty() {
         let keys = all.most_denied.iter().take(KEYS_SHOWN);
@@ -81,6 +82,9 @@ fn denials_text(all: &Denials, key: Option<&str>) -> String {
 
     if all.denials.is_empty() && key.is_some_and(|key| key.contains('*')) {
         lines.push("A * is no pattern. Give a whole key, a network like 203.0.113.0/24, or only --limit.".to_owned());
+    }
+    if all.denials.is_empty() && args.limit.is_some() {
+        lines.push("The limit's name must match exactly. `spillgate limit list` shows the names.".to_owned());
     }
     if all.omitted > 0 {
         lines

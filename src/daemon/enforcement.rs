@@ -13,13 +13,16 @@ use crate::responses::Enforcement;
 impl DaemonControl {
     pub(super) fn enforcement(&self) -> Enforcement {
         let gateways = self.gateways();
+        let (closed_by_default, closed_limits) =
+            self.closed_limits(&gateways).into_iter().partition(|name| self.has_exceptions(name));
         Enforcement {
             rejected_tokens: self.access.recent_rejections(),
             differing_rules: self.differing_rules(),
             rules_denying_all: rules(&gateways, |name, rule| self.denies_all(name, rule)),
             rules_exempting_all: rules(&gateways, |_, rule| rule.addresses.has_all(Listed::Exempt)),
             dead_patterns: gateways.dead_patterns.len(),
-            closed_limits: self.closed_limits(&gateways),
+            closed_limits,
+            closed_by_default,
             lifted_limits: self.records.limits.lifted(),
         }
     }
@@ -43,20 +46,32 @@ impl DaemonControl {
         self.journal.clients.locks_out(name)
     }
 
-    /// The limits that deny every key. A rule uses such a limit on purpose, to block some requests.
+    /// The enforced limits with a rate of 0, without those that block some requests on purpose.
     fn closed_limits(&self, gateways: &Gateways) -> Vec<String> {
         let node = self.records.driver.node();
-        let keys_with_settings = || node.records().keys_by_plan().into_keys();
-        let entries = gateways.rules.values().flat_map(|rule| &rule.limits);
-
-        let mut closed: Vec<_> =
-            node.limits().iter().filter(|(_, limit)| is_closed(limit)).map(|(name, _)| name.to_owned()).collect();
-        closed.retain(|name| gateways.files.is_empty() && entries.clone().all(|entry| entry.limit != *name));
-        closed.retain(|name| {
-            !node.table().is_off(name, Origin::Configured) && keys_with_settings().all(|(limit, _)| limit != *name)
+        let limits = node.limits();
+        let closed = limits.iter().filter(|(name, limit)| {
+            is_closed(limit) && !may_block_on_purpose(gateways, name) && !node.table().is_off(name, Origin::Configured)
         });
-        closed
+        closed.map(|(name, _)| name.to_owned()).collect()
     }
+
+    /// Whether some keys can have another rate than the limit's own.
+    fn has_exceptions(&self, name: &str) -> bool {
+        let node = self.records.driver.node();
+        node.limits().find(name).is_some_and(|limit| limit.plans().next().is_some() || !limit.overrides().is_empty())
+            || node.records().keys_by_plan().into_keys().any(|(limit, _)| limit == name)
+    }
+}
+
+/// Whether rules apply `limit` only under conditions. The files for Envoy may do that with any limit.
+fn may_block_on_purpose(gateways: &Gateways, limit: &str) -> bool {
+    let entries = gateways.rules.values().flat_map(|rule| &rule.limits);
+    let mut entries = entries.filter(|entry| entry.limit == limit).peekable();
+    if entries.peek().is_none() {
+        return !gateways.files.is_empty();
+    }
+    entries.all(|entry| !(entry.scope.0.is_empty() && entry.when.is_empty() && entry.unless.is_empty()))
 }
 
 fn rules(gateways: &Gateways, is_such: impl Fn(&str, &GatewayRule) -> bool) -> Vec<String> {
@@ -64,8 +79,5 @@ fn rules(gateways: &Gateways, is_such: impl Fn(&str, &GatewayRule) -> bool) -> V
 }
 
 fn is_closed(limit: &Limit) -> bool {
-    limit.rule().rate().is_blocked()
-        && limit.rule().spec().enforce
-        && limit.plans().next().is_none()
-        && limit.overrides().is_empty()
+    limit.rule().rate().is_blocked() && limit.rule().spec().enforce
 }

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use spillgate_core::key::masked;
+use spillgate_core::limit::Limit;
 use spillgate_gateways::GatewayRule;
 
 use crate::config::{Config, LimitLine};
@@ -15,7 +17,13 @@ pub(super) fn between(old: &Config, new: &Config) -> Vec<ChangeRow> {
     for name in BTreeSet::from_iter(old.limits.iter().chain(new.limits.iter()).map(|(name, _)| name)) {
         let limits = [old, new].map(|config| config.limits.find(name));
         if limits[0] != limits[1] {
-            rows.push(row(name.to_owned(), limits.map(|limit| Some(LimitLine(limit?).to_string()))));
+            let is_secret = limits.iter().flatten().any(|limit| limit.has_secret_keys())
+                || [old, new].iter().any(|config| config.gateways.secret_limits.contains(name));
+            let [before, after] = limits;
+            rows.push(row(
+                name.to_owned(),
+                [describe_limit(before, after, is_secret), describe_limit(after, before, is_secret)],
+            ));
         }
     }
 
@@ -30,6 +38,32 @@ pub(super) fn between(old: &Config, new: &Config) -> Vec<ChangeRow> {
 
 fn row(limit: String, [before, after]: [Option<String>; 2]) -> ChangeRow {
     ChangeRow { action: "reload".to_owned(), limit: Some(limit), before, after, ..ChangeRow::default() }
+}
+
+/// The summary of `limit`, and those of its details that the `other` one lacks.
+fn describe_limit(limit: Option<&Limit>, other: Option<&Limit>, is_secret: bool) -> Option<String> {
+    let limit = limit?;
+    let known = other.map(|other| details(other, is_secret)).unwrap_or_default();
+    let mut parts = vec![LimitLine(limit).to_string()];
+    parts.extend(details(limit, is_secret).difference(&known).cloned());
+    Some(parts.join(", "))
+}
+
+/// The settings that a [`LimitLine`] leaves out.
+fn details(limit: &Limit, is_secret: bool) -> BTreeSet<String> {
+    let spec = limit.rule().spec();
+    let mut details = BTreeSet::new();
+    details.extend(limit.has_secret_keys().then(|| "secret".to_owned()));
+    details.extend(limit.protects_usage().then(|| "protect_usage".to_owned()));
+    details.extend(spec.confirm_wait.map(|time| format!("confirm_wait {time}")));
+    details.extend(spec.max_delay.map(|time| format!("max_delay {time}")));
+    details.extend(limit.plans().map(|(name, rule)| format!("plan {name} burst {}", rule.capacity())));
+
+    for (key, rule) in limit.overrides() {
+        let key = if is_secret { masked(&key) } else { key };
+        details.insert(format!("override {key} {} burst {}", rule.rate(), rule.capacity()));
+    }
+    details
 }
 
 /// The settings of `rule` that the `other` one lacks. Of a list, those are only the items that it lacks.
@@ -49,5 +83,12 @@ fn settings_only_in(rule: Option<&GatewayRule>, other: Option<&GatewayRule>) -> 
 }
 
 fn items(value: &Value) -> impl Iterator<Item = String> {
-    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().map(Value::to_string)
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().cloned().map(|mut item| {
+        if let Value::Object(fields) = &mut item {
+            fields.retain(|_, field| {
+                !field.is_null() && field != false && field.as_array().is_none_or(|list| !list.is_empty())
+            });
+        }
+        item.to_string()
+    })
 }

@@ -22,7 +22,9 @@ pub(super) async fn run(driver: Driver, control: Arc<DaemonControl>, mut stopped
     let length = INTERVAL.as_nanos() as u64;
     let me = driver.node().replica().node.clone();
     let look = || (driver.now(), tallies(&driver, &control));
-    let (mut before, mut was_empty) = (look(), false);
+    // requests may have come before this task has started
+    let mut before = (driver.now(), HashMap::new());
+    let mut was_empty = false;
     loop {
         // rounded to the nearest start of an interval, because timers and the clock may differ by a millisecond
         let next = ((before.0.wall + length / 2) / length + 1) * length;

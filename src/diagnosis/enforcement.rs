@@ -50,9 +50,12 @@ fn lockout(limit: &LimitHistory, facts: &Facts, enforcement: &Enforcement) -> Op
     let is_frequent = |reason: &str| limit.cluster.denied.get(reason).map_or(0.0, checks) >= DENIALS_MIN;
     let name = escaped(&limit.name);
 
-    let cause = if enforcement.closed_limits.contains(&limit.name) && is_frequent("over_limit") {
+    let grants_nothing = checks(&limit.cluster.allowed) == 0.0;
+    let is_closed = enforcement.closed_limits.contains(&limit.name)
+        || grants_nothing && enforcement.closed_by_default.contains(&limit.name);
+    let cause = if is_closed && is_frequent("over_limit") {
         "its rate is 0"
-    } else if checks(&limit.cluster.allowed) == 0.0 && is_frequent("too_large") {
+    } else if grants_nothing && is_frequent("too_large") {
         "their cost is above its capacity"
     } else {
         return None;

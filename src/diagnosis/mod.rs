@@ -93,6 +93,7 @@ pub fn other_nodes(own: &[Check], by_peer: impl Iterator<Item = (String, Vec<Fin
     }
 
     let findings = by_cause.into_iter().map(|(cause, (peers, remedy))| {
+        let cause = cause.replace("this node", "that node");
         Finding::new(escaped(&format!("at {}: {cause}", peers.join(", "))), escaped(&remedy))
     });
     Some(Check::new(OTHER_NODES, "", findings)).filter(|check| !check.findings.is_empty())

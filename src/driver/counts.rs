@@ -117,12 +117,24 @@ impl Driver {
     /// # Errors
     /// [`CheckError`].
     pub async fn reset(&self, limit: LimitRef<'_>, key: &str) -> Result<Refunded, CheckError> {
+        self.reset_count(limit, key, true).await
+    }
+
+    /// Like [`Self::reset`], but the key's ban stays unless `lifts_ban` is true.
+    pub(crate) async fn reset_count(
+        &self,
+        limit: LimitRef<'_>,
+        key: &str,
+        lifts_ban: bool,
+    ) -> Result<Refunded, CheckError> {
         let plan = self.last_plan(limit, key, true);
         let limit = limit.or_plan(plan.as_deref());
         let check = request(limit, key, 0);
         let finish = |stored| {
             let refunded = self.0.node.finish_reset(&check, stored, self.now())?;
-            self.lift_ban(limit, key);
+            if lifts_ban {
+                self.lift_ban(limit, key);
+            }
             self.pass_on(limit, key);
             Ok(refunded)
         };

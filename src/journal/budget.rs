@@ -13,7 +13,7 @@ const MINUTES_KEPT: u64 = 60;
 /// How many keys without a row are watched for further denials.
 const CANDIDATES: usize = 2048;
 /// The last row of a limit's part needs about 2 to the power of this number of denials.
-const DOUBLINGS: usize = 8;
+const DOUBLINGS: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Budget {
@@ -26,6 +26,7 @@ pub(super) struct Budget {
 struct Minute {
     number: u64,
     bytes: usize,
+    is_logged: bool,
     by_limit: BTreeMap<Box<str>, Spent>,
 }
 
@@ -73,6 +74,18 @@ impl Budget {
             self.minutes.push_back(Minute { number, ..Minute::default() });
             self.candidates = Vec::new();
         }
+    }
+
+    /// The omitted denials in the minutes that have ended since the last call.
+    pub fn take_unlogged(&mut self, is_stopping: bool, now: Instant) -> u64 {
+        let is_due =
+            |minute: &&mut Minute| !minute.is_logged && (is_stopping || minute.number < minute_of(now.since_start()));
+        let mut omitted = 0;
+        for minute in self.minutes.iter_mut().filter(is_due) {
+            minute.is_logged = true;
+            omitted += minute.by_limit.values().map(|spent| spent.omitted).sum::<u64>();
+        }
+        omitted
     }
 
     /// The omitted denials under `limit`, or under all limits, in the minutes that end after `since`.

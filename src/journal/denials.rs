@@ -112,6 +112,11 @@ impl Denials {
         due.iter().map(|row| row.response("", now)).collect()
     }
 
+    /// How many denials without a row are due for a log line.
+    pub fn take_omitted(&self, is_stopping: bool, now: Instant) -> u64 {
+        self.shards.iter().map(|shard| shard.lock().budget.take_unlogged(is_stopping, now)).sum()
+    }
+
     /// Masks the keys under the limits that have become secret.
     pub fn mask(&self, is_secret: impl Fn(&str) -> bool) {
         for mut shard in self.shards.iter().map(Mutex::lock) {

@@ -60,6 +60,18 @@ fn a_flood_hides_no_earlier_row_no_other_limit_and_no_repeated_key() {
 }
 
 #[test]
+fn a_flood_of_repeated_keys_leaves_a_row_for_the_worst_and_the_rest_is_logged() {
+    let journal = Journal::default();
+    (0..300_000).for_each(|n| deny(&journal, "api", &format!("bot:{}", n % 1000), 1));
+    (0..10_000).for_each(|_| deny(&journal, "api", "worst", 2));
+
+    let all = find(&journal, None, 3);
+    assert_eq!(all.most_denied[0].1.key, "worst");
+    assert!(all.omitted > 0);
+    assert_eq!([59, 60, 61].map(|seconds| journal.denials.take_omitted(false, at(seconds).at)), [0, all.omitted, 0]);
+}
+
+#[test]
 fn a_row_is_logged_when_it_opens_and_each_minute_while_it_grows() {
     let journal = Journal::default();
     let mut lines = Vec::new();

@@ -1,6 +1,9 @@
 //! Structured logging to standard error.
 
 use std::io::IsTerminal as _;
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
 
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::EnvFilter;
@@ -17,8 +20,25 @@ const FILTER_DEFAULT: &str = "info,chitchat=error,quinn=error,quinn_proto=error,
 /// The most lines that wait while nobody reads standard error. Further ones are dropped.
 const LINES_QUEUED_MAX: usize = 8192;
 
-/// Starts logging for the process; a second call does nothing. Dropping the result writes the last lines.
-pub fn start() -> WorkerGuard {
+/// How long the end of the process waits for the last lines.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Writes the last lines when it is dropped.
+#[derive(Debug)]
+pub struct Log(Option<WorkerGuard>);
+
+impl Drop for Log {
+    fn drop(&mut self) {
+        // with a full queue, the guard prints a message, which blocks if nobody reads standard output either
+        let guard = self.0.take();
+        let (running, ended) = mpsc::channel::<()>();
+        let _ = thread::Builder::new().spawn(move || drop((guard, running)));
+        let _ = ended.recv_timeout(FLUSH_TIMEOUT);
+    }
+}
+
+/// Starts logging for the process; a second call does nothing.
+pub fn start() -> Log {
     let (writer, guard) =
         NonBlockingBuilder::default().buffered_lines_limit(LINES_QUEUED_MAX).finish(std::io::stderr());
 
@@ -44,7 +64,7 @@ pub fn start() -> WorkerGuard {
             "{FILTER_VARIABLE} {asked:?} is not a valid filter, so the default applies; it must be {levels}"
         );
     }
-    guard
+    Log(Some(guard))
 }
 
 /// Parses a filter, or returns `None` if it is invalid. A single word that is no level is invalid, too: `EnvFilter`

@@ -66,7 +66,7 @@ export class Counters {
     const { allowed, reason, used, reset_after_ms: ms } = await this.#client.count(this.#rule(counter), counter.key, last);
     const limit = Math.floor(counter.limit ?? 0);
     // a ban by an administrator begins no block
-    if (!allowed && reason === 'banned') return { hits: Math.max(used, above(counter.limit)), ms, isUncertain: true, isBanned: true };
+    if (!allowed && reason === 'banned') return { hits: Math.max(used, above(counter.limit)), ms, isUncertain: true };
     if (!(limit >= 1 && limit <= CAPACITY_MAX)) return { hits: used, ms };
     if (allowed) return { hits: Math.min(used, limit), ms };
     return { hits: Math.max(used, limit + 1), ms, isUncertain: used <= limit };

@@ -179,7 +179,7 @@ function credit(counter: Counter): Counter {
 }
 
 function lessCredit(count: Count, rewarded: Count): Result {
-  return rewarded.ms > 0 && !count.isBanned ? { ...count, hits: count.hits - rewarded.hits, isFirst: false } : count;
+  return rewarded.ms > 0 ? { ...count, hits: count.hits - rewarded.hits, isFirst: false } : count;
 }
 
 /** The library goes on counting during a block. This counter has the points after the first that was too many. */

@@ -284,3 +284,19 @@ for (const [name, start] of Object.entries({ ...apps, ...deciding })) {
     await until('the ban is lifted', () => served(1));
   });
 }
+
+test('flexible: no call of the application ends an administrator\'s ban', async (t) => {
+  const { url } = await daemon(t);
+  const limiter = new RateLimiterSpillgate({ url, timeout, points: 3, duration: 60, keyPrefix: 'login' });
+  await limiter.reward('ann', 2);
+  execFileSync(process.env.SPILLGATE, ['ban', 'set', 'flexible', 'login:ann', '--for', '1h', '--addr', url], { stdio: 'pipe' });
+
+  for (const call of ['get', 'reward', 'delete', 'block']) {
+    await limiter[call]('ann', 1);
+    assert.ok((await limiter.get('ann')).consumedPoints > 3, call);
+    await assert.rejects(limiter.consume('ann'), (denial) => denial.msBeforeNext > 3_000_000);
+  }
+
+  await limiter.block('bob', 600);
+  assert.match((await (await fetch(`${url}/v1/keys/flexible/login:bob`)).text()), /the store has blocked this key/);
+});

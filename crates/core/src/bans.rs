@@ -34,9 +34,9 @@ const AUTOMATIC_MAX: usize = BANS_MAX / 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Author {
     /// An administrator.
-    Administrator,
+    Administrator = 0,
     /// A limit's `ban`, or an application.
-    Program,
+    Program = 1,
 }
 
 /// Builds the record that bans `key` for `time`, in place of any earlier ban. The record is not stored yet.
@@ -83,9 +83,7 @@ fn has_automatic_room(all: &Records, limit: LimitRef<'_>) -> bool {
 }
 
 fn ban_for(all: &Records, limit: LimitRef<'_>, key: &str, time: Nanos, author: Author, now: Now) -> Record {
-    // see `Value::is_administrators_ban`
-    let content = if author == Author::Administrator { Vec::new() } else { vec![1] };
-    all.make(limit.ban_of(key), content, Some(now.wall_millis() + time.as_millis_ceil()), now)
+    all.make(limit.ban_of(key), vec![author as u8], Some(now.wall_millis() + time.as_millis_ceil()), now)
 }
 
 /// The record that lifts the ban of a key, if it has one.

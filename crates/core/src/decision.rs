@@ -5,8 +5,9 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use crate::bans::Author;
 use crate::limit::{CAPACITY_MAX, COST_MAX, Catalog, KEY_BYTES_MAX, Limit, NAME_BYTES_MAX, Origin, Rule, UnknownPlan};
-use crate::records::{Kind, Subject, Value};
+use crate::records::{Kind, Subject};
 use crate::time::{Nanos, Now};
 
 /// The limit of a request.
@@ -83,7 +84,7 @@ impl Catalog {
         let ban = if self.records.counts().bans > 0 { self.records.get(limit.ban_of(key), now) } else { None };
 
         if self.is_off(limit.name(), limit.origin()) {
-            let is_kept_out = ban.as_ref().is_some_and(Value::is_administrators_ban);
+            let is_kept_out = ban.as_ref().is_some_and(|ban| ban.ban_author() != Some(Author::Program));
             let enforce = is_kept_out && self.enforces_when_on(limit.name(), limit.origin());
             if enforce != rule.spec().enforce {
                 rule = Cow::Owned(Arc::new(rule.with_enforce(enforce)));

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use spillgate_core::bans::{self, Author, BanError};
 use spillgate_core::decision::LimitRef;
 use spillgate_core::limit::{Origin, format_instant};
-use spillgate_core::records::{Kind as RecordKind, Record, Source, Subject, Value, decode, encode};
+use spillgate_core::records::{Kind as RecordKind, Record, Source, Subject, decode, encode};
 use spillgate_core::time::{Nanos, Now};
 use spillgate_gateways::IpNet;
 use utoipa::ToSchema;
@@ -92,11 +92,14 @@ async fn ban_network(api: &Api, limit: &str, network: IpNet, exact: Record) -> A
         api.driver.node().records().make(network_bans::subject(limit, &network), Vec::new(), ends, api.driver.now());
 
     let mut warnings = api.node_warnings();
-    let gateways = api.control.gateways();
-    if !gateways.rules.values().flat_map(|rule| &rule.limits).any(|entry| entry.limit == limit) {
+    if !is_in_rule(api, limit) {
         warnings.push(Warning::unreached(format!("no rule of this node counts the limit {limit:?}: {ONLY_RULES}")));
     }
     apply(api, vec![exact, record], warnings).await
+}
+
+fn is_in_rule(api: &Api, limit: &str) -> bool {
+    api.control.gateways().rules.values().flat_map(|rule| &rule.limits).any(|entry| entry.limit == limit)
 }
 
 /// Lifts the ban of the network that `key` names. Returns whether there was one.
@@ -127,6 +130,8 @@ pub async fn set(State(api): Shared, path: PathResult<(String, String)>, request
     let exact = prepare(&api, found.as_ref(), &key, time, Author::Administrator)?;
     let mut warnings = match network_bans::named_by(&key) {
         None => api.resolved_key_warnings(found.as_ref(), &key),
+        // the middleware for applications counts an IPv6 client under such a key
+        Some(network) if network.prefix_len() == 64 && !is_in_rule(&api, &limit) => Vec::new(),
         Some(_) if matches!(found, Limit::Inline(_)) => vec![Warning::unreached(ONLY_RULES.to_owned())],
         Some(network) if network_bans::is_too_wide(network) => {
             let detail = "this bans only the key with exactly this text: a banned network is at most a /8, or a /16 in \
@@ -154,12 +159,8 @@ pub async fn set_inline(State(api): Shared, request: Request<Body>) -> Answered 
     let (limit, key) = (target.limit.as_ref(), &target.key);
 
     // an application must not shorten an administrator's ban, or make it one that a switch suspends
-    let now = api.driver.now();
-    let record = match api.driver.node().records().get(limit.ban_of(key), now).filter(Value::is_administrators_ban) {
-        Some(known) => {
-            let left = Nanos::from_millis(known.ends.unwrap_or_default()).since(Nanos(now.wall));
-            prepare(&api, limit, key, time.max(left), Author::Administrator)?
-        }
+    let record = match api.administrators_inline_ban(limit.name(), key) {
+        Some(left) => prepare(&api, limit, key, time.max(left), Author::Administrator)?,
         None => prepare(&api, limit, key, time, Author::Program)?,
     };
     Ok(audit::Subject::note(limit, key, apply(&api, vec![record], Vec::new()).await?))

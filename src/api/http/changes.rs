@@ -86,7 +86,7 @@ async fn give_back(api: &Api, rights: Rights, idempotency_key: Option<&str>, tar
 
 /// Gives a key its whole capacity back, and lifts its ban.
 ///
-/// The name may be that of a limit that requests define.
+/// The name may be that of a limit that requests define. If the request defines its limit, an administrator's ban stays.
 /// Under a limit with `protect_usage`, this needs an administrator's access token.
 #[utoipa::path(post, path = "/v1/reset", request_body = request::ResetBody<'_>,
     responses((status = 200, body = Refunded), (status = 404), (status = 503)))]
@@ -128,7 +128,9 @@ async fn fill(
     let _admitted = api.admit_change()?;
 
     let mut was_banned = bans::is_banned(api, limit, key);
-    let refunded = api.driver.reset(limit, key).await.map_err(|error| api.operator_problem(&error))?;
+    // stores reset a key after each login, and before each block
+    let lifts_ban = is_by_name || api.administrators_inline_ban(limit.name(), key).is_none();
+    let refunded = api.driver.reset_count(limit, key, lifts_ban).await.map_err(|error| api.operator_problem(&error))?;
     match limit {
         LimitRef::Inline(rule) if is_by_name => {
             api.reset_companions(rule, key).await.map_err(|error| api.operator_problem(&error))?

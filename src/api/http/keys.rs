@@ -31,6 +31,7 @@ pub async fn get_key(State(api): Shared, path: PathResult<(String, String)>) -> 
     let waiting = api.driver.waiting_for(found.or_plan(usage.rule.asked_plan().map(|plan| &**plan)), &key);
     let mut warnings = api.resolved_key_warnings(found, &key);
     warnings.splice(..0, api.banned_network_warning(&limit, &key));
+    warnings.extend(api.companion_warning(found, &key));
     Ok(answer::json(&view::with_usage(Key { waiting, warnings, ..state }, &usage)))
 }
 

@@ -41,7 +41,7 @@ impl Api {
     /// Warns if `key` is an address or a network that lies in a banned network.
     pub(in crate::api) fn banned_network_warning(&self, limit: &str, key: &str) -> Option<Warning> {
         let (_, network) = self.banned_network(limit, network_in(key)?.addr())?;
-        Some(Warning::other_key(format!(
+        Some(Warning::unreached(format!(
             "the network {network} is banned: `spillgate ban delete {limit} {network}` lifts that"
         )))
     }

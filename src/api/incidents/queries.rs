@@ -146,11 +146,16 @@ impl Api {
         })
     }
 
-    fn own_denials(&self, search: &Search) -> Found {
+    /// Masks the keys in the journal that have become secret.
+    pub(crate) fn mask_denials(&self) {
         let secret = self.secret_limits();
         if !secret.is_empty() {
             self.journal.denials.mask(|limit| secret.contains(limit));
         }
+    }
+
+    fn own_denials(&self, search: &Search) -> Found {
+        self.mask_denials();
 
         let is_configured = |name: &str| name.starts_with("(rule:") || self.driver.limits().find(name).is_some();
         let origin =

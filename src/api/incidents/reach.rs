@@ -79,8 +79,8 @@ impl Api {
             return Vec::new();
         }
 
-        let detail = "this node has no count of this key; frameworks add their own text to a key, so take it from \
-                      `spillgate denials` or `spillgate status`";
+        let detail = "this node has no count of this key, and does not know its rate; frameworks add their own text to a key, so \
+                      take it from `spillgate denials` or `spillgate status`";
         vec![pattern_warning(key).unwrap_or_else(|| Warning::other_key(detail.to_owned()))]
     }
 }

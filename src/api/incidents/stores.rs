@@ -1,17 +1,20 @@
-//! Makes the stores for frameworks obey a ban, a reset and a switch, also those of version 0.5.0.
+//! Makes the stores for frameworks obey a ban, a reset and a switch.
 //!
 //! These stores call `/v1/count`, and some decide by themselves from `used`. Some also keep a key's state in further
 //! counters, which are called *companions* here. Their names are fixed in `clients/node` and `clients/python`.
 
 use std::sync::Arc;
 
+use spillgate_core::bans::Author;
 use spillgate_core::decision::{Check, CheckError, Decision, LimitRef, Reason};
 use spillgate_core::limit::{Accuracy, Algorithm, CAPACITY_MAX, Origin, Rule, RuleSpec};
 use spillgate_core::rate::Rate;
+use spillgate_core::records::{Kind, Subject};
 use spillgate_core::time::Nanos;
 
 use crate::api::Api;
 use crate::journal::Denial;
+use crate::responses::Warning;
 
 /// NestJS blocks a key while this counter is above 0.
 const BLOCK: &str = "nestjs-block:";
@@ -33,7 +36,7 @@ fn plain_counter(name: &str, period: Nanos) -> Option<Arc<Rule>> {
 /// The count that makes a store deny a banned key.
 fn used_if_banned(rule: &Rule) -> u64 {
     match rule.limit().split(':').next() {
-        // these follow `allowed`, and would answer a high count with a block and a reset, which lifts the ban
+        // these follow `allowed`, and would answer a high count with a block that outlasts the ban
         Some("nestjs" | "flexible") => 0,
         _ if is_plain_counter(rule) => CAPACITY_MAX + 1,
         _ => rule.capacity() + 1,
@@ -119,8 +122,31 @@ impl Api {
         rewarded.is_ok_and(|rewarded| used <= rule.capacity().saturating_add(rewarded.used))
     }
 
+    /// The rest of an administrator's ban of `key`, under a `limit` that requests define.
+    pub(in crate::api) fn administrators_inline_ban(&self, limit: &str, key: &str) -> Option<Nanos> {
+        let now = self.driver.now();
+        let ban = self.driver.node().records().get(Subject { kind: Kind::InlineBan, limit, key }, now)?;
+        let left = Nanos::from_millis(ban.ends?).since(Nanos(now.wall));
+        (ban.ban_author() == Some(Author::Administrator)).then_some(left)
+    }
+
     fn conclude_companion(&self, owner: &str, check: &Check<'_>, decision: Decision) -> Decision {
-        if self.driver.node().table().is_off(owner, Origin::Inline) {
+        let name = check.limit.name();
+        let ban = self.administrators_inline_ban(owner, check.key);
+        if let Some(left) = ban
+            && name.ends_with(REWARDS)
+        {
+            // the store takes this for a block, which neither a reward nor a read of the count escapes
+            return Decision {
+                allowed: false,
+                reason: Some(Reason::Banned),
+                used: 0,
+                retry_after: left,
+                reset_after: left,
+                ..decision
+            };
+        }
+        if ban.is_none() && self.driver.node().table().is_off(owner, Origin::Inline) {
             return Decision {
                 allowed: true,
                 reason: None,
@@ -131,17 +157,17 @@ impl Api {
             };
         }
 
-        let name = check.limit.name();
         let is_blocked =
             if check.cost == 0 { name.starts_with(BLOCK) && decision.used > 0 } else { name.ends_with(EXCESS) };
         if is_blocked {
-            self.driver.node().table().count_denial(check, Reason::OverLimit, true);
+            let reason = if ban.is_some() { Reason::Banned } else { Reason::OverLimit };
+            self.driver.node().table().count_denial(check, reason, true);
             self.journal.inline_limits.add(owner, None, false, true);
             self.record_denial(&Denial {
                 limit: owner,
                 origin: Origin::Inline,
                 key: check.key,
-                reason: Reason::OverLimit.as_str(),
+                reason: reason.as_str(),
                 is_dry_run: false,
                 request: None,
             });
@@ -155,6 +181,33 @@ impl Api {
         let companions = companions(limit, key, self.driver.now().wall_millis() / 1000);
         table.inline_rule_of(limit, key).is_some()
             || companions.iter().any(|(name, key)| table.inline_rule_of(name, key).is_some())
+    }
+
+    /// Warns if a store may deny `key` although its own count has tokens left.
+    pub(in crate::api) fn companion_warning(&self, limit: LimitRef<'_>, key: &str) -> Option<Warning> {
+        let LimitRef::Inline(rule) = limit else { return None };
+        let node = self.driver.node();
+        let now = self.driver.now();
+
+        let mut used = 0;
+        for (name, key) in companions(rule.limit(), key, now.wall_millis() / 1000) {
+            let counted = node.table().inline_rule_of(&name, &key);
+            let usage = counted.and_then(|rule| node.usage(LimitRef::Inline(&rule), &key, now).ok());
+            let count = usage.map_or(0, |usage| usage.used);
+            let is_banned =
+                node.records().get(Subject { kind: Kind::InlineBan, limit: &name, key: &key }, now).is_some();
+            if is_banned || name.starts_with(BLOCK) && count > 0 {
+                return Some(Warning::other_key(
+                    "the store has blocked this key: `spillgate reset` ends that".to_owned(),
+                ));
+            }
+            if name == rule.limit() {
+                used += count;
+            }
+        }
+
+        let detail = format!("the store counts this key by period, and {used} are used in the last two periods");
+        (used > 0).then(|| Warning::other_key(detail))
     }
 
     /// Resets the companions of a key, and lifts their bans.

@@ -74,10 +74,12 @@ pub async fn run(
         checks.push(Check::new("node", "", [Finding::new(cause, remedy)]));
         return report(&checks, verbose, output);
     };
-    match facts(client).await {
-        Ok(facts) => {
+    // the peers come first, so that one that does not respond counts as silent in the facts
+    let asked = async { Ok((other_nodes(client).await?, facts(client).await?)) };
+    match asked.await {
+        Ok((of_peers, facts)) => {
             checks.extend(diagnosis::checks(&facts));
-            checks.extend(other_nodes(client).await?);
+            checks.extend(of_peers);
             if let Some((path, Ok(config))) = file {
                 checks.push(file::is_in_force(path, config, &facts));
             }

@@ -72,7 +72,7 @@ async fn the_journal_and_a_switch_work_with_redis_and_say_that_they_reach_one_no
     assert!(is_allowed().await);
 
     for command in ["limit on shop", "reset shop k"] {
-        daemon.command(command).await.good();
+        daemon.command(command).await.assert_fails(0, &[]);
     }
     assert_eq!([is_allowed().await, is_allowed().await], [true, false]);
 }

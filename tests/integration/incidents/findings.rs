@@ -52,6 +52,10 @@ async fn a_rule_that_denies_or_exempts_everybody_is_reported() {
     for (config, finding) in [
         (format!("{API}{WEB}deny = ['192.0.0.0/8']"), "web denies all clients"),
         (format!("{}{WEB}", API.replace("3/100 years", "0/s")), "web denies all clients"),
+        (
+            format!("{}plan = [{{ name = 'gold', rate = '1/s' }}]\n{WEB}", API.replace("3/100 years", "0/s")),
+            "its rate is 0",
+        ),
         (format!("{API}{WEB}exempt = ['0.0.0.0/0']"), "counts none of them"),
     ] {
         let daemon = start("", &config).await;
@@ -73,4 +77,14 @@ async fn a_limit_that_was_lifted_or_closed_is_reported() {
         allowed_of_five(&daemon, &json!({"limit": "api", "key": key})).await;
     }
     doctor_says(&daemon, "api denies all checks, because its rate is 0").await;
+}
+
+#[tokio::test]
+async fn the_ban_of_a_network_is_no_lockout() {
+    let daemon = start("", &format!("{API}{WEB}")).await;
+    daemon.command("ban set api 192.0.0.0/16 --for 1h").await.good();
+    for n in 0..20 {
+        assert_eq!(visit(&daemon, &format!("192.0.{n}.1")).await, 429);
+    }
+    assert!(!daemon.command("doctor").await.out.contains("denies all"));
 }

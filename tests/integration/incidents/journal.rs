@@ -45,7 +45,8 @@ async fn each_protocol_adds_its_denials_and_peeks_add_none() {
     redis.read_to_end(&mut Vec::new()).await.unwrap();
     daemon.command("peek api k").await.good();
 
-    assert_eq!(rows(&daemon, "limit=api", &["key", "count"]).await, json!([["k", 6]]));
+    assert_eq!(rows(&daemon, "key=k", &["count"]).await, json!([[5]]));
+    assert_eq!(rows(&daemon, "key=user%3Dk", &["count"]).await, json!([[1]]));
     assert!(daemon.text("/metrics").await.contains("spillgate_checks_total{limit=\"api\",outcome=\"over_limit\"} 6"));
 }
 
@@ -102,7 +103,7 @@ async fn changes_have_their_values_and_outlast_the_resets_of_applications() {
     reconfigure(&daemons[0], &format!("{}{WEB}deny = ['192.0.2.0/24']", API.replace("3/100 years", "4/h"))).await;
     daemons[0].check("acme", 1).await;
     for command in ["reset api acme", "limit set api 17/h --by alice", "key set api acme --rate 9/h", "limit off api"] {
-        daemons[0].command(command).await.good();
+        daemons[0].command(command).await.assert_fails(0, &[]);
     }
     for n in 0..300 {
         daemons[0]
@@ -123,4 +124,15 @@ async fn changes_have_their_values_and_outlast_the_resets_of_applications() {
     ] {
         assert!(printed.contains(part), "{part}:\n{printed}");
     }
+}
+
+#[tokio::test]
+async fn a_reload_shows_the_override_that_it_has_changed() {
+    let config =
+        |rate: &str| format!("{API}secret = true\noverride = [{{ key = 'sk_live_0123456789', rate = '{rate}' }}]");
+    let daemon = start("", &config("9/h")).await;
+    reconfigure(&daemon, &config("90/h")).await;
+
+    let printed = daemon.command("changes").await.good();
+    assert!(printed.contains("override …6789 9/h") && printed.contains("override …6789 90/h"), "{printed}");
 }

@@ -41,12 +41,12 @@ async fn a_limit_that_is_off_denies_only_what_an_administrator_has_banned() {
 async fn a_limit_is_on_again_after_its_time_and_has_billed_everything() {
     let daemons = start_cluster(2, API).await;
     let is_off = async || daemons[1].get("/v1/limits").await["off"].is_array();
-    daemons[0].command("limit off api --for 1h").await.good();
+    daemons[0].command("limit off api --for 1h").await.assert_fails(0, &["in memory only"]);
     until("it is off", is_off).await;
 
     reconfigure(&daemons[1], &API.replace("3/", "4/")).await;
     assert_eq!(allowed_of_five(&daemons[1], &json!({"limit": "api", "key": "k"})).await, 5);
-    daemons[0].command("limit off api --for 1s").await.good();
+    daemons[0].command("limit off api --for 1s").await.assert_fails(0, &["in memory only"]);
     until("it is on", async || !is_off().await).await;
 
     let decision = daemons[1].check("k", 1).await;
@@ -68,7 +68,7 @@ async fn commands_find_an_inline_limit_that_only_a_peer_knows() {
     );
 
     daemons[1].command("limit off shoq").await.assert_fails(2, &["applications send shop"]);
-    daemons[1].command("limit off shop").await.good();
+    daemons[1].command("limit off shop").await.assert_fails(0, &["in memory only"]);
     until("it is off", async || allowed_of_five(&daemons[0], &check).await == 5).await;
 
     assert!(daemons[1].command("limit set shop 2/h").await.err.contains("which is separate"));
@@ -86,6 +86,8 @@ async fn a_ban_does_not_make_a_key_unlimited_for_a_store_that_reads_only_the_cou
 
     daemon.command("ban set express:function:60000 k --for 1h").await.good();
     assert_eq!(count().await, 1_000_000_000_001_u64);
+    daemon.post("/v1/reset", json!({"limit": rule, "key": "k"})).await.unwrap();
+    assert_eq!(count().await, 1_000_000_000_001_u64, "the store's own reset leaves the ban");
 }
 
 #[tokio::test]
@@ -113,7 +115,9 @@ async fn a_banned_network_is_denied_under_any_key_unless_it_is_exempt() {
         json!({"name": "203.0.113.0/24", "requests": 2, "percent": 50.0})
     );
     assert_eq!(daemon.command("ban list").await.good().matches("/24").count(), 1);
-    assert!(daemon.command("ban delete api 203.0.113.9").await.err.contains("203.0.113.0/24 is banned"));
+    for within in ["203.0.113.9", "203.0.113.0/25"] {
+        assert!(daemon.command(&format!("ban delete api {within}")).await.err.contains("203.0.113.0/24 is banned"));
+    }
 
     daemon.command("ban delete api 203.0.113.0/24").await.good();
     assert_eq!(visit(&daemon, "203.0.113.9").await, 200);

@@ -1,5 +1,7 @@
 //! One record, and its binary format for peers and for the disk.
 
+use crate::bans::Author;
+
 use std::hash::Hasher as _;
 
 use bincode::{Decode, Encode};
@@ -109,10 +111,10 @@ pub struct Value {
 }
 
 impl Value {
-    /// Whether this ban is an administrator's. Bans that versions up to 0.5.0 have made count as such.
+    /// Who has set this ban. `None` for a ban by a version up to 0.5.0.
     #[must_use]
-    pub const fn is_administrators_ban(&self) -> bool {
-        self.content.is_empty()
+    pub fn ban_author(&self) -> Option<Author> {
+        [Author::Administrator, Author::Program].into_iter().find(|author| self.content == [*author as u8])
     }
 
     pub(super) fn applies_at(&self, millis: u64) -> bool {

@@ -10,6 +10,7 @@ use axum::http::header::USER_AGENT;
 use axum::http::{HeaderMap, HeaderValue, Method, Response};
 use bytes::Bytes;
 use spillgate_gateways::Forwarded;
+use spillgate_gateways::Listed;
 
 use self::visit::Visit;
 use crate::api::Api;
@@ -71,8 +72,8 @@ pub async fn answer(
     let listed = rule.listed(&client);
     let limits = api.driver.limits();
     let visit = Visit { api, name, rule, gateways: &gateways, limits: &limits, headers, client: &client };
-    let (response, is_counted) = match listed {
-        Some(listed) => (visit.respond_by_list(listed), false),
+    let (response, is_typical) = match listed {
+        Some(listed) => (visit.respond_by_list(listed), listed == Listed::Denied),
         None => visit.respond_by_limits(eof).await,
     };
 
@@ -81,7 +82,7 @@ pub async fn answer(
         rule: name,
         address: client.address(),
         user_agent: headers.get(USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default(),
-        is_denied: (is_denied || is_counted).then_some(is_denied),
+        is_denied: is_typical.then_some(is_denied),
     });
     Ok(response)
 }

@@ -48,20 +48,20 @@ impl<'r> Visit<'r> {
         }
     }
 
-    /// Also returns whether any limit counts the request.
+    /// Also returns whether the response says how the rule treats other clients. It does not if no limit counts the
+    /// request, or if its network is banned.
     pub async fn respond_by_limits(&self, eof: Option<&Eof>) -> (Response<Bytes>, bool) {
         let wanted = match self.checks() {
             Ok(wanted) => wanted,
-            Err(Refusal::MissingLimit) => return (self.undecided(), false),
-            Err(Refusal::TooManyKeys) => return (self.deny("too_many_keys"), false),
+            Err(Refusal::MissingLimit) => return (self.undecided(), true),
+            Err(Refusal::TooManyKeys) => return (self.deny("too_many_keys"), true),
         };
         self.warn_if_without_address(&wanted);
 
-        let response = match self.deny_banned_network(&wanted) {
-            Some(denial) => denial,
-            None => self.decide(&wanted, eof).await,
-        };
-        (response, !wanted.is_empty())
+        match self.deny_banned_network(&wanted) {
+            Some(denial) => (denial, false),
+            None => (self.decide(&wanted, eof).await, !wanted.is_empty()),
+        }
     }
 
     fn warn_if_without_address(&self, wanted: &[CheckRequest<'_>]) {

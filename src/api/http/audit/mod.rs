@@ -174,6 +174,8 @@ impl Drop for Change<'_> {
         let row = self.finished_row();
         let journal = &self.api.journal;
         if let Some(row) = &row {
+            // a ban must be listed before the change that lifts it
+            self.api.record_automatic_bans();
             journal.changes.add(row.clone(), self.api.driver.now());
         }
         if row.as_ref().is_some_and(|row| row.action.starts_with("limit")) {
