@@ -15,6 +15,9 @@ const SEARCH_TRIPS: u64 = 12;
 /// How late a peer on a busy machine may respond. The measured round trip leaves that time out.
 const BUSY_PEER: Nanos = Nanos::from_millis(50);
 
+/// The unit of [`ClusterSummary::stale_after`].
+const STALE_UNIT: Nanos = Nanos::from_millis(10);
+
 /// What a node has learned of its cluster's state since its start. Each stage includes the earlier ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Knowledge {
@@ -68,6 +71,8 @@ pub struct ClusterSummary {
     pub is_closed: bool,
     /// The longest round trip to a member that is not silent, in milliseconds, rounded up.
     pub trip_ms: u16,
+    /// The setting `stale_after` in units of 10 ms, and at most [`CONFIRM_WAIT_MAX`].
+    pub stale_after: u8,
     /// What this node has learned since its start.
     pub knowledge: Knowledge,
 }
@@ -107,6 +112,11 @@ impl ClusterSummary {
         self.trip() > CONFIRM_WAIT_DEFAULT
     }
 
+    /// Converts a time for [`Self::stale_after`].
+    pub(crate) fn stale_units(stale_after: Nanos) -> u8 {
+        stale_after.min(CONFIRM_WAIT_MAX).0.div_ceil(STALE_UNIT.0) as u8
+    }
+
     /// Returns how long a request waits for peers' tokens. `has_tokens` says whether the key's level covers it.
     ///
     /// A guest has to borrow even for a key's first request. So it waits for at least three round trips or
@@ -115,7 +125,9 @@ impl ClusterSummary {
         let base = spec.base_wait();
         let waits_for_search = spec.confirm_wait.is_none() && has_tokens && self.can_decide();
         if waits_for_search {
-            let search = self.trip().times(SEARCH_TRIPS).plus(BUSY_PEER);
+            // a peer may pause for this long without counting as silent
+            let pause = STALE_UNIT.times(self.stale_after.into());
+            let search = self.trip().times(SEARCH_TRIPS).plus(BUSY_PEER).plus(pause);
             if self.is_connecting { CONFIRM_WAIT_MAX } else { search.clamp(base, CONFIRM_WAIT_MAX) }
         } else if self.has_lender && base > Nanos::ZERO {
             self.trip().times(3).min(BORROWING_MAX).max(base)
@@ -141,6 +153,7 @@ impl ClusterSummary {
             | (self.has_lender as u64) << 53
             | (self.is_connecting as u64) << 54
             | (self.knowledge as u64) << 55
+            | (self.stale_after as u64) << 57
     }
 
     #[inline]
@@ -157,6 +170,7 @@ impl ClusterSummary {
             has_lender: word >> 53 & 1 == 1,
             is_connecting: word >> 54 & 1 == 1,
             knowledge: Knowledge::ALL[(word >> 55 & 3) as usize],
+            stale_after: (word >> 57) as u8,
         }
     }
 }
@@ -232,6 +246,7 @@ mod tests {
             members: 3,
             silent: 1,
             trip_ms: 9,
+            stale_after: ClusterSummary::stale_units(Nanos::MAX),
             has_share: true,
             is_closed: true,
             ..ClusterSummary::default()

@@ -155,7 +155,9 @@ fn judge(
     let level = entry.levels(now).total;
     let needed = needed_level(rule, check.cost + rule.reserved(check.priority).unwrap_or(0));
     // a request is counted when its wait ends, and a central limiter would have refilled its tokens meanwhile
-    let longest_wait = if summary.has_far_member() { summary.confirm_wait(rule.spec(), true) } else { Nanos::ZERO };
+    let without_pauses = ClusterSummary { stale_after: 0, ..summary };
+    let longest_wait =
+        if summary.has_far_member() { without_pauses.confirm_wait(rule.spec(), true) } else { Nanos::ZERO };
     let slack = rule.fill().refilled(rule.whole(), longest_wait);
     let by_level = if denied.has_tokens {
         Judgement::Wrong

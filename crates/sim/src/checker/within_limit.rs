@@ -8,8 +8,8 @@ use spillgate_core::time::Nanos;
 use super::cluster_state::{ByKey, ClusterState, named};
 use super::tally::{Tally, Unit};
 use super::{Checker, Finding};
-use crate::observe::{Decided, Observation, Reason, Request};
-use crate::scenario::{KeyIndex, LimitIndex, Scenario};
+use crate::observe::{Decided, Fault, Observation, Reason, Request};
+use crate::scenario::{EventKind, KeyIndex, LimitIndex, Scenario};
 use crate::stage::Stage;
 
 /// A request waits for 900 ms at most. That is enough for several rounds of a search if a round trip is this short.
@@ -30,7 +30,8 @@ struct Recent {
 /// enough for each of its requests. So a refusal means that a search has given up too early.
 ///
 /// These refusals are excused:
-/// - The cluster has had a fault, or evicted keys, while the key's tokens were coming back.
+/// - The cluster has had a fault, or evicted keys, while the key's tokens were coming back. A pause is no fault if it is
+///   too short to count as silence.
 /// - Links lose messages, have a bandwidth, or have a round trip above [`ROUND_TRIP_MAX`].
 /// - The limit sets `confirm_wait` or `max_delay`, which both ask for a refusal in place of a wait.
 /// - The key exceeds its limit within the longest wait after the refusal, as at the end of a flooded quota.
@@ -39,6 +40,8 @@ pub(super) struct WithinLimit<'s> {
     state: ClusterState<'s>,
     /// `None` if no request of the run is judged.
     round_trip: Option<Nanos>,
+    /// The longest pause of the run. `None` if it has none, or if one may count as silence.
+    short_pause: Option<Nanos>,
     keys: ByKey<Recent>,
     tally: Tally,
     /// The first wrong refusal of each key.
@@ -51,7 +54,8 @@ impl<'s> WithinLimit<'s> {
         let may_judge = strategy != "gossip" && !scenario.is_crowded();
         let round_trip = state.round_trip().filter(|trip| may_judge && *trip <= ROUND_TRIP_MAX);
         let tally = Tally::new(scenario, "a key within its limit is served", Unit::Seconds);
-        Self { state, round_trip, keys: ByKey::new(scenario), tally, found: BTreeMap::new() }
+        let short_pause = round_trip.and_then(|trip| short_pause(scenario, trip));
+        Self { state, round_trip, short_pause, keys: ByKey::new(scenario), tally, found: BTreeMap::new() }
     }
 
     /// How much later than one window after a request its tokens may come back.
@@ -60,7 +64,9 @@ impl<'s> WithinLimit<'s> {
     /// refilled on its way home, which may lead past every node.
     fn tolerance(&self, rule: &Rule) -> Nanos {
         let trips = 4 + self.state.scenario.nodes.all.len() as u64;
-        Nanos(rule.window().0 / 10).plus(self.round_trip.unwrap_or_default().times(trips))
+        Nanos(rule.window().0 / 10)
+            .plus(self.round_trip.unwrap_or_default().times(trips))
+            .plus(self.short_pause.unwrap_or_default())
     }
 
     fn offered(&mut self, request: &Request) {
@@ -113,13 +119,28 @@ impl<'s> WithinLimit<'s> {
     }
 }
 
+fn short_pause(scenario: &Scenario, round_trip: Nanos) -> Option<Nanos> {
+    let pauses = scenario.events.iter().filter_map(|event| match event.what {
+        EventKind::Pause(_, lasts) => Some(lasts),
+        _ => None,
+    });
+    let longest = pauses.max()?;
+
+    // a node may wait for a gossip round before and after the pause until it responds
+    let unanswered = longest.plus(round_trip).plus(scenario.nodes.gossip_interval.times(2));
+    (unanswered < scenario.nodes.stale_after).then_some(longest)
+}
+
 impl Checker for WithinLimit<'_> {
     fn name(&self) -> &'static str {
         "within-limit"
     }
 
     fn observe(&mut self, seen: &Observation<'_>) {
-        self.state.note(seen);
+        let is_pause = matches!(seen, Observation::Fault { fault: Fault::Paused(_) | Fault::Resumed(_), .. });
+        if !is_pause || self.short_pause.is_none() {
+            self.state.note(seen);
+        }
     }
 
     fn observe_request(&mut self, seen: &Observation<'_>) {

@@ -76,6 +76,9 @@ pub(super) fn draw(swarm: &Swarm, seed: u64) -> String {
     if swarm.has_users {
         draw.users(swarm.has_redis);
     }
+    if swarm.has_users && swarm.faults.1 == 0 && seed % 2 == 1 {
+        draw.short_pauses();
+    }
     draw.text
 }
 

@@ -30,4 +30,13 @@ impl Draw {
         self.line(format_args!("burst = {burst}\nburst_within = \"{within}ms\"\nbatch = {batch}"));
         self.line(format_args!("cost_range = [{least_cost}, {cost}]"));
     }
+
+    /// One node pauses twice a second, as under a CPU quota.
+    pub(super) fn short_pauses(&mut self) {
+        let node = self.node();
+        let lasts = self.random.between(50, 150);
+        for at in (super::FAULTS_FROM..self.until).step_by(500) {
+            self.event(at, "pause", format_args!("node = \"n{node}\"\nfor = \"{lasts}ms\""));
+        }
+    }
 }
