@@ -156,6 +156,7 @@ async fn replay(api: &Api, LeaseRequest { check, terms, .. }: &LeaseRequest<'_>)
     decision.reason = None;
     decision.cost = check.cost;
     decision.retry_after = Nanos::ZERO;
+    decision.delay = lease.delay;
     let answer = Answer { limit: check.limit, key: check.key, decision: &decision };
     Ok(replayed_if(true, answer::leased(answer, Some((lease.id, lease.ttl)), |limit| api.kind_of(limit))))
 }

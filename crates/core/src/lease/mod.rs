@@ -205,6 +205,8 @@ pub struct LeaseView {
     pub expires_in: Nanos,
     /// Whether the key's counts reflect the lease's current cost, so that nothing is left to charge or refund.
     pub is_booked: bool,
+    /// What is left of the delay that a leaky bucket has given the grant.
+    pub delay: Nanos,
 }
 
 /// The leases under one limit.

@@ -36,7 +36,8 @@ pub struct LeaseState {
     pub granted: u64,
     /// The part of the window in which the tokens were counted.
     pub part: u64,
-    /// The wall-clock time at which the tokens stop counting in their window.
+    /// The wall-clock time at which the tokens stop counting in their window. Under a leaky bucket, the time at which
+    /// the grant's delay ends. `u64::MAX` if there is neither.
     pub window_end: u64,
     /// A version that grows with each renewal. 0 if the lease has not been renewed.
     pub renewed: u64,

@@ -342,7 +342,8 @@ fn due(cx: &Context<'_>, lease: &Lease, unbooked: Counted, now: Now) -> (Arc<Rul
     let record = &lease.record;
     let is_cancelled = is_cancelled(&mut shard, index, lease, Numbered { rule: &of, part }, now);
     let entry = shard.at(index, now);
-    let is_in_window = !is_cancelled && entry.counts_in(&of, part, record.window_end, now);
+    let window_end = if lease.delayed_until().is_some() { u64::MAX } else { record.window_end };
+    let is_in_window = !is_cancelled && entry.counts_in(&of, part, window_end, now);
     // If the lease's window has ended or was reset, only a cost above the estimate is charged to the current window. A
     // charge that undoes a double refund is not, because that refund did not go to this window.
     let beyond = Counted::grant(unbooked.granted.min(lease.due_cost(now.at).saturating_sub(record.cost)));

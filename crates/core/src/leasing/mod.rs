@@ -124,6 +124,8 @@ impl Leases {
         lease.record.is_counted &= !rule.is_concurrency();
         if rule.algorithm().windowed() {
             lease.record.window_end = now.wall.saturating_add(decision.reset_after.0);
+        } else if decision.delay > Nanos::ZERO {
+            lease.record.window_end = now.wall.saturating_add(decision.delay.0);
         }
         let mut shard = cx.table().lock(key);
         if let Some(entry) = shard.find(key, now) {

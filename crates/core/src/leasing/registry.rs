@@ -151,7 +151,15 @@ impl Lease {
             ttl: Nanos(record.ttl),
             expires_in: if state == State::Held { self.expires_in(now.at) } else { Nanos::ZERO },
             is_booked: self.is_booked(now.at),
+            delay: Nanos(self.delayed_until().unwrap_or(0).saturating_sub(now.wall)),
         }
+    }
+
+    /// The wall-clock time until which a leaky bucket has delayed the holder's work.
+    pub fn delayed_until(&self) -> Option<u64> {
+        let has_delay =
+            !self.rule.algorithm().windowed() && !self.record.is_once() && self.record.window_end != u64::MAX;
+        has_delay.then_some(self.record.window_end)
     }
 }
 
