@@ -6,6 +6,7 @@ import unittest
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from dataclasses import replace
 
 import recipes
 from application import Application, Integration
@@ -73,6 +74,16 @@ class Recipe:
             until("a refusal", lambda: self.unchanged.get().status == 429)
             check = json.dumps({"limit": "api", "key": "127.0.0.1"})
             self.assertFalse(json.loads(request(ports["http"], "/v1/check", "POST", check).body)["allowed"])
+
+    def test_the_environment_has_the_address_of_the_node(self):
+        ports = {"http": free_port(), "resp": free_port()}
+        variables = {
+            "SPILLGATE_URL": f"http://127.0.0.1:{ports['http']}/",
+            "SPILLGATE_RESP": f"127.0.0.1:{ports['resp']}",
+        }
+        with ExitStack() as stack, daemon(ports):
+            app = Application(replace(self.integration, environment=variables), stack, "patient")
+            until("a denial", lambda: app.get().status == 429)
 
     def test_each_odd_key_has_its_own_limit(self):
         with self.daemon():
@@ -155,9 +166,7 @@ class Ruby(Recipe, unittest.TestCase):
 class Php(Recipe, unittest.TestCase):
     integration = recipes.PHP
     stacking = {
-        "$responses) {}": "$responses, private $limit = 'api') {}",
-        "check('api', $_GET": "check($this->limit, $_GET",
-        "(new RateLimit(new Psr17Factory()))->process": """(new RateLimit(new Psr17Factory(), 'daily'))->process""",
+        "Psr17Factory()))->process": "Psr17Factory(), 'daily', fn () => 'all'))->process",
         "return new Response(200": """static $depth = 0;
             if ($depth++ == 0) return (new RateLimit(new Psr17Factory()))->process($request, $this);
             return new Response(200""",
