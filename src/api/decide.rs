@@ -114,19 +114,20 @@ impl Api {
     }
 
     /// Decides several checks, and holds the response like [`Self::check`]. `wait` returns how long the check at an
-    /// index may wait.
+    /// index may wait. The caller has `waited` that long already.
     pub(super) async fn checks(
         &self,
         checks: &[Check<'_>],
         mode: Mode,
         wait: impl Fn(usize) -> Nanos,
+        waited: Nanos,
         eof: Option<&Eof>,
     ) -> Result<Vec<Decision>, BatchError> {
         let longest_wait = (0..checks.len()).map(&wait).max().unwrap_or(Nanos::ZERO);
         let deciding = pin!(async move {
             match mode {
-                Mode::All => self.all_or_none(checks, longest_wait, eof).await,
-                Mode::Each => self.each(checks, wait, eof).await,
+                Mode::All => self.all_or_none(checks, longest_wait, waited, eof).await,
+                Mode::Each => self.each(checks, wait, waited, eof).await,
             }
         });
         let watched = if longest_wait == Nanos::ZERO { eof } else { None };
@@ -142,9 +143,10 @@ impl Api {
         &self,
         checks: &[Check<'_>],
         wait: impl Fn(usize) -> Nanos,
+        waited: Nanos,
         eof: Option<&Eof>,
     ) -> Result<Vec<Decision>, BatchError> {
-        let mut decisions = self.driver.check_each(checks, |_| Nanos::ZERO).await?;
+        let mut decisions = self.driver.check_each(checks, waited).await?;
         if decisions.iter().enumerate().any(|(i, decision)| wait(i) > Nanos::ZERO && worth_holding(decision, wait(i))) {
             let held = checks.iter().zip(&decisions).enumerate();
             let held =
@@ -165,12 +167,13 @@ impl Api {
         &self,
         checks: &[Check<'_>],
         wait: Nanos,
+        waited: Nanos,
         eof: Option<&Eof>,
     ) -> Result<Vec<Decision>, BatchError> {
         let mut decisions = tokio::select! {
             biased;
-            decisions = self.driver.check_all(checks, wait) => decisions?,
-            () = reached(eof), if wait > Nanos::ZERO => self.driver.check_all(checks, Nanos::ZERO).await?,
+            decisions = self.driver.check_all(checks, wait, waited) => decisions?,
+            () = reached(eof), if wait > Nanos::ZERO => self.driver.check_all(checks, Nanos::ZERO, waited).await?,
         };
         // checks that did not cause the refusal can be repeated when the others can
         let refusals = decisions.iter().filter(|d| !d.allowed);

@@ -4,6 +4,7 @@ mod answer;
 mod decide;
 mod envoy;
 mod gate;
+mod hold;
 mod http;
 mod incidents;
 mod limit_kind;

@@ -37,6 +37,8 @@ pub enum Kind {
     NotMetered,
     /// The request can't work for nodes that share only Redis.
     NeedsCluster,
+    /// The check would wait for peers, and its caller has asked not to.
+    WouldWait,
     /// The route doesn't support the method.
     MethodNotAllowed,
     /// The body did not arrive in time.
@@ -81,6 +83,7 @@ impl Kind {
             Self::NoSettings => ("urn:spillgate:problem:no-settings", "No settings", StatusCode::NOT_FOUND),
             Self::NotMetered => ("urn:spillgate:problem:not-metered", "Not metered", StatusCode::CONFLICT),
             Self::NeedsCluster => ("urn:spillgate:problem:needs-cluster", "Needs a cluster", StatusCode::CONFLICT),
+            Self::WouldWait => ("urn:spillgate:problem:would-wait", "Would wait", StatusCode::CONFLICT),
             Self::MethodNotAllowed => {
                 ("urn:spillgate:problem:method-not-allowed", "Method not allowed", StatusCode::METHOD_NOT_ALLOWED)
             }

@@ -36,7 +36,7 @@ pub use durations::Durations;
 pub use once::Turn;
 pub use room::{Crowd, WAITING_MAX};
 pub use store::{CentralStore, StoreDecisions, StoreFuture};
-pub use wait::{Held, TIMEOUT_MIN, worth_holding};
+pub use wait::{Held, TIMEOUT_MIN, shorten_wait, worth_holding};
 
 /// The runtime's timers fire a millisecond late, and later on a busy machine. See [`Node::set_timer_slack`].
 const TIMER_SLACK: Nanos = Nanos::from_millis(10);

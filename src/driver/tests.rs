@@ -40,7 +40,7 @@ async fn a_granted_batch_is_not_charged_again_while_its_dry_run_waits() {
     driver.set_central_store(store.clone(), When::Always { patience: Nanos::ZERO });
     driver.set_suspended(Suspension::AwaitingStore, false);
 
-    let decisions = driver.check_all(&[check("api", 1), check("dry", 1)], Nanos::ZERO).await.unwrap();
+    let decisions = driver.check_all(&[check("api", 1), check("dry", 1)], Nanos::ZERO, Nanos::ZERO).await.unwrap();
     assert!(decisions.iter().all(|decision| decision.allowed && decision.reason.is_none()), "{decisions:?}");
     assert_eq!(store.0.load(Relaxed), 1);
     assert_eq!(driver.check(&check("api", 0)).unwrap().remaining, granted.remaining);

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::join_all;
 use spillgate_core::decision::{Check, CheckError, Decision};
+use spillgate_core::limit::CONFIRM_WAIT_MAX;
 use spillgate_core::node::Attempt;
 use spillgate_core::time::{Instant, Nanos};
 use spillgate_core::waiting::{PAUSE_MAX, hold_time, next};
@@ -31,6 +32,12 @@ pub struct Held<'a> {
 #[must_use]
 pub fn worth_holding(decision: &Decision, wait: Nanos) -> bool {
     decision.reason.is_some() && hold_time(decision, wait) > Nanos::ZERO
+}
+
+/// Keeps a request whose caller has `waited` already from taking longer in all than any request under its limit may.
+pub fn shorten_wait(decision: &mut Decision, waited: Nanos) {
+    let longest = decision.confirm_wait.max(CONFIRM_WAIT_MAX);
+    decision.confirm_wait = decision.confirm_wait.min(longest.since(waited));
 }
 
 /// Removes a request from the node when its caller no longer waits.
@@ -163,19 +170,20 @@ impl Driver {
         self.attempt(check, attempt)
     }
 
-    /// Decides each check by itself, and holds its answer for up to `wait(index)`. Validates all checks before it takes
-    /// any tokens.
+    /// Decides each check by itself, and holds its answer while the node asks its peers. Validates all checks before it
+    /// takes any tokens. See [`shorten_wait`] for `waited`.
     ///
     /// # Errors
     /// [`BatchError`].
-    pub async fn check_each(
-        &self,
-        checks: &[Check<'_>],
-        wait: impl Fn(usize) -> Nanos,
-    ) -> Result<Vec<Decision>, BatchError> {
+    pub async fn check_each(&self, checks: &[Check<'_>], waited: Nanos) -> Result<Vec<Decision>, BatchError> {
         self.0.node.limiter().validate(checks)?;
-        let held = |(i, check): (usize, &_)| Held { check: *check, wait: wait(i), outcome: None };
-        let mut held: Vec<Held<'_>> = checks.iter().enumerate().map(held).collect();
+        let mut held: Vec<_> =
+            checks.iter().map(|check| Held { check: *check, wait: Nanos::ZERO, outcome: None }).collect();
+        self.decide_new(&mut held).await;
+        for decision in held.iter_mut().filter_map(|held| held.outcome.as_mut()?.as_mut().ok()) {
+            shorten_wait(decision, waited);
+        }
+
         self.hold_all(&mut held).await;
         let outcomes = held.into_iter().enumerate();
         outcomes.filter_map(|(index, held)| Some(held.outcome?.map_err(|error| BatchError { index, error }))).collect()
@@ -227,9 +235,15 @@ impl Driver {
     ///
     /// # Errors
     /// [`BatchError`].
-    pub async fn check_all(&self, checks: &[Check<'_>], wait: Nanos) -> Result<Vec<Decision>, BatchError> {
+    pub async fn check_all(
+        &self,
+        checks: &[Check<'_>],
+        wait: Nanos,
+        waited: Nanos,
+    ) -> Result<Vec<Decision>, BatchError> {
         let start = self.now().at;
         let mut decisions = self.decide_all(checks, &[]).await?;
+        decisions.iter_mut().for_each(|decision| shorten_wait(decision, waited));
         if self.pause(&decisions, wait, start).is_none() {
             return Ok(decisions);
         }

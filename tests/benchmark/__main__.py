@@ -21,6 +21,7 @@ import gateways
 import gossip
 import growth
 import leases
+import neighbours
 import network
 import nodes
 import page
@@ -33,6 +34,7 @@ from host import Setup, machine, run
 
 MODULES = (
     network,
+    neighbours,
     checks,
     clients,
     core,
@@ -56,6 +58,7 @@ NEED_ONLY_THE_DAEMON = {
     "denials",
     "gossip",
     "growth",
+    "neighbours",
     "network",
     "nodes",
     "replay",

@@ -1,12 +1,14 @@
-"""An application that sends checks in the Redis protocol at given times, whether or not earlier ones are answered.
+"""An application that sends checks at given times, whether or not earlier ones are answered.
 
 It reads a job as JSON from its input, and prints for each check its outcome and the seconds that it took.
 """
 
 import asyncio
+import importlib
 import json
 import sys
 import time
+from pathlib import Path
 
 GRANTED, REFUSED, FAILED = "granted", "refused", "failed"
 TIMEOUT, CONNECTIONS = 0.25, 32
@@ -28,10 +30,11 @@ async def read_allowed(reader: asyncio.StreamReader) -> bool:
 
 
 class Client:
-    """A pool of connections. Each carries one check at a time, and is closed after a failure."""
+    """A pool of connections for the Redis protocol. Each carries one check at a time, and is closed after a failure."""
 
-    def __init__(self, host: str, port: int) -> None:
+    def __init__(self, host: str, port: int, timeout: float) -> None:
         self.host, self.port = host, port
+        self.timeout = timeout
         self.idle: list[Connection] = []
 
     async def connect(self) -> Connection:
@@ -44,7 +47,7 @@ class Client:
             self.idle.pop()[1].close()
         begun, connection = time.monotonic(), None
         try:
-            async with asyncio.timeout(TIMEOUT):
+            async with asyncio.timeout(self.timeout):
                 connection = self.idle.pop() if self.idle else await self.connect()
                 connection[1].write(request.encode())
                 is_allowed = await read_allowed(connection[0])
@@ -56,10 +59,28 @@ class Client:
         return GRANTED if is_allowed else REFUSED, time.monotonic() - begun
 
 
+class Library:
+    """spillgate's client for Python, with its default options."""
+
+    def __init__(self, url: str) -> None:
+        sys.path.insert(0, str(Path(__file__).parents[2] / "clients/python/src"))
+        self.client = importlib.import_module("spillgate").AsyncClient(url)
+
+    async def check(self, words: list[str]) -> tuple[str, float]:
+        begun = time.monotonic()
+        reason = (await self.client.check(*words))["reason"]
+        return {None: GRANTED, "unavailable": FAILED}.get(reason, REFUSED), time.monotonic() - begun
+
+
 async def main() -> None:
     job = json.load(sys.stdin)
-    client = Client(job["host"], job["port"])
-    client.idle = await asyncio.gather(*(client.connect() for _ in range(CONNECTIONS)))
+    client: Client | Library
+    if "url" in job:
+        client = Library(job["url"])
+    else:
+        client = Client(job["host"], job["port"], job.get("timeout", TIMEOUT))
+        client.idle = await asyncio.gather(*(client.connect() for _ in range(job.get("connections", CONNECTIONS))))
+
     checks = []
     for at, key in job["checks"]:
         await asyncio.sleep(job["start"] + at - time.monotonic())

@@ -33,10 +33,9 @@ export class Endpoint {
     this.#headers = ` HTTP/1.1\r\nhost: ${parsed.host}\r\n${authorization(token, auth)}content-type: application/json\r\ncontent-length: `;
   }
 
-  /** The text of a request. The path must be percent-encoded. */
-  request(method: string, path: string, content?: object, idempotencyKey?: string): string {
+  /** The text of a request. The path must be percent-encoded. `more` has whole lines of headers. */
+  request(method: string, path: string, content?: object, more = ''): string {
     const body = content === undefined ? '' : JSON.stringify(content);
-    const more = idempotencyKey === undefined ? '' : idempotency(idempotencyKey);
     return `${method} ${this.#prefix}${path}${this.#headers}${String(Buffer.byteLength(body))}\r\n${more}\r\n${body}`;
   }
 
@@ -54,9 +53,11 @@ export class Endpoint {
   }
 }
 
-function idempotency(key: string): string {
-  if (/\p{Cc}/u.test(key)) throw new TypeError('the idempotency key has a control character, which a header can\'t contain');
-  return `idempotency-key: "${key}"\r\n`;
+/** The header for an idempotency key, if there is one. */
+export function idempotency(prefix: string, key: string | undefined): string {
+  if (key === undefined) return '';
+  if (/\p{Cc}/u.test(prefix + key)) throw new TypeError('the idempotency key has a control character, which a header can\'t contain');
+  return `idempotency-key: "${prefix}${key}"\r\n`;
 }
 
 /** The header for a token, or else for the user and password in a URL. */

@@ -7,14 +7,17 @@ export { holdLease } from './express-lease.js';
 
 /** A store for express-rate-limit: `rateLimit({ windowMs: 60_000, limit: 100, store: new SpillgateStore() })`. */
 export class SpillgateStore implements Store {
-  /** The limit's name in spillgate. Limiters with the same name, limit and window count together. */
+  /** Tells the library which limiters count together: those with the same prefix, name, limit and window. */
   prefix: string;
+  /** The limit's name in spillgate. */
+  #name: string;
   readonly #counters: Counters;
   #limit: number | undefined;
   #window = NaN;
 
   constructor({ name = 'express', ...options }: ClientOptions & { name?: string } = {}) {
-    this.prefix = name;
+    this.#name = name;
+    this.prefix = (options.prefix ?? '') + name;
     this.#counters = new Counters(options);
   }
 
@@ -27,7 +30,9 @@ export class SpillgateStore implements Store {
     // a limit from an environment variable is text, which the library compares as a number
     this.#limit = typeof limit === 'function' ? undefined : Number(limit);
     this.#window = period(windowMs);
-    this.prefix += `:${String(this.#limit ?? 'function')}:${String(windowMs)}`;
+    const terms = `:${String(this.#limit ?? 'function')}:${String(windowMs)}`;
+    this.#name += terms;
+    this.prefix += terms;
   }
 
   async increment(key: string): Promise<ClientRateLimitInfo> {
@@ -57,7 +62,7 @@ export class SpillgateStore implements Store {
 
   /** A key generator can return anything, such as a number or a header that is missing. */
   #counter(key: unknown): Counter {
-    return { name: this.prefix, key: String(key), limit: this.#limit, window: this.#window };
+    return { name: this.#name, key: String(key), limit: this.#limit, window: this.#window };
   }
 }
 

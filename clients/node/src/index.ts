@@ -1,6 +1,7 @@
 import { SpillgateError } from './errors.js';
+import { body, keyText } from './keys.js';
 import { take, type Lease } from './lease.js';
-import { body, keyText, Transport } from './transport.js';
+import { Transport } from './transport.js';
 import type {
   Ban, ChangeOptions, Check, ClientOptions, Counted, Decision, Key, KeySettings, KeysSet, LeaseOptions, Limit, NewUsage, Options, Refund,
   SettingChanges, Settings, Usage, UsageQuery, UsageRaised, UsageRow, Warning,
@@ -91,7 +92,7 @@ export class Client {
 
   /** What a key has used of a configured limit, with its plan, its next reset and its ban. */
   async usage(limit: string, key: Key): Promise<Usage> {
-    return this.#manage('GET', `/v1/keys/${encodeURIComponent(limit)}/${segment(key)}`);
+    return this.#manage('GET', `/v1/keys/${encodeURIComponent(limit)}/${this.#transport.segment(key)}`);
   }
 
   /** The usage of all keys under a metered limit. Emits a warning if the node knows of usage that it can't list. */
@@ -115,12 +116,12 @@ export class Client {
 
   /** The periods of one key under a metered limit, the newest first. */
   async usagePeriods(limit: string, key: Key): Promise<UsageRow[]> {
-    return (await this.#manage<UsagePage>('GET', `${usageOf(limit)}/${segment(key)}`)).usage;
+    return (await this.#manage<UsagePage>('GET', `${usageOf(limit)}/${this.#transport.segment(key)}`)).usage;
   }
 
   /** Raises the usage of a key's running period to at least `used`. This is safe to repeat. */
   async raiseUsage(limit: string, key: Key, used: number, { plan }: Pick<Options, 'plan'> = {}): Promise<UsageRow> {
-    return this.#manage('PUT', `${usageOf(limit)}/${segment(key)}`, { used, plan });
+    return this.#manage('PUT', `${usageOf(limit)}/${this.#transport.segment(key)}`, { used, plan });
   }
 
   /** Does the same for up to 10,000 keys. The rows of `listUsage` fit; those of ended periods are left out. */
@@ -131,17 +132,17 @@ export class Client {
 
   /** Gives a key more tokens until its running period ends, in place of an earlier top-up. */
   async setExtra(limit: string, key: Key, tokens: number, { plan }: Pick<Options, 'plan'> = {}): Promise<UsageRow> {
-    return this.#manage('PUT', `${usageOf(limit)}/${segment(key)}/extra`, { tokens, plan });
+    return this.#manage('PUT', `${usageOf(limit)}/${this.#transport.segment(key)}/extra`, { tokens, plan });
   }
 
   /** Replaces the settings of a key on all nodes. */
   async setKey(limit: string, key: Key, settings: Settings): Promise<KeySettings & { persistent: boolean; warnings?: Warning[] }> {
-    return this.#manage('PUT', `${keysOf(limit)}/${segment(key)}`, settings);
+    return this.#manage('PUT', `${keysOf(limit)}/${this.#transport.segment(key)}`, settings);
   }
 
   /** Changes some settings of a key on all nodes, and keeps the others. `null` removes a setting. */
   async updateKey(limit: string, key: Key, changes: SettingChanges): Promise<KeySettings & { persistent: boolean; warnings?: Warning[] }> {
-    return this.#manage('PATCH', `${keysOf(limit)}/${segment(key)}`, changes);
+    return this.#manage('PATCH', `${keysOf(limit)}/${this.#transport.segment(key)}`, changes);
   }
 
   /** Replaces the settings of up to 10,000 keys, all or none. A dry run only checks them. */
@@ -151,7 +152,7 @@ export class Client {
 
   /** The settings of a key, or null if it has none. */
   async getKey(limit: string, key: Key): Promise<KeySettings | null> {
-    return this.#manage<KeySettings>('GET', `${keysOf(limit)}/${segment(key)}`).catch((error: unknown) => {
+    return this.#manage<KeySettings>('GET', `${keysOf(limit)}/${this.#transport.segment(key)}`).catch((error: unknown) => {
       if (error instanceof SpillgateError && error.problem === 'no-settings') return null;
       throw error;
     });
@@ -159,7 +160,7 @@ export class Client {
 
   /** Removes the settings of a key. What it has used stays used. */
   async deleteKey(limit: string, key: Key): Promise<void> {
-    await this.#manage('DELETE', `${keysOf(limit)}/${segment(key)}`);
+    await this.#manage('DELETE', `${keysOf(limit)}/${this.#transport.segment(key)}`);
   }
 
   /** All keys of a limit that have settings, in order. */
@@ -171,12 +172,12 @@ export class Client {
   async ban(limit: Limit, key: Key, duration: string): Promise<Ban> {
     // applications ban while they handle a request, so it has the timeout of a check
     if (typeof limit !== 'string') return this.#post('/v1/ban', body({ limit, key, for: duration }));
-    return this.#manage('PUT', `/v1/bans/${encodeURIComponent(limit)}/${segment(key)}`, { for: duration });
+    return this.#manage('PUT', `/v1/bans/${encodeURIComponent(limit)}/${this.#transport.segment(key)}`, { for: duration });
   }
 
   /** Lifts the ban of a key, and keeps its count. */
   async unban(limit: Limit, key: Key): Promise<void> {
-    await this.#manage('DELETE', `/v1/bans/${encodeURIComponent(typeof limit === 'string' ? limit : limit.name)}/${segment(key)}`);
+    await this.#manage('DELETE', `/v1/bans/${encodeURIComponent(typeof limit === 'string' ? limit : limit.name)}/${this.#transport.segment(key)}`);
   }
 
   /** The bans of the limit with that name, or of all limits. */
@@ -226,9 +227,4 @@ function keysOf(limit: string): string {
 
 function usageOf(limit: string): string {
   return `/v1/usage/${encodeURIComponent(limit)}`;
-}
-
-/** A key as a part of a path. */
-function segment(key: Key): string {
-  return encodeURIComponent(keyText(key));
 }

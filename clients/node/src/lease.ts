@@ -1,7 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { PATIENCE } from './connection.js';
 import { hasStatus, isUnavailable, LeaseLost, Refused } from './errors.js';
-import { body, type Reply, type Transport } from './transport.js';
+import { body } from './keys.js';
+import type { Reply, Transport } from './transport.js';
 import type { Check, Decision, LeaseOptions } from './types.js';
 
 // in milliseconds
@@ -12,15 +13,16 @@ const RETRY_PAUSE = 250;
 type Request = Check & LeaseOptions;
 type Grant = Reply<Decision & { lease?: string; expires_in_ms?: number }>;
 
-/** Requests a lease. One that is granted after the caller has stopped waiting is given back. */
-export async function take(transport: Transport, { signal, ...request }: Request): Promise<Lease> {
+/** Requests a lease. One that is granted after the caller has stopped waiting is given back, unless a retry can get it. */
+export async function take(transport: Transport, { signal, idempotency_key: idempotencyKey, ...request }: Request): Promise<Lease> {
   signal?.throwIfAborted();
   const asked = performance.now();
-  const late = (grant: Grant) => { new Lease(transport, request, grant, asked).release().catch(() => undefined); };
+  const giveBack = (grant: Grant) => { new Lease(transport, request, grant, asked).release().catch(() => undefined); };
+  const late = idempotencyKey === undefined ? giveBack : undefined;
   const wait = Number(request.wait_ms) || 0;
   let grant: Grant;
   try {
-    grant = await transport.send('POST', '/v1/leases', body(request), wait + CONFIRM_WAIT, { signal, late, lane: wait > 0 ? undefined : 'taking' });
+    grant = await transport.send('POST', '/v1/leases', body(request), wait + CONFIRM_WAIT, { signal, late, idempotencyKey, lane: wait > 0 ? undefined : 'taking' });
   } catch (error) {
     signal?.throwIfAborted();
     transport.record(error);

@@ -2,7 +2,7 @@ import { Connection, type Owner, type Request } from './connection.js';
 import type { Endpoint } from './endpoint.js';
 import { turn } from './timers.js';
 
-/** The most batches that are under way at once. With more than one, a check that waits for a peer doesn't stop all later ones. */
+/** The most batches that are under way at once. With more than one, a check that waits for a store doesn't stop all later ones. */
 const BATCHES_MAX = 4;
 /** The most requests of one lane that are under way at once. Without a bound, a burst would use up the file descriptors. */
 const LANE_MAX = 32;
@@ -10,8 +10,8 @@ const IDLE_MAX = 64;
 /** The least time for which a daemon that hangs is asked on one connection, in milliseconds. */
 const PROBE_TIMEOUT = 1000;
 
-/** Requests for leases, those that end one, and those that nobody waits for. One kind never waits for another. */
-export type Lane = 'taking' | 'ending' | 'background';
+/** Checks that wait for peers, requests for leases, those that end one, and those that nobody waits for. One kind never waits for another. */
+export type Lane = 'checking' | 'taking' | 'ending' | 'background';
 
 /** The unsent requests of a lane, and how many more may be under way. */
 interface Queue {

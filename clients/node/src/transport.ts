@@ -1,8 +1,8 @@
-import { createHash } from 'node:crypto';
-import { Endpoint } from './endpoint.js';
+import { Endpoint, idempotency } from './endpoint.js';
 import { isUnavailable, SpillgateError } from './errors.js';
+import { keyText, prefixed, prefixText, removePrefix, withPrefix } from './keys.js';
 import { Outages } from './outages.js';
-import { Pool, type Lane } from './pool.js';
+import { Pool, type Held, type Lane } from './pool.js';
 import type { Check, ClientOptions, Decision, Key } from './types.js';
 import { headers, type Response } from './wire.js';
 
@@ -17,18 +17,28 @@ interface Waiting<T> {
   /** Gets a reply that comes after the request has failed. */
   late?: (reply: Reply<T>) => void;
   lane?: Lane;
+  idempotencyKey?: string;
 }
+
+/** Where requests go, and the text before their keys. */
+interface Route {
+  endpoint: Endpoint;
+  pool: Pool;
+  prefix: string;
+}
+
+/** During a test, all clients take this route. Their own prefix follows its prefix. */
+export const testing: { route?: Route } = {};
 
 /** The requests to a daemon, and the decisions while it does not answer. */
 export class Transport {
   readonly unavailable: 'allow' | 'deny' | 'error';
   readonly outages: Outages;
-  readonly #endpoint: Endpoint;
-  readonly #pool: Pool;
+  readonly #own: Route;
 
   constructor(options: ClientOptions) {
     const { unavailable = 'allow', onUnavailable } = options;
-    this.#endpoint = new Endpoint(options);
+    const endpoint = new Endpoint(options);
     if (!['allow', 'deny', 'error'].includes(unavailable)) {
       throw new TypeError(`unavailable is ${unavailable}, it must be allow, deny or error`);
     }
@@ -36,34 +46,53 @@ export class Transport {
     const timeout: unknown = options.timeout ?? 100;
     const ms = Number(timeout);
     if (!(ms >= 0)) throw new TypeError(`the timeout is ${String(timeout)}, it must be a number of milliseconds`);
-    this.#pool = new Pool(this.#endpoint, ms);
+    this.#own = { endpoint, pool: new Pool(endpoint, ms), prefix: prefixText(options.prefix ?? '') };
     this.unavailable = unavailable;
     this.outages = new Outages(onUnavailable);
   }
 
-  /** Sends a request that the daemon answers at once, together with others. */
+  get #route(): Route {
+    return testing.route ? { ...testing.route, prefix: testing.route.prefix + this.#own.prefix } : this.#own;
+  }
+
+  /** A key as a part of a path. */
+  segment(key: Key): string {
+    return encodeURIComponent(prefixed(this.#route.prefix, keyText(key)));
+  }
+
+  /** Sends a request together with others. A check that must wait for peers is repeated alone, so that it delays no other key. */
   post<T>(path: string, content: object, idempotencyKey?: string): Promise<T> {
     return new Promise((resolve, reject) => {
-      this.#pool.send({
-        text: this.#endpoint.request('POST', path, content, idempotencyKey),
-        answer: (response) => { this.#read('POST', path, response, resolve as (content: unknown) => void, reject); },
-        fail: (cause) => { reject(this.#silence(cause)); },
+      const route = this.#route;
+      const called = performance.now();
+      const isCheck = DECIDING.has(path);
+      const answer = (response: Response) => { this.#read(route, 'POST', path, response, resolve as (content: unknown) => void, reject); };
+      const fail = (cause: unknown) => { reject(this.#silence(cause)); };
+
+      route.pool.send({
+        text: text(route, 'POST', path, content, isCheck ? 'spillgate-hold: never\r\n' : idempotency(route.prefix, idempotencyKey)),
+        answer: (response) => {
+          if (isCheck && response.status === 409) repeat(route, path, content, called, { answer, fail });
+          else answer(response);
+        },
+        fail,
       });
     });
   }
 
   /** Sends a request that may take `wait` milliseconds longer than the timeout. It holds up no other. */
-  send<T>(method: string, path: string, content: object | undefined, wait: number, { signal, late, lane }: Waiting<T> = {}): Promise<Reply<T>> {
+  send<T>(method: string, path: string, content: object | undefined, wait: number, { signal, late, lane, idempotencyKey }: Waiting<T> = {}): Promise<Reply<T>> {
     return new Promise((resolve, reject) => {
       let deliver: Waiting<T>['late'] = resolve;
-      this.#pool.sendHeld({
-        text: this.#endpoint.request(method, path, content),
+      const route = this.#route;
+      route.pool.sendHeld({
+        text: text(route, method, path, content, idempotency(route.prefix, idempotencyKey)),
         wait,
         signal,
         lane,
         awaitsLate: late !== undefined,
         answer: (response) => {
-          this.#read(method, path, response, (read) => deliver?.({ content: read as T, headers: headers(response) }), reject);
+          this.#read(route, method, path, response, (read) => deliver?.({ content: read as T, headers: headers(response) }), reject);
         },
         fail: (cause) => {
           deliver = late;
@@ -88,10 +117,10 @@ export class Transport {
   }
 
   close(): void {
-    this.#pool.close();
+    this.#own.pool.close();
   }
 
-  #read(method: string, path: string, { status, body }: Response, resolve: (content: unknown) => void, reject: (error: Error) => void): void {
+  #read({ prefix }: Route, method: string, path: string, { status, body }: Response, resolve: (content: unknown) => void, reject: (error: Error) => void): void {
     if (status === 204 && method === 'DELETE') {
       resolve(undefined);
     } else if (status !== 200) {
@@ -99,6 +128,7 @@ export class Transport {
       reject(new SpillgateError(`spillgate answered ${String(status)}: ${body}`, status, undefined, problem));
     } else {
       const content = parse(body);
+      if (content && prefix) removePrefix(prefix, content);
       if (content && (typeof content.allowed === 'boolean' || !DECIDING.has(path))) resolve(content);
       else reject(this.#silence(new Error(`the response to ${path} is not spillgate's, it begins with ${JSON.stringify(body.slice(0, 40))}`)));
     }
@@ -106,42 +136,37 @@ export class Transport {
 
   #silence(cause: unknown): SpillgateError {
     // A host with several addresses fails with an error for each.
-    const text = cause instanceof AggregateError ? cause.errors.join(', ') : String(cause);
-    return new SpillgateError(`no answer from spillgate at ${this.#endpoint.name}: ${text}`, undefined, cause);
+    const reason = cause instanceof AggregateError ? cause.errors.join(', ') : String(cause);
+    return new SpillgateError(`no answer from spillgate at ${this.#route.endpoint.name}: ${reason}`, undefined, cause);
   }
+}
+
+function text({ endpoint, prefix }: Route, method: string, path: string, content: object | undefined, headers: string): string {
+  return endpoint.request(method, path, content && prefix ? withPrefix(prefix, content) : content, headers);
+}
+
+/** Sends a check again, and lets the daemon hold it. The wait counts from the time at which it was `called`. */
+function repeat(route: Route, path: string, content: object, called: number, caller: Pick<Held, 'answer' | 'fail'>): void {
+  route.pool.sendHeld({
+    ...caller,
+    wait: 0,
+    lane: 'checking',
+    // this is read when the request is written
+    get text() {
+      return text(route, 'POST', path, content, `spillgate-hold: waited=${(performance.now() - called).toFixed()}\r\n`);
+    },
+  });
 }
 
 /** The paths whose responses are decisions. */
 const DECIDING = new Set(['/v1/check', '/v1/checks', '/v1/count', '/v1/leases']);
 
 /** Returns the JSON object in a text, if there is one. */
-function parse(text: string): { allowed?: unknown } | undefined {
+function parse(json: string): { allowed?: unknown; key?: string } | undefined {
   try {
-    const content: unknown = JSON.parse(text);
+    const content: unknown = JSON.parse(json);
     return typeof content === 'object' && content !== null ? content : undefined;
   } catch {
     return undefined;
   }
-}
-
-/** Matches most keys that the daemon accepts as they are. */
-const PLAIN_KEY = /^[^\ud800-\udfff]{1,341}$/;
-
-/** Allows any text or number as a key. The daemon refuses an empty one or more than 1024 bytes, so a hash replaces these. */
-export function keyText(key: unknown): string {
-  if (typeof key === 'string' && PLAIN_KEY.test(key)) return key;
-  if (typeof key === 'number' || typeof key === 'bigint') return keyText(String(key));
-  let bytes: Buffer;
-  try {
-    bytes = Buffer.from(key as string);
-  } catch {
-    throw new TypeError(`the key is ${key === null ? 'null' : `of the type ${typeof key}`}, it must be text or a number`);
-  }
-  return bytes.length > 0 && bytes.length <= 1024 ? bytes.toString() : createHash('sha256').update(bytes).digest('hex');
-}
-
-/** The content of a request, with a key that the daemon accepts. */
-export function body<T extends { key: Key }>(content: T): T {
-  const key = keyText(content.key);
-  return key === content.key ? content : { ...content, key };
 }

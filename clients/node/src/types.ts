@@ -179,6 +179,8 @@ export interface Ban {
 export interface LeaseOptions extends Options {
   /** The life without a renewal, in milliseconds; by default and at most the limit's `lease_ttl`. */
   ttl_ms?: number;
+  /** Makes the call safe to repeat, at any node. Calls with the same text get the same lease. */
+  idempotency_key?: string;
   /** A label that shows who holds the lease. */
   holder?: string;
   /** Under a rate: what happens to the estimate if the lease is never settled; `keep` by default. */
@@ -190,6 +192,8 @@ export interface LeaseOptions extends Options {
 export interface ClientOptions {
   /** `http://host:port`, `https://host`, or `unix:/path/to/socket`. */
   url?: string;
+  /** A text like `shop:` before each key, so that applications with the same limits count apart. Results lack it. */
+  prefix?: string;
   /** The bearer token. Required if the daemon has a `token_file`. Of several lines, the first is sent. */
   token?: string;
   /** For `https://`: the authorities to trust instead of Node's, and a client certificate, as the contents of PEM files. */

@@ -67,23 +67,27 @@ export async function daemonWithTls(t, ...args) {
 
 /** Starts a cluster of that many daemons, and returns their URLs. */
 export async function cluster(t, size) {
-  if (size === 1) return [(await daemon(t)).url];
+  return (size === 1 ? [await daemon(t)] : await clusterWith(t, size, '')).map(({ url }) => url);
+}
+
+/** Starts a cluster with this configuration, and returns its daemons. */
+export async function clusterWith(t, size, config) {
   const folder = mkdtempSync(join(tmpdir(), 'spillgate-'));
   t.after(() => rmSync(folder, { recursive: true }));
   writeFileSync(join(folder, 'secret'), execFileSync(process.env.SPILLGATE, ['secret']), { mode: 0o600 });
-  const urls = [], seed = [];
+  const daemons = [], seed = [];
   for (let i = 0; i < size; i++) {
-    const { url, log } = await daemon(t, '--node-id', `n${i}`, '--cluster-listen', '127.0.0.1:0', '--secret-file', join(folder, 'secret'), ...seed);
-    if (i === 0) seed.push('--seed', /cluster="([^"]+)"/.exec(log)[1]);
-    urls.push(url);
-    for (const each of urls) {
+    const started = await daemonWith(t, config, '--node-id', `n${i}`, '--cluster-listen', '127.0.0.1:0', '--secret-file', join(folder, 'secret'), ...seed);
+    if (i === 0) seed.push('--seed', /cluster="([^"]+)"/.exec(started.log)[1]);
+    daemons.push(started);
+    for (const { url } of daemons) {
       await until('the nodes have met', async () => {
-        const { state, members } = await (await fetch(`${each}/v1/cluster`)).json();
-        return state === 'ready' && members.filter((member) => member.state === 'alive').length === urls.length;
+        const { state, members } = await (await fetch(`${url}/v1/cluster`)).json();
+        return state === 'ready' && members.filter((member) => member.state === 'alive').length === daemons.length;
       });
     }
   }
-  return urls;
+  return daemons;
 }
 
 export async function until(what, holds, ms = 20_000) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use spillgate_client::{Check, Error, KeySettings};
+use spillgate_client::{Check, Error, KeySettings, LeaseRequest, Leased, Mode};
 use spillgate_client_tests::Daemon;
 
 fn gold(key: &str) -> KeySettings {
@@ -72,4 +72,28 @@ async fn a_ban_holds_until_it_is_lifted() {
     assert!(client.bans(Some("jobs"), None, 10).await.unwrap().bans.is_empty());
     client.unban("tokens", "a/b").await.unwrap();
     assert_eq!(reason().await, None);
+}
+
+#[tokio::test]
+async fn a_prefix_keeps_counts_settings_bans_and_idempotency_keys_apart() {
+    let daemon = Daemon::with_limits();
+    for prefix in ["shop:", "blög/", &"x".repeat(2000)] {
+        let client = daemon.client().prefix(prefix);
+        assert_eq!(client.set_key("quota", &gold("k")).await.unwrap(), gold("k"));
+        client.charge_once("quota", "k", 3, "order").await.unwrap();
+
+        let request = LeaseRequest::from(Check::new("quota", "k").cost(600)).idempotency_key("job");
+        let leases = [client.lease(request.clone()).await.unwrap(), client.lease(request).await.unwrap()];
+        let [Leased::Granted(first), Leased::Granted(second)] = &leases else { panic!("{leases:?}") };
+        assert_eq!(first.id(), second.id());
+
+        let results = client.checks(&[Check::new("quota", "k")], Mode::Each).await.unwrap().results;
+        assert_eq!((&*results[0].key, results[0].remaining), ("k", 296));
+        assert_eq!(client.check(&Check::new("quota", &"k".repeat(1024))).await.unwrap().remaining, 99);
+
+        client.ban("quota", "k", Duration::from_secs(3600)).await.unwrap();
+        assert_eq!(client.bans(None, None, 10).await.unwrap().bans.len(), 1);
+        assert_eq!(client.keys("quota", None, 10).await.unwrap().keys, [gold("k")]);
+    }
+    assert_eq!(daemon.client().usage_periods("quota", "shop:k").await.unwrap()[0].used, 604);
 }

@@ -4,15 +4,22 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
+use tokio::sync::Semaphore;
 
 use crate::error::{Error, NoResponse};
 use crate::message::fitting;
 use crate::outage::{Callback, Outages};
+use crate::prefix::Prefix;
 use crate::transport::{Call, Endpoint, Lane, Pool, Timing};
 use crate::{Check, Counted, Decision, Decisions, Limit, Mode, Refund};
+
+/// Tells the daemon whether it may hold a response while it asks its peers.
+const HOLD: HeaderName = HeaderName::from_static("spillgate-hold");
+/// The most checks that wait for peers at once. Without a bound, a burst would use up the file descriptors.
+const HELD_MAX: usize = 32;
 
 /// What a check returns if no daemon responds in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,6 +37,9 @@ pub enum Unavailable {
 #[derive(Clone, Debug)]
 pub struct Client {
     pool: Arc<Pool>,
+    /// The places for checks that wait for peers.
+    held: Arc<Semaphore>,
+    pub(crate) prefix: Prefix,
     outages: Arc<Outages>,
     on_unavailable: Option<Callback>,
     /// What each request has beside the usual headers.
@@ -54,6 +64,8 @@ impl Client {
     fn of_endpoint(endpoint: Option<Endpoint>, url: &str) -> Result<Self, Error> {
         Ok(Self {
             pool: Arc::new(Pool::new(endpoint.ok_or_else(|| Error::Url(url.to_owned()))?)),
+            held: Arc::new(Semaphore::new(HELD_MAX)),
+            prefix: Prefix::default(),
             outages: Arc::default(),
             on_unavailable: None,
             headers: HeaderMap::new(),
@@ -70,6 +82,14 @@ impl Client {
             Ok(value) => self.headers.insert(AUTHORIZATION, value),
             Err(_) => self.headers.remove(AUTHORIZATION),
         };
+        self
+    }
+
+    /// Puts a text like `shop:` before each key, so that applications with the same limits count apart. Results have their
+    /// keys without it, and lists leave out other keys. It does not apply to [`Client::request`].
+    #[must_use]
+    pub fn prefix(mut self, prefix: &str) -> Self {
+        self.prefix = Prefix::new(prefix);
         self
     }
 
@@ -113,7 +133,7 @@ impl Client {
     /// Like [`Client::check`], but also returns the response's headers. There are none if no daemon responded.
     pub(crate) async fn check_with_headers(&self, check: &Check) -> Result<(Decision, HeaderMap), Error> {
         let timing = self.timing(Lane::Checks, check.wait());
-        let answer = self.send(Method::POST, "/v1/check", Some(check), timing).await;
+        let answer = self.send_check("/v1/check", check, timing).await;
         self.or_decide(answer, |allowed| (check.unanswered(allowed), HeaderMap::new()))
     }
 
@@ -121,7 +141,7 @@ impl Client {
     pub async fn checks(&self, checks: &[Check], mode: Mode) -> Result<Decisions, Error> {
         let timing = self.timing(Lane::Checks, checks.iter().map(Check::wait).max().unwrap_or_default());
         let body = json!({ "checks": checks, "mode": mode });
-        let answer = self.send(Method::POST, "/v1/checks", Some(&body), timing).await;
+        let answer = self.send_check("/v1/checks", &body, timing).await;
         self.or_decide(answer.map(|(decisions, _)| decisions), |allowed| Decisions {
             allowed,
             results: checks.iter().map(|check| check.unanswered(allowed)).collect(),
@@ -136,7 +156,8 @@ impl Client {
 
     /// Checks whether a request is allowed, and takes its tokens even if it is not.
     pub async fn count(&self, limit: impl Into<Limit>, key: &str, cost: u64) -> Result<Counted, Error> {
-        self.update("/v1/count", &json!({ "limit": limit.into(), "key": fitting(key), "cost": cost })).await
+        let body = json!({ "limit": limit.into(), "key": fitting(key), "cost": cost });
+        Ok(self.send_check("/v1/count", &body, self.timing(Lane::Updates, Duration::ZERO)).await?.0)
     }
 
     /// Gives tokens back.
@@ -166,11 +187,16 @@ impl Client {
         self.with_idempotency_key(idempotency_key)?.refund(limit, key, cost).await
     }
 
-    fn with_idempotency_key(&self, text: &str) -> Result<Self, Error> {
-        let value = HeaderValue::try_from(format!("\"{text}\"").into_bytes()).map_err(|_| Error::Refused {
-            status: StatusCode::UNPROCESSABLE_ENTITY,
-            detail: format!("the idempotency key {text:?} has a control character, which a header can't contain"),
-        })?;
+    pub(crate) fn with_idempotency_key(&self, text: &str) -> Result<Self, Error> {
+        let value =
+            HeaderValue::try_from(format!("\"{}{text}\"", self.prefix.as_str()).into_bytes()).map_err(|_| {
+                Error::Refused {
+                    status: StatusCode::UNPROCESSABLE_ENTITY,
+                    detail: format!(
+                        "the idempotency key {text:?} has a control character, which a header can't contain"
+                    ),
+                }
+            })?;
         let mut client = self.clone();
         client.headers.insert("idempotency-key", value);
         Ok(client)
@@ -226,6 +252,31 @@ impl Client {
         Ok(self.send(Method::POST, path, Some(content), self.timing(Lane::Updates, Duration::ZERO)).await?.0)
     }
 
+    /// Sends a check. One that must wait for peers is repeated alone, so that it delays no other key.
+    async fn send_check<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        content: &impl Serialize,
+        timing: Timing,
+    ) -> Result<(T, HeaderMap), Error> {
+        let called = Instant::now();
+        let json = self.prefix.encode(content).map_err(unavailable)?;
+        let send = |hold, timing| {
+            let mut headers = self.headers.clone();
+            headers.insert(HOLD, hold);
+            self.pool.send(&Method::POST, path, &headers, &json, timing)
+        };
+
+        let response = send(HeaderValue::from_static("never"), timing).response().await;
+        if !response.as_ref().is_ok_and(|response| response.status() == StatusCode::CONFLICT) {
+            return parse(response, &self.prefix);
+        }
+
+        let _place = self.held.acquire().await;
+        let waited = HeaderValue::try_from(format!("waited={}", called.elapsed().as_millis())).map_err(unavailable)?;
+        parse(send(waited, Timing { lane: Lane::Alone, ..timing }).response().await, &self.prefix)
+    }
+
     /// Sends a request, and parses the body of a successful response.
     pub(crate) async fn send<T: DeserializeOwned>(
         &self,
@@ -234,7 +285,7 @@ impl Client {
         content: Option<&impl Serialize>,
         timing: Timing,
     ) -> Result<(T, HeaderMap), Error> {
-        parse(self.start(&method, path, content, timing)?.response().await)
+        parse(self.start(&method, path, content, timing)?.response().await, &self.prefix)
     }
 
     /// Queues a request with `content` as JSON.
@@ -245,7 +296,7 @@ impl Client {
         content: Option<&impl Serialize>,
         timing: Timing,
     ) -> Result<Call, Error> {
-        let json = content.map_or(Ok(Vec::new()), serde_json::to_vec).map_err(unavailable)?;
+        let json = content.map_or(Ok(Vec::new()), |content| self.prefix.encode(content)).map_err(unavailable)?;
         self.call(method, path, &json, timing).map_err(unavailable)
     }
 
@@ -261,11 +312,12 @@ impl Client {
 /// Parses the body of a successful response. An empty body is `null`.
 pub(crate) fn parse<T: DeserializeOwned>(
     response: Result<Response<Bytes>, NoResponse>,
+    prefix: &Prefix,
 ) -> Result<(T, HeaderMap), Error> {
     let (head, body) = response.map_err(unavailable)?.into_parts();
     let detail = || String::from_utf8_lossy(&body).into_owned();
     match head.status {
-        StatusCode::OK => Ok((serde_json::from_slice(&body).map_err(unavailable)?, head.headers)),
+        StatusCode::OK => Ok((prefix.decode(&body).map_err(unavailable)?, head.headers)),
         StatusCode::NO_CONTENT => Ok((serde_json::from_str("null").map_err(unavailable)?, head.headers)),
         status if status.is_server_error() => Err(Error::Unavailable(format!("{status}: {}", detail()))),
         status => Err(Error::Refused { status, detail: detail() }),

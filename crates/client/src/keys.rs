@@ -85,7 +85,7 @@ pub struct BanPage {
 impl Client {
     /// Replaces all settings of a key, on all nodes.
     pub async fn set_key(&self, limit: &str, settings: &KeySettings) -> Result<KeySettings, Error> {
-        self.manage(Method::PUT, &key_path(limit, &settings.key), Some(json!(settings))).await
+        self.manage(Method::PUT, &key_path(limit, &self.prefix.before(&settings.key)), Some(json!(settings))).await
     }
 
     /// Changes the settings that are not `None`, and removes those that `unset` names, like `expires_at`. The key's other
@@ -95,7 +95,7 @@ impl Client {
         for name in unset {
             patch[name] = Value::Null;
         }
-        self.manage(Method::PATCH, &key_path(limit, &settings.key), Some(patch)).await
+        self.manage(Method::PATCH, &key_path(limit, &self.prefix.before(&settings.key)), Some(patch)).await
     }
 
     /// Like [`Client::set_key`] for up to 10,000 keys and 1 MiB of JSON. Sets all of them or none.
@@ -106,7 +106,7 @@ impl Client {
 
     /// Returns the settings of a key, or `None` if it has none. An unknown limit is an error.
     pub async fn key(&self, limit: &str, key: &str) -> Result<Option<KeySettings>, Error> {
-        match self.manage(Method::GET, &key_path(limit, key), None).await {
+        match self.manage(Method::GET, &key_path(limit, &self.prefix.before(key)), None).await {
             Err(Error::Refused { status: StatusCode::NOT_FOUND, detail }) if is_about_key(&detail) => Ok(None),
             found => found.map(Some),
         }
@@ -114,7 +114,7 @@ impl Client {
 
     /// Removes the settings of a key, on all nodes.
     pub async fn delete_key(&self, limit: &str, key: &str) -> Result<(), Error> {
-        self.manage(Method::DELETE, &key_path(limit, key), None).await
+        self.manage(Method::DELETE, &key_path(limit, &self.prefix.before(key)), None).await
     }
 
     /// Lists up to `n` keys that have settings; at most 10,000.
@@ -126,12 +126,12 @@ impl Client {
     /// Refuses a key on all nodes for `duration`.
     pub async fn ban(&self, limit: &str, key: &str, duration: Duration) -> Result<Ban, Error> {
         let body = json!({ "for": format!("{}ms", duration.as_millis()) });
-        self.manage(Method::PUT, &ban_path(limit, key), Some(body)).await
+        self.manage(Method::PUT, &ban_path(limit, &self.prefix.before(key)), Some(body)).await
     }
 
     /// Lifts the ban of a key, on all nodes.
     pub async fn unban(&self, limit: &str, key: &str) -> Result<(), Error> {
-        self.manage(Method::DELETE, &ban_path(limit, key), None).await
+        self.manage(Method::DELETE, &ban_path(limit, &self.prefix.before(key)), None).await
     }
 
     /// Lists up to `n` bans, of one limit or of all.
@@ -164,9 +164,9 @@ pub(crate) fn parameter(name: &str, value: Option<&str>) -> String {
 }
 
 fn key_path(limit: &str, key: &str) -> String {
-    format!("/v1/limits/{}/keys/{}", escape(limit), escape(&fitting(key)))
+    format!("/v1/limits/{}/keys/{}", escape(limit), escape(key))
 }
 
 fn ban_path(limit: &str, key: &str) -> String {
-    format!("/v1/bans/{}/{}", escape(limit), escape(&fitting(key)))
+    format!("/v1/bans/{}/{}", escape(limit), escape(key))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use siphasher::sip128::{Hasher128, SipHasher};
 
-const KEY_BYTES_MAX: usize = 1024;
+pub(crate) const KEY_BYTES_MAX: usize = 1024;
 
 /// A limit of the daemon's configuration, or one that the caller defines.
 #[derive(Clone, Debug, Serialize)]
@@ -121,9 +121,10 @@ impl Check {
 
 /// The key itself, or its hash if the daemon would not accept the key.
 pub(crate) fn fitting(key: &str) -> String {
-    if (1..=KEY_BYTES_MAX).contains(&key.len()) {
-        return key.to_owned();
-    }
+    if (1..=KEY_BYTES_MAX).contains(&key.len()) { key.to_owned() } else { hashed(key) }
+}
+
+pub(crate) fn hashed(key: &str) -> String {
     let mut hasher = SipHasher::new();
     hasher.write(key.as_bytes());
     format!("{:032x}", hasher.finish128().as_u128())

@@ -152,13 +152,13 @@ impl Client {
 
     /// Returns the periods of one key, the newest first.
     pub async fn usage_periods(&self, limit: &str, key: &str) -> Result<Vec<UsageRow>, Error> {
-        self.manage(Method::GET, &key_path(limit, key), None).await.map(|rows: Rows| rows.usage)
+        self.manage(Method::GET, &key_path(limit, &self.prefix.before(key)), None).await.map(|rows: Rows| rows.usage)
     }
 
     /// Raises the usage of a key's running period to at least `usage.used`. This is safe to repeat.
     pub async fn raise_usage(&self, limit: &str, usage: &NewUsage) -> Result<UsageRow, Error> {
         let body = json!({ "used": usage.used, "plan": usage.plan });
-        self.manage(Method::PUT, &key_path(limit, &usage.key), Some(body)).await
+        self.manage(Method::PUT, &key_path(limit, &self.prefix.before(&usage.key)), Some(body)).await
     }
 
     /// Like [`Client::raise_usage`] for up to 10,000 keys and 1 MiB of JSON.
@@ -170,10 +170,10 @@ impl Client {
     /// requests name their plan.
     pub async fn set_extra(&self, limit: &str, key: &str, tokens: u64, plan: Option<&str>) -> Result<UsageRow, Error> {
         let body = json!({ "tokens": tokens, "plan": plan });
-        self.manage(Method::PUT, &(key_path(limit, key) + "/extra"), Some(body)).await
+        self.manage(Method::PUT, &(key_path(limit, &self.prefix.before(key)) + "/extra"), Some(body)).await
     }
 }
 
 fn key_path(limit: &str, key: &str) -> String {
-    format!("/v1/usage/{}/{}", escape(limit), escape(&fitting(key)))
+    format!("/v1/usage/{}/{}", escape(limit), escape(key))
 }

@@ -310,6 +310,11 @@ pub fn write_secret(directory: &Path, name: &str) -> PathBuf {
 
 /// Starts `n` daemons named a, b, c, ... with one secret and these limits, and waits until all are connected.
 pub async fn start_cluster(n: usize, limits: &str) -> Vec<Daemon> {
+    start_cluster_with(n, &Setup::single(limits)).await
+}
+
+/// Like [`start_cluster`], with the other settings of `base` too.
+pub async fn start_cluster_with(n: usize, base: &Setup) -> Vec<Daemon> {
     let directory = Arc::new(TempDir::new().unwrap());
     let secret = write_secret(directory.path(), "secret");
     let mut daemons: Vec<Daemon> = Vec::new();
@@ -318,7 +323,7 @@ pub async fn start_cluster(n: usize, limits: &str) -> Vec<Daemon> {
             name: char::from(b'a' + u8::try_from(i).unwrap()).to_string(),
             secret: Some(secret.clone()),
             seeds: daemons.iter().filter_map(|d| d.cluster).map(|c| c.to_string()).collect(),
-            ..Setup::single(limits)
+            ..base.clone()
         };
         daemons.push(Daemon::start(&directory, setup).await);
     }

@@ -206,7 +206,7 @@ async fn ask(
     if checks.is_empty() {
         return Ok(());
     }
-    let decided = api.checks(&checks, mode, |_| Nanos::ZERO, None).await;
+    let decided = api.checks(&checks, mode, |_| Nanos::ZERO, Nanos::ZERO, None).await;
     for (i, decision) in places.into_iter().zip(decided.map_err(|e| of_problem(api.problem_of_item(&e)))?) {
         decisions[i] = Some(decision);
     }

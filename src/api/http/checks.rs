@@ -8,13 +8,14 @@ use spillgate_core::decision::Decision;
 use spillgate_core::limit::COST_MAX;
 use spillgate_core::limit::Origin;
 use spillgate_core::time::Nanos;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use super::{Answered, Shared};
 use crate::api::Api;
 use crate::api::answer::{self, Answer};
 use crate::api::decide::FirstResult;
 use crate::api::gate::Operation;
+use crate::api::hold::Hold;
 use crate::api::incidents::Freshness;
 use crate::api::problem::Problem;
 use crate::api::request::{self, CheckRequest, Target};
@@ -43,9 +44,20 @@ struct DecisionAndCount {
     used: u64,
 }
 
+/// The headers of a check.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "it only describes what `Hold` reads")]
+struct Headers {
+    /// With `never`, a check that would wait for peers gets status 409, and counts nothing. With `waited=120`, the
+    /// longest wait is that many milliseconds shorter.
+    #[param(rename = "Spillgate-Hold", nullable = false)]
+    hold: Option<String>,
+}
+
 /// Answers the check in `body`. At `eof` the client may have disconnected, and the wait that it asked for ends.
-pub async fn one(api: &Api, body: &[u8], eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
-    let (wanted, decision) = decide(api, body, None, eof).await?;
+pub async fn one(api: &Api, body: &[u8], hold: Hold, eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
+    let (wanted, decision) = decide(api, body, hold, None, eof).await?;
     let answer = Answer { limit: wanted.limit.as_ref(), key: &wanted.key, decision: &decision };
     Ok(answer::one(answer, |limit| api.kind_of(limit)))
 }
@@ -54,6 +66,7 @@ pub async fn one(api: &Api, body: &[u8], eof: Option<&Eof>) -> Result<Response<B
 pub(super) async fn decide<'b>(
     api: &Api,
     body: &'b [u8],
+    hold: Hold,
     first: Option<FirstResult>,
     eof: Option<&Eof>,
 ) -> Result<(CheckRequest<'b>, Decision), Problem> {
@@ -65,7 +78,7 @@ pub(super) async fn decide<'b>(
         wanted.limit = Box::pin(api.resolve(wanted.limit.as_ref().name(), &wanted.key, Freshness::Cached)).await?;
     }
 
-    let decision = api.finish(&wanted, first.map_or_else(|| api.begin(&wanted), Ok)?, eof).await?;
+    let decision = api.finish(&wanted, first.map_or_else(|| api.begin_with(&wanted, hold), Ok)?, eof).await?;
     api.record(&wanted.check(), &decision);
     api.refuse_too_large(wanted.limit.as_ref(), &decision)?;
     Ok((wanted, decision))
@@ -80,12 +93,17 @@ pub(super) fn needs_resolving(api: &Api, wanted: &CheckRequest<'_>) -> bool {
 }
 
 /// Answers the batch of checks in `body`; `eof` works as in [`one`].
-pub async fn many(api: &Api, body: &[u8], eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
+pub async fn many(api: &Api, body: &[u8], hold: Hold, eof: Option<&Eof>) -> Result<Response<Bytes>, Problem> {
     let batch = request::batch(body)?;
     api.refuse_if_draining()?;
     let wait = |i: usize| batch.checks[i].wait;
     let asked: Vec<_> = batch.checks.iter().map(CheckRequest::check).collect();
-    let mut decisions = api.checks(&asked, batch.mode, wait, eof).await.map_err(|e| api.problem_of_item(&e))?;
+    if hold == Hold::Never && batch.checks.iter().all(|wanted| wanted.wait == Nanos::ZERO) {
+        api.refuse_if_waiting(&asked)?;
+    }
+
+    let mut decisions =
+        api.checks(&asked, batch.mode, wait, hold.waited(), eof).await.map_err(|e| api.problem_of_item(&e))?;
     require_decisions(&mut decisions, batch.mode)?;
     let answers = asked.iter().zip(&decisions);
     answers.clone().for_each(|(check, decision)| api.record(check, decision));
@@ -96,29 +114,33 @@ pub async fn many(api: &Api, body: &[u8], eof: Option<&Eof>) -> Result<Response<
 }
 
 /// Decides one check.
-#[utoipa::path(post, path = "/v1/check", request_body = request::CheckBody<'_>,
-    responses((status = 200, body = responses::Decision), (status = 404), (status = 503)))]
+#[utoipa::path(post, path = "/v1/check", request_body = request::CheckBody<'_>, params(Headers),
+    responses((status = 200, body = responses::Decision), (status = 404), (status = 409), (status = 503)))]
 pub async fn check(State(api): Shared, request: Request<Body>) -> Answered {
+    let hold = Hold::of(request.headers());
     let body = body::read(request).await?;
-    one(&api, &body, None).await.map(|r| r.map(Body::from))
+    one(&api, &body, hold, None).await.map(|r| r.map(Body::from))
 }
 
 /// Decides several checks.
-#[utoipa::path(post, path = "/v1/checks", request_body = request::BatchBody<'_>,
-    responses((status = 200, body = Decisions), (status = 404), (status = 503)))]
+#[utoipa::path(post, path = "/v1/checks", request_body = request::BatchBody<'_>, params(Headers),
+    responses((status = 200, body = Decisions), (status = 404), (status = 409), (status = 503)))]
 pub async fn check_batch(State(api): Shared, request: Request<Body>) -> Answered {
+    let hold = Hold::of(request.headers());
     let body = body::read(request).await?;
-    many(&api, &body, None).await.map(|r| r.map(Body::from))
+    many(&api, &body, hold, None).await.map(|r| r.map(Body::from))
 }
 
 /// Decides a check, and counts its cost even if it is denied, unless the key is banned.
-#[utoipa::path(post, path = "/v1/count", request_body = request::RefundBody<'_>,
-    responses((status = 200, body = DecisionAndCount), (status = 404), (status = 503)))]
+#[utoipa::path(post, path = "/v1/count", request_body = request::RefundBody<'_>, params(Headers),
+    responses((status = 200, body = DecisionAndCount), (status = 404), (status = 409), (status = 503)))]
 pub async fn count(State(api): Shared, request: Request<Body>) -> Answered {
+    // the reader of plain requests has parsed the header already
+    let hold = request.extensions().get().copied().unwrap_or_else(|| Hold::of(request.headers()));
     let body = body::read(request).await?;
     let Target { limit, key, cost } = request::tokens(&body, COST_MAX)?;
     let wanted = CheckRequest { limit, key, cost, wait: Nanos::ZERO, priority: "normal".into() };
-    let mut decision = api.check(&wanted, None).await?;
+    let mut decision = api.finish(&wanted, api.begin_with(&wanted, hold)?, None).await?;
     if decision.reason.is_some() && cost > 0 {
         decision = api.driver.count_refused(&wanted.check(), &decision).await.map_err(|e| api.problem(&e))?;
     }

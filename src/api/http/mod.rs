@@ -48,6 +48,7 @@ use super::server::listen::{Protocol, Remote};
 use super::server::rights::Need;
 use super::server::timeouts::Timeouts;
 use super::server::{foreign_page, host};
+use crate::api::hold::Hold;
 
 pub use self::connection::Reader;
 
@@ -111,9 +112,10 @@ impl Http {
             }
         };
         let eof = request.extensions().get::<Eof>().cloned();
+        let hold = Hold::of(request.headers());
         let answered = match body::read(request).await {
-            Ok(body) if many => checks::many(&self.api, &body, eof.as_ref()).await,
-            Ok(body) => checks::one(&self.api, &body, eof.as_ref()).await,
+            Ok(body) if many => checks::many(&self.api, &body, hold, eof.as_ref()).await,
+            Ok(body) => checks::one(&self.api, &body, hold, eof.as_ref()).await,
             Err(problem) => Err(problem),
         };
         answered.unwrap_or_else(Problem::whole).map(|body| Either::Left(Full::new(body)))

@@ -12,3 +12,4 @@ pub mod overload;
 mod persistence;
 mod returning;
 mod unavailable;
+mod waits;

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import nullcontext
 from functools import partial
@@ -227,17 +228,26 @@ class AsyncClient(Base):
         return self._read(call, await self._call(call))
 
     async def _call(self, call: Call) -> Response:
-        if self._process != os.getpid():
-            self._begin()
-        request, loop = self._request(call), asyncio.get_running_loop()
+        self._begin_if_outdated()
+        loop = asyncio.get_running_loop()
         pool = self._pools.get(loop) or self._add_pool(loop)
         try:
             if not call.wait:
-                return await pool.share(request)
+                return await (self._check(pool, call) if call.is_check else pool.share(self._request(call)))
             async with pool.lanes[call.lane] if call.lane else nullcontext():
-                return await pool.alone(request, call.timeout(self._timeout), call.late, call.has_deadline)
+                return await pool.alone(self._request(call), call.timeout(self._timeout), call.late, call.has_deadline)
         except OSError as error:
             raise self._no_answer(error) from error
+
+    async def _check(self, pool: Pool, call: Call) -> Response:
+        """Send a check. One that must wait for peers is repeated alone, so that it delays no other key."""
+        called = time.monotonic()
+        response = await pool.share(self._request(call, "never"))
+        if response.status != 409:
+            return response
+
+        async with pool.lanes["checking"]:
+            return await pool.alone(self._repetition(call, called), self._timeout, None)
 
     def _add_pool(self, loop: asyncio.AbstractEventLoop) -> Pool:
         """Connections belong to the loop that opened them. Those of closed loops are dropped."""

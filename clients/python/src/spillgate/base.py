@@ -4,13 +4,17 @@ import json
 import os
 import re
 import ssl
+import time
 from collections.abc import Callable
 from typing import Any, get_args
+from urllib.parse import quote
 
+from . import route
 from .calls import Call, key_text
 from .endpoint import Endpoint
 from .hang import Hang
 from .outage import Outage
+from .prefix import prefix_text, prefixed, remove_prefix, with_prefix
 from .response import Response
 from .types import Check, Decision, Decisions, LeaseRequest, SpillgateError, Unavailable
 
@@ -24,6 +28,7 @@ class Base:
         self,
         url: str = "http://127.0.0.1:8470",
         *,
+        prefix: str = "",
         token: str | None = None,
         tls: ssl.SSLContext | None = None,
         timeout: float = 0.1,
@@ -33,6 +38,7 @@ class Base:
         """Create a client. It connects when it sends the first request.
 
         url: `http://host:port`, `https://host` or `unix:/path/to/socket`.
+        prefix: a text like `shop:` before each key, so that applications with the same limits count apart.
         token: the content of the daemon's `token_file`. Of several lines, the first is sent.
         tls: for `https://`, the authorities to trust and a client certificate; by default the system's authorities.
         timeout: how long the daemon may be silent, in seconds; `wait_ms` is added to this.
@@ -40,12 +46,11 @@ class Base:
         on_unavailable: a function that gets the error of each check, charge, refund, reset or lease without an answer.
         """
         self.url = url
-        self._endpoint = Endpoint(url, token, tls)
+        self._own_route = route.Route(Endpoint(url, token, tls), timeout, prefix_text(prefix))
         if unavailable not in get_args(Unavailable):
             raise ValueError(f"unavailable is {unavailable!r}, it must be allow, deny or error")
         self._unavailable = unavailable
         self._outage = Outage(on_unavailable)
-        self._timeout = timeout
         self._begin()
 
     @property
@@ -54,17 +59,42 @@ class Base:
         return self._outage.count
 
     def _begin(self) -> None:
-        """Make the state that belongs to one process. A forked child has no use for its parent's."""
+        """Make the state that belongs to one process and one test. A forked child has no use for its parent's."""
+        test = route.of_test
+        self._endpoint, self._timeout, _ = test or self._own_route
+        self._prefix = (test.prefix if test else "") + self._own_route.prefix
+
         self._hang = Hang(self._endpoint, self._timeout)
         self._forget_connections()
         self._process = os.getpid()
+        self._test = test
+
+    def _begin_if_outdated(self) -> None:
+        if self._process != os.getpid() or self._test is not route.of_test:
+            self.close()
+            self._begin()
+
+    def close(self) -> None:
+        raise NotImplementedError
 
     def _forget_connections(self) -> None:
         raise NotImplementedError
 
-    def _request(self, call: Call) -> bytes:
-        content = "" if call.content is None else _encode(call.content)
-        return self._endpoint.request(call.method, call.path, content, call.idempotency_key)
+    def _request(self, call: Call, hold: str = "") -> bytes:
+        path = call.path
+        if call.key is not None:
+            path = path.format(key=quote(prefixed(self._prefix, call.key), safe=""))
+
+        content = ""
+        if call.content is not None:
+            content = _encode(with_prefix(self._prefix, call.content) if self._prefix else call.content)
+
+        idempotency_key = None if call.idempotency_key is None else f"{self._prefix}{call.idempotency_key}"
+        return self._endpoint.request(call.method, path, content, idempotency_key, hold)
+
+    def _repetition(self, check: Call, called: float) -> bytes:
+        """Return the request for a check that the daemon may hold. The wait counts from when it was `called`."""
+        return self._request(check, f"waited={1000 * (time.monotonic() - called):.0f}")
 
     def _no_answer(self, error: OSError) -> SpillgateError:
         return SpillgateError(f"no answer from spillgate at {self.url}: {error!r}")
@@ -84,6 +114,8 @@ class Base:
             content = None
         if not isinstance(content, dict) or (call.path in DECIDING and "allowed" not in content):
             raise SpillgateError(f"the answer is not one of spillgate: {response.content[:100]!r}")
+        if self._prefix:
+            remove_prefix(self._prefix, content)
         return content
 
     def _allows(self, error: SpillgateError) -> bool:

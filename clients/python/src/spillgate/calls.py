@@ -31,6 +31,12 @@ class Call(NamedTuple):
     late: Late | None = None
     lane: Lane | None = None
     idempotency_key: str | None = None
+    key: str | None = None
+    """What stands for `{key}` in the path."""
+
+    @property
+    def is_check(self) -> bool:
+        return self.path in ("/v1/check", "/v1/checks", "/v1/count")
 
     @property
     def has_deadline(self) -> bool:
@@ -48,11 +54,14 @@ def key_text(key: object) -> str:
     return str(int(key) if isinstance(key, int) or (isinstance(key, float) and key.is_integer()) else key)
 
 
-def body(check: Mapping[str, Any]) -> dict[str, Any]:
+def fitting(key: object, longest: int = LONGEST_KEY) -> str:
     """Allow any text or number as a key: if it is empty or too long for the daemon, its hash replaces it."""
-    key = key_text(check["key"]).encode(errors="replace")
-    fits = 0 < len(key) <= LONGEST_KEY
-    content = {**check, "key": key.decode() if fits else hashlib.sha256(key).hexdigest()}
+    encoded = key_text(key).encode(errors="replace")
+    return encoded.decode() if 0 < len(encoded) <= longest else hashlib.sha256(encoded).hexdigest()
+
+
+def body(check: Mapping[str, Any]) -> dict[str, Any]:
+    content = {**check, "key": fitting(check["key"])}
     if content.get("plan") is None:  # daemons without plans refuse the member
         content.pop("plan", None)
     if isinstance(rule := content.get("limit"), dict) and "starts" in rule:
@@ -61,7 +70,7 @@ def body(check: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def usage(limit: str, key: Key) -> Call:
-    return Call("GET", f"/v1/keys/{_name(limit)}/{_key(key)}", None, MANAGEMENT_WAIT)
+    return Call("GET", f"/v1/keys/{_name(limit)}/{{key}}", None, MANAGEMENT_WAIT, key=fitting(key))
 
 
 def list_usage(limit: str, query: UsageQuery, after: str) -> Call:
@@ -78,11 +87,13 @@ def warn_of_gaps(page: Mapping[str, Any]) -> bool:
 
 
 def usage_periods(limit: str, key: Key) -> Call:
-    return Call("GET", f"/v1/usage/{_name(limit)}/{_key(key)}", None, MANAGEMENT_WAIT)
+    return Call("GET", f"/v1/usage/{_name(limit)}/{{key}}", None, MANAGEMENT_WAIT, key=fitting(key))
 
 
 def raise_usage(limit: str, key: Key, used: int, plan: str | None) -> Call:
-    return Call("PUT", f"/v1/usage/{_name(limit)}/{_key(key)}", {"used": used, "plan": plan}, MANAGEMENT_WAIT)
+    return Call(
+        "PUT", f"/v1/usage/{_name(limit)}/{{key}}", {"used": used, "plan": plan}, MANAGEMENT_WAIT, key=fitting(key)
+    )
 
 
 def _is_running(row: Mapping[str, Any]) -> bool:
@@ -98,11 +109,23 @@ def raise_usages(limit: str, usage: Iterable[NewUsage | UsageRow]) -> Call:
 
 
 def set_extra(limit: str, key: Key, tokens: int, plan: str | None) -> Call:
-    return Call("PUT", f"/v1/usage/{_name(limit)}/{_key(key)}/extra", {"tokens": tokens, "plan": plan}, MANAGEMENT_WAIT)
+    return Call(
+        "PUT",
+        f"/v1/usage/{_name(limit)}/{{key}}/extra",
+        {"tokens": tokens, "plan": plan},
+        MANAGEMENT_WAIT,
+        key=fitting(key),
+    )
 
 
 def settings(method: str, limit: str, key: Key, content: Settings | SettingChanges | None = None) -> Call:
-    return Call(method, f"/v1/limits/{_name(limit)}/keys/{_key(key)}", content and with_times(content), MANAGEMENT_WAIT)
+    return Call(
+        method,
+        f"/v1/limits/{_name(limit)}/keys/{{key}}",
+        content and with_times(content),
+        MANAGEMENT_WAIT,
+        key=fitting(key),
+    )
 
 
 def set_keys(limit: str, keys: Iterable[KeySettings | NewKeySettings], dry_run: bool) -> Call:
@@ -116,13 +139,13 @@ def list_keys(limit: str, after: str) -> Call:
 
 def ban(limit: str | Rule, key: Key, duration: str) -> Call:
     if isinstance(limit, str):
-        return Call("PUT", f"/v1/bans/{_name(limit)}/{_key(key)}", {"for": duration}, MANAGEMENT_WAIT)
+        return Call("PUT", f"/v1/bans/{_name(limit)}/{{key}}", {"for": duration}, MANAGEMENT_WAIT, key=fitting(key))
     # applications ban while they handle a request, so it has the timeout of a check
     return Call("POST", "/v1/ban", body({"limit": limit, "key": key, "for": duration}))
 
 
 def unban(limit: str | Rule, key: Key) -> Call:
-    return Call("DELETE", f"/v1/bans/{_name(limit)}/{_key(key)}", None, MANAGEMENT_WAIT)
+    return Call("DELETE", f"/v1/bans/{_name(limit)}/{{key}}", None, MANAGEMENT_WAIT, key=fitting(key))
 
 
 def list_bans(limit: str, after: str) -> Call:
@@ -131,7 +154,3 @@ def list_bans(limit: str, after: str) -> Call:
 
 def _name(limit: str | Rule) -> str:
     return quote(limit if isinstance(limit, str) else limit["name"], safe="")
-
-
-def _key(key: Key) -> str:
-    return quote(body({"key": key})["key"], safe="")

@@ -1,6 +1,7 @@
 """The client for threads."""
 
 import os
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import nullcontext
 from functools import partial
@@ -219,16 +220,24 @@ class Client(Base):
         return self._read(call, self._call(call))
 
     def _call(self, call: Call) -> Response:
-        if self._process != os.getpid():
-            self._begin()
-        request = self._request(call)
+        self._begin_if_outdated()
         try:
             if not call.wait:
-                return self._pool.share(request)
+                return self._check(call) if call.is_check else self._pool.share(self._request(call))
             with self._pool.lanes[call.lane] if call.lane else nullcontext():
-                return self._pool.alone(request, call.timeout(self._timeout), call.late, call.has_deadline)
+                return self._pool.alone(self._request(call), call.timeout(self._timeout), call.late, call.has_deadline)
         except OSError as error:
             raise self._no_answer(error) from error
+
+    def _check(self, call: Call) -> Response:
+        """Send a check. One that must wait for peers is repeated alone, so that it delays no other key."""
+        called = time.monotonic()
+        response = self._pool.share(self._request(call, "never"))
+        if response.status != 409:
+            return response
+
+        with self._pool.lanes["checking"]:
+            return self._pool.alone(self._repetition(call, called), self._timeout, None)
 
     def _forget_connections(self) -> None:
         self._pool = Pool(self._endpoint, self._timeout, self._hang)

@@ -35,9 +35,11 @@ class Endpoint:
                 raise ValueError("the token has a control character, which no header can carry")
             self._headers += f"Authorization: Bearer {token}\r\n"
 
-    def request(self, method: str, path: str, content: str = "", idempotency_key: str | None = None) -> bytes:
+    def request(
+        self, method: str, path: str, content: str = "", idempotency_key: str | None = None, hold: str = ""
+    ) -> bytes:
         """Return a whole request. The path must be escaped, and the content must be ASCII."""
-        headers = self._headers
+        headers = f"{self._headers}Spillgate-Hold: {hold}\r\n" if hold else self._headers
         if idempotency_key is not None:
             if re.search(r"[\x00-\x1f\x7f]", str(idempotency_key)):
                 raise ValueError("the idempotency key has a control character, which no header can carry")

@@ -58,8 +58,11 @@ class Holding:
         self._process, self._asked = os.getpid(), time.monotonic()
         wait = self._request.get("wait_ms", 0) / 1000
         lane: Lane | None = None if wait else "taking"
+        content = body(self._request)
+        idempotency_key = content.pop("idempotency_key", None)
+        late = self._give_back if idempotency_key is None else None  # otherwise a retry gets that lease
         self._take = Call(
-            "POST", "/v1/leases", body(self._request), wait + CONFIRM_WAIT, late=self._give_back, lane=lane
+            "POST", "/v1/leases", content, wait + CONFIRM_WAIT, late=late, lane=lane, idempotency_key=idempotency_key
         )
         return self._take
 

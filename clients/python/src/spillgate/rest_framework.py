@@ -1,19 +1,44 @@
 """The throttle classes of Django REST framework, with counts in spillgate instead of the cache."""
 
 from functools import cache
-from typing import Any
+from typing import Any, NoReturn
 
 from django.conf import settings
 from rest_framework import throttling
 
 from .client import Client
+from .outage import log
 from .windows import closed, is_switched_off, window
 
 
 @cache
 def client() -> Client:
     """Return the client of this process, made with the options in `settings.SPILLGATE`."""
-    return Client(**getattr(settings, "SPILLGATE", {}))
+    options = getattr(settings, "SPILLGATE", {})
+    cache_prefix = settings.CACHES.get("default", {}).get("KEY_PREFIX")
+    if cache_prefix and "prefix" not in options:
+        log.warning(
+            "the cache has the KEY_PREFIX %r, but the setting SPILLGATE has no prefix, so this project shares its "
+            'counts with others; set one, or "prefix": "" to keep the present counts',
+            cache_prefix,
+        )
+    return Client(**options)
+
+
+class History:
+    """Stands for a throttle's list of requests. spillgate knows their number, but not their times."""
+
+    def __init__(self, length: int) -> None:
+        self._length = length
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __getitem__(self, index: object) -> NoReturn:
+        raise TypeError("spillgate keeps no times of requests: use len(self.history), self.wait() or self.decision")
+
+    def insert(self, index: int, item: object) -> None:
+        """Do nothing. The request has been counted before `throttle_success` is called."""
 
 
 class SpillgateThrottle(throttling.SimpleRateThrottle):  # type: ignore[misc]
@@ -22,14 +47,26 @@ class SpillgateThrottle(throttling.SimpleRateThrottle):  # type: ignore[misc]
     retry_after_ms: int | None = None
 
     def allow_request(self, request: Any, view: Any) -> bool:
-        if self.rate is None or (key := self.get_cache_key(request, view)) is None:
+        if self.rate is None:
             return True
-        if self.num_requests < 1:
-            self.retry_after_ms = self.duration * 1000
-            return is_switched_off(client().check(closed("django"), str(key)))
-        decision = client().check(window("django", "sliding-window", self.num_requests, self.duration), str(key))
-        self.retry_after_ms = decision["retry_after_ms"]
-        return decision["allowed"]
+        self.key = self.get_cache_key(request, view)
+        if self.key is None:
+            return True
+
+        self.now = self.timer()
+        allowed: bool = self.throttle_success() if self._check(str(self.key)) else self.throttle_failure()
+        return allowed
+
+    def _check(self, key: str) -> bool:
+        is_closed = self.num_requests < 1
+        rule = closed("django") if is_closed else window("django", "sliding-window", self.num_requests, self.duration)
+        self.decision = client().check(rule, key)
+        self.history = History(max(self.decision["capacity"] - self.decision["remaining"], 0))
+        self.retry_after_ms = self.duration * 1000 if is_closed else self.decision["retry_after_ms"]
+        return is_switched_off(self.decision) if is_closed else self.decision["allowed"]
+
+    def throttle_success(self) -> bool:
+        return True
 
     def wait(self) -> float | None:
         return self.retry_after_ms and self.retry_after_ms / 1000

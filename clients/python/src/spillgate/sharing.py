@@ -13,8 +13,8 @@ SHARED_MAX = 4
 """How many connections carry checks at once. The daemon decides the requests of one connection in turn."""
 BATCH_BYTES_MAX = 16 << 10
 """The most bytes in one write. They fit in the buffers of a socket, so the write ends before anything is read."""
-Lane = Literal["taking", "keeping"]
-"""Requests for leases, and those that renew or end one. A node may ask its peers first, so they share no connection."""
+Lane = Literal["checking", "taking", "keeping"]
+"""Checks that wait for peers, requests for leases, and those that renew or end one. They share no connection."""
 LANE_MAX = 32
 """How many requests of one lane are under way at once. Without a bound, a burst would use up the file descriptors."""
 IDLE_MAX = 2 * LANE_MAX

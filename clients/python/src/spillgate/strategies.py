@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 from limits.limits import GRANULARITIES
 from limits.storage.base import TimestampedSlidingWindow
 
+from . import route
 from .aio import AsyncClient
 from .client import Client
 from .types import Check, Counted, Decision, Rule, SpillgateError, Unavailable
@@ -46,7 +47,8 @@ class Strategies:
     def _decide(self, steps: Steps[T], *, allow: T, deny: T) -> Steps[T]:
         """Take the steps. If no daemon answers, return the result that `unavailable` chooses."""
         try:
-            if time.monotonic() - self._resets_read > RESETS_AGE_MAX:
+            # each test has its own number of resets
+            if time.monotonic() - self._resets_read > RESETS_AGE_MAX or route.of_test:
                 yield from self._count_resets(0)
             return (yield from steps)
         except SpillgateError as error:

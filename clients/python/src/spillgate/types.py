@@ -44,6 +44,7 @@ class LeaseOptions(TypedDict, total=False):
     ttl_ms: int
     holder: str
     on_expiry: Literal["keep", "refund"]
+    idempotency_key: str | None
 
 
 class LeaseRequest(LeaseOptions):

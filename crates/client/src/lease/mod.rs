@@ -33,11 +33,13 @@ pub struct LeaseRequest {
     holder: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     on_expiry: Option<&'static str>,
+    #[serde(skip)]
+    idempotency_key: Option<String>,
 }
 
 impl From<Check> for LeaseRequest {
     fn from(check: Check) -> Self {
-        Self { check, ttl_ms: None, holder: None, on_expiry: None }
+        Self { check, ttl_ms: None, holder: None, on_expiry: None, idempotency_key: None }
     }
 }
 
@@ -53,6 +55,14 @@ impl LeaseRequest {
     #[must_use]
     pub fn holder(mut self, holder: &str) -> Self {
         self.holder = Some(holder[..holder.floor_char_boundary(HOLDER_BYTES_MAX)].to_owned());
+        self
+    }
+
+    /// Makes the request safe to repeat at any node: requests with the same text get the same lease. A lease that is
+    /// granted too late for its caller is then left for the retry.
+    #[must_use]
+    pub fn idempotency_key(mut self, text: &str) -> Self {
+        self.idempotency_key = Some(text.to_owned());
         self
     }
 
@@ -114,10 +124,15 @@ impl Client {
     }
 
     pub(crate) async fn lease_with_headers(&self, request: LeaseRequest) -> Result<(Leased, HeaderMap), Error> {
-        let call =
-            self.start(&Method::POST, "/v1/leases", Some(&request), self.timing(Lane::Leases, request.check.wait()))?;
+        let repeatable = request.idempotency_key.as_deref().map(|text| self.with_idempotency_key(text)).transpose()?;
+        let call = repeatable.as_ref().unwrap_or(self).start(
+            &Method::POST,
+            "/v1/leases",
+            Some(&request),
+            self.timing(Lane::Leases, request.check.wait()),
+        )?;
         let (answer, answered) = oneshot::channel();
-        tokio::spawn(self.clone().receive(call, Instant::now(), answer));
+        tokio::spawn(self.clone().receive(call, Instant::now(), repeatable.is_some(), answer));
         let taken = answered.await.unwrap_or_else(|_| Err(runtime_gone()));
         if let Ok((Leased::Granted(Lease { decision, keeper: Some(keeper) }), headers)) = &taken {
             let policy = headers.get("ratelimit-policy").and_then(|policy| policy.to_str().ok());
@@ -134,19 +149,22 @@ impl Client {
     }
 
     /// Passes the answer to a request for a lease on to its caller. A lease that no caller accepts is dropped, and so
-    /// released.
+    /// released, unless the request may be repeated.
     async fn receive(
         self,
         mut call: Call,
         asked: Instant,
+        is_repeatable: bool,
         mut caller: oneshot::Sender<Result<(Leased, HeaderMap), Error>>,
     ) {
-        let leased = |response| parse(response).map(|(answer, headers)| (self.hold(answer, asked), headers));
+        let leased =
+            |response| parse(response, &self.prefix).map(|(answer, headers)| (self.hold(answer, asked), headers));
         tokio::select! {
-            response = call.response() => drop(caller.send(leased(response))),
+            biased;
             () = caller.closed() => {}
+            response = call.response() => drop(caller.send(leased(response))),
         }
-        if let Some(response) = call.abandon().await {
+        if !is_repeatable && let Some(response) = call.abandon().await {
             drop(leased(Ok(response)));
         }
     }

@@ -15,16 +15,27 @@ impl Table {
         }
     }
 
-    /// Counts a `denied` check under an inline rule as allowed, because its caller only wants the count.
-    pub fn retract_denial(&self, check: &Check<'_>, denied: &Decision, now: Now) {
+    /// Removes the denial in a `decision` that no caller gets, because the check will be decided again.
+    pub fn forget_attempt(&self, check: &Check<'_>, decision: &Decision, now: Now) {
+        if check.cost == 0 || decision.reason.is_none() {
+            return;
+        }
+
         let id = self.key_id(check.limit, check.key);
         let mut shard = self.lock(id);
-        shard.tallies.undo(TALLY_OTHER, denied.reason, !denied.allowed);
-        shard.tallies.allow(TALLY_OTHER, denied.cost);
-
-        if let Some(entry) = shard.find_untouched(id) {
-            let allowed = Decision { allowed: true, reason: None, ..*denied };
-            entry.denials.note(&entry.rule, &allowed, denied.reason, now.at);
+        if let Ok((rule, _)) = shard.catalog.asked_rule(check.limit, check.key) {
+            let tally = shard.catalog.tally(rule);
+            shard.tallies.undo(tally, decision.reason, !decision.allowed);
         }
+        if let Some(entry) = shard.find_untouched(id) {
+            let allowed = Decision { allowed: true, reason: None, ..*decision };
+            entry.denials.note(&entry.rule, &allowed, decision.reason, now.at);
+        }
+    }
+
+    /// Counts a `denied` check under an inline rule as allowed, because its caller only wants the count.
+    pub fn retract_denial(&self, check: &Check<'_>, denied: &Decision, now: Now) {
+        self.forget_attempt(check, denied, now);
+        self.lock(self.key_id(check.limit, check.key)).tallies.allow(TALLY_OTHER, denied.cost);
     }
 }

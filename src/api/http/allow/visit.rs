@@ -150,7 +150,7 @@ impl<'r> Visit<'r> {
         let decisions = match wanted {
             [] => return Response::default(),
             [one] => api.check(one, eof).await.ok().map(|decision| vec![decision]),
-            _ => api.checks(&checks, Mode::All, |_| Nanos::ZERO, eof).await.ok(),
+            _ => api.checks(&checks, Mode::All, |_| Nanos::ZERO, Nanos::ZERO, eof).await.ok(),
         };
         // the limit has been deleted, or the node is unavailable
         let Some(mut decisions) = decisions else { return self.undecided() };

@@ -79,7 +79,7 @@ impl Handlers<'_> {
             return Continue(None);
         }
 
-        let next = wanted.and_then(|wanted| match self.api.begin(&wanted)? {
+        let next = wanted.and_then(|wanted| match self.api.begin_with(&wanted, request.hold)? {
             FirstResult::Decided(decision) => {
                 self.api.record(&wanted.check(), &decision);
                 self.api.refuse_too_large(wanted.limit.as_ref(), &decision)?;
@@ -123,14 +123,14 @@ impl Handlers<'_> {
             });
         }
         let answered = match request.kind {
-            Kind::One => match checks::decide(api, request.body, first, Some(eof)).await {
+            Kind::One => match checks::decide(api, request.body, request.hold, first, Some(eof)).await {
                 Ok((wanted, decision)) => {
                     self.write_decision(&wanted, &decision, writer, &mut output);
                     return output;
                 }
                 Err(problem) => Err(problem),
             },
-            Kind::Many => checks::many(api, request.body, Some(eof)).await,
+            Kind::Many => checks::many(api, request.body, request.hold, Some(eof)).await,
             // boxed, because a connection's task is as large as the largest of these
             Kind::Lease if request.idempotency_key.is_some() => {
                 Ok(Box::pin(self.route("/v1/leases", request, eof)).await)
@@ -154,6 +154,7 @@ impl Handlers<'_> {
         *request.uri_mut() = Uri::from_static(path);
         request.extensions_mut().insert(self.remote);
         request.extensions_mut().insert(eof.clone());
+        request.extensions_mut().insert(plain.hold);
         for (name, value) in [(AUTHORIZATION, plain.authorization), (IDEMPOTENCY_KEY, plain.idempotency_key)] {
             if let Some(value) = value.and_then(|value| HeaderValue::from_bytes(value).ok()) {
                 request.headers_mut().insert(name, value);

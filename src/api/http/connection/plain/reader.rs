@@ -7,6 +7,7 @@ use httparse::{Header, Status};
 use spillgate_core::lease::{Change, LeaseId};
 
 use super::INPUT_BYTES_MAX;
+use crate::api::hold::{HOLD, Hold};
 use crate::api::server::host;
 
 /// Every plain request begins with one of these.
@@ -37,23 +38,27 @@ pub struct Reader {
     /// The position of the body's length in `head`.
     length: Range<usize>,
     kind: Kind,
+    hold: Hold,
 }
 
 impl Reader {
     pub(super) fn parse<'b>(&mut self, bytes: &'b [u8]) -> Parsed<'b> {
         if let Some((head, length, body)) = self.known(bytes) {
-            return with_body(self.kind, [None; 2], bytes, (head, length), body);
+            return with_body(self.kind, self.hold, [None; 2], bytes, (head, length), body);
         }
         let parsed = parse(bytes);
         // the id of a lease is in no later head
-        if let Parsed::Request(Plain { kind, authorization, idempotency_key, body, bytes: whole, length }) = &parsed
+        if let Parsed::Request(Plain { kind, hold, authorization, idempotency_key, body, bytes: whole, length }) =
+            &parsed
             && matches!(kind, Kind::One | Kind::Many | Kind::Lease | Kind::Routed(_))
         {
             let head = &bytes[..whole - body.len()];
             self.head.clear();
             if authorization.is_none() && idempotency_key.is_none() && head.len() <= HEAD_BYTES_KEPT {
                 self.head.extend_from_slice(head);
-                (self.length, self.kind) = (length.clone(), *kind);
+                self.length = length.clone();
+                self.kind = *kind;
+                self.hold = *hold;
             }
         }
         parsed
@@ -129,6 +134,7 @@ impl Kind {
 #[derive(Debug, PartialEq)]
 pub(super) struct Plain<'b> {
     pub(super) kind: Kind,
+    pub(super) hold: Hold,
     pub(super) authorization: Option<&'b [u8]>,
     pub(super) idempotency_key: Option<&'b [u8]>,
     pub(super) body: &'b [u8],
@@ -156,12 +162,18 @@ fn parse(bytes: &[u8]) -> Parsed<'_> {
     let kind = head.method.zip(head.path).and_then(|(method, path)| Kind::of(method, path));
     let Some(kind) = kind.filter(|_| head.version == Some(1)) else { return Parsed::Other };
     let Some([digits, values @ ..]) = read_headers(head.headers) else { return Parsed::Other };
+    let hold = head
+        .headers
+        .iter()
+        .find(|header| HOLD == header.name)
+        .map(|header| Hold::parse(header.value))
+        .unwrap_or_default();
     if digits.is_none() && matches!(kind, Kind::Change(..)) {
-        return with_body(kind, values, bytes, (length, 0..0), 0);
+        return with_body(kind, hold, values, bytes, (length, 0..0), 0);
     }
     let Some((digits, body)) = digits.zip(digits.and_then(body_length)) else { return Parsed::Other };
     let at = digits.as_ptr().addr() - bytes.as_ptr().addr();
-    with_body(kind, values, bytes, (length, at..at + digits.len()), body)
+    with_body(kind, hold, values, bytes, (length, at..at + digits.len()), body)
 }
 
 /// The length of the request that `bytes` begin with, if it is one for `/v1/` whose head is complete and like that of a
@@ -181,15 +193,22 @@ pub fn length_of_request(bytes: &[u8]) -> Option<usize> {
 /// the body's length in it.
 fn with_body<'b>(
     kind: Kind,
+    hold: Hold,
     [authorization, idempotency_key]: [Option<&'b [u8]>; 2],
     bytes: &'b [u8],
     (head, length): (usize, Range<usize>),
     body: usize,
 ) -> Parsed<'b> {
     match bytes.get(head..head + body) {
-        Some(body) => {
-            Parsed::Request(Plain { kind, authorization, idempotency_key, body, bytes: head + body.len(), length })
-        }
+        Some(body) => Parsed::Request(Plain {
+            kind,
+            hold,
+            authorization,
+            idempotency_key,
+            body,
+            bytes: head + body.len(),
+            length,
+        }),
         None => Parsed::Partial,
     }
 }
@@ -262,6 +281,7 @@ mod tests {
         let length = one.len() - 12..one.len() - 11;
         let whole = Plain {
             kind: Kind::One,
+            hold: Hold::default(),
             authorization: Some(b"Bearer x"),
             idempotency_key: None,
             body: b"{\"a\":1}",

@@ -92,12 +92,13 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Together<'a, S> {
     }
 
     fn begin(&self, request: &Plain<'_>, uses: Vec<KeyUse>, pipeline: &mut Pipeline<'a>) {
-        let (handlers, eof, kind, bytes) = (self.handlers, self.eof, request.kind, request.bytes);
+        let Self { handlers, eof, .. } = *self;
+        let Plain { kind, hold, bytes, .. } = *request;
         let headers = [request.authorization, request.idempotency_key].map(|value| value.map(<[u8]>::to_vec));
         let body = request.body.to_vec();
         pipeline.push(uses, Size { requests: 1, bytes }, async move {
             let [authorization, idempotency_key] = headers.each_ref().map(Option::as_deref);
-            let request = Plain { kind, authorization, idempotency_key, body: &body, bytes, length: 0..0 };
+            let request = Plain { kind, hold, authorization, idempotency_key, body: &body, bytes, length: 0..0 };
             handlers.answer(&request, None, eof, &mut Writer::default(), Vec::new()).await
         });
     }

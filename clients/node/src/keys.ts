@@ -1,0 +1,67 @@
+import { createHash } from 'node:crypto';
+
+import type { Key } from './types.js';
+
+const KEY_BYTES_MAX = 1024;
+/** A longer prefix is replaced by its hash, so that keys and idempotency keys have room. */
+const PREFIX_BYTES_MAX = 128;
+/** The members of requests and responses that are lists of items with a key. */
+const LISTS = ['checks', 'results', 'keys', 'usage', 'bans'] as const;
+
+type Content = { key?: string } & { [List in typeof LISTS[number]]?: Content[] };
+
+/** Matches most keys that the daemon accepts as they are. */
+const PLAIN_KEY = /^[^\ud800-\udfff]{1,341}$/;
+
+/** Allows any text or number as a key. The daemon refuses an empty one or more than 1024 bytes, so a hash replaces these. */
+export function keyText(key: unknown): string {
+  if (typeof key === 'string' && PLAIN_KEY.test(key)) return key;
+  if (typeof key === 'number' || typeof key === 'bigint') return keyText(String(key));
+  let bytes: Buffer;
+  try {
+    bytes = Buffer.from(key as string);
+  } catch {
+    throw new TypeError(`the key is ${key === null ? 'null' : `of the type ${typeof key}`}, it must be text or a number`);
+  }
+  return bytes.length > 0 && bytes.length <= KEY_BYTES_MAX ? bytes.toString() : hashed(bytes);
+}
+
+/** The content of a request, with a key that the daemon accepts. */
+export function body<T extends { key: Key }>(content: T): T {
+  const key = keyText(content.key);
+  return key === content.key ? content : { ...content, key };
+}
+
+function hashed(text: string | Buffer): string {
+  return createHash('sha256').update(text).digest('hex');
+}
+
+/** Checks the option `prefix`, and returns the text to put before each key. */
+export function prefixText(prefix: unknown): string {
+  if (typeof prefix !== 'string') throw new TypeError(`the prefix is ${String(prefix)}, it must be text`);
+  const bytes = Buffer.from(prefix);
+  return bytes.length > PREFIX_BYTES_MAX ? hashed(bytes) : bytes.toString();
+}
+
+/** The key as the daemon has it. `key` comes from `keyText`. */
+export function prefixed(prefix: string, key: string): string {
+  return prefix + (Buffer.byteLength(prefix + key) > KEY_BYTES_MAX ? hashed(key) : key);
+}
+
+/** The content of a request, with the prefix before each key. */
+export function withPrefix(prefix: string, content: Content): Content {
+  const copy = { ...content };
+  if (copy.key !== undefined) copy.key = prefixed(prefix, keyText(copy.key));
+  for (const list of LISTS) copy[list] &&= copy[list].map((item) => withPrefix(prefix, item));
+  return copy;
+}
+
+/** Removes the prefix from the keys in a response, and other keys from its lists. Returns false for such another key. */
+export function removePrefix(prefix: string, content: Content): boolean {
+  for (const list of LISTS) content[list] &&= content[list].filter((item) => removePrefix(prefix, item));
+
+  // a masked key may be anyone's
+  if (!content.key?.startsWith(prefix)) return content.key?.startsWith('…') ?? true;
+  content.key = content.key.slice(prefix.length);
+  return true;
+}

@@ -1,0 +1,46 @@
+"""Keeps the keys of one application apart from those of others. The caller never sees the prefix."""
+
+import hashlib
+from collections.abc import Mapping
+from typing import Any
+
+from .calls import LONGEST_KEY, fitting
+
+LONGEST_PREFIX = 128
+"""A longer prefix is replaced by its hash, so that keys and idempotency keys have room."""
+
+LISTS = {"checks", "results", "keys", "usage", "bans"}
+"""The members of requests and responses that are lists of items with a key."""
+
+
+def prefix_text(prefix: object) -> str:
+    """Check the option `prefix`, and return the text to put before each key."""
+    if not isinstance(prefix, str):
+        raise TypeError(f"the prefix is {prefix!r}, it must be text")
+    encoded = prefix.encode(errors="replace")
+    return hashlib.sha256(encoded).hexdigest() if len(encoded) > LONGEST_PREFIX else encoded.decode()
+
+
+def prefixed(prefix: str, key: str) -> str:
+    """Return the key as the daemon has it."""
+    return prefix + fitting(key, LONGEST_KEY - len(prefix.encode()))
+
+
+def with_prefix(prefix: str, content: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the content of a request, with the prefix before each key."""
+    copy = dict(content)
+    if "key" in copy:
+        copy["key"] = prefixed(prefix, copy["key"])
+    for name in LISTS.intersection(copy):
+        copy[name] = [with_prefix(prefix, item) for item in copy[name]]
+    return copy
+
+
+def remove_prefix(prefix: str, content: dict[str, Any]) -> None:
+    """Remove the prefix from the keys in a response, and other keys from its lists. A masked key may be anyone's."""
+    if "key" in content:
+        content["key"] = content["key"].removeprefix(prefix)
+    for name in LISTS.intersection(content):
+        content[name] = [item for item in content[name] if item["key"].startswith((prefix, "…"))]
+        for item in content[name]:
+            remove_prefix(prefix, item)

@@ -1,0 +1,124 @@
+"""What keeps the users, the applications and the tests of one node apart."""
+
+import os
+import re
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from conftest import until
+from django.test import override_settings
+from limits.storage import storage_from_string
+
+import spillgate.limits
+from spillgate import Client
+
+QUOTA = "[[limit]]\nname = 'api'\nrate = '100/100 years'\naccuracy = 'strict'\nconfirm_wait = '5s'\n"
+PATIENT = {"timeout": 20, "unavailable": "error"}
+
+
+def test_checks_that_wait_for_a_peer_delay_no_other_key_and_count_once(configured, checker, tmp_path):
+    (tmp_path / "secret").touch(0o600)
+    (tmp_path / "secret").write_bytes(subprocess.check_output([os.environ["SPILLGATE"], "secret"]))
+    config = f"{QUOTA}[cluster]\nlisten = '127.0.0.1:0'\nsecret_file = 'secret'\nstale_after = '10s'"
+    near = configured(config, "--node-id", "near")
+    far = configured(config, "--node-id", "far", "--seed", re.findall(r'cluster="([^"]+)"', near.log)[0])
+    until("the nodes have met", lambda: near.has_met(2) and far.has_met(2))
+    check = checker(near.url, **PATIENT).check
+    assert check("api", "warm", cost=90)["allowed"]
+    far.hang()
+
+    waiting = []
+    with ThreadPoolExecutor(50) as threads:
+        for n in range(50):
+            waiting.append(threads.submit(check, "api", n, cost=90))
+            assert check("api", f"light{n}")["allowed"]
+        assert not any(future.done() for future in waiting)
+        far.wake()
+
+    assert [(future.result()["allowed"], near.used("api", n)) for n, future in enumerate(waiting)] == [(True, 90)] * 50
+
+
+def test_a_prefix_keeps_counts_settings_bans_and_idempotency_keys_apart(configured):
+    node = configured(QUOTA)
+    for prefix in ["shop:", "{blög}/", "x" * 2000]:
+        client = Client(node.url, prefix=prefix, **PATIENT)
+        client.set_keys("api", [{"key": 7, "rate": "50/100 years"}])
+        client.charge("api", 7, 3, idempotency_key="order")
+        [decision] = client.checks([{"limit": "api", "key": 7}])["results"]
+        assert (decision["key"], decision["remaining"]) == ("7", 46)
+
+        client.ban("api", 7, "1h")
+        for items in [client.list_keys("api"), client.list_bans(), client.list_usage("api")]:
+            assert [item["key"] for item in items] == ["7"]
+        assert client.raise_usages("api", client.list_usage("api"))["unchanged"] == 1
+        assert client.check("api", "k" * 1024)["remaining"] == 99
+
+        storage = storage_from_string(f"spillgate://{node.address}", prefix=prefix, **PATIENT)
+        assert storage.incr("LIMITER/k/5/1/hour", 3600) == 1
+    assert node.used("api", "shop:7") == 4
+
+
+def test_a_lease_with_an_idempotency_key_is_granted_once(configured):
+    node = configured(QUOTA)
+    client = Client(node.url, **PATIENT)
+    options = {"cost": 60, "idempotency_key": "job"}
+    with client.lease("api", "k", **options) as first, client.lease("api", "k", **options) as second:
+        assert first.id == second.id
+    assert node.used("api", "k") == 60
+
+
+@pytest.mark.parametrize(("options", "warns"), [({}, True), ({"prefix": "shop:"}, False), ({"prefix": ""}, False)])
+def test_django_warns_if_only_its_cache_has_a_prefix(django_client, caplog, options, warns):
+    from spillgate.rest_framework import client
+
+    with override_settings(CACHES={"default": {"KEY_PREFIX": "shop"}}, SPILLGATE=options):
+        client.__wrapped__()
+    assert ("KEY_PREFIX" in caplog.text) == warns
+
+
+def test_a_subclass_of_a_throttle_sees_what_it_sees_in_django(daemon, django_client):
+    django_client(daemon().url)
+    from rest_framework.throttling import SimpleRateThrottle
+
+    from spillgate.rest_framework import SpillgateThrottle
+
+    def seen_by(base):
+        class Throttle(base):
+            rate = "2/h"
+
+            def get_cache_key(self, request, view):
+                return "ann"
+
+            def throttle_failure(self):
+                return "failed"
+
+        throttle = Throttle()
+        return [
+            (throttle.allow_request(None, None), throttle.key, len(throttle.history), throttle.now > 0)
+            for _ in range(3)
+        ]
+
+    assert seen_by(SpillgateThrottle) == seen_by(SimpleRateThrottle)
+
+
+def test_the_page_on_testing_runs_with_a_new_node_and_twice_with_a_running_one(daemon, tmp_path):
+    page = Path(os.environ["DOCS"], "integrations/testing.md").read_text()
+    for name, code in re.findall(r"```(?:python|ini)\n# ([\w.]+)\n(.*?)```", page, re.DOTALL):
+        (tmp_path / name).write_text(code)
+
+    def run(**variables):
+        env = {"PYTHONPATH": str(Path(spillgate.__file__).parents[1]), **variables}
+        return subprocess.run(
+            [sys.executable, "-m", "pytest"], cwd=tmp_path, env=env, capture_output=True, text=True
+        ).stdout
+
+    node = daemon()
+    assert "2 passed" in run(SPILLGATE_TEST_PROGRAM=os.environ["SPILLGATE"])
+    for _ in range(2):
+        assert "2 passed" in run(SPILLGATE_TEST_URL=node.url)
+
+    node.die()
+    assert "2 errors" in run(SPILLGATE_TEST_URL=node.url)
