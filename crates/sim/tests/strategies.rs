@@ -333,8 +333,13 @@ kind = 'partition'
 sides = [['n1', 'n2', 'n3', 'n4', 'n5'], ['n6', 'n7', 'n8', 'n9', 'n10']]
 for = '6s'
 ";
-    let rate = admitted(&answers(text, "strict"), 4, 10, |_| true);
-    assert!((930.0..=1000.0).contains(&rate), "{rate}");
+    let answers = answers(text, "strict");
+    let rate = admitted(&answers, 4, 10, |_| true);
+    assert!(rate >= 930.0, "{rate}");
+
+    // the halves may also use what the bucket has held at the split
+    let tokens = 10.0 * admitted(&answers, 0, 10, |_| true);
+    assert!(tokens <= 1000.0 + 10.0 * 1000.0, "{tokens}");
 }
 
 /// With each of these seeds, a bug exceeded the stated bound by up to 8 tokens: a node kept its part of a full bucket

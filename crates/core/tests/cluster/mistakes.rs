@@ -152,7 +152,8 @@ fn granted_tokens_are_counted_per_limit_without_those_of_refused_batches() {
     // the batch needs 104 of 100 tokens, so waiting is useless
     assert_eq!((refused[1].reason, refused[1].retry_after), (Some(Reason::TooLarge), Nanos::MAX));
     node.charge(LimitRef::Named("api"), "known1", 70, now(2)).expect("a rule");
-    assert_eq!(counted(), (allowed + 3, granted + 110, 0));
+    // the peek is no grant
+    assert_eq!(counted(), (allowed + 2, granted + 110, 0));
 }
 
 /// The key keeps the new rule, and the tokens used under the old one stay used.
