@@ -11,6 +11,7 @@ use crate::key::{KeyHash, KeyId};
 use crate::limit::{Accuracy, Algorithm, Ban, Limits, Origin, Rule, RuleSpec};
 use crate::pool::has_room;
 use crate::rate::Rate;
+pub use crate::records::Author;
 use crate::records::{BANS_MAX, Record, Records};
 use crate::table::Shard;
 use crate::time::{Nanos, Now};
@@ -29,15 +30,6 @@ pub enum BanError {
 /// Automatic bans, and those of applications, are only added while there are fewer bans than this. So a flood of them
 /// leaves room for an administrator's bans.
 const AUTOMATIC_MAX: usize = BANS_MAX / 2;
-
-/// Who has set a ban. While a limit is switched off, only the bans of administrators stay in force.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Author {
-    /// An administrator.
-    Administrator = 0,
-    /// A limit's `ban`, or an application.
-    Program = 1,
-}
 
 /// Builds the record that bans `key` for `time`, in place of any earlier ban. The record is not stored yet.
 ///

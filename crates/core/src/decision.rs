@@ -5,9 +5,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use crate::bans::Author;
 use crate::limit::{CAPACITY_MAX, COST_MAX, Catalog, KEY_BYTES_MAX, Limit, NAME_BYTES_MAX, Origin, Rule, UnknownPlan};
-use crate::records::{Kind, Subject};
+use crate::records::{Author, Kind, Subject};
 use crate::time::{Nanos, Now};
 
 /// The limit of a request.

@@ -38,7 +38,7 @@ use self::limits::ACCEPTED_BYTES_MAX;
 pub use self::limits::{AUTHOR_BYTES_MAX, LIMITS_MAX, LimitChange, LimitsFull};
 pub use self::patches::Setting;
 use self::record::REMOVAL_REMEMBERED;
-pub use self::record::{Kind, LIMIT_BYTES_MAX, Record, RecordError, Subject, Value, batches, decode, encode};
+pub use self::record::{Author, Kind, LIMIT_BYTES_MAX, Record, RecordError, Subject, Value, batches, decode, encode};
 pub use self::switches::SwitchedOff;
 use crate::time::Now;
 

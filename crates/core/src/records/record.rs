@@ -1,7 +1,5 @@
 //! One record, and its binary format for peers and for the disk.
 
-use crate::bans::Author;
-
 use std::hash::Hasher as _;
 
 use bincode::{Decode, Encode};
@@ -108,6 +106,15 @@ pub struct Value {
     pub(super) kept_until: Option<u64>,
     /// The encoded payload, whose format depends on the record's kind.
     pub content: Vec<u8>,
+}
+
+/// Who has set a ban. While a limit is switched off, only the bans of administrators stay in force.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Author {
+    /// An administrator.
+    Administrator = 0,
+    /// A limit's `ban`, or an application.
+    Program = 1,
 }
 
 impl Value {
