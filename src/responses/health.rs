@@ -109,7 +109,7 @@ pub struct Enforcement {
     pub dead_patterns: usize,
     /// Limits with a rate of 0 for all keys, unless rules apply them only under conditions.
     pub closed_limits: Vec<String>,
-    /// The same for limits under which some keys can have another rate.
+    /// Like `closed_limits`, but some keys can have another rate.
     pub closed_by_default: Vec<String>,
     /// Limits that the file enforces, but that a caller has made unlimited or a dry run.
     pub lifted_limits: Vec<String>,

@@ -10,8 +10,8 @@ const IDLE_MAX = 64;
 /** The least time for which a daemon that hangs is asked on one connection, in milliseconds. */
 const PROBE_TIMEOUT = 1000;
 
-/** Checks that wait for peers, requests for leases, those that end one, and those that nobody waits for. One kind never waits for another. */
-export type Lane = 'checking' | 'taking' | 'ending' | 'background';
+/** Requests for leases, those that end one, and those that nobody waits for. One kind never waits for another. */
+export type Lane = 'taking' | 'ending' | 'background';
 
 /** The unsent requests of a lane, and how many more may be under way. */
 interface Queue {

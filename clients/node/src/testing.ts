@@ -1,9 +1,10 @@
 // Gives each test of an application its own counts, at a real node.
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import type { Socket } from 'node:net';
+import { Socket } from 'node:net';
 
 import { Endpoint } from './endpoint.js';
+import { hasStatus } from './errors.js';
 import { Pool } from './pool.js';
 import { testing, Transport } from './transport.js';
 
@@ -48,13 +49,26 @@ export async function startSpillgate(options: TestOptions = {}): Promise<TestNod
 
   reset();
   try {
-    // without a node, the tests would run with no limits
-    await new Transport({}).send('GET', '/readyz', undefined, 0);
+    await ready();
   } catch (error) {
     await stop();
     throw error;
   }
   return { url: node.url, reset, stop };
+}
+
+/** Waits while the node starts. Throws if there is none, because the tests would run without limits. */
+async function ready(): Promise<void> {
+  const transport = new Transport({});
+  const deadline = performance.now() + TIMEOUT;
+  for (;;) {
+    try {
+      await transport.send('GET', '/readyz', undefined, 0);
+      return;
+    } catch (error) {
+      if (!hasStatus(error, 503) || performance.now() > deadline) throw error;
+    }
+  }
 }
 
 async function serve(program: string, config: string | undefined): Promise<Omit<TestNode, 'reset'>> {
@@ -84,7 +98,7 @@ async function serve(program: string, config: string | undefined): Promise<Omit<
 
   // tests that forget to stop the node can still exit
   child.unref();
-  (child.stderr as Socket).unref();
+  if (child.stderr instanceof Socket) child.stderr.unref();
   const stop = async () => {
     process.off('exit', kill);
     child.ref();

@@ -2,7 +2,8 @@ import { Endpoint, idempotency } from './endpoint.js';
 import { isUnavailable, SpillgateError } from './errors.js';
 import { keyText, prefixed, prefixText, removePrefix, withPrefix } from './keys.js';
 import { Outages } from './outages.js';
-import { Pool, type Held, type Lane } from './pool.js';
+import { Places } from './places.js';
+import { Pool, type Lane } from './pool.js';
 import type { Check, ClientOptions, Decision, Key } from './types.js';
 import { headers, type Response } from './wire.js';
 
@@ -35,6 +36,7 @@ export class Transport {
   readonly unavailable: 'allow' | 'deny' | 'error';
   readonly outages: Outages;
   readonly #own: Route;
+  readonly #places = new Places();
 
   constructor(options: ClientOptions) {
     const { unavailable = 'allow', onUnavailable } = options;
@@ -72,12 +74,21 @@ export class Transport {
       route.pool.send({
         text: text(route, 'POST', path, content, isCheck ? 'spillgate-hold: never\r\n' : idempotency(route.prefix, idempotencyKey)),
         answer: (response) => {
-          if (isCheck && response.status === 409) repeat(route, path, content, called, { answer, fail });
+          if (isCheck && response.status === 409) this.#repeat(route, path, content, called).then(answer, fail);
           else answer(response);
         },
         fail,
       });
     });
+  }
+
+  /** Sends a check again, and lets the daemon hold it. The wait counts from the time at which it was `called`. */
+  #repeat(route: Route, path: string, content: { key?: Key; checks?: Check[] }, called: number): Promise<Response> {
+    const keys = (content.checks ?? [content]).map(({ key }) => key).join();
+    return this.#places.run(keys, () => new Promise((answer, fail) => {
+      const hold = `spillgate-hold: waited=${(performance.now() - called).toFixed()}\r\n`;
+      route.pool.sendHeld({ text: text(route, 'POST', path, content, hold), wait: 0, answer, fail });
+    }));
   }
 
   /** Sends a request that may take `wait` milliseconds longer than the timeout. It holds up no other. */
@@ -143,19 +154,6 @@ export class Transport {
 
 function text({ endpoint, prefix }: Route, method: string, path: string, content: object | undefined, headers: string): string {
   return endpoint.request(method, path, content && prefix ? withPrefix(prefix, content) : content, headers);
-}
-
-/** Sends a check again, and lets the daemon hold it. The wait counts from the time at which it was `called`. */
-function repeat(route: Route, path: string, content: object, called: number, caller: Pick<Held, 'answer' | 'fail'>): void {
-  route.pool.sendHeld({
-    ...caller,
-    wait: 0,
-    lane: 'checking',
-    // this is read when the request is written
-    get text() {
-      return text(route, 'POST', path, content, `spillgate-hold: waited=${(performance.now() - called).toFixed()}\r\n`);
-    },
-  });
 }
 
 /** The paths whose responses are decisions. */

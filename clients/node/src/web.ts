@@ -1,3 +1,5 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+
 import { Refused, type Client, type Limit, type Options } from './index.js';
 
 /** As in the stores, a key can be anything, such as a number or a header that is missing. */
@@ -14,7 +16,7 @@ export function rateLimit<R extends Request = Request>(client: Client, choose: (
 
     const { limit, key, ...options } = wanted;
     const decision = await client.check(limit, String(key), options);
-    if (decision.allowed) return undefined;
+    if (decision.allowed) return decision.delay_ms > 0 ? sleep(decision.delay_ms, undefined) : undefined;
 
     const { status, headers } = new Refused(decision);
     return new Response('Too Many Requests', { status, headers });

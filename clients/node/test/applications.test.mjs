@@ -46,6 +46,20 @@ test('checks that wait for a peer delay no other key, and count once', async (t)
   }
 });
 
+test('a burst on one key leaves room for another key that needs a peer', async (t) => {
+  const [near, , far] = await clusterWith(t, 3, `${QUOTA}[cluster]\nstale_after = '10s'`);
+  const client = new Client({ url: near.url, ...patient });
+  assert.ok((await client.check('api', 'warm', { cost: 90 })).allowed);
+  await far.hang();
+
+  const burst = Array.from({ length: 300 }, () => client.check('api', 'burst', { cost: 90 }));
+  const first = await Promise.race([...burst, client.check('api', 'other', { cost: 40 })]);
+  assert.deepEqual([first.key, first.allowed], ['other', true]);
+
+  far.wake();
+  await Promise.all(burst);
+});
+
 test('a prefix keeps counts, settings, bans and idempotency keys apart', async (t) => {
   const { url } = await daemonWith(t, QUOTA);
   for (const prefix of ['shop:', 'blög/', 'x'.repeat(2000)]) {

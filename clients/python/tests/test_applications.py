@@ -93,7 +93,7 @@ def test_a_subclass_of_a_throttle_sees_what_it_sees_in_django(daemon, django_cli
                 return "ann"
 
             def throttle_failure(self):
-                return "failed"
+                return "failed", abs(self.history[-1] - self.now) < 400
 
         throttle = Throttle()
         return [

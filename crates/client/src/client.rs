@@ -7,19 +7,17 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
-use tokio::sync::Semaphore;
 
 use crate::error::{Error, NoResponse};
 use crate::message::fitting;
 use crate::outage::{Callback, Outages};
+use crate::places::Places;
 use crate::prefix::Prefix;
 use crate::transport::{Call, Endpoint, Lane, Pool, Timing};
 use crate::{Check, Counted, Decision, Decisions, Limit, Mode, Refund};
 
 /// Tells the daemon whether it may hold a response while it asks its peers.
 const HOLD: HeaderName = HeaderName::from_static("spillgate-hold");
-/// The most checks that wait for peers at once. Without a bound, a burst would use up the file descriptors.
-const HELD_MAX: usize = 32;
 
 /// What a check returns if no daemon responds in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,8 +35,7 @@ pub enum Unavailable {
 #[derive(Clone, Debug)]
 pub struct Client {
     pool: Arc<Pool>,
-    /// The places for checks that wait for peers.
-    held: Arc<Semaphore>,
+    places: Arc<Places>,
     pub(crate) prefix: Prefix,
     outages: Arc<Outages>,
     on_unavailable: Option<Callback>,
@@ -64,7 +61,7 @@ impl Client {
     fn of_endpoint(endpoint: Option<Endpoint>, url: &str) -> Result<Self, Error> {
         Ok(Self {
             pool: Arc::new(Pool::new(endpoint.ok_or_else(|| Error::Url(url.to_owned()))?)),
-            held: Arc::new(Semaphore::new(HELD_MAX)),
+            places: Arc::new(Places::new()),
             prefix: Prefix::default(),
             outages: Arc::default(),
             on_unavailable: None,
@@ -133,7 +130,7 @@ impl Client {
     /// Like [`Client::check`], but also returns the response's headers. There are none if no daemon responded.
     pub(crate) async fn check_with_headers(&self, check: &Check) -> Result<(Decision, HeaderMap), Error> {
         let timing = self.timing(Lane::Checks, check.wait());
-        let answer = self.send_check("/v1/check", check, timing).await;
+        let answer = self.send_check("/v1/check", &check.key, check, timing).await;
         self.or_decide(answer, |allowed| (check.unanswered(allowed), HeaderMap::new()))
     }
 
@@ -141,7 +138,8 @@ impl Client {
     pub async fn checks(&self, checks: &[Check], mode: Mode) -> Result<Decisions, Error> {
         let timing = self.timing(Lane::Checks, checks.iter().map(Check::wait).max().unwrap_or_default());
         let body = json!({ "checks": checks, "mode": mode });
-        let answer = self.send_check("/v1/checks", &body, timing).await;
+        let keys: String = checks.iter().map(|check| check.key.as_str()).collect();
+        let answer = self.send_check("/v1/checks", &keys, &body, timing).await;
         self.or_decide(answer.map(|(decisions, _)| decisions), |allowed| Decisions {
             allowed,
             results: checks.iter().map(|check| check.unanswered(allowed)).collect(),
@@ -157,7 +155,7 @@ impl Client {
     /// Checks whether a request is allowed, and takes its tokens even if it is not.
     pub async fn count(&self, limit: impl Into<Limit>, key: &str, cost: u64) -> Result<Counted, Error> {
         let body = json!({ "limit": limit.into(), "key": fitting(key), "cost": cost });
-        Ok(self.send_check("/v1/count", &body, self.timing(Lane::Updates, Duration::ZERO)).await?.0)
+        Ok(self.send_check("/v1/count", key, &body, self.timing(Lane::Updates, Duration::ZERO)).await?.0)
     }
 
     /// Gives tokens back.
@@ -256,6 +254,7 @@ impl Client {
     async fn send_check<T: DeserializeOwned>(
         &self,
         path: &str,
+        key: &str,
         content: &impl Serialize,
         timing: Timing,
     ) -> Result<(T, HeaderMap), Error> {
@@ -272,7 +271,7 @@ impl Client {
             return parse(response, &self.prefix);
         }
 
-        let _place = self.held.acquire().await;
+        let _place = self.places.take(key).await;
         let waited = HeaderValue::try_from(format!("waited={}", called.elapsed().as_millis())).map_err(unavailable)?;
         parse(send(waited, Timing { lane: Lane::Alone, ..timing }).response().await, &self.prefix)
     }

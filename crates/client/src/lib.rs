@@ -17,6 +17,7 @@ mod layer;
 mod lease;
 mod message;
 mod outage;
+mod places;
 mod prefix;
 #[cfg(feature = "tls")]
 mod tls;

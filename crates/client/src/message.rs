@@ -49,7 +49,7 @@ pub struct Rule {
 #[derive(Clone, Debug, Serialize)]
 pub struct Check {
     limit: Limit,
-    key: String,
+    pub(crate) key: String,
     cost: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     wait_ms: Option<u64>,

@@ -246,7 +246,7 @@ class AsyncClient(Base):
         if response.status != 409:
             return response
 
-        async with pool.lanes["checking"]:
+        async with pool.lane_of(call.checked_keys), pool.waiting:
             return await pool.alone(self._repetition(call, called), self._timeout, None)
 
     def _add_pool(self, loop: asyncio.AbstractEventLoop) -> Pool:

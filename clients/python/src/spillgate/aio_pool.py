@@ -6,12 +6,13 @@ from collections import deque
 from collections.abc import Coroutine
 from contextlib import closing, suppress
 from typing import Any, TypeVar, get_args
+from weakref import WeakValueDictionary
 
 from .aio_connection import Connection
 from .endpoint import Endpoint
 from .hang import Hang
 from .response import Response
-from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, Idle, Lane, Late, take_batch
+from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, WAITING_MAX, Idle, Lane, Late, take_batch
 
 T = TypeVar("T")
 Queue = deque[tuple[bytes, asyncio.Future[Response]]]
@@ -26,8 +27,13 @@ class Pool:
         self._endpoint, self._timeout, self._hang = endpoint, timeout, hang
         self.idle = Idle[Connection]()
         self.lanes = {lane: asyncio.Semaphore(LANE_MAX) for lane in get_args(Lane)}
+        self.waiting = asyncio.Semaphore(WAITING_MAX)
+        self._lanes_of_keys = WeakValueDictionary[str, asyncio.Semaphore]()
         self._queue = Queue()
         self._senders = 0
+
+    def lane_of(self, key: str) -> asyncio.Semaphore:
+        return self._lanes_of_keys.setdefault(key, asyncio.Semaphore(LANE_MAX))
 
     def share(self, request: bytes) -> asyncio.Future[Response]:
         """Send a request that the daemon answers at once."""

@@ -39,6 +39,11 @@ class Call(NamedTuple):
         return self.path in ("/v1/check", "/v1/checks", "/v1/count")
 
     @property
+    def checked_keys(self) -> str:
+        content = self.content or {}
+        return ",".join(check["key"] for check in content.get("checks", [content]))
+
+    @property
     def has_deadline(self) -> bool:
         return self.within < math.inf
 

@@ -236,7 +236,7 @@ class Client(Base):
         if response.status != 409:
             return response
 
-        with self._pool.lanes["checking"]:
+        with self._pool.lane_of(call.checked_keys), self._pool.waiting:
             return self._pool.alone(self._repetition(call, called), self._timeout, None)
 
     def _forget_connections(self) -> None:

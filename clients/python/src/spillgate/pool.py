@@ -6,12 +6,13 @@ from collections import deque
 from concurrent.futures import Future, InvalidStateError
 from contextlib import closing, suppress
 from typing import get_args
+from weakref import WeakValueDictionary
 
 from .connection import Connection
 from .endpoint import Endpoint
 from .hang import Hang
 from .response import Response
-from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, Idle, Lane, Late, take_batch
+from .sharing import LANE_MAX, LATE_TIMEOUT, SHARED_MAX, WAITING_MAX, Idle, Lane, Late, take_batch
 
 Queue = deque[tuple[bytes, Future[Response]]]
 
@@ -26,11 +27,16 @@ class Pool:
         self._endpoint, self._timeout, self._hang = endpoint, timeout, hang
         self.idle = Idle[Connection]()
         self.lanes = {lane: threading.Semaphore(LANE_MAX) for lane in get_args(Lane)}
+        self.waiting = threading.Semaphore(WAITING_MAX)
+        self._lanes_of_keys = WeakValueDictionary[str, threading.Semaphore]()
         self._turns = [None] * (SHARED_MAX - 1)
         """One item for each further thread that may send its check itself."""
         self._queue = Queue()
         self._lock = threading.Lock()
         self._has_sender = False
+
+    def lane_of(self, key: str) -> threading.Semaphore:
+        return self._lanes_of_keys.setdefault(key, threading.Semaphore(LANE_MAX))
 
     def share(self, request: bytes) -> Response:
         """Send a request that the daemon answers at once."""

@@ -1,7 +1,7 @@
 """The throttle classes of Django REST framework, with counts in spillgate instead of the cache."""
 
 from functools import cache
-from typing import Any, NoReturn
+from typing import Any
 
 from django.conf import settings
 from rest_framework import throttling
@@ -19,22 +19,26 @@ def client() -> Client:
     if cache_prefix and "prefix" not in options:
         log.warning(
             "the cache has the KEY_PREFIX %r, but the setting SPILLGATE has no prefix, so this project shares its "
-            'counts with others; set one, or "prefix": "" to keep the present counts',
+            'counts with others; set one like "shop:", or "prefix": "" to keep the present counts',
             cache_prefix,
         )
     return Client(**options)
 
 
 class History:
-    """Stands for a throttle's list of requests. spillgate knows their number, but not their times."""
+    """Stands for a throttle's list of requests. spillgate knows their number, but only one of their times."""
 
-    def __init__(self, length: int) -> None:
+    def __init__(self, length: int, index: int, time: float) -> None:
         self._length = length
+        self._index = index
+        self._time = time
 
     def __len__(self) -> int:
         return self._length
 
-    def __getitem__(self, index: object) -> NoReturn:
+    def __getitem__(self, index: object) -> float:
+        if index == self._index:
+            return self._time
         raise TypeError("spillgate keeps no times of requests: use len(self.history), self.wait() or self.decision")
 
     def insert(self, index: int, item: object) -> None:
@@ -61,8 +65,13 @@ class SpillgateThrottle(throttling.SimpleRateThrottle):  # type: ignore[misc]
         is_closed = self.num_requests < 1
         rule = closed("django") if is_closed else window("django", "sliding-window", self.num_requests, self.duration)
         self.decision = client().check(rule, key)
-        self.history = History(max(self.decision["capacity"] - self.decision["remaining"], 0))
         self.retry_after_ms = self.duration * 1000 if is_closed else self.decision["retry_after_ms"]
+
+        used = max(self.decision["capacity"] - self.decision["remaining"], 0)
+        if self.retry_after_ms:  # the oldest request expires then
+            self.history = History(used, -1, self.now + self.retry_after_ms / 1000 - self.duration)
+        else:
+            self.history = History(used, 0, self.now)
         return is_switched_off(self.decision) if is_closed else self.decision["allowed"]
 
     def throttle_success(self) -> bool:

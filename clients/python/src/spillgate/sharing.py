@@ -13,10 +13,13 @@ SHARED_MAX = 4
 """How many connections carry checks at once. The daemon decides the requests of one connection in turn."""
 BATCH_BYTES_MAX = 16 << 10
 """The most bytes in one write. They fit in the buffers of a socket, so the write ends before anything is read."""
-Lane = Literal["checking", "taking", "keeping"]
-"""Checks that wait for peers, requests for leases, and those that renew or end one. They share no connection."""
+Lane = Literal["taking", "keeping"]
+"""Requests for leases, and those that renew or end one. A node may ask its peers first, so they share no connection."""
 LANE_MAX = 32
 """How many requests of one lane are under way at once. Without a bound, a burst would use up the file descriptors."""
+WAITING_MAX = 128
+"""How many checks wait for peers at once. Each key is a lane, so that its burst leaves room for the others."""
+
 IDLE_MAX = 2 * LANE_MAX
 IDLE_SECONDS_MAX = 30
 """An older connection is not used, because a firewall may have dropped it silently."""

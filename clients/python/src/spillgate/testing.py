@@ -5,6 +5,7 @@ import re
 import secrets
 import subprocess
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
@@ -14,6 +15,7 @@ from . import route
 from .calls import Call
 from .client import Client
 from .endpoint import Endpoint
+from .types import SpillgateError
 
 TIMEOUT = 10
 """In seconds. With the usual timeout, requests would pass undecided on a busy machine."""
@@ -42,11 +44,23 @@ def spillgate_limits(spillgate_url: str) -> Iterator[Client]:
     route.of_test = route.Route(endpoint, TIMEOUT, f"test-{secrets.token_hex(8)}:")
     try:
         with closing(Client(spillgate_url, unavailable="error")) as client:
-            # without a node, the test would run with no limits
-            client._content(Call("GET", "/readyz"))
+            _wait_until_ready(client)
             yield client
     finally:
         route.of_test = None
+
+
+def _wait_until_ready(client: Client) -> None:
+    """Wait while the node starts. Raise if there is none, because the test would run without limits."""
+    deadline = time.monotonic() + TIMEOUT
+    while True:
+        try:
+            client._content(Call("GET", "/readyz"))
+            return
+        except SpillgateError as error:
+            if error.status != 503 or time.monotonic() > deadline:
+                raise
+        time.sleep(0.01)
 
 
 @contextmanager
