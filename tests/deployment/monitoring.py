@@ -42,6 +42,7 @@ def scraped_cluster(directory: Path) -> Iterator[Callable[[str], list[Any]]]:
                 http = {{ listen = "127.0.0.1:0", token_file = "secret" }}
                 cluster = {{ listen = "127.0.0.1:0", seeds = {json.dumps(seeds)}, secret_file = "secret" }}
                 limit = [{{ name = "api", rate = "100/s" }}]
+                rule = [{{ name = "web", limits = [{{ limit = "api" }}], deny = ["192.0.2.1"] }}]
                 {f'redis = {{ url = "redis+unix://{redis}", mode = "always" }}' if name == "c" else ""}
             """)
             log = servers.enter_context(
