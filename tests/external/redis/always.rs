@@ -289,6 +289,7 @@ async fn a_redis_cluster_keeps_one_limit_on_each_key_and_all_or_none_where_keys_
         "{answer}"
     );
     until("it is given back", async || check(&daemons[1], "fixed-window", "k0", 0).await["remaining"] == 40).await;
+    until("it is logged", async || daemons[0].logged("keys one after another") > 0).await;
     assert_eq!((outcome(&daemons[0], "split").await, daemons[0].logged("keys one after another")), (2, 1));
 }
 

@@ -70,6 +70,7 @@ async fn a_stopped_redis_delays_nobody_and_learns_what_was_granted_without_it() 
     until("it is asked again", async || mode(&daemon).await == "redis").await;
     ten_granted(&daemon, "k").await;
     agree(&daemon, &redis, "k", 40.0).await;
+    until("it is logged", async || daemon.logged("Redis fails: not asked until") >= 1).await;
     assert_eq!(daemon.logged("Redis fails: not asked until"), 1, "{}", daemon.log());
 }
 

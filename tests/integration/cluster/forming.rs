@@ -191,6 +191,7 @@ async fn two_nodes_that_start_at_once_find_each_other_and_share_one_limit() {
     let total = early + exhaust(&daemons, "k").await;
     assert!((100 - LEFT_OVER..=100).contains(&total), "{total}");
     for daemon in &daemons {
+        until("it is logged", async || daemon.logged("joined the cluster and ready") >= 1).await;
         assert_eq!(daemon.logged("joined the cluster and ready"), 1, "{}", daemon.log());
     }
 }
@@ -207,7 +208,9 @@ async fn a_node_whose_seeds_lead_nowhere_is_ready_in_the_end_and_says_so() {
     assert!(daemon.is_unavailable().await, "it does not know yet what is left");
     until("it is ready", async || daemon.ready().await).await;
     assert!(start.elapsed() >= Duration::from_millis(1500));
+    until("it is logged", async || daemon.logged("no other node answered") >= 1).await;
     assert_eq!(daemon.logged("no other node answered"), 1, "{}", daemon.log());
+    until("it is logged", async || daemon.logged("seed cannot be resolved") >= 1).await;
     assert_eq!(daemon.logged("seed cannot be resolved"), 1, "{}", daemon.log());
     assert_eq!(daemon.check("k", 100).await["allowed"], true);
 }
@@ -248,6 +251,7 @@ async fn a_node_of_another_version_is_told_of_with_its_address_and_what_it_means
         a = starting => a,
         () = refusing => unreachable!("it listens"),
     };
+    until("it is logged", async || a.logged("two clusters") > 0).await;
     let log = a.log();
     let told: Vec<&str> = log.lines().filter(|line| line.contains("two clusters, each with the whole limit")).collect();
     assert!(told.len() == 1 && told[0].contains(&address.to_string()), "{log}");

@@ -131,6 +131,7 @@ async fn the_only_seed_is_found_by_the_others_when_it_starts_again() {
     daemons[0].stop().await;
     let a = start_behind(&relay, &directory, vec![again]).await.remove(0);
     until("it is ready", async || a.ready().await).await;
+    until("it is logged", async || a.logged("joined the cluster and ready") >= 1).await;
     assert_eq!(a.logged("joined the cluster and ready"), 1, "{}", a.log());
     all_see(&[a], "k", 40.0).await;
 }

@@ -261,12 +261,12 @@ async fn a_full_disk_stops_nothing_and_is_told_of_once() {
         outcome("failed").await >= failed + 3.0
     })
     .await;
-    assert!(a.logged("No space left on device") >= 1, "{}", a.log());
+    until("it is logged", async || a.logged("No space left on device") > 0).await;
     assert_eq!(a.check("k", 60).await["remaining"], 40);
     wait_for_snapshot(&a).await;
     // some may have been written in between
-    let (failures, ends) = (a.logged("no snapshot could be written"), a.logged("snapshots are written again"));
-    assert!(failures >= 1 && failures == ends, "told of {failures} times, and {ends} times that it is over");
+    let ends = || a.logged("snapshots are written again");
+    until("each failure has its end", async || ends() >= 1 && a.logged("no snapshot could be written") == ends()).await;
     a.stop().await;
     let a = a.restart().await;
     assert_eq!(a.check("k", 0).await["remaining"], 40);

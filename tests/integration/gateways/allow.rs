@@ -133,6 +133,7 @@ async fn all_limits_that_apply_are_counted_or_none() {
 async fn the_rule_says_what_is_answered_without_a_decision() {
     let daemon = start("").await;
     assert_eq!((daemon.allowed("typo", &[]).await, daemon.allowed("careful", &[]).await), (200, 429));
+    until("it is logged", async || daemon.logged("there is no such limit") >= 2).await;
     assert_eq!(daemon.logged("there is no such limit"), 2, "{}", daemon.log());
     let answer = daemon.get_raw("/v1/allow/wep").await;
     answer.assert_problem(

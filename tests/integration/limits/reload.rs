@@ -42,7 +42,9 @@ async fn a_changed_file_is_noticed_and_counts_survive() {
     until("it is noticed", async || capacity(&daemon).await == 200).await;
     // tokens that were used stay used
     assert_eq!(daemon.level("k").await.round(), 170.0);
+    until("it is logged", async || daemon.logged("its file changed") >= 1).await;
     assert_eq!(daemon.logged("its file changed"), 1, "{}", daemon.log());
+    until("it is logged", async || daemon.logged("changed api") >= 1).await;
     assert_eq!(daemon.logged("changed api"), 1, "{}", daemon.log());
 }
 

@@ -171,7 +171,7 @@ async fn a_certificate_is_renewed_on_request_and_a_bad_one_keeps_the_old() {
     pair.authority.issue("a", 0);
     let told = reload().await;
     assert!(told.contains("the old one stays") && told.contains("cert.pem: the certificate expired on"), "{told}");
-    assert!(a.logged("can't be used, the old one stays") > 0, "{}", a.log());
+    until("it is logged", async || a.logged("can't be used, the old one stays") > 0).await;
     // as if the files were replaced one after another
     std::fs::write(files.join("cert.pem"), good).unwrap();
     let told = reload().await;
@@ -179,7 +179,7 @@ async fn a_certificate_is_renewed_on_request_and_a_bad_one_keeps_the_old() {
     pair.authority.issue("a", 90);
     // the daemon may have noticed the change before the request
     reload().await;
-    assert!(renewals_of(a) > 0, "{}", a.log());
+    until("it is logged", async || renewals_of(a) > 0).await;
     pair.meet_later().await;
 }
 
@@ -190,6 +190,7 @@ async fn a_certificate_that_expires_within_a_week_is_complained_of_at_the_start(
         authority.issue(node, days);
         let daemon = Daemon::start(&directory, authority.setup(node, &authority.path(node), 0, &[])).await;
         until("it is ready", async || daemon.ready().await).await;
+        until("it is logged", async || daemon.logged("certificate expires soon") >= complaints).await;
         assert_eq!(daemon.logged("certificate expires soon"), complaints, "{}", daemon.log());
     }
 }
@@ -218,6 +219,7 @@ async fn an_expired_certificate_is_named_where_it_keeps_a_node_out() {
     until("a is told why", async || a.logged("does not accept this node's certificate: it has expired") > 0).await;
     until("b begins alone", async || b.logged("this node begins with the whole limit beside theirs") > 0).await;
     for daemon in [&a, &b] {
+        until("it is logged", async || daemon.logged("certificate is at fault") > 0).await;
         assert!(daemon.logged("certificate is at fault") > 0 && daemon.logged("secret") == 0, "{}", daemon.log());
     }
 }

@@ -62,11 +62,14 @@ async fn a_node_with_another_secret_gets_nothing_and_learns_nothing() {
     assert_eq!(cluster["members"].as_array().unwrap().len(), 1, "{cluster}");
     assert_eq!(stranger.level("k").await, 100.0);
     assert!(!stranger.log().contains("member#"), "{}", stranger.log());
+    until("it is logged", async || stranger.logged("a peer was refused") >= 1).await;
     assert_eq!(stranger.logged("a peer was refused"), 1, "{}", stranger.log());
+    until("it is logged", async || stranger.logged("its seed is of another cluster") >= 1).await;
     assert_eq!(stranger.logged("its seed is of another cluster"), 1, "{}", stranger.log());
     for member in &members {
         let cluster = member.get("/v1/cluster").await;
         assert_eq!(cluster["members"].as_array().unwrap().len(), 2, "{cluster}");
+        until("it is logged", async || member.logged("a peer was refused") >= 1).await;
         assert_eq!(member.logged("a peer was refused"), 1, "{}", member.log());
         assert!(!member.log().contains("stranger"), "{}", member.log());
     }
@@ -90,6 +93,7 @@ async fn a_node_of_another_cluster_stays_apart_though_it_has_the_secret() {
     spend(&daemons[0], "k", 30).await;
     all_see(&daemons, "k", 70.0).await;
     assert_eq!(other.level("k").await, 100.0);
+    until("it is logged", async || other.logged("its seed is of another cluster") >= 1).await;
     assert_eq!(other.logged("its seed is of another cluster"), 1, "{}", other.log());
     let cluster = other.get("/v1/cluster").await;
     assert_eq!(cluster["members"].as_array().unwrap().len(), 1, "{cluster}");

@@ -66,7 +66,9 @@ async fn two_halves_that_ask_redis_keep_one_limit_and_count_it_once_when_they_ar
         assert_eq!((&redis["switched_over"], &redis["switched_back"]), (&json!(2), &json!(2)));
         assert_eq!(metric(daemon, "spillgate_redis_switches_total{to=\"redis\"}").await, 2);
         assert_eq!(metric(daemon, "spillgate_redis_switches_total{to=\"local\"}").await, 2);
+        until("it is logged", async || daemon.logged("Redis decides from now on") >= 2).await;
         assert_eq!(daemon.logged("Redis decides from now on"), 2, "{}", daemon.log());
+        until("it is logged", async || daemon.logged("the nodes decide by themselves again") >= 2).await;
         assert_eq!(daemon.logged("the nodes decide by themselves again"), 2);
     }
 }
