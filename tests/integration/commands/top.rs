@@ -27,10 +27,20 @@ async fn is_restored(mut terminal: Terminal) {
     assert!(!terminal.is_taken());
 }
 
+/// Requests tokens for `key` until the screen has `text`. A key is only busy for a fraction of a second after a request.
+async fn keep_busy_until_shown(daemon: &Daemon, key: &str, terminal: &Terminal, text: &str) {
+    until("the key is among the busiest", async || {
+        daemon.check(key, 3).await;
+        daemon.post("/v1/refund", json!({"limit": "api", "key": key, "cost": 3})).await.unwrap();
+        terminal.text().contains(text)
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn a_large_window_shows_everything_and_why_a_key_was_denied() {
     let daemons = start_cluster(2, LIMIT).await;
-    daemons[0].check(STEERING, 3).await;
+
     let body = json!({"limit": "api", "key": "much", "cost": 60, "wait_ms": 10_000});
     assert_eq!(daemons[0].post("/v1/check", body).await.unwrap()["allowed"], true);
     until("it was denied", async || daemons[0].check("much", 60).await["reason"] == "over_limit").await;
@@ -39,6 +49,7 @@ async fn a_large_window_shows_everything_and_why_a_key_was_denied() {
     let members =
         ["a: ready, decides itself, cluster test", "Limits", "Busiest keys", "Most denied keys", "Nodes", "alive"];
     terminal.shows(&members).await;
+    keep_busy_until_shown(&daemons[0], STEERING, &terminal, steering).await;
     terminal.shows(&[steering, "much", "1/h", &daemons[1].cluster.unwrap().to_string()]).await;
     // the screen shows new refusals with their reason
     until("the rate is there", async || {
@@ -63,6 +74,7 @@ async fn a_small_window_shows_one_list_at_a_time_and_no_colours_where_none_are_w
     let mut terminal = top(&daemon.http.to_string(), (40, 10), &[("NO_COLOR", "1")]);
     terminal.shows(&["a: ready", "> Limits", "api", "q quit"]).await;
     terminal.press("\t").await;
+    keep_busy_until_shown(&daemon, "user:42", &terminal, "user:42").await;
     terminal.shows(&["> Busiest keys", "user:42"]).await;
     assert!(!terminal.text().contains("Limits"));
     terminal.press("\r").await;
