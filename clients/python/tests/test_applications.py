@@ -19,13 +19,25 @@ QUOTA = "[[limit]]\nname = 'api'\nrate = '100/100 years'\naccuracy = 'strict'\nc
 PATIENT = {"timeout": 20, "unavailable": "error"}
 
 
-def test_checks_that_wait_for_a_peer_delay_no_other_key_and_count_once(configured, checker, tmp_path):
+@pytest.fixture
+def cluster(configured, tmp_path):
+    """Start nodes that don't take a paused peer for silent."""
     (tmp_path / "secret").touch(0o600)
     (tmp_path / "secret").write_bytes(subprocess.check_output([os.environ["SPILLGATE"], "secret"]))
     config = f"{QUOTA}[cluster]\nlisten = '127.0.0.1:0'\nsecret_file = 'secret'\nstale_after = '10s'"
-    near = configured(config, "--node-id", "near")
-    far = configured(config, "--node-id", "far", "--seed", re.findall(r'cluster="([^"]+)"', near.log)[0])
-    until("the nodes have met", lambda: near.has_met(2) and far.has_met(2))
+
+    def start(size):
+        first = configured(config, "--node-id", "n0")
+        seed = re.findall(r'cluster="([^"]+)"', first.log)[0]
+        nodes = [first, *(configured(config, "--node-id", f"n{n}", "--seed", seed) for n in range(1, size))]
+        until("the nodes have met", lambda: all(node.has_met(size) for node in nodes))
+        return nodes
+
+    return start
+
+
+def test_checks_that_wait_for_a_peer_delay_no_other_key_and_count_once(cluster, checker):
+    near, far = cluster(2)
     check = checker(near.url, **PATIENT).check
     assert check("api", "warm", cost=90)["allowed"]
     far.hang()
@@ -41,12 +53,26 @@ def test_checks_that_wait_for_a_peer_delay_no_other_key_and_count_once(configure
     assert [(future.result()["allowed"], near.used("api", n)) for n, future in enumerate(waiting)] == [(True, 90)] * 50
 
 
+def test_a_burst_on_one_key_leaves_room_for_another_key_that_needs_a_peer(cluster, checker):
+    near, _, far = cluster(3)
+    check = checker(near.url, **PATIENT).check
+    assert check("api", "warm", cost=90)["allowed"]
+    far.hang()
+
+    with ThreadPoolExecutor(200) as threads:
+        burst = [threads.submit(check, "api", "burst", cost=90) for _ in range(200)]
+        assert check("api", "other", cost=40)["allowed"]
+        assert not any(future.done() for future in burst)
+        far.wake()
+
+
 def test_a_prefix_keeps_counts_settings_bans_and_idempotency_keys_apart(configured):
     node = configured(QUOTA)
     for prefix in ["shop:", "{blög}/", "x" * 2000]:
         client = Client(node.url, prefix=prefix, **PATIENT)
         client.set_keys("api", [{"key": 7, "rate": "50/100 years"}])
-        client.charge("api", 7, 3, idempotency_key="order")
+        for text in ["order", "o" * 255, "o" * 254] * 2:
+            client.charge("api", 7, 1, idempotency_key=text)
         [decision] = client.checks([{"limit": "api", "key": 7}])["results"]
         assert (decision["key"], decision["remaining"]) == ("7", 46)
 
@@ -92,8 +118,8 @@ def test_a_subclass_of_a_throttle_sees_what_it_sees_in_django(daemon, django_cli
             def get_cache_key(self, request, view):
                 return "ann"
 
-            def throttle_failure(self):
-                return "failed", abs(self.history[-1] - self.now) < 400
+            def allow_request(self, request, view):
+                return super().allow_request(request, view) or ("failed", abs(self.history[-1] - self.now) < 400)
 
         throttle = Throttle()
         return [
@@ -102,6 +128,24 @@ def test_a_subclass_of_a_throttle_sees_what_it_sees_in_django(daemon, django_cli
         ]
 
     assert seen_by(SpillgateThrottle) == seen_by(SimpleRateThrottle)
+
+
+def test_hooks_that_need_all_times_of_the_history_break_no_request(daemon, django_client):
+    django_client(daemon().url)
+    from spillgate.rest_framework import SpillgateThrottle
+
+    class Throttle(SpillgateThrottle):
+        rate = "1/h"
+
+        def get_cache_key(self, request, view):
+            return "ann"
+
+        def throttle_success(self):
+            return list(self.history)
+
+        throttle_failure = throttle_success
+
+    assert [Throttle().allow_request(None, None) for _ in range(2)] == [True, False]
 
 
 def test_the_page_on_testing_runs_with_a_new_node_and_twice_with_a_running_one(daemon, tmp_path):

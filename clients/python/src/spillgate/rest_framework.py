@@ -41,9 +41,6 @@ class History:
             return self._time
         raise TypeError("spillgate keeps no times of requests: use len(self.history), self.wait() or self.decision")
 
-    def insert(self, index: int, item: object) -> None:
-        """Do nothing. The request has been counted before `throttle_success` is called."""
-
 
 class SpillgateThrottle(throttling.SimpleRateThrottle):  # type: ignore[misc]
     """A base class for your own throttles. Replaces SimpleRateThrottle."""
@@ -58,8 +55,7 @@ class SpillgateThrottle(throttling.SimpleRateThrottle):  # type: ignore[misc]
             return True
 
         self.now = self.timer()
-        allowed: bool = self.throttle_success() if self._check(str(self.key)) else self.throttle_failure()
-        return allowed
+        return self._check(str(self.key))
 
     def _check(self, key: str) -> bool:
         is_closed = self.num_requests < 1
@@ -73,9 +69,6 @@ class SpillgateThrottle(throttling.SimpleRateThrottle):  # type: ignore[misc]
         else:
             self.history = History(used, 0, self.now)
         return is_switched_off(self.decision) if is_closed else self.decision["allowed"]
-
-    def throttle_success(self) -> bool:
-        return True
 
     def wait(self) -> float | None:
         return self.retry_after_ms and self.retry_after_ms / 1000
