@@ -1,6 +1,7 @@
 import net from 'node:net';
 import tls from 'node:tls';
 import { urlToHttpOptions } from 'node:url';
+import { prefixedIdempotencyKey } from './keys.js';
 import type { ClientOptions } from './types.js';
 
 /** All sockets read into this buffer. Each read is copied out before the next one. */
@@ -57,7 +58,7 @@ export class Endpoint {
 export function idempotency(prefix: string, key: string | undefined): string {
   if (key === undefined) return '';
   if (/\p{Cc}/u.test(prefix + key)) throw new TypeError('the idempotency key has a control character, which a header can\'t contain');
-  return `idempotency-key: "${prefix}${key}"\r\n`;
+  return `idempotency-key: "${prefixedIdempotencyKey(prefix, key)}"\r\n`;
 }
 
 /** The header for a token, or else for the user and password in a URL. */

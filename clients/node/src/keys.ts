@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto';
 import type { Key } from './types.js';
 
 const KEY_BYTES_MAX = 1024;
+const IDEMPOTENCY_KEY_BYTES_MAX = 255;
 /** A longer prefix is replaced by its hash, so that keys and idempotency keys have room. */
 const PREFIX_BYTES_MAX = 128;
 /** The members of requests and responses that are lists of items with a key. */
@@ -34,6 +35,13 @@ export function body<T extends { key: Key }>(content: T): T {
 
 function hashed(text: string | Buffer): string {
   return createHash('sha256').update(text).digest('hex');
+}
+
+/** The idempotency key as the daemon has it. A hash replaces one that is only too long with the prefix. */
+export function prefixedIdempotencyKey(prefix: string, key: unknown): string {
+  const text = String(key);
+  const room = IDEMPOTENCY_KEY_BYTES_MAX - Buffer.byteLength(text);
+  return prefix + (room >= 0 && room < Buffer.byteLength(prefix) ? hashed(text) : text);
 }
 
 /** Checks the option `prefix`, and returns the text to put before each key. */

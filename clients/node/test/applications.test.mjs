@@ -65,7 +65,7 @@ test('a prefix keeps counts, settings, bans and idempotency keys apart', async (
   for (const prefix of ['shop:', 'blög/', 'x'.repeat(2000)]) {
     const client = new Client({ url, prefix, ...patient });
     await client.setKeys('api', [{ key: 7, rate: '50/100 years' }]);
-    await client.charge('api', 7, 3, { idempotency_key: 'order' });
+    for (const length of [5, 254, 255, 5, 254, 255]) await client.charge('api', 7, 1, { idempotency_key: 'o'.repeat(length) });
     const [{ key, remaining }] = (await client.checks([{ limit: 'api', key: 7 }])).results;
     assert.deepEqual([key, remaining], ['7', 46]);
 
@@ -114,6 +114,16 @@ test('Hono denies with status 429 and Retry-After', async (t) => {
     assert.deepEqual([denial.status, denial.headers.get('retry-after') > 3500], [429, true]);
     assert.equal((await app.request('/free', { headers })).status, 200);
   }
+});
+
+test('a web request waits for its turn in a leaky bucket', async (t) => {
+  const client = new Client({ url: (await daemon(t)).url, ...patient });
+  const check = { limit: { name: 'even', rate: '2/s', burst: 5, algorithm: 'leaky-bucket' }, key: 'k' };
+  const limit = rateLimit(client, () => check);
+
+  const began = performance.now();
+  for (let n = 0; n < 3; n++) assert.equal(await limit(new Request('http://localhost/')), undefined);
+  assert.ok(performance.now() - began > 900);
 });
 
 test('the page on testing runs with a new node, and twice with a running one', async (t) => {

@@ -80,7 +80,9 @@ async fn a_prefix_keeps_counts_settings_bans_and_idempotency_keys_apart() {
     for prefix in ["shop:", "blög/", &"x".repeat(2000)] {
         let client = daemon.client().prefix(prefix);
         assert_eq!(client.set_key("quota", &gold("k")).await.unwrap(), gold("k"));
-        client.charge_once("quota", "k", 3, "order").await.unwrap();
+        for length in [5, 254, 255, 5, 254, 255] {
+            client.charge_once("quota", "k", 1, &"o".repeat(length)).await.unwrap();
+        }
 
         let request = LeaseRequest::from(Check::new("quota", "k").cost(600)).idempotency_key("job");
         let leases = [client.lease(request.clone()).await.unwrap(), client.lease(request).await.unwrap()];

@@ -186,15 +186,12 @@ impl Client {
     }
 
     pub(crate) fn with_idempotency_key(&self, text: &str) -> Result<Self, Error> {
-        let value =
-            HeaderValue::try_from(format!("\"{}{text}\"", self.prefix.as_str()).into_bytes()).map_err(|_| {
-                Error::Refused {
-                    status: StatusCode::UNPROCESSABLE_ENTITY,
-                    detail: format!(
-                        "the idempotency key {text:?} has a control character, which a header can't contain"
-                    ),
-                }
-            })?;
+        let quoted = format!("\"{}\"", self.prefix.before_idempotency_key(text));
+        let value = HeaderValue::try_from(quoted.into_bytes()).map_err(|_| Error::Refused {
+            status: StatusCode::UNPROCESSABLE_ENTITY,
+            detail: format!("the idempotency key {text:?} has a control character, which a header can't contain"),
+        })?;
+
         let mut client = self.clone();
         client.headers.insert("idempotency-key", value);
         Ok(client)

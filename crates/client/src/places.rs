@@ -40,3 +40,22 @@ impl Places {
         places
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_burst_on_one_key_leaves_places_for_other_keys() {
+        let places = Places::new();
+        let burst = |key| (0..PLACES).filter_map(|_| places.take(key).now_or_never()).collect::<Vec<_>>();
+
+        let taken = ["a", "b", "c", "d", "e"].map(burst);
+        assert_eq!(taken.each_ref().map(Vec::len), [32, 32, 32, 32, 0]);
+
+        drop(taken);
+        assert_eq!(burst("a").len(), 32);
+    }
+}

@@ -12,6 +12,7 @@ use crate::message::{KEY_BYTES_MAX, fitting, hashed};
 const LISTS: [&str; 5] = ["checks", "results", "keys", "usage", "bans"];
 /// A longer prefix is replaced by its hash, so that keys and idempotency keys have room.
 const BYTES_MAX: usize = 128;
+const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 
 /// The text before each key. It may be empty.
 #[derive(Clone, Debug, Default)]
@@ -29,8 +30,10 @@ impl Prefix {
         format!("{}{}", self.0, if fits { key } else { hashed(&key) })
     }
 
-    pub fn as_str(&self) -> &str {
-        &self.0
+    /// The idempotency key as the daemon has it. A hash replaces one that is only too long with the prefix.
+    pub fn before_idempotency_key(&self, key: &str) -> String {
+        let needs_hash = IDEMPOTENCY_KEY_BYTES_MAX.checked_sub(key.len()).is_some_and(|room| room < self.0.len());
+        format!("{}{}", self.0, if needs_hash { hashed(key) } else { key.to_owned() })
     }
 
     /// The body of a request, with the prefix before each key.

@@ -14,7 +14,7 @@ from .calls import Call, key_text
 from .endpoint import Endpoint
 from .hang import Hang
 from .outage import Outage
-from .prefix import prefix_text, prefixed, remove_prefix, with_prefix
+from .prefix import prefix_text, prefixed, prefixed_idempotency_key, remove_prefix, with_prefix
 from .response import Response
 from .types import Check, Decision, Decisions, LeaseRequest, SpillgateError, Unavailable
 
@@ -89,7 +89,9 @@ class Base:
         if call.content is not None:
             content = _encode(with_prefix(self._prefix, call.content) if self._prefix else call.content)
 
-        idempotency_key = None if call.idempotency_key is None else f"{self._prefix}{call.idempotency_key}"
+        idempotency_key = call.idempotency_key
+        if idempotency_key is not None:
+            idempotency_key = prefixed_idempotency_key(self._prefix, idempotency_key)
         return self._endpoint.request(call.method, path, content, idempotency_key, hold)
 
     def _repetition(self, check: Call, called: float) -> bytes:

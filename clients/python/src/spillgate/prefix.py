@@ -9,6 +9,8 @@ from .calls import LONGEST_KEY, fitting
 LONGEST_PREFIX = 128
 """A longer prefix is replaced by its hash, so that keys and idempotency keys have room."""
 
+LONGEST_IDEMPOTENCY_KEY = 255
+
 LISTS = {"checks", "results", "keys", "usage", "bans"}
 """The members of requests and responses that are lists of items with a key."""
 
@@ -24,6 +26,14 @@ def prefix_text(prefix: object) -> str:
 def prefixed(prefix: str, key: str) -> str:
     """Return the key as the daemon has it."""
     return prefix + fitting(key, LONGEST_KEY - len(prefix.encode()))
+
+
+def prefixed_idempotency_key(prefix: str, key: object) -> str:
+    """Return the idempotency key as the daemon has it. A hash replaces one that is only too long with the prefix."""
+    encoded = str(key).encode(errors="replace")
+    if LONGEST_IDEMPOTENCY_KEY - len(prefix.encode()) < len(encoded) <= LONGEST_IDEMPOTENCY_KEY:
+        return prefix + hashlib.sha256(encoded).hexdigest()
+    return f"{prefix}{key}"
 
 
 def with_prefix(prefix: str, content: Mapping[str, Any]) -> dict[str, Any]:
