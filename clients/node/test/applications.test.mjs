@@ -121,9 +121,9 @@ test('a web request waits for its turn in a leaky bucket', async (t) => {
   const check = { limit: { name: 'even', rate: '2/s', burst: 5, algorithm: 'leaky-bucket' }, key: 'k' };
   const limit = rateLimit(client, () => check);
 
-  const began = performance.now();
-  for (let n = 0; n < 3; n++) assert.equal(await limit(new Request('http://localhost/')), undefined);
-  assert.ok(performance.now() - began > 900);
+  const began = Date.now();
+  for (let n = 0; n < 3; n++) assert.equal(await limit(new globalThis.Request('http://localhost/')), undefined);
+  assert.ok(Date.now() - began > 900);
 });
 
 test('the page on testing runs with a new node, and twice with a running one', async (t) => {
